@@ -166,7 +166,7 @@ pub trait View {
 
 /// Visits a range of `base`, with changed values in place of its own (`None`: removed). `changed` has those of the
 /// range, in key order.
-pub(crate) fn scan_changed<'a>(
+pub fn scan_changed<'a>(
     base: &dyn View,
     (table, start, end): (Table, &[u8], &[u8]),
     changed: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,

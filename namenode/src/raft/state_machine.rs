@@ -50,7 +50,7 @@ impl Drop for StateMachine {
 pub struct Checkpoints {
     /// Number of groups of entries applied since the process started.
     applied: AtomicU64,
-    /// A durable commit is under way and holds the store's writer.
+    /// A durable commit is under way and holds the engine's writer.
     running: AtomicBool,
 }
 
@@ -76,7 +76,7 @@ impl StateMachine {
         let store = self.store.clone();
         let leases = self.leases.clone();
         let work = move || apply(&store, &entries, &leases);
-        // Applying takes microseconds, but during a checkpoint it waits for the disk.
+        // Applying takes microseconds, but during a checkpoint it waits for the disk if the write buffer is full.
         let result = match self.checkpoints.running.load(Ordering::Relaxed) {
             true => run_blocking(self.store.disk(), work).await.map_err(io::Error::other)?,
             false => work(),

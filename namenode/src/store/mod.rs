@@ -4,12 +4,15 @@
 //! crash the store returns to the last durable commit, from which the log is applied again. The applied log
 //! id is written in the same transactions, so the store always contains its own position in the log.
 
+mod buffered;
 mod checksummed_file;
 #[cfg(test)]
 mod crash_tests;
 mod page_zero;
 mod redb_store;
 pub mod snapshot_format;
+mod tables;
+mod write_buffer;
 
 pub use redb_store::RedbStore;
 

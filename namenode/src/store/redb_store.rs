@@ -1,32 +1,26 @@
 //! [`Store`] over a redb database that can be replaced as a whole while the process runs.
 
-use std::cell::OnceCell;
 use std::io;
-use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use cairn_host::disk::{Access, Handle, SharedDisk};
-use cairn_metadata::store::{Durability, ReadBody, Store, StoreError, Table, Txn, View, Visit, WriteBody};
-use redb::{Database, ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition};
-use redb::{DatabaseError, StorageError, WriteTransaction};
+use cairn_metadata::store::{Durability, ReadBody, Store, StoreError, Table, View, WriteBody};
+use redb::{Database, DatabaseError, StorageError, WriteTransaction};
 
+use super::buffered::{BufferedTxn, BufferedView};
 use super::checksummed_file::ChecksummedFile;
+use super::tables::definition;
 use super::{damaged, engine};
 use crate::fatal::panic_message;
-
-/// Number of tables of a store, which are opened on first use.
-const TABLES: usize = Table::ALL.len();
-
-fn definition(table: Table) -> TableDefinition<'static, &'static [u8], &'static [u8]> {
-    TableDefinition::new(table.name())
-}
 
 /// The store of one namenode.
 #[derive(Debug)]
 pub struct RedbStore {
-    database: RwLock<Arc<Database>>,
+    current: RwLock<BufferedView>,
+    /// Held during a transaction.
+    writer: Mutex<()>,
     path: PathBuf,
     cache_bytes: usize,
     disk: SharedDisk,
@@ -50,8 +44,17 @@ impl RedbStore {
                 database
             }
         };
-        let database = RwLock::new(Arc::new(database));
-        Ok(RedbStore { database, path: path.to_owned(), cache_bytes, disk })
+        RedbStore::over(database, path.to_owned(), cache_bytes, disk)
+    }
+
+    fn over(
+        database: Database,
+        path: PathBuf,
+        cache_bytes: usize,
+        disk: SharedDisk,
+    ) -> Result<RedbStore, StoreError> {
+        let current = RwLock::new(BufferedView::of(Arc::new(database))?);
+        Ok(RedbStore { current, writer: Mutex::default(), path, cache_bytes, disk })
     }
 
     /// Builds a new store with `fill` beside this one and replaces this one atomically: earlier views keep
@@ -59,32 +62,30 @@ impl RedbStore {
     /// store stays as it is.
     pub fn replace(&self, fill: impl FnOnce(&RedbStore) -> Result<(), StoreError>) -> Result<(), StoreError> {
         let fresh = self.make_fresh(fill).inspect_err(|_| remove_fresh(&self.path, &self.disk))?;
-        *self.database.write().unwrap_or_else(PoisonError::into_inner) = fresh;
+        let _writer = self.lock_writer();
+        self.publish(fresh);
         Ok(())
     }
 
     fn make_fresh(
         &self,
         fill: impl FnOnce(&RedbStore) -> Result<(), StoreError>,
-    ) -> Result<Arc<Database>, StoreError> {
+    ) -> Result<BufferedView, StoreError> {
         let path = fresh_path(&self.path);
         let database = make_database(&path, self.cache_bytes, &self.disk)?;
-        let fresh = RedbStore {
-            database: RwLock::new(Arc::new(database)),
-            path,
-            cache_bytes: self.cache_bytes,
-            disk: self.disk.clone(),
-        };
+        let fresh = RedbStore::over(database, path, self.cache_bytes, self.disk.clone())?;
         fill(&fresh)?;
         // The new file must be complete on disk before it takes the name of the old one.
         fresh.write(Durability::Durable, &mut |_| Ok(()))?;
         put_in_place(&self.path, &self.disk)?;
-        Ok(fresh.database.into_inner().unwrap_or_else(PoisonError::into_inner))
+        Ok(fresh.view())
     }
 
-    /// Makes everything applied so far durable.
+    /// Makes everything applied so far durable. While the disk works, transactions go on until the write buffer is full.
     pub fn checkpoint(&self) -> Result<(), StoreError> {
-        self.write(Durability::Durable, &mut |_| Ok(()))
+        self.transact(Durability::Applied, |txn| txn.flush())?;
+        let database = Arc::clone(self.view().database());
+        commit(database.begin_write().map_err(engine)?, Durability::Durable)
     }
 
     /// Returns the disk that holds the store.
@@ -92,9 +93,51 @@ impl RedbStore {
         &self.disk
     }
 
-    fn database(&self) -> Arc<Database> {
-        self.database.read().unwrap_or_else(PoisonError::into_inner).clone()
+    fn view(&self) -> BufferedView {
+        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
+
+    fn lock_writer(&self) -> MutexGuard<'_, ()> {
+        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn publish(&self, view: BufferedView) {
+        // Dropped after the lock is released: the last view of a replaced database closes it.
+        let _old =
+            std::mem::replace(&mut *self.current.write().unwrap_or_else(PoisonError::into_inner), view);
+    }
+
+    /// Runs a transaction. `durability` is that of the engine's commit, if the transaction flushes the write buffer.
+    fn transact(
+        &self,
+        durability: Durability,
+        body: impl FnOnce(&mut BufferedTxn<'_>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let _writer = self.lock_writer();
+        let mut flushed = None;
+        let changes = {
+            let mut txn = BufferedTxn::begin(self.view(), &mut flushed);
+            body(&mut txn)?;
+            txn.finish()
+        };
+        match flushed {
+            Some(transaction) => {
+                commit(transaction, durability)?;
+                self.publish(BufferedView::of(Arc::clone(self.view().database()))?);
+            }
+            None => self.current.write().unwrap_or_else(PoisonError::into_inner).merge(changes),
+        }
+        Ok(())
+    }
+}
+
+fn commit(mut transaction: WriteTransaction, durability: Durability) -> Result<(), StoreError> {
+    match durability {
+        Durability::Applied => transaction.set_durability(redb::Durability::None).map_err(engine)?,
+        // Recovery after a crash must not walk the whole store.
+        Durability::Durable => transaction.set_quick_repair(true),
+    }
+    transaction.commit().map_err(engine)
 }
 
 fn failed(path: &Path, error: io::Error) -> StoreError {
@@ -186,134 +229,21 @@ fn use_pages(pages: ChecksummedFile, path: &Path, cache_bytes: usize) -> Result<
 
 impl Store for RedbStore {
     fn read(&self, body: ReadBody<'_>) -> Result<(), StoreError> {
-        body(&ReadView::begin(self.database())?)
+        body(&self.view())
     }
 
     fn write(&self, durability: Durability, body: WriteBody<'_>) -> Result<(), StoreError> {
-        let database = self.database();
-        let mut transaction = database.begin_write().map_err(engine)?;
-        match durability {
-            Durability::Applied => transaction.set_durability(redb::Durability::None).map_err(engine)?,
-            // Recovery after a crash must not walk the whole store.
-            Durability::Durable => transaction.set_quick_repair(true),
-        }
-        {
-            let mut txn = WriteTxn { transaction: &transaction, tables: [const { OnceCell::new() }; TABLES] };
-            body(&mut txn)?;
-        }
-        transaction.commit().map_err(engine)
+        self.transact(durability, |txn| {
+            if durability == Durability::Durable {
+                txn.flush()?;
+            }
+            body(txn)
+        })
     }
 
     fn snapshot(&self) -> Result<Box<dyn View + Send>, StoreError> {
-        Ok(Box::new(ReadView::begin(self.database())?))
+        Ok(Box::new(self.view()))
     }
-}
-
-type OpenRead = ReadOnlyTable<&'static [u8], &'static [u8]>;
-type OpenWrite<'t> = redb::Table<'t, &'static [u8], &'static [u8]>;
-
-/// A read transaction. It keeps its database open: a replaced database is closed with its last view.
-struct ReadView {
-    tables: [OnceCell<OpenRead>; TABLES],
-    transaction: ReadTransaction,
-    _database: Arc<Database>,
-}
-
-impl ReadView {
-    fn begin(database: Arc<Database>) -> Result<ReadView, StoreError> {
-        let transaction = database.begin_read().map_err(engine)?;
-        Ok(ReadView { tables: [const { OnceCell::new() }; TABLES], transaction, _database: database })
-    }
-
-    fn table(&self, table: Table) -> Result<&OpenRead, StoreError> {
-        let cell = &self.tables[table as usize];
-        if let Some(open) = cell.get() {
-            return Ok(open);
-        }
-        let open = self.transaction.open_table(definition(table)).map_err(engine)?;
-        Ok(cell.get_or_init(|| open))
-    }
-}
-
-impl View for ReadView {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        get_from(self.table(table)?, key)
-    }
-
-    fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
-        scan_from(self.table(table)?, start, end, visit)
-    }
-}
-
-struct WriteTxn<'t> {
-    transaction: &'t WriteTransaction,
-    tables: [OnceCell<OpenWrite<'t>>; TABLES],
-}
-
-impl<'t> WriteTxn<'t> {
-    fn table(&self, table: Table) -> Result<&OpenWrite<'t>, StoreError> {
-        let cell = &self.tables[table as usize];
-        if let Some(open) = cell.get() {
-            return Ok(open);
-        }
-        let open = self.transaction.open_table(definition(table)).map_err(engine)?;
-        Ok(cell.get_or_init(|| open))
-    }
-
-    fn table_mut(&mut self, table: Table) -> Result<&mut OpenWrite<'t>, StoreError> {
-        self.table(table)?;
-        let unopened = || StoreError::Engine(format!("table {} did not open", table.name()));
-        self.tables[table as usize].get_mut().ok_or_else(unopened)
-    }
-}
-
-impl View for WriteTxn<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        get_from(self.table(table)?, key)
-    }
-
-    fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
-        scan_from(self.table(table)?, start, end, visit)
-    }
-}
-
-impl Txn for WriteTxn<'_> {
-    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.table_mut(table)?.insert(key, value).map_err(engine)?;
-        Ok(())
-    }
-
-    fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
-        self.table_mut(table)?.remove(key).map_err(engine)?;
-        Ok(())
-    }
-}
-
-fn get_from(
-    table: &impl ReadableTable<&'static [u8], &'static [u8]>,
-    key: &[u8],
-) -> Result<Option<Vec<u8>>, StoreError> {
-    let guard = table.get(key).map_err(engine)?;
-    Ok(guard.map(|guard| guard.value().to_vec()))
-}
-
-fn scan_from(
-    table: &impl ReadableTable<&'static [u8], &'static [u8]>,
-    start: &[u8],
-    end: &[u8],
-    visit: Visit<'_>,
-) -> Result<(), StoreError> {
-    if !end.is_empty() && start >= end {
-        return Ok(());
-    }
-    let to = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
-    for pair in table.range::<&[u8]>((Bound::Included(start), to)).map_err(engine)? {
-        let (key, value) = pair.map_err(engine)?;
-        if visit(key.value(), value.value()).is_break() {
-            break;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -103,24 +103,24 @@ fn walk(
     let mut rest: VecDeque<Vec<u8>> = parts.iter().map(|part| part.to_vec()).collect();
     let mut at = lookup::start(view, start)?;
     let mut links = 0;
+    let shown = path::shown(whole);
     while let Some(name) = rest.pop_front() {
         if at.found.inode.kind() != FileKind::Directory {
-            return Err(ErrorCode::NotDirectory.because(path::shown(whole)).into());
+            return Err(ErrorCode::NotDirectory.because(&shown).into());
         }
-        require(cred, &at.found.inode, SEARCH, &path::shown(whole))?;
+        require(cred, &at.found.inode, SEARCH, &shown)?;
         if name == b".." {
             at = lookup::parent(view, &at)?;
             continue;
         }
-        let next = lookup::child(view, &at, &name)?
-            .ok_or_else(|| ErrorCode::NotFound.because(path::shown(whole)))?;
+        let next = lookup::child(view, &at, &name)?.ok_or_else(|| ErrorCode::NotFound.because(&shown))?;
         if next.found.inode.kind() != FileKind::Symlink || (rest.is_empty() && !follow) {
             at = next;
             continue;
         }
         links += 1;
         if links > MAX_LINKS {
-            return Err(ErrorCode::Loop.because(path::shown(whole)).into());
+            return Err(ErrorCode::Loop.because(&shown).into());
         }
         if next.found.inode.target.starts_with(b"/") {
             at = lookup::start(view, ROOT_INODE)?;

@@ -20,6 +20,8 @@ use crate::txn::usage_deltas::UsageDeltas;
 use crate::{key, records};
 
 type Key = (Table, Vec<u8>);
+/// Changed records of one table; `None`: removed.
+type Changed = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// Function that is called with a table, a key and the new value before a record changes, while snapshots
 /// exist.
@@ -28,7 +30,7 @@ pub(crate) type BeforeWrite = fn(&mut Batch, Table, &[u8], Option<&[u8]>) -> Res
 /// State of one batch of commands.
 pub(crate) struct Batch<'a> {
     base: &'a mut dyn Txn,
-    overlay: BTreeMap<Key, Option<Vec<u8>>>,
+    overlay: [Changed; Table::ALL.len()],
     undo: Vec<(Key, Option<Option<Vec<u8>>>)>,
     before_write: BeforeWrite,
     /// Changes of directory usage by the running command.
@@ -68,7 +70,7 @@ impl<'a> Batch<'a> {
         meta.time_ns = now;
         Ok(Batch {
             base,
-            overlay: BTreeMap::new(),
+            overlay: Default::default(),
             undo: Vec::new(),
             before_write,
             usage_deltas: UsageDeltas::default(),
@@ -89,10 +91,10 @@ impl<'a> Batch<'a> {
 
     pub fn roll_back(&mut self, point: Savepoint) {
         while self.undo.len() > point.undo {
-            let Some((key, old)) = self.undo.pop() else { break };
+            let Some(((table, key), old)) = self.undo.pop() else { break };
             match old {
-                Some(value) => self.overlay.insert(key, value),
-                None => self.overlay.remove(&key),
+                Some(value) => self.overlay[table as usize].insert(key, value),
+                None => self.overlay[table as usize].remove(&key),
             };
         }
         self.meta = point.meta;
@@ -117,10 +119,12 @@ impl<'a> Batch<'a> {
 
     /// Writes all changes to the transaction below.
     pub fn finish(self) -> Result<(), StoreError> {
-        for ((table, key), value) in self.overlay {
-            match value {
-                Some(value) => self.base.put(table, &key, &value)?,
-                None => self.base.delete(table, &key)?,
+        for (table, changed) in Table::ALL.into_iter().zip(self.overlay) {
+            for (key, value) in changed {
+                match value {
+                    Some(value) => self.base.put(table, &key, &value)?,
+                    None => self.base.delete(table, &key)?,
+                }
             }
         }
         if !self.meta.cluster_id.is_empty() {
@@ -139,9 +143,8 @@ impl<'a> Batch<'a> {
         if table == Table::Inode && !self.without_copy_on_write {
             self.changed_inodes.extend(key::number(key, 0));
         }
-        let key = (table, key.to_vec());
-        let old = self.overlay.insert(key.clone(), value);
-        self.undo.push((key, old));
+        let old = self.overlay[table as usize].insert(key.to_vec(), value);
+        self.undo.push(((table, key.to_vec()), old));
     }
 
     pub fn set(&mut self, table: Table, key: &[u8], value: Vec<u8>) {
@@ -209,18 +212,17 @@ impl View for Batch<'_> {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        match self.overlay.get(&(table, key.to_vec())) {
+        match self.overlay[table as usize].get(key) {
             Some(value) => Ok(value.clone()),
             None => self.base.get(table, key),
         }
     }
 
     fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
-        let changed = self
-            .overlay
-            .range((Bound::Included((table, start.to_vec())), Bound::Unbounded))
-            .take_while(|((at, key), _)| *at == table && (end.is_empty() || key.as_slice() < end))
-            .map(|((_, key), value)| (key.as_slice(), value.as_deref()));
+        let changed = self.overlay[table as usize]
+            .range::<[u8], _>((Bound::Included(start), Bound::Unbounded))
+            .map(|(key, value)| (key.as_slice(), value.as_deref()))
+            .take_while(|(key, _)| end.is_empty() || *key < end);
         scan_changed(&*self.base, (table, start, end), changed, visit).map(drop)
     }
 }

@@ -1,0 +1,141 @@
+//! The store's tables in transactions of redb.
+
+use std::cell::OnceCell;
+use std::ops::Bound;
+use std::sync::{Arc, OnceLock};
+
+use cairn_metadata::store::{StoreError, Table, Txn, View, Visit};
+use redb::{
+    Database, ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition,
+    WriteTransaction,
+};
+
+use super::engine;
+
+/// Number of tables of a store, which are opened on first use.
+const TABLES: usize = Table::ALL.len();
+
+/// Returns the definition of a table.
+pub fn definition(table: Table) -> TableDefinition<'static, &'static [u8], &'static [u8]> {
+    TableDefinition::new(table.name())
+}
+
+type OpenRead = ReadOnlyTable<&'static [u8], &'static [u8]>;
+type OpenWrite<'t> = redb::Table<'t, &'static [u8], &'static [u8]>;
+
+/// A read transaction. It keeps its database open: a replaced database is closed with its last view.
+#[derive(Debug)]
+pub struct ReadView {
+    tables: [OnceLock<OpenRead>; TABLES],
+    transaction: ReadTransaction,
+    database: Arc<Database>,
+}
+
+impl ReadView {
+    /// Begins to read the last commit of a database.
+    pub fn begin(database: Arc<Database>) -> Result<ReadView, StoreError> {
+        let transaction = database.begin_read().map_err(engine)?;
+        Ok(ReadView { tables: [const { OnceLock::new() }; TABLES], transaction, database })
+    }
+
+    /// Returns the database.
+    pub fn database(&self) -> &Arc<Database> {
+        &self.database
+    }
+
+    fn table(&self, table: Table) -> Result<&OpenRead, StoreError> {
+        let cell = &self.tables[table as usize];
+        if let Some(open) = cell.get() {
+            return Ok(open);
+        }
+        let open = self.transaction.open_table(definition(table)).map_err(engine)?;
+        Ok(cell.get_or_init(|| open))
+    }
+}
+
+impl View for ReadView {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        get_from(self.table(table)?, key)
+    }
+
+    fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
+        scan_from(self.table(table)?, start, end, visit)
+    }
+}
+
+/// The tables of a write transaction.
+pub struct WriteTxn<'t> {
+    transaction: &'t WriteTransaction,
+    tables: [OnceCell<OpenWrite<'t>>; TABLES],
+}
+
+impl<'t> WriteTxn<'t> {
+    /// Opens no table yet.
+    pub fn new(transaction: &'t WriteTransaction) -> WriteTxn<'t> {
+        WriteTxn { transaction, tables: [const { OnceCell::new() }; TABLES] }
+    }
+
+    fn table(&self, table: Table) -> Result<&OpenWrite<'t>, StoreError> {
+        let cell = &self.tables[table as usize];
+        if let Some(open) = cell.get() {
+            return Ok(open);
+        }
+        let open = self.transaction.open_table(definition(table)).map_err(engine)?;
+        Ok(cell.get_or_init(|| open))
+    }
+
+    fn table_mut(&mut self, table: Table) -> Result<&mut OpenWrite<'t>, StoreError> {
+        self.table(table)?;
+        let unopened = || StoreError::Engine(format!("table {} did not open", table.name()));
+        self.tables[table as usize].get_mut().ok_or_else(unopened)
+    }
+}
+
+impl View for WriteTxn<'_> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        get_from(self.table(table)?, key)
+    }
+
+    fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
+        scan_from(self.table(table)?, start, end, visit)
+    }
+}
+
+impl Txn for WriteTxn<'_> {
+    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        self.table_mut(table)?.insert(key, value).map_err(engine)?;
+        Ok(())
+    }
+
+    fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
+        self.table_mut(table)?.remove(key).map_err(engine)?;
+        Ok(())
+    }
+}
+
+fn get_from(
+    table: &impl ReadableTable<&'static [u8], &'static [u8]>,
+    key: &[u8],
+) -> Result<Option<Vec<u8>>, StoreError> {
+    let guard = table.get(key).map_err(engine)?;
+    Ok(guard.map(|guard| guard.value().to_vec()))
+}
+
+fn scan_from(
+    table: &impl ReadableTable<&'static [u8], &'static [u8]>,
+    start: &[u8],
+    end: &[u8],
+    visit: Visit<'_>,
+) -> Result<(), StoreError> {
+    if !end.is_empty() && start >= end {
+        return Ok(());
+    }
+    let to = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
+    for pair in table.range::<&[u8]>((Bound::Included(start), to)).map_err(engine)? {
+        let (key, value) = pair.map_err(engine)?;
+        if visit(key.value(), value.value()).is_break() {
+            break;
+        }
+    }
+    Ok(())
+}
