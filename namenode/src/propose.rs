@@ -172,10 +172,7 @@ async fn deliver(
     permit: OwnedSemaphorePermit,
     applied: impl FnOnce(),
 ) {
-    let result = match pending.await {
-        Ok(result) => result,
-        Err(_) => Err(ErrorCode::Unavailable.because("the namenode is stopping")),
-    };
+    let result = pending.await;
     drop(permit);
     match result {
         Ok(outcomes) => {

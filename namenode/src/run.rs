@@ -14,6 +14,7 @@ use cairn_proto::control::namenode_server::NamenodeServer;
 use cairn_proto::control::raft_server::RaftServer;
 use cairn_proto::limits::MAX_MESSAGE;
 use cairn_proto::{Error, ErrorCode};
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tonic::transport::Server;
 
@@ -40,8 +41,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs a namenode until `shutdown` becomes true (or its sender is dropped), or until a fatal error. After an
 /// error the process should end: no more requests are served, and acknowledged changes are on disk.
-pub async fn run(config: Config, shutdown: watch::Receiver<bool>) -> Result<(), Error> {
-    run_checked(config.checked()?, shutdown).await
+pub fn run(config: Config, shutdown: watch::Receiver<bool>) -> BoxFuture<'static, Result<(), Error>> {
+    // Boxed, so that the servers are compiled with this crate: see `profile.release` in the workspace's manifest.
+    Box::pin(async { run_checked(config.checked()?, shutdown).await })
 }
 
 /// Like [`run`], with options that [`Config::checked`] would reject, for callers that know their effects.
@@ -170,7 +172,7 @@ async fn serve(
     let namenode = NamenodeServer::new(NamenodeService::new(node_state.clone(), &host, closed.clone()))
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(2 * MAX_MESSAGE);
-    let raft = RaftServer::new(RaftService::new(node_state))
+    let raft = RaftServer::new(RaftService::new(node_state, closed.clone()))
         .max_decoding_message_size(MESSAGE_LIMIT)
         .max_encoding_message_size(MESSAGE_LIMIT);
     Server::builder()

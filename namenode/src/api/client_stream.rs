@@ -99,10 +99,15 @@ async fn send_replies(
     outgoing: mpsc::Sender<Result<ReplyBatch, Status>>,
 ) {
     let mut leases = None;
+    let mut batch = ReplyBatch::default();
     loop {
-        let mut batch = ReplyBatch::default();
         let mut bytes = tokio::select! {
             first = messages.recv() => match first {
+                // The renewal travels with the next reply: a message of its own would only wake the client.
+                Some(Outgoing::BatchReceived { expired: false, has_calls: true, lease_ms }) => {
+                    batch.lease_ms = lease_ms;
+                    continue;
+                }
                 Some(first) => add(node_state, &mut batch, &mut leases, first),
                 None => return,
             },
@@ -122,7 +127,7 @@ async fn send_replies(
             // After the replies: whatever they say is older than these invalidations, or includes the changes.
             leases.add_to(&mut batch);
         }
-        if outgoing.send(Ok(batch)).await.is_err() {
+        if outgoing.send(Ok(std::mem::take(&mut batch))).await.is_err() {
             return;
         }
     }
@@ -139,7 +144,7 @@ fn add(
             *leases = Some(begun);
             0
         }
-        Outgoing::BatchReceived { expired, lease_ms } => {
+        Outgoing::BatchReceived { expired, lease_ms, .. } => {
             batch.session_expired |= expired;
             batch.lease_ms = lease_ms;
             0
@@ -238,7 +243,11 @@ async fn handle_batch(
             leases.record_message(batch.invalidated);
         }
     }
-    let received = Outgoing::BatchReceived { expired, lease_ms: member.sessions.length_ms() };
+    let received = Outgoing::BatchReceived {
+        expired,
+        lease_ms: member.sessions.length_ms(),
+        has_calls: !batch.calls.is_empty(),
+    };
     replies.send(received).await.map_err(|_| Disconnected)?;
     let mut pending = Vec::new();
     for Call { id, cred, kind, lease, trace_id: request } in batch.calls {

@@ -16,6 +16,8 @@ pub enum Outgoing {
         expired: bool,
         /// Length of a session's lease, in milliseconds.
         lease_ms: u32,
+        /// Replies will follow.
+        has_calls: bool,
     },
     /// The session has leases from now on.
     Leases(Arc<LeaseStream>),

@@ -24,6 +24,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -146,7 +147,12 @@ impl Drop for Handle {
 
 /// State shared by the callers and the writer thread.
 #[derive(Debug)]
-struct Shared(Mutex<State>);
+struct Shared {
+    state: Mutex<State>,
+    /// Number of times that the writer's thread began or ended an operation: odd during an operation. Outside of the
+    /// state, whose lock the caller still holds when it wakes the writer.
+    steps: AtomicU64,
+}
 
 #[derive(Debug, Default)]
 struct State {
@@ -164,13 +170,15 @@ struct State {
     purged: Option<Position>,
     committed: Option<Position>,
     last: Option<Position>,
-    /// Number of times that the writer's thread began or ended an operation: odd during an operation.
-    steps: u64,
 }
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn count_step(&self) {
+        self.steps.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -230,7 +238,7 @@ impl Log {
             last: recovered.last,
             ..State::default()
         };
-        let shared = Arc::new(Shared(Mutex::new(state)));
+        let shared = Arc::new(Shared { state: Mutex::new(state), steps: AtomicU64::new(0) });
         let in_place = !disk.blocks();
         let writer = Writer::new(disk, dir, options.segment_bytes, shared.clone(), recovered.tail);
         let writing = Writing::start(writer, in_place)?;
@@ -245,7 +253,7 @@ impl Log {
 
     /// Returns the number of the operation that the writer's thread executes, or `None` if it is idle.
     pub fn under_way(&self) -> Option<u64> {
-        let steps = self.0.shared.lock().steps;
+        let steps = self.0.shared.steps.load(Ordering::Relaxed);
         (steps % 2 == 1).then_some(steps)
     }
 

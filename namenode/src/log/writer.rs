@@ -55,7 +55,7 @@ impl Writer {
     pub fn run(mut self, queue: Receiver<Command>) {
         let mut waiting = None;
         while let Some(command) = waiting.take().or_else(|| queue.recv().ok()) {
-            self.shared.lock().steps += 1;
+            self.shared.count_step();
             let result = match command {
                 Command::Append { records, flushed } => {
                     let (groups, next) = gather(&queue, records, flushed);
@@ -64,12 +64,12 @@ impl Writer {
                 }
                 Command::Stop { hard_state } => {
                     self.stop(&hard_state);
-                    self.shared.lock().steps += 1;
+                    self.shared.count_step();
                     return;
                 }
                 other => self.perform(other),
             };
-            self.shared.lock().steps += 1;
+            self.shared.count_step();
             if let Err(error) = result {
                 refuse_all(waiting, queue, &error);
                 return;

@@ -392,7 +392,7 @@ impl LeaderTasks {
         // had acknowledged. Once a new entry is applied, all of that is.
         let nothing = CommandBatch { time_ns: self.clock.now_ns(), commands: Vec::new() };
         let applied = self.group.write(Bytes::from(nothing.encode_to_vec())).await?;
-        applied.await.map_err(|_| ErrorCode::Unavailable.because("the namenode is stopping"))??;
+        applied.await?;
         if !self.is_formed()? {
             self.form_cluster().await?;
         }
@@ -413,8 +413,7 @@ impl LeaderTasks {
         };
         let batch = CommandBatch { time_ns: self.clock.now_ns(), commands };
         let applied = self.group.write(Bytes::from(batch.encode_to_vec())).await?;
-        let outcomes =
-            applied.await.map_err(|_| ErrorCode::Unavailable.because("the namenode is stopping"))??;
+        let outcomes = applied.await?;
         for Outcome { result } in outcomes {
             if let Some(outcome::Result::Error(error)) = result {
                 return Err(error.into());

@@ -3,6 +3,7 @@
 //! After each commit, the library sends a request without entries that only moves the member's commit position. While
 //! changes follow each other closely, the request with the next entry carries that position, too. So a request
 //! without entries waits for a moment: that halves the messages for a lone client, whose changes come one by one.
+//! Requests with entries move the position only now and then, so that the member applies several entries at once.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use futures::{Stream, StreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::{Instant, timeout_at};
 
-use super::types::Types;
+use super::types::{LogId, Types};
 
 /// Time for which a member may learn of a commit later than possible. No client waits for that.
 const COMMIT_DELAY: Duration = Duration::from_millis(10);
@@ -30,6 +31,24 @@ pub fn merge_commits(
         }
         Some((latest, requests))
     }))
+}
+
+/// Lets requests with uncommitted entries move the commit position once in [`COMMIT_DELAY`]. The commit of their entries
+/// causes another request, so the last position always arrives.
+pub fn pace_commits(
+    requests: impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+) -> impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static {
+    let mut moved: Option<(Instant, Option<LogId>)> = None;
+    requests.map(move |mut request| {
+        let has_uncommitted = request.entries.last().map(|entry| entry.log_id) > request.leader_commit;
+        match moved {
+            Some((at, position)) if has_uncommitted && at.elapsed() < COMMIT_DELAY => {
+                request.leader_commit = position
+            }
+            _ => moved = Some((Instant::now(), request.leader_commit)),
+        }
+        request
+    })
 }
 
 #[cfg(test)]
@@ -70,5 +89,15 @@ mod tests {
         let sent = merge_commits(Box::pin(silent)).next().await.unwrap();
         assert!(sent.entries.is_empty());
         assert!(began.elapsed() >= COMMIT_DELAY);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_commit_position_moves_after_the_delay_or_when_no_entry_waits() {
+        let requests = [request(1, 1), request(2, 1), request(3, 1), request(4, 1), request(5, 0)];
+        let mut paced = pace_commits(stream::iter(requests));
+        let mut next = async || paced.next().await.unwrap().leader_commit.unwrap().index();
+        assert_eq!([next().await, next().await], [1, 1]);
+        tokio::time::advance(COMMIT_DELAY).await;
+        assert_eq!([next().await, next().await, next().await], [3, 3, 5]);
     }
 }

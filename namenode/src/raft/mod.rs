@@ -2,6 +2,7 @@
 //!
 //! Version and pitfalls of the library: `docs/decisions/0001-raft-library.md`.
 
+mod append_link;
 mod append_stream;
 mod contact;
 mod first_members;
@@ -29,6 +30,7 @@ use cairn_host::blocking::run_blocking;
 use cairn_host::disk::SharedDisk;
 use cairn_proto::fs::Outcome;
 use cairn_proto::{Error, ErrorCode};
+use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{
     ClientWriteError, Fatal, ForwardToLeader, InitializeError, LinearizableReadError, RaftError,
@@ -155,8 +157,8 @@ impl Drop for BackgroundTasks {
     }
 }
 
-/// Receives the outcomes of a batch once they are available.
-pub type Pending = tokio::sync::oneshot::Receiver<Result<Vec<Outcome>, Error>>;
+/// Waits for the outcomes of a batch.
+pub type Pending = BoxFuture<'static, Result<Vec<Outcome>, Error>>;
 
 impl RaftHandle {
     /// Starts this namenode's Raft node on a recovered log and store.
@@ -308,23 +310,19 @@ impl RaftHandle {
         self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0)
     }
 
-    /// Appends an encoded `CommandBatch` to the log, in the order of calls. The receiver gets the outcomes or
+    /// Appends an encoded `CommandBatch` to the log, in the order of calls. The future gets the outcomes or
     /// an error later. After `Unavailable`, it is unknown whether the batch will be applied.
     pub async fn write(&self, batch: Bytes) -> Result<Pending, Error> {
         self.renew_lease().await;
         let (responder, applied) = OneshotResponder::new_pair();
         self.raft.client_write_ff(Proposal(batch), Some(responder)).await.map_err(stopped)?;
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        tokio::spawn(async move {
-            let result = match applied.await {
+        Ok(Box::pin(async move {
+            match applied.await {
                 Ok(Ok(response)) => Ok(response.data.0),
                 Ok(Err(error)) => Err(refused(error)),
                 Err(_) => Err(ErrorCode::Unavailable.because("the namenode is stopping")),
-            };
-            // The receiver may have been dropped.
-            let _ = sender.send(result);
-        });
-        Ok(receiver)
+            }
+        }))
     }
 
     /// Waits for a limited time until the leader's lease is valid. The library accepts proposals only if a
@@ -410,16 +408,13 @@ fn raft_config(cluster_id: &str, settings: &GroupSettings) -> Result<Arc<openraf
 
 /// Raises the alarm if the library stops for any other reason than a shutdown.
 async fn watch_fatal(raft: Raft<Types, StateMachine>, alarm: FatalSignal) {
-    let mut metrics = raft.metrics();
-    loop {
-        let state = metrics.borrow_watched().running_state.clone();
-        match state {
-            Ok(()) => {}
-            Err(error) => return alarm.raise(format!("Raft stopped: {error}")),
-        }
-        if metrics.changed().await.is_err() {
-            return alarm.raise("Raft's task ended");
-        }
+    // This channel closes with the library's task. The one with the error would wake this task at every message.
+    let mut server = raft.server_metrics();
+    while server.changed().await.is_ok() {}
+    let state = raft.metrics().borrow_watched().running_state.clone();
+    match state {
+        Ok(()) => alarm.raise("Raft's task ended"),
+        Err(error) => alarm.raise(format!("Raft stopped: {error}")),
     }
 }
 

@@ -29,7 +29,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::append_stream::merge_commits;
+use super::append_link::AppendLink;
+use super::append_stream::{merge_commits, pace_commits};
 use super::contact::Contact;
 use super::heartbeat::{Answer, HEARTBEAT_TIMEOUT, Heartbeats};
 use super::runtime::MESSAGE_TIMEOUT;
@@ -84,6 +85,7 @@ pub struct Peer {
     target: u64,
     client: Option<RaftClient<Channel>>,
     address: String,
+    appends: AppendLink,
     /// The unanswered heartbeats, if this connection is for heartbeats.
     heartbeats: Option<Heartbeats>,
 }
@@ -97,7 +99,14 @@ impl RaftNetworkFactory<Types> for Network {
                 .max_decoding_message_size(MESSAGE_LIMIT)
                 .max_encoding_message_size(MESSAGE_LIMIT)
         });
-        Peer { network: self.clone(), target, client, address: node.addr.clone(), heartbeats: None }
+        Peer {
+            network: self.clone(),
+            target,
+            client,
+            address: node.addr.clone(),
+            appends: AppendLink::default(),
+            heartbeats: None,
+        }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> Peer {
@@ -182,11 +191,11 @@ impl Peer {
         })
     }
 
-    /// Sends one message and waits for its answer, for at most the `limit` for a message of its length.
+    /// Sends one message and waits for its answer, for at most `limit`.
     async fn call<R: DeserializeOwned, F, Fut>(
         &self,
         message: &impl Serialize,
-        limit: impl FnOnce(usize) -> Duration,
+        limit: Duration,
         method: F,
     ) -> Result<R, RPCError<Types>>
     where
@@ -194,7 +203,6 @@ impl Peer {
         Fut: Future<Output = Result<tonic::Response<RaftBytes>, Status>>,
     {
         let message = self.envelope(message)?;
-        let limit = limit(message.payload.len());
         let sent = method(self.client()?, message);
         answer(sent, limit, &self.network.contact, self.target).await
     }
@@ -227,7 +235,7 @@ impl Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         let send = |mut client: RaftClient<Channel>, bytes| async move { client.vote(bytes).await };
-        self.call(&(pre_vote, request), |_| vote_limit(&option), send).await
+        self.call(&(pre_vote, request), vote_limit(&option), send).await
     }
 }
 
@@ -239,21 +247,22 @@ impl RaftNetworkV2<Types> for Peer {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let send = |mut client: RaftClient<Channel>, bytes| async move { client.append_entries(bytes).await };
         if self.heartbeats.is_some() {
             let send = self.heartbeat(&request)?;
             if let Some(heartbeats) = &mut self.heartbeats {
                 return heartbeats.send(send).await;
             }
         }
-        self.call(&request, append_limit, send).await
+        let (client, message) = (self.client()?, self.envelope(&request)?);
+        let limit = append_limit(message.payload.len());
+        answer(self.appends.send(client, message), limit, &self.network.contact, self.target).await
     }
 
     fn stream_append<'s, S>(&'s mut self, requests: S, option: RPCOption) -> AppendResults<'s>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        stream_append_sequential(self, merge_commits(requests), option)
+        stream_append_sequential(self, pace_commits(merge_commits(requests)), option)
     }
 
     async fn vote(
@@ -322,7 +331,7 @@ impl RaftNetworkV2<Types> for Peer {
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
         let send =
             |mut client: RaftClient<Channel>, bytes| async move { client.transfer_leader(bytes).await };
-        self.call(&request, |_| vote_limit(&option), send).await
+        self.call(&request, vote_limit(&option), send).await
     }
 }
 

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use cairn_proto::control::raft_server::Raft as RaftRpc;
 use cairn_proto::control::{RaftBytes, SnapshotPart};
+use futures::stream::{BoxStream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::RaftHandle;
@@ -22,18 +24,14 @@ use crate::repeated_log::RepeatedLog;
 pub struct RaftService {
     node_state: Arc<NodeState>,
     receiver: SnapshotReceiver,
+    /// Becomes true when the namenode stops: streams end then.
+    closing: watch::Receiver<bool>,
 }
 
 impl RaftService {
     /// Creates the service of a namenode.
-    pub fn new(node_state: Arc<NodeState>) -> RaftService {
-        RaftService { node_state, receiver: SnapshotReceiver::default() }
-    }
-
-    /// Returns the group that a message is for. A namenode whose disk was wiped must not answer under its
-    /// earlier id, and a member of one cluster not for another cluster.
-    fn group(&self, head: &RaftBytes) -> Result<RaftHandle, Status> {
-        self.node_state.group_for(head)
+    pub fn new(node_state: Arc<NodeState>, closing: watch::Receiver<bool>) -> RaftService {
+        RaftService { node_state, receiver: SnapshotReceiver::default(), closing }
     }
 
     /// Rejects callers that may not act as a namenode.
@@ -51,16 +49,28 @@ impl RaftService {
         Ok(pass)
     }
 
-    /// Accepts a message from a member and marks its connection as trusted: it is not closed at the limit.
+    /// Accepts a message from a member.
     fn admit(&self, request: Request<RaftBytes>) -> Result<(RaftBytes, RaftHandle), Status> {
         let pass = RaftService::check(&request)?;
         let message = request.into_inner();
-        let group = self.group(&message)?;
-        if let Some(pass) = pass {
-            pass.trust();
-        }
+        let group = group_for(&self.node_state, &message, pass.as_ref())?;
         Ok((message, group))
     }
+}
+
+/// Returns the group that a message is for, and marks its connection as trusted: it is not closed at the limit.
+/// A namenode whose disk was wiped must not answer under its earlier id, and a member of one cluster not for
+/// another cluster.
+fn group_for(
+    node_state: &NodeState,
+    message: &RaftBytes,
+    connection: Option<&ConnectionHandle>,
+) -> Result<RaftHandle, Status> {
+    let group = node_state.group_for(message)?;
+    if let Some(connection) = connection {
+        connection.trust();
+    }
+    Ok(group)
 }
 
 fn read<T: DeserializeOwned>(message: &RaftBytes) -> Result<T, Status> {
@@ -72,6 +82,15 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 }
 
 impl RaftHandle {
+    async fn append(&self, message: &RaftBytes) -> Result<Response<RaftBytes>, Status> {
+        let entries: AppendEntriesRequest<Types> = read(message)?;
+        let answer = self.raft.append_entries(entries).await.map_err(stopped)?;
+        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
+            self.contact.record_leader();
+        }
+        self.reply(message, &answer)
+    }
+
     fn reply(&self, to: &RaftBytes, message: &impl Serialize) -> Result<Response<RaftBytes>, Status> {
         let payload = encode(message).map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(RaftBytes {
@@ -87,12 +106,28 @@ impl RaftHandle {
 impl RaftRpc for RaftService {
     async fn append_entries(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {
         let (message, group) = self.admit(request)?;
-        let entries: AppendEntriesRequest<Types> = read(&message)?;
-        let answer = group.raft.append_entries(entries).await.map_err(stopped)?;
-        if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-            group.contact.record_leader();
-        }
-        group.reply(&message, &answer)
+        group.append(&message).await
+    }
+
+    type StreamEntriesStream = BoxStream<'static, Result<RaftBytes, Status>>;
+
+    async fn stream_entries(
+        &self,
+        request: Request<Streaming<RaftBytes>>,
+    ) -> Result<Response<Self::StreamEntriesStream>, Status> {
+        let pass = RaftService::check(&request)?;
+        let (node_state, mut closing) = (Arc::clone(&self.node_state), self.closing.clone());
+        // An error means that the namenode is gone altogether.
+        let closed = async move { drop(closing.wait_for(|&closing| closing).await) };
+        let answers = request.into_inner().take_until(closed).then(move |message| {
+            let admitted =
+                message.and_then(|message| Ok((group_for(&node_state, &message, pass.as_ref())?, message)));
+            async move {
+                let (group, message) = admitted?;
+                group.append(&message).await.map(Response::into_inner)
+            }
+        });
+        Ok(Response::new(answers.boxed()))
     }
 
     async fn vote(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {
@@ -113,7 +148,7 @@ impl RaftRpc for RaftService {
         let mut parts = request.into_inner();
         let first = snapshot_receive::next(&mut parts).await?.and_then(|part| part.head);
         let head = first.ok_or_else(|| Status::invalid_argument("a snapshot starts with its description"))?;
-        let group = self.group(&head)?;
+        let group = self.node_state.group_for(&head)?;
         let (vote, meta): (Vote, SnapshotMeta) = read(&head)?;
         let _turn = self.receiver.begin()?;
         group.contact.record_leader();
