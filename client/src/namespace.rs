@@ -1,7 +1,7 @@
 //! The typed operations on the namespace: each one query or one mutation.
 
 use bytes::Bytes;
-use cairn_proto::limits::{MAX_LAYOUT_PAGE, SETTINGS, SNAPSHOT_RENAMES};
+use cairn_proto::limits::{FILE_DISCARDS, MAX_LAYOUT_PAGE, SETTINGS, SNAPSHOT_RENAMES};
 use cairn_proto::{ErrorCode, Result, fs};
 use fs::answer::Result as Answered;
 use fs::mutation::Op as Mutate;
@@ -284,7 +284,18 @@ impl Cluster {
 
     /// Moves a file, or a directory with all its content, into the trash. `NotSupported`: the trash is off.
     pub async fn discard(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<fs::TrashItem> {
-        let ask = fs::MoveToTrash { at: Some(at) };
+        let ask = fs::MoveToTrash { at: Some(at), no_directory: false };
+        expect!(self.mutate(cred, Mutate::MoveToTrash(ask)).await?, Outcome::Trash, "discard")
+    }
+
+    /// As [`Cluster::discard`], but a directory stays, with the error `IsDirectory`.
+    pub async fn discard_file(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<fs::TrashItem> {
+        if !self.client().channel.supports_now(FILE_DISCARDS).await
+            && self.stat(cred, at.clone(), false).await?.kind() == fs::FileKind::Directory
+        {
+            return Err(ErrorCode::IsDirectory.because(cairn_proto::path::shown(&at.path)));
+        }
+        let ask = fs::MoveToTrash { at: Some(at), no_directory: true };
         expect!(self.mutate(cred, Mutate::MoveToTrash(ask)).await?, Outcome::Trash, "discard")
     }
 

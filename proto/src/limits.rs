@@ -68,8 +68,9 @@ pub const MAX_OPEN_FILES: usize = 1 << 20;
 /// operations that set and remove extended attributes. 2: files that are open without a log entry. 3: delegation of
 /// existing directories. 4: block sizes of files. 5: locks that guard the writers of files, calls that are repeated in
 /// another session, and snapshots that get another name. 6: events, settings of the running cluster, and shared chunks
-/// that lose replicas. 7: commit records, and erasure coding. 8: transactions.
-pub const FEATURE_LEVEL: u32 = 8;
+/// that lose replicas. 7: commit records, and erasure coding. 8: transactions. 9: a new file in the place of another, and
+/// moves to the trash that refuse a directory.
+pub const FEATURE_LEVEL: u32 = 9;
 /// Feature level from which on extended attributes can be changed by delegated operations; see
 /// [`FEATURE_LEVEL`].
 pub const XATTR_OPS: u32 = 1;
@@ -103,6 +104,10 @@ pub const CODINGS: u32 = 7;
 /// Feature level from which on mutations can be applied together, and queries return extended attributes with others; see
 /// [`FEATURE_LEVEL`].
 pub const TRANSACTIONS: u32 = 8;
+/// Feature level from which on a create can replace a file; see [`FEATURE_LEVEL`].
+pub const REPLACING_CREATES: u32 = 9;
+/// Feature level from which on a move to the trash can refuse a directory; see [`FEATURE_LEVEL`].
+pub const FILE_DISCARDS: u32 = 9;
 
 /// Maximum size of a commit record's operation, in bytes.
 pub const MAX_COMMIT_RECORD: usize = 1024;

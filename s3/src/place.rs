@@ -4,7 +4,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
-    CloneRange, CreateFile, ExpectedInode, Rename, RenameMode, SetAttr, SetXattr, Unlink, clone_range,
+    CloneRange, CreateFile, ExpectedInode, NodeRef, Rename, RenameMode, SetAttr, SetXattr, Unlink,
+    clone_range,
 };
 use cairn_proto::{Error, ErrorCode};
 use s3s::dto::ETagCondition;
@@ -82,11 +83,13 @@ async fn try_place(
 ) -> S3Result<ObjectRecord> {
     record.mtime_ns = now_ns();
     let mut by_rename = false;
+    // The name under which the file is created, if that is not its key. It is gone when the step is done.
+    let mut temporary = None;
     for _ in 0..MAX_ATTEMPTS {
         let expected = expected(gateway, caller, to, condition).await?;
         let mut ops = match content {
             Content::Staged(file) if by_rename => renamed(&file.path, &record, to, condition),
-            content => copied(gateway, caller, content, &record, to, condition)
+            content => copied(gateway, caller, content, &record, (to, temporary.as_ref()), condition)
                 .await
                 .map_err(|error| of_cluster(&error))?,
         };
@@ -95,6 +98,10 @@ async fn try_place(
             Ok(_) => return Ok(record),
             Err(error) => match (error.code, condition) {
                 (ErrorCode::Exists, Condition::Absent) => return Err(precondition_failed()),
+                // A rename replaces more than a create: symbolic links, and files that the user may not write.
+                (ErrorCode::Exists, _) if temporary.is_none() => {
+                    temporary = Some(node(&to.beside(&format!(".{:032x}", rand::random::<u128>()))));
+                }
                 // The object has changed since it was compared.
                 (ErrorCode::Stale, Condition::Matches(_)) => {}
                 (ErrorCode::TooLarge, _) if matches!(content, Content::Staged(_)) && !by_rename => {
@@ -136,11 +143,10 @@ async fn copied(
     caller: &Caller,
     content: &Content,
     record: &ObjectRecord,
-    to: &ObjectPath,
+    (to, temporary): (&ObjectPath, Option<&NodeRef>),
     condition: &Condition,
 ) -> Result<Vec<Op>, Error> {
-    // Nobody sees this name: it is gone when the step is done.
-    let new = node(&to.beside(&format!(".{:032x}", rand::random::<u128>())));
+    let new = temporary.cloned().unwrap_or_else(|| to.node());
     let create = CreateFile {
         at: Some(new.clone()),
         mode: MODE,
@@ -148,6 +154,7 @@ async fn copied(
         uid: caller.cred.uid,
         gid: caller.cred.gid,
         exclusive: true,
+        replace: *condition != Condition::Absent,
         ..CreateFile::default()
     };
     let mtime_ns = Some(record.mtime_ns);
@@ -171,8 +178,9 @@ async fn copied(
         value: record.encode().into(),
         ..SetXattr::default()
     };
-    let rename = Rename { from: Some(new), to: Some(to.node()), mode: mode(condition).into() };
-    Ok([filled, Op::SetXattr(set), Op::Rename(rename)].into_iter().chain(staged).collect())
+    let rename = temporary
+        .map(|_| Op::Rename(Rename { from: Some(new), to: Some(to.node()), mode: mode(condition).into() }));
+    Ok([filled, Op::SetXattr(set)].into_iter().chain(rename).chain(staged).collect())
 }
 
 /// Returns the changes that move a staged file to its key: one with too many extents to share them in one step.

@@ -24,22 +24,18 @@ pub async fn delete(gateway: &Gateway, caller: &Caller, request: &DeleteRequest)
     if at.path.is_empty() {
         return refuse_root(caller, request.recursive);
     }
-    let has_trash = removal::has_trash(cluster).await.map_err(|error| Exception::at(path, error))?;
-    let deleted = if request.recursive || has_trash {
+    let deleted = if request.recursive {
         match cluster.stat(cred, at.clone(), false).await {
             Ok(attr) if snapshot::is_inside(attr.inode) => Err(ErrorCode::ReadOnly.into()),
-            Ok(attr) if attr.kind() == FileKind::Directory && request.recursive => {
-                delete_tree(gateway, caller, path, attr).await?
-            }
             Ok(attr) if attr.kind() == FileKind::Directory => {
-                cluster.once(call, cluster.rmdir(cred, at)).await
+                delete_tree(gateway, caller, path, attr).await?
             }
             Ok(_) => removal::remove_file(cluster, caller, at).await,
             Err(error) => Err(error),
         }
     } else {
         // Most of what is deleted this way are files: one mutation is enough for them.
-        match cluster.once(call, cluster.unlink(cred, at.clone())).await {
+        match removal::remove_file(cluster, caller, at.clone()).await {
             Err(error) if error.code == ErrorCode::IsDirectory => {
                 cluster.once(call, cluster.rmdir(cred, at)).await
             }

@@ -9,7 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use cairn_client::Cluster;
 use cairn_proto::fs::{
-    Attr, Cred, DirectoryEntry, FileKind, ListTrash, Mkdir, NodeRef, Rename, RenameMode, answer, query,
+    Attr, Cred, DirectoryEntry, FileKind, ListTrash, Mkdir, NodeRef, Rename, RenameMode, TrashItem, answer,
+    query,
 };
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
 use futures::{StreamExt, stream};
@@ -48,7 +49,7 @@ fn known() -> MutexGuard<'static, Known> {
 }
 
 /// Whether the cluster's trash is on, as of a few seconds ago.
-pub async fn has_trash(cluster: &Cluster) -> Result<bool> {
+async fn has_trash(cluster: &Cluster) -> Result<bool> {
     let known_state = known().trash;
     if let Some((checked, is_on)) = known_state
         && checked.elapsed() < TRASH_CHECK_INTERVAL
@@ -65,9 +66,9 @@ pub async fn has_trash(cluster: &Cluster) -> Result<bool> {
     Ok(is_on)
 }
 
-/// Removes a name that is not a directory.
+/// Removes a name that is not a directory; that of a directory fails with `IsDirectory`.
 pub async fn remove_file(cluster: &Cluster, caller: &Caller, at: NodeRef) -> Result<()> {
-    if discard(cluster, caller, &at).await? {
+    if discard(cluster, caller, cluster.discard_file(&caller.cred, at.clone())).await? {
         return Ok(());
     }
     cluster.once(caller.call, cluster.unlink(&caller.cred, at)).await
@@ -75,7 +76,7 @@ pub async fn remove_file(cluster: &Cluster, caller: &Caller, at: NodeRef) -> Res
 
 /// Removes a directory with all that is in it, in one step for all who look.
 pub async fn remove_tree(cluster: &Cluster, caller: &Caller, at: NodeRef) -> Result<()> {
-    if discard(cluster, caller, &at).await? {
+    if discard(cluster, caller, cluster.discard(&caller.cred, at.clone())).await? {
         return Ok(());
     }
     let moved = match hide(cluster, caller, &at).await {
@@ -92,12 +93,16 @@ pub async fn remove_tree(cluster: &Cluster, caller: &Caller, at: NodeRef) -> Res
     Ok(())
 }
 
-/// Moves a name into the trash. Returns false if that is off.
-async fn discard(cluster: &Cluster, caller: &Caller, at: &NodeRef) -> Result<bool> {
+/// Runs a move into the trash. Returns false if that is off.
+async fn discard(
+    cluster: &Cluster,
+    caller: &Caller,
+    to_trash: impl Future<Output = Result<TrashItem>>,
+) -> Result<bool> {
     if !has_trash(cluster).await? {
         return Ok(false);
     }
-    match cluster.once(caller.call, cluster.discard(&caller.cred, at.clone())).await {
+    match cluster.once(caller.call, to_trash).await {
         Ok(_) => Ok(true),
         // The trash was switched off since, or the name lies in it.
         Err(error) if matches!(error.code, ErrorCode::NotSupported | ErrorCode::Invalid) => Ok(false),

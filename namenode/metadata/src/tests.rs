@@ -11,6 +11,7 @@ mod model;
 mod namespace;
 mod quota;
 mod ranges;
+mod replacing;
 mod sessions;
 mod settings;
 mod snapshot;
@@ -107,6 +108,10 @@ impl TestCluster {
 
     fn leader(&mut self, op: Op) -> Result<outcome::Result, Error> {
         opened(self.submit(0, 0, 0, op))
+    }
+
+    fn upgrade(&mut self, level: u32) {
+        self.leader(Op::RaiseFeatureLevel(cairn_proto::fs::RaiseFeatureLevel { level })).unwrap();
     }
 
     fn run(&mut self, op: Op) -> Result<outcome::Result, Error> {

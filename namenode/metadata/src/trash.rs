@@ -11,6 +11,7 @@ use cairn_proto::fs::{
     Cred, FileKind, ListTrash, Mkdir, MoveToTrash, NodeRef, RestoreFromTrash, SetTrash, TrashItem, TrashList,
     TrashPurged, answer, outcome,
 };
+use cairn_proto::limits::FILE_DISCARDS;
 use cairn_proto::store::{Dentry, Trash};
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
@@ -66,6 +67,9 @@ pub(crate) fn discard(batch: &mut Batch, cred: &Cred, request: &MoveToTrash) -> 
     let moved = existing(batch, &from)?;
     require_remove(cred, &from.parent.inode, &moved.inode)?;
     if moved.inode.kind() == FileKind::Directory {
+        if request.no_directory && batch.meta.feature_level >= FILE_DISCARDS {
+            return Err(ErrorCode::IsDirectory.because(path::shown(&from.name)).into());
+        }
         require(cred, &moved.inode, WRITE, &path::shown(&from.name))?;
     }
     let was = join(dir_usage::path_of(batch, from.parent.id)?, &from.name);

@@ -36,6 +36,12 @@ fn a_key_has_the_rights_of_its_user() {
         let shown = &shown[0];
         assert_eq!((&shown["uid"], &shown["gid"]), (&7000.into(), &7100.into()), "{shown}");
     }
+    // The directory decides who replaces an object, whatever the mode of its file.
+    root.put("/shared/of-root", b"old");
+    assert_eq!(bob.send("PUT", "/shared/of-root", &[], b"x").error(), denied);
+    anna.put("/shared/of-root", b"new");
+    assert_eq!(root.get("/shared/of-root").text(), "new");
+    assert_eq!(root.get("/shared?list-type=2").ok().all("Key"), ["large", "of-root", "small"]);
 }
 
 #[test]

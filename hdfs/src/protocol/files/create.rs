@@ -50,9 +50,7 @@ pub async fn create(gateway: &Gateway, caller: &Caller, request: &CreateRequest)
         Ok(created) => created,
         Err(error) if error.code == ErrorCode::Exists => {
             let existing = check_existing(gateway, caller, request).await?;
-            let created = replace(gateway, ask.clone(), src).await?;
-            gateway.writers.end_replaced(existing.inode);
-            created
+            Created { replaced: existing.inode, ..replace(gateway, ask.clone(), src).await? }
         }
         Err(error) if error.code == ErrorCode::NotFound => {
             let message = format!("Parent directory doesn't exist: {}", paths::parent(src));
@@ -60,6 +58,7 @@ pub async fn create(gateway: &Gateway, caller: &Caller, request: &CreateRequest)
         }
         Err(error) => return Err(permission::refusal(gateway, caller, src, error, &Required::CREATE).await),
     };
+    gateway.writers.end_replaced(created.replaced);
     let file = created.attr;
     let file =
         file.ok_or_else(|| Exception::io(format!("{src}: the file was created without attributes")))?;
@@ -79,6 +78,7 @@ fn file_to_create(caller: &Caller, request: &CreateRequest, at: NodeRef) -> Crea
         uid: caller.cred.uid,
         gid: caller.cred.gid,
         exclusive: true,
+        replace: request.create_flag & OVERWRITE != 0,
         replication: request.replication,
         block_size: request.block_size,
         lock_owner: lock_owner(&request.client_name),
@@ -114,7 +114,8 @@ async fn check_existing(gateway: &Gateway, caller: &Caller, request: &CreateRequ
 }
 
 /// Puts a new, empty file in the place of an existing one, in one step for all readers. Since it is another inode, a
-/// present writer of the old file cannot write into the new one.
+/// present writer of the old file cannot write into the new one. For the cases that `CreateFile::replace` leaves out,
+/// such as a directory that the user may not write.
 async fn replace(gateway: &Gateway, ask: CreateFile, path: &str) -> Result<Created> {
     let root = Cred::default();
     let name = format!(".{:016x}.new", rand::random::<u64>());

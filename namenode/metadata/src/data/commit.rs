@@ -96,7 +96,7 @@ pub(crate) fn written(
 fn target(batch: &mut Batch, cred: &Cred, session: u64, request: &FileCommit) -> ApplyResult<(u64, Inode)> {
     match &request.target {
         Some(file_commit::Target::Create(create)) => {
-            let (id, _) = create::find_or_create(batch, cred, session, create)?;
+            let id = create::find_or_create(batch, cred, session, create)?.id;
             Ok((id, batch.inode(id)?))
         }
         Some(file_commit::Target::Inode(id)) => {

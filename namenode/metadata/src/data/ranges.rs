@@ -97,7 +97,7 @@ fn target(batch: &mut Batch, cred: &Cred, session: u64, request: &CloneRange) ->
     match &request.target {
         Some(clone_range::Target::Inode(id)) => Ok((*id, content_of(batch, cred, *id, WRITE)?)),
         Some(clone_range::Target::Create(create)) => {
-            let (id, _) = create::find_or_create(batch, cred, session, create)?;
+            let id = create::find_or_create(batch, cred, session, create)?.id;
             Ok((id, batch.inode(id)?))
         }
         None => Err(ErrorCode::Malformed.because("a clone names no file").into()),

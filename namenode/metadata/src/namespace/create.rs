@@ -1,18 +1,18 @@
 //! Making files, directories, links and special files.
 
 use cairn_proto::fs::{Attr, CreateFile, Created, Cred, FileKind, Mkdir, Mknod, NodeRef, Symlink, outcome};
-use cairn_proto::limits::{BLOCK_SIZES, MAX_PATH, MAX_REPLICATION, WRITER_LOCKS};
+use cairn_proto::limits::{BLOCK_SIZES, MAX_PATH, MAX_REPLICATION, REPLACING_CREATES, WRITER_LOCKS};
 use cairn_proto::store::Inode;
 use cairn_proto::{ErrorCode, path};
 
 use crate::accounting::usage;
 use crate::data::extents;
 use crate::error::ApplyResult;
-use crate::namespace::entry::add_entry;
+use crate::namespace::entry::{add_entry, remove_entry};
 use crate::namespace::inode::child;
-use crate::namespace::permission::{self, WRITE, require, require_add};
+use crate::namespace::permission::{self, WRITE, require, require_add, require_remove};
 use crate::namespace::resolve::{EntryRef, node_ref, resolve, resolve_place};
-use crate::namespace::{acl, open};
+use crate::namespace::{acl, link, open};
 use crate::records::{self, InodeRef};
 use crate::sessions::{delegation, lock};
 use crate::txn::batch::Batch;
@@ -31,29 +31,45 @@ pub(crate) fn create(
     session: u64,
     request: &CreateFile,
 ) -> ApplyResult<outcome::Result> {
-    let (id, existed) = find_or_create(batch, cred, session, request)?;
+    let FoundOrCreated { id, existed, replaced } = find_or_create(batch, cred, session, request)?;
     let takes_lock = !existed && request.lock_owner != 0 && batch.meta.feature_level >= WRITER_LOCKS;
     if takes_lock {
         lock::lock_new(batch, session, id, request.lock_owner)?;
     }
     let attr = records::attr(id, &batch.inode(id)?);
     let lock_session = if takes_lock { session } else { 0 };
-    Ok(outcome::Result::Created(Created { attr: Some(attr), existed, lock_session }))
+    Ok(outcome::Result::Created(Created { attr: Some(attr), existed, lock_session, replaced }))
 }
 
-/// Creates the file that `request` names, or finds it (and truncates it if requested). Returns whether it
-/// existed before.
+/// The file that has the name of a [`CreateFile`].
+pub(crate) struct FoundOrCreated {
+    pub id: u64,
+    pub existed: bool,
+    /// The inode that has lost the name; 0: none has.
+    pub replaced: u64,
+}
+
+/// Creates the file that `request` names, or finds it (and truncates it if requested).
 pub(crate) fn find_or_create(
     batch: &mut Batch,
     cred: &Cred,
     session: u64,
     request: &CreateFile,
-) -> ApplyResult<(u64, bool)> {
+) -> ApplyResult<FoundOrCreated> {
     if request.replication > MAX_REPLICATION {
         return Err(ErrorCode::Invalid.because(format!("replication {}", request.replication)).into());
     }
-    let place = resolve_place(batch, cred, &request.at)?;
-    let (id, existed) = match child(batch, place.parent.id, &place.name)? {
+    let mut place = resolve_place(batch, cred, &request.at)?;
+    let mut found = child(batch, place.parent.id, &place.name)?;
+    let replaces = request.exclusive && request.replace && batch.meta.feature_level >= REPLACING_CREATES;
+    let mut replaced = 0;
+    if let Some(mut old) = found.take_if(|old| replaces && may_replace(cred, &place.parent.inode, &old.inode))
+    {
+        replaced = old.id;
+        remove_entry(batch, &mut place.parent, &place.name, &mut old)?;
+        link::drop_link(batch, old)?;
+    }
+    let (id, existed) = match found {
         Some(found) => (found_file(batch, cred, request, found)?, true),
         None => {
             let (replication, coding) = match request.replication {
@@ -72,7 +88,14 @@ pub(crate) fn find_or_create(
     if request.open {
         open::open(batch, session, id)?;
     }
-    Ok((id, existed))
+    Ok(FoundOrCreated { id, existed, replaced })
+}
+
+/// HDFS asks for the permission to write the file, POSIX for that to remove it. A user with both meets either rule.
+fn may_replace(cred: &Cred, directory: &Inode, file: &Inode) -> bool {
+    file.kind() == FileKind::File
+        && require(cred, file, WRITE, "").is_ok()
+        && require_remove(cred, directory, file).is_ok()
 }
 
 fn found_file(batch: &mut Batch, cred: &Cred, request: &CreateFile, found: InodeRef) -> ApplyResult<u64> {

@@ -365,7 +365,10 @@ fn take(cluster: &mut TestCluster, model: &mut Model, tail: &mut (u64, u64), ste
                 let item = model.trash_item(cluster.next_inode(), path);
                 assert!(model.rename(path, &item));
             }
-            (cluster.run(Op::MoveToTrash(MoveToTrash { at: at(path) })).is_ok(), expected)
+            (
+                cluster.run(Op::MoveToTrash(MoveToTrash { at: at(path), no_directory: false })).is_ok(),
+                expected,
+            )
         }
         Step::Restore(which) => {
             let Some((item, name, was)) = item_of(cluster, *which) else { return };

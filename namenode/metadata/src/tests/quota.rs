@@ -195,7 +195,7 @@ fn taking_a_name_away_is_never_refused() {
     cluster.assert_sound();
     let mut cluster = shared();
     cluster.run(Op::SetTrash(SetTrash { keep_ns: 1 << 60 })).unwrap();
-    cluster.run(Op::MoveToTrash(MoveToTrash { at: at("a") })).unwrap();
+    cluster.run(Op::MoveToTrash(MoveToTrash { at: at("a"), no_directory: false })).unwrap();
     let item = cluster.trash(false).unwrap().items[0].item;
     cluster.run(Op::PurgeTrash(PurgeTrash { item })).unwrap();
     assert_eq!(cluster.counts("b"), (1, 50));

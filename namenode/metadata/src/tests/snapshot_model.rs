@@ -324,7 +324,9 @@ impl State {
                     }
                 }
             }
-            Step::Discard(path) => _ = cluster.run(Op::MoveToTrash(MoveToTrash { at: at(path) })),
+            Step::Discard(path) => {
+                _ = cluster.run(Op::MoveToTrash(MoveToTrash { at: at(path), no_directory: false }))
+            }
             Step::Restore(which) => {
                 if let Some(item) = cluster.trash(false).unwrap().items.get(*which).map(|item| item.item) {
                     _ = cluster.run(Op::RestoreFromTrash(RestoreFromTrash {

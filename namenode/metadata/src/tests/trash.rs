@@ -23,7 +23,7 @@ impl TestCluster {
     }
 
     fn discard(&mut self, path: &str) -> Result<TrashItem, Error> {
-        match self.run(Op::MoveToTrash(MoveToTrash { at: at(path) }))? {
+        match self.run(Op::MoveToTrash(MoveToTrash { at: at(path), no_directory: false }))? {
             outcome::Result::Trash(item) => Ok(item),
             other => panic!("{other:?}"),
         }
@@ -260,4 +260,18 @@ fn trash_purge_spares_items_of_a_renamed_trash_directory() {
     assert_eq!(cluster.due(), None);
     assert!(cluster.stat(&format!("rescued/{item}/a")).is_ok());
     cluster.assert_sound();
+}
+
+#[test]
+fn a_move_of_a_file_refuses_a_directory_from_its_feature_level_on() {
+    let mut cluster = TestCluster::keeping();
+    let discard = |path| Op::MoveToTrash(MoveToTrash { at: at(path), no_directory: true });
+    cluster.mkdir("d").unwrap();
+    cluster.run(discard("d")).expect("as on namenodes that do not know the field");
+    cluster.upgrade(cairn_proto::limits::FILE_DISCARDS);
+    cluster.mkdir("d").unwrap();
+    cluster.create("d/f").unwrap();
+    assert_eq!(cluster.run(discard("d")).unwrap_err().code, ErrorCode::IsDirectory);
+    cluster.run(discard("d/f")).unwrap();
+    assert_eq!(cluster.trash(false).unwrap().items.len(), 2);
 }

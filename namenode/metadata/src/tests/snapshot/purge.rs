@@ -11,7 +11,7 @@ fn snapshots_go_from_the_trash_in_steps() {
     for number in 0..1500 {
         cluster.snapshot("a/b", &format!("{}", number * 7919 % 1500)).unwrap();
     }
-    cluster.run(Op::MoveToTrash(MoveToTrash { at: at("a") })).unwrap();
+    cluster.run(Op::MoveToTrash(MoveToTrash { at: at("a"), no_directory: false })).unwrap();
     let item = cluster.trash(false).unwrap().items[0].item;
     let purge = cairn_proto::fs::PurgeTrash { item };
     let left = |cluster: &TestCluster| cluster.view(|view| crate::meta(view).unwrap().unwrap().snapshots);

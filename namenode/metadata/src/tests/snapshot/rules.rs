@@ -76,14 +76,17 @@ fn a_directory_with_snapshots_stays_where_it_is() {
     let refused = cluster.run(Op::Rmdir(Rmdir { at: at("up/d") })).unwrap_err();
     assert!(refused.code == ErrorCode::Busy && refused.detail.contains("cairn snapshot"), "{refused}");
     assert_eq!(code(cluster.moved("up/d", "up/e")), ErrorCode::Busy);
-    assert_eq!(code(cluster.run(Op::MoveToTrash(MoveToTrash { at: at("up/d") }))), ErrorCode::Busy);
+    assert_eq!(
+        code(cluster.run(Op::MoveToTrash(MoveToTrash { at: at("up/d"), no_directory: false }))),
+        ErrorCode::Busy
+    );
     cluster.mkdir("up/f").unwrap();
     assert_eq!(code(cluster.moved("up/f", "up/d")), ErrorCode::Busy);
     // The snapshot moves with a directory above it.
     cluster.moved("up", "moved").unwrap();
     assert_eq!(cluster.names_in("moved/d/.snapshot"), ["s"]);
     // A directory above it can go to the trash, and is purged from there with the snapshot.
-    cluster.run(Op::MoveToTrash(MoveToTrash { at: at("moved") })).unwrap();
+    cluster.run(Op::MoveToTrash(MoveToTrash { at: at("moved"), no_directory: false })).unwrap();
     let item = cluster.trash(false).unwrap().items.remove(0).item;
     cluster.run(Op::PurgeTrash(cairn_proto::fs::PurgeTrash { item })).unwrap();
     cluster.purge_snapshots();
