@@ -8,11 +8,13 @@ use cairn_gateway::port::{bind, listen, load_certificate};
 use cairn_gateway::watch::ClusterWatch;
 use cairn_ops::http::StatusSource;
 use cairn_proto::Result;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::blocks::Blocks;
 use crate::config::Config;
 use crate::metrics::{Metrics, Port};
+use crate::open_files::OpenFiles;
 use crate::users::Users;
 use crate::writers::Writers;
 use crate::{data, rpc, webhdfs};
@@ -32,6 +34,8 @@ pub struct Gateway {
     pub blocks: Blocks,
     /// Files that are being written through this gateway.
     pub writers: Writers,
+    /// Files that are being read.
+    pub open_files: OpenFiles,
     /// Counters.
     pub metrics: Metrics,
     /// Turns true when the gateway begins to stop.
@@ -41,7 +45,16 @@ pub struct Gateway {
 }
 
 /// Runs a gateway until `shutdown` turns true. `client` is the configuration for its connection to the cluster.
-pub async fn run(
+pub fn run(
+    config: Config,
+    client: cairn_client::Config,
+    shutdown: watch::Receiver<bool>,
+) -> BoxFuture<'static, Result<()>> {
+    // Boxed, so that the servers are compiled with this crate: see `profile.release` in the workspace's manifest.
+    Box::pin(serve(config, client, shutdown))
+}
+
+async fn serve(
     mut config: Config,
     client: cairn_client::Config,
     shutdown: watch::Receiver<bool>,
@@ -110,6 +123,7 @@ async fn connect(
         users: Users::load(&cluster, &config).await?,
         blocks: Blocks::load(&cluster, &config).await?,
         writers: Writers::default(),
+        open_files: OpenFiles::default(),
         metrics: Metrics::default(),
         cluster,
         config,

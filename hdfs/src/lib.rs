@@ -14,6 +14,7 @@ mod gateway;
 mod md5_of_crcs;
 mod method;
 mod metrics;
+mod open_files;
 mod paths;
 mod protocol;
 mod rpc;

@@ -84,6 +84,9 @@ impl Inode {
         let _in_order = self.committing.lock().await;
         loop {
             while self.commit_some().await? {}
+            if self.state().is_behind_gap() {
+                self.discard();
+            }
             if !self.state().overlay.is_committing() {
                 return Ok(());
             }
@@ -91,7 +94,8 @@ impl Inode {
         }
     }
 
-    /// Makes one commit; false: nothing was left to commit.
+    /// Makes one commit; true: it was full, so more may be left. Bytes that get their place meanwhile do not count: a
+    /// flush would never end beside a task that writes without pause.
     async fn commit_some(self: &Arc<Inode>) -> Result<bool> {
         let Some(commit) = self.start_commit() else { return Ok(false) };
         let outcome = match self.client.persist(&commit.file.extents).await {
@@ -101,13 +105,15 @@ impl Inode {
             }
             Err(error) => Err(error),
         };
-        self.end_commit(commit, outcome).map(|()| true)
+        let is_full = commit.file.extents.len() == MAX_COMMIT_EXTENTS;
+        self.end_commit(commit, outcome).map(|()| is_full)
     }
 
     /// Starts a commit of the bytes that have a place in a chunk; `None`: there are none.
     pub(super) fn start_commit(&self) -> Option<StartedCommit> {
         let mut state = self.state();
-        let (number, extents) = state.overlay.start_commit(MAX_COMMIT_EXTENTS);
+        let until = if state.is_sequential { state.overlay.placed_end(state.attr.size) } else { u64::MAX };
+        let (number, extents) = state.overlay.start_commit(MAX_COMMIT_EXTENTS, until);
         if extents.is_empty() {
             return None;
         }
@@ -187,6 +193,11 @@ pub(super) struct StartedCommit {
 }
 
 impl State {
+    /// Returns true if the writes to a sequential file can never be committed: bytes before them are lost.
+    fn is_behind_gap(&self) -> bool {
+        self.is_sequential && self.overlay.start() > self.attr.size
+    }
+
     /// Returns the commit of some extents of the file.
     pub(super) fn commit_of(&self, inode: u64, extents: Vec<fs::Extent>) -> fs::FileCommit {
         fs::FileCommit {

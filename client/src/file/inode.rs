@@ -41,6 +41,8 @@ pub(super) struct State {
     pub(super) mtime_ns: Option<i64>,
     /// Owner of the lock on which commits depend; 0: none.
     pub(super) lock_owner: u64,
+    /// Commits leave no hole: see [`File::set_sequential`](super::File::set_sequential).
+    pub(super) is_sequential: bool,
     /// Time of the last own write.
     pub(super) written_ns: i64,
     /// The inode is delegated (`crate::delegation`): its attributes are decided here.
@@ -91,6 +93,7 @@ impl Inode {
             in_flight: BTreeMap::new(),
             mtime_ns: None,
             lock_owner: 0,
+            is_sequential: false,
             written_ns: 0,
             delegated: false,
             dirty_since: None,
@@ -155,7 +158,7 @@ impl Inode {
         self.state().overlay.bytes()
     }
 
-    /// Drops uncommitted writes: the file was truncated after them.
+    /// Drops uncommitted writes: the file was truncated after them, or they would leave a hole in a sequential file.
     pub(crate) fn discard(&self) {
         let mut state = self.state();
         let buffered = state.overlay.clear();

@@ -57,6 +57,18 @@ impl File {
         self.inode.guard(lock_owner);
     }
 
+    /// Declares that this client writes the file from front to back. From then on, bytes are committed only with or after
+    /// all bytes before them, so the file's size tells another writer where to resume. A flush drops the bytes behind a
+    /// gap, which a write-back error or a truncation leaves: compare [`File::committed_size`] after it.
+    pub fn set_sequential(&self) {
+        self.inode.state().is_sequential = true;
+    }
+
+    /// Returns the size of the file without this client's uncommitted writes, in bytes.
+    pub fn committed_size(&self) -> u64 {
+        self.inode.state().attr.size
+    }
+
     /// Returns the inode's number.
     pub fn inode(&self) -> u64 {
         self.inode.number()

@@ -98,6 +98,11 @@ impl Overlay {
         })
     }
 
+    /// Returns the start of the first span.
+    pub(crate) fn start(&self) -> u64 {
+        self.spans.first_key_value().map_or(0, |(start, _)| *start)
+    }
+
     /// Returns the end of the last span.
     pub(crate) fn end(&self) -> u64 {
         self.spans.last_key_value().map_or(0, |(start, span)| start + span.length)
@@ -191,11 +196,23 @@ impl Overlay {
         self.remove_job(job, ranges);
     }
 
-    /// Starts a commit of placed spans. Returns its number, and their merged extents, at most `most`.
-    pub(crate) fn start_commit(&mut self, most: usize) -> (u64, Vec<fs::Extent>) {
+    /// Returns the end of the placed spans that follow a file of `size` committed bytes without a gap.
+    pub(crate) fn placed_end(&self, size: u64) -> u64 {
+        let mut end = size;
+        for (&start, span) in &self.spans {
+            if start > end || !matches!(span.content, Content::Placed { .. }) {
+                break;
+            }
+            end = end.max(start + span.length);
+        }
+        end
+    }
+
+    /// Starts a commit of the placed spans before `until`. Returns its number, and their merged extents, at most `most`.
+    pub(crate) fn start_commit(&mut self, most: usize, until: u64) -> (u64, Vec<fs::Extent>) {
         let number = self.last_commit + 1;
         let mut extents: Vec<fs::Extent> = Vec::new();
-        for (&start, span) in &mut self.spans {
+        for (&start, span) in self.spans.range_mut(..until) {
             let Content::Placed { chunk, offset, commit: commit @ 0, hold } = &mut span.content else {
                 continue;
             };
@@ -439,7 +456,7 @@ mod tests {
                 }
                 Step::FinishAppend(..) => {}
                 Step::StartCommit(most) => {
-                    let commit = self.overlay.start_commit(most);
+                    let commit = self.overlay.start_commit(most, u64::MAX);
                     self.committing.extend((!commit.1.is_empty()).then_some(commit));
                 }
                 Step::EndCommit(done) => self.end_commit(done),
@@ -552,7 +569,7 @@ mod tests {
             offset += place.length;
             overlay.placed(job.id, &job.ranges, &[place]);
         }
-        let (_, extents) = overlay.start_commit(100);
+        let (_, extents) = overlay.start_commit(100, u64::MAX);
         assert_eq!(extents, vec![fs::Extent { file_offset: 0, chunk: 9, chunk_offset: 5000, length: 1600 }]);
     }
 }

@@ -16,6 +16,7 @@ mod memory;
 mod recorded_sync;
 mod replicas;
 mod room;
+mod sequential;
 mod write_back_errors;
 
 fn root() -> fs::Cred {

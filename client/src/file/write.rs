@@ -175,6 +175,8 @@ impl Inode {
         }
         let lane = match &state.own_lane {
             Some(own) => Arc::clone(own.lane()),
+            // In one lane, appends that follow each other become one extent.
+            None if state.is_sequential => self.client.lanes.shared_at(class, self.number() as usize),
             None => self.client.lanes.shared(class),
         };
         state.in_flight.extend(jobs.iter().map(|job| (job.id, Arc::clone(&lane))));

@@ -68,7 +68,11 @@ impl LanePools {
 
     /// Returns a shared lane for a small append, in turn.
     pub(crate) fn shared(&self, class: u32) -> Arc<Lane> {
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed);
+        self.shared_at(class, self.turn.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Returns a shared lane: the same one for the same `turn`, once all are started and while there is space.
+    pub(crate) fn shared_at(&self, class: u32, turn: usize) -> Arc<Lane> {
         let mut pools = self.pools();
         let lanes = &mut pools.entry(class).or_default().shared;
         if self.context.full_lately().is_some()

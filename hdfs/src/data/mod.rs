@@ -4,7 +4,6 @@ mod block_checksum;
 mod checksum;
 mod connection;
 mod content;
-mod open_files;
 mod packet;
 mod read;
 mod received;
@@ -21,7 +20,6 @@ use tokio::task::JoinSet;
 use crate::gateway::Gateway;
 use crate::metrics::Port;
 use connection::Connection;
-use open_files::OpenFiles;
 
 /// Delay after a failure to accept a connection: the process may have too many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -33,8 +31,6 @@ const MAX_READ_AHEAD_BYTES: usize = 512 << 20;
 /// State that the connections share.
 struct DataServer {
     gateway: Arc<Gateway>,
-    /// Files that are being read.
-    files: OpenFiles,
     /// Permits for received bytes in memory.
     received: Arc<Semaphore>,
     /// Permits for bytes that are read ahead.
@@ -46,7 +42,6 @@ pub async fn serve(listener: TcpListener, gateway: Arc<Gateway>) {
     let max_connections = gateway.config.max_connections;
     let server = Arc::new(DataServer {
         gateway,
-        files: OpenFiles::default(),
         received: Arc::new(Semaphore::new(MAX_RECEIVED_BYTES)),
         read_ahead: Semaphore::new(MAX_READ_AHEAD_BYTES),
     });

@@ -4,16 +4,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::net::tcp::OwnedWriteHalf;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::DataServer;
 use super::checksum::ChunkChecksum;
 use super::connection::{Connection, Next, SEND_TIMEOUT, within};
 use super::packet::PacketReader;
-use super::received::{Batch, Event, Queue, Received};
+use super::received::{Batch, Event, Pieces, Queue, Received};
 use super::wire::{self, Failure};
 use crate::blocks::Claims;
 use crate::proto::op_write_block::BlockConstructionStage as Stage;
@@ -121,13 +121,14 @@ async fn receive(
             _ => break,
         };
         server.gateway.metrics.written(length as usize);
-        queue.push(Received {
+        let packet = Received {
             seqno: header.seqno,
             offset: claims.start + offset,
             parts,
             sync: header.sync_block(),
             is_last: header.last_packet_in_block,
-        });
+        };
+        queue.push(packet).await;
         if header.last_packet_in_block {
             break;
         }
@@ -138,7 +139,7 @@ async fn receive(
 /// Commits packets and acknowledges them, until the last one of the block.
 async fn store(mut acks: Acks<'_>, queue: &Queue, writer: &Writer) -> Result<(), Failure> {
     loop {
-        let Batch { seqnos, pieces, sync, is_last, permits } = match queue.next().await {
+        let Batch { seqnos, content, sync, is_last } = match queue.next().await {
             Event::Batch(batch) => batch,
             Event::Heartbeat => {
                 acks.send(&[HEARTBEAT], Status::Success).await?;
@@ -150,7 +151,7 @@ async fn store(mut acks: Acks<'_>, queue: &Queue, writer: &Writer) -> Result<(),
                 return Err(Failure::gone(failure.message));
             }
         };
-        let mut commit = pin!(commit(writer, pieces, sync));
+        let mut commit = pin!(commit(writer, content, sync, queue));
         let committed = loop {
             tokio::select! {
                 committed = &mut commit => break committed,
@@ -158,7 +159,6 @@ async fn store(mut acks: Acks<'_>, queue: &Queue, writer: &Writer) -> Result<(),
                 () = sleep(KEEPALIVE_INTERVAL) => acks.send(&[HEARTBEAT], Status::Success).await?,
             }
         };
-        drop(permits);
         if let Err(error) = committed {
             tracing::info!(path = writer.path, %error, "packets not committed; their writer has to send them again");
             let message = error.to_string();
@@ -173,11 +173,35 @@ async fn store(mut acks: Acks<'_>, queue: &Queue, writer: &Writer) -> Result<(),
     }
 }
 
-async fn commit(writer: &Writer, pieces: Vec<(u64, BytesMut)>, sync: bool) -> cairn_proto::Result<()> {
-    for (offset, data) in pieces {
+/// Writes and commits the content of a batch. Meanwhile, it writes the content of later packets ahead.
+async fn commit(writer: &Writer, content: Pieces, sync: bool, queue: &Queue) -> cairn_proto::Result<()> {
+    write(writer, content).await?;
+    let ended = Notify::new();
+    let commit = async {
+        let committed = writer.commit(sync).await;
+        ended.notify_one();
+        committed
+    };
+    // A write is never cancelled: the queue no longer has its content.
+    let write_ahead = async {
+        loop {
+            tokio::select! {
+                biased;
+                () = ended.notified() => return Ok(()),
+                content = queue.next_content() => write(writer, content).await?,
+            }
+        }
+    };
+    let (committed, written) = futures::join!(commit, write_ahead);
+    // A write may have taken the report of an exceeded quota from the commit.
+    written.and(committed)
+}
+
+async fn write(writer: &Writer, content: Pieces) -> cairn_proto::Result<()> {
+    for (offset, data) in content.pieces {
         writer.write(offset, data.freeze()).await?;
     }
-    writer.commit(sync).await
+    Ok(())
 }
 
 /// Sends acknowledgements, each in the name of all datanodes of the pipeline.

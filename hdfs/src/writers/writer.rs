@@ -83,6 +83,8 @@ impl Writer {
         let content = cluster.open(&cred, file);
         // Once the lock has passed to another gateway, nothing more comes from this one.
         content.guard(lease.owner());
+        // A client that resumes sends only the bytes behind the end of the file.
+        content.set_sequential();
         Writer {
             inode: file.inode,
             path,
@@ -160,7 +162,14 @@ impl Writer {
     /// `to_disk`: waits until they are on the disks of all replicas.
     pub async fn commit(&self, to_disk: bool) -> Result<()> {
         self.touch();
-        if to_disk { self.file.sync().await } else { self.file.flush().await }.map(drop)
+        let written = self.length().await;
+        if to_disk { self.file.sync().await } else { self.file.flush().await }?;
+        let committed = self.file.committed_size();
+        if committed < written {
+            let detail = format!("{}: the file ends at {committed} of {written} written bytes", self.path);
+            return Err(ErrorCode::Io.because(detail));
+        }
+        Ok(())
     }
 
     /// Takes the lease of a file that this client has just created. Nobody has written it but this client, or its new

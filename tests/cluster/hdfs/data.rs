@@ -29,13 +29,23 @@ struct Writing {
 
 impl Writing {
     fn create(rpc: &mut RpcClient, src: &str, client: &str, flags: u32) -> Result<Writing, Exception> {
+        Writing::with_blocks_of(BLOCK_SIZE, rpc, src, client, flags)
+    }
+
+    fn with_blocks_of(
+        block_size: u64,
+        rpc: &mut RpcClient,
+        src: &str,
+        client: &str,
+        flags: u32,
+    ) -> Result<Writing, Exception> {
         let request = CreateRequest {
             src: src.into(),
             masked: FsPermission { perm: 0o644 },
             client_name: client.into(),
             create_flag: flags,
             replication: 3,
-            block_size: BLOCK_SIZE,
+            block_size,
             ..CreateRequest::default()
         };
         let created: CreateResponse = rpc.call("create", &request)?;
@@ -252,4 +262,61 @@ fn gateways_agree_on_who_writes_a_file() {
     let first_file = Writing { client: "one".into(), last: Some(block.b.clone()), ..second_file };
     assert_eq!(class(&first_file.renewed(&mut one, &block).unwrap_err()), "LeaseExpiredException");
     assert_eq!(content(&cluster, "/w/f"), [&data[..1500], b"of two"].concat());
+}
+
+#[test]
+fn a_gateway_that_dies_with_packets_under_way_leaves_a_prefix_of_the_file() {
+    const PACKET: usize = 63 << 10;
+    const WINDOW: usize = 80;
+    let (cluster, gateway) = cluster();
+    let (mut rpc, data) = (gateway.connect("anna"), bytes(3 * WINDOW * PACKET));
+    let mut file = Writing::with_blocks_of(64 << 20, &mut rpc, "/w/f", "one", CREATE).unwrap();
+    let block = file.add_block(&mut rpc).unwrap();
+    let mut writer = BlockWriter::create(&block, "one").unwrap();
+    for (number, packet) in data.chunks(PACKET).enumerate() {
+        writer.send(number as i64, number * PACKET, packet);
+        if let Some(oldest) = number.checked_sub(WINDOW) {
+            assert_eq!(writer.acknowledgement(), (oldest as i64, Status::Success));
+        }
+    }
+    cluster.kill(&gateway.name);
+    let (left, acknowledged) = (content(&cluster, "/w/f"), 2 * WINDOW * PACKET);
+    assert!(left.len() >= acknowledged && data.starts_with(&left), "{} bytes", left.len());
+
+    cluster.start(&gateway.name);
+    let renewed = file.renewed(&mut gateway.connect("anna"), &block).unwrap();
+    let mut writer =
+        BlockWriter::open(&renewed, "one", Stage::PipelineSetupStreamingRecovery, acknowledged as u64)
+            .unwrap();
+    writer.write(0, acknowledged, &data[acknowledged..]);
+    assert!(content(&cluster, "/w/f") == data);
+}
+
+#[test]
+fn a_packet_behind_the_end_of_a_shortened_file_is_refused() {
+    let (cluster, gateway) = cluster();
+    let (mut rpc, data) = (gateway.connect("anna"), bytes(2048));
+    let block = Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap().add_block(&mut rpc).unwrap();
+    let mut writer = BlockWriter::create(&block, "one").unwrap();
+    writer.write(0, 0, &data[..1024]);
+    cluster.ok(&["truncate", "-s", "10", "/w/f"]);
+    // The gateway learns the size from a reader's call.
+    locations(&mut rpc, "/w/f");
+    writer.send(1, 1024, &data[1024..]);
+    assert_eq!(writer.acknowledgement(), (1, Status::Error));
+    assert_eq!(content(&cluster, "/w/f"), data[..10]);
+}
+
+#[test]
+fn a_user_who_may_write_a_file_replaces_it_in_a_directory_of_another() {
+    let (cluster, gateway) = cluster();
+    let mut rpc = gateway.connect("anna");
+    let old = Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap();
+    cluster.ok(&["chmod", "555", "/w"]);
+    assert_ne!(Writing::create(&mut rpc, "/w/f", "two", OVERWRITE).unwrap().file_id, old.file_id);
+    cluster.ok(&["chmod", "777", "/w"]);
+    cluster.ok(&["chmod", "444", "/w/f"]);
+    let refused = Writing::create(&mut rpc, "/w/f", "three", OVERWRITE).err().unwrap();
+    assert_eq!(class(&refused), "AccessControlException");
+    assert_eq!(cluster.ok(&["ls", "/w"]).trim(), "f");
 }

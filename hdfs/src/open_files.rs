@@ -12,9 +12,7 @@ use crate::paths;
 
 /// Time for which a file's length and version are used without asking the leader, as mounts do.
 const ATTR_TTL: Duration = Duration::from_secs(1);
-/// Time without a read after which a file is forgotten.
-const IDLE_TIME: Duration = Duration::from_secs(30);
-/// Number of files at which those that were not read lately are removed.
+/// Number of files at which the half is removed that was read longest ago.
 const MAX_FILES: usize = 4096;
 
 /// The files by inode. Programs read many ranges of one file, each by an operation of its own.
@@ -40,18 +38,22 @@ impl OpenFiles {
             open.used = now;
             return Ok((open.file.clone(), open.attr));
         }
-        let root = Cred::default();
-        // Whoever has a token may read the file.
-        let attr = cluster.stat(&root, paths::by_inode(inode), false).await?;
-        let file = cluster.open(&root, attr);
+        // The token is the permission to read the file.
+        let attr = cluster.stat(&Cred::default(), paths::by_inode(inode), false).await?;
+        Ok((self.insert(cluster, attr), attr))
+    }
+
+    /// Opens a file by attributes that the leader has just returned.
+    pub fn insert(&self, cluster: &Cluster, attr: Attr) -> File {
+        let (file, now) = (cluster.open(&Cred::default(), attr), Instant::now());
         let mut files = self.lock();
         if files.len() >= MAX_FILES {
-            files.retain(|_, open| now.duration_since(open.used) < IDLE_TIME);
+            let mut times: Vec<Instant> = files.values().map(|open| open.used).collect();
+            let median = *times.select_nth_unstable(MAX_FILES / 2).1;
+            files.retain(|_, open| open.used > median);
         }
-        if files.len() < MAX_FILES {
-            files.insert(inode, OpenFile { attr, file: file.clone(), asked: now, used: now });
-        }
-        Ok((file, attr))
+        files.insert(attr.inode, OpenFile { attr, file: file.clone(), asked: now, used: now });
+        file
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<u64, OpenFile>> {

@@ -1,0 +1,42 @@
+//! Files that are written from front to back, whose size tells another writer where to resume.
+
+use cairn_proto::limits::MAX_PAYLOAD;
+
+use super::*;
+
+#[tokio::test]
+async fn bytes_behind_a_late_or_failed_append_are_not_committed() {
+    let (group, _datanodes) = small_cluster().await;
+    let cluster = group.client().await;
+    let file = make(&cluster, "f").await;
+    file.set_sequential();
+    file.write_at(0, Bytes::from_static(b"one")).await.unwrap();
+    file.inode.push_and_wait().await.unwrap();
+    file.write_at(3, Bytes::from_static(b"two")).await.unwrap();
+    let unsent = file.inode.state().overlay.start_appends(MAX_PAYLOAD).remove(0);
+    file.write_at(6, Bytes::from_static(b"three")).await.unwrap();
+    file.flush().await.unwrap();
+    assert_eq!(seen_by_others(&group, file.inode()).await, b"one");
+    assert_eq!((file.committed_size(), file.attr().size), (3, 11));
+
+    file.inode.state().overlay.failed(unsent.id, &unsent.ranges);
+    file.flush().await.unwrap();
+    assert_eq!((file.committed_size(), file.attr().size), (3, 3));
+    file.write_at(3, Bytes::from_static(b" again")).await.unwrap();
+    file.flush().await.unwrap();
+    assert_eq!(seen_by_others(&group, file.inode()).await, b"one again");
+}
+
+#[tokio::test]
+async fn flushed_records_share_their_extents() {
+    let (group, _datanodes) = small_cluster().await;
+    let cluster = group.client().await;
+    let file = make(&cluster, "log").await;
+    file.set_sequential();
+    for offset in 0..20 {
+        file.write_at(offset, Bytes::from_static(b"x")).await.unwrap();
+        file.flush().await.unwrap();
+    }
+    let layout = cluster.layout(&root(), file.inode.node(), false, 0, 20).await.unwrap();
+    assert!(layout.extents.len() <= 2, "{:?}", layout.extents);
+}
