@@ -56,6 +56,10 @@ use client::Client;
 use connection::Connection;
 use roles::mount::helper;
 
+/// Servers free most of their memory on another thread than the one that allocated it, where the C library is slow.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     if let Some(helper) = helper::called_as(arguments.next().as_deref()) {

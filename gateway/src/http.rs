@@ -32,6 +32,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a request's head in bytes, as in Hadoop: lists of files and of access rights are parameters.
 const HEAD_BYTES: usize = 64 << 10;
+/// Size in bytes to which the buffers of a connection grow while content passes quickly.
+const BUFFER_BYTES: usize = 256 << 10;
 /// Time for which a client may stop to take bytes. Programs that process what they read do, for minutes.
 const SEND_TIMEOUT: Duration = Duration::from_secs(480);
 /// Delay after a failure to accept a connection: the process may have too many open files.
@@ -137,7 +139,8 @@ async fn serve_connection<S: HttpService>(
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
-        .max_buf_size(HEAD_BYTES)
+        .max_header_size(HEAD_BYTES)
+        .max_buf_size(BUFFER_BYTES)
         .title_case_headers(settings.title_case_headers)
         .serve_connection(TokioIo::new(stream), answer);
     tokio::select! {

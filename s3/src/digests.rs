@@ -1,14 +1,14 @@
 //! Checksums of content, computed while it passes.
 
 use bytes::Bytes;
-use s3s::crypto::{Checksum as _, Md5};
+use fast_md5::Md5;
 use s3s::{S3Result, s3_error};
 use tokio::sync::mpsc;
 
 use crate::checksum::{Algorithm, ChecksumHasher, StoredChecksum};
 
 /// Number of blocks that wait for their checksums to be computed.
-pub const QUEUED_BLOCKS: usize = 2;
+pub const QUEUED_BLOCKS: usize = 4;
 /// Number of bytes from which on another thread computes the checksums.
 const INLINE_BYTES: usize = 64 << 10;
 
@@ -31,22 +31,24 @@ impl Digests {
         self
     }
 
-    async fn add_blocks(self, blocks: Vec<Bytes>) -> S3Result<Digests> {
-        let add = move || blocks.iter().fold(self, |digests, block| digests.add(block));
-        let added = tokio::task::spawn_blocking(add).await;
-        added.map_err(|error| s3_error!(InternalError, "The checksum was not computed: {error}"))
-    }
-
     /// Adds a block without keeping the runtime's other tasks from going on.
     pub async fn add_block(self, block: Bytes) -> S3Result<Digests> {
-        if block.len() < INLINE_BYTES { Ok(self.add(&block)) } else { self.add_blocks(vec![block]).await }
+        if block.len() < INLINE_BYTES {
+            Ok(self.add(&block))
+        } else {
+            on_thread(move || self.add(&block)).await
+        }
     }
 
-    /// Adds blocks as they come: all that have come meanwhile at once.
+    /// Adds blocks as they come. MD5 limits the speed of an upload, so the thread goes on for as long as blocks wait; it
+    /// never waits for a slow client.
     pub async fn add_all(mut self, mut blocks: mpsc::Receiver<Bytes>) -> S3Result<Digests> {
-        let mut some = Vec::new();
-        while blocks.recv_many(&mut some, QUEUED_BLOCKS).await > 0 {
-            self = self.add_blocks(std::mem::take(&mut some)).await?;
+        while let Some(first) = blocks.recv().await {
+            (self, blocks) = on_thread(move || {
+                let waiting = std::iter::from_fn(|| blocks.try_recv().ok());
+                (waiting.fold(self.add(&first), |digests, block| digests.add(&block)), blocks)
+            })
+            .await?;
         }
         Ok(self)
     }
@@ -54,5 +56,33 @@ impl Digests {
     /// Returns the MD5 and the other checksum.
     pub fn finish(self) -> ([u8; 16], StoredChecksum) {
         (self.md5.finalize(), self.checksum.finish())
+    }
+}
+
+async fn on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> S3Result<T> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| s3_error!(InternalError, "The checksum was not computed: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use s3s::crypto::Checksum as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_md5_of_blocks_is_that_of_another_implementation() {
+        let content: Bytes = (0..300_000u32).map(|number| (number % 251) as u8).collect();
+        for length in (0..200).chain([content.len()]) {
+            let (queue, blocks) = mpsc::channel(QUEUED_BLOCKS);
+            let content = &content[..length];
+            let send = async move {
+                for block in content.chunks(length / 7 + 1) {
+                    queue.send(Bytes::copy_from_slice(block)).await.unwrap();
+                }
+            };
+            let ((), digests) = tokio::join!(send, Digests::new(Algorithm::Crc32).add_all(blocks));
+            assert_eq!(digests.unwrap().finish().0, s3s::crypto::Md5::checksum(content), "{length} bytes");
+        }
     }
 }

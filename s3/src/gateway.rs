@@ -11,6 +11,7 @@ use cairn_gateway::watch::ClusterWatch;
 use cairn_host::tls::Tls;
 use cairn_ops::http::{AllowedHosts, ServerHandle, StatusSource};
 use cairn_proto::{ErrorCode, Result};
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use crate::auth::KeyCache;
@@ -48,7 +49,16 @@ pub struct Gateway {
 }
 
 /// Runs a gateway until `shutdown` turns true. `client` is the configuration for its connection to the cluster.
-pub async fn run(
+pub fn run(
+    config: Config,
+    client: cairn_client::Config,
+    shutdown: watch::Receiver<bool>,
+) -> BoxFuture<'static, Result<()>> {
+    // Boxed, so that the servers are compiled with this crate: see `profile.release` in the workspace's manifest.
+    Box::pin(serve(config, client, shutdown))
+}
+
+async fn serve(
     mut config: Config,
     client: cairn_client::Config,
     shutdown: watch::Receiver<bool>,

@@ -8,6 +8,7 @@
 pub mod access_key;
 mod api;
 mod auth;
+mod body_blocks;
 mod buckets;
 mod checksum;
 mod conditions;

@@ -1,36 +1,28 @@
 //! The content of a request: verified, and either in memory or in a file that no key leads to yet.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use cairn_client::File;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, CreateFile, Unlink};
 use futures::StreamExt;
-use http::{HeaderMap, StatusCode};
+use http::HeaderMap;
 use s3s::dto::StreamingBlob;
-use s3s::{S3Error, S3Result, TrailingHeaders, s3_error};
+use s3s::{S3Result, TrailingHeaders, s3_error};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 
 use crate::auth::Caller;
+use crate::body_blocks::BodyBlocks;
 use crate::checksum::{Algorithm, StoredChecksum};
 use crate::digests::{Digests, QUEUED_BLOCKS};
-use crate::error::{custom, of_cluster};
+use crate::error::of_cluster;
 use crate::gateway::Gateway;
 use crate::hidden::UPLOADS;
 use crate::key_path::{join, node};
-
-/// Maximum size of content that is kept in memory, in bytes. It becomes a file in one step.
-const MAX_SMALL: usize = 1 << 20;
-/// Number of bytes that are written to a file at once.
-const BLOCK_BYTES: usize = 1 << 20;
-/// Time without a byte after which a client is gone.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The body of a request with what its headers say about it.
 pub struct Body<'a> {
@@ -60,7 +52,7 @@ pub struct Received {
 
 /// Where content is that has no key yet.
 pub enum Content {
-    /// In memory.
+    /// In memory: one block at most. It becomes a file in one step.
     Small(Bytes),
     /// In a file.
     Staged(StagedFile),
@@ -125,15 +117,15 @@ pub async fn receive(
     default: Option<Algorithm>,
 ) -> S3Result<Received> {
     let algorithm = Algorithm::of_request(body.headers);
-    let mut stream = body.stream.take();
+    let mut rest = BodyBlocks::new(body.stream.take(), &gateway.metrics);
     let digests = Digests::new(algorithm.or(default).unwrap_or(Algorithm::Crc64Nvme));
-    let first = next_block(gateway, &mut stream, MAX_SMALL + 1).await?;
+    let first = rest.next().await?;
     let size = first.len() as u64;
-    let (content, size, digests) = if first.len() <= MAX_SMALL {
+    let (content, size, digests) = if !rest.has_more().await? {
         (Content::Small(first.clone()), size, digests.add_block(first).await?)
     } else {
         let (staged, file) = StagedFile::create(gateway, caller).await?;
-        match write(gateway, &file, stream, first, digests).await {
+        match write(&file, rest, first, digests).await {
             Ok((size, digests)) => (Content::Staged(staged), size, digests),
             Err(error) => {
                 file.abandon(ErrorCode::Interrupted.into());
@@ -191,22 +183,20 @@ pub async fn digested(
 
 /// Writes a body to a file, beginning with its first block. Its checksums are computed at the same time.
 async fn write(
-    gateway: &Gateway,
     file: &File,
-    stream: Option<StreamingBlob>,
+    rest: BodyBlocks<'_>,
     first: Bytes,
     digests: Digests,
 ) -> S3Result<(u64, Digests)> {
     let (queue, blocks) = mpsc::channel(QUEUED_BLOCKS);
-    let (size, digests) = tokio::join!(store(gateway, file, stream, first, queue), digests.add_all(blocks));
+    let (size, digests) = tokio::join!(store(file, rest, first, queue), digests.add_all(blocks));
     Ok((size?, digests?))
 }
 
 /// Stores a body, and passes it on to `queue`. Returns its size.
 async fn store(
-    gateway: &Gateway,
     file: &File,
-    mut stream: Option<StreamingBlob>,
+    mut rest: BodyBlocks<'_>,
     first: Bytes,
     queue: mpsc::Sender<Bytes>,
 ) -> S3Result<u64> {
@@ -218,8 +208,7 @@ async fn store(
             return Ok(offset);
         }
         // The next bytes arrive while these are stored.
-        let next = next_block(gateway, &mut stream, BLOCK_BYTES);
-        let (written, next) = tokio::join!(file.write_at(offset, block), next);
+        let (written, next) = tokio::join!(file.write_at(offset, block), rest.next());
         written.map_err(|error| of_cluster(&error))?;
         offset += length;
         block = next?;
@@ -227,47 +216,6 @@ async fn store(
     drop(queue);
     file.flush().await.map_err(|error| of_cluster(&error))?;
     Ok(offset)
-}
-
-/// Returns the next bytes of a body, at least `wanted` unless it ends.
-async fn next_block(gateway: &Gateway, stream: &mut Option<StreamingBlob>, wanted: usize) -> S3Result<Bytes> {
-    let Some(body) = stream else { return Ok(Bytes::new()) };
-    let mut block = BytesMut::new();
-    while block.len() < wanted {
-        let piece = timeout(IDLE_TIMEOUT, body.next()).await;
-        let piece =
-            piece.map_err(|_| s3_error!(RequestTimeout, "The client has sent nothing for too long."))?;
-        match piece {
-            Some(Ok(bytes)) => {
-                gateway.metrics.written(bytes.len());
-                block.extend_from_slice(&bytes);
-            }
-            Some(Err(error)) => return Err(broken_off(error.as_ref())),
-            None => {
-                *stream = None;
-                break;
-            }
-        }
-    }
-    Ok(block.freeze())
-}
-
-/// Returns the error for a body that ended with one. The library has no types for its causes.
-fn broken_off(error: &(dyn std::error::Error + Send + Sync)) -> S3Error {
-    let cause = error.to_string();
-    if cause.contains("Sha256Mismatch") {
-        let message = "The provided 'x-amz-content-sha256' header does not match what was computed.";
-        custom("XAmzContentSHA256Mismatch", StatusCode::BAD_REQUEST, message)
-    } else if cause.contains("SignatureMismatch") {
-        s3_error!(SignatureDoesNotMatch, "The signature of a chunk does not match its content.")
-    } else if cause.contains("FormatError") || cause.contains("TooLarge") || cause.contains("TooMany") {
-        s3_error!(
-            InvalidRequest,
-            "The body is not in the format aws-chunked, or a chunk is too large: {cause}"
-        )
-    } else {
-        s3_error!(IncompleteBody, "The request ended before its body was complete: {cause}")
-    }
 }
 
 /// Compares the content with what the client has said about it.
@@ -330,15 +278,5 @@ mod tests {
         assert_eq!(code(None, Some("AAAA"), None).as_deref(), Some("InvalidDigest"));
         assert_eq!(code(None, Some("?"), None).as_deref(), Some("InvalidDigest"));
         assert_eq!(code(None, None, Some("AAAAAA==")).as_deref(), Some("BadDigest"));
-    }
-
-    #[test]
-    fn a_body_that_breaks_off_has_the_code_of_its_cause() {
-        let code =
-            |cause: &str| broken_off(&std::io::Error::other(cause.to_owned())).code().as_str().to_owned();
-        assert_eq!(code("UploadStreamError: Sha256Mismatch"), "XAmzContentSHA256Mismatch");
-        assert_eq!(code("AwsChunkedStreamError: SignatureMismatch"), "SignatureDoesNotMatch");
-        assert_eq!(code("AwsChunkedStreamError: FormatError"), "InvalidRequest");
-        assert_eq!(code("connection closed before message completed"), "IncompleteBody");
     }
 }
