@@ -1,7 +1,7 @@
 #!/bin/sh
-# Measures an HDFS, or a gateway of CairnFS, through Hadoop's Java client. Compare only figures of one sitting.
+# Measures HDFS clusters and gateways of CairnFS side by side, through Hadoop's Java client.
 #
-# Usage: run.sh hdfs://HOST:PORT [--quick]
+# Usage: run.sh hdfs://HOST:PORT... [--quick]
 # Needs: python3 with venv, and a JDK from 17 on. Hadoop's client comes from PyPI into $HADOOP_CLIENTS, by default below
 #        ~/.cache (1 GB).
 set -eu

@@ -64,9 +64,12 @@ def send(method: str, url: str, body: bytes = b"") -> None:
     connection = http.client.HTTPConnection(HOST)
     connection.request(method, url, body)
     response = connection.getresponse()
-    content = response.read()
     if response.status >= 300:
-        raise SystemExit(f"{method} {url}: {response.status} {content.decode()}")
+        raise SystemExit(f"{method} {url}: {response.status} {response.read().decode()}")
+    # Into one buffer: fresh memory for a whole object is slower than the servers.
+    buffer = bytearray(1 << 20)
+    while response.readinto(buffer):
+        pass
 
 
 def large(signer: Signer) -> None:
@@ -83,7 +86,8 @@ def load(what: str, method: str, urls: Iterable[str], seconds: int, clients: int
         file.writelines(f"{url}\n" for url in urls)
         file.flush()
         script = pathlib.Path(__file__).with_name("requests.lua")
-        command = ["wrk", "-t2", f"-c{clients}", f"-d{seconds}s", "-s", script, ENDPOINT, "--", method, file.name]
+        # One thread: wrk starts its clock with the last one, and counts what the others have sent until then.
+        command = ["wrk", "-t1", f"-c{clients}", f"-d{seconds}s", "-s", script, ENDPOINT, "--", method, file.name]
         output = subprocess.run(command, check=True, capture_output=True, text=True).stdout
         print(f"{what}, {clients} clients: {output.splitlines()[-1]}", flush=True)
 
@@ -97,7 +101,7 @@ def main() -> None:
     send("PUT", signer.sign("PUT", f"/{BUCKET}"))
     large(signer)
     # More than any server writes in this time.
-    written = [f"/{BUCKET}/small/{index:07}" for index in range(seconds * 10_000)]
+    written = [f"/{BUCKET}/small/{index:07}" for index in range(seconds * 20_000)]
     load("PUT 4 KiB", "PUT", (signer.sign("PUT", path) for path in written), seconds)
     # wrk has not sent its first request, but only looked at it.
     load("GET 4 KiB", "GET", (signer.sign("GET", path) for path in written[2 : seconds * 500]), seconds)

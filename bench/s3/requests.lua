@@ -1,21 +1,12 @@
 -- A workload for wrk: sends each request of a file once, over and over if there is time. Run by bench.py.
---   wrk -s requests.lua URL -- METHOD FILE     FILE: a path with its query in each line
-local threads = 0
-
-function setup(thread)
-  thread:set("number", threads)
-  threads = threads + 1
-end
+--   wrk -t1 -s requests.lua URL -- METHOD FILE     FILE: a path with its query in each line
 
 function init(arguments)
   local method, file = arguments[1], arguments[2]
   local body = method == "PUT" and string.rep("x", 4096) or nil
   requests, last = {}, 0
-  local index = 0
   for path in io.lines(file) do
-    -- With two threads, each has every second line.
-    if index % 2 == number then requests[#requests + 1] = wrk.format(method, path, nil, body) end
-    index = index + 1
+    requests[#requests + 1] = wrk.format(method, path, nil, body)
   end
 end
 
