@@ -24,7 +24,7 @@ def arrow() -> None:
 
 
 def duck() -> None:
-    """Queries and writes tables through DuckDB, with s3fs for its files: its own extension would be a download."""
+    """Queries and writes tables through DuckDB, with s3fs for its files; httpfs.sh tests its own client."""
     database = duckdb.connect(config={"autoinstall_known_extensions": "false"})
     database.register_filesystem(s3fs.S3FileSystem(endpoint_url=os.environ["AWS_ENDPOINT_URL"]))
     total = database.execute(f"SELECT sum(value) FROM 's3://{BUCKET}/arrow/*/*.parquet'").fetchone()
