@@ -94,7 +94,7 @@ pub(crate) fn find_or_create(
 /// HDFS asks for the permission to write the file, POSIX for that to remove it. A user with both meets either rule.
 fn may_replace(cred: &Cred, directory: &Inode, file: &Inode) -> bool {
     file.kind() == FileKind::File
-        && require(cred, file, WRITE, "").is_ok()
+        && permission::permits(cred, file, WRITE)
         && require_remove(cred, directory, file).is_ok()
 }
 

@@ -8,7 +8,9 @@ use cairn_proto::limits::REPLACING_CREATES;
 use super::{TestCluster, at, root, user};
 
 fn replace(cluster: &mut TestCluster, path: &str) -> Result<Created, ErrorCode> {
-    let create = CreateFile { at: at(path), exclusive: true, replace: true, ..CreateFile::default() };
+    let (uid, gid) = (cluster.cred.uid, cluster.cred.gid);
+    let create =
+        CreateFile { at: at(path), uid, gid, exclusive: true, replace: true, ..CreateFile::default() };
     match cluster.run(Op::Create(create)).map_err(|error| error.code)? {
         outcome::Result::Created(created) => Ok(created),
         other => panic!("{other:?}"),
