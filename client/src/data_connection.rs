@@ -16,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 pub(crate) const PROTOCOL_VERSION: u32 = 1;
 /// Size of the read buffer in bytes; larger parts of payloads bypass it.
 const READ_AHEAD: usize = 16 << 10;
-/// Maximum number of parts of one frame passed to the kernel at once.
+/// Maximum number of parts passed to the kernel at once.
 const MAX_SLICES: usize = 64;
 
 /// A connection after its handshake.
@@ -140,10 +140,12 @@ impl FrameWriter {
         kind: request::Kind,
         payload: &[Bytes],
     ) -> Result<()> {
-        let total = payload.iter().map(Bytes::len).sum();
-        let head = frame::encode_head(&Request { kind: Some(kind), trace_id: request.0 }, total)?;
-        let parts = iter::once(&head).chain(payload).filter(|part| !part.is_empty());
-        let mut parts: Vec<IoSlice<'_>> = parts.map(|part| IoSlice::new(part)).collect();
+        self.send_encoded(&encode_frame(request, kind, payload)?).await
+    }
+
+    /// Sends frames from [`encode_frame`] in one vectored write.
+    pub(crate) async fn send_encoded(&mut self, parts: &[Bytes]) -> Result<()> {
+        let mut parts: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
         let mut left = &mut parts[..];
         while !left.is_empty() {
             let together = left.len().min(MAX_SLICES);
@@ -155,6 +157,13 @@ impl FrameWriter {
         }
         Ok(())
     }
+}
+
+/// Returns the parts of a frame: its header, and those of the payload that are not empty.
+pub(crate) fn encode_frame(request: RequestId, kind: request::Kind, payload: &[Bytes]) -> Result<Vec<Bytes>> {
+    let total = payload.iter().map(Bytes::len).sum();
+    let head = frame::encode_head(&Request { kind: Some(kind), trace_id: request.0 }, total)?;
+    Ok(iter::once(head).chain(payload.iter().filter(|part| !part.is_empty()).cloned()).collect())
 }
 
 fn connection_error(error: std::io::Error) -> Error {

@@ -30,6 +30,8 @@ use session_lease::ExpiryCheck;
 
 /// Maximum number of calls sent and not answered; more wait in the queue.
 const MAX_UNANSWERED: usize = 16 << 10;
+/// Maximum number of calls that are taken from the queue at a time.
+const CALLS_AT_ONCE: usize = 512;
 /// Interval between checks of deadlines and stalls.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for a namenode to accept the stream.
@@ -203,9 +205,14 @@ impl StreamTask {
                     Ok(permit) => permit.send(self.batch()),
                     Err(_) => return StreamEnd::Lost(None),
                 },
-                count = self.queue.recv_many(&mut fresh, 512), if self.unanswered.len() < MAX_UNANSWERED => {
+                count = self.queue.recv_many(&mut fresh, CALLS_AT_ONCE), if self.unanswered.len() < MAX_UNANSWERED => {
                     if count == 0 {
                         return StreamEnd::Closed;
+                    }
+                    // The runtime runs a woken task before all others. Under load, let those add their calls first.
+                    if !self.unanswered.is_empty() {
+                        tokio::task::yield_now().await;
+                        fresh.extend((count..CALLS_AT_ONCE).map_while(|_| self.queue.try_recv().ok()));
                     }
                     fresh.drain(..).for_each(|pending| self.accept(pending));
                 }

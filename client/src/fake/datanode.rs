@@ -56,6 +56,8 @@ pub(crate) struct Datanode {
     pub(crate) on_disk: Arc<AtomicU64>,
     /// Commit records that were written through this datanode.
     pub(crate) commits: Commits,
+    /// Number of frames with appends that arrived.
+    pub(crate) frames: Arc<AtomicU64>,
 }
 
 impl Datanode {
@@ -74,6 +76,7 @@ impl Datanode {
             recovered: Arc::default(),
             on_disk: Arc::default(),
             commits: Arc::default(),
+            frames: Arc::default(),
         };
         let shared = Shared {
             fault: Arc::clone(&node.fault),
@@ -82,6 +85,7 @@ impl Datanode {
             recovered: Arc::clone(&node.recovered),
             on_disk: Arc::clone(&node.on_disk),
             commits: Arc::clone(&node.commits),
+            frames: Arc::clone(&node.frames),
         };
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -153,10 +157,11 @@ struct Shared {
     recovered: Arc<AtomicU64>,
     on_disk: Arc<AtomicU64>,
     commits: Commits,
+    frames: Arc<AtomicU64>,
 }
 
 async fn serve(mut stream: TcpStream, shared: Shared) {
-    let Shared { fault, chunks, sealed, recovered, on_disk, commits } = shared;
+    let Shared { fault, chunks, sealed, recovered, on_disk, commits, frames } = shared;
     let mut chunk = 0;
     let mut crc = BlockCrc::default();
     let mut synced = 0;
@@ -189,6 +194,7 @@ async fn serve(mut stream: TcpStream, shared: Shared) {
                 assert_eq!(append.offset, held as u64, "an append starts at the end");
                 assert_eq!(crc.append(&payload), append.crcs);
                 commits.lock().unwrap().extend(append.commits);
+                frames.fetch_add(1, Ordering::Relaxed);
                 match now {
                     FaultMode::FailsAt(limit, node) if held + payload.len() > limit => {
                         let error = Some(ErrorCode::DiskFailed.because("test").into());

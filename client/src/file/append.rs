@@ -18,6 +18,8 @@ use crate::write::{Append, ChunkRange, lane_class};
 const MAX_APPEND: usize = 64 << 20;
 /// Maximum length of a file stored whole in one mutation, in bytes.
 const MAX_SMALL: usize = 8 << 20;
+/// Length up to which synced appends all take the same lane, in bytes: the sync that they share costs more than they do.
+const ONE_LANE_BYTES: usize = 16 << 10;
 
 impl Inode {
     pub(crate) async fn append(self: &Arc<Inode>, cred: &fs::Cred, data: Bytes) -> Result<u64> {
@@ -136,7 +138,8 @@ impl Client {
 
     /// Appends bytes to a shared lane, to be synced at once, and waits until all replicas have them.
     async fn place(&self, class: u32, mut data: Bytes) -> Result<Vec<ChunkRange>> {
-        let lane = self.lanes.shared(class);
+        let is_short = data.len() <= ONE_LANE_BYTES;
+        let lane = if is_short { self.lanes.shared_at(class, 0) } else { self.lanes.shared(class) };
         let deadline = Instant::now() + self.config.operation_timeout;
         let mut waiting = Vec::new();
         while !data.is_empty() {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use super::piece::Piece;
 use super::{Allocated, ChunkAllocator, WriteConfig};
-use crate::data_connection::{self, Connection, FrameReader, FrameWriter};
+use crate::data_connection::{self, Connection, FrameReader, FrameWriter, encode_frame};
 use crate::metrics::Counters;
 
 /// Maximum payload of a frame that combines small waiting appends, in bytes.
@@ -34,6 +34,8 @@ const MAX_SILENT_CHECKS: u32 = 10;
 const MAX_MISSED_HEARTBEATS: u32 = 4;
 /// Interval at which a fenced chain checks whether it may continue.
 const FENCE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The request to sync all bytes that were sent before it.
+const SYNC: request::Kind = request::Kind::Sync(Sync {});
 
 /// An open chunk being written. Its connection is served by [`Chain::run`] in a task of its own.
 pub(super) struct Chain {
@@ -109,6 +111,23 @@ impl State {
     /// acknowledged, and a datanode that receives both together acknowledges them only after the sync.
     fn is_sync_pending(&self) -> bool {
         self.sync_sent > self.synced || !self.sync_waiters.is_empty()
+    }
+
+    /// Returns whether appends wait to be sent, and their frame has room for more.
+    fn has_partial_frame(&self) -> bool {
+        (1..COALESCE_PARTS).contains(&self.unsent.len()) && self.taken - self.sent < COALESCE_BYTES as u64
+    }
+
+    /// Counts a sync as sent if one is due, and returns the request that needs it. One sync at a time: requests that
+    /// arrive meanwhile share the next one.
+    fn begin_sync(&mut self) -> Option<RequestId> {
+        let is_syncing = self.sync_sent > self.synced;
+        if is_syncing || self.sync_wanted <= self.sync_sent || self.sync_wanted > self.sent {
+            return None;
+        }
+        self.start_stall_timer();
+        self.sync_sent = self.sent;
+        Some(self.sync_for)
     }
 
     /// Returns the time allowed without progress, if requests are outstanding; `append`: that time for
@@ -309,6 +328,7 @@ impl Chain {
         write_config: &WriteConfig,
     ) -> Result<(), BlamedError> {
         let head = self.replicas.first().map_or(0, |replica| replica.node);
+        let blame_head = |error: Error| (error, head);
         let mut crc = BlockCrc::default();
         let mut idle_since = Instant::now();
         loop {
@@ -317,13 +337,15 @@ impl Chain {
                     self.wait_while_fenced(allocator).await?;
                     let crcs = gathered_crcs(&mut crc, &parts);
                     let append = request::Kind::Append(Append { offset, crcs, commits });
-                    writer.send_for(request, append, &parts).await.map_err(|error| (error, head))?;
+                    let mut frames = encode_frame(request, append, &parts).map_err(blame_head)?;
+                    // Datanodes forward and acknowledge an append and its sync together if they arrive together.
+                    if let Some(request) = self.state().begin_sync() {
+                        frames.extend(encode_frame(request, SYNC, &[]).map_err(blame_head)?);
+                    }
+                    writer.send_encoded(&frames).await.map_err(blame_head)?;
                     idle_since = Instant::now();
                 }
-                Step::Sync(request) => {
-                    let sync = request::Kind::Sync(Sync {});
-                    writer.send_for(request, sync, &[]).await.map_err(|error| (error, head))?;
-                }
+                Step::Sync(request) => writer.send_for(request, SYNC, &[]).await.map_err(blame_head)?,
                 Step::Finished => return Ok(()),
                 Step::Wait => {
                     if timeout(write_config.idle, self.wake.notified()).await.is_err() {
@@ -335,6 +357,10 @@ impl Chain {
                             state.finishing = true;
                         }
                     }
+                    // The runtime runs a woken task before all others. Let those add their appends to the frame first.
+                    if self.state().has_partial_frame() {
+                        tokio::task::yield_now().await;
+                    }
                 }
             }
         }
@@ -345,12 +371,8 @@ impl Chain {
         if state.aborted {
             return Step::Finished;
         }
-        // One sync at a time: requests that arrive meanwhile share the next one.
-        let is_syncing = state.sync_sent > state.synced;
-        if !is_syncing && state.sync_sent < state.sync_wanted && state.sync_wanted <= state.sent {
-            state.start_stall_timer();
-            state.sync_sent = state.sent;
-            return Step::Sync(state.sync_for);
+        if let Some(request) = state.begin_sync() {
+            return Step::Sync(request);
         }
         let outstanding = state.sent - state.acked;
         let fits = |piece: &Piece| outstanding == 0 || outstanding + piece.length() <= window;
@@ -499,93 +521,4 @@ fn gathered_crcs(crc: &mut BlockCrc, parts: &[Bytes]) -> Vec<u32> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_sync_that_comes_with_its_bytes_has_the_time_of_a_sync() {
-        let info = fs::ChunkInfo { chunk: 1, ..Default::default() };
-        let chain = Chain::new(Allocated { info, capacity: 1 << 20, session: 1 });
-        let push = |sync| {
-            let append = crate::write::Append::new(Bytes::from_static(b"bytes"), Instant::now(), drop);
-            assert!(matches!(chain.push(append.synced(sync).into_piece()), OfferResult::Whole));
-        };
-        let append = Duration::from_secs(2);
-        let progress_timeout = || chain.state().progress_timeout(append);
-        assert_eq!(progress_timeout(), None);
-        push(false);
-        assert!(matches!(chain.step(1 << 20), Step::Append(0, ..)));
-        assert_eq!(progress_timeout(), Some(append));
-        push(true);
-        assert!(matches!(chain.step(1 << 20), Step::Append(5, ..)));
-        assert!(matches!(chain.step(1 << 20), Step::Sync(_)));
-        assert_eq!(
-            progress_timeout(),
-            Some(append * SYNC_TIMEOUT_FACTOR),
-            "the sync of the bytes has its own timeout"
-        );
-        chain.acknowledge(10, 0).unwrap();
-        assert_eq!(progress_timeout(), Some(append * SYNC_TIMEOUT_FACTOR));
-        chain.acknowledge(10, 10).unwrap();
-        assert_eq!(progress_timeout(), None);
-    }
-
-    /// Sends five bytes with a sync. Returns whether the sync request follows at once.
-    fn appends_and_syncs(chain: &Chain) -> bool {
-        let append = crate::write::Append::new(Bytes::from_static(b"bytes"), Instant::now(), drop);
-        assert!(matches!(chain.push(append.synced(true).into_piece()), OfferResult::Whole));
-        assert!(matches!(chain.step(1 << 20), Step::Append(..)));
-        matches!(chain.step(1 << 20), Step::Sync(_))
-    }
-
-    #[test]
-    fn appends_during_a_sync_share_the_next_one() {
-        let info = fs::ChunkInfo { chunk: 1, ..Default::default() };
-        let chain = Chain::new(Allocated { info, capacity: 1 << 20, session: 1 });
-        assert!(appends_and_syncs(&chain));
-        assert!((0..10).all(|_| !appends_and_syncs(&chain)));
-        chain.acknowledge(55, 5).unwrap();
-        assert!(matches!(chain.step(1 << 20), Step::Sync(_)));
-        chain.acknowledge(55, 55).unwrap();
-        assert!(matches!(chain.step(1 << 20), Step::Wait));
-    }
-
-    #[test]
-    fn a_datanode_that_promised_heartbeats_is_gone_when_it_is_silent_and_slow_when_it_is_not() {
-        let info = fs::ChunkInfo { chunk: 1, ..Default::default() };
-        let chain = Chain::new(Allocated { info, capacity: 1 << 20, session: 1 });
-        let interval = Duration::from_millis(100);
-        assert!(appends_and_syncs(&chain));
-        assert!((0..100).all(|_| !chain.state().is_silent(interval)), "it never promised to say anything");
-        chain.state().heartbeat = interval;
-        for _ in 0..5 {
-            chain.acknowledge(0, 0).unwrap();
-            assert!((0..MAX_SILENT_CHECKS).all(|_| !chain.state().is_silent(interval)));
-        }
-        // Appends of other requests do not count as a sign of life.
-        assert!(!appends_and_syncs(&chain));
-        assert!(chain.state().is_silent(interval));
-        chain.acknowledge(10, 10).unwrap();
-        assert!(appends_and_syncs(&chain));
-        assert!(!chain.state().is_silent(interval));
-    }
-
-    #[test]
-    fn gathered_parts_have_the_checksums_of_their_whole() {
-        let data: Bytes = (0..200_000u32).map(|i| (i % 251) as u8).collect();
-        for cuts in [vec![1, 2, 3], vec![65_536, 65_537], vec![100, 65_000, 131_072], vec![199_999]] {
-            let (mut gathered, mut whole) = (BlockCrc::at(0, 0), BlockCrc::at(0, 0));
-            assert_eq!(
-                gathered_crcs(&mut gathered, &[Bytes::from_static(b"before")]),
-                whole.append(b"before")
-            );
-            let mut parts = Vec::new();
-            let mut from = 0;
-            for cut in cuts.into_iter().chain([data.len()]) {
-                parts.push(data.slice(from..cut));
-                from = cut;
-            }
-            assert_eq!(gathered_crcs(&mut gathered, &parts), whole.append(&data));
-        }
-    }
-}
+mod tests;

@@ -379,3 +379,22 @@ fn a_chain_is_not_given_up_before_its_first_datanode_can_say_who_stalls() {
     }
     assert_eq!(write_config.chain_stall_timeout(4), defaults.stall_timeout);
 }
+
+/// The runtime of the program, which prefers a task that was just woken; with one thread, so that the order is known.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn appends_of_tasks_that_are_ready_together_share_frames() {
+    let chunks = Chunks::new(1 << 20, &[FaultMode::Well]).await;
+    let (lanes, _) = lanes(&chunks);
+    let write = move || {
+        let lanes = Arc::clone(&lanes);
+        tokio::spawn(async move { append(&lanes, Bytes::from_static(b"bytes")).await.unwrap().unwrap() })
+    };
+    // Opens the chain.
+    write().await.unwrap();
+    let writers = async move { futures::future::try_join_all((0..32).map(|_| write())).await };
+    for places in tokio::spawn(writers).await.unwrap().unwrap() {
+        assert_eq!(chunks.content(&places[0]), b"bytes");
+    }
+    let frames = chunks.nodes[0].frames.load(Ordering::Relaxed);
+    assert!(frames <= 4, "{frames} frames for 33 appends");
+}
