@@ -42,9 +42,6 @@ pub async fn serve(
     let checksum =
         if op.send_checksums() { ChunkChecksum::crc32c } else { ChunkChecksum::none }(chunk_bytes as usize);
     let range = whole_chunks(&wanted, chunk_bytes, length);
-    let info = ReadOpChecksumInfo { checksum: checksum.description(), chunk_offset: range.start };
-    let response = BlockOpResponse { read_op_checksum_info: Some(info), ..wire::success() };
-    connection.respond(&response).await?;
     let content = Content::new(server, &file, &attr, claims.start + range.start..claims.start + range.end);
     send(connection, server, content, range, wanted.end, checksum).await?;
     // The reader confirms the end. One that has closed the connection has read enough.
@@ -76,7 +73,8 @@ fn whole_chunks(range: &Range<u64>, chunk_bytes: u64, length: u64) -> Range<u64>
     range.start / chunk_bytes * chunk_bytes..range.end.next_multiple_of(chunk_bytes).min(length)
 }
 
-/// Sends a range of a block, at least up to `needed`: a file that is shorter than it was a moment ago may end there.
+/// Sends the response and a range of a block, at least up to `needed`: a file that is shorter than it was a moment ago may
+/// end there. A short range takes one write with the response and the end, so that the client wakes once.
 async fn send(
     connection: &mut Connection,
     server: &DataServer,
@@ -85,6 +83,9 @@ async fn send(
     needed: u64,
     checksum: ChunkChecksum,
 ) -> Result<(), Failure> {
+    let info = ReadOpChecksumInfo { checksum: checksum.description(), chunk_offset: range.start };
+    let mut head = wire::delimited(&BlockOpResponse { read_op_checksum_info: Some(info), ..wire::success() });
+    let end_packet = |seqno, at| encode_head(&header(seqno, at, 0), checksum, &[]);
     let (mut at, mut seqno) = (range.start, 0);
     loop {
         let piece = content.next().await.map_err(|error| Failure::gone(error.to_string()))?;
@@ -92,17 +93,23 @@ async fn send(
             break;
         }
         for data in packets(piece) {
-            let head = encode_head(&header(seqno, at, data.len()), checksum, &data);
+            head.extend(encode_head(&header(seqno, at, data.len()), checksum, &data));
             seqno += 1;
             at += data.len() as u64;
             server.gateway.metrics.read(data.len());
-            within(SEND_TIMEOUT, connection.writer.write_all_buf(&mut head.as_slice().chain(data))).await?;
+            let end = if at == range.end { end_packet(seqno, at) } else { Vec::new() };
+            let mut bytes = head.as_slice().chain(data).chain(end.as_slice());
+            within(SEND_TIMEOUT, connection.writer.write_all_buf(&mut bytes)).await?;
+            if at == range.end {
+                return Ok(());
+            }
+            head.clear();
         }
     }
     if at < needed {
         return Err(Failure::gone("the file was shortened while it was read"));
     }
-    connection.send(&encode_head(&header(seqno, at, 0), checksum, &[])).await
+    connection.send(&[head, end_packet(seqno, at)].concat()).await
 }
 
 /// Returns the header of a packet. The last one is empty.
