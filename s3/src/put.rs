@@ -113,7 +113,7 @@ pub(crate) use reject_unsupported;
 
 /// Returns the record of received content with this description.
 pub fn record_of(description: Description, received: &Received) -> ObjectRecord {
-    let etag = received.md5.iter().map(|byte| format!("{byte:02x}")).collect();
+    let etag = format!("{:032x}", u128::from_be_bytes(received.md5));
     let checksum = Some(received.checksum.clone());
     ObjectRecord { size: received.size, etag, checksum, ..description.record() }
 }

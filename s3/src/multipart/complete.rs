@@ -151,7 +151,7 @@ fn chosen<'a>(
 fn joined(upload: &UploadRecord, parts: &[&StoredPart]) -> ObjectRecord {
     let mut md5 = Md5::new();
     parts.iter().for_each(|part| md5.update(&from_hex(&part.record.etag)));
-    let hash: String = md5.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash = format!("{:032x}", u128::from_be_bytes(md5.finalize()));
     let checksums: Vec<_> = parts.iter().map(|part| (part.record.checksum.as_ref(), part.size)).collect();
     let (algorithm, composite) = match upload.algorithm {
         Some(algorithm) => (algorithm, upload.composite),
