@@ -164,6 +164,16 @@ mod tests {
     }
 
     #[test]
+    fn subcommands_take_the_cluster_as_their_command_does() {
+        let takes_it = |command: &clap::Command| command.get_arguments().any(|arg| arg.get_id() == "config");
+        for command in Cli::command().get_subcommands().filter(|command| takes_it(command)) {
+            for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.has_subcommands()) {
+                assert!(takes_it(subcommand), "cairn {command} {subcommand} --config");
+            }
+        }
+    }
+
+    #[test]
     fn the_cluster_is_named_before_or_after_the_command() {
         let cli = Cli::try_parse_from(["cairn", "--namenodes", "a:1,b:2", "ls", "/"]).unwrap();
         let Command::Ls(on) = cli.command else { panic!("not ls") };

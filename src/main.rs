@@ -265,7 +265,7 @@ async fn dispatch(cli: Cli) -> u8 {
             }
         }
         Command::Bench(on) => {
-            let connection = on.connection.merged(&top);
+            let connection = on.args.connection().merged(&on.connection).merged(&top);
             let run = {
                 let connection = connection.clone();
                 move |client| -> Work { Box::pin(bench::run(client, connection, on.args)) }

@@ -17,7 +17,7 @@ use clap::{Args, Subcommand};
 
 use crate::client::Client;
 use crate::commands::rm;
-use crate::connection::Connection;
+use crate::connection::{Connection, WithConnection};
 use crate::output;
 use crate::paths::temporary_name;
 
@@ -35,27 +35,38 @@ pub struct Bench {
 #[derive(Subcommand)]
 enum What {
     /// Create, stat, list, rename and delete empty files, by several numbers of clients
-    Meta(meta::Meta),
+    Meta(WithConnection<meta::Meta>),
     /// Write and read one large file
-    Data(data::Data),
+    Data(WithConnection<data::Data>),
     /// Write and read many small files
-    Small(small::Small),
+    Small(WithConnection<small::Small>),
+}
+
+impl Bench {
+    /// Returns the options for the cluster that follow the name of the benchmark.
+    pub fn connection(&self) -> Connection {
+        match &self.what {
+            What::Meta(meta) => meta.connection.clone(),
+            What::Data(data) => data.connection.clone(),
+            What::Small(small) => small.connection.clone(),
+        }
+    }
 }
 
 /// Measures, prints, and removes the files that it created, also after a failure.
 pub async fn run(client: Arc<Client>, connection: Connection, bench: Bench) -> Result<()> {
     let place = match &bench.what {
-        What::Meta(meta) => &meta.place,
-        What::Data(data) => &data.place,
-        What::Small(small) => &small.place,
+        What::Meta(meta) => &meta.args.place,
+        What::Data(data) => &data.args.place,
+        What::Small(small) => &small.args.place,
     };
     let json = place.json;
     let dir = place.dir.join(&temporary_name(b"", "bench"));
     make_directory(&client, &dir).await?;
     let measured = match bench.what {
-        What::Meta(meta) => meta::run(&connection, &dir, &meta).await,
-        What::Data(data) => data::run(&client, &dir, &data).await,
-        What::Small(small) => small::run(&client, &dir, &small).await,
+        What::Meta(meta) => meta::run(&connection, &dir, &meta.args).await,
+        What::Data(data) => data::run(&client, &dir, &data.args).await,
+        What::Small(small) => small::run(&client, &dir, &small.args).await,
     };
     let removed = rm::remove(client.clone(), rm::Rm::tree(dir)).await;
     show(&measured?, json)?;
