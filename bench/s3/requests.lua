@@ -15,11 +15,9 @@ function request()
   return requests[last]
 end
 
-function done(summary, latency)
+-- Prints the requests per second, and the number of failed ones.
+function done(summary)
   local errors = summary.errors
-  io.write(string.format(
-    "%.0f/s, median %.1f ms, 99th percentile %.1f ms, %d failed\n",
-    summary.requests / summary.duration * 1e6, latency:percentile(50) / 1e3, latency:percentile(99) / 1e3,
-    errors.connect + errors.read + errors.write + errors.status + errors.timeout
-  ))
+  local failed = errors.connect + errors.read + errors.write + errors.status + errors.timeout
+  io.write(string.format("%f %d\n", summary.requests / summary.duration * 1e6, failed))
 end

@@ -36,7 +36,7 @@ fn a_key_has_the_rights_of_its_user() {
         let shown = &shown[0];
         assert_eq!((&shown["uid"], &shown["gid"]), (&7000.into(), &7100.into()), "{shown}");
     }
-    // The directory decides who replaces an object, whatever the mode of its file.
+    // The mode of the directory decides who replaces an object, not that of the file.
     root.put("/shared/of-root", b"old");
     assert_eq!(bob.send("PUT", "/shared/of-root", &[], b"x").error(), denied);
     anna.put("/shared/of-root", b"new");
