@@ -120,12 +120,13 @@ impl Cluster {
     /// Fails if the datanodes are known to have no space for `bytes` more bytes of a file. A caller that replaces the
     /// content of a file checks this first, because the old content does not come back.
     pub async fn check_space(&self, bytes: u64) -> Result<()> {
-        match self.client.channel.free_space().await {
-            Some(space) if !space.has_room(bytes) => {
-                Err(ErrorCode::NoSpace.because("the content would be lost"))
-            }
-            _ => Ok(()),
+        let channel = &self.client.channel;
+        if channel.free_space().await.is_some_and(|space| !space.has_room(bytes))
+            && channel.refresh_free_space().await.is_some_and(|space| !space.has_room(bytes))
+        {
+            return Err(ErrorCode::NoSpace.because("the content would be lost"));
         }
+        Ok(())
     }
 
     /// Returns the number of changes through this client that are visible to others. After a change, results

@@ -14,6 +14,8 @@ use crate::credentials::root;
 
 /// Time for which a write waits for a report.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(200);
+/// The same for a write that is about to be rejected: a late report is better than a wrong error.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after a query without an answer in which the last report counts.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Rate at which all clients together may fill a cluster, in bytes per second.
@@ -47,6 +49,11 @@ impl SpaceReport {
 
     fn is_scarce(self) -> bool {
         self.available < (self.capacity / SCARCE_PART).min(SCARCE_BELOW * self.replicas)
+    }
+
+    /// Returns the free space, in bytes that count each replica.
+    pub(crate) fn available(self) -> u64 {
+        self.available
     }
 
     /// Whether the datanodes have space for all replicas of a file of `bytes`.
@@ -105,11 +112,21 @@ impl Channel {
         if let Some(report) = space.known().current(Instant::now()) {
             return report;
         }
+        self.query_free_space(QUERY_TIMEOUT).await
+    }
+
+    /// As [`Channel::free_space`], but asks the leader in any case: another client may just have removed files.
+    pub(crate) async fn refresh_free_space(&self) -> Option<SpaceReport> {
+        self.query_free_space(REFRESH_TIMEOUT).await
+    }
+
+    /// Asks the leader. Returns the last report if it does not answer within `patience`.
+    async fn query_free_space(&self, patience: Duration) -> Option<SpaceReport> {
         // The stream task records the answer.
         let cred = root();
         let query = self.query(&cred, fs::query::Op::StatFs(fs::StatFs::default()));
-        let answered = timeout(QUERY_TIMEOUT, query).await.is_ok_and(|answer| answer.is_ok());
-        let mut known = space.known();
+        let answered = timeout(patience, query).await.is_ok_and(|answer| answer.is_ok());
+        let mut known = self.shared.space.known();
         if !answered {
             known.failed = Some(Instant::now());
         }

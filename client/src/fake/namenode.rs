@@ -44,6 +44,7 @@ struct State {
     confused: bool,
     /// No datanode has room for another chunk.
     full: bool,
+    available: Option<u64>,
     /// Feature level that the namenodes report.
     feature_level: u32,
     time_ns: i64,
@@ -115,6 +116,11 @@ impl Group {
         self.shared.state.lock().unwrap().full = full;
     }
 
+    /// Reports so many free bytes of a capacity of 1 GiB from now on; until now, no figures.
+    pub(crate) fn report_free_space(&self, available: u64) {
+        self.shared.state.lock().unwrap().available = Some(available);
+    }
+
     /// Raises the feature level; until now the namenodes were of the first release.
     pub(crate) fn upgrade(&self, feature_level: u32) {
         self.shared.state.lock().unwrap().feature_level = feature_level;
@@ -180,7 +186,11 @@ impl Shared {
                     })
                     .unwrap();
                 if let Some(fs::answer::Result::Fs(stats)) = &mut answer.result {
-                    stats.feature_level = self.state.lock().unwrap().feature_level;
+                    let state = self.state.lock().unwrap();
+                    stats.feature_level = state.feature_level;
+                    if let Some(available) = state.available {
+                        (stats.available, stats.capacity) = (available, 1 << 30);
+                    }
                 }
                 reply::Result::Answer(answer)
             }

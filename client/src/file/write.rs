@@ -70,6 +70,19 @@ impl Inode {
 
     /// Rejects a write for which the namenode has no space to allocate a chunk.
     async fn check_space(&self) -> Result<()> {
+        match self.lane_ready().await {
+            // Lanes repeat the last such answer for a while, and another client may have removed files since.
+            Err(error) if error.code == ErrorCode::NoSpace => {
+                let space = self.client.channel.refresh_free_space().await.ok_or(error)?;
+                self.client.lanes.note_free_space(space.available());
+                self.lane_ready().await
+            }
+            ready => ready,
+        }
+    }
+
+    /// Waits until a lane for this file has a chunk.
+    async fn lane_ready(&self) -> Result<()> {
         let (own, class) = {
             let state = self.state();
             (state.own_lane.as_ref().map(|own| Arc::clone(own.lane())), lane_class(&state.attr))

@@ -1,7 +1,7 @@
 //! A lane: accepts appends and writes them into one chain after the other, also when chains fail.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub(super) struct LaneContext {
     suspects: Arc<Suspects>,
     /// The last allocation, if the namenode had no space for it.
     full: Mutex<Option<NoSpace>>,
+    /// Free bytes of the cluster when a write was last rejected.
+    available: AtomicU64,
 }
 
 /// An allocation for which the namenode had no space.
@@ -453,6 +455,7 @@ impl LaneContext {
             excluded: Mutex::default(),
             suspects,
             full: Mutex::default(),
+            available: AtomicU64::new(0),
         }
     }
 
@@ -467,6 +470,18 @@ impl LaneContext {
     /// Has the next write request a chunk from the namenode again.
     pub(super) fn retry_allocation(&self) {
         if let Some(full) = &mut *self.full() {
+            full.is_outdated = true;
+        }
+    }
+
+    /// As [`LaneContext::retry_allocation`] if the free space has grown. Space that was too little for a chunk before is
+    /// no reason to let each write wait for another attempt.
+    pub(super) fn note_free_space(&self, available: u64) {
+        // Locked first, so that no other write finds the new figure with the old answer.
+        let mut full = self.full();
+        if self.available.swap(available, Ordering::Relaxed) < available
+            && let Some(full) = &mut *full
+        {
             full.is_outdated = true;
         }
     }

@@ -132,6 +132,11 @@ impl LanePools {
         self.context.retry_allocation();
     }
 
+    /// Discards the last "no space" answer if the cluster has more free bytes than at the last call.
+    pub(crate) fn note_free_space(&self, available: u64) {
+        self.context.note_free_space(available);
+    }
+
     /// Returns whether a recent allocation found no space, even if files were removed since.
     pub(crate) fn was_full(&self) -> bool {
         self.context.was_full()

@@ -73,6 +73,24 @@ async fn a_program_that_never_syncs_can_write_again_once_the_quota_has_space() {
     assert_eq!(refused.code, ErrorCode::QuotaExceeded, "only the other descriptor has reported it");
 }
 
+/// A mount empties a file if `check_space` agrees, so the write that follows must not fail for an earlier answer.
+#[tokio::test]
+async fn space_that_another_client_has_freed_can_be_written_at_once() {
+    let (group, _datanodes) = small_cluster().await;
+    let cluster = group.client().await;
+    let file = make(&cluster, "f").await;
+    group.fill(true);
+    group.report_free_space(0);
+    assert_eq!(cluster.check_space(3).await.unwrap_err().code, ErrorCode::NoSpace);
+    assert_eq!(file.write_at(0, Bytes::from_static(b"old")).await.unwrap_err().code, ErrorCode::NoSpace);
+    group.fill(false);
+    group.report_free_space(12 << 20);
+    cluster.check_space(3).await.expect("the last report is outdated");
+    file.write_at(0, Bytes::from_static(b"new")).await.expect("the last allocation is outdated");
+    file.flush().await.unwrap();
+    assert_eq!(seen_by_others(&group, file.inode()).await, b"new");
+}
+
 /// In a delegated directory, a close does not wait for the bytes.
 #[tokio::test]
 async fn writes_of_a_closed_file_wait_for_free_space() {
