@@ -1,5 +1,11 @@
 //! Encodes and decodes every key of the store. Numbers are big-endian, so that byte order is numeric order.
 
+use smallvec::SmallVec;
+
+/// A key of any table. All but those with long names need no allocation, and lie inside the nodes of a map, where a
+/// search compares them without a cache miss.
+pub type Key = SmallVec<[u8; 40]>;
+
 /// One number.
 pub fn one(a: u64) -> [u8; 8] {
     a.to_be_bytes()
@@ -14,8 +20,8 @@ pub fn two(a: u64, b: u64) -> [u8; 16] {
 }
 
 /// A number and a name.
-pub fn named(a: u64, name: &[u8]) -> Vec<u8> {
-    let mut key = Vec::with_capacity(8 + name.len());
+pub fn named(a: u64, name: &[u8]) -> Key {
+    let mut key = Key::with_capacity(8 + name.len());
     key.extend_from_slice(&a.to_be_bytes());
     key.extend_from_slice(name);
     key
@@ -23,7 +29,7 @@ pub fn named(a: u64, name: &[u8]) -> Vec<u8> {
 
 /// The first key with number `a` and a name after `name`. An empty `name` is before all others.
 pub fn after_name(a: u64, name: &[u8]) -> Vec<u8> {
-    let mut key = named(a, name);
+    let mut key = named(a, name).into_vec();
     if !name.is_empty() {
         key.push(0);
     }

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::{PoisonError, RwLock};
 
-use crate::store::{Durability, ReadBody, Store, StoreError, Table, Txn, View, WriteBody};
+use crate::store::{Durability, Found, ReadBody, Store, StoreError, Table, Txn, View, WriteBody};
 
 /// All tables in one ordered map.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tables(BTreeMap<(Table, Vec<u8>), Vec<u8>>);
 
 impl View for Tables {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.0.get(&(table, key.to_vec())).cloned())
+    fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {
+        self.0.get(&(table, key.to_vec())).into_iter().for_each(|value| found(value));
+        Ok(())
     }
 
     fn scan(

@@ -21,7 +21,9 @@ pub fn decode<M: Message + Default>(table: Table, bytes: &[u8]) -> Result<M, Sto
 }
 
 fn record<M: Message + Default>(view: &dyn View, table: Table, key: &[u8]) -> Result<Option<M>, StoreError> {
-    view.get(table, key)?.map(|bytes| decode(table, &bytes)).transpose()
+    let mut record = None;
+    view.get_with(table, key, &mut |bytes| record = Some(decode(table, bytes)))?;
+    record.transpose()
 }
 
 /// Returns identity, allocator marks and totals; `None` until the cluster is formed.

@@ -143,10 +143,20 @@ pub enum StoreError {
 /// Function that a scan calls with each key and value, until it breaks.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
+/// Function that a lookup calls with the value, if there is one.
+pub type Found<'a> = &'a mut dyn FnMut(&[u8]);
+
 /// A consistent view of the tables.
 pub trait View {
+    /// Calls `found` with the value under `key`, without copying it.
+    fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError>;
+
     /// Returns the value under `key`.
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let mut copy = None;
+        self.get_with(table, key, &mut |value| copy = Some(value.to_vec()))?;
+        Ok(copy)
+    }
 
     /// Visits every pair with `start <= key < end` in key order until `visit` breaks.
     /// An empty `end` means the table's end.

@@ -21,7 +21,7 @@ use crate::error::{ApplyError, ApplyResult, NOTHING};
 use crate::namespace::create::{self, Creator};
 use crate::namespace::entry::remove_entry;
 use crate::namespace::inode::child;
-use crate::namespace::permission::{WRITE, require, require_add, require_remove};
+use crate::namespace::permission::{WRITE, require_add, require_at, require_remove};
 use crate::namespace::resolve::{EntryRef, existing, resolve_place};
 use crate::namespace::{link, rename};
 use crate::records::{self, InodeRef};
@@ -70,7 +70,7 @@ pub(crate) fn discard(batch: &mut Batch, cred: &Cred, request: &MoveToTrash) -> 
         if request.no_directory && batch.meta.feature_level >= FILE_DISCARDS {
             return Err(ErrorCode::IsDirectory.because(path::shown(&from.name)).into());
         }
-        require(cred, &moved.inode, WRITE, &path::shown(&from.name))?;
+        require_at(cred, &moved.inode, WRITE, &from.name)?;
     }
     let was = join(dir_usage::path_of(batch, from.parent.id)?, &from.name);
     if dir_usage::is_in_trash(&was) {
@@ -165,7 +165,7 @@ pub(crate) fn restore(
     require_add(cred, &to.parent.inode)?;
     rename::refuse_loop(batch, &moved, to.parent.id)?;
     if moved.inode.kind() == FileKind::Directory {
-        require(cred, &moved.inode, WRITE, &path::shown(&from.name))?;
+        require_at(cred, &moved.inode, WRITE, &from.name)?;
     }
     let now = join(dir_usage::path_of(batch, to.parent.id)?, &to.name);
     let restored = TrashItem { path: now.into(), ..shown(batch, request.item, &record)? };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_metadata::store::{StoreError, Table, Txn, View, Visit};
+use cairn_metadata::store::{Found, StoreError, Table, Txn, View, Visit};
 use redb::{Database, WriteTransaction};
 
 use super::engine;
@@ -34,8 +34,8 @@ impl BufferedView {
 }
 
 impl View for BufferedView {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.buffer.get(&*self.stored, table, key)
+    fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {
+        self.buffer.get_with(&*self.stored, table, key, found)
     }
 
     fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
@@ -79,10 +79,10 @@ impl<'t> BufferedTxn<'t> {
 }
 
 impl View for BufferedTxn<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {
         match &self.flushed {
-            Some(txn) => txn.get(table, key),
-            None => self.changes.get(&self.before, table, key),
+            Some(txn) => txn.get_with(table, key, found),
+            None => self.changes.get_with(&self.before, table, key, found),
         }
     }
 

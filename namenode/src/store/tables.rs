@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
-use cairn_metadata::store::{StoreError, Table, Txn, View, Visit};
+use cairn_metadata::store::{Found, StoreError, Table, Txn, View, Visit};
 use redb::{
     Database, ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition,
     WriteTransaction,
@@ -54,8 +54,8 @@ impl ReadView {
 }
 
 impl View for ReadView {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        get_from(self.table(table)?, key)
+    fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {
+        get_from(self.table(table)?, key, found)
     }
 
     fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
@@ -92,8 +92,8 @@ impl<'t> WriteTxn<'t> {
 }
 
 impl View for WriteTxn<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        get_from(self.table(table)?, key)
+    fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {
+        get_from(self.table(table)?, key, found)
     }
 
     fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
@@ -116,9 +116,12 @@ impl Txn for WriteTxn<'_> {
 fn get_from(
     table: &impl ReadableTable<&'static [u8], &'static [u8]>,
     key: &[u8],
-) -> Result<Option<Vec<u8>>, StoreError> {
-    let guard = table.get(key).map_err(engine)?;
-    Ok(guard.map(|guard| guard.value().to_vec()))
+    found: Found<'_>,
+) -> Result<(), StoreError> {
+    if let Some(guard) = table.get(key).map_err(engine)? {
+        found(guard.value());
+    }
+    Ok(())
 }
 
 fn scan_from(

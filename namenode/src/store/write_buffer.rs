@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use cairn_metadata::store::{StoreError, Table, Txn, View, Visit, scan_changed};
+use cairn_metadata::key::Key;
+use cairn_metadata::store::{Found, StoreError, Table, Txn, View, Visit, scan_changed};
 
 /// Maximum number of buffered records. It bounds the pause in which the engine takes them, and the number of removed
 /// keys that a scan steps over.
@@ -17,7 +18,7 @@ pub const MAX_RECORDS: usize = 4096;
 pub const MAX_BYTES: usize = 4 << 20;
 
 /// Changed records of one table; `None`: removed.
-type Records = BTreeMap<Arc<[u8]>, Option<Arc<[u8]>>>;
+type Records = BTreeMap<Key, Option<Arc<[u8]>>>;
 
 /// Changed records of all tables. A clone shares each table until one of the two changes it.
 #[derive(Debug, Clone, Default)]
@@ -30,10 +31,10 @@ pub struct WriteBuffer {
 impl WriteBuffer {
     /// Sets a record, or removes it.
     pub fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
-        self.insert(table, key.into(), value.map(Arc::from));
+        self.insert(table, Key::from_slice(key), value.map(Arc::from));
     }
 
-    fn insert(&mut self, table: Table, key: Arc<[u8]>, value: Option<Arc<[u8]>>) {
+    fn insert(&mut self, table: Table, key: Key, value: Option<Arc<[u8]>>) {
         self.written_bytes += key.len() + value.as_ref().map_or(0, |value| value.len());
         let records = Arc::make_mut(self.tables[table as usize].get_or_insert_default());
         self.records += usize::from(records.insert(key, value).is_none());
@@ -66,12 +67,19 @@ impl WriteBuffer {
         Ok(())
     }
 
-    /// As [`View::get`], with these changes on top of `base`.
-    pub fn get(&self, base: &dyn View, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        match self.tables[table as usize].as_ref().and_then(|records| records.get(key)) {
-            Some(value) => Ok(value.as_deref().map(<[u8]>::to_vec)),
-            None => base.get(table, key),
-        }
+    /// As [`View::get_with`], with these changes on top of `base`.
+    pub fn get_with(
+        &self,
+        base: &dyn View,
+        table: Table,
+        key: &[u8],
+        found: Found<'_>,
+    ) -> Result<(), StoreError> {
+        let Some(changed) = self.tables[table as usize].as_ref().and_then(|records| records.get(key)) else {
+            return base.get_with(table, key, found);
+        };
+        changed.as_deref().into_iter().for_each(found);
+        Ok(())
     }
 
     /// As [`View::scan`], with these changes on top of `base`.

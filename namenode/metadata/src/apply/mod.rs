@@ -42,9 +42,7 @@ pub fn apply_and_report(
     let mut outcomes = Vec::with_capacity(entry.commands.len());
     for command in &entry.commands {
         outcomes.push(run(&mut batch, command)?);
-        let mut inodes = std::mem::take(&mut batch.changed_inodes);
-        inodes.sort_unstable();
-        inodes.dedup();
+        let inodes = batch.end_command();
         if !inodes.is_empty() {
             changed(command, &inodes);
         }

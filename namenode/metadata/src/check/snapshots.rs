@@ -101,7 +101,7 @@ fn check_names(
     for (&seq, snapshot) in snapshots.iter().filter(|(_, snapshot)| !snapshot.deleting) {
         // In ascending order: the last one is the newest.
         newest.insert(snapshot.directory, seq);
-        names.push((key::named(snapshot.directory, &snapshot.name), seq.to_be_bytes().to_vec()));
+        names.push((key::named(snapshot.directory, &snapshot.name).into_vec(), seq.to_be_bytes().to_vec()));
     }
     names.sort();
     if rows(view, Table::SnapshotName)? != names {

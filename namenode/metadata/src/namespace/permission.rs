@@ -3,7 +3,7 @@
 use cairn_proto::acl::Acl;
 use cairn_proto::fs::{Cred, FileKind};
 use cairn_proto::store::Inode;
-use cairn_proto::{ErrorCode, Result};
+use cairn_proto::{ErrorCode, Result, path};
 
 /// Read permission.
 pub(crate) const READ: u32 = 4;
@@ -26,6 +26,15 @@ pub(crate) fn in_group(cred: &Cred, gid: u32) -> bool {
 /// Returns an error unless `cred` has all permissions in `wanted`.
 pub(crate) fn require(cred: &Cred, inode: &Inode, wanted: u32, what: &str) -> Result<()> {
     if permits(cred, inode, wanted) { Ok(()) } else { Err(ErrorCode::PermissionDenied.because(what)) }
+}
+
+/// As [`require`], with a name or a path for the error.
+pub(crate) fn require_at(cred: &Cred, inode: &Inode, wanted: u32, name: &[u8]) -> Result<()> {
+    if permits(cred, inode, wanted) {
+        Ok(())
+    } else {
+        Err(ErrorCode::PermissionDenied.because(path::shown(name)))
+    }
 }
 
 /// Returns an error unless inode `id` is a regular file whose content `cred` may use as `wanted`. Its owner

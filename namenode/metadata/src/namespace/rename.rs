@@ -7,7 +7,7 @@ use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::entry::{add_entry, remove_entry};
 use crate::namespace::inode::child;
 use crate::namespace::link;
-use crate::namespace::permission::{WRITE, require, require_add, require_remove};
+use crate::namespace::permission::{WRITE, require_add, require_at, require_remove};
 use crate::namespace::resolve::{EntryRef, existing, resolve_place};
 use crate::records::InodeRef;
 use crate::txn::batch::Batch;
@@ -54,7 +54,7 @@ pub(crate) fn refuse_loop(batch: &Batch, moved: &InodeRef, into: u64) -> ApplyRe
 /// Moving a directory to another parent rewrites its `..`, which needs write permission on it.
 fn require_reparent(cred: &Cred, moved: &InodeRef, from: &EntryRef, to: &EntryRef) -> ApplyResult<()> {
     if moved.inode.kind() == FileKind::Directory && from.parent.id != to.parent.id {
-        require(cred, &moved.inode, WRITE, &path::shown(&from.name))?;
+        require_at(cred, &moved.inode, WRITE, &from.name)?;
     }
     Ok(())
 }

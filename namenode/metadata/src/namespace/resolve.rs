@@ -1,5 +1,6 @@
 //! Resolves a starting inode and a path to an inode, or to a parent and a name.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use cairn_proto::fs::{Cred, FileKind, NodeRef};
@@ -9,7 +10,7 @@ use cairn_proto::{ErrorCode, ROOT_INODE, path};
 use crate::accounting::dir_usage;
 use crate::error::ApplyResult;
 use crate::namespace::inode::child;
-use crate::namespace::permission::{SEARCH, require};
+use crate::namespace::permission::{SEARCH, require_at};
 use crate::records::{self, InodeRef};
 use crate::snapshot::lookup::{self, LookupScope, ScopedInode};
 use crate::store::View;
@@ -76,7 +77,7 @@ pub(crate) fn resolve_place(view: &dyn View, cred: &Cred, place: &Option<NodeRef
     if parent.inode.nlink == 0 {
         return Err(ErrorCode::NotFound.because("the directory was removed").into());
     }
-    require(cred, &parent.inode, SEARCH, &path::shown(&at.path))?;
+    require_at(cred, &parent.inode, SEARCH, &at.path)?;
     if name == SNAPSHOT_DIR_NAME
         && records::tree(view, parent.id)?.is_some_and(|tree| tree.snapshot != 0)
         && records::dentry(view, parent.id, name)?.is_none()
@@ -100,34 +101,34 @@ fn walk(
     follow: bool,
     whole: &[u8],
 ) -> ApplyResult<ScopedInode> {
-    let mut rest: VecDeque<Vec<u8>> = parts.iter().map(|part| part.to_vec()).collect();
+    let mut rest: VecDeque<Cow<[u8]>> = parts.iter().copied().map(Cow::Borrowed).collect();
     let mut at = lookup::start(view, start)?;
     let mut links = 0;
-    let shown = path::shown(whole);
+    let shown = || path::shown(whole);
     while let Some(name) = rest.pop_front() {
         if at.found.inode.kind() != FileKind::Directory {
-            return Err(ErrorCode::NotDirectory.because(&shown).into());
+            return Err(ErrorCode::NotDirectory.because(shown()).into());
         }
-        require(cred, &at.found.inode, SEARCH, &shown)?;
-        if name == b".." {
+        require_at(cred, &at.found.inode, SEARCH, whole)?;
+        if *name == *b".." {
             at = lookup::parent(view, &at)?;
             continue;
         }
-        let next = lookup::child(view, &at, &name)?.ok_or_else(|| ErrorCode::NotFound.because(&shown))?;
+        let next = lookup::child(view, &at, &name)?.ok_or_else(|| ErrorCode::NotFound.because(shown()))?;
         if next.found.inode.kind() != FileKind::Symlink || (rest.is_empty() && !follow) {
             at = next;
             continue;
         }
         links += 1;
         if links > MAX_LINKS {
-            return Err(ErrorCode::Loop.because(&shown).into());
+            return Err(ErrorCode::Loop.because(shown()).into());
         }
         if next.found.inode.target.starts_with(b"/") {
             at = lookup::start(view, ROOT_INODE)?;
         }
         let target = next.found.inode.target;
         for part in target.split(|&b| b == b'/').rev().filter(|part| !part.is_empty() && *part != b".") {
-            rest.push_front(part.to_vec());
+            rest.push_front(Cow::Owned(part.to_vec()));
         }
     }
     Ok(at)

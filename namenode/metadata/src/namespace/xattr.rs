@@ -9,7 +9,7 @@ use cairn_proto::{ErrorCode, Result, path};
 use crate::error::{ApplyResult, NOTHING};
 use crate::key;
 use crate::namespace::acl::{self, List};
-use crate::namespace::permission::{WRITE, require, require_owner};
+use crate::namespace::permission::{WRITE, require_at, require_owner};
 use crate::namespace::resolve::resolve;
 use crate::records::InodeRef;
 use crate::store::{StoreError, Table, View};
@@ -72,7 +72,7 @@ fn writable(cred: &Cred, found: InodeRef, name: &[u8]) -> ApplyResult<InodeRef> 
         if !matches!(found.inode.kind(), FileKind::File | FileKind::Directory) {
             return Err(ErrorCode::NotPermitted.because(path::shown(name)).into());
         }
-        require(cred, &found.inode, WRITE, &path::shown(name))?;
+        require_at(cred, &found.inode, WRITE, name)?;
     } else if name.starts_with(b"trusted.") && cred.uid != 0 {
         return Err(ErrorCode::NotPermitted.because(path::shown(name)).into());
     } else {

@@ -8,7 +8,7 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Answer, Cred, Query, answer};
 
 use crate::error::{ApplyError, ApplyResult, split_error};
-use crate::store::{StoreError, Table, View, Visit};
+use crate::store::{Found, StoreError, Table, View, Visit};
 
 pub use one_state::stats;
 
@@ -37,8 +37,8 @@ struct SessionView<'a> {
 }
 
 impl View for SessionView<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.view.get(table, key)
+    fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {
+        self.view.get_with(table, key, found)
     }
 
     fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {

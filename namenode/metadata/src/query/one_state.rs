@@ -15,7 +15,7 @@ use crate::accounting::{limits, quota};
 use crate::check::fsck;
 use crate::data::{chunk, datanode, extents};
 use crate::error::ApplyResult;
-use crate::namespace::permission::{READ, SEARCH, require};
+use crate::namespace::permission::{READ, SEARCH, require, require_at};
 use crate::namespace::resolve::resolve;
 use crate::namespace::xattr;
 use crate::query::with_xattr;
@@ -96,7 +96,7 @@ fn get_xattr(view: &dyn View, cred: &Cred, request: &GetXattr) -> ApplyResult<an
     xattr::check_name(&request.name)?;
     let found = resolve(view, cred, &request.at, false)?;
     if request.name.starts_with(b"user.") {
-        require(cred, &found.inode, READ, &path::shown(&request.name))?;
+        require_at(cred, &found.inode, READ, &request.name)?;
     }
     let value = xattr::value(view, &found, &request.name)?
         .filter(|_| xattr::is_visible(cred, &request.name))

@@ -5,7 +5,7 @@ use std::ops::{Bound, ControlFlow};
 
 use crate::key;
 use crate::snapshot::copy_on_write;
-use crate::store::{StoreError, Table, View, Visit, scan_changed};
+use crate::store::{Found, StoreError, Table, View, Visit, scan_changed};
 
 /// Number of keys whose kept values are read at a time, as a directory may have a million names.
 const KEYS_PER_READ: usize = 256;
@@ -53,13 +53,14 @@ impl SnapshotView<'_> {
 }
 
 impl View for SnapshotView<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {
         if copy_on_write::is_kept(table)
             && let Some(kept) = copy_on_write::first(self.base, table, key, self.seq)?
         {
-            return Ok(copy_on_write::record(&kept).map(<[u8]>::to_vec));
+            copy_on_write::record(&kept).into_iter().for_each(found);
+            return Ok(());
         }
-        self.base.get(table, key)
+        self.base.get_with(table, key, found)
     }
 
     fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {

@@ -13,15 +13,18 @@ use cairn_proto::store::{Chunk, Inode, Meta, Session};
 use prost::Message;
 
 use crate::error::ApplyResult;
-use crate::store::{StoreError, Table, Txn, View, Visit, scan_changed};
+use crate::key::Key;
+use crate::store::{Found, StoreError, Table, Txn, View, Visit, scan_changed};
 use crate::txn::client_assigned::ClientAssigned;
 use crate::txn::coverage_cache::CoverageCache;
 use crate::txn::usage_deltas::UsageDeltas;
 use crate::{key, records};
 
-type Key = (Table, Vec<u8>);
 /// Changed records of one table; `None`: removed.
-type Changed = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
+type Changed = BTreeMap<Key, Option<Vec<u8>>>;
+
+/// A changed record, and what the overlay had under its key before.
+type Undo = (Table, Key, Option<Option<Vec<u8>>>);
 
 /// Function that is called with a table, a key and the new value before a record changes, while snapshots
 /// exist.
@@ -31,7 +34,7 @@ pub(crate) type BeforeWrite = fn(&mut Batch, Table, &[u8], Option<&[u8]>) -> Res
 pub(crate) struct Batch<'a> {
     base: &'a mut dyn Txn,
     overlay: [Changed; Table::ALL.len()],
-    undo: Vec<(Key, Option<Option<Vec<u8>>>)>,
+    undo: Vec<Undo>,
     before_write: BeforeWrite,
     /// Changes of directory usage by the running command.
     pub usage_deltas: UsageDeltas,
@@ -91,7 +94,7 @@ impl<'a> Batch<'a> {
 
     pub fn roll_back(&mut self, point: Savepoint) {
         while self.undo.len() > point.undo {
-            let Some(((table, key), old)) = self.undo.pop() else { break };
+            let Some((table, key, old)) = self.undo.pop() else { break };
             match old {
                 Some(value) => self.overlay[table as usize].insert(key, value),
                 None => self.overlay[table as usize].remove(&key),
@@ -101,6 +104,15 @@ impl<'a> Batch<'a> {
         // The usage deltas are applied before a savepoint is taken.
         self.usage_deltas = UsageDeltas::default();
         self.coverage.forget();
+    }
+
+    /// Ends a command, which can no longer be rolled back. Returns the inodes that it has changed.
+    pub fn end_command(&mut self) -> Vec<u64> {
+        self.undo.clear();
+        let mut inodes = std::mem::take(&mut self.changed_inodes);
+        inodes.sort_unstable();
+        inodes.dedup();
+        inodes
     }
 
     /// Returns the store error of a function that could not return it. Must be called after every command.
@@ -143,8 +155,8 @@ impl<'a> Batch<'a> {
         if table == Table::Inode && !self.without_copy_on_write {
             self.changed_inodes.extend(key::number(key, 0));
         }
-        let old = self.overlay[table as usize].insert(key.to_vec(), value);
-        self.undo.push(((table, key.to_vec()), old));
+        let old = self.overlay[table as usize].insert(Key::from_slice(key), value);
+        self.undo.push((table, Key::from_slice(key), old));
     }
 
     pub fn set(&mut self, table: Table, key: &[u8], value: Vec<u8>) {
@@ -211,11 +223,12 @@ impl View for Batch<'_> {
         self.caller_session
     }
 
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        match self.overlay[table as usize].get(key) {
-            Some(value) => Ok(value.clone()),
-            None => self.base.get(table, key),
-        }
+    fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {
+        let Some(changed) = self.overlay[table as usize].get(key) else {
+            return self.base.get_with(table, key, found);
+        };
+        changed.as_deref().into_iter().for_each(found);
+        Ok(())
     }
 
     fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
