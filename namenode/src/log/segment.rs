@@ -29,6 +29,9 @@ pub const SPARE: &str = "spare.tmp";
 /// Number of bytes in the first read of a record, whose length is not known yet.
 const FIRST_READ: usize = 4096;
 
+/// Size of a block of the file system, in bytes.
+const BLOCK: usize = 4096;
+
 /// An open segment. Reads are positional, not through a mapping: with a mapping, a bad sector raises a signal
 /// that ends the process, while a read returns an error that names the file.
 #[derive(Debug)]
@@ -174,6 +177,15 @@ impl Segment {
         self.file.write_at(bytes, u64::from(offset))
     }
 
+    /// Writes frames behind all others, with the zeros that follow them in their last block. The kernel would read a
+    /// block that is written in part and no longer cached, and a client would wait for that read.
+    pub fn append(&self, mut frames: Vec<u8>, offset: u32) -> io::Result<()> {
+        let start = offset as usize;
+        let end = start + frames.len();
+        frames.resize(end.next_multiple_of(BLOCK).min(self.size).max(end) - start, 0);
+        self.write(&frames, offset)
+    }
+
     /// Waits until the written frames are on disk.
     pub fn sync(&self) -> io::Result<()> {
         self.file.sync_data()
@@ -197,4 +209,24 @@ impl Segment {
 
 fn named(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("reading {}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_append_writes_its_last_block_whole_and_stays_in_the_segment() {
+        let (dir, disk) = (tempfile::tempdir().unwrap(), cairn_host::disk::real());
+        let (path, size) = (dir.path().join(SPARE), 2 * BLOCK + 100);
+        let file = prepare(&*disk, &path, size as u32).unwrap();
+        // Ones in the place of the zeros show what is written.
+        let segment = Segment::adopt(&*disk, file, &path, 1, &vec![1; size - HEADER]).unwrap();
+        segment.append(vec![7; BLOCK], HEADER as u32).unwrap();
+        let expected = [vec![7; BLOCK], vec![0; BLOCK - HEADER], vec![1; 100]].concat();
+        assert!(segment.content().unwrap()[HEADER..] == expected);
+        segment.append(vec![7; 8], 2 * BLOCK as u32).unwrap();
+        let content = std::fs::read(segment.path()).unwrap();
+        assert_eq!(content[2 * BLOCK..], [vec![7; 8], vec![0; 92]].concat());
+    }
 }

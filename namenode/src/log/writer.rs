@@ -161,9 +161,9 @@ impl Writer {
                 record::encode(record, self.flushed, &mut frames);
                 count += 1;
             }
-            tail.segment.write(&frames, tail.offset)?;
-            tail.segment.publish(offsets);
             let offset = tail.offset + frames.len() as u32;
+            tail.segment.append(frames, tail.offset)?;
+            tail.segment.publish(offsets);
             self.tail = Some(Tail { segment: tail.segment, offset });
             rest = &rest[count..];
         }
