@@ -288,6 +288,8 @@ impl Replica {
         };
         // Without the lock: readers must not wait for the disk.
         let dir = &self.dir;
+        // So that the disk writes both files at the same time.
+        sums.start_writeback(0, 0);
         let mut done = dir.sync_file(&*data).and_then(|()| dir.sync_file(&*sums));
         if done.is_ok() && !named {
             done = dir.sync_names(&dir.subdirectory(self.chunk));

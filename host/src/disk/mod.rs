@@ -142,6 +142,7 @@ pub trait DiskFile: Debug + Send + Sync {
     fn preallocate(&self, offset: u64, length: u64);
 
     /// Hint to start writing a range to the disk, so that the next sync does not find it all in memory. Does not wait.
+    /// A `length` of 0 reaches to the end of the file.
     fn start_writeback(&self, offset: u64, length: u64);
 
     /// Returns the operating system's file, if there is one.
