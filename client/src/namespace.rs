@@ -271,7 +271,8 @@ impl Cluster {
         self.client().channel.session_in_time().await.map(drop)
     }
 
-    /// Returns the space and inodes used below a directory, and the quotas that apply to it.
+    /// Returns the space and inodes used below a directory, and the quotas that apply to it. The path `..` from the
+    /// number of a file leads to its accounting directory; older namenodes answer `NotDirectory`.
     pub async fn usage(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<fs::Usage> {
         let ask = Ask::Usage(fs::GetUsage { at: Some(at) });
         expect!(self.query(cred, ask).await?, Answered::Usage, "usage")

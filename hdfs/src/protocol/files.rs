@@ -6,13 +6,15 @@ mod lease;
 mod pipeline;
 mod read;
 
+use cairn_client::Cluster;
 use cairn_proto::ErrorCode;
-use cairn_proto::fs::{Attr, Cred, FileKind};
+use cairn_proto::fs::{Attr, Cred, FileKind, NodeRef};
 
 use crate::exception::{Exception, Result};
 use crate::gateway::Gateway;
 use crate::method::{Caller, methods};
 use crate::paths;
+use crate::protocol::names::is_hidden;
 use crate::protocol::permission::{self, Required, WRITE};
 use crate::writers::Author;
 
@@ -64,16 +66,40 @@ async fn inode_of(gateway: &Gateway, caller: &Caller, path: &str, file_id: Optio
     }
 }
 
-/// Returns a file that still has a name. Bytes of a deleted one are lost, so its writer has to know.
+/// Returns a file that was not deleted. Bytes of a deleted one are lost, so its writer has to know.
 async fn existing(gateway: &Gateway, path: &str, inode: u64) -> Result<Attr> {
-    match gateway.cluster.stat(&Cred::default(), paths::by_inode(inode), false).await {
-        Ok(file) if file.nlink > 0 => Ok(file),
-        Ok(_) => Err(deleted(path, inode)),
+    // Most files keep their path while they are written, and need no second query.
+    if let Ok(at) = paths::node(path)
+        && let Ok(file) = gateway.cluster.stat(&Cred::default(), at, true).await
+        && file.inode == inode
+    {
+        return Ok(file);
+    }
+    match outside_trash(&gateway.cluster, inode).await {
+        Ok(Some(file)) => Ok(file),
+        Ok(None) => Err(deleted(path, inode)),
         Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Stale) => {
             Err(deleted(path, inode))
         }
         Err(error) => Err(Exception::at(path, error)),
     }
+}
+
+/// Returns a file unless it has no name, or only one in the trash. Deleted trees lie there, too, while the trash is off.
+async fn outside_trash(cluster: &Cluster, inode: u64) -> cairn_proto::Result<Option<Attr>> {
+    let root = Cred::default();
+    let file = cluster.stat(&root, paths::by_inode(inode), false).await?;
+    if file.nlink != 1 {
+        return Ok((file.nlink > 1).then_some(file));
+    }
+    let directory = match cluster.usage(&root, NodeRef { inode, path: "..".into() }).await {
+        Ok(usage) => usage.tree.unwrap_or_default().path,
+        // Older namenodes do not tell where a file is.
+        Err(error) if error.code == ErrorCode::NotDirectory => return Ok(Some(file)),
+        Err(error) => return Err(error),
+    };
+    let top = directory.split(|&byte| byte == b'/').nth(1);
+    Ok((!top.is_some_and(is_hidden)).then_some(file))
 }
 
 fn deleted(path: &str, inode: u64) -> Exception {

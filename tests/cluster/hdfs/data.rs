@@ -5,9 +5,9 @@ mod stream;
 use cairn_hdfs::proto::op_write_block::BlockConstructionStage as Stage;
 use cairn_hdfs::proto::{
     AddBlockRequest, AddBlockResponse, AppendRequest, AppendResponse, CompleteRequest, CompleteResponse,
-    CreateRequest, CreateResponse, ExtendedBlock, FsPermission, GetBlockLocationsRequest,
-    GetBlockLocationsResponse, LocatedBlock, LocatedBlocks, RecoverLeaseRequest, RecoverLeaseResponse,
-    Status, UpdateBlockForPipelineRequest, UpdateBlockForPipelineResponse,
+    CreateRequest, CreateResponse, DeleteRequest, DeleteResponse, ExtendedBlock, FsPermission,
+    GetBlockLocationsRequest, GetBlockLocationsResponse, LocatedBlock, LocatedBlocks, RecoverLeaseRequest,
+    RecoverLeaseResponse, Status, UpdateBlockForPipelineRequest, UpdateBlockForPipelineResponse,
 };
 
 use super::client::{Exception, Gateway, RpcClient};
@@ -219,6 +219,34 @@ fn a_replaced_file_has_a_new_writer_and_the_old_one_is_refused() {
     assert_eq!(cluster.ok(&["ls", "/w"]).trim(), "f", "no temporary file is left");
     let refused = Writing::create(&mut rpc, "/w/f", "two", CREATE).err().unwrap();
     assert_eq!(class(&refused), "FileAlreadyExistsException");
+}
+
+/// Spark and HBase stop a writer that they have given up by deleting its directory.
+#[test]
+fn a_deleted_file_is_not_completed_also_if_the_trash_keeps_it() {
+    let (cluster, gateway) = cluster();
+    cluster.ok(&["trash", "keep", "7d"]);
+    let (mut rpc, data) = (gateway.connect("anna"), bytes(1000));
+    let mut begin = |src: &str| {
+        let mut file = Writing::create(&mut rpc, src, "one", CREATE).unwrap();
+        let block = file.add_block(&mut rpc).unwrap();
+        BlockWriter::create(&block, "one").unwrap().write(0, 0, &data);
+        file.finished(&block, data.len());
+        file
+    };
+    let deleted = ["/w/file", "/w/tree/below/file", "/w/command"].map(&mut begin);
+    let renamed = begin("/w/renamed/file");
+    for (src, recursive) in [("/w/file", false), ("/w/tree", true)] {
+        assert!(rpc.ok::<DeleteResponse>("delete", &DeleteRequest { src: src.into(), recursive }).result);
+    }
+    cluster.ok(&["rm", "/w/command"]);
+    cluster.ok(&["mv", "/w/renamed", "/w/other"]);
+    for mut file in deleted {
+        assert_eq!(class(&file.add_block(&mut rpc).unwrap_err()), "FileNotFoundException", "{}", file.src);
+        assert_eq!(class(&file.complete(&mut rpc).unwrap_err()), "FileNotFoundException", "{}", file.src);
+    }
+    assert!(renamed.complete(&mut rpc).unwrap());
+    assert_eq!(content(&cluster, "/w/other/file"), data);
 }
 
 #[test]

@@ -3,10 +3,13 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::ErrorCode;
-use cairn_proto::fs::{Cred, FileKind, GetUsage, ListQuotas, QuotaList, SetQuota, Usage, answer, outcome};
+use cairn_proto::fs::{
+    Cred, FileKind, GetUsage, ListQuotas, NodeRef, QuotaList, SetQuota, Usage, answer, outcome,
+};
 
 use crate::accounting::{dir_usage, limits};
 use crate::error::ApplyResult;
+use crate::namespace::inode;
 use crate::namespace::resolve::resolve;
 use crate::store::{Table, View};
 use crate::txn::batch::Batch;
@@ -61,7 +64,10 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &ListQuotas) -> ApplyR
 
 /// Returns the usage of a directory, and the limits that hold there.
 pub(crate) fn usage(view: &dyn View, cred: &Cred, request: &GetUsage) -> ApplyResult<answer::Result> {
-    let found = resolve(view, cred, &request.at, true)?;
+    let found = match accounting_dir_of(view, &request.at)? {
+        Some(directory) => inode::load(view, directory)?,
+        None => resolve(view, cred, &request.at, true)?,
+    };
     if found.inode.kind() != FileKind::Directory {
         return Err(ErrorCode::NotDirectory.into());
     }
@@ -71,4 +77,11 @@ pub(crate) fn usage(view: &dyn View, cred: &Cred, request: &GetUsage) -> ApplyRe
         tree: Some(dir_usage::describe(view, found.id, &tree)?),
         limits: limits::above(view, found.id)?,
     }))
+}
+
+/// Returns the directory that counts a file, if `at` is the path `..` from that file's number.
+fn accounting_dir_of(view: &dyn View, at: &Option<NodeRef>) -> ApplyResult<Option<u64>> {
+    let Some(at) = at.as_ref().filter(|at| *at.path == *b"..") else { return Ok(None) };
+    let file = records::inode(view, at.inode)?.filter(|inode| inode.kind() == FileKind::File);
+    Ok(file.map(|file| file.parent))
 }
