@@ -15,6 +15,7 @@ use super::local::LocalCluster;
 use super::ports;
 use super::ready::{self, CHECK_INTERVAL, START_TIMEOUT};
 use super::spec::{ClusterSpec, Node, Role};
+use crate::exit;
 
 /// Ports of an HDFS gateway: RPC, data and HTTP.
 pub const HDFS_PORTS: usize = 3;
@@ -39,6 +40,19 @@ impl LocalCluster {
         self.layout.nodes.push(node);
         self.save()?;
         Ok(name)
+    }
+
+    /// Restarts the running HDFS gateways but `added`, one after the other. A gateway reads the list of the others at its
+    /// start, and its writers fail over only to those.
+    pub async fn restart_other_hdfs_gateways(&mut self, added: &str) -> Result<()> {
+        let running = self.layout.of_role(Role::Hdfs).filter(|node| node.name != added && self.alive(node));
+        for name in running.map(|node| node.name.clone()).collect::<Vec<_>>() {
+            exit::print_stderr(format_args!("cairn: cluster: restarting {name}, so that it knows {added}"));
+            self.end(&name, Signal::SIGTERM)?;
+            self.start(&name)?;
+            wait_for(self, &[name]).await?;
+        }
+        Ok(())
     }
 
     /// Adds an S3 gateway without starting it, and returns its name. `base` is its first port if it is not 0.

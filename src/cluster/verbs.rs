@@ -133,7 +133,10 @@ pub async fn run(verb: Verb) -> Result<u8> {
             };
             println_quietly(&name)?;
             cluster.start(&name)?;
-            wait_for_started(&cluster, &[name]).await?;
+            wait_for_started(&cluster, std::slice::from_ref(&name)).await?;
+            if matches!(args.kind, Kind::Hdfs) {
+                cluster.restart_other_hdfs_gateways(&name).await?;
+            }
         }
         Verb::Down(place) => LocalCluster::open(&place.existing()?)?.down()?,
         Verb::Rm(args) => return removal::remove(args).await,

@@ -259,6 +259,8 @@ fn gateways_agree_on_who_writes_a_file() {
     let recover = RecoverLeaseRequest { src: "/w/f".into(), client_name: "two".into() };
     let mut file = Writing::create(&mut one, "/w/f", "one", CREATE).unwrap();
     let block = file.add_block(&mut one).unwrap();
+    let is_second = |address: &str| second.rpc.starts_with(&format!("{address}:"));
+    assert!(block.locs.iter().any(|at| is_second(&at.id.ip_addr)), "clients fail over within their pipeline");
     BlockWriter::create(&block, "one").unwrap().write(0, 0, &data[..1000]);
     let refused = two.call::<AppendResponse>("append", &append("two")).unwrap_err();
     assert_eq!(class(&refused), "AlreadyBeingCreatedException");
