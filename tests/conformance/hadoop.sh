@@ -2,7 +2,7 @@
 # Hadoop's unmodified clients on an HDFS gateway of the cluster, their output compared with that of a real HDFS.
 #
 # Usage: hadoop.sh DIRECTORY [CASE...]    (the directory is not used: the clients write below /w in the cluster)
-#        Without a case, all of them, and then clients that go on while gateways fail (failover.sh).
+#        Without a case, all of them, and then clients that go on while nodes fail (failover.sh).
 # Needs: a cluster (run.sh starts one), python3 with venv, a JDK from 17 on, gcc, cargo, curl and rclone. The clients
 #        come from PyPI and crates.io into $HADOOP_CLIENTS, by default below ~/.cache (1 GB).
 set -eu
@@ -41,4 +41,4 @@ until curl -s -o /dev/null "http://127.0.0.1:$http/healthz"; do
     sleep 0.5
 done
 python3 "$here/hadoop/run.py" --fs "hdfs://127.0.0.1:$rpc" --http "127.0.0.1:$http" "$@"
-[ $# -gt 0 ] || "$here/hadoop/failover.sh"
+[ $# -gt 0 ] || "$here/hadoop/failover.sh" "127.0.0.1:$http"

@@ -1,12 +1,13 @@
 #!/bin/sh
-# Java's clients go on while the two gateways of a local cluster stop, and one dies.
+# Hadoop's clients go on while the two gateways of a local cluster stop, and while gateways, leaders and datanodes die.
 #
-# Usage: failover.sh    (with CAIRN, CAIRN_CONFIG and HADOOP_CLIENTS as ../hadoop.sh has them)
+# Usage: failover.sh HOST:PORT    (with CAIRN, CAIRN_CONFIG and HADOOP_CLIENTS as ../hadoop.sh has them)
+#        The address is that of WebHDFS on a third gateway, which stays: its clients do not resume a request.
 set -eu
 
 here=$(cd "$(dirname "$0")" && pwd)
 conf=$(mktemp -d)
-trap 'rm -rf "$conf"' EXIT
+trap 'touch "$conf/done"; wait; rm -rf "$conf"' EXIT
 trap 'exit 130' INT TERM
 
 "$CAIRN" cluster status | grep -q hdfs2 || "$CAIRN" cluster add hdfs >/dev/null
@@ -29,12 +30,39 @@ work() {
 ) &
 work 35 log file names
 wait $!
+
+# Prints the name of the leader, once there is one.
+leader() {
+    until "$CAIRN" cluster status --json | python3 -c '
+import json, sys
+names = [node["name"] for node in json.load(sys.stdin)["nodes"] if node["leader"]]
+print(*names[:1])
+sys.exit(not names)'; do
+        sleep 0.5
+    done
+}
+
+# crash NODE
+crash() {
+    sleep 2
+    "$CAIRN" cluster kill "$1" >/dev/null
+    echo "$1" >>"$conf/killed"
+    sleep 2
+    "$CAIRN" cluster start "$1" >/dev/null
+}
+
 (
-    sleep 8
-    "$CAIRN" cluster kill hdfs1
-    sleep 8
-    "$CAIRN" cluster start hdfs1
+    round=0
+    until [ -e "$conf/done" ]; do
+        crash hdfs$((round % 2 + 1))
+        crash $(leader)
+        crash dn$((round % 3 + 1))
+        round=$((round + 1))
+    done
 ) &
-work 24 log file
+work 30 log file names
+python3 "$here/run.py" --fs hdfs://cairn --hdfs-site "$conf/hadoop/hdfs-site.xml" --http "$1" --log error \
+    files names python spark webhdfs
+touch "$conf/done"
 wait $!
-echo "failover: ok"
+echo "failover: ok, with $(wc -l <"$conf/killed") nodes killed"

@@ -38,12 +38,12 @@ rootLogger.appenderRef.file.ref = file
 """
 
 
-def configure(scratch: Path, fs: str, http: str, level: str) -> Path:
-    """Writes the configuration of the clients: the address, and nothing else about the cluster."""
+def configure(scratch: Path, fs: str, http: str, hdfs_site: Path | None, level: str) -> Path:
+    """Writes the configuration of the clients: the address or a name service, and nothing else about the cluster."""
     conf = scratch / "conf"
     conf.mkdir()
     (conf / "core-site.xml").write_text(CORE_SITE.format(fs=fs, scratch=scratch))
-    (conf / "hdfs-site.xml").write_text(HDFS_SITE.format(http=http))
+    (conf / "hdfs-site.xml").write_text(hdfs_site.read_text() if hdfs_site else HDFS_SITE.format(http=http))
     (conf / "log4j2.properties").write_text(LOGGING.format(scratch=scratch, level=level))
     return conf
 
@@ -84,6 +84,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--fs", required=True, help="as in fs.defaultFS: hdfs://HOST:PORT")
     parser.add_argument("--http", required=True, help="the address of WebHDFS: HOST:PORT")
+    parser.add_argument("--hdfs-site", type=Path, help="an hdfs-site.xml, if --fs is a name service")
     parser.add_argument("--admin", default="root", help="a superuser")
     parser.add_argument("--record", action="store_true", help="write the output into the cases")
     parser.add_argument("--log", default="warn", help="log level of the Java clients, which log to client.log")
@@ -94,7 +95,7 @@ def main() -> None:
     failed = []
     with tempfile.TemporaryDirectory(prefix="hadoop.") as directory:
         scratch = Path(directory)
-        conf = configure(scratch, options.fs, options.http, options.log)
+        conf = configure(scratch, options.fs, options.http, options.hdfs_site, options.log)
         environment = {
             "PATH": f"{installed.programs}:{os.environ['PATH']}",
             "CLASSPATH": installed.class_path(conf),

@@ -33,7 +33,7 @@ MASKS = [
     (re.compile(r"\b[A-Z][a-z]{2} [A-Z][a-z]{2} \d\d \d\d:\d\d:\d\d [A-Z]{3,4} \d{4}"), "DATE"),
     (re.compile(r"\b20\d\d-\d\d-\d\d \d\d:\d\d(:\d\d)?([.,]\d+)?"), "DATE"),
     (re.compile(r"\b1[789]\d{11}\b"), "TIME"),
-    (re.compile(r"\b127\.0\.0\.1:\d+"), "ADDRESS"),
+    (re.compile(r"\b127\.0\.0\.1:\d+|(?<=hdfs://)cairn\b"), "ADDRESS"),
     (re.compile(r"\binode \d+"), "inode ID"),
     (re.compile(r" for client 127\.0\.0\.1 already exists"), " already exists"),
     (re.compile(r'("fileId":)\d+'), r"\1ID"),

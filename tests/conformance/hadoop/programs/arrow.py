@@ -11,7 +11,7 @@ import pyarrow.fs as filesystems
 def main() -> None:
     """Writes a partitioned data set and reads a part of it."""
     address = urlsplit(os.environ["FS"])
-    files = filesystems.HadoopFileSystem(address.hostname, address.port, user=os.environ["HADOOP_USER_NAME"])
+    files = filesystems.HadoopFileSystem(address.hostname, address.port or 0, user=os.environ["HADOOP_USER_NAME"])
     table = arrow.table({"id": range(100_000), "part": [i % 3 for i in range(100_000)]})
     dataset.write_dataset(table, "/w/arrow", format="parquet", partitioning=["part"], filesystem=files)
     read = dataset.dataset("/w/arrow", partitioning=["part"], filesystem=files)
