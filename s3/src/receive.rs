@@ -116,6 +116,13 @@ pub async fn receive(
     mut body: Body<'_>,
     default: Option<Algorithm>,
 ) -> S3Result<Received> {
+    if let Some(name) = Algorithm::unknown_in(body.headers) {
+        // Its client would believe that the content was verified.
+        return Err(s3_error!(
+            NotImplemented,
+            "The checksum {name} is not supported; use a CRC, SHA-1 or SHA-256."
+        ));
+    }
     let algorithm = Algorithm::of_request(body.headers);
     let mut rest = BodyBlocks::new(body.stream.take(), &gateway.metrics);
     let digests = Digests::new(algorithm.or(default).unwrap_or(Algorithm::Crc64Nvme));

@@ -47,6 +47,9 @@ fn content_that_is_not_what_was_announced_is_rejected() {
         assert_eq!(code(&[("x-amz-checksum-crc32c", "AAAAAA==")], body), (400, "BadDigest".into()));
     }
     assert_eq!(code(&[("x-amz-server-side-encryption", "AES256")], b"x"), (501, "NotImplemented".into()));
+    for unknown in [("x-amz-checksum-xxhash64", "AAAAAAAAAAA="), ("x-amz-trailer", "x-amz-checksum-sha512")] {
+        assert_eq!(code(&[unknown], b"x"), (501, "NotImplemented".into()));
+    }
     assert_eq!(code(&[("x-amz-meta-a", &"x".repeat(3000))], b"x"), (400, "MetadataTooLarge".into()));
     assert_eq!(s3.get("/data/k").status, 404);
     assert_eq!(cluster.ok(&["ls", "/.s3/uploads"]), "", "nothing is left");
