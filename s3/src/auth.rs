@@ -16,6 +16,7 @@ use crate::access_key::{self, AccessKey};
 use crate::error::of_cluster;
 use crate::gateway::Gateway;
 use crate::metrics::RequestOperation;
+use crate::subresource;
 
 /// Time for which a key is used without asking the cluster, and after which one that was removed counts no longer.
 const CACHE_TIME: Duration = Duration::from_secs(30);
@@ -140,6 +141,7 @@ impl S3Access for UserAccess {
                 Caller { cred: Cred { uid: NOBODY, gid: NOBODY, groups: Vec::new() }, name: "nobody".into() }
             }
         };
+        subresource::check(&operation, context.uri().query().unwrap_or_default())?;
         let extensions = context.extensions_mut();
         if let Some(request) = extensions.get::<RequestOperation>() {
             request.set(&operation);

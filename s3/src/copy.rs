@@ -14,6 +14,7 @@ use crate::conditions::source_conditions;
 use crate::directories;
 use crate::error::{of_cluster, of_key};
 use crate::gateway::Gateway;
+use crate::key_path::ObjectPath;
 use crate::lookup::Object;
 use crate::object_record::ObjectRecord;
 use crate::place::{Condition, place};
@@ -62,6 +63,7 @@ pub async fn copy(
     mut request: S3Request<CopyObjectInput>,
 ) -> S3Result<S3Response<CopyObjectOutput>> {
     let caller = Caller::of(&request)?;
+    let condition = Condition::of_headers(&request.headers)?;
     let input = &mut request.input;
     reject_unsupported!(input);
     let (bucket, key) = source_of(&input.copy_source)?;
@@ -95,7 +97,7 @@ pub async fn copy(
         directories::create(gateway, &caller, &to).await?;
         return Ok(output(&source.record, source.attr.mtime_ns));
     }
-    let record = copy_content(gateway, &caller, &source, record, &to).await?;
+    let record = copy_content(gateway, &caller, &source, record, &to, &condition).await?;
     let modified_ns = record.mtime_ns;
     Ok(output(&record, modified_ns))
 }
@@ -105,12 +107,13 @@ async fn copy_content(
     caller: &Caller,
     source: &Object,
     record: ObjectRecord,
-    to: &crate::key_path::ObjectPath,
+    to: &ObjectPath,
+    condition: &Condition,
 ) -> S3Result<ObjectRecord> {
     let staged = share(gateway, caller, &source.attr).await.map_err(|error| of_cluster(&error))?;
     // The source may have been written meanwhile; the record is of what it was.
     let record = ObjectRecord { size: source.attr.size, ..record };
-    place(gateway, caller, Content::Staged(staged), record, to, (&Condition::Any, &[])).await
+    place(gateway, caller, Content::Staged(staged), record, to, (condition, &[])).await
 }
 
 fn output(record: &ObjectRecord, modified_ns: i64) -> S3Response<CopyObjectOutput> {

@@ -33,6 +33,7 @@ mod read;
 mod receive;
 mod request_body;
 mod server;
+mod subresource;
 mod sweeper;
 mod tags;
 

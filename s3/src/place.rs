@@ -8,6 +8,7 @@ use cairn_proto::fs::{
     clone_range,
 };
 use cairn_proto::{Error, ErrorCode};
+use http::{HeaderMap, HeaderName, header};
 use s3s::dto::ETagCondition;
 use s3s::{S3Error, S3Result, s3_error};
 
@@ -48,6 +49,15 @@ impl Condition {
                 "When an object is written, there can be If-Match, or If-None-Match with *."
             )),
         }
+    }
+
+    /// As [`Condition::of`], for operations whose input lacks these headers in the protocol library.
+    pub fn of_headers(headers: &HeaderMap) -> S3Result<Condition> {
+        let parse = |name: HeaderName| {
+            let parsed = headers.get(&name).map(|value| ETagCondition::parse_http_header(value.as_bytes()));
+            parsed.transpose().map_err(|_| s3_error!(InvalidArgument, "The header {name} has no entity tag."))
+        };
+        Condition::of(parse(header::IF_MATCH)?, parse(header::IF_NONE_MATCH)?)
     }
 }
 

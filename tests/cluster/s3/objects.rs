@@ -128,6 +128,44 @@ fn of_several_clients_one_creates_an_object() {
 }
 
 #[test]
+fn a_copy_replaces_an_object_only_if_its_condition_holds() {
+    let cluster = cluster();
+    let s3 = S3::start(&cluster);
+    s3.put("/data", b"");
+    let (first, second) = (s3.put("/data/first", b"1").etag(), s3.put("/data/second", b"2").etag());
+    let copy =
+        |source, condition| s3.send("PUT", "/data/log", &[("x-amz-copy-source", source), condition], b"");
+    let failed = (412, "PreconditionFailed".to_owned());
+    copy("/data/first", ("if-none-match", "*")).ok();
+    assert_eq!(copy("/data/second", ("if-none-match", "*")).error(), failed);
+    assert_eq!(copy("/data/second", ("if-match", &second)).error(), failed);
+    assert_eq!(s3.get("/data/log").ok().text(), "1");
+    copy("/data/second", ("if-match", &first)).ok();
+    assert_eq!(s3.get("/data/log").ok().text(), "2");
+}
+
+/// Today's SDKs send these requests; they differ from writes and deletions only in their query.
+#[test]
+fn operations_that_the_gateway_does_not_know_change_nothing() {
+    let cluster = cluster();
+    let s3 = S3::start(&cluster);
+    s3.put("/data", b"");
+    s3.put("/empty", b"");
+    s3.put("/data/k", b"kept");
+    for (method, target) in [
+        ("PUT", "/data/k?renameObject"),
+        ("PUT", "/data/k?encryption"),
+        ("DELETE", "/data/k?annotation&annotationName=a"),
+        ("DELETE", "/empty?metadataConfiguration"),
+    ] {
+        assert_eq!(s3.send(method, target, &[], b"").error(), (501, "NotImplemented".into()), "{target}");
+    }
+    assert_eq!(s3.send("PUT", "/data/k?partNumber=1", &[], b"part").error(), (400, "InvalidArgument".into()));
+    assert_eq!(s3.get("/data/k").ok().text(), "kept");
+    s3.send("HEAD", "/empty", &[], b"").ok();
+}
+
+#[test]
 fn no_update_with_if_match_is_lost() {
     let cluster = cluster();
     let gateways = [S3::start(&cluster), S3::start(&cluster)];

@@ -52,6 +52,10 @@ def conditions(s3) -> None:
     assert code(s3.put_object, IfMatch='"other"', **again) == "PreconditionFailed"
     s3.put_object(IfMatch=first, **again)
     assert code(s3.get_object, Bucket=BUCKET, Key="log/1", IfMatch=first) == "PreconditionFailed"
+    source = {"Bucket": BUCKET, "Key": "copy"}
+    assert code(s3.copy_object, Bucket=BUCKET, Key="log/1", CopySource=source, IfNoneMatch="*") == "PreconditionFailed"
+    assert code(s3.rename_object, Bucket=BUCKET, Key="log/1", RenameSource=f"{BUCKET}/copy") == "NotImplemented"
+    assert s3.get_object(Bucket=BUCKET, Key="log/1")["Body"].read() == b"2"
 
 
 def parts(s3) -> None:
