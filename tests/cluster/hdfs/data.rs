@@ -44,6 +44,7 @@ impl Writing {
             masked: FsPermission { perm: 0o644 },
             client_name: client.into(),
             create_flag: flags,
+            create_parent: true,
             replication: 3,
             block_size,
             ..CreateRequest::default()
