@@ -77,11 +77,14 @@ async fn existing(gateway: &Gateway, path: &str, inode: u64) -> Result<Attr> {
     }
     match outside_trash(&gateway.cluster, inode).await {
         Ok(Some(file)) => Ok(file),
-        Ok(None) => Err(deleted(path, inode)),
-        Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Stale) => {
+        Err(error) if !matches!(error.code, ErrorCode::NotFound | ErrorCode::Stale) => {
+            Err(Exception::at(path, error))
+        }
+        _ => {
+            // Its client gives up, but may go on renewing its leases.
+            gateway.writers.forget(inode);
             Err(deleted(path, inode))
         }
-        Err(error) => Err(Exception::at(path, error)),
     }
 }
 
