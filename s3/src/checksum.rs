@@ -63,12 +63,15 @@ impl Algorithm {
     /// Returns the header or trailer of a checksum in a request that has none of these algorithms.
     pub fn unknown_in(headers: &HeaderMap) -> Option<String> {
         let trailer = headers.get("x-amz-trailer").and_then(|value| value.to_str().ok());
-        let mut names = headers.keys().map(|name| name.as_str()).chain(trailer).map(str::to_ascii_lowercase);
-        names.find(|name| {
+        // Names of headers are in lower case already.
+        let trailer = trailer.map(str::to_ascii_lowercase);
+        let mut names = headers.keys().map(|name| name.as_str()).chain(trailer.as_deref());
+        let unknown = names.find(|name| {
             let algorithm = name.strip_prefix("x-amz-checksum-");
             let algorithm = algorithm.filter(|rest| !matches!(*rest, "algorithm" | "mode" | "type"));
             algorithm.is_some_and(|algorithm| algorithm.parse::<Algorithm>().is_err())
-        })
+        });
+        unknown.map(str::to_owned)
     }
 
     /// Returns the value that the headers or trailers of a request have for it.

@@ -31,7 +31,8 @@ pub fn check(operation: &str, query: &str) -> S3Result<()> {
     Ok(())
 }
 
-/// Whether a parameter without a value is no subresource: presigned URLs carry headers in their query.
+/// Returns whether the gateway accepts this parameter with an empty value. Presigned URLs carry headers in their query,
+/// and a header may be empty.
 fn may_be_empty(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     name == "versionid" || name.starts_with("x-") || name.starts_with("content-")
