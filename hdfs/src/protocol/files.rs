@@ -14,7 +14,7 @@ use crate::exception::{Exception, Result};
 use crate::gateway::Gateway;
 use crate::method::{Caller, methods};
 use crate::paths;
-use crate::protocol::names::is_hidden;
+use crate::protocol::names::TRASH;
 use crate::protocol::permission::{self, Required, WRITE};
 use crate::writers::Author;
 
@@ -101,8 +101,8 @@ async fn outside_trash(cluster: &Cluster, inode: u64) -> cairn_proto::Result<Opt
         Err(error) if error.code == ErrorCode::NotDirectory => return Ok(Some(file)),
         Err(error) => return Err(error),
     };
-    let top = directory.split(|&byte| byte == b'/').nth(1);
-    Ok((!top.is_some_and(is_hidden)).then_some(file))
+    let is_in_trash = paths::components(&String::from_utf8_lossy(&directory)).next() == Some(TRASH);
+    Ok((!is_in_trash).then_some(file))
 }
 
 fn deleted(path: &str, inode: u64) -> Exception {
