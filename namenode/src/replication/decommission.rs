@@ -42,7 +42,7 @@ pub(super) async fn set_state(shared: &Arc<Shared>, request: &SetDatanodeRequest
 }
 
 async fn set_one(shared: &Arc<Shared>, change: SetDatanodeState) -> Result<(), Error> {
-    let (node, state) = (change.node, change.state());
+    let (node, state, until_ns) = (change.node, change.state(), change.until_ns);
     let answer = (shared.propose)(own(mutation::Op::SetDatanodeState(change))).await?;
     if let Some(outcome::Result::Error(error)) = answer.result {
         return Err(error.into());
@@ -50,9 +50,7 @@ async fn set_one(shared: &Arc<Shared>, change: SetDatanodeState) -> Result<(), E
     tracing::info!(node, ?state, "administrative state of a datanode changed");
     // At once, so that new chunks are not placed on a datanode that is leaving.
     shared.with(None, |leader, _| {
-        if let Some(node) = leader.replicas.registry.nodes.get_mut(&node) {
-            node.admin = state;
-        }
+        leader.replicas.registry.set_admin_state(node, state, until_ns);
         leader.scan.queue_planned(node);
     });
     shared.wake.notify_one();

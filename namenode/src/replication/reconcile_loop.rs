@@ -9,6 +9,7 @@ use cairn_proto::store::{Datanode, Meta};
 
 use super::leader_state::LeaderState;
 use super::orders::OrderKind;
+use super::registry::DatanodeChange;
 use super::replicas::Replicas;
 use super::scan::{ScanRequest, ScanResult};
 use super::settings::millis;
@@ -37,11 +38,17 @@ pub(super) fn begin(
         *reserved.entry(node).or_default() += bytes;
     }
     let timeouts = leader.replicas.settings.liveness_timeouts();
-    for node in
+    for (node, change) in
         leader.replicas.registry.evaluate_liveness(leader.since_ms, (now_ms, now_ns), timeouts, &reserved)
     {
-        tracing::info!(node, liveness = ?leader.replicas.registry.liveness(node), "datanode liveness changed");
-        leader.scan.queue_node(node);
+        match change {
+            DatanodeChange::Liveness => {
+                let liveness = leader.replicas.registry.liveness(node);
+                tracing::info!(node, ?liveness, "datanode liveness changed");
+                leader.scan.queue_node(node);
+            }
+            DatanodeChange::AdminState => leader.scan.queue_planned(node),
+        }
     }
     leader.reclaim.scarcity = Scarcity::overall(&leader.replicas.registry.nodes);
     let interval_ms = millis(leader.replicas.settings.scan_interval);

@@ -156,6 +156,15 @@ pub(super) fn truncate_file_systems(mut file_systems: Vec<FileSystem>) -> Vec<Fi
 /// Maximum number of checks, and of deletions, queued for one datanode; its next inventory finds the rest.
 pub(super) const MAX_QUEUED_CHECKS: usize = 100_000;
 
+/// Why the replicas of a datanode count differently.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum DatanodeChange {
+    /// Replicas may be lost, or back.
+    Liveness,
+    /// Only the administrative state changed, which loses no replica.
+    AdminState,
+}
+
 /// All registered datanodes, and the planners' view of them.
 #[derive(Debug, Default)]
 pub(super) struct DatanodeRegistry {
@@ -198,6 +207,17 @@ impl DatanodeRegistry {
         }
     }
 
+    /// Takes over a committed administrative state before the records are read again. `until_ns` ends a maintenance.
+    pub fn set_admin_state(&mut self, id: u32, state: AdminState, until_ns: i64) {
+        // Each round derives the planners' view from the record, but only timed rounds read the record.
+        if let Some(entry) = self.datanodes.get_mut(&id) {
+            (entry.record.admin, entry.record.until_ns) = (state.into(), until_ns);
+        }
+        if let Some(node) = self.nodes.get_mut(&id) {
+            node.admin = state;
+        }
+    }
+
     /// Updates the liveness of all datanodes. Returns the nodes whose replicas count differently now.
     pub fn evaluate_liveness(
         &mut self,
@@ -205,7 +225,7 @@ impl DatanodeRegistry {
         (now_ms, now_ns): (u64, i64),
         timeouts: LivenessTimeouts,
         reserved: &BTreeMap<u32, u64>,
-    ) -> Vec<u32> {
+    ) -> Vec<(u32, DatanodeChange)> {
         let mut changed = Vec::new();
         // When the last message came from each address.
         let mut latest: BTreeMap<&str, u64> = BTreeMap::new();
@@ -244,10 +264,11 @@ impl DatanodeRegistry {
                 }),
             };
             // The scan of all chunks covers the replicas of a node that is new here.
-            if let Some(before) = self.nodes.insert(id, now)
-                && (before.admin != admin || counts_differently(before.liveness, liveness))
-            {
-                changed.push(id);
+            let Some(before) = self.nodes.insert(id, now) else { continue };
+            if counts_differently(before.liveness, liveness) {
+                changed.push((id, DatanodeChange::Liveness));
+            } else if before.admin != admin {
+                changed.push((id, DatanodeChange::AdminState));
             }
         }
         changed

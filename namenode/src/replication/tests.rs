@@ -1,6 +1,7 @@
 //! Tests of the replication manager over the real state machine, with datanodes that keep replicas in a map.
 
 mod compaction;
+mod decommission;
 mod fake_datanode;
 mod relief;
 

@@ -1,0 +1,54 @@
+//! Changes of a datanode's administrative state, and the rounds that run beside them.
+
+use std::time::Duration;
+
+use cairn_host::clock::{Clock, RealClock};
+use cairn_proto::control::SetDatanodeRequest;
+use cairn_proto::fs::AdminState::{Decommissioning, Maintenance, Normal};
+use cairn_proto::fs::AllocateChunk;
+
+use super::{FakeDatanode, TestLeader, settings};
+use crate::replication::{Settings, reconcile_loop, status};
+
+/// Starts four datanodes under a leader whose timers never fire, so that the test decides what a round sees.
+async fn without_timers() -> (TestLeader, Vec<FakeDatanode>) {
+    let hour = Duration::from_secs(3600);
+    let settings = Settings { round: hour, suspect_after: hour, dead_after: 2 * hour, ..settings() };
+    let (cluster, fakes) = TestLeader::with_settings(4, settings).await;
+    cluster.until("counted", |cluster| !cluster.repair().counting).await;
+    (cluster, fakes)
+}
+
+#[tokio::test]
+async fn a_round_that_finds_a_new_state_in_the_records_suspects_no_loss() {
+    let (cluster, _fakes) = without_timers().await;
+    // The last one is a maintenance whose time is over.
+    for (state, until_ns) in [(Decommissioning, 0), (Normal, 0), (Maintenance, i64::MAX), (Maintenance, 1)] {
+        let seen = cluster.replication.0.with(None, |leader, now_ms| {
+            let record = &mut leader.replicas.registry.datanodes.get_mut(&2).unwrap().record;
+            (record.admin, record.until_ns) = (state.into(), until_ns);
+            let (request, _) = reconcile_loop::begin(leader, false, now_ms, RealClock.now_ns());
+            (request.nodes_from, status::repair(leader).counting)
+        });
+        assert_eq!(seen, Some((vec![(2, 0)], false)), "{state:?} until {until_ns}");
+    }
+}
+
+#[tokio::test]
+async fn a_round_that_has_not_read_the_records_keeps_the_new_state() {
+    let (cluster, _fakes) = without_timers().await;
+    for (state, targets) in [(Decommissioning, 3), (Normal, 4), (Maintenance, 3)] {
+        let request = SetDatanodeRequest {
+            node: 2,
+            state: state.into(),
+            maintenance_ms: 3_600_000,
+            ..Default::default()
+        };
+        cluster.replication.set_state(&request).await.unwrap();
+        cluster.replication.0.with(None, |leader, now_ms| {
+            reconcile_loop::begin(leader, false, now_ms, RealClock.now_ns());
+        });
+        let chosen = cluster.replication.choose_targets(&AllocateChunk::default(), 4).unwrap();
+        assert_eq!(chosen.len(), targets, "{state:?}: {chosen:?}");
+    }
+}
