@@ -1,5 +1,7 @@
 //! Namenodes with slow links between them, or down. Each is reached through a relay that adds latency.
 
+mod socket_owner;
+
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -155,26 +157,12 @@ fn free_port() -> u16 {
     some.find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).expect("a port")
 }
 
-/// Returns the namenode that opened a connection to a relay, or `None` for a client.
-fn caller(connection: &TcpStream, places: &[Place; 3]) -> Option<usize> {
-    let port = format!(":{:04X}", connection.peer_addr().ok()?.port());
-    let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    let fields = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let socket = fields.filter(|fields| fields.get(1).is_some_and(|own| own.ends_with(&port)));
-    let sockets: Vec<String> =
-        socket.filter_map(|fields| fields.get(9).map(|inode| format!("socket:[{inode}]"))).collect();
-    places.iter().position(|place| {
-        let open = fs::read_dir(format!("/proc/{}/fd", place.pid.load(Ordering::Relaxed)));
-        let mut links =
-            open.into_iter().flatten().flatten().filter_map(|file| fs::read_link(file.path()).ok());
-        links.any(|link| sockets.iter().any(|socket| link.as_os_str() == socket.as_str()))
-    })
-}
-
 /// Relays a connection to the namenode that listens at `port`, in both directions.
 fn pass_on(connection: TcpStream, port: u16, to: usize, places: &Arc<[Place; 3]>) {
     let Ok(other) = TcpStream::connect(("127.0.0.1", port)) else { return };
-    let from = caller(&connection, places);
+    // The namenode that opened the connection, or `None` for a client.
+    let from =
+        socket_owner::find(&connection, &places.each_ref().map(|place| place.pid.load(Ordering::Relaxed)));
     let places = places.clone();
     let away = move || {
         let link = |at: usize| places[at].away_ms.load(Ordering::Relaxed);
