@@ -2,14 +2,14 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
-use crate::support::{Cluster, Killed, make_file, text};
+use crate::support::{Cluster, Killed, copy_program, make_file, text};
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
@@ -117,11 +117,7 @@ impl Alice {
         }
         let home = tempfile::tempdir().expect("a directory");
         chown(home.path(), Some(ALICE), Some(ALICE)).expect("her home");
-        let program = home.path().join("cairn");
-        // Not copied by this process: another thread's child could inherit the open file, and keep the copy busy.
-        let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_cairn")).arg(&program).status();
-        assert!(copied.expect("cp starts").success());
-        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("a program");
+        copy_program(&home.path().join("cairn"));
         Some(Alice { home })
     }
 

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::mount_command::mount_helper;
-use crate::mounting::mounted;
+use crate::mounting::{mounted, unmount};
 use crate::support::text;
 
 /// Returns the access time and the modification time, in nanoseconds.
@@ -116,7 +116,7 @@ fn without_atime_reading_leaves_no_trace() {
     set_times(&path, UNIX_EPOCH, SystemTime::now());
     read(&path);
     assert_eq!(times(&path).0, 0);
-    cluster.ok(&["umount", text(quiet.path())]);
+    unmount(&cluster, quiet.path());
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");
 }

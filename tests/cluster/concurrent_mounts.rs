@@ -17,7 +17,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::stat::Mode;
 
 use crate::mount_command::mount_helper;
-use crate::support::text;
+use crate::mounting::unmount;
 use crate::two_mounts::TwoMounts;
 
 /// Long enough that no session expires on a busy machine.
@@ -280,7 +280,7 @@ fn an_open_sees_the_data_of_earlier_closes_after_a_direct_read(mounts: &TwoMount
     assert_eq!(opened.read(&mut found).unwrap(), 7);
     assert_eq!(&found[..7], b"one two");
     drop((direct, opened));
-    mounts.cluster.ok(&["umount", text(point.path())]);
+    unmount(&mounts.cluster, point.path());
 }
 
 fn a_write_takes_set_id_bits_away_that_the_other_mount_gave(mounts: &TwoMounts) {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::mounting::can_mount;
+use crate::mounting::{can_mount, unmount};
 use crate::raw_connection::{Wire, use_certificate};
 use crate::support::{Cluster, make_tree, text};
 
@@ -301,7 +301,7 @@ fn a_mount_counts_its_answers() {
     );
     assert!(counted["cairn_mount_errors_total{operation=\"lookup\",errno=\"ENOENT\"}"] >= 1.0);
     assert!(counted["cairn_client_dirty_limit_bytes"] > 0.0);
-    cluster.ok(&["umount", text(&dir)]);
+    unmount(&cluster, &dir);
     assert!(serving.wait().unwrap().success());
 }
 

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use nix::unistd::Pid;
 
-use crate::mounting::can_mount;
-use crate::support::{Cluster, over_tls, text};
+use crate::mounting::{can_mount, unmount};
+use crate::support::{Cluster, copy_program, over_tls, text};
 
 /// The ordinary user `nobody`.
 const NOBODY: u32 = 65_534;
@@ -119,12 +119,12 @@ fn the_options_are_honoured(cluster: &Cluster, point: &Path) {
     fs::set_permissions(point.join("script"), fs::Permissions::from_mode(0o755)).unwrap();
     let error = Command::new(point.join("script")).status().unwrap_err();
     assert_eq!(error.kind(), ErrorKind::PermissionDenied, "noexec");
-    cluster.ok(&["umount", text(point)]);
+    unmount(cluster, point);
     mount(cluster, point, "ro,sync");
     let error = fs::write(point.join("new"), "").unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ReadOnlyFilesystem);
     assert_eq!(fs::read_to_string(point.join("script")).unwrap(), "#!/bin/sh\n");
-    cluster.ok(&["umount", text(point)]);
+    unmount(cluster, point);
 }
 
 fn mount_errors_are_reported(cluster: &Cluster, point: &Path) {
@@ -143,7 +143,7 @@ fn mount_errors_are_reported(cluster: &Cluster, point: &Path) {
     assert_eq!(mount_helper(cluster, point, "rw").status.code(), Some(32), "mounted already");
     let printed = cluster.fails(&["mount", text(point), "-o", "remount,ro"]);
     assert!(printed.contains("mount -o remount"), "{printed}");
-    cluster.ok(&["umount", text(point)]);
+    unmount(cluster, point);
 }
 
 fn a_mount_whose_process_was_killed_is_taken_away(cluster: &Cluster, point: &Path) {
@@ -158,7 +158,7 @@ fn a_mount_whose_process_was_killed_is_taken_away(cluster: &Cluster, point: &Pat
     kill_server(point);
     let dead = || fs::read_dir(point).is_err_and(|error| error.raw_os_error() == Some(libc::ENOTCONN));
     wait_until("the mount to be dead", dead);
-    cluster.ok(&["umount", text(point)]);
+    unmount(cluster, point);
     drop(open);
     assert!(fs::read_dir(point).unwrap().next().is_none());
     mount(cluster, point, "rw");
@@ -167,7 +167,7 @@ fn a_mount_whose_process_was_killed_is_taken_away(cluster: &Cluster, point: &Pat
     wait_until("the mount to be dead", dead);
     mount(cluster, point, "rw");
     assert_eq!(fs::read_to_string(point.join("kept")).unwrap(), "kept", "mounted over what was left behind");
-    cluster.ok(&["umount", text(point)]);
+    unmount(cluster, point);
     assert!(mounted_with(point).is_none());
 }
 
@@ -176,11 +176,11 @@ fn the_options_uid_gid_and_umask_override_attributes(cluster: &Cluster, point: &
     mount(cluster, point, "uid=1234,gid=4321,umask=027");
     let metadata = fs::metadata(point.join("kept")).unwrap();
     assert_eq!((metadata.uid(), metadata.gid(), metadata.mode() & 0o7777), (1234, 4321, 0o750));
-    cluster.ok(&["umount", text(point)]);
+    unmount(cluster, point);
     mount(cluster, point, "rw");
     let metadata = fs::metadata(point.join("kept")).unwrap();
     assert_eq!((metadata.uid(), metadata.gid(), metadata.mode() & 0o7777), (0, 0, 0o644));
-    cluster.ok(&["umount", text(point)]);
+    unmount(cluster, point);
 }
 
 fn the_background_is_left_alone(cluster: &Cluster, point: &Path) {
@@ -188,7 +188,7 @@ fn the_background_is_left_alone(cluster: &Cluster, point: &Path) {
     cluster.ok(&["mount", "--daemon", "--log-file", text(&log), text(point), "-o", "fsname=stones"]);
     assert!(fs::read_to_string("/proc/self/mounts").unwrap().contains(&format!("stones {} ", text(point))));
     assert_eq!(fs::read_to_string(point.join("kept")).unwrap(), "kept");
-    cluster.ok(&["umount", text(point)]);
+    unmount(cluster, point);
     wait_until("the end of the process", || fs::read_to_string(&log).unwrap().contains("unmounted"));
     let printed = cluster.fails(&["mount", "--daemon", text(&point.join("missing"))]);
     assert!(printed.contains("mkdir -p"), "{printed}");
@@ -289,7 +289,7 @@ fn an_ordinary_user_mounts(cluster: &Cluster) {
     std::os::unix::fs::chown(point.path(), Some(NOBODY), Some(NOBODY)).unwrap();
     let tools = tempfile::tempdir().unwrap();
     fs::set_permissions(tools.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    fs::copy(env!("CARGO_BIN_EXE_cairn"), tools.path().join("cairn")).unwrap();
+    copy_program(&tools.path().join("cairn"));
     if let Some((_, dir)) = certificate(cluster) {
         for file in ["ca.pem", "cert.pem", "key.pem"] {
             fs::copy(dir.join(file), tools.path().join(file)).unwrap();

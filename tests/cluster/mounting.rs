@@ -4,11 +4,16 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
+use std::process::Output;
+use std::time::{Duration, Instant};
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::stat::Mode;
 
 use crate::support::{Cluster, digests, make_tree, text};
+
+/// Time after which a busy mount has a file that is open for good.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns whether this machine can mount. On CI it must; elsewhere the reason for skipping the test is
 /// printed.
@@ -30,6 +35,27 @@ pub fn mounted() -> Option<(Cluster, PathBuf)> {
     let cluster =
         Cluster::up(&["--namenodes", "3", "--datanodes", "4", "--dead-after", "3", "--mount", text(&point)]);
     Some((cluster, point))
+}
+
+/// Runs an unmount, and again while the mount is busy. A process that another test starts has copies of this
+/// test's descriptors until its exec, so a file can stay open after this test has closed it.
+pub fn retry_while_busy(unmount: impl Fn() -> Output) -> Output {
+    let deadline = Instant::now() + BUSY_TIMEOUT;
+    loop {
+        let output = unmount();
+        let is_busy = !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("busy");
+        if !is_busy || Instant::now() > deadline {
+            return output;
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// Runs `cairn umount`, which must succeed.
+#[track_caller]
+pub fn unmount(cluster: &Cluster, point: &Path) {
+    let output = retry_while_busy(|| cluster.run(&["umount", text(point)]));
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[test]

@@ -407,3 +407,10 @@ impl Drop for Killed {
         let _ = self.0.wait();
     }
 }
+
+/// Copies the `cairn` program to where another user can run it.
+pub fn copy_program(to: &Path) {
+    // Not by this process: another thread's child could inherit the open file, and keep the copy busy.
+    let copied = Command::new("install").args(["-m", "755", env!("CARGO_BIN_EXE_cairn")]).arg(to).status();
+    assert!(copied.expect("install starts").success());
+}

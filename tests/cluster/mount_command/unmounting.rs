@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::{mount, mounted_with, server_of};
-use crate::mounting::can_mount;
+use crate::mounting::{can_mount, retry_while_busy, unmount};
 use crate::support::{Cluster, text};
 
 #[test]
@@ -61,11 +61,11 @@ fn nothing_is_lost_by_a_kill_just_after_it(cluster: &Cluster, point: &Path) {
     let by_itself = |point: &Path| Command::new("umount").arg("-i").arg(point).output().unwrap();
     type Unmount<'a> = &'a dyn Fn(&Path) -> Output;
     let ways: [(&str, Unmount); 3] = [("helper", &by_helper), ("verb", &by_verb), ("itself", &by_itself)];
-    for (name, unmount) in ways {
+    for (name, way) in ways {
         mount(cluster, point, "rw");
         let server = server_of(point).expect("somebody serves it");
         write_files(point, name);
-        let output = unmount(point);
+        let output = retry_while_busy(|| way(point));
         assert!(output.status.success(), "{name}: {output:?}");
         // The mount namespace of another test, which runs at the same time, may have a copy of the mount.
         let may_go_on = name == "itself" || is_copied(&output);
@@ -93,7 +93,7 @@ fn a_mount_that_another_namespace_has_is_said(cluster: &Cluster, point: &Path) {
         .spawn()
         .expect("unshare");
     holder.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-    let output = cluster.run(&["umount", text(point)]);
+    let output = retry_while_busy(|| cluster.run(&["umount", text(point)]));
     assert!(output.status.success() && is_copied(&output), "{output:?}");
     assert_eq!(mounted_with(point), None);
     kill(server_of(point).expect("it serves the copy"), Signal::SIGKILL).unwrap();
@@ -115,7 +115,7 @@ fn a_mount_with_uncommitted_data_stays_mounted(cluster: &Cluster, point: &Path) 
     let printed = (printed.status.code(), String::from_utf8_lossy(&printed.stderr).into_owned());
     assert!(printed.0 == Some(1) && printed.1.contains("still mounted"), "{printed:?}");
     assert!(still.is_some());
-    cluster.ok(&["umount", text(point)]);
+    unmount(cluster, point);
     assert_eq!(cluster.ok(&["ls", "-d", "/hung/last"]), "/hung/last\n");
 }
 
@@ -153,8 +153,8 @@ fn a_second_mount_point_keeps_it(cluster: &Cluster, point: &Path) {
     mount(cluster, point, "rw");
     assert!(Command::new("mount").arg("--bind").arg(point).arg(second.path()).status().unwrap().success());
     write_files(point, "shared");
-    cluster.ok(&["umount", text(point)]);
+    unmount(cluster, point);
     assert_eq!(fs::read_dir(second.path().join("shared")).unwrap().count(), 50);
-    cluster.ok(&["umount", text(second.path())]);
+    unmount(cluster, second.path());
     assert_eq!(mounted_with(second.path()), None);
 }
