@@ -1,7 +1,9 @@
-//! Synced writes of a mount that dies before the namenodes know them.
+//! Synced writes that the namenodes do not know yet, also when their mount dies.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
+use std::path::Path;
+use std::thread;
 use std::time::Duration;
 
 use crate::two_mounts::TwoMounts;
@@ -66,7 +68,38 @@ fn a_datanode_and_the_leader_may_die_with_it() {
     assert_complete(&mounts);
     mounts.cluster.start(&leader);
     mounts.cluster.start("dn2");
-    std::thread::sleep(Duration::from_millis(500));
+    thread::sleep(Duration::from_millis(500));
     mounts.cluster.wait_healed();
     mounts.cluster.ok(&["fsck", "/"]);
+}
+
+/// The commits of several syncs are answered together, and the mount handles their outcomes in any order.
+#[test]
+fn a_log_that_is_opened_again_goes_on_behind_its_last_synced_line() {
+    const LOGS: usize = 200;
+    const BURST: usize = 4;
+    let Some(mounts) = TwoMounts::up("20") else { return };
+    let log = |mount: &Path, number: usize| mount.join(format!("own/{number}"));
+    let append = |number: usize, lines: std::ops::Range<usize>| {
+        let mut log = OpenOptions::new().append(true).open(log(&mounts.first, number)).unwrap();
+        for number in lines {
+            log.write_all(line(number).as_bytes()).unwrap();
+            log.sync_data().unwrap();
+        }
+    };
+    fs::create_dir(mounts.first.join("own")).unwrap();
+    (0..LOGS).for_each(|number| drop(File::create(log(&mounts.first, number)).unwrap()));
+    for first in [0, BURST, 2 * BURST] {
+        // Two writers, because the commits of one file in a row are joined.
+        thread::scope(|scope| {
+            for writer in 0..2 {
+                let own = (writer..LOGS).step_by(2);
+                scope.spawn(move || own.for_each(|number| append(number, first..first + BURST)));
+            }
+        });
+    }
+    let expected: String = (0..3 * BURST).map(line).collect();
+    for number in 0..LOGS {
+        assert_eq!(fs::read_to_string(log(&mounts.second, number)).unwrap(), expected, "log {number}");
+    }
 }

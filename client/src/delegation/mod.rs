@@ -223,10 +223,12 @@ impl Delegations {
         self.enabled && self.lock().tree.node(inode).is_some()
     }
 
-    /// Runs `mark` if the inode is delegated, and keeps the delegation meanwhile.
-    pub(crate) fn if_delegated(&self, inode: u64, mark: impl FnOnce()) {
-        if self.enabled && self.lock().tree.node(inode).is_some() {
-            mark();
+    /// Runs `mark` with the inode's attributes if it is delegated, and keeps the delegation meanwhile.
+    pub(crate) fn if_delegated(&self, inode: u64, mark: impl FnOnce(&fs::Attr)) {
+        if self.enabled
+            && let Some(node) = self.lock().tree.node(inode)
+        {
+            mark(&node.attr);
         }
     }
 
@@ -247,23 +249,29 @@ impl Delegations {
     }
 
     /// Updates the content of a file after a commit of these `extents`, or after another change.
-    pub(crate) fn note_content(&self, attr: &fs::Attr, extents: &[fs::Extent]) {
+    ///
+    /// Outcomes are handled in any order, and a size that went back would have the next append overwrite synced bytes.
+    /// So `latest` is read under the lock, and never replaces a later version.
+    pub(crate) fn note_content(&self, inode: u64, extents: &[fs::Extent], latest: impl FnOnce() -> fs::Attr) {
         if !self.enabled {
             return;
         }
-        if let Some(node) = self.lock().tree.node_mut(attr.inode) {
-            let own = node.attr;
-            let all = own.size == 0 && extents.len() <= MAX_REMEMBERED_EXTENTS && is_all(extents, attr.size);
-            node.extents = if all { extents.to_vec() } else { Vec::new() };
-            node.attr = fs::Attr {
-                size: attr.size,
-                allocated: attr.allocated,
-                version: attr.version,
-                mtime_ns: attr.mtime_ns,
-                ctime_ns: own.ctime_ns.max(attr.ctime_ns),
-                ..own
-            };
+        let mut state = self.lock();
+        let Some(node) = state.tree.node_mut(inode) else { return };
+        let (own, attr) = (node.attr, latest());
+        if attr.version < own.version {
+            return;
         }
+        let all = own.size == 0 && extents.len() <= MAX_REMEMBERED_EXTENTS && is_all(extents, attr.size);
+        node.extents = if all { extents.to_vec() } else { Vec::new() };
+        node.attr = fs::Attr {
+            size: attr.size,
+            allocated: attr.allocated,
+            version: attr.version,
+            mtime_ns: attr.mtime_ns,
+            ctime_ns: own.ctime_ns.max(attr.ctime_ns),
+            ..own
+        };
     }
 
     /// Waits while `wait` returns true; `notify` signals that this may have changed. `cause`: the detail of a

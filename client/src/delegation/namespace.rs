@@ -66,7 +66,7 @@ impl Namespace {
 
     /// Updates the content of an inode that may be delegated, after a change by the namenode.
     pub(crate) fn update_content(&self, attr: &fs::Attr) {
-        self.delegations.note_content(attr, &[]);
+        self.delegations.note_content(attr.inode, &[], || *attr);
         if let Some(file) = self.open_files.find(attr.inode) {
             file.learn_content(attr, true);
         }

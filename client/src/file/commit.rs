@@ -130,11 +130,12 @@ impl Inode {
                 self.recount(&mut state);
                 state.learn_content(&attr);
                 state.update_dirty_since();
-                let (delegated, committed) = (state.delegated, state.attr);
+                let delegated = state.delegated;
                 drop(state);
                 if delegated {
                     // The layout of a delegated file is remembered.
-                    self.client.namespace.delegations.note_content(&committed, &commit.file.extents);
+                    let delegations = &self.client.namespace.delegations;
+                    delegations.note_content(self.number(), &commit.file.extents, || self.state().attr);
                 }
                 Ok(())
             }
@@ -171,7 +172,7 @@ impl Inode {
                 return Err(ErrorCode::Malformed.because("the outcome of setattr"));
             };
             let mut known = false;
-            inode.client.namespace.delegations.if_delegated(inode.number(), || known = true);
+            inode.client.namespace.delegations.if_delegated(inode.number(), |_| known = true);
             if !known {
                 // The inode has no name in delegated directories any more.
                 inode.set_delegated(false);

@@ -74,7 +74,7 @@ impl Inode {
             return inode;
         }
         let delegations = &client.namespace.delegations;
-        delegations.if_delegated(number, || inode.set_delegated(true));
+        delegations.if_delegated(number, |own| inode.learn_delegated(own));
         let extents = delegations.extents(number);
         if !extents.is_empty() {
             inode.learn_own_layout(extents);
@@ -114,6 +114,17 @@ impl Inode {
             committing: tokio::sync::Mutex::default(),
             busy: AtomicBool::new(false),
         }
+    }
+
+    /// Marks a file that was just opened as delegated. `own` may be ahead of the attributes that it was opened with:
+    /// the last commit of an earlier open may have ended since they were read.
+    fn learn_delegated(&self, own: &fs::Attr) {
+        let mut state = self.state();
+        if own.version > state.attr.version {
+            state.note_unconfirmed(0, own.size);
+            state.learn(own);
+        }
+        state.delegated = true;
     }
 
     /// As [`OpenFile::learn`], when the file is opened again: if other clients have changed the content

@@ -62,3 +62,41 @@ async fn later_changes_follow_in_order() {
     cluster.close().await.unwrap();
     assert_eq!(seen_by_others(&group, file.inode()).await, expected);
 }
+
+/// Appends "second " to the file and closes it, so that only the delegated directory knows its size. Returns its
+/// attributes from before.
+async fn append_and_close(cluster: &Cluster, file: File) -> fs::Attr {
+    let (before, inode) = (file.attr(), Arc::downgrade(&file.inode));
+    file.append(Bytes::from_static(b"second ")).await.unwrap();
+    file.sync().await.unwrap();
+    drop(file);
+    while inode.strong_count() > 0 {
+        cluster.flush().await.unwrap();
+        tokio::task::yield_now().await;
+    }
+    before
+}
+
+#[tokio::test]
+async fn the_late_outcome_of_an_earlier_commit_does_not_shorten_the_file() {
+    let datanode = Datanode::start(FaultMode::Well).await;
+    let group = Group::start(1, std::slice::from_ref(&datanode)).await;
+    let (cluster, file) = delegated_file(&group).await;
+    let (client, node) = (Arc::clone(&file.inode.client), file.inode.node());
+    let before = append_and_close(&cluster, file).await;
+    client.namespace.update_content(&before);
+    assert_eq!(cluster.stat(&root(), node, false).await.unwrap().size, 13);
+}
+
+#[tokio::test]
+async fn a_file_that_is_opened_with_outdated_attributes_is_appended_to_at_its_end() {
+    let datanode = Datanode::start(FaultMode::Well).await;
+    let group = Group::start(1, std::slice::from_ref(&datanode)).await;
+    let (cluster, file) = delegated_file(&group).await;
+    let before = append_and_close(&cluster, file).await;
+    let file = cluster.open(&root(), before);
+    file.append(Bytes::from_static(b"third")).await.unwrap();
+    cluster.flush().await.unwrap();
+    cluster.close().await.unwrap();
+    assert_eq!(seen_by_others(&group, file.inode()).await, b"first second third");
+}
