@@ -179,7 +179,7 @@ fn attributes_lists_and_links_are_found_by_whoever_comes() {
     fs::write(mounts.second.join("top/a/7"), "changed").unwrap();
     mounts.wait_for("the change", || fs::read(top.join("d/7")).is_ok_and(|content| content == b"changed"));
     fs::remove_dir_all(&top).unwrap();
-    assert!(!mounts.second.join("top").exists());
+    mounts.wait_for("the removal to be seen", || !mounts.second.join("top").exists());
     mounts.cluster.ok(&["fsck", "/"]);
 }
 

@@ -72,6 +72,18 @@ fn came<T>(outcome: &Receiver<T>) -> T {
     outcome.recv_timeout(TIMEOUT).expect("it ends")
 }
 
+/// Runs `work` in a thread whose descriptors no child of another test inherits: such a copy would keep their locks.
+fn with_private_descriptors(work: impl FnOnce() + Send) {
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            // SAFETY: only this thread gets an empty table, and `work` uses no descriptor that it has not opened.
+            // Before Linux 5.9 the call fails, and the table stays shared.
+            unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_UNSHARE) };
+            work();
+        });
+    });
+}
+
 #[test]
 fn locks_hold_across_mounts() {
     let Some(mounts) = TwoMounts::up(LEASE) else { return };
@@ -81,7 +93,7 @@ fn locks_hold_across_mounts() {
     data_written_under_a_lock_is_visible_under_the_next_one(&mounts);
     a_signal_gets_a_waiter_out(&mounts);
     two_processes_of_one_mount_exclude_each_other(&mounts);
-    a_lock_is_gone_when_its_last_descriptor_is_closed(&mounts);
+    with_private_descriptors(|| a_lock_is_gone_when_its_last_descriptor_is_closed(&mounts));
 }
 
 fn a_lock_is_gone_when_its_last_descriptor_is_closed(mounts: &TwoMounts) {
