@@ -118,6 +118,18 @@ impl Cluster {
         self.client.namespace.delegations.defers(inode)
     }
 
+    /// Returns whether this client asks for leases ([`Config::leases`]).
+    pub fn uses_leases(&self) -> bool {
+        self.client.config.leases
+    }
+
+    /// Asks to use attributes that were just received for [`crate::LOAN`] from now on, with their name in the directory
+    /// `parent`. If true, no other client's change of them is acknowledged in that time.
+    pub fn lend(&self, attr: &fs::Attr, parent: Option<u64>) -> bool {
+        let Client { namespace, channel, .. } = &*self.client;
+        namespace.delegations.lend(attr).unwrap_or_else(|| channel.lend(attr, parent))
+    }
+
     /// Returns whether the namenode recently had no space for a chunk of this client.
     pub fn is_full(&self) -> bool {
         self.client.lanes.was_full()

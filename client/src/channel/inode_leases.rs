@@ -15,6 +15,8 @@ use cairn_proto::snapshot::is_inside;
 use cairn_proto::{Error, ErrorCode, path};
 use tokio::time::Instant;
 
+use crate::loans::{LOAN_LAPSE, Loans};
+
 /// Maximum number of names and attributes; beyond it, all are dropped. Each takes some 200 bytes.
 const MAX_ENTRIES: usize = 128 << 10;
 /// Number of recent invalidations that late answers are compared with.
@@ -38,6 +40,9 @@ struct Cache {
     /// Numbers of the last invalidation, and of the last one that `recent` has lost.
     invalidated: u64,
     forgotten: u64,
+    loans: Loans,
+    /// Invalidations that wait for loans, in order: the number before them, and the time at which the loans lapse.
+    held: VecDeque<(u64, Instant)>,
 }
 
 /// Returns whether leases cover what `at` leads to.
@@ -94,6 +99,15 @@ impl InodeLeases {
         cache.attrs.get(&inode).copied().map(Ok)
     }
 
+    /// Lends attributes, and their name in `parent`, if they are leased for as long as the loan lasts.
+    pub(super) fn lend(&self, attr: &Attr, parent: Option<u64>) -> bool {
+        let (mut cache, now) = (self.lock(), Instant::now());
+        // The lease on the directory is not needed: an inode that loses a name gets a new version.
+        cache.trusted_until.is_some_and(|until| now + LOAN_LAPSE <= until)
+            && cache.attrs.get(&attr.inode).is_some_and(|leased| leased.version == attr.version)
+            && cache.loans.lend(attr, parent, now)
+    }
+
     /// Learns from an answer with a lease; `invalidation` is the number of the last invalidation before it.
     pub(super) fn learn(&self, op: &query::Op, answer: &answer::Result, invalidation: u64) {
         let mut cache = self.lock();
@@ -147,7 +161,11 @@ impl InodeLeases {
 
     /// Drops what is known of these inodes; `number` is that of the last invalidation.
     pub(super) fn invalidate(&self, inodes: &[u64], number: u64) {
-        let mut cache = self.lock();
+        let (mut cache, now) = (self.lock(), Instant::now());
+        if let Some(lapses) = inodes.iter().filter_map(|&inode| cache.loans.end_lease(inode, now)).max() {
+            let before = cache.invalidated;
+            cache.held.push_back((before, lapses));
+        }
         for (back, inode) in inodes.iter().rev().enumerate().rev() {
             cache.attrs.remove(inode);
             if let Some(names) = cache.names.remove(inode) {
@@ -171,9 +189,14 @@ impl InodeLeases {
         }
     }
 
-    /// Returns the number of the last invalidation that was applied.
-    pub(super) fn invalidated(&self) -> u64 {
-        self.lock().invalidated
+    /// Returns the number of the last invalidation that may be acknowledged and, if later ones wait for a loan, the
+    /// time at which that changes.
+    pub(super) fn invalidated(&self) -> (u64, Option<Instant>) {
+        let (mut cache, now) = (self.lock(), Instant::now());
+        while cache.held.front().is_some_and(|(_, lapses)| *lapses <= now) {
+            cache.held.pop_front();
+        }
+        cache.held.front().map_or((cache.invalidated, None), |&(before, lapses)| (before, Some(lapses)))
     }
 
     /// Records that the leader has answered a message that was sent at `sent`.
@@ -184,9 +207,9 @@ impl InodeLeases {
         }
     }
 
-    /// Ends all leases: the next stream may lead to another leader.
-    pub(super) fn end(&self) {
-        *self.lock() = Cache::default();
+    /// Ends all leases: the next stream may lead to another leader. Returns the time at which their loans lapse.
+    pub(super) fn end(&self) -> Option<Instant> {
+        std::mem::take(&mut *self.lock()).loans.last_lapse()
     }
 }
 
@@ -228,7 +251,7 @@ mod tests {
         leases.invalidate(&[7], 1);
         assert_eq!((found(&leases, 1, "a"), found(&leases, 1, "b")), (None, Some(0)));
         leases.invalidate(&[1], 2);
-        assert_eq!((found(&leases, 1, "b"), leases.invalidated()), (None, 2));
+        assert_eq!((found(&leases, 1, "b"), leases.invalidated()), (None, (2, None)));
         leases.learn(&stat(1, "a"), &attr(7), 2);
         tokio::time::advance(TRUST).await;
         assert_eq!(found(&leases, 1, "a"), None);
@@ -249,6 +272,26 @@ mod tests {
             (Some(8), Some(8)),
             "number 5 was of inode 1"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_invalidation_is_acknowledged_when_the_loan_has_lapsed() {
+        let leases = InodeLeases::default();
+        let (seven, start) = (Attr { inode: 7, ..Attr::default() }, Instant::now());
+        leases.renew(start, TRUST);
+        assert!(!leases.lend(&seven, Some(1)), "not leased");
+        leases.learn(&stat(1, "a"), &attr(7), 0);
+        assert!(!leases.lend(&Attr { version: 1, ..seven }, Some(1)), "another version");
+        assert!(leases.lend(&seven, Some(1)));
+        leases.invalidate(&[5], 1);
+        leases.invalidate(&[7], 2);
+        leases.invalidate(&[6], 3);
+        assert_eq!(leases.invalidated(), (1, Some(start + LOAN_LAPSE)));
+        tokio::time::advance(LOAN_LAPSE).await;
+        assert_eq!(leases.invalidated(), (3, None));
+        leases.learn(&stat(8, ""), &attr(8), 3);
+        tokio::time::advance(TRUST - LOAN_LAPSE - crate::LOAN).await;
+        assert!(!leases.lend(&Attr { inode: 8, ..seven }, None), "the loan would outlast the lease");
     }
 
     /// Otherwise the mount would take each later read for one that changes the access time.

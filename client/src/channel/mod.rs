@@ -183,6 +183,11 @@ impl Channel {
         self.shared.leases.stat(at)
     }
 
+    /// Lends leased attributes, and their name in `parent`.
+    pub(crate) fn lend(&self, attr: &fs::Attr, parent: Option<u64>) -> bool {
+        self.shared.leases.lend(attr, parent)
+    }
+
     /// Records access times that this client reports.
     pub(crate) fn note_reads(&self, reads: &fs::UpdateAtimes) {
         self.shared.leases.note_reads(reads);

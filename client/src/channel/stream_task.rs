@@ -17,7 +17,7 @@ use cairn_proto::{Error, ErrorCode, Result};
 use futures::future::{BoxFuture, OptionFuture};
 use prost::Message;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, MissedTickBehavior, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
@@ -56,6 +56,8 @@ pub(super) struct StreamTask {
     expiry_check: Option<ExpiryCheck>,
     /// The leader waits until it knows that this client has applied invalidations.
     owes_acknowledgement: bool,
+    /// Time of the next acknowledgement, if the last one could not cover all that the leader waits for.
+    acknowledge_at: Option<Instant>,
     /// This client has applied invalidations that the leader does not wait for.
     unreported_invalidations: bool,
 }
@@ -98,6 +100,7 @@ impl StreamTask {
             last_named: None,
             expiry_check: None,
             owes_acknowledgement: false,
+            acknowledge_at: None,
             unreported_invalidations: false,
         }
     }
@@ -169,8 +172,11 @@ impl StreamTask {
         }
         self.shared.releases.report_again();
         self.shared.open_files.begin_stream();
-        self.shared.leases.end();
-        self.owes_acknowledgement = false;
+        if let Some(lapses) = self.shared.leases.end().filter(|lapses| *lapses > Instant::now()) {
+            // The leader takes a new stream to mean that the leases of the old one are given up.
+            sleep_until(lapses).await;
+        }
+        (self.owes_acknowledgement, self.acknowledge_at) = (false, None);
         let (outgoing, batches) = mpsc::channel(MAX_QUEUED_BATCHES);
         // Queue the first message now: a namenode may wait for it before it accepts the stream.
         let first = self.batch();
@@ -228,6 +234,9 @@ impl StreamTask {
                         return StreamEnd::Lost(None);
                     }
                 },
+                Some(()) = OptionFuture::from(self.acknowledge_at.map(sleep_until)) => {
+                    (self.owes_acknowledgement, self.acknowledge_at) = (true, None);
+                }
                 _ = ticker.tick() => {
                     let stalled = self.tick();
                     if stalled && !probing && probed.elapsed() > self.shared.config.probe_after {
@@ -320,8 +329,10 @@ impl StreamTask {
             self.last_named = Some(now);
         }
         let released = session.as_ref().map_or_else(Vec::new, |_| self.shared.releases.report());
-        (self.owes_acknowledgement, self.unreported_invalidations) = (false, false);
-        let invalidated = self.shared.leases.invalidated();
+        let (invalidated, held_until) = self.shared.leases.invalidated();
+        self.acknowledge_at =
+            held_until.filter(|_| self.owes_acknowledgement || self.acknowledge_at.is_some());
+        (self.owes_acknowledgement, self.unreported_invalidations) = (false, held_until.is_some());
         let open_files = session.as_ref().and_then(|session| self.shared.open_files.report(session.id()));
         CallBatch {
             session: session.map_or(0, |session| session.id()),

@@ -80,7 +80,8 @@ impl Delegations {
                 Ok(inode) => inode,
                 Err(error) => return Some(Err(error)),
             },
-            Some(_) => return None,
+            // No other client moves or removes a delegated directory.
+            Some(place) => state.tree.root_at(&place)?,
             None => number(at)?,
         };
         let attr = state.tree.node(inode)?.attr;

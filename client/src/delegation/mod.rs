@@ -40,6 +40,7 @@ use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, timeout_at};
 
 use crate::errseq::{ErrSeq, ErrSeqCursor};
+use crate::loans::LOAN_LAPSE;
 use crate::open_files::OpenFiles;
 use crate::session::Session;
 use change_history::ChangeHistory;
@@ -109,6 +110,8 @@ struct State {
     returns: u64,
     /// Files whose writes were dropped at the end of their delegation.
     incomplete: IncompleteFiles,
+    /// Time at which the loans of all delegated inodes have lapsed.
+    loans_lapse: Option<Instant>,
 }
 
 impl State {
@@ -226,6 +229,17 @@ impl Delegations {
             && !state.tree.is_returning(inode)
             && !state.is_fenced()
             && !state.is_stalled()
+    }
+
+    /// Lends the attributes and the name of a delegated inode; `None` if it is not delegated.
+    pub(crate) fn lend(&self, attr: &fs::Attr) -> Option<bool> {
+        let mut state = self.enabled.then(|| self.lock())?;
+        let is_current = state.tree.node(attr.inode)?.attr.version <= attr.version;
+        let is_lent = is_current && !state.tree.is_returning(attr.inode) && !state.is_fenced();
+        if is_lent {
+            state.loans_lapse = Some(Instant::now() + LOAN_LAPSE);
+        }
+        Some(is_lent)
     }
 
     /// Returns whether the inode is delegated, or its delegation is being returned.

@@ -113,8 +113,14 @@ impl Namespace {
     }
 
     async fn return_dirs(&self, directories: &[u64]) {
-        let files = self.delegations.lock().tree.files_in(directories);
+        let (files, loans_lapse) = {
+            let state = self.delegations.lock();
+            (state.tree.files_in(directories), state.loans_lapse)
+        };
         self.commit_for_others(files).await;
+        if let Some(lapse) = loans_lapse.filter(|lapse| *lapse > Instant::now()) {
+            tokio::time::sleep_until(lapse).await;
+        }
         self.send_return(directories).await;
         let gone = {
             let mut state = self.delegations.lock();

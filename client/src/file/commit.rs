@@ -128,7 +128,7 @@ impl Inode {
             Ok(attr) => {
                 state.overlay.end_commit(commit.number, true);
                 self.recount(&mut state);
-                state.learn_content(&attr);
+                state.learn_committed(&attr);
                 state.update_dirty_since();
                 let delegated = state.delegated;
                 drop(state);

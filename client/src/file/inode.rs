@@ -30,6 +30,8 @@ pub(crate) struct Inode {
 
 pub(super) struct State {
     pub(super) attr: fs::Attr,
+    /// The latest version that no commit of own writes explains.
+    pub(super) foreign_version: u64,
     pub(super) cred: fs::Cred,
     pub(super) overlay: Overlay,
     /// Spans of the overlay that the client has counted.
@@ -88,6 +90,7 @@ impl Inode {
         let mut layout = LayoutCache::new(Arc::clone(&client.layout_bytes));
         layout.keep(attr.version);
         let state = State {
+            foreign_version: attr.version,
             cred,
             overlay: Overlay::default(),
             counted: 0,
@@ -259,8 +262,19 @@ impl State {
         if self.delegated || attr.inode != self.attr.inode || attr.version < self.attr.version {
             return;
         }
+        if attr.version > self.attr.version {
+            self.foreign_version = attr.version;
+        }
         self.layout.keep(attr.version);
         self.attr = *attr;
+    }
+
+    /// As [`State::learn_content`], with the outcome of a commit of own writes.
+    pub(super) fn learn_committed(&mut self, attr: &fs::Attr) {
+        if attr.version == self.attr.version + 1 {
+            self.attr.version = attr.version;
+        }
+        self.learn_content(attr);
     }
 
     /// As [`State::learn`]; of a delegated file, only the attributes of its content.

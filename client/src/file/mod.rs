@@ -79,6 +79,12 @@ impl File {
         self.inode.attr()
     }
 
+    /// Returns the latest known version of the file that another client may have made. Content that was read at this
+    /// version or later lacks only what this client has written since.
+    pub fn foreign_version(&self) -> u64 {
+        self.inode.state().foreign_version
+    }
+
     /// Updates the attributes from the namenode, unless newer ones are known.
     pub fn learn(&self, attr: &fs::Attr) {
         self.inode.learn(attr);
