@@ -11,6 +11,7 @@ verify-all: verify long-tests
     CAIRN_COMPARE_SEEDS=0..300 cargo test --workspace --test cluster verbs::like_
     just sim 0..2000 "$(nproc)"
     just mutations
+    just explore 1800
     tests/upgrade.sh
     just conformance all
 
@@ -53,3 +54,8 @@ sim SEEDS='0..1000' JOBS='1':
 # Whether the simulation finds mistakes: takes safeguards away, one at a time, and runs seeds until one fails.
 mutations *NAMES:
     sim/mutations/check.sh {{NAMES}}
+
+# Generated programs on several real mounts, compared with a local disk (tests/explorer/). Needs /dev/fuse.
+explore SECONDS='300' *FLAGS:
+    cargo build --workspace --bin cairn --bin cairn-explorer
+    "${CARGO_TARGET_DIR:-target}/debug/cairn-explorer" --cairn "${CARGO_TARGET_DIR:-target}/debug/cairn" --seconds {{SECONDS}} {{FLAGS}}

@@ -1,0 +1,324 @@
+//! A cluster of one namenode and one datanode, with new mounts for each program.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{Error, Result};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::thread::{JoinHandle, sleep};
+use std::time::{Duration, Instant};
+
+use crate::finding::Finding;
+use crate::program::Mount;
+use crate::site::Site;
+use crate::sys;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Time in which a process has to mount, or to end.
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Removes the mount point `$1`, whatever state its process is in.
+const DETACH: &str = r#"umount -c -i -f -l "$1" || fusermount3 -u -z "$1""#;
+
+/// Cleans up when its input ends, which it also does if the explorer is killed. The mounts are in its process group.
+/// `$1` is the directory, `$2` the program, `$3` is [`DETACH`].
+const JANITOR: &str = r#"
+trap '' HUP
+read -r _
+kill -CONT 0
+for point in "$1"/mounts/*; do sh -c "$3" - "$point"; done
+"$2" cluster down --dir "$1/cluster"
+rm -rf --one-file-system "$1"
+kill -KILL 0
+"#;
+
+/// How the cluster runs.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The `cairn` program.
+    pub program: PathBuf,
+    /// The lease of a session, in seconds. A kill costs that long, and a mount that gets no CPU for that long fails.
+    pub lease_s: u64,
+    /// The mounts' timeout, in seconds. A call that takes three times as long hangs.
+    pub timeout_s: u64,
+    /// A directory that gets the logs of the last program.
+    pub logs: Option<PathBuf>,
+}
+
+impl Settings {
+    /// Returns the usual settings for a `cairn` program.
+    pub fn new(program: impl Into<PathBuf>) -> Settings {
+        Settings { program: program.into(), lease_s: 4, timeout_s: 15, logs: None }
+    }
+}
+
+struct MountProcess {
+    point: PathBuf,
+    log: PathBuf,
+    child: Child,
+    /// The thread that ends a pause.
+    waker: Option<JoinHandle<()>>,
+    /// It was killed or fenced, so it may lose changes and say so.
+    is_harmed: bool,
+}
+
+pub struct Cluster {
+    settings: Settings,
+    directory: PathBuf,
+    janitor: Child,
+    /// Release d235845 always delegates existing directories, and has no option for it.
+    knows_delegate_existing: bool,
+    mounts: Vec<MountProcess>,
+    /// The number of the current program, which is the name of the directory above its tree.
+    case: u64,
+    snapshots: u64,
+    /// How many bytes of each node's log are checked.
+    checked: BTreeMap<PathBuf, usize>,
+}
+
+/// Polls until `is_reached` returns true. Returns whether it has in time.
+fn wait_until(mut is_reached: impl FnMut() -> bool) -> bool {
+    let began = Instant::now();
+    while !is_reached() {
+        if began.elapsed() > PROCESS_TIMEOUT {
+            return false;
+        }
+        sleep(POLL_INTERVAL);
+    }
+    true
+}
+
+fn succeed(command: &mut Command) -> Result<()> {
+    let output = command.output()?;
+    let printed = String::from_utf8_lossy(&output.stderr);
+    output.status.success().then_some(()).ok_or_else(|| Error::other(printed.trim().to_owned()))
+}
+
+/// Returns a finding for the first error or panic in a log. Its place is the first words of the event.
+fn logged_error(source: &str, log: &str) -> Option<Finding> {
+    let line = log.lines().find(|line| line.contains(" ERROR ") || line.contains("panicked at"))?;
+    let message = line.split_once(" ERROR ").map_or("panic", |(_, message)| message);
+    let is_event = |part: &&str| part.contains(' ') && !part.contains('{');
+    let words = message.split(": ").find(is_event).unwrap_or(message).split(' ');
+    let words: Vec<&str> = words.filter(|word| word.chars().all(char::is_alphabetic)).take(5).collect();
+    Some(Finding::new("log", &words.join("-"), format!("{source}: {line}")))
+}
+
+impl MountProcess {
+    fn has_ended(&mut self) -> bool {
+        !matches!(self.child.try_wait(), Ok(None))
+    }
+
+    fn finish_pause(&mut self) {
+        let _ = self.waker.take().map(JoinHandle::join);
+    }
+
+    fn detach(&self) {
+        let _ = Command::new("sh").args(["-c", DETACH, "-"]).arg(&self.point).output();
+    }
+}
+
+impl Cluster {
+    pub fn start(mut settings: Settings) -> Result<Cluster> {
+        settings.program = settings.program.canonicalize()?;
+        let directory = tempfile::Builder::new().prefix("explorer-").tempdir()?.keep().canonicalize()?;
+        let janitor = Command::new("sh")
+            .args(["-c", JANITOR, "-"])
+            .args([&directory, &settings.program, Path::new(DETACH)])
+            .env("XDG_STATE_HOME", directory.join("state"))
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
+        let (mounts, checked) = (Vec::new(), BTreeMap::new());
+        let mut cluster = Cluster {
+            settings,
+            directory,
+            janitor,
+            knows_delegate_existing: true,
+            mounts,
+            case: 0,
+            snapshots: 0,
+            checked,
+        };
+        let mut up = cluster.command(&[
+            "cluster",
+            "up",
+            "--namenodes",
+            "1",
+            "--datanodes",
+            "1",
+            "--no-hdfs",
+            "--no-s3",
+        ]);
+        up.args(["--session-lease", &cluster.settings.lease_s.to_string(), "--dead-after", "120"]);
+        succeed(up.env_remove("CAIRN_CONFIG").arg("--dir").arg(cluster.directory.join("cluster")))?;
+        let mut mount = cluster.command(&["mount", "-o", "delegate_existing"]);
+        let refusal = succeed(mount.arg(cluster.directory.join("missing"))).err();
+        cluster.knows_delegate_existing =
+            !refusal.is_some_and(|error| error.to_string().contains("delegate_existing"));
+        Ok(cluster)
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(&self.settings.program);
+        command.args(args).stdin(Stdio::null()).env("NO_COLOR", "1");
+        command.env("CAIRN_CONFIG", self.directory.join("cluster/cairn.toml"));
+        command.env("XDG_STATE_HOME", self.directory.join("state"));
+        command.env_remove("CAIRN_NAMENODES").env_remove("CAIRN_TLS").env_remove("CAIRN_CLUSTER_DIR");
+        command
+    }
+
+    fn spawn_mount(&self, mount: Mount, options: &str) -> Result<MountProcess> {
+        let point = self.directory.join(format!("mounts/{mount}"));
+        let log = self.directory.join(format!("mount-{mount}.log"));
+        fs::create_dir_all(&point)?;
+        let timeout = format!("timeout={}", self.settings.timeout_s);
+        let is_known = |option: &&str| self.knows_delegate_existing || !option.ends_with("delegate_existing");
+        let options: Vec<&str> = [&*timeout].into_iter().chain(options.split(',').filter(is_known)).collect();
+        let mut command = self.command(&["mount", "-o", &options.join(",")]);
+        command.arg(&point).process_group(self.janitor.id() as i32);
+        let child = command.stdout(Stdio::null()).stderr(File::create(&log)?).spawn()?;
+        Ok(MountProcess { point, log, child, waker: None, is_harmed: false })
+    }
+
+    fn unmount(&self, mount: &mut MountProcess) -> Option<Finding> {
+        if let Ok(Some(status)) = mount.child.try_wait() {
+            return Some(Finding::new("died", "mount", format!("a mount's process has ended with {status}")));
+        }
+        let mut umount = self.command(&["umount", "--timeout", &self.settings.timeout_s.to_string()]);
+        umount.arg(&mount.point);
+        let mut result = Ok(());
+        // The kernel releases the file of an asynchronous write a moment after its result.
+        wait_until(|| {
+            result = succeed(&mut umount);
+            !result.as_ref().is_err_and(|error| error.to_string().contains("files are open"))
+        });
+        result.err().map(|error| Finding::new("umount", "failed", error.to_string()))
+    }
+
+    /// Checks what the nodes have logged since the last call.
+    fn check_node_logs(&mut self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        for log in fs::read_dir(self.directory.join("cluster/logs")).into_iter().flatten().flatten() {
+            let bytes = fs::read(log.path()).unwrap_or_default();
+            let checked = self.checked.insert(log.path(), bytes.len()).unwrap_or(0).min(bytes.len());
+            findings.extend(self.check_log(&log.path(), &bytes[checked..]));
+        }
+        findings
+    }
+
+    fn check_log(&self, path: &Path, bytes: &[u8]) -> Option<Finding> {
+        let name = path.file_name()?;
+        if let Some(kept) = &self.settings.logs {
+            let _ = fs::create_dir_all(kept).and_then(|()| fs::write(kept.join(name), bytes));
+        }
+        logged_error(&name.to_string_lossy(), &String::from_utf8_lossy(bytes))
+    }
+}
+
+impl Site for Cluster {
+    fn begin(&mut self, options: &[String]) -> Result<Vec<PathBuf>> {
+        self.case += 1;
+        let top = format!("{}/top", self.case);
+        for (index, options) in options.iter().enumerate() {
+            self.mounts.push(self.spawn_mount(Mount(index), options)?);
+        }
+        succeed(&mut self.command(&["mkdir", "-p", &format!("/{top}")]))?;
+        for mount in &mut self.mounts {
+            let field = format!(" {} ", mount.point.display());
+            let is_mounted = || fs::read_to_string("/proc/self/mounts").is_ok_and(|all| all.contains(&field));
+            wait_until(|| is_mounted() || mount.has_ended());
+            if !is_mounted() {
+                return Err(Error::other(format!(
+                    "cannot mount: {}",
+                    fs::read_to_string(&mount.log)?.trim()
+                )));
+            }
+        }
+        Ok(self.mounts.iter().map(|mount| mount.point.join(&top)).collect())
+    }
+
+    fn pause(&mut self, mount: Mount, time: Duration) {
+        let mount = &mut self.mounts[mount.0];
+        let pid = mount.child.id();
+        mount.finish_pause();
+        sys::signal(pid, libc::SIGSTOP);
+        mount.waker = Some(std::thread::spawn(move || {
+            sleep(time);
+            sys::signal(pid, libc::SIGCONT);
+        }));
+    }
+
+    fn fence(&mut self, mount: Mount) {
+        let mount = &mut self.mounts[mount.0];
+        mount.finish_pause();
+        mount.is_harmed = true;
+        sys::signal(mount.child.id(), libc::SIGSTOP);
+        sleep(Duration::from_secs(self.settings.lease_s + 1));
+    }
+
+    fn wake(&mut self, mount: Mount) {
+        sys::signal(self.mounts[mount.0].child.id(), libc::SIGCONT);
+    }
+
+    fn kill(&mut self, mount: Mount) {
+        let mount = &mut self.mounts[mount.0];
+        mount.finish_pause();
+        mount.is_harmed = true;
+        let _ = mount.child.kill();
+    }
+
+    fn snapshot(&mut self) -> Result<PathBuf> {
+        self.snapshots += 1;
+        let (case, name) = (self.case, format!("s{}", self.snapshots));
+        succeed(&mut self.command(&["snapshot", "create", &format!("/{case}"), &name]))?;
+        Ok(self.mounts[0].point.join(format!("{case}/.snapshot/{name}/top")))
+    }
+
+    fn end(&mut self) -> Vec<Finding> {
+        let mut mounts = std::mem::take(&mut self.mounts);
+        mounts.iter_mut().for_each(MountProcess::finish_pause);
+        let mut findings = Vec::new();
+        for mut mount in mounts {
+            let failure = if mount.is_harmed { None } else { self.unmount(&mut mount) };
+            let _ = mount.child.kill();
+            if !wait_until(|| mount.has_ended()) {
+                findings.push(Finding::new("hang", "exit", "a killed mount's process does not end"));
+            }
+            if mount.is_harmed || failure.is_some() {
+                mount.detach();
+            }
+            let logged = self.check_log(&mount.log, &fs::read(&mount.log).unwrap_or_default());
+            findings.extend(logged.filter(|error| !mount.is_harmed || error.matches(":panic")));
+            findings.extend(failure);
+        }
+        findings.extend(self.check_node_logs());
+        findings
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.mounts.iter_mut().for_each(MountProcess::finish_pause);
+        // Waiting closes the janitor's input.
+        let _ = self.janitor.wait();
+        self.mounts.iter_mut().for_each(|mount| drop(mount.child.try_wait()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_in_a_log_is_named_after_its_event() {
+        let log =
+            "12:00 WARN cairn: slow\n12:01 ERROR cairn_client::queue: a change is lost: inode 7 is gone\n";
+        assert_eq!(logged_error("mount", log).unwrap().name, "log:a-change-is-lost");
+        assert_eq!(logged_error("mount", "thread 'x' panicked at a.rs:1").unwrap().name, "log:panic");
+        assert_eq!(logged_error("mount", "12:00 WARN cairn: slow"), None);
+    }
+}

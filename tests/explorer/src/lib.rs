@@ -1,0 +1,25 @@
+//! Runs generated programs on several mounts of one cluster, and compares every result with a local disk.
+//!
+//! [`generate()`] turns a seed into a [`Program`]. The module `reference` runs it on a local disk, and decides what
+//! the mounts have to answer. An [`Explorer`] runs it on the mounts, and shrinks it if there is a [`Finding`].
+
+pub mod call;
+mod cluster;
+mod explore;
+mod finding;
+mod generate;
+mod process;
+pub mod program;
+mod reference;
+mod run;
+mod shrink;
+mod site;
+mod sys;
+mod tree;
+mod workers;
+
+pub use cluster::Settings;
+pub use explore::{Explorer, Failure};
+pub use finding::Finding;
+pub use generate::{generate, idiom_names};
+pub use program::Program;

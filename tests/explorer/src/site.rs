@@ -1,0 +1,60 @@
+//! Where a program runs.
+
+use std::io::Result;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::finding::Finding;
+use crate::program::Mount;
+
+/// Something that shows one tree in several places.
+pub trait Site {
+    /// Starts a mount for each list of options. Returns the top of a new, empty tree on each.
+    fn begin(&mut self, options: &[String]) -> Result<Vec<PathBuf>>;
+
+    /// Stops a mount, and lets it go on after a time. Returns at once.
+    fn pause(&mut self, mount: Mount, time: Duration);
+
+    /// Stops a mount, and returns when its session must have expired.
+    fn fence(&mut self, mount: Mount);
+
+    /// Lets a fenced mount go on.
+    fn wake(&mut self, mount: Mount);
+
+    /// Kills a mount. Its calls fail from now on.
+    fn kill(&mut self, mount: Mount);
+
+    /// Takes a snapshot. Returns the top of the tree in it, on the first mount.
+    fn snapshot(&mut self) -> Result<PathBuf>;
+
+    /// Unmounts. Returns what has failed, and the errors in the logs since the last call.
+    fn end(&mut self) -> Vec<Finding>;
+}
+
+/// A local directory in the place of all mounts. A finding here is a mistake of the explorer.
+#[derive(Default)]
+pub struct Directory(Option<tempfile::TempDir>);
+
+impl Site for Directory {
+    fn begin(&mut self, options: &[String]) -> Result<Vec<PathBuf>> {
+        Ok(vec![self.0.insert(tempfile::tempdir()?).path().into(); options.len()])
+    }
+
+    fn pause(&mut self, _: Mount, _: Duration) {}
+
+    fn fence(&mut self, _: Mount) {}
+
+    fn wake(&mut self, _: Mount) {}
+
+    fn kill(&mut self, _: Mount) {}
+
+    // A snapshot is read before the next change.
+    fn snapshot(&mut self) -> Result<PathBuf> {
+        Ok(self.0.as_ref().ok_or(std::io::ErrorKind::NotFound)?.path().into())
+    }
+
+    fn end(&mut self) -> Vec<Finding> {
+        self.0 = None;
+        Vec::new()
+    }
+}
