@@ -1,13 +1,10 @@
 //! State that the files of one cluster share: the leader, the lanes, the readers, the memory.
-//!
-//! Imports go one way: the table of open files (`crate::open_files`), the namespace (`crate::delegation`), the
-//! client, and the files (`crate::file`) each know only those before them.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_proto::{Error, Result};
+use cairn_proto::{Error, ErrorCode, Result};
 
 use crate::channel::Channel;
 use crate::config::Config;
@@ -21,8 +18,6 @@ use crate::write::{LanePools, NamenodeAllocator, ReplicaSync, WriteConfig};
 
 /// Interval between checks for writes that are due to be committed.
 const COMMIT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Age at which a deferred commit is started.
-const DEFERRED_COMMIT_AGE: Duration = Duration::from_millis(250);
 
 /// One client of a cluster, with the state that its files share.
 pub(crate) struct Client {
@@ -85,9 +80,24 @@ impl Client {
             counters,
             config,
         });
+        let weak = Arc::downgrade(&client);
+        // Bytes get into chunks of the next session only after this, so none of the old one's can be committed.
+        client.channel.on_expired(Box::new(move |session| {
+            if let Some(client) = weak.upgrade() {
+                client.end_session(session);
+            }
+        }));
         tokio::spawn(tend(Arc::downgrade(&client)));
         client.namespace.start();
         client
+    }
+
+    /// Drops all uncommitted writes of a session that has expired. The cluster has gone on without this client, so they
+    /// would overwrite what others have written since.
+    fn end_session(&self, session: u64) {
+        self.namespace.delegations.check_session();
+        let lost = ErrorCode::SessionExpired.because(format!("writes were lost with session {session}"));
+        self.open_files.dirty().into_iter().for_each(|file| file.abandon(lost.clone()));
     }
 
     /// Waits until `bytes` more may be buffered.
@@ -156,6 +166,7 @@ impl Client {
 
     /// Closes the lanes and drops uncommitted writes.
     pub(crate) fn close(&self) {
+        self.namespace.delegations.stop();
         self.lanes.close();
         self.open_files.forget_dirty();
     }
@@ -169,12 +180,7 @@ async fn tend(client: Weak<Client>) {
         let Some(client) = client.upgrade() else { return };
         client.reader.sweep();
         let mut due = client.open_files.dirty();
-        due.retain(|file| {
-            let age = file.dirty_for();
-            let is_deferred =
-                age >= DEFERRED_COMMIT_AGE && client.namespace.delegations.defers(file.number());
-            is_deferred || age >= client.config.commit_after
-        });
+        due.retain(|file| file.dirty_for() >= client.config.commit_after);
         // All bytes are sent before the first sync, so that one covers them.
         due.iter().for_each(|file| Arc::clone(file).push());
         due.into_iter().for_each(|file| file.commit_soon());

@@ -48,15 +48,16 @@ impl Cluster {
         Ok(Cluster { client: Client::start(config, channel, counters) })
     }
 
-    /// Closes lanes and session. Commits no written bytes, but has delegated operations applied: call
-    /// [`Cluster::flush`] first.
+    /// Closes lanes and session. Has delegated operations applied, with the content of files that were closed
+    /// among them, but commits no other written bytes: call [`Cluster::flush`] first.
     ///
     /// Fails with `Io` if acknowledged changes are lost or may be: writes that are not committed, delegated operations
     /// that are not applied, or an earlier loss that no call has reported. After any other error, only the session is
     /// left, until it expires.
     pub async fn close(&self) -> Result<()> {
         let applied = self.client.namespace.delegations.wait_until_applied().await;
-        let (lost, dirty) = (self.client.take_unreported_error(), self.client.open_files.dirty().len());
+        let lost = self.client.take_unreported_error();
+        let dirty = self.client.open_files.dirty().iter().filter(|file| file.needs_commit()).count();
         self.client.close();
         // The leader reads recorded commits from the datanodes when the session expires, not when it is closed.
         let closed = match self.client.namespace.delegations.has_recorded_commits() {
@@ -267,7 +268,7 @@ impl Cluster {
 
     /// Updates the open state of a file, if there is one, after content was stored without it.
     fn update_open_file(&self, attr: &fs::Attr, truncates: bool) {
-        if let Some(inode) = self.client.open_files.find_as::<Inode>(attr.inode) {
+        if let Some(inode) = self.client.open_files.find(attr.inode) {
             if truncates {
                 inode.discard();
             }

@@ -47,7 +47,7 @@ pub struct Config {
     /// (decision 17). For root's requests only.
     pub delegate: bool,
     /// Whether the client, with `delegate`, also requests the delegation of existing directories that it changes
-    /// repeatedly. If the client dies, files that it has just rewritten there may be left empty.
+    /// repeatedly.
     pub delegate_existing: bool,
     /// Whether the client keeps names and attributes for as long as the leader does not invalidate them
     /// (decision 23). For root's requests only.

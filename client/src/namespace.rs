@@ -10,9 +10,7 @@ use fs::query::Op as Ask;
 
 use crate::Cluster;
 use crate::credentials::root;
-use crate::file::Inode;
 use crate::layout_pages::join_pages;
-use crate::open_files::OpenFile;
 use crate::read::WINDOW;
 
 /// Returns the error for an answer of the wrong kind, which a newer or broken namenode sends.
@@ -71,7 +69,7 @@ impl Cluster {
         let truncates = ask.truncate;
         let created = expect!(self.mutate(cred, Mutate::Create(ask)).await?, Outcome::Created, "create")?;
         if let Some(attr) = &created.attr
-            && let Some(inode) = self.client().open_files.find_as::<Inode>(attr.inode)
+            && let Some(inode) = self.client().open_files.find(attr.inode)
         {
             if truncates {
                 inode.discard();
@@ -120,12 +118,16 @@ impl Cluster {
     /// size, [`crate::File::truncate`] is better.
     pub async fn set_attr(&self, cred: &fs::Cred, ask: fs::SetAttr) -> Result<fs::Attr> {
         let named = ask.at.as_ref().filter(|at| at.path.is_empty()).map(|at| at.inode);
-        let here = ask.size.is_none()
-            && named.is_some_and(|inode| self.client().namespace.delegations.defers(inode));
-        if let Some(inode) =
-            named.filter(|_| !here).and_then(|inode| self.client().open_files.find_as::<Inode>(inode))
-        {
-            return inode.set_attr(cred, ask).await;
+        if let Some(inode) = named.and_then(|inode| self.client().open_files.find(inode)) {
+            let is_here = ask.size.is_none()
+                && match ask.mtime_ns.is_some() || ask.mtime_now {
+                    // The old content must not be left with the time of the new one.
+                    true => inode.reserve_place(None),
+                    false => self.client().namespace.delegations.defers(inode.number()),
+                };
+            if !is_here {
+                return inode.set_attr(cred, ask).await;
+            }
         }
         attr_of(self.mutate(cred, Mutate::SetAttr(ask)).await?, "setattr")
     }

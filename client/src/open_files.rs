@@ -1,87 +1,25 @@
-//! The table of open files, with their state as delegations and memory limits need it.
-//!
-//! `crate::file` implements [`OpenFile`]. It imports the client, which imports this table.
+//! The table of open files, with what delegations and memory limits need of all of them.
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
 
-use cairn_proto::{Error, Result, fs};
+use cairn_proto::{Error, Result};
 use futures::StreamExt;
-use futures::future::BoxFuture;
+
+use crate::file::Inode;
 
 /// Maximum number of files that are committed at the same time.
 const COMMITS_AT_ONCE: usize = 256;
 /// Number of files in the table at which closed ones are removed.
 const SWEEP_THRESHOLD: usize = 1024;
 
-/// The open state of one inode.
-pub(crate) trait OpenFile: Any + Send + Sync {
-    /// Returns the inode's number.
-    fn number(&self) -> u64;
-
-    /// Returns the attributes, including uncommitted writes.
-    fn attr(&self) -> fs::Attr;
-
-    /// As [`OpenFile::attr`], if the inode is delegated and not all writes are committed, so that only this
-    /// client knows its attributes.
-    fn attr_if_ahead(&self) -> Option<fs::Attr>;
-
-    /// Updates the attributes from the namenode, unless the inode is delegated or newer ones are known.
-    fn learn(&self, attr: &fs::Attr);
-
-    /// Updates the attributes of a file's content from the namenode, also if the file is delegated; `times`:
-    /// the namenode has changed its times, too.
-    fn learn_content(&self, attr: &fs::Attr, times: bool);
-
-    /// Sets whether the inode is delegated, so that its attributes are decided here.
-    fn set_delegated(&self, delegated: bool);
-
-    /// Ends the delegation of a file whose writes could not be committed under it: drops them with `error`, and refuses
-    /// further ones through the descriptors that are open. `is_ahead`: a delegated operation on the file is lost, too.
-    /// Returns whether writes were dropped.
-    fn revoke(&self, error: &Error, is_ahead: bool) -> bool;
-
-    /// Sets the link count of a delegated file.
-    fn set_links(&self, nlink: u32, now: i64);
-
-    /// Sets whether a delegated file has an access control list.
-    fn set_acl(&self, acl: bool);
-
-    /// Changes attributes of a delegated file.
-    fn change_attr(&self, ask: &fs::SetAttr, now: i64);
-
-    /// Returns whether there are uncommitted writes.
-    fn is_dirty(&self) -> bool;
-
-    /// Returns the time for which writes have been uncommitted.
-    fn dirty_for(&self) -> Duration;
-
-    /// Sends all buffered bytes.
-    fn push(self: Arc<Self>);
-
-    /// Sends buffered bytes, waits until they are on disk, and commits them; continues if the caller is cancelled.
-    fn commit(self: Arc<Self>) -> BoxFuture<'static, Result<()>>;
-
-    /// Starts a commit in the background, unless one is under way.
-    fn commit_soon(self: Arc<Self>);
-
-    /// Clears the layout if it was not used lately, or in any case.
-    fn sweep_layout(&self, in_any_case: bool);
-
-    /// Returns the latest loss of written bytes, if it was not reported. Losses of a deleted file do not
-    /// count.
-    fn take_unreported_error(&self) -> Option<Error>;
-}
-
 /// The open files of a client.
 #[derive(Default)]
 pub(crate) struct OpenFiles {
-    files: Mutex<BTreeMap<u64, Weak<dyn OpenFile>>>,
+    files: Mutex<BTreeMap<u64, Weak<Inode>>>,
     /// Files with uncommitted writes, kept alive for them.
-    dirty: Mutex<BTreeMap<u64, Arc<dyn OpenFile>>>,
+    dirty: Mutex<BTreeMap<u64, Arc<Inode>>>,
     /// Number of uncommitted spans of all files.
     spans: AtomicUsize,
     /// Latest loss of bytes in a file that was closed before the loss was reported.
@@ -90,23 +28,14 @@ pub(crate) struct OpenFiles {
 
 impl OpenFiles {
     /// Returns the state of an inode that is open.
-    pub(crate) fn find(&self, inode: u64) -> Option<Arc<dyn OpenFile>> {
+    pub(crate) fn find(&self, inode: u64) -> Option<Arc<Inode>> {
         self.files().get(&inode).and_then(Weak::upgrade)
     }
 
-    /// As [`OpenFiles::find`], with the type that implements [`OpenFile`].
-    pub(crate) fn find_as<F: OpenFile>(&self, inode: u64) -> Option<Arc<F>> {
-        self.find(inode).and_then(downcast)
-    }
-
     /// Returns the state of an inode, made by `create` if the inode is not open, and whether it was made now.
-    pub(crate) fn find_or_create<F: OpenFile>(
-        &self,
-        inode: u64,
-        create: impl FnOnce() -> F,
-    ) -> (Arc<F>, bool) {
+    pub(crate) fn find_or_create(&self, inode: u64, create: impl FnOnce() -> Inode) -> (Arc<Inode>, bool) {
         let mut files = self.files();
-        if let Some(file) = files.get(&inode).and_then(Weak::upgrade).and_then(downcast) {
+        if let Some(file) = files.get(&inode).and_then(Weak::upgrade) {
             return (file, false);
         }
         if files.len() >= SWEEP_THRESHOLD {
@@ -119,17 +48,17 @@ impl OpenFiles {
     }
 
     /// Returns all open files.
-    pub(crate) fn all(&self) -> Vec<Arc<dyn OpenFile>> {
+    pub(crate) fn all(&self) -> Vec<Arc<Inode>> {
         self.files().values().filter_map(Weak::upgrade).collect()
     }
 
     /// Remembers a file that has writes to commit.
-    pub(crate) fn note_dirty(&self, file: Arc<dyn OpenFile>) {
+    pub(crate) fn note_dirty(&self, file: Arc<Inode>) {
         self.dirty_files().insert(file.number(), file);
     }
 
     /// Returns the files that have writes to commit.
-    pub(crate) fn dirty(&self) -> Vec<Arc<dyn OpenFile>> {
+    pub(crate) fn dirty(&self) -> Vec<Arc<Inode>> {
         let mut dirty = self.dirty_files();
         dirty.retain(|_, file| file.is_dirty());
         dirty.values().cloned().collect()
@@ -175,24 +104,19 @@ impl OpenFiles {
         open.or(closed)
     }
 
-    fn files(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<dyn OpenFile>>> {
+    fn files(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<Inode>>> {
         self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn dirty_files(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<dyn OpenFile>>> {
+    fn dirty_files(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Inode>>> {
         self.dirty.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Commits many files. Returns the result of each, by inode number.
-pub(crate) async fn commit_each(files: Vec<Arc<dyn OpenFile>>) -> Vec<(u64, Result<()>)> {
+pub(crate) async fn commit_each(files: Vec<Arc<Inode>>) -> Vec<(u64, Result<()>)> {
     // Collected first, since the compiler cannot prove that a stream over this closure is `Send`.
     let commits: Vec<_> =
         files.into_iter().map(|file| async move { (file.number(), file.commit().await) }).collect();
     futures::stream::iter(commits).buffer_unordered(COMMITS_AT_ONCE).collect().await
-}
-
-fn downcast<F: OpenFile>(file: Arc<dyn OpenFile>) -> Option<Arc<F>> {
-    let file: Arc<dyn Any + Send + Sync> = file;
-    file.downcast().ok()
 }

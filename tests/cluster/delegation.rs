@@ -285,6 +285,36 @@ fn a_killed_mount_loses_only_its_latest_unsynced_changes() {
 }
 
 #[test]
+fn a_killed_mount_leaves_rewritten_files_new_up_to_some_point_and_old_after_it() {
+    let Some(mounts) = TwoMounts::up_with("2", "delegate_existing") else { return };
+    let (found, directory) = (mounts.first.join("d"), mounts.second.join("d"));
+    fs::create_dir(&found).unwrap();
+    (0..200).for_each(|number| fs::write(found.join(number.to_string()), "old and longer").unwrap());
+    for number in 0..200 {
+        let mut file = File::create(directory.join(number.to_string())).unwrap();
+        // As a shell does.
+        drop(file.try_clone().unwrap());
+        file.write_all(b"new").unwrap();
+        drop(file);
+        fs::rename(directory.join(number.to_string()), directory.join(format!("{number}.done"))).unwrap();
+        if number == 50 {
+            File::open(&directory).unwrap().sync_all().unwrap();
+        }
+    }
+    mounts.signal(libc::SIGKILL);
+    let names: BTreeSet<_> = fs::read_dir(&found).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+    let done = names.iter().filter(|name| name.as_bytes().ends_with(b".done")).count();
+    assert!(done > 50, "{done} of those that were synced");
+    for number in 0..200 {
+        let name = if number < done { format!("{number}.done") } else { number.to_string() };
+        let content = fs::read_to_string(found.join(name)).unwrap();
+        let is_right =
+            (content == "new" && number <= done) || (content == "old and longer" && number >= done);
+        assert!(is_right, "file {number} has {content:?}; {done} are renamed");
+    }
+}
+
+#[test]
 fn a_leader_that_dies_while_a_mount_works_alone_costs_nothing() {
     let Some(mounts) = TwoMounts::up(LEASE) else { return };
     let directory = mounts.first.join("d");

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use cairn_proto::acl::is_list;
-use cairn_proto::fs::{RenameMode, answer, file_commit, mutation, outcome, query};
+use cairn_proto::fs::{RenameMode, answer, mutation, outcome, query};
 use cairn_proto::limits::XATTR_OPS;
 use cairn_proto::{ErrorCode, Result, fs, safe_mode};
 
+use super::effects::{Effects, LocalUpdate, Scope, effects, number, place};
 use super::local_mutations::LocalResult;
 use super::local_namespace::Place;
-use super::targets::{named, number, numbers, place};
 use super::{Delegations, Namespace};
 use crate::session::Session;
 
@@ -19,20 +19,6 @@ enum OnReturn {
     Wait,
     /// Fails with `Delegated`, without any effect.
     Fail,
-}
-
-/// Update of the local state after the namenode has applied an operation.
-enum LocalUpdate {
-    Nothing,
-    /// A new directory at this place, which may be delegated.
-    Made(Place),
-    /// A removed name, which may be that of a root.
-    Removed(Place),
-    Moved(Place, Place),
-    /// The content of a delegated inode.
-    Content,
-    /// Only the time of change of a delegated inode, which the outcome does not contain.
-    Changed(u64),
 }
 
 impl Namespace {
@@ -61,12 +47,16 @@ impl Namespace {
         op: mutation::Op,
         on_return: OnReturn,
     ) -> Result<outcome::Result> {
-        use mutation::Op;
-        let shows = !matches!(op, Op::UpdateAtimes(_) | Op::Open(_) | Op::Close(_) | Op::ReserveInodes(_));
-        if let Op::UpdateAtimes(reads) = &op {
+        if let mutation::Op::UpdateAtimes(reads) = &op {
             self.channel.note_reads(reads);
+            self.delegations.note_reads(reads);
         }
-        let done = self.route_mutation(cred, op, on_return).await;
+        let effects = effects(&op);
+        let shows = effects.scope != Scope::Bookkeeping;
+        let done = match self.delegations.enabled {
+            true => self.route_mutation(cred, &op, &effects, on_return).await,
+            false => self.channel.mutate(cred, op).await,
+        };
         if shows {
             self.count_change();
         }
@@ -76,18 +66,16 @@ impl Namespace {
     async fn route_mutation(
         self: &Arc<Namespace>,
         cred: &fs::Cred,
-        op: mutation::Op,
+        op: &mutation::Op,
+        effects: &Effects<'_>,
         on_return: OnReturn,
     ) -> Result<outcome::Result> {
-        if !self.delegations.enabled {
-            return self.channel.mutate(cred, op).await;
-        }
         loop {
             let trees = self.delegations.lock().trees;
-            if let Some(done) = self.try_local(cred, &op, on_return).await? {
+            if let Some(done) = self.try_local(cred, op, effects, on_return).await? {
                 return Ok(done);
             }
-            let (prepared, after) = self.prepare(cred, op.clone(), on_return).await?;
+            self.prepare(op, effects, on_return).await?;
             let session = self.channel.session_in_time().await?;
             let changing = self.delegations.changing.read().await;
             if self.delegations.lock().trees != trees {
@@ -95,14 +83,15 @@ impl Namespace {
                 continue;
             }
             // After all waits, in which the delegation may have ended.
-            self.delegations.check_complete(&op)?;
-            let done = self.channel.mutate_in(&session, cred, prepared).await?;
-            match after {
-                LocalUpdate::Changed(inode) => self.update_ctime(inode).await,
-                after => self.apply_update(&session, after, &done),
+            self.delegations.check_complete(op)?;
+            let mut sent = op.clone();
+            if let (mutation::Op::Mkdir(ask), LocalUpdate::Made(_)) = (&mut sent, &effects.update) {
+                ask.delegate |= cred.uid == 0;
             }
+            let done = self.channel.mutate_in(&session, cred, sent).await?;
+            self.apply_update(&session, &effects.update, &done).await;
             drop(changing);
-            self.record_change(cred, &op).await;
+            self.record_change(cred, effects).await;
             return Ok(done);
         }
     }
@@ -149,21 +138,21 @@ impl Namespace {
         self: &Arc<Namespace>,
         cred: &fs::Cred,
         op: &mutation::Op,
+        effects: &Effects<'_>,
         on_return: OnReturn,
     ) -> Result<Option<outcome::Result>> {
         use mutation::Op;
         let delegations = &self.delegations;
         // These are never local, and must not wait for a return: it waits for the commits that they hold up.
-        let is_on_extents = matches!(op, Op::Commit(_) | Op::ClearRange(_) | Op::CloneRange(_));
-        if cred.uid != 0 || is_on_extents || !delegations.concerns(op) {
+        let is_on_extents = matches!(effects.scope, Scope::Commit | Scope::Range);
+        let inodes = effects.starts();
+        if cred.uid != 0 || is_on_extents || !delegations.concerns(op, &inodes) {
             return Ok(None);
         }
         if self.channel.is_in_safe_mode() && safe_mode::is_rejected(op) {
             // The leader knows whether it still is.
             return Ok(None);
         }
-        let inodes: Vec<u64> =
-            named(op).into_iter().flatten().map(|at| at.inode).chain(numbers(op)).collect();
         loop {
             delegations.await_return(&inodes, on_return).await?;
             delegations.throttle().await?;
@@ -243,86 +232,54 @@ impl Namespace {
                 | query::Op::ListWithXattr(_)
         );
         let is_own = is_shown && delegations.attr(target.inode).is_some();
-        if (is_own || number(at).is_none() || cred.uid != 0) && delegations.has_pending() {
-            delegations.wait_until_applied().await?;
+        // A name in another directory leads to nothing delegated, unless it is that of a root.
+        let is_lookup = matches!(op, query::Op::Stat(fs::Stat { follow: false, .. }))
+            && place(at).is_some_and(|place| delegations.lock().tree.root_at(&place).is_none());
+        if is_own || (number(at).is_none() && !is_lookup) || cred.uid != 0 {
+            match is_shown {
+                true => delegations.wait_for_changes().await?,
+                false => delegations.wait_until_applied().await?,
+            }
         }
         Ok(None)
     }
 
-    /// Prepares an operation for the namenode: sends delegated operations that must come first, and returns
-    /// the delegations of directories that the operation would change without this client's knowledge.
+    /// Prepares an operation for the namenode: returns the delegations of directories that it would change without this
+    /// client's knowledge, and sends the delegated operations that must come first.
     async fn prepare(
         self: &Arc<Namespace>,
-        cred: &fs::Cred,
-        mut op: mutation::Op,
+        op: &mutation::Op,
+        effects: &Effects<'_>,
         on_return: OnReturn,
-    ) -> Result<(mutation::Op, LocalUpdate)> {
-        use mutation::Op;
+    ) -> Result<()> {
         let delegations = &self.delegations;
-        let mut after = LocalUpdate::Nothing;
-        let moved = match &op {
-            Op::Rename(ask) => delegations.may_replace(ask),
-            _ => None,
-        };
-        let on_xattr = match &op {
-            Op::SetXattr(fs::SetXattr { at, .. }) | Op::RemoveXattr(fs::RemoveXattr { at, .. }) => {
-                self.channel.supports_now(XATTR_OPS).await;
-                number(at).is_some_and(|inode| delegations.lock().tree.may_have_pending_xattrs(inode))
-            }
-            _ => false,
-        };
-        if let Some(moved) = moved {
+        if let LocalUpdate::Changed(_) = effects.update {
+            // With this level, the next change of an extended attribute is local.
+            self.channel.supports_now(XATTR_OPS).await;
+        }
+        if let mutation::Op::Rename(ask) = op
+            && let Some(moved) = delegations.may_replace(ask)
+        {
             // Before the return, which would drop the bytes for which the disks have no space.
             self.commit_before_rename(moved).await?;
         }
-        let directories = delegations.directories_to_return(&op);
+        let directories = delegations.directories_to_return(op, &effects.paths);
         if !directories.is_empty() {
             self.start_return(&directories, false);
             delegations.await_return(&directories, on_return).await?;
         }
-        match &mut op {
-            Op::Mkdir(ask) if !ask.parents && cred.uid == 0 => {
-                if let Some(place) = place(&ask.at) {
-                    ask.delegate = true;
-                    after = LocalUpdate::Made(place);
-                }
-            }
-            Op::Rmdir(ask) => after = place(&ask.at).map_or(LocalUpdate::Nothing, LocalUpdate::Removed),
-            Op::Rename(ask) => {
-                if let (Some(from), Some(to)) = (place(&ask.from), place(&ask.to)) {
-                    after = LocalUpdate::Moved(from, to);
-                }
-            }
-            Op::Create(_) | Op::SetAttr(_) | Op::ClearRange(_) | Op::CloneRange(_) | Op::Commit(_) => {
-                after = LocalUpdate::Content;
-            }
-            Op::SetXattr(fs::SetXattr { at, .. }) | Op::RemoveXattr(fs::RemoveXattr { at, .. }) => {
-                let own = number(at).filter(|&inode| delegations.attr(inode).is_some());
-                after = own.map_or(LocalUpdate::Nothing, LocalUpdate::Changed);
-            }
-            Op::UpdateAtimes(ask) => delegations.note_reads(ask),
-            _ => {}
+        // No change overtakes earlier ones, wherever it is made: it may tell a reader that they are done.
+        if effects.scope != Scope::Bookkeeping {
+            return delegations.wait_until_applied().await;
         }
-        // An operation by path may concern any inode.
-        let by_name = named(&op).into_iter().flatten().any(|at| !at.path.is_empty());
-        let session_ends = matches!(op, Op::CloseSession(_));
-        let barrier = matches!(&op, Op::Close(ask) if ask.inodes.is_empty());
-        // The operation sets times, which an earlier delegated operation must not set back.
-        let on_content = matches!(
-            &op,
-            Op::SetAttr(fs::SetAttr { size: Some(_), .. }) | Op::ClearRange(_) | Op::CloneRange(_)
-        );
-        if (by_name || session_ends || barrier || on_content || on_xattr) && delegations.has_pending() {
-            delegations.wait_until_applied().await?;
-        }
-        for inode in numbers(&op) {
+        for &inode in &effects.inodes {
             delegations.wait_for_inode(inode).await?;
         }
-        Ok((op, after))
+        Ok(())
     }
 
     /// Updates the delegated directories after the namenode has applied an operation.
-    fn apply_update(&self, session: &Arc<Session>, after: LocalUpdate, done: &outcome::Result) {
+    async fn apply_update(&self, session: &Arc<Session>, after: &LocalUpdate, done: &outcome::Result) {
         let attr = match done {
             outcome::Result::Attr(attr) => Some(*attr),
             outcome::Result::Created(created) => created.attr,
@@ -337,16 +294,19 @@ impl Namespace {
         };
         match (after, attr) {
             (LocalUpdate::Made(place), Some(attr)) if attr.delegated => {
-                self.delegations.add_delegated(session, place, attr);
+                self.delegations.add_delegated(session, place.clone(), attr);
             }
             (LocalUpdate::Removed(place), _) => {
                 let mut state = self.delegations.lock();
-                if let Some(removed) = state.tree.root_removed(&place) {
+                if let Some(removed) = state.tree.root_removed(place) {
                     state.history.record_removal(removed, place.0);
                 }
             }
             (LocalUpdate::Moved(from, to), _) => {
-                self.delegations.lock().tree.root_moved(&from, to, self.clock.now_ns());
+                self.delegations.lock().tree.root_moved(from, to.clone(), self.clock.now_ns());
+            }
+            (LocalUpdate::Changed(inode), _) if self.delegations.has(*inode) => {
+                self.update_ctime(*inode).await
             }
             (LocalUpdate::Content, Some(attr)) => self.update_content(&attr),
             _ => {}
@@ -365,7 +325,7 @@ impl Delegations {
     }
 
     /// Returns whether an operation concerns local inodes, or may do so.
-    fn concerns(&self, op: &mutation::Op) -> bool {
+    fn concerns(&self, op: &mutation::Op, inodes: &[u64]) -> bool {
         let state = self.lock();
         if state.tree.is_empty() {
             return false;
@@ -373,12 +333,11 @@ impl Delegations {
         if let mutation::Op::Close(ask) = op {
             return !ask.inodes.is_empty() && state.has_pending();
         }
-        let by_ref = named(op).into_iter().flatten().map(|at| at.inode);
-        by_ref.chain(numbers(op)).any(|inode| state.tree.node(inode).is_some())
+        inodes.iter().any(|&inode| state.tree.node(inode).is_some())
     }
 
     /// Lists directories whose entries or inodes the namenode would change in a way not tracked here.
-    fn directories_to_return(&self, op: &mutation::Op) -> Vec<u64> {
+    fn directories_to_return(&self, op: &mutation::Op, paths: &[&fs::NodeRef]) -> Vec<u64> {
         use mutation::Op;
         let mut state = self.lock();
         if state.tree.is_empty() {
@@ -404,11 +363,11 @@ impl Delegations {
             }
             _ => {}
         }
-        if named(op).into_iter().flatten().any(|at| at.path.contains(&b'/')) {
+        if paths.iter().any(|at| at.path.contains(&b'/')) {
             return state.tree.inodes();
         }
         let mut directories = Vec::new();
-        for at in named(op).into_iter().flatten() {
+        for at in paths {
             let child = state.tree.child(at.inode, &at.path).ok();
             let moves_whole = !matches!(op, Op::Rename(_) | Op::Rmdir(_));
             let root = state.tree.root_at(&(at.inode, at.path.clone())).filter(|_| moves_whole);
@@ -444,16 +403,5 @@ impl Delegations {
         }
         state.tree.add_root(place, attr);
         state.tree.record_use(attr.inode, self.seconds());
-    }
-
-    /// Returns whether this commit joins the delegated operations: the namenode may not know the file yet,
-    /// and later operations must not overtake the commit.
-    pub(crate) fn queues_commit(&self, file: &fs::FileCommit) -> bool {
-        let Some(file_commit::Target::Inode(inode)) = file.target else { return false };
-        if !self.enabled || file.mode() != fs::CommitMode::Set {
-            return false;
-        }
-        let state = self.lock();
-        state.tree.node(inode).is_some() || state.pending_inodes.contains_key(&inode)
     }
 }

@@ -11,13 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::fs::{DirectoryEntry, FileKind, NodeRef, answer, mutation, outcome, query};
 use cairn_proto::limits::{DELEGATED_TREES, MAX_LIST_PAGE};
+use cairn_proto::path::is_plain_name;
 use cairn_proto::{ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, timeout};
 
 use super::change_history::Change;
+use super::effects::{Effects, Scope};
 use super::local_namespace::{ExistingDirectory, Place};
-use super::targets::{named, numbers, place};
 use super::{Delegations, Namespace};
 use crate::credentials::root;
 use crate::session::Session;
@@ -37,33 +38,23 @@ struct ExistingTree {
 }
 
 /// Returns what an operation changes, if existing directories are delegated for more of its kind.
-fn change_of(op: &mutation::Op) -> Change {
-    use mutation::Op;
-    match op {
-        Op::Create(_)
-        | Op::Mkdir(_)
-        | Op::Mknod(_)
-        | Op::Symlink(_)
-        | Op::Unlink(_)
-        | Op::Rmdir(_)
-        | Op::Rename(_) => {
-            let named = named(op);
-            let mut directories: Vec<Option<u64>> =
-                named.iter().map(|at| place(at).map(|(directory, _)| directory)).collect();
-            directories.dedup();
-            let directory = if let [only] = directories[..] { only } else { None };
-            Change { inodes: named.into_iter().flatten().map(|at| at.inode).collect(), directory }
+fn change_of(effects: &Effects) -> Change {
+    match effects.scope {
+        Scope::Entry => {
+            let first = effects.paths.first().map(|at| at.inode);
+            let is_one = effects.paths.iter().all(|at| Some(at.inode) == first && is_plain_name(&at.path));
+            Change { inodes: effects.starts(), directory: first.filter(|_| is_one) }
         }
-        Op::SetAttr(_) | Op::Commit(_) => Change { inodes: numbers(op), directory: None },
-        _ => Change::default(),
+        Scope::Attributes | Scope::Commit => Change { inodes: effects.inodes.clone(), directory: None },
+        Scope::Range | Scope::Other | Scope::Bookkeeping => Change::default(),
     }
 }
 
 impl Namespace {
     /// Records a change that the namenode has made, and has the directory around it delegated if this client makes
     /// many. Only root's changes count: those of other users are never local.
-    pub(super) async fn record_change(self: &Arc<Namespace>, cred: &fs::Cred, op: &mutation::Op) {
-        let change = if self.delegates_existing && cred.uid == 0 { change_of(op) } else { return };
+    pub(super) async fn record_change(self: &Arc<Namespace>, cred: &fs::Cred, effects: &Effects<'_>) {
+        let change = if self.delegates_existing && cred.uid == 0 { change_of(effects) } else { return };
         let around = {
             let mut state = self.delegations.lock();
             if change.inodes.iter().any(|&inode| state.tree.node(inode).is_some()) {

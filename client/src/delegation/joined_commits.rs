@@ -1,9 +1,9 @@
 //! Joins the commits of small writes to one file, so that the namenodes apply them as one.
 
-use cairn_proto::fs::{
-    CommitExtents, CommitMode, DelegatedOp, Extent, FileCommit, Mutation, file_commit, mutation,
-};
+use cairn_proto::fs::{CommitExtents, CommitMode, DelegatedOp, FileCommit, Mutation, file_commit, mutation};
 use cairn_proto::limits::MAX_COMMIT_EXTENTS;
+
+use crate::file::push_merged;
 
 /// Returns the operations to send for a series, and for each the number of operations that it stands for.
 ///
@@ -38,19 +38,12 @@ fn try_append(op: &mut DelegatedOp, next: &DelegatedOp) -> bool {
         return false;
     }
     for extent in &next_file.extents {
-        match file.extents.last_mut() {
-            Some(last) if follows(last, extent) => last.length += extent.length,
-            _ => file.extents.push(*extent),
-        }
+        push_merged(&mut file.extents, *extent, MAX_COMMIT_EXTENTS);
     }
     // Without a time of its own, a commit sets that of its operation.
     file.mtime_ns = next_file.mtime_ns;
     op.time_ns = next.time_ns;
     true
-}
-
-fn follows(last: &Extent, next: &Extent) -> bool {
-    last.file_offset + last.length == next.file_offset && last.chunk_offset + last.length == next.chunk_offset
 }
 
 fn only_file(mutation: &Mutation) -> Option<&FileCommit> {
@@ -85,6 +78,8 @@ fn plain_commit(mutation: &Mutation) -> Option<(u64, u64)> {
 
 #[cfg(test)]
 mod tests {
+    use cairn_proto::fs::Extent;
+
     use super::*;
 
     fn commit(inode: u64, time_ns: i64, extents: &[(u64, u64, u64)]) -> DelegatedOp {

@@ -6,8 +6,8 @@ use cairn_proto::fs::{FileKind, NodeRef, RenameMode, mutation, outcome};
 use cairn_proto::limits::{DELEGATED_TREES, XATTR_OPS};
 use cairn_proto::{ErrorCode, Result, fs};
 
+use super::effects::{number, place};
 use super::local_namespace::{LocalNamespace, LocalXattrError, NewInode, Place, SETGID};
-use super::targets::{number, place};
 use super::{Delegations, Namespace};
 
 /// Result of an attempt to apply a mutation locally.

@@ -4,7 +4,7 @@ use cairn_proto::fs::{FileKind, NodeRef, answer, query};
 use cairn_proto::limits::MAX_LIST_PAGE;
 use cairn_proto::{Result, fs};
 
-use super::targets::{number, place};
+use super::effects::{number, place};
 use super::{Delegations, Namespace};
 
 impl Namespace {

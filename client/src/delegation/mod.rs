@@ -14,6 +14,7 @@
 
 mod change_history;
 mod dispatch;
+mod effects;
 mod existing_trees;
 mod inode_allocator;
 mod joined_commits;
@@ -22,12 +23,11 @@ mod local_namespace;
 mod local_queries;
 mod namespace;
 mod op_queue;
-mod recorded_commit;
+mod reserved_commit;
 mod return_delegation;
 mod revocation;
 #[cfg(test)]
 mod scenario_tests;
-mod targets;
 #[cfg(test)]
 mod tests;
 
@@ -49,7 +49,8 @@ use local_namespace::LocalNamespace;
 pub(crate) use local_namespace::change_attr;
 pub(crate) use namespace::Namespace;
 use op_queue::QueuedOp;
-pub(crate) use recorded_commit::ReservedCommit;
+use reserved_commit::ClosedFile;
+pub(crate) use reserved_commit::{CommitPath, QueuedCommit, ReservedCommit};
 use revocation::IncompleteFiles;
 
 /// Approximate number of inodes kept in memory; above it, delegations are returned after a shorter idle time.
@@ -90,15 +91,22 @@ struct State {
     completed: u64,
     /// Operations up to this number are to be sent at once.
     urgent: u64,
-    /// Number of the last operation that is not just a commit, and of the last commit that the datanodes may have on
-    /// record.
+    /// Numbers of the last change of names or attributes, of the last commit of a closed file, and of the last commit that
+    /// the datanodes may have on record.
     last_change: u64,
+    last_closed: u64,
     last_recorded: u64,
+    /// The places of closed files whose bytes are not being stored yet, in order.
+    closed: VecDeque<ClosedFile>,
+    /// Number up to which they are, and since when.
+    filling: (u64, Option<Instant>),
+    /// The client was closed before all places were filled, so nothing more is sent.
+    is_stopped: bool,
     /// Time since which operations are pending and none was completed.
     pending_since: Option<Instant>,
     /// Inodes created or truncated by delegated operations that are not done, and open files that they remove, with the
-    /// number of these operations.
-    pending_inodes: HashMap<u64, usize>,
+    /// number of the last such operation.
+    pending_inodes: HashMap<u64, u64>,
     /// Delegated operations that were acknowledged and then rejected, or lost with their session.
     losses: ErrSeq,
     /// Directories that were recalled before this client knew of their delegation.
@@ -115,6 +123,14 @@ struct State {
 }
 
 impl State {
+    /// As [`Delegations::defers`].
+    fn defers(&self, inode: u64) -> bool {
+        self.tree.node(inode).is_some()
+            && !self.tree.is_returning(inode)
+            && !self.is_fenced()
+            && !self.is_stalled()
+    }
+
     /// Drops all delegations if their session has expired, and returns whether it has.
     fn end_if_over(&mut self, open_files: &OpenFiles) -> bool {
         if !self.session.as_ref().is_some_and(|session| session.expired()) {
@@ -221,14 +237,7 @@ impl Delegations {
 
     /// Returns whether no other client can see this inode, so that its writes need not be committed at once.
     pub(crate) fn defers(&self, inode: u64) -> bool {
-        if !self.enabled {
-            return false;
-        }
-        let state = self.lock();
-        state.tree.node(inode).is_some()
-            && !state.tree.is_returning(inode)
-            && !state.is_fenced()
-            && !state.is_stalled()
+        self.enabled && self.lock().defers(inode)
     }
 
     /// Lends the attributes and the name of a delegated inode; `None` if it is not delegated.
@@ -272,11 +281,16 @@ impl Delegations {
         self.lock().tree.node(inode).map(|node| node.extents.clone()).unwrap_or_default()
     }
 
-    /// Updates the content of a file after a commit of these `extents`, or after another change.
+    /// Updates the content of a file after a commit of `extents` that has led to `version`, or after another change.
     ///
     /// Outcomes are handled in any order, and a size that went back would have the next append overwrite synced bytes.
     /// So `latest` is read under the lock, and never replaces a later version.
-    pub(crate) fn note_content(&self, inode: u64, extents: &[fs::Extent], latest: impl FnOnce() -> fs::Attr) {
+    pub(crate) fn note_content(
+        &self,
+        inode: u64,
+        (extents, version): (&[fs::Extent], u64),
+        latest: impl FnOnce() -> fs::Attr,
+    ) {
         if !self.enabled {
             return;
         }
@@ -286,7 +300,8 @@ impl Delegations {
         if attr.version < own.version {
             return;
         }
-        let all = own.size == 0 && extents.len() <= MAX_REMEMBERED_EXTENTS && is_all(extents, attr.size);
+        let all =
+            version == attr.version && extents.len() <= MAX_REMEMBERED_EXTENTS && is_all(extents, attr.size);
         node.extents = if all { extents.to_vec() } else { Vec::new() };
         node.attr = fs::Attr {
             size: attr.size,

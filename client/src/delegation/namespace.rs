@@ -57,13 +57,6 @@ impl Namespace {
                 namespace.recalled(directories);
             }
         }));
-        let delegations = Arc::downgrade(&self.delegations);
-        // Bytes get into chunks of the next session only after this, so none of the old one's can be committed.
-        self.channel.on_expired(Box::new(move |_| {
-            if let Some(delegations) = delegations.upgrade() {
-                delegations.check_session();
-            }
-        }));
         tokio::spawn(op_queue::run(Arc::downgrade(self)));
         tokio::spawn(return_delegation::tidy(Arc::downgrade(self)));
     }
@@ -80,7 +73,7 @@ impl Namespace {
 
     /// Updates the content of an inode that may be delegated, after a change by the namenode.
     pub(crate) fn update_content(&self, attr: &fs::Attr) {
-        self.delegations.note_content(attr.inode, &[], || *attr);
+        self.delegations.note_content(attr.inode, (&[], 0), || *attr);
         if let Some(file) = self.open_files.find(attr.inode) {
             file.learn_content(attr, true);
         }

@@ -1,4 +1,6 @@
 //! The queue of delegated operations: sent in order, each once, many in one message.
+//!
+//! A commit may have a place in it before its bytes are on disk ([`super::reserved_commit`]).
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,13 +11,19 @@ use prost::Message;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::{Delegations, Namespace, State, joined_commits};
+use super::{ClosedFile, Delegations, Namespace, State, joined_commits};
 use crate::credentials::root;
 use crate::errseq::ErrSeqCursor;
+use crate::file::committed_file;
 use crate::session::Session;
 
 /// Time for which an operation without a waiter is delayed for batching.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
+/// The same for the content of closed files, whose batch costs a sync of the datanodes.
+const CONTENT_DELAY: Duration = Duration::from_millis(250);
+/// Time for which a truncation holds up later operations while its bytes may still come, and the same if a caller waits.
+const HOLD_TIME: Duration = Duration::from_secs(1);
+const URGENT_HOLD_TIME: Duration = Duration::from_millis(100);
 /// Number of queued operations that are sent without delay.
 const BATCH_OPS: usize = 1024;
 /// Maximum encoded size of one message, in bytes, unless a single operation is larger.
@@ -31,12 +39,27 @@ const CLIENT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct QueuedOp {
     /// Among all delegated operations of this client.
     pub(super) number: u64,
-    /// Without a mutation: a commit whose bytes have no place yet. No later operation may overtake it.
-    pub(super) delegated_op: fs::DelegatedOp,
+    /// Applied in one entry of the log. Empty: a commit whose bytes are not on disk yet. Nothing may overtake it.
+    pub(super) ops: Vec<fs::DelegatedOp>,
     /// The inode that the namenode does not know, or knows with its old content or name, before the operation is applied.
     pending_inode: u64,
-    pub(super) bytes: usize,
-    reply: Option<oneshot::Sender<Result<fs::outcome::Result>>>,
+    reply: Option<Reply>,
+}
+
+type Reply = oneshot::Sender<Result<fs::outcome::Result>>;
+
+/// What the sending task does next.
+enum Step {
+    /// Waits for so long, or for a change of the queue.
+    Wait(Duration),
+    /// Has the bytes of closed files stored, for the places up to this number.
+    Fill(u64),
+    Send,
+}
+
+/// Returns the delegated operation for a mutation that was made at `time_ns`; `inode`: the one that it creates, or 0.
+pub(super) fn delegated(time_ns: i64, inode: u64, op: fs::mutation::Op) -> fs::DelegatedOp {
+    fs::DelegatedOp { time_ns, inode, mutation: Some(fs::Mutation { op: Some(op) }) }
 }
 
 /// Returns whether an operation creates an inode.
@@ -64,64 +87,82 @@ impl State {
 
     /// Adds a delegated operation; `inode`: the inode that it creates, truncates or leaves without a name, or 0.
     pub(super) fn push(&mut self, time_ns: i64, inode: u64, op: fs::mutation::Op) {
-        self.enqueue(time_ns, inode, op, None);
-    }
-
-    fn enqueue(
-        &mut self,
-        time_ns: i64,
-        inode: u64,
-        op: fs::mutation::Op,
-        reply: Option<oneshot::Sender<Result<fs::outcome::Result>>>,
-    ) {
-        // The session may have ended since the caller's check. The operation would never be sent, and all
-        // waiters would wait for it. Dropping `reply` tells its receiver that there is no outcome.
-        if self.session.is_none() {
-            return;
-        }
-        self.returns += u64::from(matches!(op, fs::mutation::Op::ReturnDelegations(_)));
         let created = if creates(&op) { inode } else { 0 };
-        let delegated_op =
-            fs::DelegatedOp { time_ns, inode: created, mutation: Some(fs::Mutation { op: Some(op) }) };
-        let bytes = delegated_op.encoded_len() + 8;
-        if inode != 0 {
-            *self.pending_inodes.entry(inode).or_default() += 1;
-        }
-        if !matches!(&delegated_op.mutation, Some(fs::Mutation { op: Some(fs::mutation::Op::Commit(_)) })) {
-            self.last_change = self.submitted + 1;
-        }
-        self.push_back(delegated_op, inode, bytes, reply);
-        if self.queue.back().is_some_and(|queued| queued.reply.is_some()) {
-            self.urgent = self.submitted;
+        if let Some(number) = self.push_back(vec![delegated(time_ns, created, op)], inode, None) {
+            self.last_change = number;
         }
     }
 
-    /// Gives an operation its number and its place in the order.
+    /// Gives operations their place in the order, and returns its number.
     pub(super) fn push_back(
         &mut self,
-        delegated_op: fs::DelegatedOp,
+        ops: Vec<fs::DelegatedOp>,
         pending_inode: u64,
-        bytes: usize,
-        reply: Option<oneshot::Sender<Result<fs::outcome::Result>>>,
-    ) {
+        reply: Option<Reply>,
+    ) -> Option<u64> {
+        // The session may have ended since the caller's check. The operation would never be sent, and all
+        // waiters would wait for it. Dropping `reply` tells its receiver that there is no outcome.
+        self.session.as_ref()?;
+        let first = ops.first().and_then(|op| op.mutation.as_ref()?.op.as_ref());
         self.submitted += 1;
+        if let Some(fs::mutation::Op::ReturnDelegations(_)) = first {
+            // The leader relies on it that no commit is recorded while a return is pending.
+            (self.returns, self.last_change) = (self.returns + 1, self.submitted);
+        }
         self.pending_since.get_or_insert_with(Instant::now);
-        self.queue.push_back(QueuedOp { number: self.submitted, delegated_op, pending_inode, bytes, reply });
+        if pending_inode != 0 {
+            self.pending_inodes.insert(pending_inode, self.submitted);
+        }
+        self.queue.push_back(QueuedOp { number: self.submitted, ops, pending_inode, reply });
+        Some(self.submitted)
     }
 
-    fn is_due(&self) -> Option<Duration> {
-        self.queue.front().filter(|first| first.delegated_op.mutation.is_some())?;
-        let waited = self.pending_since.map_or(BATCH_DELAY, |since| since.elapsed());
-        let due = self.urgent > self.completed || self.queue.len() >= BATCH_OPS;
-        Some(if due { Duration::ZERO } else { BATCH_DELAY.saturating_sub(waited) })
+    fn next_step(&self, now: Instant) -> Step {
+        let Some(first) = self.queue.front().filter(|_| !self.is_stopped) else {
+            return Step::Wait(CLIENT_CHECK_INTERVAL);
+        };
+        let since = self.pending_since.unwrap_or(now);
+        let is_full = self.queue.len() >= BATCH_OPS;
+        let mut started = self.queue.iter().take_while(|queued| queued.number <= self.filling.0);
+        if started.any(|queued| queued.ops.is_empty()) {
+            // Files that share a sync should share an entry of the log.
+            if let Some(due) = self.filling.1.map(|since| since + BATCH_DELAY).filter(|&due| now < due) {
+                return Step::Wait(due - now);
+            }
+        } else if let Some(closed) = self.closed.front() {
+            let (is_urgent, is_next) = (closed.number <= self.urgent, closed.number == first.number);
+            let (delay, hold) = if is_urgent || is_full {
+                (Duration::ZERO, URGENT_HOLD_TIME)
+            } else {
+                (CONTENT_DELAY, HOLD_TIME)
+            };
+            let held_until = |closed: &ClosedFile| closed.held_since().map(|since| since + hold);
+            let due = held_until(closed).unwrap_or(since + delay);
+            if now >= due && (is_urgent || is_next) {
+                let last = if is_urgent { self.urgent } else { self.submitted };
+                let held = self.closed.iter().skip(1).find(|closed| held_until(closed) > Some(now));
+                return Step::Fill(held.map_or(last, |held| last.min(held.number - 1)));
+            }
+            if is_next {
+                return Step::Wait(due - now);
+            }
+        }
+        if first.ops.is_empty() {
+            Step::Wait(CLIENT_CHECK_INTERVAL)
+        } else if self.urgent > self.completed || is_full || now >= since + BATCH_DELAY {
+            Step::Send
+        } else {
+            Step::Wait(since + BATCH_DELAY - now)
+        }
     }
 
     pub(super) fn take(&mut self) -> Vec<QueuedOp> {
-        let mut bytes = 0;
+        let (mut ops, mut bytes) = (0, 0);
         let mut batch = Vec::new();
-        while let Some(next) = self.queue.front().filter(|next| next.delegated_op.mutation.is_some()) {
-            bytes += next.bytes;
-            if batch.len() >= MAX_DELEGATED_OPS || (bytes > BATCH_BYTES && !batch.is_empty()) {
+        while let Some(next) = self.queue.front().filter(|next| !next.ops.is_empty()) {
+            ops += next.ops.len();
+            bytes += next.ops.iter().map(|op| op.encoded_len() + 8).sum::<usize>();
+            if ops > MAX_DELEGATED_OPS || (bytes > BATCH_BYTES && !batch.is_empty()) {
                 break;
             }
             batch.extend(self.queue.pop_front());
@@ -132,19 +173,26 @@ impl State {
     /// Records the outcomes of a batch. False: an acknowledged operation was rejected.
     fn record_outcomes(&mut self, batch: Vec<QueuedOp>, outcomes: Vec<fs::Outcome>) -> bool {
         let mut all_done = true;
-        for (queued, outcome) in batch.into_iter().zip(outcomes) {
+        let mut outcomes = outcomes.into_iter();
+        for queued in batch {
             self.completed += 1;
-            if let Some(pending) = self.pending_inodes.get_mut(&queued.pending_inode) {
-                *pending -= 1;
-                if *pending == 0 {
-                    self.pending_inodes.remove(&queued.pending_inode);
-                }
+            if self.pending_inodes.get(&queued.pending_inode) == Some(&queued.number) {
+                self.pending_inodes.remove(&queued.pending_inode);
             }
+            let is_error =
+                |outcome: &fs::Outcome| matches!(outcome.result, Some(fs::outcome::Result::Error(_)));
+            let own = outcomes.by_ref().take(queued.ops.len());
+            let outcome =
+                own.reduce(|first, next| if is_error(&first) { first } else { next }).unwrap_or_default();
             let result = match outcome.result {
                 Some(fs::outcome::Result::Error(error)) => Err(Error::from(error)),
                 Some(result) => Ok(result),
                 None => Err(ErrorCode::Malformed.because("a delegated operation without an outcome")),
             };
+            if let (2.., Ok(done)) = (queued.ops.len(), &result) {
+                // A truncation whose bytes are rejected leaves a size that this client does not know.
+                all_done &= committed_file(done.clone()).is_ok();
+            }
             match (queued.reply, result) {
                 // The receiver may be gone.
                 (Some(reply), result) => drop(reply.send(result)),
@@ -162,11 +210,11 @@ impl State {
 }
 
 impl Delegations {
-    /// Adds a delegated operation at once and waits for its outcome.
-    pub(crate) async fn perform(&self, time_ns: i64, op: fs::mutation::Op) -> Result<fs::outcome::Result> {
+    /// Adds delegated operations for one entry of the log, and waits for the outcome of the last, or the first error.
+    pub(super) async fn perform(&self, ops: Vec<fs::DelegatedOp>) -> Result<fs::outcome::Result> {
         let (reply, outcome) = oneshot::channel();
-        self.lock().enqueue(time_ns, 0, op, Some(reply));
-        self.work.notify_one();
+        self.lock().push_back(ops, 0, Some(reply));
+        self.hurry(u64::MAX);
         match timeout(self.timeout, outcome).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(ErrorCode::SessionExpired.because("its delegated operations are lost")),
@@ -191,33 +239,35 @@ impl Delegations {
 
     /// As [`Delegations::flush`], for operations that must only come later: losses are not reported.
     pub(crate) async fn wait_until_applied(&self) -> Result<()> {
-        let until = self.send_now();
-        self.wait_until_completed(until).await
+        self.wait_until(u64::MAX).await
     }
 
-    pub(super) async fn wait_until_completed(&self, until: u64) -> Result<()> {
-        let is_pending = |state: &State| state.completed < until;
-        self.wait_while(&self.done, "delegated operations are not applied", is_pending).await
+    /// Waits until all changes of names and attributes are applied; the content of closed files may follow.
+    pub(super) async fn wait_for_changes(&self) -> Result<()> {
+        let until = self.lock().last_change;
+        self.wait_until(until).await
     }
 
     /// Waits until the namenode has applied or rejected the creation, truncation or removal of the inode.
     pub(crate) async fn wait_for_inode(&self, inode: u64) -> Result<()> {
-        if !self.enabled || !self.lock().pending_inodes.contains_key(&inode) {
-            return Ok(());
-        }
-        self.send_now();
-        self.wait_while(&self.done, "the creation of a file is not applied", |state| {
-            state.pending_inodes.contains_key(&inode)
-        })
-        .await
+        let until = self.lock().pending_inodes.get(&inode).copied();
+        self.wait_until(until.unwrap_or(0)).await
     }
 
-    /// Has all queued operations sent at once, and returns the number of the last one.
-    pub(super) fn send_now(&self) -> u64 {
+    /// Has the operations up to this number sent at once, and waits until they are done.
+    pub(crate) async fn wait_until(&self, number: u64) -> Result<()> {
+        let Some(until) = self.hurry(number) else { return Ok(()) };
+        self.wait_while(&self.done, "delegated operations are not applied", |state| state.completed < until)
+            .await
+    }
+
+    /// Has the operations up to this number sent at once. Returns the number of the last, unless all are done.
+    fn hurry(&self, number: u64) -> Option<u64> {
         let mut state = self.lock();
-        state.urgent = state.submitted;
+        let until = Some(number.min(state.submitted)).filter(|&until| until > state.completed)?;
+        state.urgent = state.urgent.max(until);
         self.work.notify_one();
-        state.submitted
+        Some(until)
     }
 
     /// Waits until another delegated operation may be acknowledged.
@@ -243,8 +293,9 @@ impl Delegations {
             // Even if the batch was applied, it was counted as lost with its session.
             return false;
         }
+        let sent: usize = batch.iter().map(|queued| queued.ops.len()).sum();
         let done = match outcome {
-            Ok(fs::outcome::Result::DelegatedOps(done)) if done.outcomes.len() == batch.len() => done,
+            Ok(fs::outcome::Result::DelegatedOps(done)) if done.outcomes.len() == sent => done,
             Err(error) if session.expired() => {
                 tracing::debug!(%error, "session ended before its delegated changes were applied");
                 return false;
@@ -254,7 +305,7 @@ impl Delegations {
                 let malformed = || ErrorCode::Malformed.because("the outcome of delegated operations");
                 let error = rejected.err().unwrap_or_else(malformed);
                 let outcome = fs::Outcome { result: Some(fs::outcome::Result::Error(error.into())) };
-                fs::DelegatedOpsOutcome { outcomes: vec![outcome; batch.len()], must_return: true }
+                fs::DelegatedOpsOutcome { outcomes: vec![outcome; sent], must_return: true }
             }
         };
         let all_done = state.record_outcomes(batch, done.outcomes);
@@ -263,24 +314,21 @@ impl Delegations {
         done.must_return || !all_done
     }
 
-    async fn batch(&self) -> Option<(Arc<Session>, Vec<QueuedOp>)> {
-        let due = {
-            let state = self.lock();
-            state.is_due()
-        };
-        match due {
-            Some(Duration::ZERO) => {}
-            wait => {
-                // Until there is a new operation, or the batch is due.
-                let _ = timeout(wait.unwrap_or(CLIENT_CHECK_INTERVAL), self.work.notified()).await;
-                if self.lock().is_due() != Some(Duration::ZERO) {
+    /// Takes one step, and returns the batch if that is to be sent.
+    async fn batch(self: &Arc<Delegations>) -> Option<(Arc<Session>, Vec<QueuedOp>)> {
+        let wait = {
+            let mut state = self.lock();
+            match state.next_step(Instant::now()) {
+                Step::Send => return Some((state.session.clone()?, state.take())),
+                Step::Fill(until) => {
+                    self.fill_closed(state, until);
                     return None;
                 }
+                Step::Wait(wait) => wait,
             }
-        }
-        let mut state = self.lock();
-        let session = state.session.clone()?;
-        Some((session, state.take()))
+        };
+        let _ = timeout(wait, self.work.notified()).await;
+        None
     }
 }
 
@@ -308,7 +356,7 @@ pub(super) async fn run(namespace: Weak<Namespace>) {
         if batch.is_empty() {
             continue;
         }
-        let (ops, counts) = joined_commits::join(batch.iter().map(|queued| &queued.delegated_op));
+        let (ops, counts) = joined_commits::join(batch.iter().flat_map(|queued| &queued.ops));
         let last = batch.last().map_or(0, |queued| queued.number);
         let op = fs::mutation::Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last });
         // Without a timeout while the session lives: the batch is applied once and in order, or never.

@@ -7,6 +7,7 @@ use cairn_proto::limits::MAX_DELEGATED_OPS;
 use cairn_proto::{ErrorCode, Result, fs};
 use tokio::time::Instant;
 
+use super::op_queue::delegated;
 use super::{Delegations, MAX_INODES, MAX_RECALLED, Namespace, State};
 use crate::open_files::commit_each;
 use crate::session::Session;
@@ -182,7 +183,7 @@ impl Namespace {
                 }
                 let op =
                     fs::mutation::Op::ReturnDelegations(fs::ReturnDelegations { directories: some.to_vec() });
-                match self.delegations.perform(self.clock.now_ns(), op).await {
+                match self.delegations.perform(vec![delegated(self.clock.now_ns(), 0, op)]).await {
                     Ok(_) => break,
                     // The operation stays in the queue; a second one is harmless.
                     Err(error) => tracing::debug!(%error, "returning delegations failed; retrying"),

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use cairn_proto::fs::{self, mutation};
 use cairn_proto::{Error, ErrorCode, Result, path};
 
+use super::effects::{number, place};
 use super::local_namespace::Place;
-use super::targets::{number, place};
 use super::{Delegations, State};
-use crate::open_files::OpenFile;
+use crate::file::Inode;
 
 /// Files that lack dropped writes, by name. They may be closed already, so that a rename is the only call that can
 /// keep a program from replacing a good file with one of them.
@@ -47,7 +47,7 @@ impl IncompleteFiles {
 
 impl State {
     /// Ends the delegation of these files, and drops their uncommitted writes with `error`.
-    pub(super) fn revoke(&mut self, files: &[Arc<dyn OpenFile>], error: &Error) {
+    pub(super) fn revoke(&mut self, files: &[Arc<Inode>], error: &Error) {
         let is_over = self.session.as_ref().is_some_and(|session| session.expired());
         let is_ahead = |inode| is_over && self.pending_inodes.contains_key(&inode);
         let dropped = files.iter().filter(|file| file.revoke(error, is_ahead(file.number())));
@@ -60,7 +60,7 @@ impl State {
 
 impl Delegations {
     /// Ends the delegations if their session has expired.
-    pub(super) fn check_session(&self) {
+    pub(crate) fn check_session(&self) {
         drop(self.lock());
     }
 

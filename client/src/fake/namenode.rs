@@ -56,6 +56,8 @@ struct State {
     /// Every `(session, seq)` received, in order.
     pub(crate) seen: Vec<(u64, u64)>,
     bad: Vec<ClientReplicaReport>,
+    /// The delegated operations of each entry of the log.
+    series: Vec<Vec<fs::mutation::Op>>,
 }
 
 struct Server {
@@ -146,6 +148,11 @@ impl Group {
         self.shared.state.lock().unwrap().seen.clone()
     }
 
+    /// Returns the delegated operations of each entry of the log since the last call.
+    pub(crate) fn take_series(&self) -> Vec<Vec<fs::mutation::Op>> {
+        std::mem::take(&mut self.shared.state.lock().unwrap().series)
+    }
+
     pub(crate) fn bad(&self) -> Vec<ClientReplicaReport> {
         self.shared.state.lock().unwrap().bad.clone()
     }
@@ -220,6 +227,10 @@ impl Shared {
             call::Kind::Mutation(write) => {
                 self.state.lock().unwrap().seen.push((session, write.seq));
                 let mut op = write.mutation.unwrap().op;
+                if let Some(fs::mutation::Op::ApplyDelegatedOps(series)) = &op {
+                    let ops = series.ops.iter().filter_map(|op| op.mutation.clone()?.op);
+                    self.state.lock().unwrap().series.push(ops.collect());
+                }
                 if let Some(fs::mutation::Op::Allocate(ask)) = &mut op {
                     if self.state.lock().unwrap().full {
                         let error = Some(reply::Result::Error(ErrorCode::NoSpace.because("test").into()));

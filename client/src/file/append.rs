@@ -11,8 +11,8 @@ use tokio::time::Instant;
 use super::Inode;
 use super::commit::owned;
 use super::descriptor::Descriptor;
+use super::overlay::push_merged;
 use crate::client::Client;
-use crate::open_files::OpenFile;
 use crate::write::{Append, ChunkRange, lane_class};
 
 /// Maximum length of one append, in bytes.
@@ -32,7 +32,7 @@ impl Inode {
         if data.len() > MAX_APPEND {
             return Err(ErrorCode::TooLarge.because(format!("an append of {} bytes", data.len())));
         }
-        if let Some(offset) = self.append_here(cred, &data).await? {
+        if let Some(offset) = self.append_here(cred, descriptor, &data).await? {
             return Ok(offset);
         }
         let inode = Arc::clone(self);
@@ -68,7 +68,12 @@ impl Inode {
 
 impl Inode {
     /// Appends locally if no other client can append: then this client knows where the file ends.
-    async fn append_here(self: &Arc<Inode>, cred: &fs::Cred, data: &Bytes) -> Result<Option<u64>> {
+    async fn append_here(
+        self: &Arc<Inode>,
+        cred: &fs::Cred,
+        descriptor: &Descriptor,
+        data: &Bytes,
+    ) -> Result<Option<u64>> {
         let length = data.len() as u64;
         let is_local = !data.is_empty() && data.len() <= MAX_PAYLOAD && self.can_wait();
         if !is_local || self.client.channel.is_space_scarce().await {
@@ -80,7 +85,7 @@ impl Inode {
         self.client
             .namespace
             .delegations
-            .if_not_returning(self.number(), || taken = Some(self.buffer_at_end(cred, data)));
+            .if_not_returning(self.number(), || taken = Some(self.buffer_at_end(cred, descriptor, data)));
         match taken {
             Some((offset, due)) => {
                 if due {
@@ -189,17 +194,13 @@ fn consecutive_extents(places: &[ChunkRange]) -> Vec<fs::Extent> {
     let mut extents: Vec<fs::Extent> = Vec::new();
     let mut at = 0;
     for place in places {
-        match extents.last_mut() {
-            Some(last) if last.chunk == place.chunk && last.chunk_offset + last.length == place.offset => {
-                last.length += place.length;
-            }
-            _ => extents.push(fs::Extent {
-                file_offset: at,
-                chunk: place.chunk,
-                chunk_offset: place.offset,
-                length: place.length,
-            }),
-        }
+        let extent = fs::Extent {
+            file_offset: at,
+            chunk: place.chunk,
+            chunk_offset: place.offset,
+            length: place.length,
+        };
+        push_merged(&mut extents, extent, usize::MAX);
         at += place.length;
     }
     extents

@@ -10,7 +10,7 @@ use super::Inode;
 use super::descriptor::Descriptor;
 use super::inode::State;
 use crate::client::Client;
-use crate::open_files::OpenFile;
+use crate::delegation::{CommitPath, QueuedCommit, ReservedCommit};
 
 impl Inode {
     /// Commits all writes so far; `durable`: waits until they are on the disks of all replicas.
@@ -34,27 +34,6 @@ impl Inode {
             }
         })
         .await
-    }
-
-    pub(crate) async fn close(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<()> {
-        let committed = self.leave().await;
-        let mut state = self.state();
-        state.own_lane = None;
-        let lost = descriptor.check(&state).cloned();
-        if lost.is_some() {
-            // The program gets the error now, and again until it syncs.
-            state.losses.take_unreported();
-        }
-        lost.map_or(committed, Err)
-    }
-
-    pub(crate) async fn leave(self: &Arc<Inode>) -> Result<()> {
-        if self.can_wait() { Ok(()) } else { Arc::clone(self).commit().await }
-    }
-
-    /// Returns whether the commit can wait: no other client sees the file, and its bytes should have space.
-    pub(super) fn can_wait(&self) -> bool {
-        self.client.namespace.delegations.defers(self.number()) && self.client.lanes.full().is_none()
     }
 
     async fn sync_here(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<()> {
@@ -82,6 +61,10 @@ impl Inode {
         }
         self.push_and_wait().await?;
         let _in_order = self.committing.lock().await;
+        if self.state().overlay.has_closed() {
+            // Later bytes must not be committed before them, and they may be withdrawn.
+            self.wait_for_places().await?;
+        }
         loop {
             while self.commit_some().await? {}
             if self.state().is_behind_gap() {
@@ -90,7 +73,7 @@ impl Inode {
             if !self.state().overlay.is_committing() {
                 return Ok(());
             }
-            self.wait_for_recorded_commits().await?;
+            self.wait_for_places().await?;
         }
     }
 
@@ -98,14 +81,12 @@ impl Inode {
     /// flush would never end beside a task that writes without pause.
     async fn commit_some(self: &Arc<Inode>) -> Result<bool> {
         let Some(commit) = self.start_commit() else { return Ok(false) };
-        let outcome = match self.client.persist(&commit.file.extents).await {
-            Ok(()) => {
-                let file = commit.file.clone();
-                self.client.commit_file(&commit.cred, file, commit.written_ns).await.map(|(attr, _)| attr)
-            }
-            Err(error) => Err(error),
+        let committed = async {
+            self.client.persist(&commit.queued.file.extents).await?;
+            self.client.send_commit(&commit.cred, commit.queued.clone()).await
         };
-        let is_full = commit.file.extents.len() == MAX_COMMIT_EXTENTS;
+        let outcome = committed.await.map(|(attr, _)| attr);
+        let is_full = commit.queued.file.extents.len() == MAX_COMMIT_EXTENTS;
         self.end_commit(commit, outcome).map(|()| is_full)
     }
 
@@ -113,12 +94,36 @@ impl Inode {
     pub(super) fn start_commit(&self) -> Option<StartedCommit> {
         let mut state = self.state();
         let until = if state.is_sequential { state.overlay.placed_end(state.attr.size) } else { u64::MAX };
-        let (number, extents) = state.overlay.start_commit(MAX_COMMIT_EXTENTS, until);
-        if extents.is_empty() {
-            return None;
+        let (number, extents) = state.overlay.start_commit(MAX_COMMIT_EXTENTS, until)?;
+        let (file, truncates) = (state.commit_of(self.number(), extents), state.overlay.truncates(number));
+        let queued = QueuedCommit { file, time_ns: state.written_ns, truncates };
+        Some(StartedCommit { number, queued, cred: state.cred.clone() })
+    }
+
+    /// Has a commit whose bytes are on disk applied in its reserved place, and returns without waiting for that.
+    pub(super) fn submit(self: &Arc<Inode>, reserved: ReservedCommit, commit: StartedCommit) {
+        let (inode, outcome) = (Arc::clone(self), reserved.submit(commit.queued.clone()));
+        tokio::spawn(async move {
+            let outcome = outcome.await.and_then(committed_file).map(|(attr, _)| attr);
+            // The next flush reports a final error; after any other, the next commit tries again.
+            let _ = inode.end_commit(commit, outcome);
+            inode.append_done.notify_waiters();
+        });
+    }
+
+    /// Waits until the commits in reserved places have ended.
+    async fn wait_for_places(&self) -> Result<()> {
+        let last = self.state().last_place;
+        self.client.namespace.delegations.wait_until(last).await?;
+        loop {
+            let ended = self.append_done.notified();
+            tokio::pin!(ended);
+            ended.as_mut().enable();
+            if !self.state().overlay.is_committing() {
+                return Ok(());
+            }
+            ended.await;
         }
-        let file = state.commit_of(self.number(), extents);
-        Some(StartedCommit { number, file, cred: state.cred.clone(), written_ns: state.written_ns })
     }
 
     /// Updates the file after a commit.
@@ -135,14 +140,23 @@ impl Inode {
                 if delegated {
                     // The layout of a delegated file is remembered.
                     let delegations = &self.client.namespace.delegations;
-                    delegations.note_content(self.number(), &commit.file.extents, || self.state().attr);
+                    delegations.note_content(
+                        self.number(),
+                        (&commit.queued.file.extents, attr.version),
+                        || self.state().attr,
+                    );
                 }
                 Ok(())
             }
             Err(error) => {
                 // A commit that can never succeed must not be retried for ever.
                 let is_final = error.code.is_final();
+                let is_rewrite = state.overlay.truncates(commit.number);
                 state.overlay.end_commit(commit.number, is_final);
+                if is_final && is_rewrite {
+                    self.lose_rewrite(state, error.clone());
+                    return Err(error);
+                }
                 self.recount(&mut state);
                 if is_final {
                     state.layout.clear();
@@ -155,7 +169,15 @@ impl Inode {
         }
     }
 
-    pub(crate) async fn truncate(self: &Arc<Inode>, cred: &fs::Cred, size: u64) -> Result<fs::Attr> {
+    pub(crate) async fn truncate(
+        self: &Arc<Inode>,
+        cred: &fs::Cred,
+        descriptor: &Descriptor,
+        size: u64,
+    ) -> Result<fs::Attr> {
+        if size == 0 && self.truncate_here(cred, descriptor).await {
+            return Ok(self.attr());
+        }
         let ask = fs::SetAttr { at: Some(self.node()), size: Some(size), ..Default::default() };
         self.set_attr(cred, ask).await
     }
@@ -195,10 +217,9 @@ impl Inode {
 /// A commit under way.
 pub(super) struct StartedCommit {
     /// Number in the overlay.
-    number: u64,
-    pub(super) file: fs::FileCommit,
-    cred: fs::Cred,
-    pub(super) written_ns: i64,
+    pub(super) number: u64,
+    pub(super) queued: QueuedCommit,
+    pub(super) cred: fs::Cred,
 }
 
 impl State {
@@ -239,18 +260,32 @@ impl Client {
         file: fs::FileCommit,
         written_ns: i64,
     ) -> Result<(fs::Attr, u64)> {
-        let is_delegated = self.namespace.delegations.queues_commit(&file);
-        let op = fs::mutation::Op::Commit(fs::CommitExtents { files: vec![file] });
-        let outcome = match is_delegated {
-            true => self.namespace.delegations.perform(written_ns, op).await?,
-            false => self.namespace.mutate(cred, op).await?,
+        self.send_commit(cred, QueuedCommit { file, time_ns: written_ns, truncates: false }).await
+    }
+
+    async fn send_commit(&self, cred: &fs::Cred, commit: QueuedCommit) -> Result<(fs::Attr, u64)> {
+        let delegations = &self.namespace.delegations;
+        let path = match commit.file.target {
+            // Also if the file was removed since: only delegated operations are applied together.
+            _ if commit.truncates => CommitPath::Queue,
+            Some(fs::file_commit::Target::Inode(inode)) if commit.file.mode() == fs::CommitMode::Set => {
+                delegations.commit_path(inode, None)
+            }
+            _ => CommitPath::Mutation,
+        };
+        let outcome = match path {
+            CommitPath::Record | CommitPath::Queue => delegations.commit(commit).await?,
+            CommitPath::Mutation => {
+                let op = fs::mutation::Op::Commit(fs::CommitExtents { files: vec![commit.file] });
+                self.namespace.mutate(cred, op).await?
+            }
         };
         committed_file(outcome)
     }
 }
 
 /// Returns the attributes and the offset of an append from the outcome of a commit of one file.
-pub(super) fn committed_file(outcome: fs::outcome::Result) -> Result<(fs::Attr, u64)> {
+pub(crate) fn committed_file(outcome: fs::outcome::Result) -> Result<(fs::Attr, u64)> {
     let malformed = || ErrorCode::Malformed.because("the outcome of a commit");
     let fs::outcome::Result::Commit(mut outcome) = outcome else {
         return Err(malformed());

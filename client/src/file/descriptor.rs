@@ -11,6 +11,8 @@ use crate::errseq::ErrSeqCursor;
 /// The error cursors of one descriptor. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Descriptor {
+    /// Among the descriptors of the file, from 1 on.
+    pub(super) number: u64,
     /// Losses of bytes that were written to the file.
     bytes: ErrSeqCursor,
     /// Those of them for which a write was rejected.
@@ -25,8 +27,10 @@ impl Descriptor {
     /// Creates the cursors for a file that is opened now.
     pub(crate) fn new(inode: &Inode) -> Descriptor {
         let names = inode.client.namespace.delegations.error_cursor();
-        let state = inode.state();
+        let mut state = inode.state();
+        state.descriptors += 1;
         Descriptor {
+            number: state.descriptors,
             bytes: ErrSeqCursor::sample(&state.losses),
             rejected: ErrSeqCursor::sample(&state.losses),
             names,
@@ -60,11 +64,13 @@ impl Descriptor {
         })
     }
 
-    /// Returns the error to reject a write with: bytes were over a quota, and no flush or write has reported
-    /// it. A flush still reports it, but a program that never flushes must be able to continue once there is
-    /// room.
-    pub(super) fn quota_error(&self, state: &mut State) -> Option<Error> {
-        self.check(state).filter(|error| error.code == ErrorCode::QuotaExceeded)?;
+    /// Returns the error to reject a write with: bytes were over a quota or lost with their session, and no flush or write
+    /// has reported it. A flush still reports it, but a program that never flushes must be able to continue.
+    pub(super) fn write_error(&self, state: &mut State) -> Option<Error> {
+        // After a revocation, `check_offsets` rejects all writes.
+        self.check_offsets(state).ok()?;
+        self.check(state)
+            .filter(|error| matches!(error.code, ErrorCode::QuotaExceeded | ErrorCode::SessionExpired))?;
         self.rejected.check_and_advance(&mut state.losses)
     }
 }

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use super::overlay::Overlay;
 use crate::client::Client;
 use crate::errseq::ErrSeq;
-use crate::open_files::OpenFile;
 use crate::read::{LayoutCache, WINDOW};
 use crate::write::{Lane, OwnLane};
 
@@ -49,8 +48,15 @@ pub(super) struct State {
     pub(super) written_ns: i64,
     /// The inode is delegated (`crate::delegation`): its attributes are decided here.
     pub(super) delegated: bool,
-    /// Number of times that changes were lost with the delegation ([`OpenFile::revoke`]).
+    /// Number of times that changes were lost with the delegation ([`Inode::revoke`]).
     pub(super) revocations: u64,
+    /// Number of descriptors so far, and that of the last one to change the content.
+    pub(super) descriptors: u64,
+    pub(super) writer: u64,
+    /// The place of a truncation whose bytes may still come ([`super::close`]), and the time since which it waits for them.
+    pub(super) held: Option<(u64, Instant)>,
+    /// Number of the last place that the file has reserved among the delegated operations.
+    pub(super) last_place: u64,
     /// Time since which writes are uncommitted.
     pub(super) dirty_since: Option<Instant>,
     /// For each chunk with own bytes, the end of those that are not known to be on disk.
@@ -102,6 +108,10 @@ impl Inode {
             written_ns: 0,
             delegated: false,
             revocations: 0,
+            descriptors: 0,
+            writer: 0,
+            held: None,
+            last_place: 0,
             dirty_since: None,
             unsynced: BTreeMap::new(),
             unconfirmed: (attr.size > 0).then_some((0, attr.size)),
@@ -133,7 +143,7 @@ impl Inode {
         state.delegated = true;
     }
 
-    /// As [`OpenFile::learn`], when the file is opened again: if other clients have changed the content
+    /// As [`Inode::learn`], when the file is opened again: if other clients have changed the content
     /// meanwhile, it may not be on disk.
     fn learn_anew(&self, attr: &fs::Attr) {
         let mut state = self.state();
@@ -143,7 +153,7 @@ impl Inode {
         state.learn(attr);
     }
 
-    /// As [`OpenFile::learn`], when this client has stored content in the file without this state.
+    /// As [`Inode::learn`], when this client has stored content in the file without this state.
     pub(crate) fn learn_put(&self, attr: &fs::Attr) {
         let mut state = self.state();
         state.note_unconfirmed(0, attr.size);
@@ -214,6 +224,12 @@ impl Inode {
         self.client.release(buffered);
     }
 
+    /// Drops a truncation and all writes after it, because some of their bytes are lost: the file keeps its old content.
+    pub(super) fn lose_rewrite(&self, mut state: MutexGuard<'_, State>, error: Error) {
+        state.revocations += 1;
+        self.lose_writes(state, error);
+    }
+
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -227,8 +243,8 @@ impl Inode {
 impl Drop for Inode {
     fn drop(&mut self) {
         let (counted, buffered) = {
-            let state = self.state();
-            (state.counted, state.overlay.buffered())
+            let mut state = self.state();
+            (state.counted, state.overlay.clear())
         };
         self.client.open_files.count_spans(counted, 0);
         self.client.release(buffered);
@@ -241,14 +257,20 @@ impl Drop for Inode {
 impl State {
     /// Returns the size as this client sees it.
     pub(super) fn size(&self) -> u64 {
-        self.attr.size.max(self.overlay.end())
+        self.kept_size().max(self.overlay.end())
+    }
+
+    /// Returns the size of the committed content that this client still sees.
+    pub(super) fn kept_size(&self) -> u64 {
+        if self.overlay.is_truncated() { 0 } else { self.attr.size }
     }
 
     pub(super) fn shown(&self) -> fs::Attr {
         let mut attr = self.attr;
         attr.size = self.size();
         // Programs take a file without blocks for one that is all hole.
-        attr.allocated = attr.allocated.max(self.overlay.bytes());
+        let kept = if self.overlay.is_truncated() { 0 } else { attr.allocated };
+        attr.allocated = kept.max(self.overlay.bytes());
         if !self.delegated
             && let Some(mtime_ns) = self.mtime_ns
         {

@@ -5,6 +5,7 @@
 //! [`commit`] makes them visible, [`read`] puts the two together.
 
 mod append;
+mod close;
 mod commit;
 mod descriptor;
 mod durable;
@@ -25,9 +26,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_proto::{Error, Result, fs};
 
-use crate::open_files::OpenFile;
+pub(crate) use commit::committed_file;
 use descriptor::Descriptor;
 pub(crate) use inode::Inode;
+pub(crate) use overlay::push_merged;
 pub(crate) use stream::stream;
 
 /// One file of a cluster. Clones, and all files of one inode, share their state. Dropping flushes nothing.
@@ -114,9 +116,10 @@ impl File {
         self.inode.append(&self.cred, &self.descriptor, data).await
     }
 
-    /// Sets the size, after all earlier writes.
+    /// Sets the size, after all earlier writes. If no other client can see the file, a truncation to zero is committed together
+    /// with the writes that follow it.
     pub async fn truncate(&self, size: u64) -> Result<fs::Attr> {
-        self.inode.truncate(&self.cred, size).await
+        self.inode.truncate(&self.cred, &self.descriptor, size).await
     }
 
     /// Makes a range read as zeros and frees its space, after all earlier writes. `grow`: a file that ends
@@ -154,9 +157,10 @@ impl File {
         self.inode.close(&self.descriptor).await
     }
 
-    /// Has all writes committed: now or, if no other client can see the file, soon.
+    /// Has all writes committed: now or, if no other client can see the file, soon. Those of this descriptor are then committed
+    /// before any later change.
     pub async fn leave(&self) -> Result<()> {
-        self.inode.leave().await
+        self.inode.leave(&self.descriptor).await
     }
 
     /// As [`File::flush`], once the bytes are on the disks of all replicas and all delegated operations are

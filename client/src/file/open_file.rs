@@ -11,27 +11,33 @@ use futures::future::BoxFuture;
 use super::Inode;
 use super::commit::owned;
 use crate::delegation::change_attr;
-use crate::open_files::OpenFile;
 
-impl OpenFile for Inode {
-    fn number(&self) -> u64 {
+impl Inode {
+    /// Returns the inode's number.
+    pub(crate) fn number(&self) -> u64 {
         self.number
     }
 
-    fn attr(&self) -> fs::Attr {
+    /// Returns the attributes, including uncommitted writes.
+    pub(crate) fn attr(&self) -> fs::Attr {
         self.state().shown()
     }
 
-    fn attr_if_ahead(&self) -> Option<fs::Attr> {
+    /// As [`Inode::attr`], if the inode is delegated and not all writes are committed, so that only this
+    /// client knows its attributes.
+    pub(crate) fn attr_if_ahead(&self) -> Option<fs::Attr> {
         let state = self.state();
         (state.delegated && !state.overlay.is_empty()).then(|| state.shown())
     }
 
-    fn learn(&self, attr: &fs::Attr) {
+    /// Updates the attributes from the namenode, unless the inode is delegated or newer ones are known.
+    pub(crate) fn learn(&self, attr: &fs::Attr) {
         self.state().learn(attr);
     }
 
-    fn learn_content(&self, attr: &fs::Attr, times: bool) {
+    /// Updates the attributes of a file's content from the namenode, also if the file is delegated; `times`:
+    /// the namenode has changed its times, too.
+    pub(crate) fn learn_content(&self, attr: &fs::Attr, times: bool) {
         let mut state = self.state();
         state.learn_content(attr);
         if times && state.delegated {
@@ -40,11 +46,15 @@ impl OpenFile for Inode {
         }
     }
 
-    fn set_delegated(&self, delegated: bool) {
+    /// Sets whether the inode is delegated, so that its attributes are decided here.
+    pub(crate) fn set_delegated(&self, delegated: bool) {
         self.state().delegated = delegated;
     }
 
-    fn revoke(&self, error: &Error, is_ahead: bool) -> bool {
+    /// Ends the delegation of a file whose writes could not be committed under it: drops them with `error`, and refuses
+    /// further ones through the descriptors that are open. `is_ahead`: a delegated operation on the file is lost, too.
+    /// Returns whether writes were dropped.
+    pub(crate) fn revoke(&self, error: &Error, is_ahead: bool) -> bool {
         let mut state = self.state();
         let is_dirty = std::mem::take(&mut state.delegated) && !state.overlay.is_empty();
         if is_ahead {
@@ -59,17 +69,20 @@ impl OpenFile for Inode {
         is_dirty
     }
 
-    fn set_links(&self, nlink: u32, now: i64) {
+    /// Sets the link count of a delegated file.
+    pub(crate) fn set_links(&self, nlink: u32, now: i64) {
         let mut state = self.state();
         state.attr.nlink = nlink;
         state.attr.ctime_ns = state.attr.ctime_ns.max(now);
     }
 
-    fn set_acl(&self, acl: bool) {
+    /// Sets whether a delegated file has an access control list.
+    pub(crate) fn set_acl(&self, acl: bool) {
         self.state().attr.acl = acl;
     }
 
-    fn change_attr(&self, ask: &fs::SetAttr, now: i64) {
+    /// Changes attributes of a delegated file.
+    pub(crate) fn change_attr(&self, ask: &fs::SetAttr, now: i64) {
         let mut state = self.state();
         change_attr(&mut state.attr, ask, now);
         if ask.size == Some(0) {
@@ -81,23 +94,33 @@ impl OpenFile for Inode {
         }
     }
 
-    fn is_dirty(&self) -> bool {
+    /// Returns whether there are uncommitted writes.
+    pub(crate) fn is_dirty(&self) -> bool {
         !self.state().overlay.is_empty()
     }
 
-    fn dirty_for(&self) -> Duration {
+    /// Returns whether there are writes that no commit under way has.
+    pub(crate) fn needs_commit(&self) -> bool {
+        self.state().overlay.needs_commit()
+    }
+
+    /// Returns the time for which writes have been uncommitted.
+    pub(crate) fn dirty_for(&self) -> Duration {
         self.state().dirty_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    fn push(self: Arc<Self>) {
+    /// Sends all buffered bytes.
+    pub(crate) fn push(self: Arc<Self>) {
         self.push_out(false);
     }
 
-    fn commit(self: Arc<Self>) -> BoxFuture<'static, Result<()>> {
+    /// Sends buffered bytes, waits until they are on disk, and commits them; continues if the caller is cancelled.
+    pub(crate) fn commit(self: Arc<Self>) -> BoxFuture<'static, Result<()>> {
         owned(async move { self.commit_all().await }).boxed()
     }
 
-    fn commit_soon(self: Arc<Self>) {
+    /// Starts a commit in the background, unless one is under way.
+    pub(crate) fn commit_soon(self: Arc<Self>) {
         if self.busy.swap(true, Ordering::AcqRel) {
             return;
         }
@@ -113,11 +136,14 @@ impl OpenFile for Inode {
         });
     }
 
-    fn sweep_layout(&self, in_any_case: bool) {
+    /// Clears the layout if it was not used lately, or in any case.
+    pub(crate) fn sweep_layout(&self, in_any_case: bool) {
         self.state().layout.sweep(in_any_case);
     }
 
-    fn take_unreported_error(&self) -> Option<Error> {
+    /// Returns the latest loss of written bytes, if it was not reported. Losses of a deleted file do not
+    /// count.
+    pub(crate) fn take_unreported_error(&self) -> Option<Error> {
         self.state().losses.take_unreported().filter(|error| error.code != ErrorCode::Stale)
     }
 }

@@ -4,7 +4,11 @@
 //! *placed* (in a chunk, acknowledged, no longer in memory), and is removed after its commit. A later write
 //! cuts all spans that it overlaps, in any state, so reads and commits see the last write only.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod closed;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -12,6 +16,7 @@ use cairn_proto::fs;
 
 use crate::released_chunks::ChunkHold;
 use crate::write::ChunkRange;
+use closed::ClosedCommit;
 
 /// Where the bytes of a span are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,8 +25,8 @@ pub(crate) enum Content {
     Buffered(Bytes),
     /// In memory, and in the append `job` from byte `at` on.
     InFlight { job: u64, at: u64, data: Bytes },
-    /// In a chunk; `commit` is the number of the commit under way that names it, or 0.
-    Placed { chunk: u64, offset: u64, commit: u64, hold: Option<Arc<ChunkHold>> },
+    /// In a chunk.
+    Placed { chunk: u64, offset: u64, hold: Option<Arc<ChunkHold>> },
 }
 
 #[derive(Clone, Debug)]
@@ -30,6 +35,8 @@ struct Span {
     content: Content,
     /// Bytes of memory that buffered data keeps: more than its length if it was cut out of a larger write.
     held: u64,
+    /// Number of the commit under way that names it, or 0.
+    commit: u64,
 }
 
 /// One append made of buffered spans, with their ranges in the file.
@@ -62,11 +69,32 @@ pub(crate) struct Overlay {
     last_commit: u64,
     /// Commits under way.
     commits: BTreeSet<u64>,
+    /// Those of them that a close has started, while they wait for their bytes; in order.
+    closed: VecDeque<ClosedCommit>,
+    /// Appends that a close has made, and that are not sent yet.
+    unsent: Vec<PendingAppend>,
+    /// Set if the file was truncated to zero before all spans, to the number of the commit under way that does so, or 0.
+    truncation: Option<u64>,
 }
 
 impl Overlay {
     pub(crate) fn is_empty(&self) -> bool {
-        self.spans.is_empty()
+        self.spans.is_empty() && self.truncation.is_none() && self.closed.is_empty()
+    }
+
+    /// Returns whether the committed content is cut off by a truncation that is not committed yet.
+    pub(crate) fn is_truncated(&self) -> bool {
+        self.truncation.is_some()
+    }
+
+    /// Returns whether the commit with this number truncates the file.
+    pub(crate) fn truncates(&self, commit: u64) -> bool {
+        self.truncation == Some(commit)
+    }
+
+    /// Returns whether there are changes that no commit under way has.
+    pub(crate) fn needs_commit(&self) -> bool {
+        self.truncates(0) || self.spans.values().any(|span| span.commit == 0)
     }
 
     /// Returns the number of spans, in any state.
@@ -91,11 +119,8 @@ impl Overlay {
 
     /// Returns whether each span is in memory only, or named by a commit under way.
     pub(crate) fn is_buffered_or_committing(&self) -> bool {
-        self.spans.values().all(|span| match span.content {
-            Content::Buffered(_) => true,
-            Content::InFlight { .. } => false,
-            Content::Placed { commit, .. } => commit != 0,
-        })
+        let is_buffered = |span: &Span| matches!(span.content, Content::Buffered(_));
+        !self.is_truncated() && self.spans.values().all(|span| span.commit != 0 || is_buffered(span))
     }
 
     /// Returns the start of the first span.
@@ -117,20 +142,30 @@ impl Overlay {
         let before = self.buffered;
         self.cut(offset, offset + length);
         let replaced = before - self.buffered;
-        self.put(offset, Span { length, content: Content::Buffered(data), held: length });
+        self.put(offset, Span { length, content: Content::Buffered(data), held: length, commit: 0 });
         replaced
     }
 
-    /// Removes all spans. Returns how many bytes were buffered.
-    pub(crate) fn clear(&mut self) -> u64 {
+    /// Truncates the file to zero with the next commit. Returns how many bytes were buffered.
+    pub(crate) fn truncate(&mut self) -> u64 {
         self.spans.clear();
-        self.bytes = 0;
+        (self.bytes, self.truncation) = (0, Some(0));
         std::mem::take(&mut self.buffered)
     }
 
-    /// Turns all buffered spans into appends of at most `most` bytes each, which are then in flight.
+    /// Drops all changes. Returns how many bytes were not sent yet.
+    pub(crate) fn clear(&mut self) -> u64 {
+        self.withdraw(0);
+        let unsent: u64 = self.unsent.drain(..).map(|job| job.data.len() as u64).sum();
+        let buffered = self.truncate();
+        self.truncation = None;
+        buffered + unsent
+    }
+
+    /// Turns all buffered spans into appends of at most `most` bytes each, which are then in flight. Returns all appends
+    /// that are to be sent.
     pub(crate) fn start_appends(&mut self, most: usize) -> Vec<PendingAppend> {
-        let mut jobs = Vec::new();
+        let mut jobs = std::mem::take(&mut self.unsent);
         let mut from = 0;
         while self.buffered > 0 {
             let mut ranges = Vec::new();
@@ -171,28 +206,24 @@ impl Overlay {
 
     /// Records that the append `job` was written to `places`.
     pub(crate) fn placed(&mut self, job: u64, ranges: &[(u64, u64)], places: &[ChunkRange]) {
+        self.place_closed(job, places);
         for (start, span) in self.remove_job(job, ranges) {
             let Content::InFlight { at, .. } = span.content else { continue };
-            let mut done = 0;
-            for (from, place) in starts(places) {
-                let (low, high) = (from.max(at), (from + place.length).min(at + span.length));
-                if low >= high {
-                    continue;
-                }
-                let content = Content::Placed {
-                    chunk: place.chunk,
-                    offset: place.offset + (low - from),
-                    commit: 0,
-                    hold: place.hold.clone(),
-                };
-                self.put(start + done, Span { length: high - low, content, held: 0 });
-                done += high - low;
+            for (extent, hold) in extents_in(places, at, start, span.length) {
+                let content = Content::Placed { chunk: extent.chunk, offset: extent.chunk_offset, hold };
+                self.put(
+                    extent.file_offset,
+                    Span { length: extent.length, content, held: 0, commit: span.commit },
+                );
             }
         }
     }
 
     /// Removes the spans of the append `job`, which has failed: its bytes are lost.
     pub(crate) fn failed(&mut self, job: u64, ranges: &[(u64, u64)]) {
+        if self.closed.iter().any(|closed| closed.waits_for(job)) {
+            self.withdraw(0);
+        }
         self.remove_job(job, ranges);
     }
 
@@ -208,38 +239,32 @@ impl Overlay {
         end
     }
 
-    /// Starts a commit of the placed spans before `until`. Returns its number, and their merged extents, at most `most`.
-    pub(crate) fn start_commit(&mut self, most: usize, until: u64) -> (u64, Vec<fs::Extent>) {
+    /// Starts a commit of the truncation and of the placed spans before `until`, if there are any. Returns its number, and
+    /// their merged extents, at most `most`.
+    pub(crate) fn start_commit(&mut self, most: usize, until: u64) -> Option<(u64, Vec<fs::Extent>)> {
         let number = self.last_commit + 1;
         let mut extents: Vec<fs::Extent> = Vec::new();
-        for (&start, span) in self.spans.range_mut(..until) {
-            let Content::Placed { chunk, offset, commit: commit @ 0, hold } = &mut span.content else {
-                continue;
-            };
-            let follows = extents.last().is_some_and(|last| {
-                last.chunk == *chunk
-                    && last.chunk_offset + last.length == *offset
-                    && last.file_offset + last.length == start
-            });
-            let full = extents.len() >= most;
-            match extents.last_mut() {
-                Some(last) if follows => last.length += span.length,
-                _ if full => break,
-                _ => extents.push(fs::Extent {
-                    file_offset: start,
-                    chunk: *chunk,
-                    chunk_offset: *offset,
-                    length: span.length,
-                }),
+        for (&file_offset, span) in self.spans.range_mut(..until) {
+            let (Content::Placed { chunk, offset, hold }, 0) = (&span.content, span.commit) else { continue };
+            let extent =
+                fs::Extent { file_offset, chunk: *chunk, chunk_offset: *offset, length: span.length };
+            if !push_merged(&mut extents, extent, most) {
+                break;
             }
-            *commit = number;
+            span.commit = number;
             self.named.entry((number, *chunk)).or_insert_with(|| hold.clone());
         }
-        if !extents.is_empty() {
-            self.last_commit = number;
-            self.commits.insert(number);
+        (self.truncates(0) || !extents.is_empty()).then(|| (self.begin_commit(), extents))
+    }
+
+    /// Returns the number of a new commit, which has the truncation if no other has.
+    fn begin_commit(&mut self) -> u64 {
+        self.last_commit += 1;
+        self.commits.insert(self.last_commit);
+        if self.truncates(0) {
+            self.truncation = Some(self.last_commit);
         }
-        (number, extents)
+        self.last_commit
     }
 
     /// Ends a commit. `done`: its spans are removed, except where they were overwritten since. Otherwise they
@@ -250,16 +275,21 @@ impl Overlay {
             // Commits are applied in order, so no earlier one can follow.
             self.named = self.named.split_off(&(number + 1, 0));
         }
+        match self.truncation {
+            Some(commit) if done && (1..=number).contains(&commit) => self.truncation = None,
+            Some(commit) if commit == number => self.truncation = Some(0),
+            _ => {}
+        }
         let mut gone = 0;
-        self.spans.retain(|_, span| match &mut span.content {
-            Content::Placed { commit, .. } if *commit == number => {
-                *commit = 0;
-                if done {
-                    gone += span.length;
-                }
-                !done
+        self.spans.retain(|_, span| {
+            if span.commit != number {
+                return true;
             }
-            _ => true,
+            span.commit = 0;
+            if done {
+                gone += span.length;
+            }
+            !done
         });
         self.bytes -= gone;
     }
@@ -352,9 +382,8 @@ impl Content {
             Content::InFlight { job, at, data } => {
                 Content::InFlight { job: *job, at: at + from, data: slice(data) }
             }
-            Content::Placed { chunk, offset, commit, hold } => {
-                let (chunk, offset, hold) = (*chunk, offset + from, hold.clone());
-                Content::Placed { chunk, offset, commit: *commit, hold }
+            Content::Placed { chunk, offset, hold } => {
+                Content::Placed { chunk: *chunk, offset: offset + from, hold: hold.clone() }
             }
         }
     }
@@ -364,21 +393,54 @@ impl Span {
     fn part(&self, from: u64, length: u64) -> Span {
         match self.content.part(from, length) {
             // The rest of a large write must not keep all of it in memory.
-            Content::Buffered(data) if length * 2 < self.held => {
-                Span { length, content: Content::Buffered(Bytes::copy_from_slice(&data)), held: length }
-            }
-            content => Span { length, content, held: self.held },
+            Content::Buffered(data) if length * 2 < self.held => Span {
+                length,
+                content: Content::Buffered(Bytes::copy_from_slice(&data)),
+                held: length,
+                ..*self
+            },
+            content => Span { length, content, ..*self },
         }
     }
 }
 
-/// Returns each range with its offset in the append.
-fn starts(places: &[ChunkRange]) -> impl Iterator<Item = (u64, &ChunkRange)> {
-    places.iter().scan(0, |at, place| {
-        let from = *at;
-        *at += place.length;
-        Some((from, place))
+/// Returns the extents of the `length` bytes at `file_offset`, which an append to `places` had from byte `at` on.
+fn extents_in(
+    places: &[ChunkRange],
+    at: u64,
+    file_offset: u64,
+    length: u64,
+) -> impl Iterator<Item = (fs::Extent, Option<Arc<ChunkHold>>)> {
+    let mut end = 0;
+    places.iter().filter_map(move |place| {
+        let from = end;
+        end += place.length;
+        let (low, high) = (from.max(at), end.min(at + length));
+        (low < high).then(|| {
+            let (file_offset, chunk_offset) = (file_offset + (low - at), place.offset + (low - from));
+            (
+                fs::Extent { file_offset, chunk: place.chunk, chunk_offset, length: high - low },
+                place.hold.clone(),
+            )
+        })
     })
+}
+
+/// Adds an extent, to the last one if it continues that. False: there are `most` already.
+pub(crate) fn push_merged(extents: &mut Vec<fs::Extent>, next: fs::Extent, most: usize) -> bool {
+    let is_full = extents.len() >= most;
+    match extents.last_mut() {
+        Some(last)
+            if last.chunk == next.chunk
+                && last.chunk_offset + last.length == next.chunk_offset
+                && last.file_offset + last.length == next.file_offset =>
+        {
+            last.length += next.length;
+        }
+        _ if is_full => return false,
+        _ => extents.push(next),
+    }
+    true
 }
 
 fn joined(mut parts: Vec<Bytes>, total: usize) -> Bytes {
@@ -388,188 +450,4 @@ fn joined(mut parts: Vec<Bytes>, total: usize) -> Bytes {
     let mut data = BytesMut::with_capacity(total);
     parts.iter().for_each(|part| data.extend_from_slice(part));
     data.freeze()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::VecDeque;
-
-    use proptest::prelude::*;
-
-    use super::*;
-
-    const SIZE: u64 = 400;
-
-    #[derive(Clone, Debug)]
-    enum Step {
-        Write(u64, u64),
-        StartAppends(usize),
-        FinishAppend(usize, u64),
-        StartCommit(usize),
-        EndCommit(bool),
-    }
-
-    fn steps() -> impl Strategy<Value = Vec<Step>> {
-        let step = prop_oneof![
-            4 => (0..SIZE - 60, 1..60u64).prop_map(|(at, length)| Step::Write(at, length)),
-            1 => (1..80usize).prop_map(Step::StartAppends),
-            2 => (0..8usize, 1..200u64).prop_map(|(which, cut)| Step::FinishAppend(which, cut)),
-            1 => (1..6usize).prop_map(Step::StartCommit),
-            1 => any::<bool>().prop_map(Step::EndCommit),
-        ];
-        prop::collection::vec(step, 1..80)
-    }
-
-    /// A file, its chunk store, and the overlay between them.
-    #[derive(Default)]
-    struct TestFile {
-        overlay: Overlay,
-        chunks: BTreeMap<u64, Vec<u8>>,
-        committed: Vec<u8>,
-        model: Vec<u8>,
-        in_flight: Vec<PendingAppend>,
-        committing: VecDeque<(u64, Vec<fs::Extent>)>,
-        stamp: u8,
-    }
-
-    impl TestFile {
-        fn new() -> TestFile {
-            TestFile {
-                committed: vec![0; SIZE as usize],
-                model: vec![0; SIZE as usize],
-                ..TestFile::default()
-            }
-        }
-
-        fn step(&mut self, step: Step) {
-            match step {
-                Step::Write(at, length) => {
-                    self.stamp = self.stamp.wrapping_add(1).max(1);
-                    let data = vec![self.stamp; length as usize];
-                    self.model[at as usize..(at + length) as usize].copy_from_slice(&data);
-                    self.overlay.write(at, data.into());
-                }
-                Step::StartAppends(most) => self.in_flight.extend(self.overlay.start_appends(most)),
-                Step::FinishAppend(which, cut) if !self.in_flight.is_empty() => {
-                    let job = self.in_flight.remove(which % self.in_flight.len());
-                    self.finish_append(job, cut);
-                }
-                Step::FinishAppend(..) => {}
-                Step::StartCommit(most) => {
-                    let commit = self.overlay.start_commit(most, u64::MAX);
-                    self.committing.extend((!commit.1.is_empty()).then_some(commit));
-                }
-                Step::EndCommit(done) => self.end_commit(done),
-            }
-        }
-
-        /// Writes an append to one chunk, or splits it over two.
-        fn finish_append(&mut self, job: PendingAppend, cut: u64) {
-            let cut = (cut as usize).min(job.data.len());
-            let mut places = Vec::new();
-            for part in [job.data.slice(..cut), job.data.slice(cut..)] {
-                if part.is_empty() {
-                    continue;
-                }
-                let chunk = self.chunks.len() as u64 % 3 + if places.is_empty() { 0 } else { 3 };
-                let bytes = self.chunks.entry(chunk).or_default();
-                let (offset, length) = (bytes.len() as u64, part.len() as u64);
-                places.push(ChunkRange { chunk, offset, length, hold: None });
-                bytes.extend_from_slice(&part);
-            }
-            self.overlay.placed(job.id, &job.ranges, &places);
-        }
-
-        fn end_commit(&mut self, done: bool) {
-            let Some((number, extents)) = self.committing.pop_front() else { return };
-            if done {
-                for extent in extents {
-                    let from = extent.chunk_offset as usize;
-                    let bytes = &self.chunks[&extent.chunk][from..from + extent.length as usize];
-                    let at = extent.file_offset as usize;
-                    self.committed[at..at + bytes.len()].copy_from_slice(bytes);
-                }
-            }
-            self.overlay.end_commit(number, done);
-        }
-
-        fn read(&self) -> Vec<u8> {
-            let mut seen = Vec::new();
-            for segment in self.overlay.view(0, SIZE) {
-                assert_eq!(segment.offset, seen.len() as u64);
-                match segment.content {
-                    None => {
-                        let from = segment.offset as usize;
-                        seen.extend_from_slice(&self.committed[from..from + segment.length as usize]);
-                    }
-                    Some(Content::Buffered(data) | Content::InFlight { data, .. }) => {
-                        assert_eq!(data.len() as u64, segment.length);
-                        seen.extend_from_slice(&data);
-                    }
-                    Some(Content::Placed { chunk, offset, .. }) => {
-                        let from = offset as usize;
-                        seen.extend_from_slice(&self.chunks[&chunk][from..from + segment.length as usize]);
-                    }
-                }
-            }
-            seen
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn a_reader_always_sees_the_last_write(steps in steps()) {
-            let mut file = TestFile::new();
-            for step in steps {
-                file.step(step);
-                prop_assert_eq!(file.read(), file.model.clone());
-                let bytes: u64 = file.overlay.spans.values().map(|span| span.length).sum();
-                prop_assert_eq!(bytes, file.overlay.bytes());
-            }
-            // In the end, all appends are acknowledged and committed.
-            while !file.committing.is_empty() {
-                file.step(Step::EndCommit(false));
-            }
-            file.step(Step::StartAppends(64));
-            while !file.in_flight.is_empty() {
-                file.step(Step::FinishAppend(0, 7));
-            }
-            while !file.overlay.is_empty() {
-                file.step(Step::StartCommit(3));
-                file.step(Step::EndCommit(true));
-            }
-            prop_assert_eq!(&file.committed, &file.model);
-            prop_assert_eq!((file.overlay.bytes(), file.overlay.buffered()), (0, 0));
-            prop_assert!(!file.overlay.is_committing() && file.overlay.named.is_empty());
-        }
-    }
-
-    #[test]
-    fn the_rest_of_a_large_write_does_not_keep_it_in_memory() {
-        let mut overlay = Overlay::default();
-        for i in 0..1000 {
-            overlay.write(i, vec![i as u8; 10_000].into());
-        }
-        let held: u64 = overlay.spans.values().map(|span| span.held).sum();
-        assert_eq!(overlay.buffered(), 10_999);
-        assert!(held <= 2 * overlay.buffered(), "{held} bytes are held");
-        let buffered = |span: &Span| matches!(&span.content, Content::Buffered(data) if data[0] == 7);
-        assert!(overlay.spans.get(&7).is_some_and(buffered));
-    }
-
-    #[test]
-    fn a_sequential_writer_commits_one_extent() {
-        let mut overlay = Overlay::default();
-        for i in 0..16 {
-            overlay.write(i * 100, vec![1; 100].into());
-        }
-        let mut offset = 5000;
-        for job in overlay.start_appends(400) {
-            let place = ChunkRange { chunk: 9, offset, length: job.data.len() as u64, hold: None };
-            offset += place.length;
-            overlay.placed(job.id, &job.ranges, &[place]);
-        }
-        let (_, extents) = overlay.start_commit(100, u64::MAX);
-        assert_eq!(extents, vec![fs::Extent { file_offset: 0, chunk: 9, chunk_offset: 5000, length: 1600 }]);
-    }
 }

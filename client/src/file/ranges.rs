@@ -7,7 +7,6 @@ use cairn_proto::{ErrorCode, Result, fs};
 use super::Inode;
 use super::commit::owned;
 use crate::client::Client;
-use crate::open_files::OpenFile;
 
 impl Inode {
     /// Makes `[offset, offset + length)` read as zeros, after all earlier writes. `grow`: the file is

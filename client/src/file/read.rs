@@ -13,7 +13,6 @@ use super::Inode;
 use super::overlay::Content;
 use crate::backoff::Backoff;
 use crate::client::Client;
-use crate::open_files::OpenFile;
 use crate::read::{ChunkSpan, WINDOW};
 
 /// Maximum number of pieces of one read that are fetched at the same time.
@@ -114,7 +113,7 @@ impl Inode {
                 None => {
                     let (from, until) = (segment.offset, segment.offset + segment.length);
                     // Past the committed end there is no layout to fetch.
-                    let known = until.min(state.attr.size);
+                    let known = until.min(state.kept_size());
                     if from < known {
                         let pieces = match state.layout.view(from, known) {
                             Ok(pieces) => pieces,

@@ -12,11 +12,9 @@ use cairn_proto::{Result, fs};
 use tokio::time::timeout;
 
 use super::Inode;
-use super::commit::committed_file;
 use super::descriptor::Descriptor;
 use super::inode::State;
-use crate::delegation::ReservedCommit;
-use crate::open_files::OpenFile;
+use crate::delegation::{CommitPath, ReservedCommit};
 use crate::write::UnplacedCommit;
 
 /// Time for which other delegated operations wait until the bytes of a commit have a place.
@@ -40,17 +38,18 @@ impl State {
 impl Inode {
     /// Syncs all writes with a commit record. False: that was not possible, and the caller has to sync them.
     pub(super) async fn sync_with_record(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<bool> {
+        let Ok(_in_order) = self.committing.try_lock() else { return Ok(false) };
         if !self.client.channel.supports(COMMIT_RECORDS) || !self.state().can_record() {
             return Ok(false);
         }
-        let Ok(_in_order) = self.committing.try_lock() else { return Ok(false) };
         let delegations = &self.client.namespace.delegations;
         if self.state().overlay.buffered() == 0 {
-            return Ok(delegations.are_names_durable(&descriptor.names));
+            return Ok(delegations.commit_path(self.number(), Some(&descriptor.names)) == CommitPath::Record);
         }
-        let Some(reserved) = delegations.reserve_commit(self.number(), &descriptor.names) else {
+        let Some(reserved) = delegations.reserve_recorded(self.number(), &descriptor.names) else {
             return Ok(false);
         };
+        self.state().last_place = reserved.number;
         let Some(commit) = self.send_with_commit(&reserved) else { return Ok(false) };
         if timeout(PLACE_TIMEOUT, self.push_and_wait()).await.is_err() {
             return Ok(false);
@@ -66,7 +65,12 @@ impl Inode {
             let mut state = self.state();
             places.into_iter().for_each(|(chunk, end)| state.note_unsynced_end(chunk, end));
         }
-        self.commit_in_place(reserved).await?;
+        if let Some(commit) = self.start_commit() {
+            match self.client.persist(&commit.queued.file.extents).await {
+                Ok(()) => self.submit(reserved, commit),
+                Err(error) => self.end_commit(commit, Err(error))?,
+            }
+        }
         Ok(is_recorded)
     }
 
@@ -92,36 +96,5 @@ impl Inode {
         };
         self.send(jobs, true, None, commit.clone());
         commit
-    }
-
-    /// Has the commit applied in its reserved place, and returns without waiting for that.
-    async fn commit_in_place(self: &Arc<Inode>, mut reserved: ReservedCommit) -> Result<()> {
-        let Some(commit) = self.start_commit() else { return Ok(()) };
-        if let Err(error) = self.client.persist(&commit.file.extents).await {
-            return self.end_commit(commit, Err(error));
-        }
-        reserved.submit(commit.written_ns, commit.file.clone());
-        let inode = Arc::clone(self);
-        tokio::spawn(async move {
-            let outcome = reserved.outcome().await.and_then(committed_file).map(|(attr, _)| attr);
-            // The next flush reports a final error; after any other, the next commit tries again.
-            let _ = inode.end_commit(commit, outcome);
-            inode.append_done.notify_waiters();
-        });
-        Ok(())
-    }
-
-    /// Waits until the commits are applied that [`Inode::sync_with_record`] has submitted.
-    pub(super) async fn wait_for_recorded_commits(&self) -> Result<()> {
-        self.client.namespace.delegations.wait_for_recorded_commits().await?;
-        loop {
-            let ended = self.append_done.notified();
-            tokio::pin!(ended);
-            ended.as_mut().enable();
-            if !self.state().overlay.is_committing() {
-                return Ok(());
-            }
-            ended.await;
-        }
     }
 }

@@ -14,7 +14,6 @@ use super::descriptor::Descriptor;
 use super::inode::State;
 use super::overlay::PendingAppend;
 use crate::channel::NO_TIMEOUT;
-use crate::open_files::OpenFile;
 use crate::write::{Append, ChunkRange, Lane, UnplacedCommit, lane_class};
 
 /// Number of buffered bytes of one file at which they are sent.
@@ -43,7 +42,8 @@ impl Inode {
         if end.is_none() {
             return Err(ErrorCode::FileTooBig.because(format!("inode {} at {offset}", self.number())));
         }
-        self.check_quota(descriptor)?;
+        // So that programs do not write everything in vain, or go on behind a hole without knowing it.
+        descriptor.write_error(&mut self.state()).map_or(Ok(()), Err)?;
         self.check_space().await?;
         let is_space_scarce = self.client.channel.is_space_scarce().await;
         let mut at = offset;
@@ -60,12 +60,6 @@ impl Inode {
             at += length;
         }
         Ok(())
-    }
-
-    /// Fails if a commit was rejected for a quota, so that programs do not write everything in vain. Each
-    /// descriptor reports this once: the next commit shows whether there still is no room.
-    fn check_quota(&self, descriptor: &Descriptor) -> Result<()> {
-        descriptor.quota_error(&mut self.state()).map_or(Ok(()), Err)
     }
 
     /// Rejects a write for which the namenode has no space to allocate a chunk.
@@ -108,7 +102,7 @@ impl Inode {
         let state = self.state();
         // Not earlier: the delegation may end while the write waits for a chunk or for memory.
         descriptor.check_offsets(&state).inspect_err(|_| self.client.release(piece.len() as u64))?;
-        Ok(self.buffer_locked(state, cred, at, piece, results))
+        Ok(self.buffer_locked(state, cred, descriptor, at, piece, results))
     }
 
     /// Writes a piece, and waits until the datanodes have it. If they have no room for it, the file stays as it was
@@ -134,10 +128,15 @@ impl Inode {
     }
 
     /// As [`Inode::buffer`], at the end of the file. Also returns that offset.
-    pub(super) fn buffer_at_end(self: &Arc<Inode>, cred: &fs::Cred, piece: &Bytes) -> (u64, bool) {
+    pub(super) fn buffer_at_end(
+        self: &Arc<Inode>,
+        cred: &fs::Cred,
+        descriptor: &Descriptor,
+        piece: &Bytes,
+    ) -> (u64, bool) {
         let state = self.state();
         let at = state.size();
-        (at, self.buffer_locked(state, cred, at, piece.clone(), None))
+        (at, self.buffer_locked(state, cred, descriptor, at, piece.clone(), None))
     }
 
     /// As [`Inode::buffer`], under the caller's lock.
@@ -145,6 +144,7 @@ impl Inode {
         self: &Arc<Inode>,
         mut state: MutexGuard<'_, State>,
         cred: &fs::Cred,
+        descriptor: &Descriptor,
         at: u64,
         piece: Bytes,
         results: Option<AppendResults>,
@@ -155,19 +155,9 @@ impl Inode {
         if state.sequential_bytes == 0 {
             state.own_lane = None;
         }
+        state.end_hold(descriptor);
         let replaced = state.overlay.write(at, piece);
-        let now = self.client.now_ns();
-        state.mtime_ns = Some(now);
-        state.written_ns = now;
-        if state.delegated {
-            state.attr.mtime_ns = now;
-            state.attr.ctime_ns = state.attr.ctime_ns.max(now);
-        }
-        if state.cred != *cred {
-            state.cred = cred.clone();
-        }
-        let is_newly_dirty = state.dirty_since.is_none();
-        state.dirty_since.get_or_insert_with(Instant::now);
+        let is_newly_dirty = state.note_written(cred, descriptor, self.client.now_ns());
         let is_threshold_reached = state.overlay.buffered() >= FLUSH_THRESHOLD;
         let jobs = if is_threshold_reached || results.is_some() {
             self.start_appends(&mut state)
@@ -260,6 +250,9 @@ impl Inode {
             }
             Err(error) => {
                 state.overlay.failed(job, ranges);
+                if !is_reported && state.overlay.truncates(0) {
+                    return self.lose_rewrite(state, error);
+                }
                 state.update_dirty_since();
                 if !is_reported {
                     state.fail(error);
@@ -274,6 +267,11 @@ impl Inode {
     pub(super) async fn push_and_wait(self: &Arc<Inode>) -> Result<()> {
         self.push_out(true);
         let until = self.state().overlay.next_job();
+        self.wait_for_appends(until).await
+    }
+
+    /// Waits until the appends before `until` are acknowledged.
+    pub(super) async fn wait_for_appends(&self, until: u64) -> Result<()> {
         let began = Instant::now();
         // An append that is not lasting fails by itself after the operation's timeout; outlast that.
         let deadline = began + self.client.config.operation_timeout * 2;
@@ -319,6 +317,21 @@ impl Inode {
 }
 
 impl State {
+    /// Records an uncommitted change of the content. Returns whether it is the only one.
+    pub(super) fn note_written(&mut self, cred: &fs::Cred, descriptor: &Descriptor, now: i64) -> bool {
+        (self.mtime_ns, self.written_ns, self.writer) = (Some(now), now, descriptor.number);
+        if self.delegated {
+            self.attr.mtime_ns = now;
+            self.attr.ctime_ns = self.attr.ctime_ns.max(now);
+        }
+        if self.cred != *cred {
+            self.cred = cred.clone();
+        }
+        let is_newly_dirty = self.dirty_since.is_none();
+        self.dirty_since.get_or_insert_with(Instant::now);
+        is_newly_dirty
+    }
+
     pub(super) fn note_unsynced(&mut self, places: &[ChunkRange]) {
         for place in places {
             self.note_unsynced_end(place.chunk, place.offset + place.length);

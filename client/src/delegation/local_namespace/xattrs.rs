@@ -195,14 +195,6 @@ impl LocalNamespace {
         self.xattr_bytes += xattrs.bytes();
     }
 
-    /// Returns whether operations on attributes may be pending, which the namenode must not overtake.
-    pub(crate) fn may_have_pending_xattrs(&self, inode: u64) -> bool {
-        self.nodes
-            .get(&inode)
-            .and_then(|node| node.xattrs.as_deref())
-            .is_some_and(|xattrs| !xattrs.incomplete)
-    }
-
     /// Records that the namenode changes an attribute itself: only the namenode knows them all now.
     pub(crate) fn note_remote_xattr(&mut self, inode: u64) {
         self.update_xattrs(inode, |xattrs| {

@@ -93,7 +93,6 @@ fn long_or_many_attributes_are_left_to_the_namenode() {
     assert_eq!(tree.set_xattr(10, &set("user.32".into(), 10), true, 1), not_local);
     assert_eq!(tree.set_xattr(10, &set("user.1".into(), 60_000), true, 1), not_local);
     assert_eq!(tree.set_xattr(10, &set("system.other".into(), 1), true, 1), not_local);
-    assert!(tree.may_have_pending_xattrs(10));
     tree.note_remote_xattr(10);
     assert_eq!((tree.xattr_names(10), tree.xattr(10, b"user.1")), (None, None));
     assert_eq!(tree.set_xattr(10, &set("user.1".into(), 10), true, 1), not_local);

@@ -7,6 +7,8 @@ use cairn_proto::limits::DELEGATED_TREES;
 use super::*;
 use crate::Config;
 
+mod order;
+
 fn at(inode: u64, name: &str) -> fs::NodeRef {
     fs::NodeRef { inode, path: name.to_owned().into() }
 }
@@ -14,19 +16,19 @@ fn at(inode: u64, name: &str) -> fs::NodeRef {
 /// A client that has directories delegated, and another one.
 struct Clients {
     group: Group,
-    _datanodes: Vec<Datanode>,
+    datanodes: Vec<Datanode>,
     cluster: Cluster,
     other: Cluster,
 }
 
 impl Clients {
     async fn new(delegate_existing: bool) -> Clients {
-        let (group, _datanodes) = small_cluster().await;
+        let (group, datanodes) = small_cluster().await;
         group.upgrade(DELEGATED_TREES);
         let namenodes = group.addresses.clone();
         let config = Config { namenodes, delegate: true, delegate_existing, ..Config::default() };
         let (cluster, other) = (Cluster::connect(config).await.unwrap(), group.client().await);
-        Clients { group, _datanodes, cluster, other }
+        Clients { group, datanodes, cluster, other }
     }
 
     /// Ends the session at the namenode. The client does not know it yet.
@@ -215,4 +217,17 @@ async fn changes_of_a_removed_open_file_lose_no_later_file() {
         let listing = test.other.list(&root(), at(directory, ""), Bytes::new(), 100).await.unwrap();
         assert_eq!(listing.entries.len(), 23);
     }
+}
+
+#[tokio::test]
+async fn writes_outside_of_delegated_directories_end_with_their_session() {
+    let test = Clients::new(false).await;
+    let file = synced(&test.cluster, ROOT_INODE, "shared", "first|").await;
+    file.write_at(6, "SLEEPER|".into()).await.unwrap();
+    test.expire();
+    test.append_as_other(&file, "synced by the other|").await;
+    test.wake().await;
+    assert_eq!(file.write_at(14, "MORE".into()).await.unwrap_err().code, ErrorCode::SessionExpired);
+    assert_eq!(file.close().await.unwrap_err().code, ErrorCode::SessionExpired);
+    assert_eq!(seen_by_others(&test.group, file.inode()).await, b"first|synced by the other|");
 }

@@ -1,0 +1,173 @@
+//! Closing a file. If no other client can see it, its content takes a place among the delegated operations, and the bytes
+//! follow with those of other files. So a client that dies leaves no later change without it.
+//!
+//! A truncation to zero waits in the file for that commit, so that a rewritten file is never seen empty. A shell closes a
+//! duplicate of its descriptor before the first byte is written. So a place with nothing but a truncation is *held*: it is
+//! given up if the same descriptor writes again.
+
+use std::sync::Arc;
+
+use cairn_proto::limits::{DELEGATED_TREES, MAX_COMMIT_EXTENTS};
+use cairn_proto::{ErrorCode, Result, fs};
+use tokio::time::Instant;
+
+use super::Inode;
+use super::commit::StartedCommit;
+use super::descriptor::Descriptor;
+use super::inode::State;
+use crate::delegation::{QueuedCommit, ReservedCommit};
+
+/// Maximum number of spans of a commit in a reserved place. Each may be split between chunks.
+const MAX_CLOSED_SPANS: usize = MAX_COMMIT_EXTENTS / 4;
+
+impl Inode {
+    pub(crate) async fn close(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<()> {
+        let committed = match self.reserve_place(Some(descriptor)) {
+            true => Ok(()),
+            false => Arc::clone(self).commit().await,
+        };
+        let mut state = self.state();
+        state.own_lane = None;
+        let lost = descriptor.check(&state).cloned();
+        if lost.is_some() {
+            // The program gets the error now, and again until it syncs.
+            state.losses.take_unreported();
+        }
+        lost.map_or(committed, Err)
+    }
+
+    pub(crate) async fn leave(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<()> {
+        // A reader must not have half of another descriptor's content committed.
+        let is_writer = self.state().writer == descriptor.number;
+        let can_wait = if is_writer { self.reserve_place(None) } else { self.can_wait() };
+        if can_wait { Ok(()) } else { Arc::clone(self).commit().await }
+    }
+
+    /// Returns whether the commit can wait: no other client sees the file, and its bytes should have space.
+    pub(super) fn can_wait(&self) -> bool {
+        self.client.namespace.delegations.defers(self.number()) && self.client.lanes.full().is_none()
+    }
+
+    /// Gives the changes so far their place before all later ones. `closer`: a descriptor that may still write. False: they
+    /// have to be committed now.
+    pub(crate) fn reserve_place(self: &Arc<Inode>, closer: Option<&Descriptor>) -> bool {
+        // A commit that is under way has earlier bytes, and no place yet.
+        let Ok(_in_order) = self.committing.try_lock() else { return false };
+        let is_plain = {
+            let state = self.state();
+            state.delegated && !state.is_sequential && state.overlay.len() <= MAX_CLOSED_SPANS
+        };
+        is_plain
+            && self.client.lanes.full().is_none()
+            && self
+                .client
+                .namespace
+                .delegations
+                .reserve_closed(self, |place| self.state().close(place, closer))
+    }
+
+    /// Returns the time since which `place` is held.
+    pub(crate) fn held_since(&self, place: u64) -> Option<Instant> {
+        self.state().held.filter(|held| held.0 == place).map(|held| held.1)
+    }
+
+    /// Truncates the file to zero with its next commit. False: the truncation cannot wait.
+    pub(super) async fn truncate_here(self: &Arc<Inode>, cred: &fs::Cred, descriptor: &Descriptor) -> bool {
+        let (channel, lanes) = (&self.client.channel, &self.client.lanes);
+        let is_local = cred.uid == 0
+            && self.can_wait()
+            && channel.supports(DELEGATED_TREES)
+            && !channel.is_in_safe_mode();
+        // The new content may need the space of the old one.
+        if !is_local || lanes.was_full() || channel.is_space_scarce().await {
+            return false;
+        }
+        let Ok(_in_order) = self.committing.try_lock() else { return false };
+        let mut is_done = false;
+        // Before a return of the delegation starts, which then commits it.
+        self.client.namespace.delegations.if_not_returning(self.number(), || {
+            let mut state = self.state();
+            is_done = state.delegated && !state.is_sequential && state.attr.kind() == fs::FileKind::File;
+            if is_done {
+                state.end_hold(descriptor);
+                let buffered = state.overlay.truncate();
+                state.note_written(cred, descriptor, self.client.now_ns());
+                self.recount(&mut state);
+                drop(state);
+                self.client.release(buffered);
+                self.client.open_files.note_dirty(Arc::clone(self));
+                self.client.namespace.count_change();
+            }
+        });
+        is_done
+    }
+
+    /// Stores the bytes of the closes that have reserved these places, and submits their commits. All bytes were sent.
+    pub(crate) async fn fill_places(self: Arc<Inode>, places: Vec<ReservedCommit>) {
+        let until = self.state().overlay.next_job();
+        let mut stored = self.wait_for_appends(until).await;
+        for reserved in places {
+            let extents = self.state().overlay.closed_extents(reserved.number);
+            if let (Ok(()), Some(extents)) = (&stored, &extents) {
+                stored = self.client.persist(extents).await;
+            }
+            let mut state = self.state();
+            match stored.clone() {
+                Ok(()) if extents.is_some() => {
+                    if let Some(commit) = state.take_closed(self.number(), reserved.number) {
+                        drop(state);
+                        self.submit(reserved, commit);
+                    }
+                }
+                // The commit was withdrawn.
+                Ok(()) => drop(state),
+                Err(error) if error.code.is_final() && error.code != ErrorCode::NoSpace => {
+                    self.lose_rewrite(state, error);
+                    break;
+                }
+                Err(error) => {
+                    // The operations behind the place may be the removals that free the space.
+                    tracing::warn!(inode = self.number(), %error, "closed file not stored; later changes go first");
+                    state.overlay.withdraw(0);
+                    break;
+                }
+            }
+        }
+        self.append_done.notify_waiters();
+    }
+}
+
+impl State {
+    /// Starts the commit of a close for `place`. False: there is nothing new to commit.
+    fn close(&mut self, place: u64, closer: Option<&Descriptor>) -> bool {
+        let is_new = self.overlay.needs_commit();
+        if is_new || closer.is_none() {
+            self.held = None;
+        }
+        if !is_new {
+            return false;
+        }
+        if let Some(closer) = closer.filter(|_| self.overlay.bytes() == 0) {
+            (self.held, self.writer) = (Some((place, Instant::now())), closer.number);
+        }
+        self.overlay.close(place, (self.mtime_ns, self.written_ns));
+        self.last_place = place;
+        true
+    }
+
+    /// Ends the hold of a truncation before a change. If the descriptor is the one that was closed, only a duplicate was, and
+    /// the truncation waits for the next commit.
+    pub(super) fn end_hold(&mut self, descriptor: &Descriptor) {
+        if let Some((place, _)) = self.held.take().filter(|_| self.writer == descriptor.number) {
+            self.overlay.withdraw(place);
+        }
+    }
+
+    fn take_closed(&mut self, inode: u64, place: u64) -> Option<StartedCommit> {
+        let closed = self.overlay.take_closed(place)?;
+        let (mtime_ns, time_ns) = closed.times;
+        let file = fs::FileCommit { mtime_ns, ..self.commit_of(inode, closed.extents) };
+        let queued = QueuedCommit { file, time_ns, truncates: closed.truncates };
+        Some(StartedCommit { number: closed.number, queued, cred: self.cred.clone() })
+    }
+}

@@ -1,0 +1,148 @@
+//! The place of a closed file's content among the other changes.
+
+use fs::mutation::Op;
+
+use super::*;
+
+async fn rewrite(file: &File, content: &'static str) {
+    file.truncate(0).await.unwrap();
+    // As a shell does, which closes a duplicate of the descriptor first.
+    file.close().await.unwrap();
+    file.write_at(0, content.into()).await.unwrap();
+    file.close().await.unwrap();
+}
+
+/// Returns the operations of each entry of the log: `t` for a truncation, the number of bytes for a commit that is not
+/// void, and `n` for a change of names.
+fn log(group: &Group) -> Vec<Vec<String>> {
+    let shown = |op: Op| match op {
+        Op::SetAttr(ask) => ask.size.map(|_| "t".to_owned()),
+        Op::Commit(ask) => {
+            Some(ask.files.first()?.extents.iter().map(|extent| extent.length).sum::<u64>().to_string())
+        }
+        _ => Some("n".to_owned()),
+    };
+    group.take_series().into_iter().map(|ops| ops.into_iter().filter_map(shown).collect()).collect()
+}
+
+impl Clients {
+    fn set_fault(&self, fault: FaultMode) {
+        self.datanodes.iter().for_each(|datanode| *datanode.fault.lock().unwrap() = fault);
+    }
+}
+
+#[tokio::test]
+async fn rewritten_files_share_entries_of_the_log_with_their_truncations() {
+    let test = Clients::new(false).await;
+    let directory = mkdir(&test.cluster).await;
+    let mut files = Vec::new();
+    for number in 0..1500 {
+        let file = create(&test.cluster, directory, &format!("f{number}")).await;
+        file.write_at(0, "old and longer".into()).await.unwrap();
+        files.push(file);
+    }
+    test.cluster.flush().await.unwrap();
+    log(&test.group);
+    for file in &files {
+        rewrite(file, "new").await;
+    }
+    test.cluster.sync_names().await.unwrap();
+    let log = log(&test.group);
+    assert_eq!(log.concat().len(), 2 * files.len());
+    assert!(log.iter().all(|entry| entry.chunks(2).all(|pair| pair == ["t", "3"])), "{log:?}");
+    assert!(log.len() < files.len() / 10, "{} entries", log.len());
+    assert_eq!(seen_by_others(&test.group, files[7].inode()).await, b"new");
+}
+
+#[tokio::test]
+async fn each_close_commits_the_content_of_its_moment() {
+    let test = Clients::new(false).await;
+    let directory = mkdir(&test.cluster).await;
+    let file = synced(&test.cluster, directory, "f", "old and longer").await;
+    log(&test.group);
+    rewrite(&file, "first").await;
+    create(&test.cluster, directory, "one").await;
+    file.write_at(3, "e station".into()).await.unwrap();
+    file.close().await.unwrap();
+    assert_eq!(file.read_at(0, 100).await.unwrap(), "fire station");
+    create(&test.cluster, directory, "two").await;
+    file.truncate(0).await.unwrap();
+    file.close().await.unwrap();
+    file.leave().await.unwrap();
+    create(&test.cluster, directory, "three").await;
+    file.write_at(2, "x".into()).await.unwrap();
+    file.reopened().leave().await.unwrap();
+    test.cluster.sync_names().await.unwrap();
+    assert_eq!(
+        log(&test.group).concat(),
+        ["t", "5", "n", "9", "n", "t", "0", "n"],
+        "a reader commits nothing"
+    );
+    assert_eq!(file.read_at(0, 100).await.unwrap(), "\0\0x");
+}
+
+#[tokio::test]
+async fn no_later_change_is_applied_without_the_content_of_a_closed_file() {
+    let test = Clients::new(false).await;
+    let directory = mkdir(&test.cluster).await;
+    let outside = synced(&test.cluster, ROOT_INODE, "outside", "old").await;
+    let file = synced(&test.cluster, directory, "f", "old").await;
+    test.set_fault(FaultMode::Frozen);
+    rewrite(&file, "new").await;
+    create(&test.cluster, directory, "done").await;
+    tokio::select! {
+        done = outside.truncate(1) => panic!("{done:?}"),
+        () = async {
+            // The bytes were sent, and their chain has stalled.
+            while test.cluster.metrics().chain_failures == 0 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        } => test.expire(),
+    }
+    test.set_fault(FaultMode::Well);
+    assert_eq!(
+        test.other.stat(&root(), at(directory, "done"), false).await.unwrap_err().code,
+        ErrorCode::NotFound
+    );
+    for file in [file, outside] {
+        assert_eq!(seen_by_others(&test.group, file.inode()).await, b"old");
+    }
+}
+
+#[tokio::test]
+async fn bytes_without_space_let_removals_pass_and_leave_the_old_content() {
+    let test = Clients::new(false).await;
+    let directory = mkdir(&test.cluster).await;
+    let file = synced(&test.cluster, directory, "f", "old").await;
+    synced(&test.cluster, directory, "ballast", "ballast").await;
+    rewrite(&file, "new content").await;
+    test.group.fill(true);
+    test.set_fault(FaultMode::ClosesAt(0));
+    log(&test.group);
+    test.cluster.unlink(&root(), at(directory, "ballast")).await.unwrap();
+    test.cluster.sync_names().await.unwrap();
+    assert_eq!(log(&test.group).concat(), ["n"]);
+    assert_eq!(file.read_at(0, 100).await.unwrap(), "new content");
+    test.set_fault(FaultMode::Well);
+    test.group.fill(false);
+    while file.flush().await.is_err() {}
+    assert_eq!(log(&test.group), [["t", "11"]]);
+}
+
+#[tokio::test]
+async fn a_recall_and_a_sync_commit_the_truncation_of_an_open_file() {
+    for is_recalled in [true, false] {
+        let test = Clients::new(false).await;
+        let directory = mkdir(&test.cluster).await;
+        let file = synced(&test.cluster, directory, "f", "old").await;
+        assert_eq!(file.truncate(0).await.unwrap().size, 0);
+        test.cluster.sync_names().await.unwrap();
+        assert_eq!(seen_by_others(&test.group, file.inode()).await, b"old");
+        assert_eq!(test.cluster.stat(&root(), at(directory, "f"), false).await.unwrap().size, 0);
+        match is_recalled {
+            true => test.hand_back(directory).await,
+            false => drop(file.sync().await.unwrap()),
+        }
+        assert_eq!(seen_by_others(&test.group, file.inode()).await, b"");
+    }
+}
