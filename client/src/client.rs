@@ -128,7 +128,7 @@ impl Client {
             if self.layout_bytes.load(Ordering::Relaxed) <= self.config.layout_bytes {
                 return;
             }
-            for file in self.open_files.all().iter().filter(|file| file.number() != keep) {
+            for file in self.open_files.files.all().iter().filter(|file| file.number() != keep) {
                 file.sweep_layout(in_any_case);
             }
         }

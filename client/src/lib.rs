@@ -21,6 +21,7 @@ mod errseq;
 mod fake;
 mod file;
 mod fsck;
+mod inode_table;
 mod layout_pages;
 mod loans;
 mod locks;

@@ -10,6 +10,7 @@ use fs::query::Op as Ask;
 
 use crate::Cluster;
 use crate::credentials::root;
+use crate::inode_table::Source;
 use crate::layout_pages::join_pages;
 use crate::read::WINDOW;
 
@@ -74,7 +75,7 @@ impl Cluster {
             if truncates {
                 inode.discard();
             }
-            inode.learn(attr);
+            inode.learn(attr, Source::Answer);
         }
         Ok(created)
     }

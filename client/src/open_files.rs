@@ -2,22 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use cairn_proto::{Error, Result};
 use futures::StreamExt;
 
 use crate::file::Inode;
+use crate::inode_table::WeakMap;
 
 /// Maximum number of files that are committed at the same time.
 const COMMITS_AT_ONCE: usize = 256;
-/// Number of files in the table at which closed ones are removed.
-const SWEEP_THRESHOLD: usize = 1024;
 
 /// The open files of a client.
 #[derive(Default)]
 pub(crate) struct OpenFiles {
-    files: Mutex<BTreeMap<u64, Weak<Inode>>>,
+    pub(crate) files: WeakMap<Inode>,
     /// Files with uncommitted writes, kept alive for them.
     dirty: Mutex<BTreeMap<u64, Arc<Inode>>>,
     /// Number of uncommitted spans of all files.
@@ -29,27 +28,7 @@ pub(crate) struct OpenFiles {
 impl OpenFiles {
     /// Returns the state of an inode that is open.
     pub(crate) fn find(&self, inode: u64) -> Option<Arc<Inode>> {
-        self.files().get(&inode).and_then(Weak::upgrade)
-    }
-
-    /// Returns the state of an inode, made by `create` if the inode is not open, and whether it was made now.
-    pub(crate) fn find_or_create(&self, inode: u64, create: impl FnOnce() -> Inode) -> (Arc<Inode>, bool) {
-        let mut files = self.files();
-        if let Some(file) = files.get(&inode).and_then(Weak::upgrade) {
-            return (file, false);
-        }
-        if files.len() >= SWEEP_THRESHOLD {
-            files.retain(|_, file| file.strong_count() > 0);
-        }
-        let file = Arc::new(create());
-        let weak = Arc::downgrade(&file);
-        files.insert(inode, weak);
-        (file, true)
-    }
-
-    /// Returns all open files.
-    pub(crate) fn all(&self) -> Vec<Arc<Inode>> {
-        self.files().values().filter_map(Weak::upgrade).collect()
+        self.files.find(inode)
     }
 
     /// Remembers a file that has writes to commit.
@@ -96,16 +75,12 @@ impl OpenFiles {
 
     /// Returns a loss of written bytes that was not reported: the latest in open files, or else in closed ones.
     pub(crate) fn take_unreported_error(&self) -> Option<Error> {
-        let files = self.all();
+        let files = self.files.all();
         // Every error counts as reported with the latest one.
         let errors = files.iter().filter_map(|file| file.take_unreported_error());
         let open = errors.fold(None, |_, error| Some(error));
         let closed = self.lost.lock().unwrap_or_else(PoisonError::into_inner).take();
         open.or(closed)
-    }
-
-    fn files(&self) -> MutexGuard<'_, BTreeMap<u64, Weak<Inode>>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn dirty_files(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Inode>>> {

@@ -5,16 +5,17 @@
 //! invalidations in the order of their messages.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::fs::{Attr, NodeRef, UpdateAtimes, answer, query};
+use cairn_proto::fs::{Attr, NodeRef, answer, query};
 use cairn_proto::path::is_plain_name;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{Error, ErrorCode, path};
 use tokio::time::Instant;
 
+use crate::inode_table::{Authority, Grant, InodeTable};
 use crate::loans::{LOAN_LAPSE, Loans};
 
 /// Maximum number of names and attributes; beyond it, all are dropped. Each takes some 200 bytes.
@@ -24,13 +25,16 @@ const RECENT_INVALIDATIONS: usize = 16 << 10;
 
 /// Leased names and attributes.
 #[derive(Debug, Default)]
-pub(super) struct InodeLeases(Mutex<Cache>);
+pub(super) struct InodeLeases {
+    cache: Mutex<Cache>,
+    pub(super) inodes: Arc<InodeTable>,
+}
 
 #[derive(Debug, Default)]
 struct Cache {
     /// Time until which the leases are valid.
     trusted_until: Option<Instant>,
-    attrs: HashMap<u64, Attr>,
+    attrs: HashMap<u64, Grant>,
     /// By directory. `None`: there is no such name.
     names: HashMap<u64, HashMap<Bytes, Option<u64>>>,
     /// Number of names in all directories.
@@ -70,17 +74,22 @@ impl Cache {
         }
     }
 
-    fn add_attr(&mut self, attr: &Attr) {
+    fn add_attr(&mut self, attr: &Attr, inodes: &InodeTable) {
+        self.attrs.remove(&attr.inode);
         // The client itself decides about directories that are delegated to it.
         if !attr.delegated {
-            self.attrs.insert(attr.inode, *attr);
+            self.attrs.extend(inodes.lease(attr).map(|lease| (attr.inode, lease)));
         }
+    }
+
+    fn attr(&self, inode: u64) -> Option<Attr> {
+        self.attrs.get(&inode)?.attr_if(Authority::Leased)
     }
 }
 
 impl InodeLeases {
     fn lock(&self) -> MutexGuard<'_, Cache> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the attributes that `at` leads to, or that there is no such name, if a lease says so now.
@@ -96,7 +105,7 @@ impl InodeLeases {
                 None => return Some(Err(ErrorCode::NotFound.because(path::shown(&at.path)))),
             },
         };
-        cache.attrs.get(&inode).copied().map(Ok)
+        cache.attr(inode).map(Ok)
     }
 
     /// Lends attributes, and their name in `parent`, if they are leased for as long as the loan lasts.
@@ -104,7 +113,7 @@ impl InodeLeases {
         let (mut cache, now) = (self.lock(), Instant::now());
         // The lease on the directory is not needed: an inode that loses a name gets a new version.
         cache.trusted_until.is_some_and(|until| now + LOAN_LAPSE <= until)
-            && cache.attrs.get(&attr.inode).is_some_and(|leased| leased.version == attr.version)
+            && cache.attr(attr.inode).is_some_and(|leased| leased.version == attr.version)
             && cache.loans.lend(attr, parent, now)
     }
 
@@ -136,7 +145,7 @@ impl InodeLeases {
                     cache.add_name(at.inode, at.path.clone(), found.map(|attr| attr.inode));
                 }
                 if let Some(attr) = found.filter(|attr| !late.contains(&attr.inode)) {
-                    cache.add_attr(attr);
+                    cache.add_attr(attr, &self.inodes);
                 }
             }
             (query::Op::List(ask), answer::Result::Listing(listing)) => {
@@ -148,11 +157,11 @@ impl InodeLeases {
                         cache.add_name(directory, entry.name.clone(), Some(attr.inode));
                     }
                     if !late.contains(&attr.inode) {
-                        cache.add_attr(attr);
+                        cache.add_attr(attr, &self.inodes);
                     }
                 }
                 if let Some(attr) = listing.directory.as_ref().filter(|_| is_current) {
-                    cache.add_attr(attr);
+                    cache.add_attr(attr, &self.inodes);
                 }
             }
             _ => {}
@@ -176,16 +185,6 @@ impl InodeLeases {
         cache.invalidated = cache.invalidated.max(number);
         while cache.recent.len() > RECENT_INVALIDATIONS {
             cache.forgotten = cache.recent.pop_front().map_or(cache.forgotten, |(number, _)| number);
-        }
-    }
-
-    /// Adds access times that this client reports: they invalidate no lease.
-    pub(super) fn note_reads(&self, reads: &UpdateAtimes) {
-        let mut cache = self.lock();
-        for read in &reads.files {
-            if let Some(attr) = cache.attrs.get_mut(&read.inode) {
-                attr.atime_ns = attr.atime_ns.max(read.atime_ns);
-            }
         }
     }
 
@@ -215,7 +214,7 @@ impl InodeLeases {
 
 #[cfg(test)]
 mod tests {
-    use cairn_proto::fs::{AtimeUpdate, DirectoryEntry, ListDirectory, Listing, Stat};
+    use cairn_proto::fs::{AtimeUpdate, DirectoryEntry, ListDirectory, Listing, Stat, UpdateAtimes};
 
     use super::*;
 
@@ -301,7 +300,7 @@ mod tests {
         leases.renew(Instant::now(), TRUST);
         leases.learn(&stat(7, ""), &attr(7), 0);
         let files = [7, 8].map(|inode| AtimeUpdate { inode, atime_ns: 5, version: 0 }).to_vec();
-        leases.note_reads(&UpdateAtimes { files });
+        leases.inodes.note_reads(&UpdateAtimes { files });
         assert_eq!(leases.stat(&at(7, "")).unwrap().unwrap().atime_ns, 5);
     }
 

@@ -26,6 +26,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::backoff::Backoff;
 use crate::config::Config;
 use crate::credentials::root;
+use crate::inode_table::InodeTable;
 use crate::metrics::Counters;
 use crate::released_chunks::ReleasedChunks;
 use crate::response_timer::ResponseTimer;
@@ -188,9 +189,9 @@ impl Channel {
         self.shared.leases.lend(attr, parent)
     }
 
-    /// Records access times that this client reports.
-    pub(crate) fn note_reads(&self, reads: &fs::UpdateAtimes) {
-        self.shared.leases.note_reads(reads);
+    /// Returns the attributes of all inodes that this client uses.
+    pub(crate) fn inodes(&self) -> &Arc<InodeTable> {
+        &self.shared.leases.inodes
     }
 
     /// Sends a query to the leader.

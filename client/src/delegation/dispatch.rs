@@ -11,6 +11,7 @@ use super::effects::{Effects, LocalUpdate, Scope, effects, number, place};
 use super::local_mutations::LocalResult;
 use super::local_namespace::Place;
 use super::{Delegations, Namespace};
+use crate::inode_table::Source;
 use crate::session::Session;
 
 /// What a mutation does if a delegation has to be returned before it.
@@ -48,8 +49,7 @@ impl Namespace {
         on_return: OnReturn,
     ) -> Result<outcome::Result> {
         if let mutation::Op::UpdateAtimes(reads) = &op {
-            self.channel.note_reads(reads);
-            self.delegations.note_reads(reads);
+            self.channel.inodes().note_reads(reads);
         }
         let effects = effects(&op);
         let shows = effects.scope != Scope::Bookkeeping;
@@ -127,10 +127,7 @@ impl Namespace {
         if cred.uid != 0 || !self.leases || self.delegations.has(at.inode) {
             return None;
         }
-        match self.channel.leased(at)? {
-            Ok(attr) if self.delegations.has(attr.inode) => None,
-            found => Some(found.map(|attr| self.latest_attr(attr))),
-        }
+        self.channel.leased(at)
     }
 
     /// Tries to apply a mutation locally. Only root's: for others, permissions would have to be checked.
@@ -308,7 +305,12 @@ impl Namespace {
             (LocalUpdate::Changed(inode), _) if self.delegations.has(*inode) => {
                 self.update_ctime(*inode).await
             }
-            (LocalUpdate::Content, Some(attr)) => self.update_content(&attr),
+            (LocalUpdate::Content, Some(attr)) => {
+                // Other files learn the outcome from the caller, which knows whether it is that of own writes.
+                if let Some(entry) = self.channel.inodes().find(attr.inode).filter(|entry| entry.is_local()) {
+                    entry.lock().merge(&attr, Source::Change);
+                }
+            }
             _ => {}
         }
     }

@@ -145,13 +145,7 @@ impl Namespace {
     /// `began`, or is local already.
     async fn adopt_tree(self: &Arc<Namespace>, tree: ExistingTree, began: Instant) {
         let directories: Vec<u64> = tree.directories.iter().map(|directory| directory.attr.inode).collect();
-        let files: Vec<fs::Attr> = tree
-            .directories
-            .iter()
-            .flat_map(|directory| &directory.entries)
-            .filter_map(|(entry, _)| entry.attr)
-            .collect();
-        let (Some(&top), inodes) = (directories.first(), files.len()) else { return };
+        let Some(&top) = directories.first() else { return };
         if !self.delegations.adopt(tree, began) {
             tracing::debug!(
                 inode = top,
@@ -163,15 +157,7 @@ impl Namespace {
             self.start_return(&local, false);
             return self.send_return(&others).await;
         }
-        tracing::debug!(inode = top, inodes, "existing directory delegated");
-        for attr in files {
-            if let Some(file) = self.open_files.find(attr.inode) {
-                self.delegations.if_not_returning(attr.inode, || {
-                    file.learn(&attr);
-                    file.set_delegated(true);
-                });
-            }
-        }
+        tracing::debug!(inode = top, directories = directories.len(), "existing directory delegated");
     }
 }
 

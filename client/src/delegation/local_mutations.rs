@@ -67,7 +67,6 @@ impl Namespace {
             }
             Op::Unlink(ask) => delegations.change(&[&ask.at], now, op, |tree, places, now| {
                 let inode = tree.unlink(&places[0], now)?;
-                self.update_links(tree, inode, now);
                 Ok(self.open_without_name(tree, inode))
             }),
             Op::Rmdir(ask) => delegations
@@ -75,11 +74,7 @@ impl Namespace {
             Op::Link(ask) => self.link_locally(ask, now),
             Op::Rename(ask) if ask.mode() != RenameMode::Exchange => {
                 delegations.change(&[&ask.from, &ask.to], now, op, |tree, places, now| {
-                    let moved = tree.child(places[0].0, &places[0].1)?;
                     let replaced = tree.rename(&places[0], &places[1], ask.mode(), now)?;
-                    for inode in [Some(moved), replaced].into_iter().flatten() {
-                        self.update_links(tree, inode, now);
-                    }
                     Ok(replaced.and_then(|inode| self.open_without_name(tree, inode)))
                 })
             }
@@ -100,7 +95,7 @@ impl Namespace {
                 if state.tree.is_returning(ask.inode) {
                     return LocalResult::NotLocal;
                 }
-                let known = node.attr;
+                let known = node.attr();
                 state.push(now, 0, op.clone());
                 drop(state);
                 LocalResult::Done(Ok(attr(self.attr_with_writes(known))))
@@ -134,8 +129,7 @@ impl Namespace {
             return LocalResult::NotLocal;
         }
         let linked = state.tree.link(inode, &place, now);
-        if let Ok(attr) = &linked {
-            self.update_links(&state.tree, attr.inode, now);
+        if linked.is_ok() {
             state.tree.record_use(place.0, self.delegations.seconds());
             state.push(now, 0, mutation::Op::Link(ask.clone()));
         }
@@ -147,11 +141,11 @@ impl Namespace {
         let Some(inode) = number(&ask.at) else { return LocalResult::NotLocal };
         let mut state = self.delegations.lock();
         let Some(node) = state.tree.node(inode) else { return LocalResult::NotLocal };
-        let directory = node.attr.kind() == FileKind::Directory;
+        let directory = node.attr().kind() == FileKind::Directory;
         // Only the namenode handles the inheritance of the group.
         let special = directory && ask.mode.is_some_and(|mode| mode & SETGID != 0);
         let truncates = ask.size == Some(0)
-            && node.attr.kind() == FileKind::File
+            && node.attr().kind() == FileKind::File
             && self.channel.supports(DELEGATED_TREES);
         if (ask.size.is_some() && !truncates) || special || state.tree.is_returning(inode) {
             return LocalResult::NotLocal;
@@ -165,8 +159,10 @@ impl Namespace {
             ask.mtime_ns.get_or_insert(now);
         }
         let changed = state.tree.set_attr(inode, &ask, now);
-        if let Some(file) = self.open_files.find(inode) {
-            file.change_attr(&ask, now);
+        if let Some((mtime_ns, file)) =
+            ask.mtime_ns.and_then(|time| Some((time, self.open_files.find(inode)?)))
+        {
+            file.set_mtime_of_writes(mtime_ns);
         }
         // Until the namenode has truncated the file, its layout is that of the old content.
         state.push(now, if truncates { inode } else { 0 }, mutation::Op::SetAttr(ask));
@@ -192,13 +188,8 @@ impl Namespace {
             Err(LocalXattrError::NotLocal) => return LocalResult::NotLocal,
             Err(LocalXattrError::Rejected(error)) => return LocalResult::Done(Err(error)),
         };
-        let Some(attr) = state.tree.node(inode).map(|node| node.attr) else { return LocalResult::NotLocal };
+        let Some(attr) = state.tree.node(inode).map(|node| node.attr()) else { return LocalResult::NotLocal };
         if let Some(op) = op {
-            if let Some(file) = self.open_files.find(inode) {
-                let mode = (attr.mode != file.attr().mode).then_some(attr.mode);
-                file.change_attr(&fs::SetAttr { mode, ..fs::SetAttr::default() }, now);
-                file.set_acl(attr.acl);
-            }
             state.push(now, 0, op);
         }
         drop(state);
@@ -229,7 +220,7 @@ impl Delegations {
         let Some(inode) = state.numbers.next() else { return LocalResult::NoNumbers };
         new_inode.inode = inode;
         let policy =
-            state.tree.node(place.0).map_or((0, 0), |node| (node.attr.replication, node.attr.coding));
+            state.tree.node(place.0).map_or((0, 0), |node| (node.attr().replication, node.attr().coding));
         match new_inode.kind {
             FileKind::Directory => (new_inode.replication, new_inode.coding) = policy,
             FileKind::File | FileKind::Fifo | FileKind::Socket if new_inode.replication == 0 => {
@@ -279,15 +270,6 @@ impl Delegations {
         let state = self.lock();
         let moved = state.tree.child(from.0, &from.1).ok()?;
         state.tree.child(to.0, &to.1).ok().filter(|replaced| *replaced != moved).map(|_| moved)
-    }
-
-    pub(super) fn note_reads(&self, ask: &fs::UpdateAtimes) {
-        let mut state = self.lock();
-        for read in &ask.files {
-            if let Some(node) = state.tree.node_mut(read.inode) {
-                node.attr.atime_ns = node.attr.atime_ns.max(read.atime_ns);
-            }
-        }
     }
 }
 

@@ -69,7 +69,7 @@ impl Namespace {
 impl Delegations {
     /// Returns the attributes of a local inode.
     pub(super) fn attr(&self, inode: u64) -> Option<fs::Attr> {
-        self.lock().tree.node(inode).map(|node| node.attr)
+        self.lock().tree.node(inode).map(|node| node.attr())
     }
 
     /// Finds the inode that `at` names, if it is local; `None`: it is not, or may not be.
@@ -84,7 +84,7 @@ impl Delegations {
             Some(place) => state.tree.root_at(&place)?,
             None => number(at)?,
         };
-        let attr = state.tree.node(inode)?.attr;
+        let attr = state.tree.node(inode)?.attr();
         for directory in
             [place(at).map(|place| place.0), state.tree.directory_of(inode)].into_iter().flatten()
         {

@@ -40,13 +40,13 @@ use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, timeout_at};
 
 use crate::errseq::{ErrSeq, ErrSeqCursor};
+use crate::inode_table::InodeTable;
 use crate::loans::LOAN_LAPSE;
 use crate::open_files::OpenFiles;
 use crate::session::Session;
 use change_history::ChangeHistory;
 use inode_allocator::InodeAllocator;
 use local_namespace::LocalNamespace;
-pub(crate) use local_namespace::change_attr;
 pub(crate) use namespace::Namespace;
 use op_queue::QueuedOp;
 use reserved_commit::ClosedFile;
@@ -55,8 +55,6 @@ use revocation::IncompleteFiles;
 
 /// Approximate number of inodes kept in memory; above it, delegations are returned after a shorter idle time.
 const MAX_INODES: usize = 256 << 10;
-/// Maximum number of extents of a file whose layout is remembered.
-const MAX_REMEMBERED_EXTENTS: usize = 4;
 /// Maximum number of recalled directories whose delegation may still arrive here.
 const MAX_RECALLED: usize = 4096;
 
@@ -146,7 +144,7 @@ impl State {
             tracing::warn!(inodes, "session expired: its delegations are revoked");
         }
         let lost = ErrorCode::SessionExpired.because("changes were lost with it");
-        self.revoke(&open_files.all(), &lost);
+        self.revoke(&open_files.files.all(), &lost);
         if delegated_ops > 0 {
             // Waiters and later syncs must not take these operations for done.
             self.losses.record(lost);
@@ -156,6 +154,7 @@ impl State {
             submitted,
             completed: submitted,
             urgent: submitted,
+            tree: LocalNamespace::new(Arc::clone(&self.tree.inodes)),
             incomplete: std::mem::take(&mut self.incomplete),
             losses: std::mem::take(&mut self.losses),
             trees: self.trees,
@@ -166,26 +165,19 @@ impl State {
     }
 }
 
-/// Returns whether `extents` cover a file of `size` bytes from its beginning to its end.
-fn is_all(extents: &[fs::Extent], size: u64) -> bool {
-    let mut end = 0;
-    for extent in extents {
-        if extent.file_offset != end {
-            return false;
-        }
-        end += extent.length;
-    }
-    end == size && size > 0
-}
-
 impl Delegations {
     /// Starts without delegations. `enabled`: the client asks for those of directories that it creates.
-    pub(crate) fn new(enabled: bool, timeout: Duration, open_files: Arc<OpenFiles>) -> Delegations {
+    pub(crate) fn new(
+        enabled: bool,
+        timeout: Duration,
+        open_files: Arc<OpenFiles>,
+        inodes: Arc<InodeTable>,
+    ) -> Delegations {
         Delegations {
             enabled,
             timeout,
             began: Instant::now(),
-            state: Mutex::default(),
+            state: Mutex::new(State { tree: LocalNamespace::new(inodes), ..State::default() }),
             open_files,
             work: Notify::new(),
             done: Notify::new(),
@@ -243,7 +235,7 @@ impl Delegations {
     /// Lends the attributes and the name of a delegated inode; `None` if it is not delegated.
     pub(crate) fn lend(&self, attr: &fs::Attr) -> Option<bool> {
         let mut state = self.enabled.then(|| self.lock())?;
-        let is_current = state.tree.node(attr.inode)?.attr.version <= attr.version;
+        let is_current = state.tree.node(attr.inode)?.attr().version <= attr.version;
         let is_lent = is_current && !state.tree.is_returning(attr.inode) && !state.is_fenced();
         if is_lent {
             state.loans_lapse = Some(Instant::now() + LOAN_LAPSE);
@@ -256,61 +248,12 @@ impl Delegations {
         self.enabled && self.lock().tree.node(inode).is_some()
     }
 
-    /// Runs `mark` with the inode's attributes if it is delegated, and keeps the delegation meanwhile.
-    pub(crate) fn if_delegated(&self, inode: u64, mark: impl FnOnce(&fs::Attr)) {
-        if self.enabled
-            && let Some(node) = self.lock().tree.node(inode)
-        {
-            mark(&node.attr);
-        }
-    }
-
     /// Runs `work` if the inode is delegated and not being returned; a return waits for `work`.
     pub(crate) fn if_not_returning(&self, inode: u64, work: impl FnOnce()) {
         let state = self.lock();
         if state.tree.node(inode).is_some() && !state.tree.is_returning(inode) {
             work();
         }
-    }
-
-    /// Returns the extents of a file's whole content, if they are known.
-    pub(crate) fn extents(&self, inode: u64) -> Vec<fs::Extent> {
-        if !self.enabled {
-            return Vec::new();
-        }
-        self.lock().tree.node(inode).map(|node| node.extents.clone()).unwrap_or_default()
-    }
-
-    /// Updates the content of a file after a commit of `extents` that has led to `version`, or after another change.
-    ///
-    /// Outcomes are handled in any order, and a size that went back would have the next append overwrite synced bytes.
-    /// So `latest` is read under the lock, and never replaces a later version.
-    pub(crate) fn note_content(
-        &self,
-        inode: u64,
-        (extents, version): (&[fs::Extent], u64),
-        latest: impl FnOnce() -> fs::Attr,
-    ) {
-        if !self.enabled {
-            return;
-        }
-        let mut state = self.lock();
-        let Some(node) = state.tree.node_mut(inode) else { return };
-        let (own, attr) = (node.attr, latest());
-        if attr.version < own.version {
-            return;
-        }
-        let all =
-            version == attr.version && extents.len() <= MAX_REMEMBERED_EXTENTS && is_all(extents, attr.size);
-        node.extents = if all { extents.to_vec() } else { Vec::new() };
-        node.attr = fs::Attr {
-            size: attr.size,
-            allocated: attr.allocated,
-            version: attr.version,
-            mtime_ns: attr.mtime_ns,
-            ctime_ns: own.ctime_ns.max(attr.ctime_ns),
-            ..own
-        };
     }
 
     /// Waits while `wait` returns true; `notify` signals that this may have changed. `cause`: the detail of a

@@ -7,7 +7,6 @@ use cairn_host::clock::Clock;
 use cairn_proto::fs;
 use cairn_proto::fs::{FileKind, answer, query};
 
-use super::local_namespace::LocalNamespace;
 use super::{Delegations, op_queue, return_delegation};
 use crate::channel::Channel;
 use crate::config::Config;
@@ -32,12 +31,13 @@ pub(crate) struct Namespace {
 impl Namespace {
     pub(crate) fn new(config: &Config, channel: Channel, open_files: Arc<OpenFiles>) -> Namespace {
         Namespace {
-            channel,
             delegations: Arc::new(Delegations::new(
                 config.delegate,
                 config.operation_timeout,
                 Arc::clone(&open_files),
+                Arc::clone(channel.inodes()),
             )),
+            channel,
             open_files,
             clock: Arc::clone(&config.machine.clock),
             leases: config.leases,
@@ -71,14 +71,6 @@ impl Namespace {
         self.changes.load(Ordering::Acquire)
     }
 
-    /// Updates the content of an inode that may be delegated, after a change by the namenode.
-    pub(crate) fn update_content(&self, attr: &fs::Attr) {
-        self.delegations.note_content(attr.inode, (&[], 0), || *attr);
-        if let Some(file) = self.open_files.find(attr.inode) {
-            file.learn_content(attr, true);
-        }
-    }
-
     /// Returns the namenode's attributes, or the local ones of a delegated inode with uncommitted writes.
     pub(super) fn latest_attr(&self, attr: fs::Attr) -> fs::Attr {
         self.open_files.find(attr.inode).and_then(|file| file.attr_if_ahead()).unwrap_or(attr)
@@ -92,24 +84,13 @@ impl Namespace {
         }
     }
 
-    /// Updates the link count of an open file.
-    pub(super) fn update_links(&self, tree: &LocalNamespace, inode: u64, now: i64) {
-        if let Some(file) = self.open_files.find(inode) {
-            file.set_links(tree.node(inode).map_or(0, |node| node.attr.nlink), now);
-        }
-    }
-
     /// Fetches the time of change that the namenode gave a delegated inode, so that programs see it at once.
     pub(super) async fn update_ctime(&self, inode: u64) {
         let at = Some(fs::NodeRef { inode, ..Default::default() });
         let ask = query::Op::Stat(fs::Stat { at, follow: false });
         if let Ok(answer::Result::Attr(attr)) = self.channel.query(&root(), ask).await {
-            let nothing = fs::SetAttr::default();
             // The inode may be deleted, or its delegation returned, by now.
-            _ = self.delegations.lock().tree.set_attr(inode, &nothing, attr.ctime_ns);
-            if let Some(file) = self.open_files.find(inode) {
-                file.change_attr(&nothing, attr.ctime_ns);
-            }
+            _ = self.delegations.lock().tree.set_attr(inode, &fs::SetAttr::default(), attr.ctime_ns);
         }
     }
 }

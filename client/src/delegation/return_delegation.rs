@@ -123,12 +123,9 @@ impl Namespace {
             tokio::time::sleep_until(lapse).await;
         }
         self.send_return(directories).await;
-        let gone = {
-            let mut state = self.delegations.lock();
-            state.returns += 1;
-            state.tree.forget(directories)
-        };
-        self.clear_delegated(&gone);
+        let mut state = self.delegations.lock();
+        state.returns += 1;
+        state.tree.forget(directories);
         self.delegations.returned.notify_waiters();
     }
 
@@ -190,12 +187,6 @@ impl Namespace {
                 }
             }
         }
-    }
-
-    /// Marks inodes as no longer delegated: the namenode decides their attributes again.
-    fn clear_delegated(&self, inodes: &[u64]) {
-        let open = inodes.iter().filter_map(|&inode| self.open_files.find(inode));
-        open.for_each(|file| file.set_delegated(false));
     }
 }
 

@@ -13,6 +13,7 @@ use super::commit::owned;
 use super::descriptor::Descriptor;
 use super::overlay::push_merged;
 use crate::client::Client;
+use crate::inode_table::Source;
 use crate::write::{Append, ChunkRange, lane_class};
 
 /// Maximum length of one append, in bytes.
@@ -41,9 +42,9 @@ impl Inode {
             inode.commit_all().await?;
             descriptor.check_append(&mut inode.state())?;
             if data.is_empty() {
-                return Ok(inode.state().size());
+                return Ok(inode.state().shown().size);
             }
-            let class = lane_class(&inode.state().attr);
+            let class = lane_class(&inode.state().entry.attr());
             let places = inode.client.place(class, data).await?;
             inode.state().note_unsynced(&places);
             let extents = consecutive_extents(&places);
@@ -59,7 +60,7 @@ impl Inode {
             // The session may have ended while the bytes were on their way.
             descriptor.check_append(&mut inode.state())?;
             let (attr, offset) = inode.client.commit_file(&cred, file, inode.client.now_ns()).await?;
-            inode.learn_content(&attr, true);
+            inode.learn(&attr, Source::Change);
             Ok(offset)
         })
         .await

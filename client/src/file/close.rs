@@ -22,10 +22,7 @@ const MAX_CLOSED_SPANS: usize = MAX_COMMIT_EXTENTS / 4;
 
 impl Inode {
     pub(crate) async fn close(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<()> {
-        let committed = match self.reserve_place(Some(descriptor)) {
-            true => Ok(()),
-            false => Arc::clone(self).commit().await,
-        };
+        let committed = if self.reserve_place(Some(descriptor)) { Ok(()) } else { self.commit_now().await };
         let mut state = self.state();
         state.own_lane = None;
         let lost = descriptor.check(&state).cloned();
@@ -40,7 +37,14 @@ impl Inode {
         // A reader must not have half of another descriptor's content committed.
         let is_writer = self.state().writer == descriptor.number;
         let can_wait = if is_writer { self.reserve_place(None) } else { self.can_wait() };
-        if can_wait { Ok(()) } else { Arc::clone(self).commit().await }
+        if can_wait { Ok(()) } else { self.commit_now().await }
+    }
+
+    async fn commit_now(self: &Arc<Inode>) -> Result<()> {
+        let has_bytes = self.dirty_bytes() > 0;
+        Arc::clone(self).commit().await?;
+        self.state().is_half_rewritten &= !has_bytes;
+        Ok(())
     }
 
     /// Returns whether the commit can wait: no other client sees the file, and its bytes should have space.
@@ -55,7 +59,10 @@ impl Inode {
         let Ok(_in_order) = self.committing.try_lock() else { return false };
         let is_plain = {
             let state = self.state();
-            state.delegated && !state.is_sequential && state.overlay.len() <= MAX_CLOSED_SPANS
+            state.entry.is_local()
+                && !state.is_sequential
+                && !state.is_half_rewritten
+                && state.overlay.len() <= MAX_CLOSED_SPANS
         };
         is_plain
             && self.client.lanes.full().is_none()
@@ -87,7 +94,9 @@ impl Inode {
         // Before a return of the delegation starts, which then commits it.
         self.client.namespace.delegations.if_not_returning(self.number(), || {
             let mut state = self.state();
-            is_done = state.delegated && !state.is_sequential && state.attr.kind() == fs::FileKind::File;
+            is_done = state.entry.is_local()
+                && !state.is_sequential
+                && state.entry.attr().kind() == fs::FileKind::File;
             if is_done {
                 state.end_hold(descriptor);
                 let buffered = state.overlay.truncate();
@@ -122,7 +131,7 @@ impl Inode {
                 // The commit was withdrawn.
                 Ok(()) => drop(state),
                 Err(error) if error.code.is_final() && error.code != ErrorCode::NoSpace => {
-                    self.lose_rewrite(state, error);
+                    self.revoke_writes(state, error);
                     break;
                 }
                 Err(error) => {
@@ -165,6 +174,7 @@ impl State {
 
     fn take_closed(&mut self, inode: u64, place: u64) -> Option<StartedCommit> {
         let closed = self.overlay.take_closed(place)?;
+        self.is_half_rewritten |= self.held.take_if(|held| held.0 == place).is_some();
         let (mtime_ns, time_ns) = closed.times;
         let file = fs::FileCommit { mtime_ns, ..self.commit_of(inode, closed.extents) };
         let queued = QueuedCommit { file, time_ns, truncates: closed.truncates };

@@ -11,6 +11,7 @@ use super::descriptor::Descriptor;
 use super::inode::State;
 use crate::client::Client;
 use crate::delegation::{CommitPath, QueuedCommit, ReservedCommit};
+use crate::inode_table::{Event, Source};
 
 impl Inode {
     /// Commits all writes so far; `durable`: waits until they are on the disks of all replicas.
@@ -93,9 +94,11 @@ impl Inode {
     /// Starts a commit of the bytes that have a place in a chunk; `None`: there are none.
     pub(super) fn start_commit(&self) -> Option<StartedCommit> {
         let mut state = self.state();
-        let until = if state.is_sequential { state.overlay.placed_end(state.attr.size) } else { u64::MAX };
+        let until =
+            if state.is_sequential { state.overlay.placed_end(state.entry.attr().size) } else { u64::MAX };
         let (number, extents) = state.overlay.start_commit(MAX_COMMIT_EXTENTS, until)?;
         let (file, truncates) = (state.commit_of(self.number(), extents), state.overlay.truncates(number));
+        state.is_half_rewritten |= truncates;
         let queued = QueuedCommit { file, time_ns: state.written_ns, truncates };
         Some(StartedCommit { number, queued, cred: state.cred.clone() })
     }
@@ -133,19 +136,8 @@ impl Inode {
             Ok(attr) => {
                 state.overlay.end_commit(commit.number, true);
                 self.recount(&mut state);
-                state.learn_committed(&attr);
+                state.entry.lock().merge(&attr, Source::Commit(&commit.queued.file.extents));
                 state.update_dirty_since();
-                let delegated = state.delegated;
-                drop(state);
-                if delegated {
-                    // The layout of a delegated file is remembered.
-                    let delegations = &self.client.namespace.delegations;
-                    delegations.note_content(
-                        self.number(),
-                        (&commit.queued.file.extents, attr.version),
-                        || self.state().attr,
-                    );
-                }
                 Ok(())
             }
             Err(error) => {
@@ -154,7 +146,7 @@ impl Inode {
                 let is_rewrite = state.overlay.truncates(commit.number);
                 state.overlay.end_commit(commit.number, is_final);
                 if is_final && is_rewrite {
-                    self.lose_rewrite(state, error.clone());
+                    self.revoke_writes(state, error.clone());
                     return Err(error);
                 }
                 self.recount(&mut state);
@@ -178,6 +170,7 @@ impl Inode {
         if size == 0 && self.truncate_here(cred, descriptor).await {
             return Ok(self.attr());
         }
+        self.state().is_half_rewritten |= size == 0;
         let ask = fs::SetAttr { at: Some(self.node()), size: Some(size), ..Default::default() };
         self.set_attr(cred, ask).await
     }
@@ -201,13 +194,8 @@ impl Inode {
             let fs::outcome::Result::Attr(attr) = outcome else {
                 return Err(ErrorCode::Malformed.because("the outcome of setattr"));
             };
-            let mut known = false;
-            inode.client.namespace.delegations.if_delegated(inode.number(), |_| known = true);
-            if !known {
-                // The inode has no name in delegated directories any more.
-                inode.set_delegated(false);
-            }
-            inode.learn(&attr);
+            inode.state().entry.lock().apply(Event::Settle);
+            inode.learn(&attr, Source::Answer);
             Ok(inode.attr())
         })
         .await
@@ -225,7 +213,7 @@ pub(super) struct StartedCommit {
 impl State {
     /// Returns true if the writes to a sequential file can never be committed: bytes before them are lost.
     fn is_behind_gap(&self) -> bool {
-        self.is_sequential && self.overlay.start() > self.attr.size
+        self.is_sequential && self.overlay.start() > self.entry.attr().size
     }
 
     /// Returns the commit of some extents of the file.

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::overlay::Overlay;
 use crate::client::Client;
 use crate::errseq::ErrSeq;
+use crate::inode_table::{Entry, Source};
 use crate::read::{LayoutCache, WINDOW};
 use crate::write::{Lane, OwnLane};
 
@@ -28,9 +29,9 @@ pub(crate) struct Inode {
 }
 
 pub(super) struct State {
-    pub(super) attr: fs::Attr,
-    /// The latest version that no commit of own writes explains.
-    pub(super) foreign_version: u64,
+    pub(super) entry: Arc<Entry>,
+    /// The version by other clients at the last open; `None` before the first.
+    opened_version: Option<u64>,
     pub(super) cred: fs::Cred,
     pub(super) overlay: Overlay,
     /// Spans of the overlay that the client has counted.
@@ -46,8 +47,6 @@ pub(super) struct State {
     pub(super) is_sequential: bool,
     /// Time of the last own write.
     pub(super) written_ns: i64,
-    /// The inode is delegated (`crate::delegation`): its attributes are decided here.
-    pub(super) delegated: bool,
     /// Number of times that changes were lost with the delegation ([`Inode::revoke`]).
     pub(super) revocations: u64,
     /// Number of descriptors so far, and that of the last one to change the content.
@@ -55,6 +54,8 @@ pub(super) struct State {
     pub(super) writer: u64,
     /// The place of a truncation whose bytes may still come ([`super::close`]), and the time since which it waits for them.
     pub(super) held: Option<(u64, Instant)>,
+    /// A truncation to zero was committed ahead of its bytes. The old content is gone, so their close waits for them.
+    pub(super) is_half_rewritten: bool,
     /// Number of the last place that the file has reserved among the delegated operations.
     pub(super) last_place: u64,
     /// Time since which writes are uncommitted.
@@ -76,88 +77,44 @@ pub(super) struct State {
 impl Inode {
     /// Returns the state that all files of an inode share, created now if the inode is not open.
     pub(crate) fn open(client: &Arc<Client>, cred: &fs::Cred, attr: fs::Attr) -> Arc<Inode> {
-        let number = attr.inode;
-        let create = || Inode::new(Arc::clone(client), cred.clone(), attr);
-        let (inode, is_new) = client.open_files.find_or_create(number, create);
-        if !is_new {
-            inode.learn_anew(&attr);
-            return inode;
+        let entry = client.channel.inodes().entry(&attr);
+        let create = || {
+            let layout = LayoutCache::new(Arc::clone(&client.layout_bytes));
+            Inode {
+                number: attr.inode,
+                client: Arc::clone(client),
+                state: Mutex::new(State::new(Arc::clone(&entry), cred.clone(), layout)),
+                append_done: Notify::new(),
+                committing: tokio::sync::Mutex::default(),
+                busy: AtomicBool::new(false),
+            }
+        };
+        let inode = client.open_files.files.find_or_create(attr.inode, create);
+        let (attr, foreign_version, extents) = {
+            let record = entry.lock();
+            (record.attr(), record.foreign_version(), record.extents().to_vec())
+        };
+        let mut state = inode.state();
+        if state.opened_version.replace(foreign_version) != Some(foreign_version) {
+            // What other clients have written may not be on disk.
+            state.note_unconfirmed(0, attr.size);
         }
-        let delegations = &client.namespace.delegations;
-        delegations.if_delegated(number, |own| inode.learn_delegated(own));
-        let extents = delegations.extents(number);
+        drop(state);
         if !extents.is_empty() {
-            inode.learn_own_layout(extents);
+            inode.learn_own_layout(attr, extents);
         }
         inode
     }
 
-    fn new(client: Arc<Client>, cred: fs::Cred, attr: fs::Attr) -> Inode {
-        let mut layout = LayoutCache::new(Arc::clone(&client.layout_bytes));
-        layout.keep(attr.version);
-        let state = State {
-            foreign_version: attr.version,
-            cred,
-            overlay: Overlay::default(),
-            counted: 0,
-            layout,
-            in_flight: BTreeMap::new(),
-            mtime_ns: None,
-            lock_owner: 0,
-            is_sequential: false,
-            written_ns: 0,
-            delegated: false,
-            revocations: 0,
-            descriptors: 0,
-            writer: 0,
-            held: None,
-            last_place: 0,
-            dirty_since: None,
-            unsynced: BTreeMap::new(),
-            unconfirmed: (attr.size > 0).then_some((0, attr.size)),
-            unconfirmed_updates: 0,
-            losses: ErrSeq::default(),
-            own_lane: None,
-            sequential_bytes: 0,
-            sequential_end: 0,
-            attr,
-        };
-        Inode {
-            number: state.attr.inode,
-            client,
-            state: Mutex::new(state),
-            append_done: Notify::new(),
-            committing: tokio::sync::Mutex::default(),
-            busy: AtomicBool::new(false),
-        }
-    }
-
-    /// Marks a file that was just opened as delegated. `own` may be ahead of the attributes that it was opened with:
-    /// the last commit of an earlier open may have ended since they were read.
-    fn learn_delegated(&self, own: &fs::Attr) {
-        let mut state = self.state();
-        if own.version > state.attr.version {
-            state.note_unconfirmed(0, own.size);
-            state.learn(own);
-        }
-        state.delegated = true;
-    }
-
-    /// As [`Inode::learn`], when the file is opened again: if other clients have changed the content
-    /// meanwhile, it may not be on disk.
-    fn learn_anew(&self, attr: &fs::Attr) {
-        let mut state = self.state();
-        if attr.version > state.attr.version {
-            state.note_unconfirmed(0, attr.size);
-        }
-        state.learn(attr);
+    /// Merges attributes from the namenodes.
+    pub(crate) fn learn(&self, attr: &fs::Attr, source: Source) {
+        self.state().entry.lock().merge(attr, source);
     }
 
     /// As [`Inode::learn`], when this client has stored content in the file without this state.
     pub(crate) fn learn_put(&self, attr: &fs::Attr) {
-        let mut state = self.state();
-        state.note_unconfirmed(0, attr.size);
-        state.learn(attr);
+        self.state().note_unconfirmed(0, attr.size);
+        self.learn(attr, Source::Answer);
     }
 
     /// Adds the layout of the whole content.
@@ -166,13 +123,13 @@ impl Inode {
     }
 
     /// Adds the layout that this client has committed itself, if the replicas are known.
-    fn learn_own_layout(&self, extents: Vec<fs::Extent>) {
+    fn learn_own_layout(&self, attr: fs::Attr, extents: Vec<fs::Extent>) {
         let chunks = extents.iter().map(|extent| {
             let replicas = self.client.lanes.replicas(extent.chunk)?;
             Some(fs::ChunkInfo { chunk: extent.chunk, replicas, ..Default::default() })
         });
         if let Some(chunks) = chunks.collect() {
-            self.learn_layout(fs::Layout { attr: Some(self.attr()), extents, chunks, end: true });
+            self.learn_layout(fs::Layout { attr: Some(attr), extents, chunks, end: true });
         }
     }
 
@@ -215,7 +172,7 @@ impl Inode {
         let buffered = state.overlay.clear();
         // Of the chunks written to, only committed bytes still have to be synced.
         state.unsynced.clear();
-        let committed = state.attr.size;
+        let committed = state.entry.attr().size;
         state.note_unconfirmed(0, committed);
         state.update_dirty_since();
         self.recount(&mut state);
@@ -224,8 +181,8 @@ impl Inode {
         self.client.release(buffered);
     }
 
-    /// Drops a truncation and all writes after it, because some of their bytes are lost: the file keeps its old content.
-    pub(super) fn lose_rewrite(&self, mut state: MutexGuard<'_, State>, error: Error) {
+    /// As [`Inode::lose_writes`], if the programs' offsets rest on what is lost: the descriptors that are open refuse writes.
+    pub(super) fn revoke_writes(&self, mut state: MutexGuard<'_, State>, error: Error) {
         state.revocations += 1;
         self.lose_writes(state, error);
     }
@@ -255,70 +212,64 @@ impl Drop for Inode {
 }
 
 impl State {
-    /// Returns the size as this client sees it.
-    pub(super) fn size(&self) -> u64 {
-        self.kept_size().max(self.overlay.end())
+    fn new(entry: Arc<Entry>, cred: fs::Cred, layout: LayoutCache) -> State {
+        State {
+            entry,
+            opened_version: None,
+            cred,
+            overlay: Overlay::default(),
+            counted: 0,
+            layout,
+            in_flight: BTreeMap::new(),
+            mtime_ns: None,
+            lock_owner: 0,
+            is_sequential: false,
+            written_ns: 0,
+            revocations: 0,
+            descriptors: 0,
+            writer: 0,
+            held: None,
+            is_half_rewritten: false,
+            last_place: 0,
+            dirty_since: None,
+            unsynced: BTreeMap::new(),
+            unconfirmed: None,
+            unconfirmed_updates: 0,
+            losses: ErrSeq::default(),
+            own_lane: None,
+            sequential_bytes: 0,
+            sequential_end: 0,
+        }
     }
 
-    /// Returns the size of the committed content that this client still sees.
-    pub(super) fn kept_size(&self) -> u64 {
-        if self.overlay.is_truncated() { 0 } else { self.attr.size }
+    /// Returns the attributes of the committed content that this client still sees.
+    pub(super) fn kept(&self) -> fs::Attr {
+        let attr = self.entry.attr();
+        if self.overlay.is_truncated() { fs::Attr { size: 0, allocated: 0, ..attr } } else { attr }
     }
 
+    /// Returns the attributes with the uncommitted changes.
     pub(super) fn shown(&self) -> fs::Attr {
-        let mut attr = self.attr;
-        attr.size = self.size();
+        let mut attr = self.kept();
+        attr.size = attr.size.max(self.overlay.end());
         // Programs take a file without blocks for one that is all hole.
-        let kept = if self.overlay.is_truncated() { 0 } else { attr.allocated };
-        attr.allocated = kept.max(self.overlay.bytes());
-        if !self.delegated
-            && let Some(mtime_ns) = self.mtime_ns
-        {
+        attr.allocated = attr.allocated.max(self.overlay.bytes());
+        if let Some(mtime_ns) = self.mtime_ns.filter(|_| !self.entry.is_local()) {
             attr.mtime_ns = attr.mtime_ns.max(mtime_ns);
             attr.ctime_ns = attr.ctime_ns.max(mtime_ns);
         }
         attr
     }
 
-    pub(super) fn learn(&mut self, attr: &fs::Attr) {
-        if self.delegated || attr.inode != self.attr.inode || attr.version < self.attr.version {
-            return;
-        }
-        if attr.version > self.attr.version {
-            self.foreign_version = attr.version;
-        }
-        self.layout.keep(attr.version);
-        self.attr = *attr;
-    }
-
-    /// As [`State::learn_content`], with the outcome of a commit of own writes.
-    pub(super) fn learn_committed(&mut self, attr: &fs::Attr) {
-        if attr.version == self.attr.version + 1 {
-            self.attr.version = attr.version;
-        }
-        self.learn_content(attr);
-    }
-
-    /// As [`State::learn`]; of a delegated file, only the attributes of its content.
-    pub(super) fn learn_content(&mut self, attr: &fs::Attr) {
-        if !self.delegated {
-            return self.learn(attr);
-        }
-        if attr.inode != self.attr.inode || attr.version < self.attr.version {
-            return;
-        }
-        self.layout.keep(attr.version);
-        self.attr.version = attr.version;
-        self.attr.size = attr.size;
-        self.attr.allocated = attr.allocated;
-    }
-
     pub(super) fn fail(&mut self, error: Error) {
         if error.code == ErrorCode::Stale {
             // The file has no name any more and is not open.
-            tracing::debug!(inode = self.attr.inode, "file deleted: its uncommitted writes are discarded");
+            tracing::debug!(
+                inode = self.entry.attr().inode,
+                "file deleted: its uncommitted writes are discarded"
+            );
         } else {
-            tracing::warn!(inode = self.attr.inode, %error, "write-back failed: written bytes are lost");
+            tracing::warn!(inode = self.entry.attr().inode, %error, "write-back failed: written bytes are lost");
         }
         self.losses.record(error);
     }

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_proto::{Error, Result, fs};
 
+use crate::inode_table::Source;
 pub(crate) use commit::committed_file;
 use descriptor::Descriptor;
 pub(crate) use inode::Inode;
@@ -68,7 +69,7 @@ impl File {
 
     /// Returns the size of the file without this client's uncommitted writes, in bytes.
     pub fn committed_size(&self) -> u64 {
-        self.inode.state().attr.size
+        self.inode.state().entry.attr().size
     }
 
     /// Returns the inode's number.
@@ -84,12 +85,12 @@ impl File {
     /// Returns the latest known version of the file that another client may have made. Content that was read at this
     /// version or later lacks only what this client has written since.
     pub fn foreign_version(&self) -> u64 {
-        self.inode.state().foreign_version
+        self.inode.state().entry.lock().foreign_version()
     }
 
     /// Updates the attributes from the namenode, unless newer ones are known.
     pub fn learn(&self, attr: &fs::Attr) {
-        self.inode.learn(attr);
+        self.inode.learn(attr, Source::Answer);
     }
 
     /// Adds the layout of the file's beginning, as [`crate::Cluster::open_file`] returned it.

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 
 use super::Inode;
 use super::commit::owned;
-use crate::delegation::change_attr;
+use crate::inode_table::Event;
 
 impl Inode {
     /// Returns the inode's number.
@@ -27,71 +27,32 @@ impl Inode {
     /// client knows its attributes.
     pub(crate) fn attr_if_ahead(&self) -> Option<fs::Attr> {
         let state = self.state();
-        (state.delegated && !state.overlay.is_empty()).then(|| state.shown())
+        (state.entry.is_local() && !state.overlay.is_empty()).then(|| state.shown())
     }
 
-    /// Updates the attributes from the namenode, unless the inode is delegated or newer ones are known.
-    pub(crate) fn learn(&self, attr: &fs::Attr) {
-        self.state().learn(attr);
-    }
-
-    /// Updates the attributes of a file's content from the namenode, also if the file is delegated; `times`:
-    /// the namenode has changed its times, too.
-    pub(crate) fn learn_content(&self, attr: &fs::Attr, times: bool) {
-        let mut state = self.state();
-        state.learn_content(attr);
-        if times && state.delegated {
-            state.attr.mtime_ns = attr.mtime_ns;
-            state.attr.ctime_ns = state.attr.ctime_ns.max(attr.ctime_ns);
-        }
-    }
-
-    /// Sets whether the inode is delegated, so that its attributes are decided here.
-    pub(crate) fn set_delegated(&self, delegated: bool) {
-        self.state().delegated = delegated;
-    }
-
-    /// Ends the delegation of a file whose writes could not be committed under it: drops them with `error`, and refuses
-    /// further ones through the descriptors that are open. `is_ahead`: a delegated operation on the file is lost, too.
-    /// Returns whether writes were dropped.
+    /// Drops the writes that could not be committed under the file's delegation with `error`, and refuses further ones
+    /// through the descriptors that are open. `is_ahead`: a delegated operation on the file is lost, too. Returns whether
+    /// writes were dropped.
     pub(crate) fn revoke(&self, error: &Error, is_ahead: bool) -> bool {
-        let mut state = self.state();
-        let is_dirty = std::mem::take(&mut state.delegated) && !state.overlay.is_empty();
+        let state = self.state();
+        let mut record = state.entry.lock();
+        let is_dirty = record.authority().is_local() && !state.overlay.is_empty();
         if is_ahead {
             // A local truncation has counted a version that the namenode may never reach.
-            state.attr.version = 0;
-            state.layout.keep(0);
+            record.change(|attr| attr.version = 0);
         }
+        record.apply(Event::Settle);
+        drop(record);
         if is_dirty || is_ahead {
-            state.revocations += 1;
-            self.lose_writes(state, error.clone());
+            self.revoke_writes(state, error.clone());
         }
         is_dirty
     }
 
-    /// Sets the link count of a delegated file.
-    pub(crate) fn set_links(&self, nlink: u32, now: i64) {
+    /// Has the commit of earlier writes set this time.
+    pub(crate) fn set_mtime_of_writes(&self, mtime_ns: i64) {
         let mut state = self.state();
-        state.attr.nlink = nlink;
-        state.attr.ctime_ns = state.attr.ctime_ns.max(now);
-    }
-
-    /// Sets whether a delegated file has an access control list.
-    pub(crate) fn set_acl(&self, acl: bool) {
-        self.state().attr.acl = acl;
-    }
-
-    /// Changes attributes of a delegated file.
-    pub(crate) fn change_attr(&self, ask: &fs::SetAttr, now: i64) {
-        let mut state = self.state();
-        change_attr(&mut state.attr, ask, now);
-        if ask.size == Some(0) {
-            state.layout.clear();
-        }
-        if ask.mtime_ns.is_some() && state.mtime_ns.is_some() {
-            // The commit of earlier writes sets this time.
-            state.mtime_ns = ask.mtime_ns;
-        }
+        state.mtime_ns = state.mtime_ns.and(Some(mtime_ns));
     }
 
     /// Returns whether there are uncommitted writes.

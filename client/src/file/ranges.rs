@@ -7,6 +7,7 @@ use cairn_proto::{ErrorCode, Result, fs};
 use super::Inode;
 use super::commit::owned;
 use crate::client::Client;
+use crate::inode_table::Source;
 
 impl Inode {
     /// Makes `[offset, offset + length)` read as zeros, after all earlier writes. `grow`: the file is
@@ -34,7 +35,7 @@ impl Inode {
                 };
                 let (attr, done) =
                     inode.client.change_range(&cred, fs::mutation::Op::ClearRange(ask)).await?;
-                inode.learn(&attr);
+                inode.learn(&attr, Source::Change);
                 if done == 0 {
                     return Err(ErrorCode::Malformed.because("a range that is never cleared"));
                 }
@@ -76,7 +77,7 @@ impl Inode {
                     Ok((_, 0)) => break,
                     Ok((attr, done)) => {
                         to.state().note_unconfirmed(to_offset.saturating_add(cloned), done);
-                        to.learn(&attr);
+                        to.learn(&attr, Source::Change);
                         cloned += done;
                     }
                     Err(error) if cloned == 0 => return Err(error),
@@ -103,7 +104,7 @@ impl Inode {
                 ..Default::default()
             };
             let (attr, _) = inode.client.commit_file(&cred, grow, inode.client.now_ns()).await?;
-            inode.client.namespace.update_content(&attr);
+            inode.learn(&attr, Source::Change);
             Ok(inode.attr())
         })
         .await

@@ -13,6 +13,7 @@ use super::Inode;
 use super::overlay::Content;
 use crate::backoff::Backoff;
 use crate::client::Client;
+use crate::inode_table;
 use crate::read::{ChunkSpan, WINDOW};
 
 /// Maximum number of pieces of one read that are fetched at the same time.
@@ -94,8 +95,10 @@ impl Inode {
     }
 
     fn plan(&self, offset: u64, length: u64) -> ReadPlan {
-        let state = self.state();
-        let end = offset.saturating_add(length).min(state.size());
+        let mut state = self.state();
+        let kept = state.kept();
+        state.layout.keep(kept.version);
+        let end = offset.saturating_add(length).min(kept.size.max(state.overlay.end()));
         if offset >= end {
             return ReadPlan::Complete(Vec::new());
         }
@@ -113,7 +116,7 @@ impl Inode {
                 None => {
                     let (from, until) = (segment.offset, segment.offset + segment.length);
                     // Past the committed end there is no layout to fetch.
-                    let known = until.min(state.kept_size());
+                    let known = until.min(kept.size);
                     if from < known {
                         let pieces = match state.layout.view(from, known) {
                             Ok(pieces) => pieces,
@@ -161,7 +164,7 @@ impl Inode {
             return Err(ErrorCode::Malformed.because("a layout without attributes"));
         };
         let mut state = self.state();
-        state.learn_content(&attr);
+        state.entry.lock().merge(&attr, inode_table::Source::Layout);
         state.layout.learn(start, end, layout);
         drop(state);
         self.client.trim_layouts(self.number());

@@ -24,7 +24,7 @@ impl State {
     /// Returns whether all earlier bytes of the file are on disk, with their commits, and the later ones fit into one
     /// append.
     fn can_record(&self) -> bool {
-        self.delegated
+        self.entry.is_local()
             // A commit that depends on a lock may be rejected.
             && self.lock_owner == 0
             && self.unconfirmed.is_none()

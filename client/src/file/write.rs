@@ -79,7 +79,7 @@ impl Inode {
     async fn lane_ready(&self) -> Result<()> {
         let (own, class) = {
             let state = self.state();
-            (state.own_lane.as_ref().map(|own| Arc::clone(own.lane())), lane_class(&state.attr))
+            (state.own_lane.as_ref().map(|own| Arc::clone(own.lane())), lane_class(&state.entry.attr()))
         };
         match own {
             // The lane allocates chunks while bytes arrive, and reports soon enough if there is no space.
@@ -135,7 +135,7 @@ impl Inode {
         piece: &Bytes,
     ) -> (u64, bool) {
         let state = self.state();
-        let at = state.size();
+        let at = state.shown().size;
         (at, self.buffer_locked(state, cred, descriptor, at, piece.clone(), None))
     }
 
@@ -189,7 +189,7 @@ impl Inode {
         if jobs.is_empty() {
             return Vec::new();
         }
-        let class = lane_class(&state.attr);
+        let class = lane_class(&state.entry.attr());
         if state.sequential_bytes >= SEQUENTIAL_THRESHOLD && state.own_lane.is_none() {
             state.own_lane = self.client.lanes.own(class);
         }
@@ -212,7 +212,7 @@ impl Inode {
         commit: Option<Arc<UnplacedCommit>>,
     ) {
         // Writes to a delegated file may have been acknowledged: they are retried until they succeed.
-        let lasting = self.state().delegated && results.is_none();
+        let lasting = self.state().entry.is_local() && results.is_none();
         let timeout = if lasting { NO_TIMEOUT } else { self.client.config.operation_timeout };
         let deadline = Instant::now() + timeout;
         for (job, lane) in jobs {
@@ -251,7 +251,7 @@ impl Inode {
             Err(error) => {
                 state.overlay.failed(job, ranges);
                 if !is_reported && state.overlay.truncates(0) {
-                    return self.lose_rewrite(state, error);
+                    return self.revoke_writes(state, error);
                 }
                 state.update_dirty_since();
                 if !is_reported {
@@ -320,10 +320,7 @@ impl State {
     /// Records an uncommitted change of the content. Returns whether it is the only one.
     pub(super) fn note_written(&mut self, cred: &fs::Cred, descriptor: &Descriptor, now: i64) -> bool {
         (self.mtime_ns, self.written_ns, self.writer) = (Some(now), now, descriptor.number);
-        if self.delegated {
-            self.attr.mtime_ns = now;
-            self.attr.ctime_ns = self.attr.ctime_ns.max(now);
-        }
+        self.entry.lock().change(|attr| (attr.mtime_ns, attr.ctime_ns) = (now, attr.ctime_ns.max(now)));
         if self.cred != *cred {
             self.cred = cred.clone();
         }

@@ -31,37 +31,30 @@ impl LocalNamespace {
         {
             return false;
         }
-        let mut parent = place.0;
+        let outer = place.0;
         self.roots.extend(top.map(|top| (place, top)));
         for ExistingDirectory { attr, entries } in directories {
-            // The parent of each directory but the first is set with its entry.
-            let known = self.nodes.remove(&attr.inode).map_or(parent, |node| node.parent);
-            parent = attr.inode;
+            let parent = attr.inode;
             let mut directory = Directory { last_used: now, ..Directory::default() };
             for (DirectoryEntry { name, attr }, target) in entries {
                 let Some(attr) = attr else { continue };
                 directory.entries.insert(name.clone(), attr.inode);
                 self.roots.remove(&(parent, name));
-                match self.nodes.get_mut(&attr.inode) {
-                    Some(node) => node.parent = parent,
-                    None => _ = self.nodes.insert(attr.inode, existing(attr, parent, target, None)),
-                }
+                self.existing(attr, parent, target).parent = parent;
             }
-            self.nodes.insert(attr.inode, existing(attr, known, Bytes::new(), Some(directory)));
+            // Each directory but the first was added with its entry.
+            self.existing(attr, outer, Bytes::new()).directory = Some(directory);
         }
         true
     }
-}
 
-fn existing(attr: Attr, parent: u64, target: Bytes, directory: Option<Directory>) -> Node {
-    let delegated = attr.kind() == FileKind::Directory;
-    Node {
-        attr: Attr { delegated, ..attr },
-        parent,
-        target,
-        extents: Vec::new(),
-        // Only the namenode knows the attributes.
-        xattrs: Some(Box::new(Xattrs::unknown())),
-        directory,
+    /// Returns the node of an existing inode, which is added unless it is local already.
+    fn existing(&mut self, attr: Attr, parent: u64, target: Bytes) -> &mut Node {
+        self.nodes.entry(attr.inode).or_insert_with(|| {
+            let entry = self.inodes.delegate(&attr);
+            entry.lock().change(|attr| attr.delegated = attr.kind() == FileKind::Directory);
+            // Only the namenode knows the extended attributes.
+            Node { xattrs: Some(Box::new(Xattrs::unknown())), ..Node::new(entry, parent, target) }
+        })
     }
 }

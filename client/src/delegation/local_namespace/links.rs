@@ -10,6 +10,7 @@ use cairn_proto::limits::MAX_LINKS;
 use cairn_proto::{ErrorCode, Result, path};
 
 use super::{LocalNamespace, Place};
+use crate::inode_table::Event;
 
 /// Number of names of a file in each directory.
 pub(super) type Names = BTreeMap<u64, u32>;
@@ -19,7 +20,7 @@ impl LocalNamespace {
     pub(crate) fn may_link(&self, inode: u64, directory: u64) -> bool {
         let node = self.nodes.get(&inode);
         self.is_directory(directory)
-            && node.is_some_and(|node| !node.is_directory() && node.attr.nlink < MAX_LINKS)
+            && node.is_some_and(|node| !node.is_directory() && node.attr().nlink < MAX_LINKS)
     }
 
     /// Adds a name to a file.
@@ -29,9 +30,8 @@ impl LocalNamespace {
         }
         self.count_name(inode, *directory);
         let node = self.nodes.get_mut(&inode).ok_or(ErrorCode::Stale)?;
-        node.attr.nlink += 1;
-        node.touch(now);
-        let attr = node.attr;
+        node.change(now, |attr| attr.nlink += 1);
+        let attr = node.attr();
         self.add_entry(*directory, name.clone(), inode, now);
         Ok(attr)
     }
@@ -50,12 +50,12 @@ impl LocalNamespace {
     /// Removes the name of an inode in a directory, or one of its names there.
     pub(super) fn remove_name(&mut self, inode: u64, directory: u64, now: i64) {
         let Some(node) = self.nodes.get_mut(&inode) else { return };
-        if node.is_directory() || node.attr.nlink <= 1 {
+        node.change(now, |attr| attr.nlink = attr.nlink.saturating_sub(1));
+        if node.is_directory() || node.attr().nlink == 0 {
+            node.entry.lock().apply(Event::Unlink);
             self.drop_node(inode);
             return;
         }
-        node.attr.nlink -= 1;
-        node.touch(now);
         self.uncount_name(inode, directory);
     }
 
@@ -71,7 +71,7 @@ impl LocalNamespace {
         if let Some(names) = self.linked.get_mut(&inode) {
             *names.entry(directory).or_default() += 1;
         } else if node.parent != directory {
-            self.linked.insert(inode, Names::from([(node.parent, node.attr.nlink), (directory, 1)]));
+            self.linked.insert(inode, Names::from([(node.parent, node.attr().nlink), (directory, 1)]));
         }
     }
 

@@ -11,11 +11,13 @@ mod xattrs;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_proto::fs::{Attr, DirectoryEntry, Extent, FileKind, Listing, RenameMode, SetAttr};
+use cairn_proto::fs::{Attr, DirectoryEntry, FileKind, Listing, RenameMode, SetAttr};
 use cairn_proto::{ErrorCode, Result, path};
 
+use crate::inode_table::{Authority, Grant, InodeTable};
 pub(crate) use existing::ExistingDirectory;
 pub(crate) use xattrs::LocalXattrError;
 use xattrs::Xattrs;
@@ -38,18 +40,17 @@ pub(crate) struct LocalNamespace {
     linked: HashMap<u64, links::Names>,
     /// Length of all extended attributes, in bytes.
     xattr_bytes: usize,
+    pub(crate) inodes: Arc<InodeTable>,
 }
 
 /// An inode that no other client can see. Of a root, only the entries are invisible to others.
 #[derive(Debug)]
 pub(crate) struct Node {
-    pub(crate) attr: Attr,
+    entry: Grant,
     /// The directory with its name, or one of them if there are several.
     parent: u64,
     /// Target of a symbolic link.
     target: Bytes,
-    /// Extents of the whole content, if it was committed at once.
-    pub(crate) extents: Vec<Extent>,
     /// `None`: the inode has no extended attributes.
     xattrs: Option<Box<Xattrs>>,
     directory: Option<Directory>,
@@ -58,7 +59,6 @@ pub(crate) struct Node {
 #[derive(Debug, Default)]
 struct Directory {
     entries: BTreeMap<Bytes, u64>,
-    returning: bool,
     /// Time of the last use, on the caller's clock.
     last_used: u64,
 }
@@ -79,29 +79,47 @@ pub(crate) struct NewInode {
 }
 
 impl Node {
+    fn new(entry: Grant, parent: u64, target: Bytes) -> Node {
+        let directory = (entry.attr().kind() == FileKind::Directory).then(Directory::default);
+        Node { entry, parent, target, xattrs: None, directory }
+    }
+
+    pub(crate) fn attr(&self) -> Attr {
+        self.entry.attr()
+    }
+
     fn is_directory(&self) -> bool {
         self.directory.is_some()
     }
 
-    fn touch(&mut self, now: i64) {
-        self.attr.ctime_ns = self.attr.ctime_ns.max(now);
+    fn is_returning(&self) -> bool {
+        self.entry.lock().authority() == Authority::Returning
+    }
+
+    /// Changes attributes, and the time of change.
+    fn change(&self, now: i64, change: impl FnOnce(&mut Attr)) {
+        self.entry.lock().change(|attr| {
+            change(attr);
+            attr.ctime_ns = attr.ctime_ns.max(now);
+        });
+    }
+
+    fn touch(&self, now: i64) {
+        self.change(now, |_| {});
     }
 }
 
 impl LocalNamespace {
+    /// Starts without delegations; their attributes will be in `inodes`.
+    pub(crate) fn new(inodes: Arc<InodeTable>) -> LocalNamespace {
+        LocalNamespace { inodes, ..LocalNamespace::default() }
+    }
+
     /// Adds a directory that this session has just created and that is delegated to it.
     pub(crate) fn add_root(&mut self, place: Place, attr: Attr) {
-        self.roots.insert(place.clone(), attr.inode);
-        let directory = Some(Directory::default());
-        let node = Node {
-            attr,
-            parent: place.0,
-            target: Bytes::new(),
-            extents: Vec::new(),
-            xattrs: None,
-            directory,
-        };
-        self.nodes.insert(attr.inode, node);
+        let root = || Node::new(self.inodes.delegate(&attr), place.0, Bytes::new());
+        self.nodes.entry(attr.inode).or_insert_with(root);
+        self.roots.insert(place, attr.inode);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -114,10 +132,6 @@ impl LocalNamespace {
 
     pub(crate) fn node(&self, inode: u64) -> Option<&Node> {
         self.nodes.get(&inode)
-    }
-
-    pub(crate) fn node_mut(&mut self, inode: u64) -> Option<&mut Node> {
-        self.nodes.get_mut(&inode)
     }
 
     /// Returns whether this is a delegated directory.
@@ -133,8 +147,7 @@ impl LocalNamespace {
 
     /// Returns whether the delegation of an inode's directory is being returned.
     pub(crate) fn is_returning(&self, inode: u64) -> bool {
-        let directory = self.directory_of(inode).and_then(|directory| self.nodes.get(&directory));
-        directory.and_then(|node| node.directory.as_ref()).is_some_and(|directory| directory.returning)
+        self.nodes.get(&inode).is_some_and(Node::is_returning)
     }
 
     /// Records the use of a directory.
@@ -158,7 +171,7 @@ impl LocalNamespace {
     /// Returns the target of a symbolic link.
     pub(crate) fn target(&self, inode: u64) -> Result<Bytes> {
         let node = self.nodes.get(&inode).ok_or(ErrorCode::Stale)?;
-        if node.attr.kind() != FileKind::Symlink {
+        if node.attr().kind() != FileKind::Symlink {
             return Err(ErrorCode::Invalid.because("not a symbolic link"));
         }
         Ok(node.target.clone())
@@ -170,10 +183,10 @@ impl LocalNamespace {
         let mut rest = self.entries(directory)?.range::<[u8], _>((start, Bound::Unbounded));
         let entries = rest.by_ref().take(limit).map(|(name, inode)| DirectoryEntry {
             name: name.clone(),
-            attr: self.nodes.get(inode).map(|node| node.attr),
+            attr: self.nodes.get(inode).map(|node| node.attr()),
         });
         let entries = entries.collect();
-        let attr = self.nodes.get(&directory).map(|node| node.attr);
+        let attr = self.nodes.get(&directory).map(|node| node.attr());
         Ok(Listing { entries, end: rest.next().is_none(), directory: attr })
     }
 
@@ -200,17 +213,7 @@ impl LocalNamespace {
             delegated: is_directory,
             ..Attr::default()
         };
-        self.nodes.insert(
-            new.inode,
-            Node {
-                attr,
-                parent: *directory,
-                target: new.target,
-                extents: Vec::new(),
-                xattrs: None,
-                directory: is_directory.then(Directory::default),
-            },
-        );
+        self.nodes.insert(new.inode, Node::new(self.inodes.delegate(&attr), *directory, new.target));
         self.add_entry(*directory, name.clone(), new.inode, now);
         Ok(attr)
     }
@@ -271,7 +274,7 @@ impl LocalNamespace {
         self.add_entry(to.0, to.1.clone(), moved, now);
         if let Some(node) = self.nodes.get_mut(&moved) {
             node.touch(now);
-            if node.is_directory() || node.attr.nlink == 1 {
+            if node.is_directory() || node.attr().nlink == 1 {
                 node.parent = to.0;
             } else {
                 self.move_name(moved, from.0, to.0);
@@ -292,44 +295,33 @@ impl LocalNamespace {
     }
 
     fn add_entry(&mut self, directory: u64, name: Bytes, inode: u64, now: i64) {
-        let is_directory = self.is_directory(inode);
-        self.change(directory, now, |entries, attr| {
-            entries.insert(name, inode);
-            attr.nlink += u32::from(is_directory);
-        });
+        self.set_entry(directory, name, Some(inode), now);
     }
 
     fn remove_entry(&mut self, directory: u64, name: &Bytes, now: i64) {
-        let inode = self.child(directory, name).unwrap_or(0);
-        let is_directory = self.is_directory(inode);
-        self.change(directory, now, |entries, attr| {
-            entries.remove(name);
-            attr.nlink -= u32::from(is_directory);
-        });
+        self.set_entry(directory, name.clone(), None, now);
     }
 
-    fn change(
-        &mut self,
-        directory: u64,
-        now: i64,
-        change: impl FnOnce(&mut BTreeMap<Bytes, u64>, &mut Attr),
-    ) {
-        let Some(node) = self.nodes.get_mut(&directory) else { return };
-        if let Some(directory) = &mut node.directory {
-            change(&mut directory.entries, &mut node.attr);
-            node.attr.mtime_ns = now;
-            node.touch(now);
-        }
+    fn set_entry(&mut self, directory: u64, name: Bytes, inode: Option<u64>, now: i64) {
+        let Some(Directory { entries, .. }) =
+            self.nodes.get_mut(&directory).and_then(|node| node.directory.as_mut())
+        else {
+            return;
+        };
+        let old = match inode {
+            Some(inode) => entries.insert(name, inode),
+            None => entries.remove(&name),
+        };
+        let links = |inode: Option<u64>| u32::from(inode.is_some_and(|inode| self.is_directory(inode)));
+        self.nodes[&directory]
+            .change(now, |attr| (attr.nlink, attr.mtime_ns) = (attr.nlink + links(inode) - links(old), now));
     }
 
     /// Changes attributes. Of the sizes, only 0 can be set here.
     pub(crate) fn set_attr(&mut self, inode: u64, ask: &SetAttr, now: i64) -> Result<Attr> {
-        let node = self.nodes.get_mut(&inode).ok_or(ErrorCode::Stale)?;
-        change_attr(&mut node.attr, ask, now);
-        if ask.size == Some(0) {
-            node.extents = Vec::new();
-        }
-        let attr = node.attr;
+        let node = self.nodes.get(&inode).ok_or(ErrorCode::Stale)?;
+        node.change(now, |attr| change_attr(attr, ask, now));
+        let attr = node.attr();
         if let Some(mode) = ask.mode.filter(|_| attr.acl) {
             self.update_acl_mode(inode, mode);
         }
@@ -381,7 +373,7 @@ impl LocalNamespace {
 }
 
 /// Changes attributes as `truncate` to 0, `chown`, `chmod` and `utimensat` by root do.
-pub(crate) fn change_attr(attr: &mut Attr, ask: &SetAttr, now: i64) {
+fn change_attr(attr: &mut Attr, ask: &SetAttr, now: i64) {
     if ask.size == Some(0) {
         (attr.size, attr.allocated, attr.mtime_ns) = (0, 0, now);
         // Layouts of the old content are outdated. The namenode counts the change, too.
@@ -406,5 +398,4 @@ pub(crate) fn change_attr(attr: &mut Attr, ask: &SetAttr, now: i64) {
     if let Some(time) = ask.mtime_ns.or(ask.mtime_now.then_some(now)) {
         attr.mtime_ns = time;
     }
-    attr.ctime_ns = attr.ctime_ns.max(now);
 }

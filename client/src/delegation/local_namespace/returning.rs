@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use super::{LocalNamespace, Node};
+use crate::inode_table::Event;
 
 impl LocalNamespace {
     /// Marks the delegations of `wanted` as being returned, with all that must be returned with them: those of
@@ -25,10 +26,10 @@ impl LocalNamespace {
             }
         }
         let mut found: Vec<u64> = found.into_iter().collect();
-        found.retain(|inode| {
-            let directory = self.nodes.get_mut(inode).and_then(|node| node.directory.as_mut());
-            directory.is_some_and(|directory| !std::mem::replace(&mut directory.returning, true))
-        });
+        found.retain(|&directory| !self.is_returning(directory));
+        for node in self.files_in(&found).iter().chain(&found).filter_map(|inode| self.nodes.get(inode)) {
+            node.entry.lock().apply(Event::Recall);
+        }
         found
     }
 
@@ -83,8 +84,8 @@ impl LocalNamespace {
             let all = self.nodes.iter();
             all.filter_map(|(&inode, node)| node.directory.as_ref().map(|directory| (inode, directory)))
         };
-        let in_use =
-            directories().filter(|(_, directory)| directory.last_used >= before || directory.returning);
+        let in_use = directories()
+            .filter(|(inode, directory)| directory.last_used >= before || self.is_returning(*inode));
         let mut rest: Vec<u64> = in_use.map(|(inode, _)| inode).collect();
         let mut needed = HashSet::new();
         while let Some(directory) = rest.pop() {

@@ -87,21 +87,19 @@ impl LocalNamespace {
         now: i64,
     ) -> Result<Op, LocalXattrError> {
         let node = self.nodes.get_mut(&inode).ok_or(LocalXattrError::NotLocal)?;
-        if node.attr.kind() == FileKind::Symlink {
+        if node.attr().kind() == FileKind::Symlink {
             return Err(ErrorCode::NotSupported.because("a symbolic link").into());
         }
-        let kept = if ask.drop_setgid { node.attr.mode & !SETGID } else { node.attr.mode };
+        let kept = if ask.drop_setgid { node.attr().mode & !SETGID } else { node.attr().mode };
         let mode = kept & !0o777 | list.mode_bits();
         let is_extended = !list.is_minimal();
-        let op = match is_extended || node.attr.acl {
+        let op = match is_extended || node.attr().acl {
             // Namenodes of any version accept a delegated change of a mode.
             false => Op::SetAttr(SetAttr { at: ask.at.clone(), mode: Some(mode), ..SetAttr::default() }),
             true if as_delegated_ops => Op::SetXattr(ask.clone()),
             true => return Err(LocalXattrError::NotLocal),
         };
-        node.attr.mode = mode;
-        node.attr.acl = is_extended;
-        node.touch(now);
+        node.change(now, |attr| (attr.mode, attr.acl) = (mode, is_extended));
         if !matches!(op, Op::SetAttr(_)) {
             let list = if is_extended { list.encode().into() } else { Bytes::new() };
             self.update_xattrs(inode, |xattrs| xattrs.list = list);
@@ -123,7 +121,7 @@ impl LocalNamespace {
         let length = ask.name.len() + ask.value.len();
         if !as_delegated_ops
             || known.is_some_and(|xattrs| xattrs.incomplete)
-            || !may_have(node.attr.kind(), &ask.name)
+            || !may_have(node.attr().kind(), &ask.name)
             || is_full
             || length > MAX_LENGTH
             || self.xattr_bytes + length > MAX_BYTES
@@ -154,7 +152,7 @@ impl LocalNamespace {
         }
         let node = self.nodes.get_mut(&inode).ok_or(LocalXattrError::NotLocal)?;
         let known = node.xattrs.as_deref();
-        if known.is_some_and(|xattrs| xattrs.incomplete) || !may_have(node.attr.kind(), &ask.name) {
+        if known.is_some_and(|xattrs| xattrs.incomplete) || !may_have(node.attr().kind(), &ask.name) {
             return Err(LocalXattrError::NotLocal);
         }
         if !known.is_some_and(|xattrs| xattrs.values.contains_key(&ask.name)) {
@@ -168,11 +166,10 @@ impl LocalNamespace {
     /// Removes an access control list; the mode stays. A missing list is no error.
     fn remove_list(&mut self, inode: u64, name: &Bytes, now: i64) -> Result<Option<Op>, LocalXattrError> {
         let node = self.nodes.get_mut(&inode).ok_or(LocalXattrError::NotLocal)?;
-        if &name[..] == DEFAULT || !node.attr.acl {
+        if &name[..] == DEFAULT || !node.attr().acl {
             return Ok(None);
         }
-        node.attr.acl = false;
-        node.touch(now);
+        node.change(now, |attr| attr.acl = false);
         self.update_xattrs(inode, |xattrs| xattrs.list = Bytes::new());
         let at = Some(NodeRef { inode, path: Bytes::new() });
         Ok(Some(Op::RemoveXattr(RemoveXattr { at, name: name.clone() })))

@@ -191,7 +191,7 @@ impl Pair {
             }
             Step::SetAttr { inode, ask } => {
                 let inode = self.one_of_all(inode);
-                let is_file = self.tree.node(inode).is_some_and(|node| node.attr.kind() == FileKind::File);
+                let is_file = self.tree.node(inode).is_some_and(|node| node.attr().kind() == FileKind::File);
                 let size = ask.size.filter(|_| is_file);
                 let ask = fs::SetAttr { at: Some(NodeRef { inode, path: Bytes::new() }), size, ..*ask };
                 let done = self.tree.set_attr(inode, &ask, now);

@@ -84,7 +84,7 @@ async fn the_late_outcome_of_an_earlier_commit_does_not_shorten_the_file() {
     let (cluster, file) = delegated_file(&group).await;
     let (client, node) = (Arc::clone(&file.inode.client), file.inode.node());
     let before = append_and_close(&cluster, file).await;
-    client.namespace.update_content(&before);
+    client.channel.inodes().entry(&before).lock().merge(&before, crate::inode_table::Source::Change);
     assert_eq!(cluster.stat(&root(), node, false).await.unwrap().size, 13);
 }
 

@@ -146,3 +146,19 @@ async fn a_recall_and_a_sync_commit_the_truncation_of_an_open_file() {
         assert_eq!(seen_by_others(&test.group, file.inode()).await, b"");
     }
 }
+
+#[tokio::test]
+async fn a_close_waits_for_the_bytes_if_the_truncation_has_gone_ahead() {
+    let test = Clients::new(true).await;
+    let directory = mkdir(&test.other).await;
+    let attr = synced(&test.other, directory, "f", "old").await.attr();
+    let file = test.cluster.open(&root(), attr);
+    while !test.cluster.is_own(file.inode()) {
+        file.truncate(0).await.unwrap();
+    }
+    file.close().await.unwrap();
+    file.write_at(0, "new".into()).await.unwrap();
+    file.close().await.unwrap();
+    test.expire();
+    assert_eq!(seen_by_others(&test.group, file.inode()).await, b"new");
+}
