@@ -67,9 +67,9 @@ cairn_ops::settings! {
         read_only: Option<bool> = None, "";
         /// Let other users in (needs root, or `user_allow_other` in /etc/fuse.conf); true for root unless set.
         allow_other: Option<bool> = None, "";
-        /// Time for which the kernel caches attributes, in milliseconds; 1000 unless set.
+        /// Longest time for which the kernel caches attributes, in milliseconds; 1000 unless set. Above that, they can be old.
         attr_ttl_ms: Option<u64> = None, "ms";
-        /// Time for which the kernel caches names, in milliseconds; 1000 unless set.
+        /// Longest time for which the kernel caches names, in milliseconds; 1000 unless set. Above that, they can be old.
         entry_ttl_ms: Option<u64> = None, "ms";
         /// Number of threads that answer the kernel; as many as processors, 2 to 4, unless set.
         threads: Option<usize> = None, "";

@@ -22,7 +22,7 @@ gzip -9n "$made"/man/man1/*.1 "$made"/man/man5/*.5
 # The documents as they are here, so that their links work; those to the source code become plain text.
 cp -r ./*.md LICENSE docs deploy "$made/doc"
 install -D -m 644 bench/README.md "$made/doc/bench/README.md"
-find "$made/doc" -name '*.md' -exec sed -i -E 's#\[([^][]+)\]\((\.\./)*(tests|vendor|client)/[^)]*\)#\1#g' {} +
+find "$made/doc" -name '*.md' -exec sed -i -E 's#\[([^][]+)\]\((\.\./)*(tests|client)/[^)]*\)#\1#g' {} +
 # Debian's name for the changelog of the program itself.
 gzip -9n < "$made/doc/CHANGELOG.md" > "$made/doc/changelog.gz"
 for shell in bash zsh fish; do

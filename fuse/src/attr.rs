@@ -1,28 +1,25 @@
-//! Converts attributes, kinds and times between the namenode's form and the kernel's.
-
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+//! Converts attributes and kinds between the namenode's form and the kernel's.
 
 use cairn_proto::fs::{Attr, FileKind};
 use cairn_proto::snapshot::{number, parts};
-use fuser::{FileAttr, FileType, INodeNo};
+
+use crate::device::reply::Stat;
 
 /// Set-user-id, set-group-id and execute by the group.
 const SETUID: u32 = 0o4000;
 const SETGID: u32 = 0o2000;
 const GROUP_EXECUTE: u32 = 0o010;
-/// Preferred size of a transfer, as `stat` reports it, in bytes.
-const BLOCK: u32 = 4096;
 
-/// Returns the kernel's type for a kind of inode.
-pub(crate) fn file_type(kind: FileKind) -> FileType {
+/// Returns the bits of a mode for a kind of inode.
+fn file_type(kind: FileKind) -> u32 {
     match kind {
-        FileKind::Directory => FileType::Directory,
-        FileKind::Symlink => FileType::Symlink,
-        FileKind::Fifo => FileType::NamedPipe,
-        FileKind::Socket => FileType::Socket,
-        FileKind::CharDevice => FileType::CharDevice,
-        FileKind::BlockDevice => FileType::BlockDevice,
-        FileKind::File | FileKind::Unspecified => FileType::RegularFile,
+        FileKind::Directory => libc::S_IFDIR,
+        FileKind::Symlink => libc::S_IFLNK,
+        FileKind::Fifo => libc::S_IFIFO,
+        FileKind::Socket => libc::S_IFSOCK,
+        FileKind::CharDevice => libc::S_IFCHR,
+        FileKind::BlockDevice => libc::S_IFBLK,
+        FileKind::File | FileKind::Unspecified => libc::S_IFREG,
     }
 }
 
@@ -43,10 +40,10 @@ pub(crate) fn kind_of_mode(mode: u32) -> Option<FileKind> {
 /// In snapshots it stands for the inode at one version: a backup program identifies a file by its number, and
 /// finds an unchanged file under the same number in the next snapshot. A changed file has another number,
 /// because `diff` and `cp` would otherwise take both for one file.
-pub(crate) fn shown_number(attr: &Attr) -> INodeNo {
+fn shown_number(attr: &Attr) -> u64 {
     match parts(attr.inode) {
-        None | Some((0, _)) => INodeNo(attr.inode),
-        Some((_, inode)) => INodeNo(number(0, 0) | mixed(mixed(inode).wrapping_add(attr.version))),
+        None | Some((0, _)) => attr.inode,
+        Some((_, inode)) => number(0, 0) | mixed(mixed(inode).wrapping_add(attr.version)),
     }
 }
 
@@ -58,37 +55,19 @@ fn mixed(number: u64) -> u64 {
 }
 
 /// Converts attributes for the kernel.
-pub(crate) fn file_attr(attr: &Attr) -> FileAttr {
-    FileAttr {
+pub(crate) fn file_attr(attr: &Attr) -> Stat {
+    Stat {
         ino: shown_number(attr),
         size: attr.size,
         blocks: attr.allocated.div_ceil(512),
-        atime: time(attr.atime_ns),
-        mtime: time(attr.mtime_ns),
-        ctime: time(attr.ctime_ns),
-        crtime: UNIX_EPOCH,
-        kind: file_type(attr.kind()),
-        perm: (attr.mode & 0o7777) as u16,
+        atime_ns: attr.atime_ns,
+        mtime_ns: attr.mtime_ns,
+        ctime_ns: attr.ctime_ns,
+        mode: file_type(attr.kind()) | attr.mode & 0o7777,
         nlink: attr.nlink,
         uid: attr.uid,
         gid: attr.gid,
         rdev: attr.rdev,
-        blksize: BLOCK,
-        flags: 0,
-    }
-}
-
-fn time(ns: i64) -> SystemTime {
-    let distance = Duration::from_nanos(ns.unsigned_abs());
-    if ns >= 0 { UNIX_EPOCH + distance } else { UNIX_EPOCH - distance }
-}
-
-/// Returns a time set by the kernel in nanoseconds since the epoch, or the nearest one that can be stored.
-pub(crate) fn nanoseconds(time: SystemTime) -> i64 {
-    let clamp = |ns: i128| ns.clamp(i64::MIN.into(), i64::MAX.into()) as i64;
-    match time.duration_since(UNIX_EPOCH) {
-        Ok(after) => clamp(after.as_nanos() as i128),
-        Err(before) => clamp(-(before.duration().as_nanos() as i128)),
     }
 }
 
@@ -120,16 +99,15 @@ mod tests {
             ..Attr::default()
         };
         let shown = file_attr(&attr);
-        assert_eq!((shown.ino, shown.kind, shown.perm), (INodeNo(9), FileType::Symlink, 0o777));
+        assert_eq!((shown.ino, shown.mode), (9, libc::S_IFLNK | 0o777));
         assert_eq!((shown.size, shown.blocks), (4097, 2));
-        assert_eq!(shown.mtime, UNIX_EPOCH + Duration::from_millis(1500));
-        assert_eq!(shown.atime, UNIX_EPOCH - Duration::from_nanos(1));
+        assert_eq!((shown.mtime_ns, shown.atime_ns), (1_500_000_000, -1));
     }
 
     #[test]
     fn snapshots_show_an_unchanged_inode_under_one_number() {
         let shown = |seq, inode, version| {
-            shown_number(&Attr { inode: number(seq, inode), version, ..Attr::default() }).0
+            shown_number(&Attr { inode: number(seq, inode), version, ..Attr::default() })
         };
         assert_eq!(shown(1, 9, 4), shown(2, 9, 4));
         assert_ne!(shown(1, 9, 4), shown(2, 9, 5));
@@ -139,19 +117,6 @@ mod tests {
         let many: std::collections::HashSet<_> =
             (0..1000).flat_map(|inode| (0..100).map(move |version| shown(1, inode, version))).collect();
         assert_eq!(many.len(), 100_000);
-    }
-
-    #[test]
-    fn times_before_the_epoch_are_converted_exactly() {
-        assert_eq!(nanoseconds(UNIX_EPOCH + Duration::new(3, 7)), 3_000_000_007);
-        assert_eq!(nanoseconds(UNIX_EPOCH - Duration::from_millis(1250)), -1_250_000_000);
-        assert_eq!(nanoseconds(UNIX_EPOCH - Duration::from_secs(5)), -5_000_000_000);
-    }
-
-    #[test]
-    fn times_outside_of_what_is_stored_are_clamped() {
-        assert_eq!(nanoseconds(UNIX_EPOCH + Duration::from_secs(1 << 40)), i64::MAX);
-        assert_eq!(nanoseconds(UNIX_EPOCH - Duration::from_secs(1 << 40)), i64::MIN);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Shows every file with another owner, group or permissions: the options `uid`, `gid` and `umask`.
 
-use fuser::FileAttr;
+use crate::device::reply::Stat;
 
 /// The owner, group and permissions to show for every inode. The stored ones do not change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,11 +20,11 @@ impl AttrOverride {
     }
 
     /// Returns the attributes to show.
-    pub(crate) fn apply(&self, attr: FileAttr) -> FileAttr {
-        FileAttr {
+    pub(crate) fn apply(&self, attr: Stat) -> Stat {
+        Stat {
             uid: self.uid.unwrap_or(attr.uid),
             gid: self.gid.unwrap_or(attr.gid),
-            perm: self.umask.map_or(attr.perm, |umask| 0o777 & !(umask as u16)),
+            mode: self.umask.map_or(attr.mode, |umask| attr.mode & libc::S_IFMT | 0o777 & !umask),
             ..attr
         }
     }
@@ -42,7 +42,7 @@ mod tests {
         let own = file_attr(&Attr { uid: 1, gid: 2, mode: 0o4640, ..Attr::default() });
         assert_eq!(AttrOverride::default().apply(own), own);
         let shown = AttrOverride { uid: Some(7), gid: None, umask: Some(0o027) }.apply(own);
-        assert_eq!((shown.uid, shown.gid, shown.perm), (7, 2, 0o750));
+        assert_eq!((shown.uid, shown.gid, shown.mode), (7, 2, libc::S_IFREG | 0o750));
         assert!(!AttrOverride { uid: Some(0), ..AttrOverride::default() }.is_empty());
     }
 }

@@ -1,7 +1,6 @@
 //! Whose rights a request has: those of its caller, or all of them.
 
 use cairn_proto::fs::Cred;
-use fuser::Request;
 
 /// Credentials for requests whose permissions the kernel has checked already.
 pub(crate) static ROOT: Cred = Cred { uid: 0, gid: 0, groups: Vec::new() };
@@ -13,10 +12,4 @@ pub(crate) struct Caller {
     pub gid: u32,
     /// The caller's process, 0 if it is in a namespace that is not visible from here.
     pub pid: u32,
-}
-
-impl From<&Request> for Caller {
-    fn from(request: &Request) -> Caller {
-        Caller { uid: request.uid(), gid: request.gid(), pid: request.pid() }
-    }
 }

@@ -5,7 +5,6 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
 use cairn_proto::checksum::crc32c;
-use fuser::Generation;
 
 /// Maximum number of threads that are recorded as looking for the name of a `.snapshot`.
 const MAX_SEARCHES: usize = 1024;
@@ -14,8 +13,8 @@ const MAX_SEARCHES: usize = 1024;
 ///
 /// Inode numbers are never reused, so one generation is enough. It differs between clusters, so that a handle
 /// of one does not lead to a file of another that is mounted in its place.
-pub(crate) fn generation_of(cluster_id: &str) -> Generation {
-    Generation(u64::from(crc32c(cluster_id.as_bytes()).max(1)))
+pub(crate) fn generation_of(cluster_id: &str) -> u64 {
+    u64::from(crc32c(cluster_id.as_bytes()).max(1))
 }
 
 /// Directories about to be read for the name of their `.snapshot`, by the thread that will read them.
@@ -54,7 +53,7 @@ mod tests {
 
     #[test]
     fn clusters_have_generations_of_their_own() {
-        let of = |id| generation_of(id).0;
+        let of = generation_of;
         assert_eq!(of("a"), of("a"));
         assert_ne!(of("a"), of("b"));
         assert!((1..=u64::from(u32::MAX)).contains(&of("")), "0 is the root's");

@@ -16,6 +16,8 @@ pub(crate) struct FileHandle {
     pub open: Arc<OpenInode>,
     /// Its content, with the write-back errors that this handle has yet to report.
     pub file: File,
+    /// Opened for reading, so that it can be mapped.
+    pub readable: bool,
     /// Opened for writing.
     pub writable: bool,
     /// Every write must be durable before it is acknowledged, and the kernel sends no sync by itself.
@@ -28,6 +30,8 @@ pub(crate) struct FileHandle {
     pub no_atime: bool,
     /// The kernel keeps no pages of what is read through it.
     pub uncached: bool,
+    /// The highest offset at which a direct write would have ended that has failed since the last truncation, or 0.
+    pub failed_end: AtomicU64,
 }
 
 /// An open directory.
@@ -63,6 +67,11 @@ impl<T> Handles<T> {
     /// Returns the file or directory with this number, while it is open.
     pub(crate) fn get(&self, number: u64) -> Option<Arc<T>> {
         self.open.read().unwrap_or_else(PoisonError::into_inner).get(&number).cloned()
+    }
+
+    /// Returns all that are open.
+    pub(crate) fn all(&self) -> Vec<Arc<T>> {
+        self.open.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
     /// Removes the file or directory with this number.

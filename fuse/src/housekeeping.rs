@@ -1,10 +1,13 @@
 //! Tasks that run in the background for as long as a mount exists.
 
+use std::collections::HashMap;
 use std::sync::Weak;
 use std::time::Duration;
 
-use fuser::{Errno, RequestId};
+use cairn_proto::snapshot::is_inside;
+use tokio::task::JoinHandle;
 
+use crate::kernel_cache::dentries::TICK;
 use crate::mount_state::MountState;
 use crate::open_files::CLOSE_DELAY;
 
@@ -12,6 +15,45 @@ use crate::open_files::CLOSE_DELAY;
 const ATIME_REPORT_ROUNDS: u64 = 5;
 /// Interval between two checks for overdue requests.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between two checks of the open files for changes: under leases, and without, where each is a query.
+const FOLLOW_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
+
+/// Lets the record of the kernel's names age.
+pub(crate) async fn age_dentries(mount: Weak<MountState>) {
+    while mount.upgrade().map(|mount| mount.dentries.tick()).is_some() {
+        tokio::time::sleep(TICK).await;
+    }
+}
+
+/// Brings the kernel's pages of open files up to date: a program that only looks at a mapping causes no request. Under
+/// leases, one message brings the leader's invalidations, and only the files that they name are asked for.
+pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool) {
+    let mut refreshing: HashMap<u64, JoinHandle<()>> = HashMap::new();
+    loop {
+        tokio::time::sleep(if has_leases { FOLLOW_INTERVAL.0 } else { FOLLOW_INTERVAL.1 }).await;
+        let Some(mount) = mount.upgrade() else { return };
+        refreshing.retain(|_, task| !task.is_finished());
+        let handles = mount.files.all().into_iter().filter(|handle| handle.readable);
+        let mut inodes: Vec<u64> = handles.map(|handle| handle.file.inode()).collect();
+        inodes.sort_unstable();
+        inodes.dedup();
+        inodes.retain(|inode| !is_inside(*inode) && !refreshing.contains_key(inode));
+        for inode in inodes {
+            let Some(open) = mount.inodes.get(inode) else { continue };
+            if !mount.cluster.is_own(inode)
+                && let Err(error) = mount.refresh(&open).await
+            {
+                tracing::debug!(inode, %error, "cannot check an open file for changes");
+            }
+            if mount.has_changed_pages(inode) {
+                // In a task of its own: it may wait for a datanode.
+                let mount = mount.clone();
+                refreshing
+                    .insert(inode, tokio::spawn(async move { mount.refresh_changed_pages(inode).await }));
+            }
+        }
+    }
+}
 
 /// Closes idle files at the namenode, and reports access times.
 pub(crate) async fn maintenance_loop(mount: Weak<MountState>) {
@@ -30,15 +72,13 @@ pub(crate) async fn abort_overdue_requests(mount: Weak<MountState>, within: Dura
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(mount) = mount.upgrade() else { return };
-        let Some(notifier) = mount.notifier.get() else { continue };
         for unique in mount.interrupts.abort_overdue(within) {
             tracing::warn!(
                 unique,
                 "request aborted after {} s, before the kernel ends the mount; raise fs.fuse.max_request_timeout",
                 within.as_secs()
             );
-            // The request may have been answered at this moment.
-            let _ = notifier.failed(RequestId(unique), Errno::ETIMEDOUT);
+            mount.device.answer(unique, Err(libc::ETIMEDOUT));
         }
     }
 }

@@ -1,17 +1,16 @@
 //! The FUSE mount: a cluster as a directory of this host.
 //!
 //! [`mount`] serves the kernel's requests from a [`cairn_client::Cluster`]. The reasons for its design (where
-//! permissions are checked, what is cached for how long, what the FUSE binding cannot do) are in
-//! `docs/decisions/0005-mount.md`.
+//! permissions are checked, what is cached for how long) are in `docs/decisions/0005-mount.md`.
 //!
-//! A request arrives in `requests`, and is executed by one of `operations`, which share the `mount_state`. A
-//! part of that state is a record of what the kernel has cached (`kernel_cache`). Inode numbers are the
-//! cluster's own, so no table translates them, and `forget` has no effect.
+//! A request comes from the `device`, arrives in `requests`, and is executed by one of `operations`, which share the
+//! `mount_state`. A part of that state is a record of what the kernel has cached (`kernel_cache`).
 
 mod atime;
 mod attr;
 mod attr_override;
 mod credentials;
+mod device;
 mod directory;
 mod export_handles;
 mod groups;

@@ -7,15 +7,17 @@ use std::{io, thread};
 use cairn_client::Cluster;
 use cairn_ops::http::StatusSource;
 use cairn_proto::{Error, ErrorCode, Result};
-use fuser::Session;
 use tokio::runtime::Handle;
 
-use crate::housekeeping::{abort_overdue_requests, maintenance_loop};
+use crate::device::attach::attach;
+use crate::device::init::Terms;
+use crate::housekeeping::{abort_overdue_requests, age_dentries, follow_open_files, maintenance_loop};
 use crate::http_status::HttpStatus;
 use crate::mount_point;
 use crate::mount_state::MountState;
 use crate::options::MountOptions;
-use crate::requests::dispatch::CairnFs;
+use crate::request_timeout::RequestTimeout;
+use crate::requests::dispatch;
 
 /// Mounts `cluster`. Requests that have to wait run on `runtime`, which must live as long as the mount.
 ///
@@ -23,48 +25,68 @@ use crate::requests::dispatch::CairnFs;
 pub fn mount(cluster: Cluster, runtime: Handle, mut options: MountOptions) -> Result<MountHandle> {
     options.mount_point = mount_point::real_path(&options.mount_point)?;
     mount_point::check(&options)?;
-    let config = options.config();
-    let read_ahead_kib = options.read_ahead_kib;
     let path = options.mount_point.clone();
-    let mount = Arc::new(MountState::new(cluster, options));
-    let filesystem = CairnFs::new(mount.clone(), runtime.clone());
+    let device = attach(&options).map_err(|error| mount_error(&path, &error))?;
+    // From here on, an error drops the handle, which unmounts.
+    let mut handle = MountHandle { mount_point: path.clone(), ended: Arc::default(), mount: Weak::new() };
+    let failed = |error: io::Error| ErrorCode::Io.because(format!("mounting on {}: {error}", path.display()));
+    let kernel_minor = device.init(terms(&options)).map_err(failed)?;
+    let mount = Arc::new(MountState::new(cluster, options, device, kernel_minor));
     let weak = Arc::downgrade(&mount);
     mount.cluster.on_session_lost(move |session| {
         if let Some(mount) = weak.upgrade() {
             let changed = mount.session_lost(session);
             tokio::spawn(async move {
                 for inode in changed {
-                    mount.invalidate_pages(inode).await;
+                    mount.refresh_changed_pages(inode).await;
                 }
                 mount.open_files.register_again(&mount.cluster).await;
             });
         }
     });
-    let mut session = Session::new(filesystem, &path, &config).map_err(|error| mount_error(&path, &error))?;
-    session.watch(mount.op_metrics.clone());
-    // Set before any request is read.
-    let _ = mount.notifier.set(session.notifier());
+    runtime.spawn(age_dentries(Arc::downgrade(&mount)));
+    runtime.spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
     runtime.spawn(maintenance_loop(Arc::downgrade(&mount)));
     if let Some(within) = mount.request_timeout.max_duration() {
         mount.request_timeout.warn_if_below(mount.cluster.operation_timeout());
         runtime.spawn(abort_overdue_requests(Arc::downgrade(&mount), within));
     }
 
-    let ended = Arc::new(SessionEnd::default());
-    start(session, ended.clone()).map_err(|error| mount_error(&path, &error))?;
+    let (read_ahead_kib, ended) = (mount.options.read_ahead_kib, handle.ended.clone());
+    handle.mount = Arc::downgrade(&mount);
+    let session = move || {
+        let served = serve(&mount, &runtime);
+        if !mount.is_idle() {
+            runtime.block_on(mount.flush_all());
+        }
+        drop(mount);
+        ended.set(served.map_err(|error| ErrorCode::Io.because(format!("the FUSE session: {error}"))));
+    };
+    thread::Builder::new().name("cairn-mount".into()).spawn(session).map_err(failed)?;
     mount_point::raise_read_ahead(&path, read_ahead_kib);
     tracing::info!(mount_point = %path.display(), "mounted");
-    Ok(MountHandle { mount_point: path, ended, mount: Arc::downgrade(&mount) })
+    Ok(handle)
 }
 
-/// Serves the session in its own threads, and sets `ended` to its result.
-fn start(session: Session<CairnFs>, ended: Arc<SessionEnd>) -> io::Result<()> {
-    let background = session.spawn()?;
-    thread::Builder::new().name("cairn-mount".into()).spawn(move || {
-        let served = background.join();
-        ended.set(served.map_err(|error| ErrorCode::Io.because(format!("the FUSE session: {error}"))));
-    })?;
-    Ok(())
+fn terms(options: &MountOptions) -> Terms {
+    Terms {
+        // The kernel then checks permissions in any case. A list does not match attributes that are overridden.
+        acls: options.default_permissions && options.attr_override.is_empty(),
+        read_ahead_bytes: u32::try_from(options.read_ahead_kib.saturating_mul(1024)).unwrap_or(u32::MAX),
+        request_timeout: RequestTimeout::of_this_kernel().seconds(),
+    }
+}
+
+/// Serves the kernel's requests in this thread and further ones, until the file system is unmounted.
+fn serve(mount: &Arc<MountState>, runtime: &Handle) -> io::Result<()> {
+    let run = || dispatch::run(mount, runtime);
+    thread::scope(|scope| {
+        let start = |_| thread::Builder::new().name("cairn-mount".into()).spawn_scoped(scope, run);
+        let others: Vec<_> = (1..mount.options.threads).map(start).collect();
+        let served = run();
+        let panicked = |_| Err(io::Error::other("a thread has panicked"));
+        others.into_iter().try_for_each(|thread| thread?.join().unwrap_or_else(panicked)).and(served)
+    })
 }
 
 fn mount_error(path: &Path, error: &io::Error) -> Error {

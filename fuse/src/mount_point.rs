@@ -13,10 +13,10 @@ use cairn_proto::{ErrorCode, Result};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, umount2};
 
+use crate::device::PATH as DEVICE;
+use crate::device::attach::HELPER;
 use crate::options::MountOptions;
 
-const DEVICE: &str = "/dev/fuse";
-const HELPER: &str = "fusermount3";
 const HELPER_SETTINGS: &str = "/etc/fuse.conf";
 /// Timeout for the kernel's error that a mount's process is gone, which comes at once.
 const DEAD_CHECK_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,38 +1,37 @@
 //! State shared by all operations of one mount.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_client::Cluster;
 use cairn_proto::fs::{Attr, Cred, NodeRef};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{Result, path};
-use fuser::{FileAttr, Generation, INodeNo, Notifier};
 use tokio::task::JoinSet;
 
 use crate::atime::{AtimeTracker, updates_atime_now};
 use crate::attr::file_attr;
 use crate::credentials::{Caller, ROOT};
+use crate::device::Device;
+use crate::device::reply::Stat;
 use crate::export_handles::{Searches, generation_of};
 use crate::handles::{DirectoryHandle, FileHandle, Handles};
 use crate::inodes::Inodes;
 use crate::interrupts::Interrupts;
-use crate::kernel_cache::dentries::Dentries;
-use crate::kernel_cache::stale_retries::StaleRetries;
+use crate::kernel_cache::aliases::Aliases;
+use crate::kernel_cache::dentries::{Dentries, Name};
+use crate::kernel_cache::pages::PendingReads;
+use crate::kernel_cache::ttl::Ttl;
 use crate::kernel_cache::versions::KernelCache;
 use crate::locks::Locks;
 use crate::op_metrics::OpMetrics;
 use crate::open_files::OpenFiles;
+use crate::operations::xattrs::DirectoryAcls;
 use crate::options::MountOptions;
 use crate::request_timeout::RequestTimeout;
 use crate::sparse::is_all_hole;
-
-/// Time after which the kernel has usually applied a reply.
-const APPLY_DELAY: Duration = Duration::from_millis(50);
 
 /// One mount's view of a cluster.
 pub(crate) struct MountState {
@@ -44,17 +43,22 @@ pub(crate) struct MountState {
     pub directories: Handles<DirectoryHandle>,
     pub kernel_cache: KernelCache,
     pub dentries: Dentries,
+    pub aliases: Aliases,
+    pub pending_reads: PendingReads,
+    pub attr_ttl: Ttl,
+    pub entry_ttl: Ttl,
     pub locks: Locks,
     pub interrupts: Interrupts,
     pub atimes: AtimeTracker,
-    pub stale_retries: StaleRetries,
-    pub op_metrics: Arc<OpMetrics>,
+    pub directory_acls: DirectoryAcls,
+    pub op_metrics: OpMetrics,
     pub request_timeout: RequestTimeout,
     pub searches: Searches,
-    /// Sends notifications to the kernel; set once the mount exists.
-    pub notifier: OnceLock<Notifier>,
+    pub device: Arc<Device>,
+    /// The minor version of the kernel's protocol.
+    pub kernel_minor: u32,
     /// Generation of all inodes but the root.
-    pub generation: Generation,
+    pub generation: u64,
     epoch: AtomicU64,
     times: AtomicU64,
 }
@@ -65,16 +69,24 @@ pub(crate) fn node(inode: u64) -> NodeRef {
 }
 
 /// Returns a reference to a name in a directory.
-pub(crate) fn child(parent: u64, name: &OsStr) -> Result<NodeRef> {
+pub(crate) fn child((parent, name): Name<'_>) -> Result<NodeRef> {
     // The kernel passes names longer than any file system's limit.
-    path::check_name(name.as_bytes())?;
-    Ok(NodeRef { inode: parent, path: Bytes::copy_from_slice(name.as_bytes()) })
+    path::check_name(name)?;
+    Ok(NodeRef { inode: parent.inode(), path: Bytes::copy_from_slice(name) })
 }
 
 impl MountState {
     /// Returns the state of a mount that serves no requests yet.
-    pub(crate) fn new(cluster: Cluster, options: MountOptions) -> MountState {
+    pub(crate) fn new(
+        cluster: Cluster,
+        options: MountOptions,
+        device: Device,
+        kernel_minor: u32,
+    ) -> MountState {
+        let entry_ttl = Ttl::new(options.entry_ttl, cluster.uses_leases());
         MountState {
+            attr_ttl: Ttl::new(options.attr_ttl, cluster.uses_leases()),
+            entry_ttl,
             generation: generation_of(&cluster.cluster_id()),
             cluster,
             inodes: Inodes::default(),
@@ -82,15 +94,18 @@ impl MountState {
             files: Handles::default(),
             directories: Handles::default(),
             kernel_cache: KernelCache::default(),
-            dentries: Dentries::new(options.entry_ttl),
+            dentries: Dentries::new(entry_ttl.longest()),
+            aliases: Aliases::default(),
+            pending_reads: PendingReads::default(),
             locks: Locks::default(),
             interrupts: Interrupts::default(),
             atimes: AtimeTracker::default(),
-            stale_retries: StaleRetries::default(),
-            op_metrics: Arc::default(),
+            directory_acls: DirectoryAcls::default(),
+            op_metrics: OpMetrics::default(),
             request_timeout: RequestTimeout::of_this_kernel(),
             searches: Searches::default(),
-            notifier: OnceLock::new(),
+            device: Arc::new(device),
+            kernel_minor,
             epoch: AtomicU64::new(0),
             times: AtomicU64::new(0),
             options,
@@ -103,12 +118,6 @@ impl MountState {
             return ROOT.clone();
         }
         Cred { uid: caller.uid, gid: caller.gid, groups: Vec::new() }
-    }
-
-    /// Whether the kernel is to evaluate access control lists. If so, it checks permissions in any case.
-    pub(crate) fn enforces_lists(&self) -> bool {
-        // An access control list does not match attributes that are overridden.
-        self.options.default_permissions && self.options.attr_override.is_empty()
     }
 
     /// Returns the number of changes through this mount that alter attributes of inodes they do not name, as
@@ -136,61 +145,10 @@ impl MountState {
         attr
     }
 
-    /// Invalidates the inode's attributes in the kernel.
-    pub(crate) fn invalidate_attributes(&self, inode: u64) {
-        self.invalidate_older_attributes(inode, 0);
-    }
-
-    /// As [`MountState::invalidate_attributes`], for an inode that is known to have this version.
-    pub(crate) fn invalidate_older_attributes(&self, inode: u64, version: u64) {
-        let Some(notifier) = self.notifier.get() else { return };
-        self.kernel_cache.invalidate_attributes(inode, version, || {
-            // A negative offset keeps the pages, so the call waits for no lock of the kernel.
-            if let Err(error) = notifier.inval_inode(INodeNo(inode), -1, 0) {
-                tracing::debug!(inode, %error, "cannot invalidate cached attributes in the kernel");
-            }
-        });
-    }
-
-    /// Invalidates the attributes and pages of a file in the kernel. Waits until the pages are free.
-    pub(crate) async fn invalidate_pages(&self, inode: u64) {
-        let Some(notifier) = self.notifier.get().cloned() else { return };
-        self.invalidate_attributes(inode);
-        // The call waits for pages that are being read, which other threads of this mount have to serve.
-        let invalidated =
-            tokio::task::spawn_blocking(move || notifier.inval_inode(INodeNo(inode), 0, 0)).await;
-        if let Ok(Err(error)) = invalidated {
-            tracing::debug!(inode, %error, "cannot invalidate cached pages in the kernel");
-        }
-    }
-
-    /// Makes the kernel drop its pages of a file that is open here and was changed elsewhere. By itself, the
-    /// kernel only compares size and mtime, and the mtime may have been set back.
-    ///
-    /// Runs after a delay: the kernel would ignore the attributes that it was just sent.
-    pub(crate) fn schedule_page_invalidation(self: &Arc<MountState>, attr: Attr) {
-        let mount = Arc::clone(self);
-        tokio::spawn(async move {
-            tokio::time::sleep(APPLY_DELAY).await;
-            if mount.has_changed_pages(&attr) {
-                mount.invalidate_pages(attr.inode).await;
-                mount.kernel_cache.dropped_pages(&attr);
-            }
-        });
-    }
-
-    /// Returns an mtime that the kernel has cached for no file: neither `time` nor a recent result.
-    pub(crate) fn unused_mtime(&self, time: SystemTime) -> SystemTime {
+    /// Returns an mtime that the kernel has cached for no file: neither `time_ns` nor a recent result.
+    pub(crate) fn unused_mtime(&self, time_ns: i64) -> i64 {
         const MILLISECOND: u64 = 1_000_000;
-        let off = self.times.fetch_add(1, Ordering::Relaxed) % MILLISECOND + 1;
-        time + Duration::from_nanos(off)
-    }
-
-    /// Whether the kernel may still serve pages of an older version, of a file that is open here.
-    pub(crate) fn has_changed_pages(&self, attr: &Attr) -> bool {
-        self.inodes.get(attr.inode).is_some()
-            && self.kernel_cache.has_older_pages(attr)
-            && !self.cluster.is_own(attr.inode)
+        time_ns.wrapping_add_unsigned(self.times.fetch_add(1, Ordering::Relaxed) % MILLISECOND + 1)
     }
 
     /// Commits all uncommitted writes. Errors are logged; the unmount still reports lost writes.
@@ -212,7 +170,7 @@ impl MountState {
     }
 
     /// Returns attributes in the form that the kernel gets.
-    pub(crate) fn kernel_attr(&self, attr: &Attr) -> FileAttr {
+    pub(crate) fn kernel_attr(&self, attr: &Attr) -> Stat {
         let mut shown = self.options.attr_override.apply(file_attr(attr));
         if is_all_hole(attr) && self.inodes.get(attr.inode).is_some() {
             // Programs may have written through mappings, and `tar` looks for no data in a file

@@ -5,59 +5,9 @@ use std::time::Duration;
 
 use cairn_host::trace::{self, RequestId};
 use cairn_ops::metrics::{Labels, MetricsWriter, OpHistograms};
-use fuser::Watcher;
 
-/// The kernel's operations by number; those that are not answered, or not known, are empty.
-const OP_NAMES: &[&str] = &[
-    "",
-    "lookup",
-    "",
-    "getattr",
-    "setattr",
-    "readlink",
-    "symlink",
-    "",
-    "mknod",
-    "mkdir",
-    "unlink",
-    "rmdir",
-    "rename",
-    "link",
-    "open",
-    "read",
-    "write",
-    "statfs",
-    "release",
-    "",
-    "fsync",
-    "setxattr",
-    "getxattr",
-    "listxattr",
-    "removexattr",
-    "flush",
-    "init",
-    "opendir",
-    "readdir",
-    "releasedir",
-    "fsyncdir",
-    "getlk",
-    "setlk",
-    "setlkw",
-    "access",
-    "create",
-    "interrupt",
-    "bmap",
-    "destroy",
-    "ioctl",
-    "poll",
-    "",
-    "",
-    "fallocate",
-    "readdirplus",
-    "rename2",
-    "lseek",
-    "copy_file_range",
-];
+use crate::device::request::OP_NAMES;
+
 /// Number of error numbers in Linux, counted from 0.
 const MAX_ERRNO: usize = 134;
 
@@ -76,8 +26,9 @@ impl Default for OpMetrics {
     }
 }
 
-impl Watcher for OpMetrics {
-    fn answered(&self, operation: u32, errno: i32, took: Duration) {
+impl OpMetrics {
+    /// Counts a reply; `errno` is 0 for a success.
+    pub(crate) fn answered(&self, operation: u32, errno: i32, took: Duration) {
         let operation = operation as usize;
         self.operations.record(operation, errno == 0, took);
         match OP_NAMES.get(operation) {
@@ -94,9 +45,7 @@ impl Watcher for OpMetrics {
             count.fetch_add(1, Ordering::Relaxed);
         }
     }
-}
 
-impl OpMetrics {
     /// Writes all metrics.
     pub(crate) fn write(&self, page: &mut MetricsWriter<'_>) {
         self.operations.write(

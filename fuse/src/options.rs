@@ -4,8 +4,6 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use fuser::{Config, MountOption, SessionACL};
-
 use crate::attr_override::AttrOverride;
 
 /// Which reads update a file's access time.
@@ -52,9 +50,10 @@ pub struct MountOptions {
     pub short_circuit: bool,
     /// Owner, group and permissions to show for all files.
     pub attr_override: AttrOverride,
-    /// Time for which the kernel may cache attributes.
+    /// Longest time for which the kernel may cache attributes. Up to a second, and with leases, it has them only while
+    /// no other client changes them; beyond that, they may be this old.
     pub attr_ttl: Duration,
-    /// Time for which the kernel may cache names.
+    /// The same for names.
     pub entry_ttl: Duration,
     /// The source that `df` and `/proc/mounts` show.
     pub fs_name: String,
@@ -96,61 +95,5 @@ impl MountOptions {
     pub fn delegates(&self) -> bool {
         let at_once = self.sync || self.dirsync;
         self.delegate && self.default_permissions && !self.read_only && !at_once
-    }
-
-    /// Returns the source's name, escaped for the helper that mounts for ordinary users
-    /// and takes a comma as the end of an option.
-    fn escaped_name(&self) -> String {
-        if nix::unistd::geteuid().is_root() {
-            return self.fs_name.clone();
-        }
-        self.fs_name.replace('\\', "\\\\").replace(',', "\\,")
-    }
-
-    /// Returns the options that the kernel and the FUSE binding apply themselves.
-    pub(crate) fn config(&self) -> Config {
-        let mut config = Config::default();
-        config.mount_options = vec![
-            MountOption::FSName(self.escaped_name()),
-            // Passed as a custom option, because the binding drops a subtype when it mounts without a helper.
-            MountOption::CUSTOM("subtype=cairn".into()),
-            if self.devices { MountOption::Dev } else { MountOption::NoDev },
-            if self.set_id { MountOption::Suid } else { MountOption::NoSuid },
-            if self.programs { MountOption::Exec } else { MountOption::NoExec },
-            if self.read_only { MountOption::RO } else { MountOption::RW },
-        ];
-        let further = [
-            (self.atime == Atime::Never, MountOption::NoAtime),
-            (self.sync, MountOption::Sync),
-            (self.dirsync, MountOption::DirSync),
-        ];
-        config
-            .mount_options
-            .extend(further.into_iter().filter_map(|(wanted, option)| wanted.then_some(option)));
-        if self.default_permissions {
-            config.mount_options.push(MountOption::DefaultPermissions);
-        }
-        config.acl = if self.allow_other { SessionACL::All } else { SessionACL::Owner };
-        config.n_threads = Some(self.threads.max(1));
-        config
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_options_reach_the_kernel() {
-        let options = MountOptions { read_only: true, allow_other: true, ..MountOptions::new("/mnt") };
-        let config = options.config();
-        assert!(config.mount_options.contains(&MountOption::RO));
-        assert!(config.mount_options.contains(&MountOption::DefaultPermissions));
-        assert_eq!(config.acl, SessionACL::All);
-        let options = MountOptions { default_permissions: false, threads: 0, ..MountOptions::new("/mnt") };
-        let config = options.config();
-        assert!(config.mount_options.contains(&MountOption::RW));
-        assert!(!config.mount_options.contains(&MountOption::DefaultPermissions));
-        assert_eq!((config.acl, config.n_threads), (SessionACL::Owner, Some(1)));
     }
 }

@@ -8,8 +8,6 @@
 use std::fs;
 use std::time::Duration;
 
-use fuser::KernelConfig;
-
 /// Shortest timeout of the kernel, in seconds, to which it raises shorter ones, and interval of its checks.
 const MIN_KERNEL_TIMEOUT: u64 = 15;
 /// Margin between the last reply and the kernel's timeout: the timeout divided by the first number, and at
@@ -45,13 +43,9 @@ impl RequestTimeout {
         })
     }
 
-    /// Requests the longest timeout that the kernel allows, if a shorter one would apply otherwise.
-    pub(crate) fn request(self, config: &mut KernelConfig) {
-        if let Some(seconds) = self.0
-            && config.set_request_timeout(seconds).is_err()
-        {
-            tracing::debug!("request timeout not supported by this kernel");
-        }
+    /// Returns the longest timeout that the kernel allows, if a shorter one would apply otherwise.
+    pub(crate) fn seconds(self) -> Option<u16> {
+        self.0
     }
 
     /// Returns the longest time that a request may take, or `None` if there is no limit.

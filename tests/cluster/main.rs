@@ -25,6 +25,7 @@ mod hdfs;
 mod hostile_clients;
 mod http;
 mod hung_disk;
+mod kernel_caches;
 mod library;
 mod local;
 mod local_clusters;

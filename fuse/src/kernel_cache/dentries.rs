@@ -1,265 +1,227 @@
-//! The names of inodes that the kernel may have cached, so that a rename which another mount won is not
-//! confirmed here.
+//! The names that the kernel has got lately. A system call may still be using one of them when it is lost.
 //!
-//! For a rename the kernel looks up both names, the old one in its cache. If they lead to one inode, they are
-//! hard links of one file to it, and POSIX has it return success and do nothing (`vfs_rename`). But when
-//! another mount has just renamed `job` to `taken`, the cached `job` and the fresh `taken` are one inode,
-//! too: the rename would succeed for both programs, and both would take the job.
+//! That matters in three cases:
 //!
-//! So if an inode may be cached under a name that it has lost, a lookup of its new name returns a
-//! *placeholder*: an inode number that does not exist. The kernel then sees two inodes and sends the rename,
-//! and the namenode decides. Any other use of a placeholder fails with `ESTALE`; the kernel retries, and the
-//! retry gets the right number ([`super::stale_retries`]).
+//! - A rename has looked up its old name, and finds the same inode under the new one ([`super::aliases`]).
+//! - An open has followed a cached name, because `entry_ttl` is long or the kernel has applied a reply late. It fails
+//!   with `ESTALE`, and the kernel repeats it with fresh lookups. Each thread fails once for a name: its second attempt
+//!   has come by another name, or by a descriptor.
+//! - The kernel repeats a system call only once. So a name whose inode was gone is *contested*: what it leads to is
+//!   kept alive for a while, however often the name is given to another file.
+//!
+//! Threads of another PID namespace all count as one. Only needless aliases and attempts depend on that.
 
-use std::collections::hash_map::RandomState;
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::hash::BuildHasher;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use cairn_proto::fs::Attr;
+use bytes::Bytes;
 
-/// Set in placeholders. The numbers of inodes are far below, and those in snapshots have the highest
-/// bit set as well.
-const PLACEHOLDER: u64 = 1 << 62;
-/// Longest `entry_ttl` that is covered. A longer one is meant for directories that no other client changes.
+use crate::device::Node;
+
+/// Interval of [`Dentries::tick`]. Ticks measure the age of a name, because they stand still with the process.
+pub(crate) const TICK: Duration = Duration::from_millis(500);
+/// Longest time in the kernel's cache that is covered. A longer one is meant for names that no other client changes.
 const MAX_TTL: Duration = Duration::from_secs(5);
-/// Added to the TTL: the kernel may use a cached name in its last moment and look up the other one later.
-const MARGIN: Duration = Duration::from_secs(2);
-/// Maximum number of inodes per generation. The kernel must not cache the names of further ones.
-const MAX_INODES: usize = 256 << 10;
-/// Maximum number of generations kept for lookups that take long.
-const MAX_GENERATIONS: usize = 16;
-/// Maximum number of names recorded for one inode, beside its first.
+/// Maximum number of inodes in a generation, of which there are two.
+const MAX_INODES: usize = 128 << 10;
+/// Maximum number of names recorded for one inode.
 const MAX_LINKS: usize = 16;
-/// Maximum number of renames followed for one name.
-const MAX_RENAMES: usize = 16;
 
-/// The hash of a name and its directory.
-type NameHash = u32;
+/// A directory and a name in it.
+pub(crate) type Name<'a> = (Node, &'a [u8]);
 
-/// A name that the kernel may have cached.
-#[derive(Clone, Copy)]
-struct Dentry {
-    name: NameHash,
-    /// Lower half of the inode's version when the kernel got the name. Every link, rename and unlink makes a
-    /// new version, so names of one version are valid together.
-    version: u32,
-    /// Place in the order of all events recorded here.
-    at: u64,
+/// A name that the kernel has got.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Dentry {
+    pub parent: Node,
+    pub name: Bytes,
+    pub node: Node,
+    /// The inode's version at that time. Every link, rename and unlink makes a new one.
+    pub version: u64,
+    /// The kernel may use the name without a lookup.
+    pub is_cached: bool,
+    /// The only thread that may be using the name, or 0.
+    pub thread: u32,
 }
 
-/// The dentries of one period of time.
 #[derive(Default)]
 struct Generation {
-    number: u64,
-    /// By inode.
-    names: HashMap<u64, Dentry>,
-    /// Those of inodes with several names.
-    links: HashMap<u64, Vec<Dentry>>,
-    /// Renames and, without a new name, removals through this mount, which the kernel applied to its cache.
-    renamed: BTreeMap<(NameHash, u64), Option<NameHash>>,
+    by_inode: HashMap<u64, Vec<Dentry>>,
+    /// The inode that got each name last. This and the following know names by their hashes.
+    by_name: HashMap<u64, u64>,
+    contested: HashSet<u64>,
+    /// The threads whose open has failed, by node and name.
+    rejected: HashMap<(Node, u64), Vec<u32>>,
+    /// Lookups that began in this generation have clones of it.
+    lookups: Arc<()>,
 }
 
-struct DentriesState {
-    /// The newest is the last.
-    generations: VecDeque<Generation>,
-    newest_since: Instant,
-    events: u64,
-    placeholders: u64,
-    /// Pending lookups by the generation in which they arrived.
-    pending: BTreeMap<u64, usize>,
-    /// The first key of `pending` when the newest generation began.
-    pending_before: Option<u64>,
+#[derive(Default)]
+struct State {
+    /// The young one first.
+    generations: [Generation; 2],
+    /// When the young one began, and the number of ticks since.
+    began: Option<Instant>,
+    age_in_ticks: u32,
 }
 
-/// The names that the kernel of one mount may have cached.
+/// The names that the kernel of one mount has got lately.
 pub(crate) struct Dentries {
-    state: Mutex<DentriesState>,
+    state: Mutex<State>,
     hash: RandomState,
-    period: Duration,
-}
-
-/// Keeps the generations that its lookup may need, until it is dropped.
-pub(crate) struct PendingLookup<'a> {
-    dentries: &'a Dentries,
-    generation: u64,
+    ticks_per_generation: u32,
 }
 
 impl Dentries {
     /// `entry_ttl` is the time for which the kernel caches a name.
     pub(crate) fn new(entry_ttl: Duration) -> Dentries {
-        let state = DentriesState {
-            generations: VecDeque::from([Generation::default()]),
-            newest_since: Instant::now(),
-            events: 0,
-            placeholders: 0,
-            pending: BTreeMap::new(),
-            pending_before: None,
-        };
-        Dentries {
-            state: Mutex::new(state),
-            hash: RandomState::new(),
-            period: entry_ttl.min(MAX_TTL) + MARGIN,
-        }
+        let ticks_per_generation = (2 * entry_ttl.min(MAX_TTL)).div_duration_f32(TICK) as u32 + 1;
+        Dentries { state: Mutex::default(), hash: RandomState::new(), ticks_per_generation }
     }
 
-    fn lock(&self) -> MutexGuard<'_, DentriesState> {
+    fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn name_hash(&self, (parent, name): (u64, &[u8])) -> NameHash {
-        self.hash.hash_one((parent, name)) as NameHash
+    /// Lets the names age, and drops the old ones.
+    pub(crate) fn tick(&self) {
+        let mut state = self.lock();
+        state.age_in_ticks += 1;
+        let dropped = if state.age_in_ticks >= self.ticks_per_generation { state.rotate() } else { None };
+        // Other requests need not wait while the memory is freed.
+        drop(state);
+        drop(dropped);
     }
 
-    /// Records that a lookup has arrived.
-    pub(crate) fn begin_lookup(&self) -> PendingLookup<'_> {
-        let mut state = self.lock();
-        let generation = state.newest().number;
-        *state.pending.entry(generation).or_default() += 1;
-        PendingLookup { dentries: self, generation }
+    /// Keeps the latest names for a lookup, until the result is dropped. They are in the old generation, too, while
+    /// the young one has just begun.
+    pub(crate) fn begin_lookup(&self) -> (Arc<()>, Option<Arc<()>>) {
+        let state = self.lock();
+        let [young, old] = &state.generations;
+        (
+            young.lookups.clone(),
+            (state.began.is_none_or(|at| at.elapsed() < TICK / 2)).then(|| old.lookups.clone()),
+        )
     }
 
-    /// Records that the kernel gets `name` for the inode of these attributes. Returns false if there is no
-    /// room for it, so that the kernel must not cache the name.
-    pub(crate) fn cached(&self, attr: &Attr, name: (u64, &[u8])) -> bool {
-        let (inode, name, version) = (attr.inode, self.name_hash(name), attr.version as u32);
+    /// Records a name. Returns false if there is no room for it, so that the kernel must not cache the name.
+    pub(crate) fn add(&self, dentry: Dentry) -> bool {
+        let key = self.hash.hash_one((dentry.parent, &dentry.name[..]));
         let mut state = self.lock();
-        state.rotate(self.period);
-        let at = state.next_event();
-        let generation = state.newest();
-        if generation.names.len() >= MAX_INODES && !generation.names.contains_key(&inode) {
+        let is_full =
+            state.generations[0].by_inode.len().max(state.generations[0].by_name.len()) >= MAX_INODES;
+        if is_full && (self.ticks_per_generation > 1 || state.rotate().is_none()) {
             return false;
         }
-        let dentry = Dentry { name, version, at };
-        let known = generation.names.entry(inode).or_insert(dentry);
-        if known.name == name {
-            *known = dentry;
-            return true;
-        }
-        let links = generation.links.entry(inode).or_default();
-        if let Some(known) = links.iter_mut().find(|known| known.name == name) {
-            *known = dentry;
-        } else if links.len() < MAX_LINKS {
-            links.push(dentry);
-        }
-        true
+        state.add(key, dentry)
     }
 
-    /// As [`Dentries::cached`], for a directory. The kernel has one dentry of it and moves that
-    /// (`d_splice_alias`).
-    pub(crate) fn cached_directory(&self, attr: &Attr, name: (u64, &[u8])) -> bool {
-        for generation in &mut self.lock().generations {
-            generation.names.remove(&attr.inode);
-            generation.links.remove(&attr.inode);
-        }
-        self.cached(attr, name)
-    }
-
-    /// Records that this mount renamed a file or, without `to`, removed it.
-    pub(crate) fn moved(&self, from: (u64, &[u8]), to: Option<(u64, &[u8])>) {
-        let (from, to) = (self.name_hash(from), to.map(|to| self.name_hash(to)));
+    /// Records that this mount has renamed a file or, without `to`, removed it. The kernel does the same in its cache.
+    pub(crate) fn moved(&self, from: Name<'_>, to: Option<Name<'_>>) {
         let mut state = self.lock();
-        let at = state.next_event();
-        state.newest().add_rename(from, at, to);
+        let moved = state.remove(self.hash.hash_one(from), from);
+        if let Some(to) = to {
+            state.remove(self.hash.hash_one(to), to);
+            self.add_under(&mut state, moved, to);
+        }
     }
 
-    /// Records that this mount exchanged two names.
-    pub(crate) fn exchanged(&self, one: (u64, &[u8]), other: (u64, &[u8])) {
-        let (one, other) = (self.name_hash(one), self.name_hash(other));
+    /// Records that this mount has exchanged two names.
+    pub(crate) fn exchanged(&self, one: Name<'_>, other: Name<'_>) {
         let mut state = self.lock();
-        let at = state.next_event();
-        state.newest().add_rename(one, at, Some(other));
-        state.newest().add_rename(other, at, Some(one));
+        let [first, second] = [one, other].map(|name| state.remove(self.hash.hash_one(name), name));
+        self.add_under(&mut state, first, other);
+        self.add_under(&mut state, second, one);
     }
 
-    /// Whether the kernel may have cached the inode under another name, which may be outdated
-    /// at this version.
-    pub(crate) fn may_have_stale_alias(&self, attr: &Attr, name: (u64, &[u8])) -> bool {
-        let (name, version) = (self.name_hash(name), attr.version as u32);
+    fn add_under(&self, state: &mut State, dentry: Option<Dentry>, to: Name<'_>) {
+        if let Some(dentry) = dentry.filter(|_| state.generations[0].by_name.len() < MAX_INODES) {
+            let dentry = Dentry { parent: to.0, name: Bytes::copy_from_slice(to.1), ..dentry };
+            state.add(self.hash.hash_one(to), dentry);
+        }
+    }
+
+    /// Returns the names of a node that pass `filter`.
+    pub(crate) fn of(&self, node: Node, filter: impl Fn(&Dentry) -> bool) -> Vec<Dentry> {
         let state = self.lock();
-        state.generations.iter().any(|generation| {
-            let first = generation.names.get(&attr.inode).into_iter();
-            let all = first.chain(generation.links.get(&attr.inode).into_iter().flatten());
-            let mut older = all.filter(|dentry| dentry.version != version);
-            older.any(|dentry| state.current_name(*dentry).is_some_and(|current| current != name))
-        })
+        let all = state.generations.iter().filter_map(|generation| generation.by_inode.get(&node.inode()));
+        all.flatten().filter(|dentry| dentry.node == node && filter(dentry)).cloned().collect()
     }
 
-    /// Returns the number of an inode that does not exist.
-    pub(crate) fn placeholder(&self) -> u64 {
+    /// Records that a request about the node fails with `ESTALE`.
+    pub(crate) fn contest(&self, node: Node) {
+        self.of(node, |_| true).iter().for_each(|dentry| self.contest_name((dentry.parent, &dentry.name)));
+    }
+
+    /// Records that a request about the name fails with `ESTALE`.
+    pub(crate) fn contest_name(&self, name: Name<'_>) {
+        self.lock().generations[0].contested.insert(self.hash.hash_one(name));
+    }
+
+    /// Whether the name has led to an inode that was gone.
+    pub(crate) fn is_contested(&self, name: Name<'_>) -> bool {
+        let has =
+            |contested: &HashSet<u64>| !contested.is_empty() && contested.contains(&self.hash.hash_one(name));
+        self.lock().generations.iter().any(|generation| has(&generation.contested))
+    }
+
+    /// Whether an open by this thread is to fail because the node has lost the name: true the first time.
+    pub(crate) fn reject(&self, node: Node, name: Name<'_>, thread: u32) -> bool {
+        let key = (node, self.hash.hash_one(name));
         let mut state = self.lock();
-        state.placeholders += 1;
-        PLACEHOLDER | state.placeholders
+        let mut rejected = state.generations.iter().filter_map(|generation| generation.rejected.get(&key));
+        let is_first = !rejected.any(|threads| threads.contains(&thread));
+        let threads = state.generations[0].rejected.entry(key).or_default();
+        if is_first {
+            threads.push(thread);
+        }
+        is_first
     }
 }
 
-impl Generation {
-    /// Records a rename if there is room. A missing one only costs a needless placeholder.
-    fn add_rename(&mut self, from: NameHash, at: u64, to: Option<NameHash>) {
-        if self.renamed.len() < MAX_INODES {
-            self.renamed.insert((from, at), to);
+impl State {
+    /// Begins a new generation and returns the old one, unless a lookup needs that.
+    fn rotate(&mut self) -> Option<Generation> {
+        if Arc::strong_count(&self.generations[1].lookups) > 1 {
+            return None;
         }
-    }
-}
-
-impl DentriesState {
-    fn newest(&mut self) -> &mut Generation {
-        if self.generations.is_empty() {
-            self.generations.push_back(Generation::default());
-        }
-        let last = self.generations.len() - 1;
-        &mut self.generations[last]
+        (self.began, self.age_in_ticks) = (Some(Instant::now()), 0);
+        self.generations.swap(0, 1);
+        Some(std::mem::take(&mut self.generations[0]))
     }
 
-    fn next_event(&mut self) -> u64 {
-        self.events += 1;
-        self.events
+    fn add(&mut self, key: u64, mut dentry: Dentry) -> bool {
+        let inode = dentry.node.inode();
+        if let Some(earlier) = self.take(inode, (dentry.parent, &dentry.name), Some(dentry.node))
+            && earlier.thread != dentry.thread
+        {
+            dentry.thread = 0;
+        }
+        let young = &mut self.generations[0];
+        let names = young.by_inode.entry(inode).or_insert_with(|| Vec::with_capacity(1));
+        let has_room = names.len() < MAX_LINKS;
+        if has_room {
+            names.push(dentry);
+            young.by_name.insert(key, inode);
+        }
+        has_room
     }
 
-    /// Begins a new generation when the newest is old enough, and drops all but that one. A lookup may need
-    /// the generation before the one in which it arrived, also shortly after it: the kernel may look the same
-    /// name up twice for a rename.
-    fn rotate(&mut self, period: Duration) {
-        if self.newest_since.elapsed() < period {
-            return;
-        }
-        self.newest_since = Instant::now();
-        let number = self.newest().number + 1;
-        let pending = self.pending.keys().next().copied();
-        let needed = pending.into_iter().chain(self.pending_before).fold(number, u64::min);
-        self.pending_before = pending;
-        self.generations.retain(|generation| generation.number + 1 >= needed);
-        if self.generations.len() >= MAX_GENERATIONS {
-            self.generations.pop_front();
-        }
-        self.generations.push_back(Generation { number, ..Generation::default() });
+    /// Removes the dentry that got a name last.
+    fn remove(&mut self, key: u64, name: Name<'_>) -> Option<Dentry> {
+        let inode = *self.generations.iter().find_map(|generation| generation.by_name.get(&key))?;
+        self.take(inode, name, None)
     }
 
-    /// Returns the name of a dentry after all renames of this mount, unless it was removed.
-    fn current_name(&self, mut dentry: Dentry) -> Option<NameHash> {
-        for _ in 0..MAX_RENAMES {
-            let later = (dentry.name, dentry.at + 1)..=(dentry.name, u64::MAX);
-            let renames = self.generations.iter().filter_map(|old| old.renamed.range(later.clone()).next());
-            match renames.min_by_key(|((_, at), _)| *at) {
-                None => break,
-                Some((_, None)) => return None,
-                Some((&(_, at), &Some(name))) => dentry = Dentry { name, at, ..dentry },
-            }
-        }
-        Some(dentry.name)
-    }
-}
-
-impl Drop for PendingLookup<'_> {
-    fn drop(&mut self) {
-        let mut state = self.dentries.lock();
-        if let Some(count) = state.pending.get_mut(&self.generation) {
-            *count -= 1;
-            if *count == 0 {
-                state.pending.remove(&self.generation);
-            }
-        }
+    fn take(&mut self, inode: u64, name: Name<'_>, node: Option<Node>) -> Option<Dentry> {
+        let is_it = |dentry: &Dentry| {
+            (dentry.parent, &dentry.name[..]) == name && node.is_none_or(|node| node == dentry.node)
+        };
+        let mut all =
+            self.generations.iter_mut().filter_map(|generation| generation.by_inode.get_mut(&inode));
+        all.find_map(|names| Some(names.remove(names.iter().rposition(is_it)?)))
     }
 }
 
@@ -267,99 +229,81 @@ impl Drop for PendingLookup<'_> {
 mod tests {
     use super::*;
 
-    const JOB: (u64, &[u8]) = (1, b"job");
-    const TAKEN: (u64, &[u8]) = (1, b"taken");
+    const JOB: Name<'_> = (Node(1), b"job");
+    const TAKEN: Name<'_> = (Node(1), b"taken");
 
-    fn dentries() -> Dentries {
-        Dentries::new(Duration::from_secs(1))
+    fn dentry(inode: u64, (parent, name): Name<'_>, thread: u32) -> Dentry {
+        let name = Bytes::copy_from_slice(name);
+        Dentry { parent, name, node: Node(inode), version: 1, is_cached: false, thread }
     }
 
-    fn file(inode: u64, version: u64) -> Attr {
-        Attr { inode, version, ..Attr::default() }
-    }
-
-    /// Lets a generation end.
-    fn wait(dentries: &Dentries) {
-        dentries.lock().newest_since = Instant::now().checked_sub(dentries.period).unwrap();
-        assert!(dentries.cached(&file(99, 1), (1, b"somebody else")));
+    fn names(dentries: &Dentries, inode: u64) -> Vec<Bytes> {
+        dentries.of(Node(inode), |_| true).into_iter().map(|dentry| dentry.name).collect()
     }
 
     #[test]
-    fn a_name_that_another_mount_took_away_is_a_stale_alias() {
-        let dentries = dentries();
-        let stale = |inode, version, name| dentries.may_have_stale_alias(&file(inode, version), name);
-        assert!(!stale(7, 2, TAKEN));
-        dentries.cached(&file(7, 1), JOB);
-        dentries.cached(&file(7, 1), JOB);
-        assert!(!stale(7, 2, JOB));
-        assert!(stale(7, 2, TAKEN) && stale(7, 2, (2, b"job")));
-        dentries.cached(&file(7, 2), TAKEN);
-        assert!(stale(7, 2, TAKEN), "the old name is still known");
-        dentries.cached_directory(&file(7, 2), TAKEN);
-        assert!(!stale(7, 2, TAKEN));
+    fn a_name_that_two_threads_have_asked_for_belongs_to_none() {
+        let dentries = Dentries::new(Duration::ZERO);
+        assert!(dentries.add(dentry(7, JOB, 5)) && dentries.add(dentry(7, JOB, 5)));
+        assert_eq!(dentries.of(Node(7), |_| true), [dentry(7, JOB, 5)]);
+        dentries.tick();
+        dentries.add(dentry(7, JOB, 6));
+        assert_eq!(dentries.of(Node(7), |_| true), [dentry(7, JOB, 0)]);
     }
 
     #[test]
-    fn names_of_one_version_are_hard_links() {
-        let dentries = dentries();
-        let stale = |inode, version, name| dentries.may_have_stale_alias(&file(inode, version), name);
-        dentries.cached(&file(7, 1), JOB);
-        dentries.cached(&file(7, 1), TAKEN);
-        assert!(!stale(7, 1, JOB) && !stale(7, 1, TAKEN));
-        assert!(stale(7, 2, JOB) && stale(7, 2, TAKEN));
-    }
-
-    #[test]
-    fn own_renames_leave_no_stale_alias() {
-        let dentries = dentries();
-        let stale = |inode, version, name| dentries.may_have_stale_alias(&file(inode, version), name);
-        dentries.cached(&file(7, 1), JOB);
+    fn own_renames_and_removals_are_followed() {
+        let dentries = Dentries::new(Duration::ZERO);
+        dentries.add(dentry(7, JOB, 0));
+        dentries.add(dentry(9, TAKEN, 0));
+        dentries.tick();
         dentries.moved(JOB, Some(TAKEN));
-        assert!(!stale(7, 2, TAKEN) && stale(7, 2, JOB));
-        dentries.cached(&file(8, 1), JOB);
-        assert!(!stale(8, 2, JOB), "the name was given to something new");
+        assert!(names(&dentries, 7) == ["taken"] && names(&dentries, 9).is_empty());
+        dentries.add(dentry(8, JOB, 0));
         dentries.exchanged(JOB, TAKEN);
-        assert!(!stale(7, 3, JOB) && !stale(8, 3, TAKEN));
+        assert!(names(&dentries, 7) == ["job"] && names(&dentries, 8) == ["taken"]);
         dentries.moved(JOB, None);
-        assert!(!stale(7, 4, (3, b"its other name")));
+        assert!(names(&dentries, 7).is_empty());
     }
 
     #[test]
     fn a_name_is_remembered_while_a_lookup_may_need_it() {
-        let dentries = dentries();
-        let stale = |inode, version, name| dentries.may_have_stale_alias(&file(inode, version), name);
-        dentries.cached(&file(7, 1), JOB);
-        wait(&dentries);
-        assert!(stale(7, 2, TAKEN));
+        let dentries = Dentries::new(2 * TICK);
+        dentries.add(dentry(7, JOB, 0));
         let lookup = dentries.begin_lookup();
-        for _ in 0..5 {
-            wait(&dentries);
-            assert!(stale(7, 2, TAKEN), "a lookup from that time is pending");
-        }
+        (0..50).for_each(|_| dentries.tick());
+        assert_eq!(names(&dentries, 7), ["job"]);
         drop(lookup);
-        wait(&dentries);
-        assert!(stale(7, 2, TAKEN), "it may be followed by another one");
-        wait(&dentries);
-        assert!(!stale(7, 2, TAKEN));
-        assert!(dentries.lock().generations.len() == 2 && dentries.lock().pending.is_empty());
+        dentries.tick();
+        assert!(names(&dentries, 7).is_empty());
+    }
+
+    #[test]
+    fn each_thread_is_rejected_once_and_the_name_is_contested_for_a_while() {
+        let dentries = Dentries::new(Duration::ZERO);
+        dentries.add(dentry(7, JOB, 0));
+        assert!(dentries.reject(Node(7), JOB, 5) && dentries.reject(Node(7), JOB, 6));
+        dentries.contest(Node(7));
+        dentries.tick();
+        assert!(!dentries.reject(Node(7), JOB, 5) && dentries.reject(Node(8), JOB, 5));
+        assert!(dentries.is_contested(JOB) && !dentries.is_contested(TAKEN));
+        dentries.tick();
+        assert!(!dentries.is_contested(JOB));
     }
 
     #[test]
     fn the_recorded_names_are_bounded() {
-        // With a long period, all names are in one generation, however slow this machine is.
-        let dentries = Dentries { period: Duration::from_secs(3600), ..dentries() };
-        assert!((0..MAX_INODES as u64).all(|inode| dentries.cached(&file(inode, 1), JOB)));
-        assert!(!dentries.cached(&file(MAX_INODES as u64, 1), JOB) && dentries.cached(&file(5, 1), TAKEN));
-        for other in 0..100u8 {
-            dentries.cached(&file(6, 1), (1, &[other]));
-        }
-        assert!(dentries.lock().newest().links[&6].len() <= MAX_LINKS);
-        let dentries = self::dentries();
-        let _lookup = dentries.begin_lookup();
-        for _ in 0..100 {
-            wait(&dentries);
-        }
-        assert!(dentries.lock().generations.len() <= MAX_GENERATIONS);
-        assert_ne!(dentries.placeholder(), dentries.placeholder());
+        let add = |dentries: &Dentries, inode: u64| dentries.add(dentry(inode, (Node(inode), b"x"), 0));
+        let dentries = Dentries::new(MAX_TTL);
+        assert!((0..MAX_INODES as u64).all(|inode| add(&dentries, inode)));
+        assert!(!add(&dentries, 1 << 40), "the kernel must not cache it");
+        let dentries = Dentries::new(Duration::ZERO);
+        assert!(
+            (0..=2 * MAX_INODES as u64).all(|inode| add(&dentries, inode)),
+            "short times need no old names"
+        );
+        assert!(names(&dentries, 0).is_empty());
+        let links = (0..100u8).filter(|&link| dentries.add(dentry(1 << 40, (Node(1), &[link]), 0)));
+        assert_eq!(links.count(), MAX_LINKS);
     }
 }

@@ -1,9 +1,12 @@
 //! What the kernel may have cached: it decides which data a program sees, and which system calls get here.
 //!
-//! The kernel does not report its caches, so a mount keeps a record of its replies: the versions of attributes
-//! and pages ([`versions`]), and names ([`dentries`]). Where a stale name misled the kernel, the reply is
-//! `ESTALE`, and the system call is retried ([`stale_retries`]).
+//! The kernel gets names and attributes for as long as the client lends them ([`ttl`]), so that they are never older
+//! than a change that has returned elsewhere. It does not report its caches, so a mount keeps a record of its replies:
+//! the versions of attributes and pages ([`versions`]), and the names that system calls may be using ([`dentries`]).
+//! Sizes and pages of open files are brought up to date by [`pages`].
 
+pub(crate) mod aliases;
 pub(crate) mod dentries;
-pub(crate) mod stale_retries;
+pub(crate) mod pages;
+pub(crate) mod ttl;
 pub(crate) mod versions;

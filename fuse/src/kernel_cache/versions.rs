@@ -38,7 +38,10 @@ struct CachedVersions {
     latest: u64,
     /// The file's version when the kernel's attributes were last invalidated.
     invalidated_at: u64,
+    /// The version of the pages; `None` if they are not known to be valid.
     pages: Option<u64>,
+    /// The kernel's size is at least this.
+    least_size: u64,
     /// Whether the inode had an access control list, and the version at which that was so.
     acl: Option<(u64, bool)>,
 }
@@ -96,14 +99,16 @@ impl KernelCache {
     }
 
     fn record(generations: &mut Generations, attr: &Attr) {
-        let known = generations.entry(attr.inode).attributes;
-        let known = match known {
+        let before = generations.entry(attr.inode).attributes;
+        let known = match before {
             CachedAttrs::Unknown if generations.may_have_evicted() => CachedAttrs::Ambiguous,
             CachedAttrs::Unknown | CachedAttrs::Invalid => CachedAttrs::Only(attr.version),
             CachedAttrs::Only(version) if version != attr.version => CachedAttrs::Ambiguous,
             known => known,
         };
         let record = generations.entry(attr.inode);
+        let is_applied = known != before && known != CachedAttrs::Ambiguous;
+        record.least_size = if is_applied { attr.size } else { record.least_size.min(attr.size) };
         record.attributes = known;
         record.latest = attr.version;
         // A delayed reply must not hide a list that was set since.
@@ -124,7 +129,7 @@ impl KernelCache {
         sent == CachedAttrs::Only(version) || sent == CachedAttrs::Invalid
     }
 
-    /// As [`KernelCache::attributes_are`], for a file that only this mount can change: the kernel has record
+    /// As [`KernelCache::attributes_are`], for a file that only this mount can change: the kernel has seen
     /// every write to it.
     pub(crate) fn latest_is(&self, inode: u64, version: u64) -> bool {
         self.lock().entry(inode).latest == version
@@ -149,17 +154,30 @@ impl KernelCache {
         self.lock().entry(inode).pages.replace(version) == Some(version)
     }
 
-    /// Whether the kernel may have pages from before this version, read since the file was opened.
-    pub(crate) fn has_older_pages(&self, attr: &Attr) -> bool {
-        self.lock().entry(attr.inode).pages.is_some_and(|version| version < attr.version)
+    /// Whether the kernel may have pages from before this version, of a file that is open.
+    pub(crate) fn has_older_pages(&self, inode: u64, version: u64) -> bool {
+        self.lock().entry(inode).pages.is_none_or(|pages| pages < version)
     }
 
-    /// Records that the kernel has dropped all pages that were read before the file had this version.
-    pub(crate) fn dropped_pages(&self, attr: &Attr) {
+    /// Records that the kernel has dropped all pages that were read before the file had this version, and has its size.
+    pub(crate) fn refreshed(&self, attr: &Attr) {
         let mut generations = self.lock();
-        let pages = &mut generations.entry(attr.inode).pages;
-        // An open may have recorded a newer version meanwhile, or a lost write removed the record.
-        *pages = pages.map(|version| version.max(attr.version));
+        let record = generations.entry(attr.inode);
+        // An open may have recorded a newer version meanwhile.
+        record.pages = record.pages.max(Some(attr.version));
+        record.least_size = attr.size;
+    }
+
+    /// Returns a size that the kernel's is not below.
+    pub(crate) fn least_size(&self, inode: u64) -> u64 {
+        self.lock().entry(inode).least_size
+    }
+
+    /// Records that the kernel changes its size by itself, as after a write or a truncation.
+    pub(crate) fn resized(&self, inode: u64, change: impl FnOnce(u64) -> u64) {
+        let mut generations = self.lock();
+        let record = generations.entry(inode);
+        record.least_size = change(record.least_size);
     }
 
     /// Marks the kernel's pages as invalid, because written data is lost that the kernel may still have: the
@@ -225,16 +243,26 @@ mod tests {
     #[test]
     fn a_change_under_an_open_file_is_noticed_whatever_its_times_say() {
         let kernel_cache = KernelCache::default();
-        assert!(!kernel_cache.has_older_pages(&attr(5, 1)), "never opened");
         kernel_cache.keep_pages(5, 2);
-        assert!(!kernel_cache.has_older_pages(&attr(5, 2)));
-        assert!(!kernel_cache.has_older_pages(&attr(5, 1)), "an answer that was long on its way");
-        assert!(kernel_cache.has_older_pages(&attr(5, 3)));
-        kernel_cache.dropped_pages(&attr(5, 3));
-        assert!(!kernel_cache.has_older_pages(&attr(5, 3)) && kernel_cache.keep_pages(5, 3));
+        assert!(!kernel_cache.has_older_pages(5, 2));
+        assert!(!kernel_cache.has_older_pages(5, 1), "an answer that was long on its way");
+        assert!(kernel_cache.has_older_pages(5, 3));
+        kernel_cache.refreshed(&attr(5, 3));
+        assert!(!kernel_cache.has_older_pages(5, 3) && kernel_cache.keep_pages(5, 3));
         kernel_cache.mark_pages_invalid(5);
-        kernel_cache.dropped_pages(&attr(5, 4));
-        assert!(!kernel_cache.keep_pages(5, 4), "what was written was lost after that");
+        assert!(kernel_cache.has_older_pages(5, 3), "what was written is lost");
+    }
+
+    #[test]
+    fn a_larger_size_counts_only_if_the_kernel_has_certainly_applied_it() {
+        let kernel_cache = KernelCache::default();
+        kernel_cache.record_sent(&Attr { size: 100, ..attr(5, 1) });
+        kernel_cache.record_sent(&Attr { size: 500, ..attr(5, 2) });
+        assert_eq!(kernel_cache.least_size(5), 100);
+        kernel_cache.invalidate_attributes(5, 2, || {});
+        assert_eq!(kernel_cache.least_size(5), 100, "an invalidation leaves the size");
+        kernel_cache.record_sent(&Attr { size: 500, ..attr(5, 2) });
+        assert_eq!(kernel_cache.least_size(5), 500);
     }
 
     #[test]

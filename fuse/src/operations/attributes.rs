@@ -1,45 +1,36 @@
 //! Attributes of one inode: reading and changing them.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_proto::fs::{Attr, Cred, FileKind, SetAttr};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};
-use fuser::{AccessFlags, TimeOrNow};
 
-use crate::attr::{nanoseconds, without_privileges};
+use crate::attr::without_privileges;
 use crate::credentials::{Caller, ROOT};
+use crate::device::reply::Stat;
+use crate::device::request::{Change, Time};
 use crate::groups;
+use crate::handles::FileHandle;
 use crate::inodes::OpenInode;
 use crate::mount_state::{MountState, node};
 
-/// The changes that a `setattr` requests.
-#[derive(Debug, Default)]
-pub(crate) struct Change {
-    pub mode: Option<u32>,
-    pub uid: Option<u32>,
-    pub gid: Option<u32>,
-    pub size: Option<u64>,
-    pub atime: Option<TimeOrNow>,
-    pub mtime: Option<TimeOrNow>,
-    /// The request came through a writable descriptor.
-    pub by_handle: bool,
-}
+/// Time after which the kernel has usually applied a reply.
+const APPLY_DELAY: Duration = Duration::from_millis(50);
+/// Interval at which reads ask whether a file has changed, while it does so often. Each change drops their pages.
+const READ_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Change {
     fn is_empty(&self) -> bool {
-        self.mode.is_none()
-            && self.uid.is_none()
-            && self.gid.is_none()
-            && self.size.is_none()
-            && self.atime.is_none()
-            && self.mtime.is_none()
+        *self == Change::default()
     }
 
     fn request(&self, inode: u64) -> SetAttr {
-        let exact = |time: Option<TimeOrNow>| match time {
-            Some(TimeOrNow::SpecificTime(time)) => Some(nanoseconds(time)),
+        let exact = |time: Option<Time>| match time {
+            Some(Time::At(time)) => Some(time),
             _ => None,
         };
         SetAttr {
@@ -51,41 +42,66 @@ impl Change {
             size: self.size,
             atime_ns: exact(self.atime),
             mtime_ns: exact(self.mtime),
-            atime_now: matches!(self.atime, Some(TimeOrNow::Now)),
-            mtime_now: matches!(self.mtime, Some(TimeOrNow::Now)),
+            atime_now: matches!(self.atime, Some(Time::Now)),
+            mtime_now: matches!(self.mtime, Some(Time::Now)),
         }
     }
 }
 
 impl MountState {
-    /// Returns the attributes, and the time for which the kernel may cache them.
-    pub(crate) async fn getattr(&self, inode: u64) -> Result<(Attr, Duration)> {
-        self.getattr_if(inode, |attr| self.check_linked(attr)).await
-    }
-
-    /// As [`MountState::getattr`], for a request of the kernel on behalf of a program.
-    pub(crate) async fn getattr_for(&self, caller: Caller, inode: u64) -> Result<(Attr, Duration)> {
-        let check = |attr: &Attr| match self.check_linked(attr) {
-            Err(_) if self.stale_retries.may_get_attr(caller.pid, inode) => Ok(()),
-            linked => linked,
+    /// Returns the attributes, and the time for which the kernel may cache them. A request `by_handle` precedes a read.
+    pub(crate) async fn getattr(
+        self: &Arc<MountState>,
+        inode: u64,
+        by_handle: bool,
+    ) -> Result<(Stat, Duration)> {
+        let (attr, ttl) = match self.known_attr(inode, by_handle) {
+            Some(known) => known,
+            None => {
+                let attr = self.current_attr(inode).await?;
+                (attr, self.attr_ttl(&attr))
+            }
         };
-        self.getattr_if(inode, check).await
+        let mut shown = self.kernel_attr(&attr);
+        if self.has_changed_pages(inode) {
+            if by_handle {
+                // The kernel drops its pages if the mtime differs, which may have been set back. No program sees this one.
+                shown.mtime_ns = self.unused_mtime(shown.mtime_ns);
+            }
+            let mount = Arc::clone(self);
+            tokio::spawn(async move {
+                // The kernel would ignore the attributes that it was just sent.
+                tokio::time::sleep(APPLY_DELAY).await;
+                mount.refresh_changed_pages(inode).await;
+            });
+        }
+        Ok((shown, ttl))
     }
 
-    async fn getattr_if(&self, inode: u64, check: impl Fn(&Attr) -> Result<()>) -> Result<(Attr, Duration)> {
-        let epoch = self.epoch();
-        let ttl = self.options.attr_ttl;
-        if let Some(open) = self.inodes.get(inode)
-            && let Some(left) = open.remaining_ttl(ttl, epoch)
-        {
-            let mut attr = open.file.attr();
-            self.atimes.apply(&mut attr);
-            self.kernel_cache.record_sent(&attr);
-            return Ok((attr, left));
+    /// Returns the attributes of an open file and their time in the kernel's cache, if they are recent enough.
+    fn known_attr(&self, inode: u64, by_handle: bool) -> Option<(Attr, Duration)> {
+        let open = self.inodes.get(inode).filter(|_| by_handle || !self.attr_ttl.is_exact())?;
+        let left = open.remaining_ttl(self.options.attr_ttl, self.epoch())?;
+        let mut attr = open.file.attr();
+        let ttl = self.attr_ttl(&attr).min(left);
+        if ttl.is_zero() && self.attr_ttl.is_exact() && open.age() >= READ_CHECK_INTERVAL {
+            return None;
         }
-        let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
-        check(&attr)?;
-        Ok((self.merge_attrs(attr, epoch), ttl))
+        self.atimes.apply(&mut attr);
+        self.kernel_cache.record_sent(&attr);
+        Some((attr, ttl))
+    }
+
+    async fn current_attr(&self, inode: u64) -> Result<Attr> {
+        let epoch = self.epoch();
+        Ok(self.merge_attrs(self.cluster.stat(&ROOT, node(inode), false).await?, epoch))
+    }
+
+    /// Returns the time for which the kernel may cache the attributes in a reply that it applies in any case:
+    /// it may have been made to drop them meanwhile, because another client wrote.
+    pub(super) fn ttl_of_changed(&self, attr: &Attr) -> Duration {
+        let may_be_old = attr.kind() == FileKind::File && !self.cluster.is_own(attr.inode);
+        if may_be_old { Duration::ZERO } else { self.attr_ttl(attr) }
     }
 
     /// Updates the attributes of an open file. Unlike with `getattr`, the kernel does not get them, so the
@@ -97,20 +113,44 @@ impl MountState {
         Ok(())
     }
 
-    /// Rejects a file that has no name and no open handle here: it only still exists because its last close
-    /// is not sent yet, and its name now belongs to another file. The kernel then looks the name up again.
-    pub(crate) fn check_linked(&self, attr: &Attr) -> Result<()> {
-        if attr.nlink == 0 && attr.kind() == FileKind::File && self.inodes.get(attr.inode).is_none() {
-            return Err(ErrorCode::Stale.because(format!("inode {}", attr.inode)));
+    /// Changes attributes. Returns them all, and the time for which the kernel may cache them.
+    pub(crate) async fn setattr(
+        &self,
+        caller: Caller,
+        inode: u64,
+        handle: Option<&FileHandle>,
+        change: Change,
+    ) -> Result<(Stat, Duration)> {
+        let mut is_needed = !change.is_empty();
+        if let Some(handle) = handle {
+            self.check_locks(handle).await?;
+            is_needed &= !self.undoes_failed_write(handle, change).await?;
         }
-        Ok(())
+        let attr = match is_needed {
+            true => self.change(caller, inode, change, handle.is_some_and(|handle| handle.writable)).await?,
+            false => self.current_attr(inode).await?,
+        };
+        self.kernel_cache.resized(inode, |_| attr.size);
+        Ok((self.kernel_attr(&attr), self.ttl_of_changed(&attr)))
     }
 
-    /// Changes attributes and returns them all.
-    pub(crate) async fn setattr(&self, caller: Caller, inode: u64, mut change: Change) -> Result<Attr> {
-        if change.is_empty() {
-            return Ok(self.getattr(inode).await?.0);
+    /// Recognizes the truncation with which the kernel undoes a failed asynchronous write beyond the end of a file. It
+    /// names the size that the kernel knew, and a failed write has changed nothing. So it is not needed, and is refused
+    /// if it would cut off what other clients have written since; a program that meant it can repeat it.
+    async fn undoes_failed_write(&self, handle: &FileHandle, change: Change) -> Result<bool> {
+        let known =
+            self.kernel_cache.least_size(handle.file.inode())..handle.failed_end.swap(0, Ordering::AcqRel);
+        let Some(size) = change.size.filter(|size| known.contains(size)) else { return Ok(false) };
+        self.refresh(&handle.open).await?;
+        match handle.file.attr().size {
+            now if now > size => {
+                Err(ErrorCode::Busy.because("the file has grown since a write to it failed"))
+            }
+            now => Ok(now == size),
         }
+    }
+
+    async fn change(&self, caller: Caller, inode: u64, mut change: Change, by_handle: bool) -> Result<Attr> {
         if is_inside(inode) {
             return Err(ErrorCode::ReadOnly.because("a snapshot"));
         }
@@ -120,14 +160,14 @@ impl MountState {
         let epoch = self.epoch();
         let cred = self.cred(caller);
         let resized = change.size.is_some();
-        if resized && matches!(change.mtime, Some(TimeOrNow::Now)) {
+        if resized && matches!(change.mtime, Some(Time::Now)) {
             // A change of size sets the mtime already.
             change.mtime = None;
         }
         let open = self.inodes.get(inode);
-        if resized && open.is_some() && !change.by_handle {
+        if resized && open.is_some() && !by_handle {
             // Below, the size is changed with the rights of the mount.
-            self.require(caller, inode, AccessFlags::W_OK).await?;
+            self.require(caller, inode, libc::W_OK).await?;
         }
         if let Some(open) = &open {
             if let Some(size) = change.size.take() {
@@ -161,11 +201,10 @@ impl MountState {
         {
             reply = Some(self.set_mode(&ROOT, inode, mode).await?);
         }
-        match reply {
-            Some(attr) => Ok(self.merge_attrs(attr, epoch)),
-            // Only the size changed, and the open file knows what it is.
-            None => Ok(self.getattr(inode).await?.0),
-        }
+        // Without a reply, only the size has changed, and the open file knows what it is.
+        let attr =
+            reply.or(now).ok_or_else(|| ErrorCode::Malformed.because("a change without attributes"))?;
+        Ok(self.merge_attrs(attr, epoch))
     }
 
     async fn set_mode(&self, cred: &Cred, inode: u64, mode: u32) -> Result<Attr> {
@@ -186,20 +225,20 @@ impl MountState {
         // Not with the caller's rights: a writer need not be the owner.
         let attr = self.set_mode(&ROOT, open.file.inode(), mode).await?;
         open.update_attrs(&attr, epoch);
-        self.invalidate_older_attributes(attr.inode, attr.version);
+        self.invalidate_attributes(attr.inode, attr.version);
         Ok(())
     }
 
     /// Checks the caller's permissions, unless the kernel does; only then does it send `access` requests. The
     /// namenode evaluates the access control lists.
-    pub(crate) async fn require(&self, caller: Caller, inode: u64, mask: AccessFlags) -> Result<()> {
-        if mask.contains(AccessFlags::W_OK) && is_inside(inode) {
+    pub(crate) async fn require(&self, caller: Caller, inode: u64, mask: i32) -> Result<()> {
+        if mask & libc::W_OK != 0 && is_inside(inode) {
             return Err(ErrorCode::ReadOnly.because("a snapshot"));
         }
         if self.options.default_permissions {
             return Ok(());
         }
-        let wanted = (mask.bits() & 0o7) as u32;
+        let wanted = (mask & 0o7) as u32;
         self.cluster.access(&self.cred(caller), node(inode), false, wanted).await.map(drop)
     }
 }
@@ -210,8 +249,6 @@ fn is_member(caller: Caller, gid: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, UNIX_EPOCH};
-
     use super::*;
 
     #[test]
@@ -219,8 +256,8 @@ mod tests {
         let change = Change {
             mode: Some(0o100644),
             size: Some(7),
-            atime: Some(TimeOrNow::Now),
-            mtime: Some(TimeOrNow::SpecificTime(UNIX_EPOCH + Duration::from_nanos(5))),
+            atime: Some(Time::Now),
+            mtime: Some(Time::At(5)),
             ..Change::default()
         };
         let request = change.request(3);

@@ -1,14 +1,15 @@
 //! Reading directories.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use cairn_proto::Result;
 use cairn_proto::fs::{Attr, DirectoryEntry};
-use cairn_proto::snapshot::{SNAPSHOT_DIR_NAME, number};
-use fuser::AccessFlags;
+use cairn_proto::snapshot::{SNAPSHOT_DIR_NAME, is_inside, number};
+use cairn_proto::{ROOT_INODE, Result};
 use tokio::sync::Mutex;
 
 use crate::credentials::{Caller, ROOT};
+use crate::device::Node;
+use crate::device::reply::Listing;
 use crate::directory::{DOTS, PageRequest};
 use crate::handles::DirectoryHandle;
 use crate::mount_state::{MountState, node};
@@ -16,36 +17,30 @@ use crate::mount_state::{MountState, node};
 /// Entries requested at a time: more than one reply holds, and little memory for a thousand open directories.
 const PAGE_ENTRIES: u32 = 512;
 
-/// One entry in a reply to the kernel.
-pub(crate) struct Line<'a> {
-    /// The offset after this entry.
-    pub next: u64,
-    pub name: &'a [u8],
-    pub attr: &'a Attr,
-    /// Age of the attributes; `None` if they may be outdated because of a later change through this mount.
-    pub age: Option<Duration>,
-}
-
 impl MountState {
     /// Opens a directory.
-    pub(crate) async fn opendir(&self, caller: Caller, inode: u64) -> Result<u64> {
-        self.require(caller, inode, AccessFlags::R_OK).await?;
+    pub(crate) async fn opendir(&self, caller: Caller, directory: Node) -> Result<u64> {
+        let inode = directory.inode();
+        // The kernel retries an open of a directory that is gone, but no `readdir`.
+        let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
+        self.check_path(caller, directory, Some(&attr)).await?;
+        self.require(caller, inode, libc::R_OK).await?;
         let for_snapshots = self.searches.end(caller.pid, inode);
         let handle = DirectoryHandle { stream: Mutex::default(), names: self.cluster.names(), for_snapshots };
         Ok(self.directories.insert(handle))
     }
 
-    /// Passes the entries from `offset` on to `full`, until it returns true because the reply
-    /// has no more room.
+    /// Adds the entries from `offset` on to `reply`, as long as it has room.
     ///
     /// A reply ends with a page, so that the page is still here if the kernel goes back within the reply.
     pub(crate) async fn readdir(
         &self,
-        inode: u64,
+        directory: Node,
         DirectoryHandle { stream, for_snapshots, .. }: &DirectoryHandle,
         offset: u64,
-        mut full: impl FnMut(Line<'_>) -> bool,
+        reply: &mut Listing,
     ) -> Result<()> {
+        let inode = directory.inode();
         let mut stream = stream.lock().await;
         if offset == 0 {
             stream.rewind();
@@ -62,18 +57,19 @@ impl MountState {
         if offset == 0 && stream.attr().is_some() {
             self.record_read(&own);
         }
-        let request = stream.request.filter(|request| request.changes == self.cluster.changes());
-        let age = request.map(|request| request.at.elapsed());
-        // The inode number of `..` is not used: the kernel knows the parent itself.
-        let second = match for_snapshots {
-            true => (SNAPSHOT_DIR_NAME, Attr { inode: number(0, inode), ..own }, None),
-            false => (b"..".as_slice(), own, age),
-        };
-        for (at, (name, attr, age)) in [(b".".as_slice(), own, age), second].into_iter().enumerate() {
-            if offset <= at as u64 && full(Line { next: at as u64 + 1, name, attr: &attr, age }) {
-                return Ok(());
+        if offset < DOTS {
+            let second = match for_snapshots {
+                true => (SNAPSHOT_DIR_NAME, Attr { inode: number(0, inode), ..own }),
+                false => (b"..".as_slice(), self.parent_in_listing(directory, own).await),
+            };
+            for (next, (name, attr)) in (1..).zip([(b".".as_slice(), own), second]).skip(offset as usize) {
+                if !reply.add(name, &self.kernel_attr(&attr), next, || None) {
+                    return Ok(());
+                }
             }
         }
+        // After a change through this mount, the page's attributes may be outdated.
+        let request = stream.request.filter(|request| request.changes == self.cluster.changes());
         for (next, DirectoryEntry { name, attr }) in stream.entries(offset.max(DOTS)) {
             let Some(attr) = attr else { continue };
             let open = self.inodes.get(attr.inode);
@@ -84,24 +80,22 @@ impl MountState {
                 open.file.attr()
             });
             self.atimes.apply(&mut shown);
-            if full(Line { next, name, attr: &shown, age }) {
+            let entry = || self.listed_entry((directory, name), &shown, request?.at.elapsed());
+            if !reply.add(name, &self.kernel_attr(&shown), next, entry) {
                 return Ok(());
             }
         }
         Ok(())
     }
 
-    /// Returns the time for which the kernel may cache an entry of the directory `parent`.
-    pub(crate) fn entry_ttl(&self, parent: u64, line: &Line<'_>) -> Duration {
-        let ttl = self.options.attr_ttl.min(self.options.entry_ttl);
-        let left = line.age.map_or(Duration::ZERO, |age| ttl.saturating_sub(age));
-        if left.is_zero() || matches!(line.name, b"." | b"..") {
-            return left;
+    /// Returns attributes with the number of a directory's parent, or else its `own`.
+    async fn parent_in_listing(&self, directory: Node, own: Attr) -> Attr {
+        let names = self.dentries.of(directory, |_| !is_inside(own.inode));
+        match names.first() {
+            _ if own.inode == ROOT_INODE => own,
+            Some(dentry) => Attr { inode: dentry.parent.inode(), ..own },
+            None => self.parent_of(own.inode).await.unwrap_or(own),
         }
-        self.kernel_cache.record_sent_known(line.attr);
-        let is_kept =
-            self.dentries.cached(line.attr, (parent, line.name)) && !self.has_changed_pages(line.attr);
-        if is_kept { left } else { Duration::ZERO }
     }
 
     /// Closes a directory.

@@ -1,23 +1,23 @@
 //! Open files: reading, writing, and committing written data.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use cairn_client::File;
-use cairn_proto::fs::{Attr, CreateFile, FileKind};
+use cairn_proto::fs::{Attr, CreateFile};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};
-use fuser::{AccessFlags, FopenFlags, WriteFlags};
 
 use crate::credentials::{Caller, ROOT};
+use crate::device::Node;
+use crate::device::reply::{DIRECT_IO, Entry, KEEP_CACHE, Opened, PARALLEL_DIRECT_WRITES};
+use crate::device::request::{NewMode, Write};
 use crate::handles::FileHandle;
 use crate::inodes::OpenInode;
-use crate::kernel_cache::stale_retries::{OpenedBy, PreviousAttempt};
+use crate::kernel_cache::dentries::Name;
+use crate::kernel_cache::pages::ALL;
 use crate::mount_state::{MountState, child, node};
-use crate::operations::entries::NewMode;
 use crate::sparse::is_all_hole;
 
 /// Maximum number of attempts to create a file whose name is taken at each create and free at each lookup.
@@ -25,43 +25,22 @@ const MAX_CREATE_ATTEMPTS: usize = 8;
 /// Size in bytes up to which a file keeps its content if there is no space to replace it.
 const MAX_PROTECTED_SIZE: u64 = 8 << 20;
 
-/// A file that has been opened.
-pub(crate) struct Opened {
-    /// Its handle.
-    pub handle: u64,
-    /// Flags that tell the kernel how to treat the file.
-    pub flags: FopenFlags,
-}
+impl Write {
+    /// Whether the data goes to the end of the file, wherever that is.
+    fn is_append(self) -> bool {
+        self.flags & libc::O_APPEND != 0 && !self.from_cache
+    }
 
-/// How data is to be written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct WriteMode {
-    /// The kernel says that the writer may not keep set-id bits.
-    unprivileged: bool,
-    /// The data comes from a mapping: its offset is exact, and its handle is a guess of the kernel.
-    from_cache: bool,
-    /// The data goes to the end of the file, wherever that is.
-    append: bool,
     /// `O_DIRECT`: the program takes success to mean that there was space for the data.
-    direct: bool,
-}
-
-impl WriteMode {
-    /// `flags` are the current flags of the descriptor, which may differ from those of its open.
-    pub(crate) fn new(write: WriteFlags, flags: i32) -> WriteMode {
-        let from_cache = write.contains(WriteFlags::FUSE_WRITE_CACHE);
-        WriteMode {
-            unprivileged: write.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
-            from_cache,
-            append: flags & libc::O_APPEND != 0 && !from_cache,
-            direct: flags & libc::O_DIRECT != 0 && !from_cache,
-        }
+    fn is_direct(self) -> bool {
+        self.flags & libc::O_DIRECT != 0 && !self.from_cache
     }
 }
 
 /// The flags given to `open`, decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct OpenFlags {
+    readable: bool,
     writable: bool,
     append: bool,
     direct: bool,
@@ -76,6 +55,7 @@ impl From<i32> for OpenFlags {
     fn from(flags: i32) -> OpenFlags {
         let writable = flags & libc::O_ACCMODE != libc::O_RDONLY;
         OpenFlags {
+            readable: flags & libc::O_ACCMODE != libc::O_WRONLY,
             writable,
             append: writable && flags & libc::O_APPEND != 0,
             direct: flags & libc::O_DIRECT != 0,
@@ -97,16 +77,16 @@ impl OpenFlags {
         self.direct || self.append
     }
 
-    fn kernel_flags(self, pages_are_current: bool) -> FopenFlags {
-        let mut flags = FopenFlags::empty();
+    fn kernel_flags(self, pages_are_current: bool) -> u32 {
+        let mut flags = 0;
         if self.uncached() {
-            flags |= FopenFlags::FOPEN_DIRECT_IO;
+            flags |= DIRECT_IO;
             if !self.append {
-                flags |= FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES;
+                flags |= PARALLEL_DIRECT_WRITES;
             }
         }
         if pages_are_current {
-            flags |= FopenFlags::FOPEN_KEEP_CACHE;
+            flags |= KEEP_CACHE;
         }
         // Never without a flush: each close by a process releases its locks on the file.
         flags
@@ -114,16 +94,16 @@ impl OpenFlags {
 }
 
 /// Returns the access that an open with these flags requires.
-fn access_of(flags: i32) -> AccessFlags {
+fn access_of(flags: i32) -> i32 {
     /// The kernel's internal flag of an open for execution.
     const FOR_EXEC: i32 = 0x20;
     let access = match flags & libc::O_ACCMODE {
-        libc::O_RDONLY if flags & FOR_EXEC != 0 => AccessFlags::X_OK,
-        libc::O_RDONLY => AccessFlags::R_OK,
-        libc::O_WRONLY => AccessFlags::W_OK,
-        _ => AccessFlags::R_OK | AccessFlags::W_OK,
+        libc::O_RDONLY if flags & FOR_EXEC != 0 => libc::X_OK,
+        libc::O_RDONLY => libc::R_OK,
+        libc::O_WRONLY => libc::W_OK,
+        _ => libc::R_OK | libc::W_OK,
     };
-    if flags & libc::O_TRUNC != 0 { access | AccessFlags::W_OK } else { access }
+    if flags & libc::O_TRUNC != 0 { access | libc::W_OK } else { access }
 }
 
 /// Creates a name that did not exist a moment ago. Fails with *stale* if it exists now, and the kernel
@@ -152,20 +132,14 @@ where
 
 impl MountState {
     /// Opens an existing file. The handle sees all data that any client closed or synced before.
-    pub(crate) async fn open(&self, caller: Caller, inode: u64, flags: i32) -> Result<Opened> {
-        let before = self.stale_retries.take(caller.pid);
+    pub(crate) async fn open(&self, caller: Caller, file_node: Node, flags: i32) -> Result<Opened> {
+        let inode = file_node.inode();
         let wanted = OpenFlags::from(flags);
         if (wanted.writable || wanted.truncate) && is_inside(inode) {
             return Err(ErrorCode::ReadOnly.because("a snapshot"));
         }
         let epoch = self.epoch();
-        let held = self.open_files.hold(&self.cluster, inode).await.inspect_err(|error| {
-            if error.code == ErrorCode::Stale {
-                // The kernel looks the name up again, and the inode found must still exist at the next open.
-                self.stale_retries.failed(caller.pid, inode);
-            }
-        });
-        let layout = held?;
+        let layout = self.open_files.hold(&self.cluster, inode).await?;
         let attr = match layout.as_ref().and_then(|layout| layout.attr) {
             Some(attr) => attr,
             None => match self.cluster.stat(&ROOT, node(inode), false).await {
@@ -176,7 +150,7 @@ impl MountState {
                 }
             },
         };
-        let allowed = match self.check_name_or_retry(caller, &attr, &before) {
+        let allowed = match self.check_path(caller, file_node, Some(&attr)).await {
             Ok(()) => self.require(caller, inode, access_of(flags)).await,
             rejected => rejected,
         };
@@ -188,19 +162,13 @@ impl MountState {
         if let Some(layout) = layout {
             open.file.learn_layout(layout);
         }
-        let is_current = match self.cluster.is_own(inode) {
-            true => self.kernel_cache.latest_is(inode, attr.version),
-            false => self.kernel_cache.attributes_are(inode, attr.version),
-        };
-        if !is_current || (wanted.writable && is_all_hole(&attr)) {
-            // An open returns no attributes to the kernel, which would trust its old size for a while.
-            self.invalidate_older_attributes(inode, attr.version);
-        }
         // Before the truncation, so that the handle learns if that is lost.
         let file = open.file.reopened();
-        if wanted.truncate
-            && let Err(error) = self.truncate_to_zero(caller, &open).await
-        {
+        let prepared = match wanted.truncate {
+            true => self.truncate_to_zero(caller, &open).await,
+            false => self.refresh_at_open(&open, &attr, wanted).await,
+        };
+        if let Err(error) = prepared {
             self.inodes.release(inode);
             self.open_files.release(inode);
             return Err(error);
@@ -212,21 +180,24 @@ impl MountState {
         Ok(self.opened(open, file, wanted, current))
     }
 
-    /// Rejects the first open of a file without a name: a cached name that now belongs to another file may
-    /// have led to it.
-    fn check_name_or_retry(&self, caller: Caller, attr: &Attr, before: &PreviousAttempt) -> Result<()> {
-        // Processes that are not visible from here cannot be distinguished.
-        if caller.pid == 0 || attr.nlink > 0 || attr.kind() != FileKind::File {
-            return self.check_linked(attr);
+    /// An open returns no attributes to the kernel, which would go on with its old size.
+    async fn refresh_at_open(&self, open: &OpenInode, attr: &Attr, wanted: OpenFlags) -> Result<()> {
+        let Attr { inode, version, size, .. } = *attr;
+        let was_sent = self.kernel_cache.latest_is(inode, version);
+        let is_short = !was_sent && size > self.kernel_cache.least_size(inode);
+        // The open itself drops only the pages of its own node.
+        if is_short || (self.aliases.all(inode).count() > 1 && self.has_changed_pages(inode)) {
+            return self.refresh_pages(&open.file).await;
         }
-        match before.classify(attr.inode) {
-            OpenedBy::Reject => {
-                self.stale_retries.failed(caller.pid, attr.inode);
-                Err(ErrorCode::Stale.because(format!("inode {}", attr.inode)))
-            }
-            OpenedBy::ByDescriptor => self.check_linked(attr),
-            OpenedBy::ByFreshName => Ok(()),
+        let is_current = if self.cluster.is_own(inode) {
+            was_sent
+        } else {
+            self.kernel_cache.attributes_are(inode, version)
+        };
+        if !is_current || (wanted.writable && is_all_hole(attr)) {
+            self.invalidate_attributes(inode, version);
         }
+        Ok(())
     }
 
     /// Creates a file and opens it, in one step.
@@ -240,15 +211,14 @@ impl MountState {
     pub(crate) async fn create(
         &self,
         caller: Caller,
-        parent: u64,
-        name: &OsStr,
+        name: Name<'_>,
         mode: NewMode,
         flags: i32,
-    ) -> Result<(Attr, Opened)> {
-        self.stale_retries.take(caller.pid);
+    ) -> Result<(Entry, Opened)> {
+        self.check_path(caller, name.0, None).await?;
         let wanted = OpenFlags::from(flags);
         let epoch = self.epoch();
-        let at = child(parent, name)?;
+        let at = child(name)?;
         let request = CreateFile {
             at: Some(at.clone()),
             mode: mode.bits & 0o7777,
@@ -265,9 +235,13 @@ impl MountState {
         let cred = self.cred(caller);
         let create = || self.cluster.create(&cred, request.clone());
         let created = match wanted.exclusive {
-            true => create().await?,
-            false => create_or_find(create, || self.cluster.stat(&cred, at.clone(), false)).await?,
+            true => create().await,
+            false => create_or_find(create, || self.cluster.stat(&cred, at.clone(), false)).await,
         };
+        if created.as_ref().is_err_and(|error| error.code == ErrorCode::Stale) {
+            self.dentries.contest_name(name);
+        }
+        let created = created?;
         let attr =
             created.attr.ok_or_else(|| ErrorCode::Malformed.because("a created file without attributes"))?;
         let inode = attr.inode;
@@ -289,17 +263,17 @@ impl MountState {
             return Err(error);
         }
         let attr = open.file.attr();
-        self.dentries.cached(&attr, (parent, name.as_bytes()));
-        self.kernel_cache.record_sent(&attr);
         let current = self.kernel_cache.keep_pages(inode, attr.version);
-        Ok((attr, self.opened(open, file, wanted, current)))
+        Ok((self.created_entry(caller, name, &attr), self.opened(open, file, wanted, current)))
     }
 
     fn opened(&self, open: Arc<OpenInode>, file: File, wanted: OpenFlags, pages_are_current: bool) -> Opened {
         let handle = FileHandle {
             file,
             open,
+            readable: wanted.readable,
             writable: wanted.writable,
+            failed_end: AtomicU64::new(0),
             locked_in: AtomicU64::new(0),
             lost: AtomicBool::new(false),
             // For cached files, the kernel requests a sync after each write by itself.
@@ -319,6 +293,7 @@ impl MountState {
             self.cluster.check_space(size).await?;
         }
         open.file.truncate(0).await?;
+        self.kernel_cache.resized(open.file.inode(), |_| 0);
         if caller.uid != 0 {
             self.strip_privileges(caller, open).await?;
         }
@@ -330,31 +305,47 @@ impl MountState {
         self: &Arc<MountState>,
         caller: Caller,
         handle: &FileHandle,
-        offset: u64,
+        write: Write,
         data: Bytes,
-        mode: WriteMode,
     ) -> Result<u32> {
         let length = u32::try_from(data.len()).map_err(|_| ErrorCode::TooLarge.because("a write"))?;
+        let end = write.offset.saturating_add(length.into());
+        let written = self.write_data(caller, handle, write, data).await;
+        match written {
+            Ok(()) => self.kernel_cache.resized(handle.file.inode(), |size| size.max(end)),
+            Err(_) if write.is_direct() => _ = handle.failed_end.fetch_max(end, Ordering::AcqRel),
+            Err(_) => {}
+        }
+        written.map(|()| length)
+    }
+
+    async fn write_data(
+        self: &Arc<MountState>,
+        caller: Caller,
+        handle: &FileHandle,
+        write: Write,
+        data: Bytes,
+    ) -> Result<()> {
         self.check_locks(handle).await?;
-        if mode.unprivileged {
+        if write.unprivileged {
             self.strip_privileges(caller, &handle.open).await?;
         }
-        if mode.append {
+        if write.is_append() {
             let landed = handle.file.append(data).await?;
-            if landed != offset && !handle.uncached {
+            if landed != write.offset && !handle.uncached {
                 self.invalidate_misplaced(handle.file.inode());
             }
         } else {
-            handle.file.write_at(offset, data).await?;
+            handle.file.write_at(write.offset, data).await?;
         }
         self.check_locks_after_write(handle)?;
-        if handle.sync && !mode.from_cache {
+        if handle.sync && !write.from_cache {
             self.sync(handle).await?;
-        } else if mode.direct && !mode.append {
+        } else if write.is_direct() && !write.is_append() {
             // An append is committed already.
             self.commit(handle).await?;
         }
-        Ok(length)
+        Ok(())
     }
 
     /// Invalidates the kernel's pages after an append through a cached handle that landed at another offset
@@ -362,11 +353,12 @@ impl MountState {
     fn invalidate_misplaced(self: &Arc<MountState>, inode: u64) {
         let mount = Arc::clone(self);
         // In another task: the kernel may have pages locked until the write is answered.
-        tokio::spawn(async move { mount.invalidate_pages(inode).await });
+        tokio::spawn(async move { mount.invalidate_pages(inode, ALL).await });
     }
 
     /// Reads `length` bytes, or fewer at the end of the file.
     pub(crate) async fn read(&self, handle: &FileHandle, offset: u64, length: usize) -> Result<Bytes> {
+        let _pending = self.pending_reads.begin(handle.file.inode());
         self.check_locks(handle).await?;
         if handle.uncached && handle.open.remaining_ttl(self.options.attr_ttl, self.epoch()).is_none() {
             // The kernel requests the size only before it reads from its page cache.
@@ -438,36 +430,32 @@ mod tests {
     fn reading_keeps_current_pages() {
         let wanted = OpenFlags::from(libc::O_RDONLY | libc::O_APPEND);
         assert!(!wanted.writable && !wanted.append && !wanted.truncate);
-        assert_eq!(wanted.kernel_flags(true), FopenFlags::FOPEN_KEEP_CACHE);
-        assert_eq!(OpenFlags::from(libc::O_RDWR).kernel_flags(false), FopenFlags::empty());
+        assert_eq!(wanted.kernel_flags(true), KEEP_CACHE);
+        assert_eq!(OpenFlags::from(libc::O_RDWR).kernel_flags(false), 0);
     }
 
     #[test]
     fn appends_go_around_the_page_cache_one_at_a_time() {
         let flags = OpenFlags::from(libc::O_WRONLY | libc::O_APPEND).kernel_flags(false);
-        assert_eq!(flags, FopenFlags::FOPEN_DIRECT_IO);
+        assert_eq!(flags, DIRECT_IO);
         let flags = OpenFlags::from(libc::O_RDWR | libc::O_DIRECT).kernel_flags(false);
-        assert_eq!(flags, FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
+        assert_eq!(flags, DIRECT_IO | PARALLEL_DIRECT_WRITES);
     }
 
     #[test]
     fn a_write_follows_the_current_flags_of_its_descriptor() {
-        let append = |write, flags| WriteMode::new(write, flags).append;
-        assert!(append(WriteFlags::empty(), libc::O_WRONLY | libc::O_APPEND));
-        assert!(!append(WriteFlags::empty(), libc::O_WRONLY));
-        assert!(
-            !append(WriteFlags::FUSE_WRITE_CACHE, libc::O_APPEND),
-            "a mapping knows where its bytes belong"
-        );
+        let append = |from_cache, flags| Write { from_cache, flags, ..Write::default() }.is_append();
+        assert!(append(false, libc::O_WRONLY | libc::O_APPEND) && !append(false, libc::O_WRONLY));
+        assert!(!append(true, libc::O_APPEND), "a mapping knows where its bytes belong");
     }
 
     #[test]
     fn an_open_needs_the_rights_it_gives() {
-        assert_eq!(access_of(libc::O_RDONLY), AccessFlags::R_OK);
-        assert_eq!(access_of(libc::O_WRONLY | libc::O_TRUNC), AccessFlags::W_OK);
-        assert_eq!(access_of(libc::O_RDONLY | libc::O_TRUNC), AccessFlags::R_OK | AccessFlags::W_OK);
-        assert_eq!(access_of(libc::O_RDWR), AccessFlags::R_OK | AccessFlags::W_OK);
-        assert_eq!(access_of(libc::O_RDONLY | 0x20), AccessFlags::X_OK);
+        assert_eq!(access_of(libc::O_RDONLY), libc::R_OK);
+        assert_eq!(access_of(libc::O_WRONLY | libc::O_TRUNC), libc::W_OK);
+        assert_eq!(access_of(libc::O_RDONLY | libc::O_TRUNC), libc::R_OK | libc::W_OK);
+        assert_eq!(access_of(libc::O_RDWR), libc::R_OK | libc::W_OK);
+        assert_eq!(access_of(libc::O_RDONLY | 0x20), libc::X_OK);
     }
 
     #[test]

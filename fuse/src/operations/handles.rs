@@ -5,37 +5,37 @@
 //! whatever kind it is. It finds the path from a directory to the root by `..`, and the name of each
 //! directory on it by reading the parent.
 
-use std::ffi::OsStr;
-
 use cairn_proto::fs::{Attr, NodeRef};
 use cairn_proto::snapshot::parts;
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
-use fuser::Generation;
 
 use crate::credentials::{Caller, ROOT};
+use crate::device::reply::Entry;
+use crate::kernel_cache::dentries::Name;
 use crate::mount_state::{MountState, node};
 
 impl MountState {
     /// Returns the generation that the kernel gets with an inode.
-    pub(crate) fn generation(&self, inode: u64) -> Generation {
+    pub(crate) fn generation(&self, inode: u64) -> u64 {
         // The kernel created the root before its first request, and another generation means
         // another inode to it.
-        if inode == ROOT_INODE { Generation(0) } else { self.generation }
+        if inode == ROOT_INODE { 0 } else { self.generation }
     }
 
     /// Looks up `.` or `..` in an inode that the kernel knows from a handle; `None` for an ordinary name.
-    pub(crate) async fn by_handle(&self, caller: Caller, inode: u64, name: &OsStr) -> Option<Result<Attr>> {
-        match name.as_encoded_bytes() {
-            b"." => Some(self.lookup_self(inode).await),
+    pub(crate) async fn by_handle(&self, caller: Caller, (node, name): Name<'_>) -> Result<Option<Entry>> {
+        let (node, attr) = match name {
+            b"." => (node, self.lookup_self(node.inode()).await?),
             b".." => {
-                let parent = self.lookup_parent(inode).await;
-                if let (Ok(directory), Some((0, _))) = (&parent, parts(inode)) {
-                    self.searches.begin(caller.pid, directory.inode);
+                let parent = self.lookup_parent(node.inode()).await?;
+                if let Some((0, _)) = parts(node.inode()) {
+                    self.searches.begin(caller.pid, parent.inode);
                 }
-                Some(parent)
+                (self.aliases.current(parent.inode), parent)
             }
-            _ => None,
-        }
+            _ => return Ok(None),
+        };
+        Ok(Some(Entry { attr_ttl: self.attr_ttl(&attr), ..self.entry_without_name(node, &attr) }))
     }
 
     async fn lookup_self(&self, inode: u64) -> Result<Attr> {
@@ -50,12 +50,16 @@ impl MountState {
 
     async fn lookup_parent(&self, inode: u64) -> Result<Attr> {
         let epoch = self.epoch();
+        Ok(self.merge_attrs(self.parent_of(inode).await?, epoch))
+    }
+
+    /// Asks the namenode for the parent of a directory.
+    pub(super) async fn parent_of(&self, inode: u64) -> Result<Attr> {
         let parent = NodeRef { inode, path: "..".into() };
         match self.cluster.stat(&ROOT, parent, false).await {
-            Ok(attr) => Ok(self.merge_attrs(attr, epoch)),
             // A namenode of an older version cannot look up `..`.
             Err(error) if error.code == ErrorCode::Invalid => Err(ErrorCode::Stale.because(error.detail)),
-            Err(error) => Err(error),
+            found => found,
         }
     }
 }

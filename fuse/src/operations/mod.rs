@@ -6,6 +6,7 @@ pub(crate) mod entries;
 pub(crate) mod files;
 pub(crate) mod handles;
 pub(crate) mod locks;
+pub(crate) mod lookup;
 pub(crate) mod ranges;
 pub(crate) mod space;
 pub(crate) mod xattrs;

@@ -7,26 +7,15 @@ use cairn_proto::fs::{FsStats, GetLayout, Layout, answer, query};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
-use fuser::INodeNo;
 
 use crate::credentials::ROOT;
+use crate::device::reply::{BLOCK_BYTES, Space};
 use crate::handles::FileHandle;
 use crate::mount_state::{MountState, node};
 use crate::sparse::hole_from;
 
 /// Maximum number of extents in one reply.
 const EXTENTS_PER_STEP: u32 = 1024;
-/// Unit in which space is reported.
-pub(crate) const BLOCK_BYTES: u32 = 4096;
-
-/// Space in units, as `df` shows it.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Space {
-    pub total: u64,
-    pub free: u64,
-    pub inodes: u64,
-    pub free_inodes: u64,
-}
 
 impl MountState {
     /// Returns the space of the whole cluster, or what quotas leave of it at `inode`. At the
@@ -86,20 +75,11 @@ impl MountState {
     /// does not take that lock, so it does not wait for this reply.
     async fn write_back(&self, file: &File, range: &Range<u64>) -> Result<bool> {
         let inode = file.inode();
-        let Some(notifier) = self.notifier.get().cloned().filter(|_| !is_inside(inode)) else {
+        if is_inside(inode) {
             return Ok(false);
-        };
-        let before = file.attr().version;
-        let offset = i64::try_from(range.start).unwrap_or(i64::MAX);
-        let length = i64::try_from(range.end - range.start).unwrap_or(i64::MAX);
-        let invalidate = move || notifier.inval_inode(INodeNo(inode), offset, length);
-        match tokio::task::spawn_blocking(invalidate).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                return Err(ErrorCode::Io.because(format!("pages could not be written back: {error}")));
-            }
-            Err(error) => return Err(ErrorCode::Io.because(format!("pages were not written back: {error}"))),
         }
+        let before = file.attr().version;
+        self.invalidate_pages(inode, range.clone()).await?;
         file.commit().await?;
         Ok(file.attr().version != before)
     }

@@ -1,14 +1,14 @@
 //! Extended attributes, access control lists among them.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use cairn_proto::fs::{RemoveXattr, SetXattr, XattrMode, mutation, outcome};
+use cairn_proto::fs::{FileKind, RemoveXattr, SetXattr, XattrMode, mutation, outcome};
 use cairn_proto::limits::MAX_XATTR_VALUE;
 use cairn_proto::{ErrorCode, Result, path};
 
-use crate::credentials::Caller;
+use crate::credentials::{Caller, ROOT};
 use crate::groups;
 use crate::mount_state::{MountState, node};
 
@@ -18,16 +18,50 @@ const CAPABILITY: &[u8] = b"security.capability";
 const ACL_PREFIX: &[u8] = b"system.posix_acl_";
 const ACCESS_LIST: &[u8] = b"system.posix_acl_access";
 const SETGID: u32 = 0o2000;
+/// Maximum number of directories whose access control list is kept.
+const MAX_ACLS: usize = 4096;
+
+/// The access control lists of directories, each with the version that it belongs to. The kernel drops a list whenever
+/// it gets attributes, and needs it for each path through the directory.
+#[derive(Default)]
+pub(crate) struct DirectoryAcls(Mutex<HashMap<u64, (u64, Bytes)>>);
+
+impl DirectoryAcls {
+    fn lock(&self) -> MutexGuard<'_, HashMap<u64, (u64, Bytes)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 impl MountState {
     /// Returns the value of one attribute.
-    pub(crate) async fn getxattr(&self, caller: Caller, inode: u64, name: &OsStr) -> Result<Bytes> {
-        let name = name.as_bytes();
+    pub(crate) async fn getxattr(&self, caller: Caller, inode: u64, name: Bytes) -> Result<Bytes> {
         // Read by every `ls` and before every exec, or at every permission check: not worth a namenode call.
         if name == CAPABILITY || (name.starts_with(ACL_PREFIX) && self.kernel_cache.has_no_acl(inode)) {
             return Err(ErrorCode::NoAttribute.into());
         }
-        self.cluster.get_xattr(&self.cred(caller), node(inode), Bytes::copy_from_slice(name)).await
+        if name == ACCESS_LIST && self.attr_ttl.is_exact() {
+            return self.access_list(inode).await;
+        }
+        self.cluster.get_xattr(&self.cred(caller), node(inode), name).await
+    }
+
+    async fn access_list(&self, inode: u64) -> Result<Bytes> {
+        let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
+        // Changes of a delegated directory make no new version here.
+        let is_kept = attr.kind() == FileKind::Directory && !attr.delegated;
+        let known = self.directory_acls.lock().get(&inode).cloned();
+        if let Some((_, list)) = known.filter(|(version, _)| is_kept && *version == attr.version) {
+            return Ok(list);
+        }
+        let list = self.cluster.get_xattr(&ROOT, node(inode), Bytes::from_static(ACCESS_LIST)).await?;
+        if is_kept {
+            let mut lists = self.directory_acls.lock();
+            if lists.len() >= MAX_ACLS {
+                lists.clear();
+            }
+            lists.insert(inode, (attr.version, Bytes::copy_from_slice(&list)));
+        }
+        Ok(list)
     }
 
     /// Returns all names, each terminated by a NUL.
@@ -41,29 +75,28 @@ impl MountState {
         &self,
         caller: Caller,
         inode: u64,
-        name: &OsStr,
-        value: &[u8],
+        name: Bytes,
+        value: Bytes,
         flags: i32,
     ) -> Result<()> {
-        let name = name.as_bytes();
-        check_settable(name)?;
+        check_settable(&name)?;
         if value.len() > MAX_XATTR_VALUE {
             return Err(ErrorCode::NoSpace.because(format!("an attribute of {} bytes", value.len())));
         }
         let request = SetXattr {
             at: Some(node(inode)),
-            name: Bytes::copy_from_slice(name),
-            value: Bytes::copy_from_slice(value),
             mode: xattr_mode(flags)?.into(),
             drop_setgid: name == ACCESS_LIST && self.loses_setgid(caller, inode).await?,
+            name,
+            value,
         };
         self.mutate(caller, mutation::Op::SetXattr(request)).await
     }
 
     /// Removes an attribute.
-    pub(crate) async fn removexattr(&self, caller: Caller, inode: u64, name: &OsStr) -> Result<()> {
-        check_settable(name.as_bytes())?;
-        let request = RemoveXattr { at: Some(node(inode)), name: Bytes::copy_from_slice(name.as_bytes()) };
+    pub(crate) async fn removexattr(&self, caller: Caller, inode: u64, name: Bytes) -> Result<()> {
+        check_settable(&name)?;
+        let request = RemoveXattr { at: Some(node(inode)), name };
         self.mutate(caller, mutation::Op::RemoveXattr(request)).await
     }
 
@@ -83,12 +116,12 @@ impl MountState {
     }
 
     /// Whether the set-group-id bit is removed when the caller, who is not a member of the group, sets an
-    /// access control list. The kernel sends a flag for that, which the FUSE binding does not pass on.
+    /// access control list.
     async fn loses_setgid(&self, caller: Caller, inode: u64) -> Result<bool> {
         if caller.uid == 0 {
             return Ok(false);
         }
-        let (attr, _) = self.getattr(inode).await?;
+        let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
         Ok(attr.mode & SETGID != 0 && caller.gid != attr.gid && !groups::of(caller.pid).contains(&attr.gid))
     }
 }

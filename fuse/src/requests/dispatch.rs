@@ -4,77 +4,110 @@
 //! session thread that read it. Requests that only need a cache or a buffer are answered there. A request
 //! that has to wait has sent its message by then, and continues on the runtime.
 
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
 use cairn_host::trace;
-use fuser::{INodeNo, Request, RequestId};
 use tokio::runtime::Handle;
 
-use crate::interrupts::{Effect, RequestGuard};
+use super::execute::{effect, execute};
+use crate::device::REQUEST_BYTES;
+use crate::device::reply::Reply;
+use crate::device::request::{Header, Operation, decode};
+use crate::interrupts::{InterruptTarget, RequestGuard, Signal};
 use crate::mount_state::MountState;
-use crate::requests::call::Call;
 
-/// One mount, as the FUSE binding calls it.
-pub(crate) struct CairnFs {
-    pub mount: Arc<MountState>,
-    pub runtime: Handle,
+/// A request that is not answered yet. If it is dropped, as by a panic, the program gets `EIO`.
+struct Unanswered {
+    mount: Arc<MountState>,
+    header: Header,
+    since: Instant,
+    result: Result<Reply, i32>,
 }
 
-impl CairnFs {
-    /// Serves `mount`, waiting on `runtime` where it must.
-    pub(crate) fn new(mount: Arc<MountState>, runtime: Handle) -> CairnFs {
-        CairnFs { mount, runtime }
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        let result = std::mem::replace(&mut self.result, Ok(Reply::Empty)).map(Reply::encode);
+        let errno = result.as_ref().err().copied().unwrap_or(0);
+        // Before the reply, so that a program finds its own call in the metrics.
+        self.mount.op_metrics.answered(self.header.opcode, errno, self.since.elapsed());
+        self.mount.device.answer(self.header.unique, result.as_deref().map_err(|_| errno));
     }
+}
 
-    /// Executes a request that changes nothing.
-    pub(crate) fn query<F: Future<Output = ()> + Send + 'static>(
-        &self,
-        of: (&Request, &'static str, INodeNo),
-        operation: impl FnOnce(Call) -> F,
-    ) {
-        self.begin(of, Effect::None, operation);
+/// Serves requests until the file system is unmounted. Several threads do so at once.
+pub(crate) fn run(mount: &Arc<MountState>, runtime: &Handle) -> io::Result<()> {
+    let mut buffer = vec![0; REQUEST_BYTES];
+    while let Some(message) = mount.device.receive(&mut buffer)? {
+        match decode(message).ok_or_else(|| io::Error::other("a request of the kernel has no header"))? {
+            (_, Operation::Forget(nodes)) => mount.aliases.forget(&nodes),
+            (header, Operation::Interrupt { unique }) => interrupt(mount, runtime, header, unique),
+            (header, operation) => begin(mount, runtime, header, operation),
+        }
     }
+    Ok(())
+}
 
-    /// Executes a request that changes something.
-    pub(crate) fn mutate<F: Future<Output = ()> + Send + 'static>(
-        &self,
-        of: (&Request, &'static str, INodeNo),
-        operation: impl FnOnce(Call) -> F,
-    ) {
-        self.begin(of, Effect::Some, operation);
-    }
+fn begin(mount: &Arc<MountState>, runtime: &Handle, header: Header, operation: Operation) {
+    let (effect, is_close) = (effect(&operation), matches!(operation, Operation::Flush { .. }));
+    let signal = matches!(operation, Operation::SetLock { .. }).then(Arc::<Signal>::default);
+    let mut request =
+        Unanswered { mount: mount.clone(), header, since: Instant::now(), result: Err(libc::EIO) };
+    let executed = {
+        let signal = signal.clone();
+        async move {
+            request.result = execute(&request.mount, header, operation, signal.as_deref()).await;
+            drop(request);
+        }
+    };
+    serve(runtime, executed, || {
+        let Header { unique, caller, .. } = header;
+        let guard = mount.interrupts.register(unique, caller.pid, effect, signal);
+        if is_close {
+            let (interrupts, cluster) = (mount.interrupts.clone(), mount.cluster.clone());
+            let aborts =
+                async move { interrupts.wait_for_abort_of_close(unique, || cluster.silent_for()).await };
+            abort_if(mount, runtime, unique, aborts);
+        }
+        Some(guard)
+    });
+}
 
-    pub(crate) fn begin<F: Future<Output = ()> + Send + 'static>(
-        &self,
-        (request, name, inode): (&Request, &'static str, INodeNo),
-        effect: Effect,
-        operation: impl FnOnce(Call) -> F,
-    ) {
-        let call = Call::new(&self.mount, request, name, inode);
-        let (unique, pid) = (call.unique, call.caller.pid);
-        let waits = || Some(self.mount.interrupts.register(unique, pid, effect, None));
-        serve(&self.runtime, operation(call), waits);
+/// Handles a signal to the thread that waits for the request `unique`.
+fn interrupt(mount: &MountState, runtime: &Handle, header: Header, unique: u64) {
+    match mount.interrupts.interrupt(unique) {
+        // The kernel sends the interrupt again, unless the request has been answered.
+        InterruptTarget::Unknown => mount.device.answer(header.unique, Err(libc::EAGAIN)),
+        InterruptTarget::Handled => {}
+        InterruptTarget::Watch => {
+            let (interrupts, cluster) = (mount.interrupts.clone(), mount.cluster.clone());
+            let aborts = async move { interrupts.wait_for_abort(unique, || cluster.silent_for()).await };
+            abort_if(mount, runtime, unique, aborts);
+        }
     }
+}
 
-    /// Answers the request with EINTR if `should_abort` returns true.
-    pub(crate) fn abort_if(&self, unique: u64, should_abort: impl Future<Output = bool> + Send + 'static) {
-        let mount = self.mount.clone();
-        self.runtime.spawn(async move {
-            if should_abort.await
-                && let Some(notifier) = mount.notifier.get()
-            {
-                tracing::info!(unique, "request interrupted by a signal");
-                // The request may have been answered at this moment.
-                let _ = notifier.interrupted(RequestId(unique));
-            }
-        });
-    }
+/// Answers the request with EINTR if `should_abort` returns true.
+fn abort_if(
+    mount: &MountState,
+    runtime: &Handle,
+    unique: u64,
+    should_abort: impl Future<Output = bool> + Send + 'static,
+) {
+    let device = mount.device.clone();
+    runtime.spawn(async move {
+        if should_abort.await {
+            tracing::info!(unique, "request interrupted by a signal");
+            device.answer(unique, Err(libc::EINTR));
+        }
+    });
 }
 
 /// Runs `request` until it first waits. Then calls `waits`, and runs the rest on the runtime.
-pub(crate) fn serve(
+fn serve(
     runtime: &Handle,
     request: impl Future<Output = ()> + Send + 'static,
     waits: impl FnOnce() -> Option<RequestGuard>,

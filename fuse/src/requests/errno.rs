@@ -2,12 +2,11 @@
 
 use cairn_host::trace::RequestId;
 use cairn_proto::Error;
-use fuser::Errno;
 
 /// Returns the error number that a system call on `inode` reports for `error`.
 ///
 /// A number says little about a cluster, so errors that a program cannot act on are logged with their reason.
-pub(crate) fn errno(operation: &'static str, inode: u64, error: &Error) -> Errno {
+pub(crate) fn errno(operation: &'static str, inode: u64, error: &Error) -> i32 {
     let number = match error.code.errno() {
         // To a program, EAGAIN means that the call would block, and it would retry at once, forever. The
         // client has waited already.
@@ -19,7 +18,7 @@ pub(crate) fn errno(operation: &'static str, inode: u64, error: &Error) -> Errno
     } else {
         tracing::trace!(operation, inode, code = ?error.code, "{error}");
     }
-    Errno::from_i32(number)
+    number
 }
 
 #[cfg(test)]
@@ -40,16 +39,16 @@ mod tests {
             (ErrorCode::Timeout, libc::ETIMEDOUT),
             (ErrorCode::Busy, libc::EBUSY),
         ] {
-            assert_eq!(errno("test", 1, &code.into()).code(), number, "{code:?}");
+            assert_eq!(errno("test", 1, &code.into()), number, "{code:?}");
         }
     }
 
     #[test]
     fn no_code_asks_a_program_to_try_again_at_once() {
         for &code in ErrorCode::ALL {
-            let number = errno("test", 1, &code.into()).code();
+            let number = errno("test", 1, &code.into());
             assert!(number > 0 && number != libc::EAGAIN, "{code:?} is {number}");
         }
-        assert_eq!(errno("test", 1, &ErrorCode::NoLeader.into()).code(), libc::EIO);
+        assert_eq!(errno("test", 1, &ErrorCode::NoLeader.into()), libc::EIO);
     }
 }

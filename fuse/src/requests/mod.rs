@@ -1,11 +1,8 @@
 //! The kernel's requests, from their arrival to the reply.
 //!
-//! `filesystem` has a function for each kind of request. `dispatch` begins the operation at once, and
-//! continues it on the runtime if it has to wait. A `call` is one request, and sends the result as its reply.
+//! `dispatch` begins each request at once, continues it on the runtime if it has to wait, and sends the reply. `execute`
+//! passes it to its operation.
 
-mod call;
 pub(crate) mod dispatch;
 mod errno;
-mod filesystem;
-mod lock_request;
-mod negotiation;
+mod execute;

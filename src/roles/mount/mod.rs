@@ -55,7 +55,7 @@ pub struct Mount {
     /// Let other users in (root does; needs user_allow_other in /etc/fuse.conf otherwise)
     #[arg(long)]
     allow_other: bool,
-    /// How long the kernel may believe attributes and names, in milliseconds
+    /// Longest time for which the kernel caches attributes and names, in milliseconds; above 1000, they can be old
     #[arg(long, value_name = "MS")]
     ttl_ms: Option<u64>,
     /// Address of the HTTP server with metrics (else off)

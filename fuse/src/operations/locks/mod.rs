@@ -295,12 +295,16 @@ impl MountState {
                             handle.locked_in.store(*session, Ordering::Release);
                             handle.open.update_attrs(attr, epoch);
                         }
-                        mount.invalidate_older_cache(request.owner.inode, attr.version).await;
+                        let inode = request.owner.inode;
+                        if !mount.kernel_cache.attributes_are(inode, attr.version) {
+                            mount.invalidate_attributes(inode, attr.version);
+                        }
+                        mount.refresh_changed_pages(inode).await;
                     }
                     if mount.cluster.session_id() != Some(*session) {
                         // The session expired after the reply, before the lock was recorded as held.
                         for inode in mount.session_lost(*session) {
-                            mount.invalidate_pages(inode).await;
+                            mount.refresh_changed_pages(inode).await;
                         }
                         return Err(lost());
                     }
@@ -310,15 +314,6 @@ impl MountState {
             }
             answer
         })
-    }
-
-    /// Invalidates attributes and pages in the kernel that may be older than the lock just taken on the file.
-    async fn invalidate_older_cache(&self, inode: u64, version: u64) {
-        let attributes = self.kernel_cache.attributes_are(inode, version);
-        let pages = self.kernel_cache.keep_pages(inode, version);
-        if !attributes || !pages {
-            self.invalidate_pages(inode).await;
-        }
     }
 
     /// Undoes a request whose result is unknown to the caller, which assumes that its previous

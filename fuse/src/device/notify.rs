@@ -1,0 +1,53 @@
+//! Notifications, with which a mount changes what the kernel has cached.
+
+use std::io;
+use std::ops::Range;
+
+use bytes::BufMut;
+
+use super::{Device, Node};
+
+const NOTIFY_INVAL_INODE: i32 = 2;
+const NOTIFY_STORE: i32 = 4;
+
+impl Device {
+    /// Invalidates the attributes of a node, and replies with attributes that are on their way. Waits for no lock.
+    pub(crate) fn invalidate_attributes(&self, node: Node) -> io::Result<()> {
+        self.invalidate(node, -1, 0)
+    }
+
+    /// Invalidates the attributes of a node and its pages in a range, and has changed ones written back first.
+    pub(crate) fn invalidate_pages(&self, node: Node, range: Range<u64>) -> io::Result<()> {
+        let offset = i64::try_from(range.start).unwrap_or(i64::MAX);
+        // A length of 0 reaches to the end.
+        let length = i64::try_from(range.end).map_or(0, |end| end - offset);
+        self.invalidate(node, offset, length)
+    }
+
+    /// Stores a byte in the page cache. A size that ends before it is raised, which no other notification does.
+    pub(crate) fn store(&self, node: Node, offset: u64, byte: u8) -> io::Result<()> {
+        let mut body = Vec::new();
+        body.put_u64_ne(node.0);
+        body.put_u64_ne(offset);
+        body.put_u32_ne(1);
+        body.put_u32_ne(0);
+        body.put_u8(byte);
+        self.notify(NOTIFY_STORE, &body)
+    }
+
+    fn invalidate(&self, node: Node, offset: i64, length: i64) -> io::Result<()> {
+        let mut body = Vec::new();
+        body.put_u64_ne(node.0);
+        body.put_i64_ne(offset);
+        body.put_i64_ne(length);
+        self.notify(NOTIFY_INVAL_INODE, &body)
+    }
+
+    fn notify(&self, code: i32, body: &[u8]) -> io::Result<()> {
+        match self.send(0, code, body) {
+            // The kernel has nothing of this node, or of the whole mount.
+            Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV)) => Ok(()),
+            sent => sent,
+        }
+    }
+}

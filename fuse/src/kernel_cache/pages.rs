@@ -1,0 +1,138 @@
+//! The kernel's pages and size of a file that another client has changed.
+//!
+//! `read` and `stat` ask for attributes that are invalid. Page faults, `splice` and appends do not: they use the pages
+//! and the size that the kernel has. So both are brought up to date at an open, at a lock, and for files that stay open.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use cairn_client::File;
+use cairn_proto::{ErrorCode, Result};
+
+use crate::device::{Device, Node};
+use crate::mount_state::MountState;
+
+/// All pages of a file.
+pub(crate) const ALL: Range<u64> = 0..u64::MAX;
+/// Interval between checks whether reads have ended.
+const READ_CHECK_INTERVAL: Duration = Duration::from_millis(1);
+/// Time within which reads end if their datanodes answer.
+const PROMPT_READ: Duration = Duration::from_millis(100);
+
+/// The kernel's reads that are not answered. Their pages are locked.
+#[derive(Default)]
+pub(crate) struct PendingReads {
+    /// Pairs of an inode and the number of a read.
+    reads: Mutex<BTreeSet<(u64, u64)>>,
+    begun: AtomicU64,
+}
+
+/// One read, until it is dropped.
+pub(crate) struct PendingRead<'a>(&'a PendingReads, (u64, u64));
+
+impl PendingReads {
+    fn lock(&self) -> MutexGuard<'_, BTreeSet<(u64, u64)>> {
+        self.reads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a read of the inode.
+    pub(crate) fn begin(&self, inode: u64) -> PendingRead<'_> {
+        let read = (inode, self.begun.fetch_add(1, Ordering::AcqRel));
+        self.lock().insert(read);
+        PendingRead(self, read)
+    }
+
+    /// Waits until the inode has no reads, or they end promptly.
+    async fn until_prompt(&self, inode: u64) {
+        loop {
+            let (earlier, since) = ((inode, 0)..(inode, self.begun.load(Ordering::Acquire)), Instant::now());
+            while self.lock().range(earlier.clone()).next().is_some() {
+                tokio::time::sleep(READ_CHECK_INTERVAL.max(since.elapsed() / 8).min(PROMPT_READ)).await;
+            }
+            if since.elapsed() < PROMPT_READ {
+                return;
+            }
+            // The kernel repeats a read that has failed.
+            tokio::time::sleep(PROMPT_READ).await;
+        }
+    }
+}
+
+impl Drop for PendingRead<'_> {
+    fn drop(&mut self) {
+        self.0.lock().remove(&self.1);
+    }
+}
+
+impl MountState {
+    /// Invalidates the attributes of an inode in the kernel; it is known to have this version.
+    pub(crate) fn invalidate_attributes(&self, inode: u64, version: u64) {
+        let nodes = self.aliases.all(inode);
+        self.kernel_cache.invalidate_attributes(inode, version, || {
+            for error in nodes.filter_map(|node| self.device.invalidate_attributes(node).err()) {
+                tracing::debug!(inode, %error, "cannot invalidate cached attributes in the kernel");
+            }
+        });
+    }
+
+    /// Invalidates pages of a file in the kernel, and has changed ones written back. Waits until the pages are free.
+    pub(crate) async fn invalidate_pages(&self, inode: u64, range: Range<u64>) -> Result<()> {
+        self.notify_pages(inode, move |device, node| device.invalidate_pages(node, range.clone())).await
+    }
+
+    /// Whether the kernel may still serve pages from before another client's change, of a file that is open here.
+    pub(crate) fn has_changed_pages(&self, inode: u64) -> bool {
+        let open = self.inodes.get(inode);
+        open.is_some_and(|open| self.kernel_cache.has_older_pages(inode, open.file.foreign_version()))
+    }
+
+    /// Makes the kernel drop its pages of a file, and gives it the size that this client knows.
+    pub(crate) async fn refresh_pages(&self, file: &File) -> Result<()> {
+        let attr = file.attr();
+        self.invalidate_attributes(attr.inode, 0);
+        // First, because a larger size would show the zeros after the old end in its last page.
+        self.invalidate_pages(attr.inode, ALL).await?;
+        if attr.size > self.kernel_cache.least_size(attr.inode)
+            && let Some(&byte) = file.read_at(attr.size - 1, 1).await?.first()
+        {
+            let last = attr.size - 1;
+            let raise = move |device: &Device, node| {
+                device.store(node, last, byte)?;
+                // A program may have written the byte meanwhile.
+                device.invalidate_pages(node, last..last + 1)
+            };
+            self.notify_pages(attr.inode, raise).await?;
+        }
+        self.kernel_cache.refreshed(&attr);
+        Ok(())
+    }
+
+    /// Refreshes the pages of a file, if it is open and has changed elsewhere.
+    pub(crate) async fn refresh_changed_pages(&self, inode: u64) {
+        if let Some(open) = self.inodes.get(inode).filter(|_| self.has_changed_pages(inode))
+            && let Err(error) = self.refresh_pages(&open.file).await
+        {
+            tracing::warn!(inode, %error, "cached pages not refreshed; retrying");
+        }
+    }
+
+    /// The kernel waits for pages that are being read, and no signal ends that. So another thread notifies it, and not
+    /// while a read waits for a datanode: if the process were killed then, that thread would keep the device open for
+    /// ever, and programs would hang.
+    async fn notify_pages(
+        &self,
+        inode: u64,
+        notify: impl Fn(&Device, Node) -> io::Result<()> + Send + 'static,
+    ) -> Result<()> {
+        self.pending_reads.until_prompt(inode).await;
+        let (device, mut nodes) = (self.device.clone(), self.aliases.all(inode));
+        let all = move || nodes.try_for_each(|node| notify(&device, node));
+        let notified = tokio::task::spawn_blocking(all).await.unwrap_or_else(|error| Err(error.into()));
+        notified
+            .map_err(|error| ErrorCode::Io.because(format!("the kernel's pages of inode {inode}: {error}")))
+    }
+}

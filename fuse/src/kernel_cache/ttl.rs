@@ -1,0 +1,143 @@
+//! For how long the kernel may cache a name and attributes, and the replies that give it both.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_client::LOAN;
+use cairn_proto::fs::Attr;
+use cairn_proto::snapshot::is_inside;
+
+use super::dentries::{Dentry, Name};
+use crate::device::Node;
+use crate::device::reply::Entry;
+use crate::mount_state::MountState;
+
+/// Longest `attr_ttl` and `entry_ttl` that only limit a loan. Who asks for more accepts that the kernel's copy is old.
+const MAX_EXACT_TTL: Duration = Duration::from_secs(1);
+
+/// The time for which the kernel may cache names, or attributes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ttl {
+    longest: Duration,
+    /// The kernel gets only what the client lends.
+    is_exact: bool,
+}
+
+impl Ttl {
+    /// Without leases, every call by path would ask the leader about each of its names.
+    pub(crate) fn new(longest: Duration, has_leases: bool) -> Ttl {
+        Ttl { longest, is_exact: has_leases && longest <= MAX_EXACT_TTL }
+    }
+
+    /// Whether the kernel's copy must never be older than a change that has returned elsewhere.
+    pub(crate) fn is_exact(self) -> bool {
+        self.is_exact
+    }
+
+    /// Returns the time for an inode. What is in a snapshot never changes.
+    fn of(self, inode: u64, is_lent: bool) -> Duration {
+        match self.is_exact && !is_inside(inode) {
+            true if is_lent => self.longest.min(LOAN),
+            true => Duration::ZERO,
+            false => self.longest,
+        }
+    }
+
+    /// Returns the longest time for an inode that can change.
+    pub(crate) fn longest(self) -> Duration {
+        self.of(0, true)
+    }
+}
+
+impl MountState {
+    /// Returns the time for which the kernel may cache attributes that were just received.
+    pub(crate) fn attr_ttl(&self, attr: &Attr) -> Duration {
+        let is_lent = self.attr_ttl.is_exact && self.cluster.lend(attr, None);
+        self.ttl_of_attributes(attr, is_lent)
+    }
+
+    fn ttl_of_attributes(&self, attr: &Attr, is_lent: bool) -> Duration {
+        // A change through one node does not reach the kernel's attributes of another.
+        let has_alias = self.aliases.current(attr.inode).0 != attr.inode;
+        if has_alias || self.has_changed_pages(attr.inode) {
+            Duration::ZERO
+        } else {
+            self.attr_ttl.of(attr.inode, is_lent)
+        }
+    }
+
+    /// Returns the reply that gives the kernel a name of `node`, and records it. `thread` has asked for the name.
+    pub(crate) fn entry(&self, name: Name<'_>, node: Node, attr: &Attr, thread: u32) -> Entry {
+        let is_lent = self.borrow(name, attr);
+        self.record_entry(name, node, attr, thread, is_lent)
+    }
+
+    /// As [`MountState::entry`], for a name in a listing that was requested `age` ago. `None` if the kernel may not
+    /// cache it: it would apply the attributes all the same.
+    pub(crate) fn listed_entry(&self, name: Name<'_>, attr: &Attr, age: Duration) -> Option<Entry> {
+        let is_lent = self.borrow(name, attr);
+        let left =
+            |ttl: Ttl| ttl.of(attr.inode, is_lent).saturating_sub(if is_lent { Duration::ZERO } else { age });
+        let (entry_ttl, attr_ttl) = (left(self.entry_ttl), left(self.attr_ttl));
+        if entry_ttl.is_zero() && attr_ttl.is_zero() {
+            return None;
+        }
+        self.kernel_cache.record_sent_known(attr);
+        let entry = self.record_entry(name, self.aliases.current(attr.inode), attr, 0, is_lent);
+        Some(Entry {
+            entry_ttl: entry.entry_ttl.min(entry_ttl),
+            attr_ttl: entry.attr_ttl.min(attr_ttl),
+            ..entry
+        })
+    }
+
+    fn borrow(&self, (parent, _): Name<'_>, attr: &Attr) -> bool {
+        (self.entry_ttl.is_exact || self.attr_ttl.is_exact) && self.cluster.lend(attr, Some(parent.inode()))
+    }
+
+    fn record_entry(&self, name: Name<'_>, node: Node, attr: &Attr, thread: u32, is_lent: bool) -> Entry {
+        let mut entry = self.entry_without_name(node, attr);
+        entry.attr_ttl = self.ttl_of_attributes(attr, is_lent);
+        let ttl = self.entry_ttl.of(attr.inode, is_lent);
+        let is_cached = !ttl.is_zero() && !self.dentries.is_contested(name);
+        let dentry = || Dentry {
+            parent: name.0,
+            name: Bytes::copy_from_slice(name.1),
+            node,
+            version: attr.version,
+            is_cached,
+            thread: if is_cached { 0 } else { thread },
+        };
+        if (is_inside(attr.inode) || self.dentries.add(dentry())) && is_cached {
+            entry.entry_ttl = ttl;
+        }
+        entry
+    }
+
+    /// Returns a reply that gives the kernel a node, and nothing to cache.
+    pub(crate) fn entry_without_name(&self, node: Node, attr: &Attr) -> Entry {
+        self.aliases.referenced(node);
+        Entry {
+            node,
+            generation: self.generation(attr.inode),
+            stat: self.kernel_attr(attr),
+            ..Entry::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::snapshot::number;
+
+    use super::*;
+
+    #[test]
+    fn up_to_a_second_the_kernel_gets_only_what_is_lent() {
+        let times = |ttl: Ttl| [ttl.of(7, true), ttl.of(7, false), ttl.of(number(1, 7), false)];
+        assert_eq!(times(Ttl::new(MAX_EXACT_TTL, true)), [LOAN, Duration::ZERO, MAX_EXACT_TTL]);
+        assert_eq!(times(Ttl::new(Duration::ZERO, true)), [Duration::ZERO; 3]);
+        assert_eq!(times(Ttl::new(2 * MAX_EXACT_TTL, true)), [2 * MAX_EXACT_TTL; 3]);
+        assert_eq!(times(Ttl::new(MAX_EXACT_TTL, false)), [MAX_EXACT_TTL; 3]);
+    }
+}

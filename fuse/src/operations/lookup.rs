@@ -1,0 +1,99 @@
+//! Lookups, and the check that an open has not come by a name that is lost ([`crate::kernel_cache::dentries`]).
+
+use cairn_proto::fs::{Attr, FileKind};
+use cairn_proto::{ErrorCode, ROOT_INODE, Result};
+
+use crate::credentials::{Caller, ROOT};
+use crate::device::Node;
+use crate::device::reply::Entry;
+use crate::kernel_cache::dentries::{Dentry, Name};
+use crate::mount_state::{MountState, child};
+
+/// Maximum number of directories above a file whose names are checked. Outdated names may form a circle.
+const MAX_DEPTH: usize = 64;
+
+impl MountState {
+    /// Looks up a name.
+    pub(crate) async fn lookup(&self, caller: Caller, name: Name<'_>) -> Result<Entry> {
+        if let Some(entry) = self.by_handle(caller, name).await? {
+            return Ok(entry);
+        }
+        let _pending = self.dentries.begin_lookup();
+        loop {
+            let epoch = self.epoch();
+            let attr = self.cluster.stat(&self.cred(caller), child(name)?, false).await?;
+            if attr.kind() == FileKind::File && self.dentries.is_contested(name) {
+                // The kernel does not retry again if this file is gone as well before it is opened.
+                match self.open_files.hold(&self.cluster, attr.inode).await {
+                    // The file stays registered for a while.
+                    Ok(_) => self.open_files.release(attr.inode),
+                    Err(error) if error.code == ErrorCode::Stale => continue,
+                    Err(error) => return Err(error),
+                }
+            }
+            let node = self.node_for(caller, name, &attr).await?;
+            return Ok(self.entry(name, node, &self.merge_attrs(attr, epoch), caller.pid));
+        }
+    }
+
+    /// Returns the node for an inode that was found under a name. It is a new alias if the caller may be about to rename
+    /// a name that the inode has just lost to this one ([`crate::kernel_cache::aliases`]).
+    async fn node_for(&self, caller: Caller, (parent, name): Name<'_>, attr: &Attr) -> Result<Node> {
+        let node = self.aliases.current(attr.inode);
+        let is_directory = attr.kind() == FileKind::Directory;
+        let may_be_renamed = |old: &Dentry| {
+            let is_beside = old.parent.inode() == parent.inode();
+            old.version != attr.version
+                && (!is_beside || old.name != name)
+                && (old.thread == 0 || caller.pid == 0 || old.thread == caller.pid)
+                // The kernel notices by itself that a directory has another parent, and begins again.
+                && (is_beside || !is_directory)
+        };
+        for old in self.dentries.of(node, may_be_renamed) {
+            if is_directory || attr.nlink <= 1 || self.is_lost(&old).await? {
+                return Ok(self.aliases.create(attr.inode));
+            }
+        }
+        Ok(node)
+    }
+
+    async fn is_lost(&self, dentry: &Dentry) -> Result<bool> {
+        match self.cluster.stat(&ROOT, child((dentry.parent, &dentry.name))?, false).await {
+            Ok(found) => Ok(found.inode != dentry.node.inode()),
+            Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Stale) => Ok(true),
+            // A user's certificate may not allow to look; the name counts as before.
+            Err(error) if error.code.is_final() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Fails with *stale* if the caller may have reached the node by a cached name that is lost. `attr` are its current
+    /// attributes, if they are at hand.
+    pub(super) async fn check_path(&self, caller: Caller, node: Node, attr: Option<&Attr>) -> Result<()> {
+        // A name of any age may lead to a file that has none any more, unless a lookup has just found it.
+        let mut is_stale = attr.is_some_and(|attr| attr.nlink == 0)
+            && self.dentries.of(node, |dentry| !dentry.is_cached).is_empty()
+            && self.dentries.reject(node, (node, b""), caller.pid);
+        let (mut at, mut version) = (node, attr.map(|attr| attr.version));
+        // Without leases, each name would take a query.
+        let depth = if self.cluster.uses_leases() { MAX_DEPTH } else { usize::from(attr.is_some()) };
+        for _ in 0..depth {
+            let names = self.dentries.of(at, |_| true);
+            for dentry in names.iter().filter(|dentry| dentry.is_cached && Some(dentry.version) != version) {
+                let name = (dentry.parent, &dentry.name[..]);
+                if self.is_lost(dentry).await? && self.dentries.reject(at, name, caller.pid) {
+                    is_stale = true;
+                }
+            }
+            match names.first() {
+                Some(dentry) if dentry.parent.0 != ROOT_INODE => (at, version) = (dentry.parent, None),
+                _ => break,
+            }
+        }
+        if is_stale {
+            Err(ErrorCode::Stale.because(format!("a name of inode {}", node.inode())))
+        } else {
+            Ok(())
+        }
+    }
+}

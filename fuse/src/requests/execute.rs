@@ -1,0 +1,213 @@
+//! Passes each request to the operation that executes it.
+//!
+//! With `default_permissions`, the kernel checks permissions itself. It also handles operations such as
+//! `poll` itself: after the reply "not implemented", it does not send them again.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use cairn_proto::fs::{LockKind, LockMode, LockRange};
+use cairn_proto::{Error, ErrorCode};
+
+use super::errno::errno;
+use crate::device::reply::{Listing, Opened, Reply};
+use crate::device::request::{Header, Lock, OP_NAMES, Operation};
+use crate::interrupts::{Effect, Signal};
+use crate::locks::LockOwner;
+use crate::mount_state::MountState;
+use crate::operations::locks::LockRequest;
+
+/// Oldest minor version of the protocol whose kernels are known to keep a cached name after a failed lookup.
+const KEEPS_NAMES: u32 = 45;
+/// The kernel's types of locks.
+const LOCK_TYPES: [(i32, LockMode); 3] = [
+    (libc::F_RDLCK, LockMode::Shared),
+    (libc::F_WRLCK, LockMode::Exclusive),
+    (libc::F_UNLCK, LockMode::Unlocked),
+];
+
+/// Why a request fails.
+enum Failure {
+    Error(Error),
+    /// An error number that no [`ErrorCode`] stands for.
+    Errno(i32),
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        Failure::Error(error)
+    }
+}
+
+/// Returns whether an operation changes something.
+pub(super) fn effect(operation: &Operation) -> Effect {
+    use Operation::*;
+    match operation {
+        Open { flags } if flags & libc::O_TRUNC == 0 => Effect::None,
+        Lookup { .. } | GetAttr { .. } | ReadLink | Read { .. } | OpenDir | ReadDir { .. } | StatFs => {
+            Effect::None
+        }
+        GetXattr { .. } | ListXattr { .. } | Access { .. } | GetLock(_) | Seek { .. } => Effect::None,
+        _ => Effect::Some,
+    }
+}
+
+/// Executes a request, and returns its reply or its error number. A request for a lock has a `signal`.
+pub(super) async fn execute(
+    mount: &Arc<MountState>,
+    header: Header,
+    operation: Operation,
+    signal: Option<&Signal>,
+) -> Result<Reply, i32> {
+    let is_lookup = matches!(operation, Operation::Lookup { .. });
+    let error = match reply(mount, header, operation, signal).await {
+        Ok(reply) => return Ok(reply),
+        Err(Failure::Errno(errno)) => return Err(errno),
+        Err(Failure::Error(error)) => error,
+    };
+    if error.code == ErrorCode::Stale {
+        mount.dentries.contest(header.node);
+    }
+    let name = OP_NAMES.get(header.opcode as usize).copied().unwrap_or_default();
+    match errno(name, header.node.inode(), &error) {
+        // After any other error, such a kernel takes the name to be gone, and unmounts what is mounted below it.
+        libc::ETIMEDOUT | libc::EIO if is_lookup && mount.kernel_minor < KEEPS_NAMES => Err(libc::EINTR),
+        errno => Err(errno),
+    }
+}
+
+async fn reply(
+    mount: &Arc<MountState>,
+    Header { unique, node, caller, .. }: Header,
+    operation: Operation,
+    signal: Option<&Signal>,
+) -> Result<Reply, Failure> {
+    use Operation::*;
+    let inode = node.inode();
+    let file = |handle| mount.files.get(handle).ok_or(Failure::Errno(libc::EBADF));
+    let directory = |handle| mount.directories.get(handle).ok_or(Failure::Errno(libc::EBADF));
+    let done = |()| Reply::Empty;
+    Ok(match operation {
+        Lookup { name } => Reply::Entry(mount.lookup(caller, (node, &name)).await?),
+        GetAttr { handle } => {
+            let (stat, ttl) = mount.getattr(inode, handle.is_some()).await?;
+            Reply::Attr(stat, ttl)
+        }
+        SetAttr { handle, change } => {
+            let handle = handle.and_then(|handle| mount.files.get(handle));
+            let (stat, ttl) = mount.setattr(caller, inode, handle.as_deref(), change).await?;
+            Reply::Attr(stat, ttl)
+        }
+        ReadLink => Reply::Data(mount.readlink(inode).await?),
+        Symlink { name, target } => Reply::Entry(mount.symlink(caller, (node, &name), target).await?),
+        Mknod { mode, rdev, name } => Reply::Entry(mount.mknod(caller, (node, &name), mode, rdev).await?),
+        Mkdir { mode, name } => Reply::Entry(mount.mkdir(caller, (node, &name), mode).await?),
+        Unlink { name } => done(mount.unlink(caller, (node, &name)).await?),
+        Rmdir { name } => done(mount.rmdir(caller, (node, &name)).await?),
+        Rename { to, flags, name, new_name } => {
+            done(mount.rename(caller, (node, &name), (to, &new_name), flags).await?)
+        }
+        Link { file, name } => Reply::Entry(mount.link(caller, file, (node, &name)).await?),
+        Open { flags } => {
+            Reply::Opened(deliver(mount, unique, mount.open(caller, node, flags).await?).await?)
+        }
+        Create { flags, mode, name } => {
+            let (entry, opened) = mount.create(caller, (node, &name), mode, flags).await?;
+            Reply::Created(entry, deliver(mount, unique, opened).await?)
+        }
+        Read { handle, offset, size } => {
+            Reply::Data(mount.read(&*file(handle)?, offset, size as usize).await?)
+        }
+        Write { handle, write, data } => {
+            Reply::Size(mount.write(caller, &*file(handle)?, write, data).await?)
+        }
+        Flush { handle, owner } => {
+            let flushed = mount.flush(&*file(handle)?).await;
+            // After the flush, so that the next holder of the lock sees the data written under it.
+            mount.unlock_process(inode, owner).await;
+            mount.locks.descriptor_closed(inode, handle);
+            done(flushed?)
+        }
+        Sync { handle } => done(mount.sync(&*file(handle)?).await?),
+        Release { handle } => done(mount.release(handle).await),
+        OpenDir => {
+            let handle = mount.opendir(caller, node).await?;
+            if !mount.interrupts.complete(unique) {
+                mount.releasedir(handle);
+                return Err(Failure::Errno(libc::EINTR));
+            }
+            Reply::Opened(Opened { handle, flags: 0 })
+        }
+        ReadDir { handle, offset, size, plus } => {
+            let mut listing = Listing::new(size, plus);
+            mount.readdir(node, &*directory(handle)?, offset, &mut listing).await?;
+            listing.finish()
+        }
+        // Only for delegated directories: other changes of names are in a majority's log when acknowledged.
+        SyncDir { handle } => done(directory(handle)?.names.sync().await?),
+        ReleaseDir { handle } => done(mount.releasedir(handle)),
+        StatFs => Reply::Space(mount.statfs(inode).await?),
+        SetXattr { flags, name, value } => done(mount.setxattr(caller, inode, name, value, flags).await?),
+        GetXattr { size, name } => value(mount.getxattr(caller, inode, name).await?, size)?,
+        ListXattr { size } => value(mount.listxattr(caller, inode).await?, size)?,
+        RemoveXattr { name } => done(mount.removexattr(caller, inode, name).await?),
+        Access { mask } => done(mount.require(caller, inode, mask).await?),
+        GetLock(lock) => {
+            let held = mount.getlk(lock_request(inode, lock)?).await?;
+            let free = Reply::Lock { start: lock.start, end: lock.end, kind: libc::F_UNLCK, pid: 0 };
+            held.map_or(free, |held| {
+                let kind =
+                    LOCK_TYPES.iter().find(|(_, mode)| *mode == held.mode()).map_or(0, |(kind, _)| *kind);
+                Reply::Lock { start: held.start, end: held.end, kind, pid: held.pid }
+            })
+        }
+        SetLock { lock, wait } => {
+            let signal = signal.ok_or(Failure::Errno(libc::EINVAL))?;
+            // Boxed, so that other requests need less memory.
+            let is_granted = Box::pin(mount.setlk(lock_request(inode, lock)?, wait, signal)).await?;
+            is_granted.then_some(Reply::Empty).ok_or(Failure::Errno(libc::EAGAIN))?
+        }
+        Fallocate { handle, offset, length, mode } => {
+            done(mount.fallocate(caller, &*file(handle)?, offset, length, mode).await?)
+        }
+        Seek { handle, offset, whence } => {
+            let offset = u64::try_from(offset).map_err(|_| Failure::Errno(libc::ENXIO))?;
+            let found = mount.lseek(&*file(handle)?, offset, whence).await?;
+            Reply::Offset(found.ok_or(Failure::Errno(libc::ENXIO))?)
+        }
+        CopyRange { from, to, length } => {
+            let (source, target) = (file(from.0)?, file(to.0)?);
+            Reply::Size(mount.copy_file_range(caller, (&source, from.1), (&target, to.1), length).await?)
+        }
+        Destroy => Reply::Empty,
+        Unsupported(errno) => return Err(Failure::Errno(errno)),
+        Init(_) | Interrupt { .. } | Forget(_) => return Err(Failure::Errno(libc::EPROTO)),
+    })
+}
+
+/// The kernel never closes a handle that it did not get, so that of an aborted request is released here.
+async fn deliver(mount: &Arc<MountState>, unique: u64, opened: Opened) -> Result<Opened, Failure> {
+    if mount.interrupts.complete(unique) {
+        return Ok(opened);
+    }
+    mount.release(opened.handle).await;
+    Err(Failure::Errno(libc::EINTR))
+}
+
+/// Answers with a value or, if `size` is 0, with its length.
+fn value(value: Bytes, size: u32) -> Result<Reply, Failure> {
+    match size as usize {
+        0 => Ok(Reply::Size(value.len() as u32)),
+        room if value.len() > room => Err(Failure::Errno(libc::ERANGE)),
+        _ => Ok(Reply::Data(value)),
+    }
+}
+
+fn lock_request(inode: u64, lock: Lock) -> Result<LockRequest, Failure> {
+    let (_, mode) =
+        LOCK_TYPES.iter().find(|(kind, _)| *kind == lock.kind).ok_or(Failure::Errno(libc::EINVAL))?;
+    let kind = if lock.is_flock { LockKind::Flock } else { LockKind::Fcntl };
+    let end = lock.end.min(cairn_proto::lock::END_OF_FILE);
+    let range = LockRange { start: lock.start, end, mode: (*mode).into(), pid: lock.pid };
+    Ok(LockRequest { owner: LockOwner { inode, kind, id: lock.owner }, range, handle: lock.handle })
+}

@@ -1,0 +1,354 @@
+//! Calls for which the kernel uses its cached names, sizes and pages without asking, after another mount's change.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{ErrorKind, Seek, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
+use std::{ptr, thread};
+
+use crate::support::text;
+use crate::two_mounts::{MountPoint, TwoMounts, open};
+
+/// Long enough that no session expires on a busy machine.
+const LEASE: &str = "20";
+const PAGE: usize = 4096;
+/// The name of a thread that waits for a datanode.
+const READER: &str = "stalled-reader";
+
+/// One directory, through the mount that changes it and through the one whose kernel is tested.
+struct Pair {
+    writer: PathBuf,
+    reader: PathBuf,
+}
+
+impl Pair {
+    fn new(mounts: &TwoMounts, reader: &Path, name: &str) -> Pair {
+        fs::create_dir(mounts.first.join(name)).unwrap();
+        Pair { writer: mounts.first.join(name), reader: reader.join(name) }
+    }
+
+    fn both(&self, name: &str) -> (PathBuf, PathBuf) {
+        (self.writer.join(name), self.reader.join(name))
+    }
+
+    /// Writes a file, and has the reader's kernel cache it.
+    fn seen(&self, name: &str, content: &[u8]) -> (PathBuf, PathBuf) {
+        let (there, here) = self.both(name);
+        fs::write(&there, content).unwrap();
+        assert_eq!(fs::read(&here).unwrap(), content);
+        (there, here)
+    }
+}
+
+#[test]
+fn by_default_the_kernel_has_nothing_that_another_mount_has_changed() {
+    let Some(mounts) = TwoMounts::up(LEASE) else { return };
+    let pair = Pair::new(&mounts, &mounts.second, "default");
+    stat_shows_every_change(&mounts);
+    opens_follow_no_lost_name(&pair);
+    new_names_work_in_every_call(&pair);
+    splice_copies_all_after_an_open(&pair);
+    a_lock_brings_the_size(&pair);
+    a_mapping_follows_by_itself(&mounts, &pair);
+    a_failed_asynchronous_write_cuts_nothing_off(&mounts);
+}
+
+#[test]
+fn with_long_timeouts_opens_and_locks_are_still_exact() {
+    let Some(mounts) = TwoMounts::up_with(LEASE, "entry_timeout=5,attr_timeout=5") else { return };
+    let pair = Pair::new(&mounts, &mounts.second, "long");
+    opens_follow_no_lost_name(&pair);
+    new_names_work_in_every_call(&pair);
+    renames_are_won_once(&pair);
+    splice_copies_all_after_an_open(&pair);
+    a_lock_brings_the_size(&pair);
+}
+
+#[test]
+fn a_mount_in_its_own_pid_namespace_keeps_the_promises() {
+    let Some(mounts) = TwoMounts::up(LEASE) else { return };
+    let unshare = |arguments: &[&str]| {
+        let mut command = Command::new("unshare");
+        command.args(["--pid", "--fork", "--kill-child"]).args(arguments);
+        command
+    };
+    if !unshare(&["true"]).output().is_ok_and(|output| output.status.success()) {
+        eprintln!("skipped: no PID namespace can be made");
+        return;
+    }
+    let (point, config) = (MountPoint::new(), mounts.cluster.dir().join("cairn.toml"));
+    let mount = [env!("CARGO_BIN_EXE_cairn"), "--config", text(&config), "mount", text(&point)];
+    let mut serving = unshare(&mount).spawn().unwrap();
+    let checked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+        mounts.wait_for("the mount", || fs::read_to_string("/proc/mounts").unwrap().contains(text(&point)));
+        let pair = Pair::new(&mounts, &point, "hidden");
+        opens_follow_no_lost_name(&pair);
+        renames_are_won_once(&pair);
+        a_file_that_is_always_replaced_always_opens(&pair);
+    }));
+    let _ = serving.kill();
+    let _ = serving.wait();
+    let _ = Command::new("umount").arg("-l").arg(&*point).status();
+    checked.unwrap();
+}
+
+/// The process is killed when it wants the kernel to drop pages whose read waits for a datanode.
+#[test]
+fn a_killed_mount_ends_while_it_invalidates_pages() {
+    let Some(mounts) = TwoMounts::up_with(LEASE, "noshortcircuit") else { return };
+    let pair = Pair::new(&mounts, &mounts.second, "killed");
+    let (there, here) = pair.both("data");
+    fs::write(&there, vec![7; 1 << 20]).unwrap();
+    let (reader, locker) = (File::open(&here).unwrap(), File::open(&here).unwrap());
+    let datanodes = ["dn1", "dn2", "dn3"].map(|name| mounts.cluster.pid(name) as libc::pid_t);
+    // SAFETY: the cluster's processes live until it is dropped.
+    let send = |signal| datanodes.map(|pid| unsafe { libc::kill(pid, signal) });
+    send(libc::SIGSTOP);
+    let (done, read) = mpsc::channel();
+    thread::Builder::new()
+        .name(READER.into())
+        .spawn(move || done.send(reader.read_at(&mut [0; PAGE], 0)))
+        .unwrap();
+    mounts.wait_for("the read", is_waiting_for_a_page);
+    let writer = open(&there);
+    writer.set_modified(std::time::SystemTime::now()).unwrap();
+    thread::spawn(move || locker.lock_shared());
+    mounts.wait_for("the lock", || {
+        let is_free = writer.try_lock().is_ok();
+        writer.unlock().unwrap();
+        !is_free
+    });
+    mounts.signal(libc::SIGKILL);
+    let read = read.recv_timeout(crate::two_mounts::TIMEOUT);
+    send(libc::SIGCONT);
+    let tasks = format!("/proc/{}/task", mounts.serving.id());
+    let _abort = Abort(mounts.second.to_path_buf());
+    read.expect("the read ends").expect_err("no datanode has answered");
+    mounts.wait_for("the end of all threads", || fs::read_dir(&tasks).unwrap().count() == 1);
+    assert_eq!(fs::read_dir(&*mounts.second).unwrap_err().raw_os_error(), Some(libc::ENOTCONN));
+}
+
+/// Ends a mount that hangs, and with it the processes that have inherited its descriptors.
+struct Abort(PathBuf);
+
+impl Drop for Abort {
+    fn drop(&mut self) {
+        // No program is started for this: it would wait for the mount, too.
+        let _ = nix::mount::umount2(&self.0, nix::mount::MntFlags::MNT_FORCE);
+    }
+}
+
+fn is_waiting_for_a_page() -> bool {
+    let stat = |task: fs::DirEntry| fs::read_to_string(task.path().join("stat")).unwrap_or_default();
+    fs::read_dir("/proc/self/task")
+        .unwrap()
+        .flatten()
+        .any(|task| stat(task).contains(&format!("({READER}) D")))
+}
+
+/// In a new directory each time, which the reader has delegated or leased: no earlier change has stopped its loans.
+fn stat_shows_every_change(mounts: &TwoMounts) {
+    for round in 0..20 {
+        let name = format!("stat{round}");
+        let pair = Pair { writer: mounts.first.join(&name), reader: mounts.second.join(&name) };
+        let maker = if round % 2 == 0 { &pair.writer } else { &pair.reader };
+        fs::create_dir(maker).unwrap();
+        fs::write(maker.join("lock"), "").unwrap();
+        let (there, here) = pair.both("lock");
+        let held = File::open(&here).unwrap();
+        fs::metadata(&here).unwrap();
+        fs::remove_file(&there).unwrap();
+        assert_eq!(fs::metadata(&here).unwrap_err().kind(), ErrorKind::NotFound, "round {round}");
+        assert_eq!(held.metadata().unwrap().nlink(), 0, "round {round}");
+        File::open(format!("/proc/self/fd/{}", held.as_raw_fd())).unwrap();
+    }
+}
+
+fn opens_follow_no_lost_name(pair: &Pair) {
+    let (there, here) = pair.seen("out", b"first");
+    fs::rename(&there, pair.writer.join("kept")).unwrap();
+    fs::write(&here, "second").unwrap();
+    assert_eq!(fs::read(pair.writer.join("kept")).unwrap(), b"first");
+
+    fs::create_dir(pair.writer.join("current")).unwrap();
+    let (there, here) = pair.seen("current/log", b"yesterday");
+    fs::rename(pair.writer.join("current"), pair.writer.join("archive")).unwrap();
+    fs::create_dir(pair.writer.join("current")).unwrap();
+    fs::write(&here, "today").unwrap();
+    assert_eq!(fs::read(pair.writer.join("archive/log")).unwrap(), b"yesterday");
+    assert_eq!(fs::read(&there).unwrap(), b"today");
+
+    fs::remove_dir_all(pair.writer.join("current")).unwrap();
+    fs::create_dir(pair.writer.join("current")).unwrap();
+    assert_eq!(fs::read_dir(pair.reader.join("current")).unwrap().map(Result::unwrap).count(), 0);
+}
+
+/// None of these calls is retried after `ESTALE`, or not twice.
+fn new_names_work_in_every_call(pair: &Pair) {
+    let inode_by_path = |path: &Path| {
+        let handle = OpenOptions::new().read(true).custom_flags(libc::O_PATH).open(path).unwrap();
+        handle.metadata().unwrap().ino()
+    };
+    fs::create_dir(pair.writer.join("ckpt.tmp")).unwrap();
+    let (part, seen) = pair.seen("ckpt.tmp/model.part", b"weights");
+    let inode = inode_by_path(&seen);
+    fs::rename(&part, part.with_extension("")).unwrap();
+    fs::rename(pair.writer.join("ckpt.tmp"), pair.writer.join("ckpt")).unwrap();
+    let model = pair.reader.join("ckpt/model");
+    assert_eq!((inode_by_path(&model), fs::read(&model).unwrap()), (inode, b"weights".to_vec()));
+
+    let link = pair.reader.join("link");
+    fs::hard_link(&model, &link).unwrap();
+    fs::write(&model, "other weights").unwrap();
+    assert_eq!((inode_by_path(&link), fs::read(&link).unwrap()), (inode, b"other weights".to_vec()));
+
+    let listed =
+        Command::new("find").arg(pair.reader.join("ckpt")).args(["-printf", "%i "]).output().unwrap();
+    let directory = fs::metadata(pair.writer.join("ckpt")).unwrap().ino();
+    assert_eq!(String::from_utf8_lossy(&listed.stdout), format!("{directory} {inode} "));
+}
+
+fn renames_are_won_once(pair: &Pair) {
+    for round in 0..30 {
+        let ((job, seen), (taken, too)) = (pair.seen("job", b"work"), pair.both("taken"));
+        let barrier = std::sync::Barrier::new(2);
+        let claim = |from: &Path, to: &Path| {
+            barrier.wait();
+            fs::rename(from, to).map_err(|error| error.kind())
+        };
+        let mut results = thread::scope(|scope| {
+            let other = scope.spawn(|| claim(&job, &taken));
+            [claim(&seen, &too), other.join().unwrap()]
+        });
+        results.sort();
+        assert_eq!(results, [Ok(()), Err(ErrorKind::NotFound)], "round {round}");
+    }
+}
+
+fn a_file_that_is_always_replaced_always_opens(pair: &Pair) {
+    let (state, here) = pair.seen("state", b"x");
+    let done = AtomicBool::new(false);
+    let failed = thread::scope(|scope| {
+        scope.spawn(|| {
+            while !done.load(Ordering::Relaxed) {
+                fs::write(pair.writer.join("next"), "x").unwrap();
+                fs::rename(pair.writer.join("next"), &state).unwrap();
+            }
+        });
+        let failed = (0..300).find_map(|_| File::open(&here).err());
+        done.store(true, Ordering::Relaxed);
+        failed
+    });
+    assert!(failed.is_none(), "{failed:?}");
+}
+
+fn splice_copies_all_after_an_open(pair: &Pair) {
+    let (there, here) = pair.seen("grown", &[1; 100]);
+    fs::write(&there, [2; 5000]).unwrap();
+    let (source, target) = (File::open(&here).unwrap(), tempfile::tempfile().unwrap());
+    // SAFETY: both descriptors are open, and no offset is given.
+    while unsafe { libc::sendfile(target.as_raw_fd(), source.as_raw_fd(), ptr::null_mut(), 1 << 20) } > 0 {}
+    let mut copied = [0; 5000];
+    target.read_exact_at(&mut copied, 0).unwrap();
+    assert_eq!(copied, [2; 5000]);
+}
+
+/// Two pages of a file, which may have fewer.
+struct Mapping(*mut libc::c_void);
+
+impl Mapping {
+    fn new(file: &File) -> Mapping {
+        // SAFETY: a new mapping at an address that the kernel chooses.
+        let at = unsafe {
+            libc::mmap(ptr::null_mut(), 2 * PAGE, libc::PROT_READ, libc::MAP_SHARED, file.as_raw_fd(), 0)
+        };
+        assert_ne!(at, libc::MAP_FAILED);
+        Mapping(at)
+    }
+
+    /// Returns a byte, or `None` where a program would get `SIGBUS`.
+    fn byte(&self, offset: usize) -> Option<u8> {
+        let (mut from, to) = std::io::pipe().unwrap();
+        // SAFETY: the kernel checks the address.
+        let written = unsafe { libc::write(to.as_raw_fd(), self.0.byte_add(offset), 1) };
+        let mut byte = [0];
+        (written == 1).then(|| std::io::Read::read_exact(&mut from, &mut byte).map(|()| byte[0]).unwrap())
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // SAFETY: nothing refers to the mapping any more.
+        unsafe { libc::munmap(self.0, 2 * PAGE) };
+    }
+}
+
+fn a_lock_brings_the_size(pair: &Pair) {
+    let (there, here) = pair.seen("table", &[1; 100]);
+    let (writer, reader) = (open(&there), open(&here));
+    let mapping = Mapping::new(&reader);
+    assert_eq!((mapping.byte(0), mapping.byte(PAGE)), (Some(1), None));
+    writer.lock().unwrap();
+    writer.write_all_at(&[2; 2 * PAGE], 0).unwrap();
+    writer.unlock().unwrap();
+    reader.lock().unwrap();
+    assert_eq!([0, 100, 2 * PAGE - 1].map(|offset| mapping.byte(offset)), [Some(2); 3]);
+
+    let (there, here) = pair.seen("records", b"");
+    let mut logs = [there, here].map(|path| OpenOptions::new().append(true).open(path).unwrap());
+    for record in 0..10 {
+        let log = &mut logs[record % 2];
+        log.lock().unwrap();
+        log.write_all(b"0123456789").unwrap();
+        assert_eq!(log.stream_position().unwrap(), 10 * (record as u64 + 1));
+        log.unlock().unwrap();
+    }
+}
+
+fn a_mapping_follows_by_itself(mounts: &TwoMounts, pair: &Pair) {
+    let (there, here) = pair.seen("watched", &[1; PAGE]);
+    let mapping = Mapping::new(&File::open(here).unwrap());
+    assert_eq!(mapping.byte(0), Some(1));
+    open(&there).write_all_at(&[2; 2 * PAGE], 0).unwrap();
+    mounts.wait_for("the change in the mapping", || [mapping.byte(0), mapping.byte(PAGE)] == [Some(2); 2]);
+}
+
+/// The kernel undoes such a write with a truncation to the size that it knew.
+fn a_failed_asynchronous_write_cuts_nothing_off(mounts: &TwoMounts) {
+    let pair = Pair::new(mounts, &mounts.second, "quota");
+    mounts.cluster.ok(&["quota", "set", "/quota", "--bytes", "1M"]);
+    let (there, here) = pair.seen("shared", b"");
+    let direct = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(here).unwrap();
+    open(&there).write_all_at(&vec![1; 1 << 20], 0).unwrap();
+    assert_eq!(write_asynchronously(&direct, 1 << 20), -i64::from(libc::EDQUOT));
+    assert_eq!(fs::metadata(&there).unwrap().len(), 1 << 20);
+    direct.set_len(0).unwrap();
+    assert_eq!(fs::metadata(&there).unwrap().len(), 0, "the program's own truncation is done");
+}
+
+/// Writes a page with `io_submit`, and returns the result.
+fn write_asynchronously(file: &File, offset: i64) -> i64 {
+    let page = [7u8; PAGE];
+    // SAFETY: the request, its page and the event outlive the context, which is waited for and destroyed.
+    unsafe {
+        let mut request = std::mem::zeroed::<libc::iocb>();
+        // 1 is IOCB_CMD_PWRITE.
+        (request.aio_lio_opcode, request.aio_fildes) = (1, file.as_raw_fd() as u32);
+        (request.aio_buf, request.aio_nbytes, request.aio_offset) =
+            (page.as_ptr() as u64, PAGE as u64, offset);
+        let (mut context, mut event) = (0u64, [0i64; 4]);
+        assert_eq!(libc::syscall(libc::SYS_io_setup, 1i64, &raw mut context), 0);
+        assert_eq!(libc::syscall(libc::SYS_io_submit, context, 1i64, [&raw mut request].as_ptr()), 1);
+        let forever = ptr::null::<libc::timespec>();
+        assert_eq!(
+            libc::syscall(libc::SYS_io_getevents, context, 1i64, 1i64, event.as_mut_ptr(), forever),
+            1
+        );
+        libc::syscall(libc::SYS_io_destroy, context);
+        event[2]
+    }
+}
