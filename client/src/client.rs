@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cairn_proto::{Error, ErrorCode, Result};
 
+use crate::Cluster;
 use crate::channel::Channel;
 use crate::config::Config;
 use crate::delegation::Namespace;
@@ -14,6 +15,7 @@ use crate::durable_chunks::DurableChunks;
 use crate::metrics::Counters;
 use crate::open_files::{OpenFiles, commit_each};
 use crate::read::{Pool, Reader, ShortCircuitReader};
+use crate::registrations::{CLOSE_DELAY, Registrations};
 use crate::write::{LanePools, NamenodeAllocator, ReplicaSync, WriteConfig};
 
 /// Interval between checks for writes that are due to be committed.
@@ -29,6 +31,7 @@ pub(crate) struct Client {
     pub(crate) replica_sync: Arc<ReplicaSync>,
     pub(crate) namespace: Arc<Namespace>,
     pub(crate) open_files: Arc<OpenFiles>,
+    pub(crate) registrations: Arc<Registrations>,
     dirty_limit: DirtyLimit,
     /// Approximate memory of known layouts, in bytes.
     pub(crate) layout_bytes: Arc<AtomicUsize>,
@@ -73,6 +76,7 @@ impl Client {
             replica_sync,
             namespace,
             open_files,
+            registrations: Arc::default(),
             dirty_limit: DirtyLimit::new(config.dirty_bytes),
             layout_bytes: Arc::default(),
             durable: DurableChunks::default(),
@@ -88,16 +92,19 @@ impl Client {
             }
         }));
         tokio::spawn(tend(Arc::downgrade(&client)));
+        tokio::spawn(close_idle_files(Arc::downgrade(&client)));
         client.namespace.start();
         client
     }
 
     /// Drops all uncommitted writes of a session that has expired. The cluster has gone on without this client, so they
-    /// would overwrite what others have written since.
-    fn end_session(&self, session: u64) {
+    /// would overwrite what others have written since. Open files are registered again.
+    fn end_session(self: Arc<Client>, session: u64) {
         self.namespace.delegations.check_session();
         let lost = ErrorCode::SessionExpired.because(format!("writes were lost with session {session}"));
         self.open_files.dirty().into_iter().for_each(|file| file.abandon(lost.clone()));
+        let cluster = Cluster { client: self };
+        tokio::spawn(async move { cluster.client.registrations.register_again(&cluster).await });
     }
 
     /// Waits until `bytes` more may be buffered.
@@ -184,5 +191,14 @@ async fn tend(client: Weak<Client>) {
         // All bytes are sent before the first sync, so that one covers them.
         due.iter().for_each(|file| Arc::clone(file).push());
         due.into_iter().for_each(|file| file.commit_soon());
+    }
+}
+
+/// Tells the namenodes of files that have had no handle for a while.
+async fn close_idle_files(client: Weak<Client>) {
+    loop {
+        tokio::time::sleep(CLOSE_DELAY / 2).await;
+        let Some(cluster) = client.upgrade().map(|client| Cluster { client }) else { return };
+        cluster.client.registrations.close_idle(&cluster, CLOSE_DELAY).await;
     }
 }

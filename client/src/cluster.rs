@@ -22,7 +22,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A connected client. Clones share everything.
 #[derive(Clone)]
 pub struct Cluster {
-    client: Arc<Client>,
+    pub(crate) client: Arc<Client>,
 }
 
 /// Syncs changes in delegated directories. Clones together report each loss once.

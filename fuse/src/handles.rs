@@ -4,18 +4,15 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use cairn_client::{File, NamespaceSync};
+use cairn_client::{Handle, NamespaceSync};
 use tokio::sync::Mutex;
 
 use crate::directory::DirectoryStream;
-use crate::inodes::OpenInode;
 
 /// An open file description.
 pub(crate) struct FileHandle {
-    /// The file it is open on.
-    pub open: Arc<OpenInode>,
     /// Its content, with the write-back errors that this handle has yet to report.
-    pub file: File,
+    pub file: Handle,
     /// Opened for reading, so that it can be mapped.
     pub readable: bool,
     /// Opened for writing.

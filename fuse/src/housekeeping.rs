@@ -9,10 +9,9 @@ use tokio::task::JoinHandle;
 
 use crate::kernel_cache::dentries::TICK;
 use crate::mount_state::MountState;
-use crate::open_files::CLOSE_DELAY;
 
-/// Rounds of [`maintenance_loop`], of one second each, between two reports of access times.
-const ATIME_REPORT_ROUNDS: u64 = 5;
+/// Interval between two reports of access times.
+const ATIME_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between two checks for overdue requests.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two checks of the open files for changes: under leases, and without, where each is a query.
@@ -39,7 +38,7 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
         inodes.dedup();
         inodes.retain(|inode| !is_inside(*inode) && !refreshing.contains_key(inode));
         for inode in inodes {
-            let Some(open) = mount.inodes.get(inode) else { continue };
+            let Some(open) = mount.cluster.opened(inode) else { continue };
             if !mount.cluster.is_own(inode)
                 && let Err(error) = mount.refresh(&open).await
             {
@@ -55,15 +54,12 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
     }
 }
 
-/// Closes idle files at the namenode, and reports access times.
-pub(crate) async fn maintenance_loop(mount: Weak<MountState>) {
-    for round in 1u64.. {
-        tokio::time::sleep(CLOSE_DELAY / 2).await;
+/// Reports access times.
+pub(crate) async fn report_atimes(mount: Weak<MountState>) {
+    loop {
+        tokio::time::sleep(ATIME_REPORT_INTERVAL).await;
         let Some(mount) = mount.upgrade() else { return };
-        mount.open_files.close_idle(&mount.cluster, CLOSE_DELAY).await;
-        if round.is_multiple_of(ATIME_REPORT_ROUNDS) {
-            mount.report_atimes().await;
-        }
+        mount.report_atimes().await;
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 
 use crate::device::attach::attach;
 use crate::device::init::Terms;
-use crate::housekeeping::{abort_overdue_requests, age_dentries, follow_open_files, maintenance_loop};
+use crate::housekeeping::{abort_overdue_requests, age_dentries, follow_open_files, report_atimes};
 use crate::http_status::HttpStatus;
 use crate::mount_point;
 use crate::mount_state::MountState;
@@ -40,13 +40,12 @@ pub fn mount(cluster: Cluster, runtime: Handle, mut options: MountOptions) -> Re
                 for inode in changed {
                     mount.refresh_changed_pages(inode).await;
                 }
-                mount.open_files.register_again(&mount.cluster).await;
             });
         }
     });
     runtime.spawn(age_dentries(Arc::downgrade(&mount)));
     runtime.spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
-    runtime.spawn(maintenance_loop(Arc::downgrade(&mount)));
+    runtime.spawn(report_atimes(Arc::downgrade(&mount)));
     if let Some(within) = mount.request_timeout.max_duration() {
         mount.request_timeout.warn_if_below(mount.cluster.operation_timeout());
         runtime.spawn(abort_overdue_requests(Arc::downgrade(&mount), within));

@@ -1,15 +1,14 @@
 //! State shared by all operations of one mount.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cairn_client::Cluster;
+use cairn_client::{Cluster, File};
 use cairn_proto::fs::{Attr, Cred, NodeRef};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{Result, path};
-use tokio::task::JoinSet;
 
 use crate::atime::{AtimeTracker, updates_atime_now};
 use crate::attr::file_attr;
@@ -18,7 +17,6 @@ use crate::device::Device;
 use crate::device::reply::Stat;
 use crate::export_handles::{Searches, generation_of};
 use crate::handles::{DirectoryHandle, FileHandle, Handles};
-use crate::inodes::Inodes;
 use crate::interrupts::Interrupts;
 use crate::kernel_cache::aliases::Aliases;
 use crate::kernel_cache::dentries::{Dentries, Name};
@@ -27,7 +25,6 @@ use crate::kernel_cache::ttl::Ttl;
 use crate::kernel_cache::versions::KernelCache;
 use crate::locks::Locks;
 use crate::op_metrics::OpMetrics;
-use crate::open_files::OpenFiles;
 use crate::operations::xattrs::DirectoryAcls;
 use crate::options::MountOptions;
 use crate::request_timeout::RequestTimeout;
@@ -37,8 +34,6 @@ use crate::sparse::is_all_hole;
 pub(crate) struct MountState {
     pub cluster: Cluster,
     pub options: MountOptions,
-    pub inodes: Inodes,
-    pub open_files: OpenFiles,
     pub files: Handles<FileHandle>,
     pub directories: Handles<DirectoryHandle>,
     pub kernel_cache: KernelCache,
@@ -59,7 +54,8 @@ pub(crate) struct MountState {
     pub kernel_minor: u32,
     /// Generation of all inodes but the root.
     pub generation: u64,
-    epoch: AtomicU64,
+    /// Time of the last change through this mount that alters attributes of inodes it does not name, as an unlink does.
+    indirect_change: Mutex<Instant>,
     times: AtomicU64,
 }
 
@@ -89,8 +85,6 @@ impl MountState {
             entry_ttl,
             generation: generation_of(&cluster.cluster_id()),
             cluster,
-            inodes: Inodes::default(),
-            open_files: OpenFiles::default(),
             files: Handles::default(),
             directories: Handles::default(),
             kernel_cache: KernelCache::default(),
@@ -106,7 +100,7 @@ impl MountState {
             searches: Searches::default(),
             device: Arc::new(device),
             kernel_minor,
-            epoch: AtomicU64::new(0),
+            indirect_change: Mutex::new(Instant::now()),
             times: AtomicU64::new(0),
             options,
         }
@@ -120,23 +114,24 @@ impl MountState {
         Cred { uid: caller.uid, gid: caller.gid, groups: Vec::new() }
     }
 
-    /// Returns the number of changes through this mount that alter attributes of inodes they do not name, as
-    /// an unlink does. Attributes requested before the latest such change are not used for requests after it.
-    pub(crate) fn epoch(&self) -> u64 {
-        self.epoch.load(Ordering::Acquire)
+    /// Records a change that alters attributes of inodes it does not name: those that were requested before are not used.
+    pub(crate) fn note_indirect_change(&self) {
+        *self.indirect_change.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    /// Counts such a change.
-    pub(crate) fn advance_epoch(&self) {
-        self.epoch.fetch_add(1, Ordering::AcqRel);
+    /// Returns the age of an open file's attributes, if they may still be used.
+    pub(crate) fn age_if_fresh(&self, file: &File) -> Option<Duration> {
+        let changed = *self.indirect_change.lock().unwrap_or_else(PoisonError::into_inner);
+        let age = file.confirmed().filter(|asked| *asked >= changed)?.elapsed();
+        (age < self.options.attr_ttl).then_some(age)
     }
 
-    /// Returns attributes just received, requested at `epoch`, with this mount's uncommitted writes on top.
-    pub(crate) fn merge_attrs(&self, attr: Attr, epoch: u64) -> Attr {
-        let mut attr = match self.inodes.get(attr.inode) {
+    /// Returns attributes just received, requested at `asked`, with this mount's uncommitted writes on top.
+    pub(crate) fn merge_attrs(&self, attr: Attr, asked: Instant) -> Attr {
+        let mut attr = match self.cluster.opened(attr.inode) {
             Some(open) => {
-                open.update_attrs(&attr, epoch);
-                open.file.attr()
+                open.learn_since(&attr, asked);
+                open.attr()
             }
             None => attr,
         };
@@ -153,16 +148,7 @@ impl MountState {
 
     /// Commits all uncommitted writes. Errors are logged; the unmount still reports lost writes.
     pub(crate) async fn flush_all(&self) {
-        let mut flushes = JoinSet::new();
-        for open in self.inodes.all() {
-            flushes.spawn(async move { (open.file.inode(), open.file.commit().await) });
-        }
-        while let Some(flushed) = flushes.join_next().await {
-            if let Ok((inode, Err(error))) = flushed {
-                tracing::error!(inode, %error, "write-back failed: the latest writes are not committed");
-            }
-        }
-        self.open_files.close_idle(&self.cluster, Duration::ZERO).await;
+        self.cluster.release_files().await;
         self.report_atimes().await;
         if let Err(error) = self.cluster.write_back().await {
             tracing::error!(%error, "write-back failed: the latest writes are not committed");
@@ -172,7 +158,7 @@ impl MountState {
     /// Returns attributes in the form that the kernel gets.
     pub(crate) fn kernel_attr(&self, attr: &Attr) -> Stat {
         let mut shown = self.options.attr_override.apply(file_attr(attr));
-        if is_all_hole(attr) && self.inodes.get(attr.inode).is_some() {
+        if is_all_hole(attr) && self.cluster.opened(attr.inode).is_some() {
             // Programs may have written through mappings, and `tar` looks for no data in a file
             // without blocks.
             shown.blocks = 1;
@@ -196,14 +182,11 @@ impl MountState {
 
     /// Reports recorded access times to the namenode.
     pub(crate) async fn report_atimes(&self) {
-        self.atimes.report(&self.cluster, |inode| self.inodes.get(inode).is_some()).await;
+        self.atimes.report(&self.cluster, |inode| self.cluster.opened(inode).is_some()).await;
     }
 
     /// Whether no inode is open, and no close, access time or delegated operation is pending.
     pub(crate) fn is_idle(&self) -> bool {
-        self.inodes.all().is_empty()
-            && self.open_files.is_empty()
-            && self.atimes.is_empty()
-            && self.cluster.is_flushed()
+        !self.cluster.keeps_files() && self.atimes.is_empty() && self.cluster.is_flushed()
     }
 }

@@ -34,6 +34,9 @@ impl Inode {
     }
 
     pub(crate) async fn leave(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<()> {
+        if !self.is_dirty() {
+            return Ok(());
+        }
         // A reader must not have half of another descriptor's content committed.
         let is_writer = self.state().writer == descriptor.number;
         let can_wait = if is_writer { self.reserve_place(None) } else { self.can_wait() };

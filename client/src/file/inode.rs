@@ -32,6 +32,8 @@ pub(super) struct State {
     pub(super) entry: Arc<Entry>,
     /// The version by other clients at the last open; `None` before the first.
     opened_version: Option<u64>,
+    /// Time at which the attributes were last known to be current.
+    pub(super) confirmed: Option<std::time::Instant>,
     pub(super) cred: fs::Cred,
     pub(super) overlay: Overlay,
     /// Spans of the overlay that the client has counted.
@@ -216,6 +218,7 @@ impl State {
         State {
             entry,
             opened_version: None,
+            confirmed: None,
             cred,
             overlay: Overlay::default(),
             counted: 0,

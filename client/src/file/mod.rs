@@ -22,6 +22,7 @@ mod tests;
 mod write;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use cairn_proto::{Error, Result, fs};
@@ -91,6 +92,25 @@ impl File {
     /// Updates the attributes from the namenode, unless newer ones are known.
     pub fn learn(&self, attr: &fs::Attr) {
         self.inode.learn(attr, Source::Answer);
+    }
+
+    /// As [`File::learn`], for attributes that were requested at the time `asked`.
+    pub fn learn_since(&self, attr: &fs::Attr, asked: Instant) {
+        self.learn(attr);
+        if attr.version >= self.attr().version {
+            self.confirm(asked);
+        }
+    }
+
+    /// Records that the known attributes were current at the time `asked`.
+    pub fn confirm(&self, asked: Instant) {
+        let mut state = self.inode.state();
+        state.confirmed = state.confirmed.max(Some(asked));
+    }
+
+    /// Returns the latest time given to [`File::confirm`].
+    pub fn confirmed(&self) -> Option<Instant> {
+        self.inode.state().confirmed
     }
 
     /// Adds the layout of the file's beginning, as [`crate::Cluster::open_file`] returned it.

@@ -86,8 +86,8 @@ impl MountState {
 
     /// Whether the kernel may still serve pages from before another client's change, of a file that is open here.
     pub(crate) fn has_changed_pages(&self, inode: u64) -> bool {
-        let open = self.inodes.get(inode);
-        open.is_some_and(|open| self.kernel_cache.has_older_pages(inode, open.file.foreign_version()))
+        let open = self.cluster.opened(inode);
+        open.is_some_and(|open| self.kernel_cache.has_older_pages(inode, open.foreign_version()))
     }
 
     /// Makes the kernel drop its pages of a file, and gives it the size that this client knows.
@@ -113,8 +113,8 @@ impl MountState {
 
     /// Refreshes the pages of a file, if it is open and has changed elsewhere.
     pub(crate) async fn refresh_changed_pages(&self, inode: u64) {
-        if let Some(open) = self.inodes.get(inode).filter(|_| self.has_changed_pages(inode))
-            && let Err(error) = self.refresh_pages(&open.file).await
+        if let Some(open) = self.cluster.opened(inode).filter(|_| self.has_changed_pages(inode))
+            && let Err(error) = self.refresh_pages(&open).await
         {
             tracing::warn!(inode, %error, "cached pages not refreshed; retrying");
         }

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use cairn_client::File;
 use cairn_proto::fs::{Attr, Cred, FileKind, SetAttr};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;
@@ -15,7 +16,6 @@ use crate::device::reply::Stat;
 use crate::device::request::{Change, Time};
 use crate::groups;
 use crate::handles::FileHandle;
-use crate::inodes::OpenInode;
 use crate::mount_state::{MountState, node};
 
 /// Time after which the kernel has usually applied a reply.
@@ -80,11 +80,11 @@ impl MountState {
 
     /// Returns the attributes of an open file and their time in the kernel's cache, if they are recent enough.
     fn known_attr(&self, inode: u64, by_handle: bool) -> Option<(Attr, Duration)> {
-        let open = self.inodes.get(inode).filter(|_| by_handle || !self.attr_ttl.is_exact())?;
-        let left = open.remaining_ttl(self.options.attr_ttl, self.epoch())?;
-        let mut attr = open.file.attr();
-        let ttl = self.attr_ttl(&attr).min(left);
-        if ttl.is_zero() && self.attr_ttl.is_exact() && open.age() >= READ_CHECK_INTERVAL {
+        let open = self.cluster.opened(inode).filter(|_| by_handle || !self.attr_ttl.is_exact())?;
+        let age = self.age_if_fresh(&open)?;
+        let mut attr = open.attr();
+        let ttl = self.attr_ttl(&attr).min(self.options.attr_ttl - age);
+        if ttl.is_zero() && self.attr_ttl.is_exact() && age >= READ_CHECK_INTERVAL {
             return None;
         }
         self.atimes.apply(&mut attr);
@@ -93,8 +93,8 @@ impl MountState {
     }
 
     async fn current_attr(&self, inode: u64) -> Result<Attr> {
-        let epoch = self.epoch();
-        Ok(self.merge_attrs(self.cluster.stat(&ROOT, node(inode), false).await?, epoch))
+        let asked = Instant::now();
+        Ok(self.merge_attrs(self.cluster.stat(&ROOT, node(inode), false).await?, asked))
     }
 
     /// Returns the time for which the kernel may cache the attributes in a reply that it applies in any case:
@@ -106,10 +106,10 @@ impl MountState {
 
     /// Updates the attributes of an open file. Unlike with `getattr`, the kernel does not get them, so the
     /// record of what it has cached does not change.
-    pub(crate) async fn refresh(&self, open: &OpenInode) -> Result<()> {
-        let epoch = self.epoch();
-        let attr = self.cluster.stat(&ROOT, node(open.file.inode()), false).await?;
-        open.update_attrs(&attr, epoch);
+    pub(crate) async fn refresh(&self, open: &File) -> Result<()> {
+        let asked = Instant::now();
+        let attr = self.cluster.stat(&ROOT, node(open.inode()), false).await?;
+        open.learn_since(&attr, asked);
         Ok(())
     }
 
@@ -141,7 +141,7 @@ impl MountState {
         let known =
             self.kernel_cache.least_size(handle.file.inode())..handle.failed_end.swap(0, Ordering::AcqRel);
         let Some(size) = change.size.filter(|size| known.contains(size)) else { return Ok(false) };
-        self.refresh(&handle.open).await?;
+        self.refresh(&handle.file).await?;
         match handle.file.attr().size {
             now if now > size => {
                 Err(ErrorCode::Busy.because("the file has grown since a write to it failed"))
@@ -157,29 +157,26 @@ impl MountState {
         if change.size.is_some_and(|size| size > MAX_FILE_SIZE) {
             return Err(ErrorCode::FileTooBig.into());
         }
-        let epoch = self.epoch();
+        let asked = Instant::now();
         let cred = self.cred(caller);
         let resized = change.size.is_some();
         if resized && matches!(change.mtime, Some(Time::Now)) {
             // A change of size sets the mtime already.
             change.mtime = None;
         }
-        let open = self.inodes.get(inode);
+        let open = self.cluster.opened(inode);
         if resized && open.is_some() && !by_handle {
             // Below, the size is changed with the rights of the mount.
             self.require(caller, inode, libc::W_OK).await?;
         }
-        if let Some(open) = &open {
-            if let Some(size) = change.size.take() {
-                // After earlier writes of this mount, which the namenode does not know yet.
-                open.file.truncate(size).await?;
-            }
-            if (change.atime.is_some() || change.mtime.is_some())
-                && open.file.dirty_bytes() > 0
-                && !self.cluster.is_own(inode)
-            {
-                // A later commit of these bytes would set its own time.
-                open.file.commit().await?;
+        if let Some(open) = &open
+            && let Some(size) = change.size.take()
+        {
+            // After earlier writes of this mount, which the namenode does not know yet.
+            open.truncate(size).await?;
+            if !by_handle {
+                // No close follows that would give the truncation its place among the changes.
+                open.leave().await?;
             }
         }
         // From here to the end, no access times of earlier reads may be reported: they would
@@ -192,7 +189,7 @@ impl MountState {
             true => None,
             false => Some(self.cluster.set_attr(&cred, change.request(inode)).await?),
         };
-        let now = reply.or_else(|| Some(open.as_ref()?.file.attr()));
+        let now = reply.or_else(|| Some(open.as_ref()?.attr()));
         if resized
             && caller.uid != 0
             && change.mode.is_none()
@@ -204,7 +201,7 @@ impl MountState {
         // Without a reply, only the size has changed, and the open file knows what it is.
         let attr =
             reply.or(now).ok_or_else(|| ErrorCode::Malformed.because("a change without attributes"))?;
-        Ok(self.merge_attrs(attr, epoch))
+        Ok(self.merge_attrs(attr, asked))
     }
 
     async fn set_mode(&self, cred: &Cred, inode: u64, mode: u32) -> Result<Attr> {
@@ -214,17 +211,17 @@ impl MountState {
 
     /// Removes the set-id bits of a file whose content is being changed by a caller that may not keep them.
     /// Otherwise the kernel would go on showing the bits, and applying them.
-    pub(crate) async fn strip_privileges(&self, caller: Caller, open: &OpenInode) -> Result<()> {
-        if open.age() >= self.options.attr_ttl {
+    pub(crate) async fn strip_privileges(&self, caller: Caller, open: &File) -> Result<()> {
+        if open.confirmed().is_none_or(|asked| asked.elapsed() >= self.options.attr_ttl) {
             // Another mount may have set the bits since the file was opened here.
             self.refresh(open).await?;
         }
-        let attr = open.file.attr();
+        let attr = open.attr();
         let Some(mode) = without_privileges(attr.mode, || is_member(caller, attr.gid)) else { return Ok(()) };
-        let epoch = self.epoch();
+        let asked = Instant::now();
         // Not with the caller's rights: a writer need not be the owner.
-        let attr = self.set_mode(&ROOT, open.file.inode(), mode).await?;
-        open.update_attrs(&attr, epoch);
+        let attr = self.set_mode(&ROOT, open.inode(), mode).await?;
+        open.learn_since(&attr, asked);
         self.invalidate_attributes(attr.inode, attr.version);
         Ok(())
     }

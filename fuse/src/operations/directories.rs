@@ -46,9 +46,9 @@ impl MountState {
             stream.rewind();
         }
         // A page serves several replies, but its attributes are new only for the first one.
-        let mut fetch_epoch = None;
+        let mut fetched = None;
         while let Some(fetch) = stream.next_fetch(offset) {
-            fetch_epoch = Some(self.epoch());
+            fetched = Some(Instant::now());
             stream.request = Some(PageRequest { at: Instant::now(), changes: self.cluster.changes() });
             let listing = self.cluster.list(&ROOT, node(inode), fetch.after.clone(), PAGE_ENTRIES).await?;
             stream.store_page(&fetch, listing);
@@ -72,12 +72,12 @@ impl MountState {
         let request = stream.request.filter(|request| request.changes == self.cluster.changes());
         for (next, DirectoryEntry { name, attr }) in stream.entries(offset.max(DOTS)) {
             let Some(attr) = attr else { continue };
-            let open = self.inodes.get(attr.inode);
+            let open = self.cluster.opened(attr.inode);
             let mut shown = open.map_or(*attr, |open| {
-                if let Some(epoch) = fetch_epoch {
-                    open.update_attrs(attr, epoch);
+                if let Some(asked) = fetched {
+                    open.learn_since(attr, asked);
                 }
-                open.file.attr()
+                open.attr()
             });
             self.atimes.apply(&mut shown);
             let entry = || self.listed_entry((directory, name), &shown, request?.at.elapsed());

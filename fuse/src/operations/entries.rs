@@ -1,6 +1,6 @@
 //! Names: creating, moving and removing them.
 
-use std::time::Duration;
+use std::time::Instant;
 
 use bytes::Bytes;
 use cairn_proto::fs::{Attr, Link, Mkdir, Mknod, Rename, RenameMode, Symlink};
@@ -68,8 +68,8 @@ impl MountState {
     pub(crate) async fn link(&self, caller: Caller, file: Node, name: Name<'_>) -> Result<Entry> {
         let request = Link { from: Some(node(file.inode())), at: Some(child(name)?) };
         let attr = self.cluster.link(&self.cred(caller), request).await?;
-        self.advance_epoch();
-        let attr = self.merge_attrs(attr, self.epoch());
+        self.note_indirect_change();
+        let attr = self.merge_attrs(attr, Instant::now());
         Ok(Entry { attr_ttl: self.ttl_of_changed(&attr), ..self.entry(name, file, &attr, caller.pid) })
     }
 
@@ -84,7 +84,7 @@ impl MountState {
         let mode = rename_mode(flags)?;
         let request = Rename { from: Some(child(from)?), to: Some(child(to)?), mode: mode.into() };
         let renamed = self.cluster.rename(&self.cred(caller), request).await;
-        self.advance_epoch();
+        self.note_indirect_change();
         match mode {
             _ if renamed.is_err() => {}
             RenameMode::Exchange => self.dentries.exchanged(from, to),
@@ -99,7 +99,7 @@ impl MountState {
     /// Removes a name of anything but a directory.
     pub(crate) async fn unlink(&self, caller: Caller, name: Name<'_>) -> Result<()> {
         let removed = self.cluster.unlink(&self.cred(caller), child(name)?).await;
-        self.advance_epoch();
+        self.note_indirect_change();
         if removed.is_ok() {
             self.dentries.moved(name, None);
             self.free_space().await;
@@ -110,7 +110,7 @@ impl MountState {
     /// Removes an empty directory.
     pub(crate) async fn rmdir(&self, caller: Caller, name: Name<'_>) -> Result<()> {
         let removed = self.cluster.rmdir(&self.cred(caller), child(name)?).await;
-        self.advance_epoch();
+        self.note_indirect_change();
         removed.inspect(|()| self.dentries.moved(name, None))
     }
 
@@ -118,7 +118,7 @@ impl MountState {
     /// which it is for a moment after its last close.
     pub(super) async fn free_space(&self) {
         if self.cluster.is_full() {
-            self.open_files.close_idle(&self.cluster, Duration::ZERO).await;
+            self.cluster.release_files().await;
             self.cluster.may_have_room();
         }
     }

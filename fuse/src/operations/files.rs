@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
 
 use bytes::Bytes;
-use cairn_client::File;
+use cairn_client::{File, Handle};
 use cairn_proto::fs::{Attr, CreateFile};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};
 
-use crate::credentials::{Caller, ROOT};
+use crate::credentials::Caller;
 use crate::device::Node;
 use crate::device::reply::{DIRECT_IO, Entry, KEEP_CACHE, Opened, PARALLEL_DIRECT_WRITES};
 use crate::device::request::{NewMode, Write};
 use crate::handles::FileHandle;
-use crate::inodes::OpenInode;
 use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::pages::ALL;
-use crate::mount_state::{MountState, child, node};
+use crate::mount_state::{MountState, child};
 use crate::sparse::is_all_hole;
 
 /// Maximum number of attempts to create a file whose name is taken at each create and free at each lookup.
@@ -138,56 +138,31 @@ impl MountState {
         if (wanted.writable || wanted.truncate) && is_inside(inode) {
             return Err(ErrorCode::ReadOnly.because("a snapshot"));
         }
-        let epoch = self.epoch();
-        let layout = self.open_files.hold(&self.cluster, inode).await?;
-        let attr = match layout.as_ref().and_then(|layout| layout.attr) {
-            Some(attr) => attr,
-            None => match self.cluster.stat(&ROOT, node(inode), false).await {
-                Ok(attr) => attr,
-                Err(error) => {
-                    self.open_files.release(inode);
-                    return Err(error);
-                }
-            },
-        };
-        let allowed = match self.check_path(caller, file_node, Some(&attr)).await {
-            Ok(()) => self.require(caller, inode, access_of(flags)).await,
-            rejected => rejected,
-        };
-        if let Err(error) = allowed {
-            self.open_files.release(inode);
-            return Err(error);
-        }
-        let open = self.inodes.acquire(&self.cluster, &ROOT, &attr, epoch);
-        if let Some(layout) = layout {
-            open.file.learn_layout(layout);
-        }
-        // Before the truncation, so that the handle learns if that is lost.
-        let file = open.file.reopened();
-        let prepared = match wanted.truncate {
-            true => self.truncate_to_zero(caller, &open).await,
-            false => self.refresh_at_open(&open, &attr, wanted).await,
-        };
-        if let Err(error) = prepared {
-            self.inodes.release(inode);
-            self.open_files.release(inode);
-            return Err(error);
+        let asked = Instant::now();
+        let file = self.cluster.open_handle(inode).await?;
+        let attr = file.attr();
+        self.check_path(caller, file_node, Some(&attr)).await?;
+        self.require(caller, inode, access_of(flags)).await?;
+        file.confirm(asked);
+        match wanted.truncate {
+            true => self.truncate_to_zero(caller, &file).await?,
+            false => self.refresh_at_open(&file, &attr, wanted).await?,
         }
         // The mount does not see reads from the kernel's page cache, so a read that updates the access time
         // must not find pages there.
         let sets_atime = !wanted.no_atime && self.read_updates_atime(&attr);
         let current = self.kernel_cache.keep_pages(inode, attr.version) && !sets_atime;
-        Ok(self.opened(open, file, wanted, current))
+        Ok(self.opened(file, wanted, current))
     }
 
     /// An open returns no attributes to the kernel, which would go on with its old size.
-    async fn refresh_at_open(&self, open: &OpenInode, attr: &Attr, wanted: OpenFlags) -> Result<()> {
+    async fn refresh_at_open(&self, open: &File, attr: &Attr, wanted: OpenFlags) -> Result<()> {
         let Attr { inode, version, size, .. } = *attr;
         let was_sent = self.kernel_cache.latest_is(inode, version);
         let is_short = !was_sent && size > self.kernel_cache.least_size(inode);
         // The open itself drops only the pages of its own node.
         if is_short || (self.aliases.all(inode).count() > 1 && self.has_changed_pages(inode)) {
-            return self.refresh_pages(&open.file).await;
+            return self.refresh_pages(open).await;
         }
         let is_current = if self.cluster.is_own(inode) {
             was_sent
@@ -217,7 +192,7 @@ impl MountState {
     ) -> Result<(Entry, Opened)> {
         self.check_path(caller, name.0, None).await?;
         let wanted = OpenFlags::from(flags);
-        let epoch = self.epoch();
+        let asked = Instant::now();
         let at = child(name)?;
         let request = CreateFile {
             at: Some(at.clone()),
@@ -226,14 +201,12 @@ impl MountState {
             gid: caller.gid,
             exclusive: wanted.exclusive || self.options.default_permissions,
             truncate: wanted.truncate && !self.options.default_permissions,
-            open: true,
             replication: 0,
             umask: mode.umask,
             ..CreateFile::default()
         };
-        let era = self.cluster.sessions_lost();
         let cred = self.cred(caller);
-        let create = || self.cluster.create(&cred, request.clone());
+        let create = || self.cluster.create_handle(&cred, request.clone());
         let created = match wanted.exclusive {
             true => create().await,
             false => create_or_find(create, || self.cluster.stat(&cred, at.clone(), false)).await,
@@ -241,36 +214,23 @@ impl MountState {
         if created.as_ref().is_err_and(|error| error.code == ErrorCode::Stale) {
             self.dentries.contest_name(name);
         }
-        let created = created?;
-        let attr =
-            created.attr.ok_or_else(|| ErrorCode::Malformed.because("a created file without attributes"))?;
-        let inode = attr.inode;
-        self.open_files.adopt(inode, era).await;
-        if created.existed
-            && let Err(error) = self.require(caller, inode, access_of(flags)).await
-        {
-            self.open_files.release(inode);
-            return Err(error);
+        let (file, existed) = created?;
+        let inode = file.inode();
+        file.confirm(asked);
+        if existed {
+            self.require(caller, inode, access_of(flags)).await?;
+            if wanted.truncate {
+                self.truncate_to_zero(caller, &file).await?;
+            }
         }
-        let open = self.inodes.acquire(&self.cluster, &ROOT, &attr, epoch);
-        let file = open.file.reopened();
-        if created.existed
-            && wanted.truncate
-            && let Err(error) = self.truncate_to_zero(caller, &open).await
-        {
-            self.inodes.release(inode);
-            self.open_files.release(inode);
-            return Err(error);
-        }
-        let attr = open.file.attr();
+        let attr = file.attr();
         let current = self.kernel_cache.keep_pages(inode, attr.version);
-        Ok((self.created_entry(caller, name, &attr), self.opened(open, file, wanted, current)))
+        Ok((self.created_entry(caller, name, &attr), self.opened(file, wanted, current)))
     }
 
-    fn opened(&self, open: Arc<OpenInode>, file: File, wanted: OpenFlags, pages_are_current: bool) -> Opened {
+    fn opened(&self, file: Handle, wanted: OpenFlags, pages_are_current: bool) -> Opened {
         let handle = FileHandle {
             file,
-            open,
             readable: wanted.readable,
             writable: wanted.writable,
             failed_end: AtomicU64::new(0),
@@ -287,13 +247,13 @@ impl MountState {
     /// Truncates the file to zero bytes, after all earlier writes of this mount. Fails if there is no space to write as
     /// much again: the program is about to do that, and the old content would be lost. A large file may always be
     /// truncated, because that frees space.
-    async fn truncate_to_zero(&self, caller: Caller, open: &OpenInode) -> Result<()> {
-        let size = open.file.attr().size;
+    async fn truncate_to_zero(&self, caller: Caller, open: &File) -> Result<()> {
+        let size = open.attr().size;
         if (1..=MAX_PROTECTED_SIZE).contains(&size) {
             self.cluster.check_space(size).await?;
         }
-        open.file.truncate(0).await?;
-        self.kernel_cache.resized(open.file.inode(), |_| 0);
+        open.truncate(0).await?;
+        self.kernel_cache.resized(open.inode(), |_| 0);
         if caller.uid != 0 {
             self.strip_privileges(caller, open).await?;
         }
@@ -328,7 +288,7 @@ impl MountState {
     ) -> Result<()> {
         self.check_locks(handle).await?;
         if write.unprivileged {
-            self.strip_privileges(caller, &handle.open).await?;
+            self.strip_privileges(caller, &handle.file).await?;
         }
         if write.is_append() {
             let landed = handle.file.append(data).await?;
@@ -360,9 +320,9 @@ impl MountState {
     pub(crate) async fn read(&self, handle: &FileHandle, offset: u64, length: usize) -> Result<Bytes> {
         let _pending = self.pending_reads.begin(handle.file.inode());
         self.check_locks(handle).await?;
-        if handle.uncached && handle.open.remaining_ttl(self.options.attr_ttl, self.epoch()).is_none() {
+        if handle.uncached && self.age_if_fresh(&handle.file).is_none() {
             // The kernel requests the size only before it reads from its page cache.
-            self.refresh(&handle.open).await?;
+            self.refresh(&handle.file).await?;
         }
         let data = handle.file.read_at(offset, length).await?;
         if !handle.no_atime {
@@ -374,13 +334,7 @@ impl MountState {
     /// Commits written data when a descriptor is being closed, and returns a write-back error to `close`.
     pub(crate) async fn flush(&self, handle: &FileHandle) -> Result<()> {
         let file = &handle.file;
-        let flushed = if handle.writable {
-            file.close().await
-        } else if file.dirty_bytes() > 0 {
-            file.leave().await
-        } else {
-            return Ok(());
-        };
+        let flushed = if handle.writable { file.close().await } else { file.leave().await };
         flushed.map(drop).inspect_err(|_| self.kernel_cache.mark_pages_invalid(file.inode()))
     }
 
@@ -401,9 +355,7 @@ impl MountState {
         let Some(handle) = self.files.remove(number) else { return };
         let inode = handle.file.inode();
         // Mappings may have written after the last close.
-        if handle.file.dirty_bytes() > 0
-            && let Err(error) = handle.file.leave().await
-        {
+        if let Err(error) = handle.file.leave().await {
             self.kernel_cache.mark_pages_invalid(inode);
             tracing::error!(
                 inode,
@@ -412,8 +364,7 @@ impl MountState {
             );
         }
         self.unlock_closed(&handle, number).await;
-        self.inodes.release(inode);
-        self.open_files.release(inode);
+        drop(handle);
         // It may have been removed while it was open.
         self.free_space().await;
     }

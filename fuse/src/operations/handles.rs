@@ -5,6 +5,8 @@
 //! whatever kind it is. It finds the path from a directory to the root by `..`, and the name of each
 //! directory on it by reading the parent.
 
+use std::time::Instant;
+
 use cairn_proto::fs::{Attr, NodeRef};
 use cairn_proto::snapshot::parts;
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
@@ -39,18 +41,18 @@ impl MountState {
     }
 
     async fn lookup_self(&self, inode: u64) -> Result<Attr> {
-        let epoch = self.epoch();
+        let asked = Instant::now();
         let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
         // An inode without a name may still exist for a while, but not for new users.
-        if attr.nlink == 0 && self.inodes.get(inode).is_none() {
+        if attr.nlink == 0 && self.cluster.opened(inode).is_none() {
             return Err(ErrorCode::Stale.because(format!("inode {inode} has no name")));
         }
-        Ok(self.merge_attrs(attr, epoch))
+        Ok(self.merge_attrs(attr, asked))
     }
 
     async fn lookup_parent(&self, inode: u64) -> Result<Attr> {
-        let epoch = self.epoch();
-        Ok(self.merge_attrs(self.parent_of(inode).await?, epoch))
+        let asked = Instant::now();
+        Ok(self.merge_attrs(self.parent_of(inode).await?, asked))
     }
 
     /// Asks the namenode for the parent of a directory.

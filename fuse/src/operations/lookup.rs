@@ -1,5 +1,7 @@
 //! Lookups, and the check that an open has not come by a name that is lost ([`crate::kernel_cache::dentries`]).
 
+use std::time::Instant;
+
 use cairn_proto::fs::{Attr, FileKind};
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
 
@@ -20,19 +22,19 @@ impl MountState {
         }
         let _pending = self.dentries.begin_lookup();
         loop {
-            let epoch = self.epoch();
+            let asked = Instant::now();
             let attr = self.cluster.stat(&self.cred(caller), child(name)?, false).await?;
             if attr.kind() == FileKind::File && self.dentries.is_contested(name) {
                 // The kernel does not retry again if this file is gone as well before it is opened.
-                match self.open_files.hold(&self.cluster, attr.inode).await {
+                match self.cluster.open_handle(attr.inode).await {
                     // The file stays registered for a while.
-                    Ok(_) => self.open_files.release(attr.inode),
+                    Ok(handle) => drop(handle),
                     Err(error) if error.code == ErrorCode::Stale => continue,
                     Err(error) => return Err(error),
                 }
             }
             let node = self.node_for(caller, name, &attr).await?;
-            return Ok(self.entry(name, node, &self.merge_attrs(attr, epoch), caller.pid));
+            return Ok(self.entry(name, node, &self.merge_attrs(attr, asked), caller.pid));
         }
     }
 

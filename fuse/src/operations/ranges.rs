@@ -3,12 +3,14 @@
 //! The kernel writes back dirty pages of the ranges before it sends the request, and drops those of the
 //! changed range afterwards.
 
+use std::time::Instant;
+
+use cairn_client::File;
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::{ErrorCode, Result};
 
 use crate::credentials::Caller;
 use crate::handles::FileHandle;
-use crate::inodes::OpenInode;
 use crate::mount_state::MountState;
 
 /// Size up to which files in delegated directories are copied instead of shared, in bytes.
@@ -55,14 +57,14 @@ impl MountState {
             .filter(|&end| end <= MAX_FILE_SIZE)
             .ok_or_else(|| ErrorCode::FileTooBig.because("fallocate"))?;
         self.check_locks(handle).await?;
-        self.strip_for(caller, &handle.open).await?;
-        let epoch = self.epoch();
-        let file = &handle.open.file;
+        self.strip_for(caller, &handle.file).await?;
+        let asked = Instant::now();
+        let file = &handle.file;
         let attr = match wanted {
             FallocateMode::Room { grow } => file.allocate(grow.then_some(end)).await?,
             FallocateMode::Zeros { grow } => file.clear_range(offset, length, grow).await?,
         };
-        handle.open.update_attrs(&attr, epoch);
+        handle.file.learn_since(&attr, asked);
         Ok(())
     }
 
@@ -76,20 +78,20 @@ impl MountState {
     ) -> Result<u32> {
         self.check_locks(from).await?;
         self.check_locks(to).await?;
-        let is_own = |open: &OpenInode| self.cluster.is_own(open.file.inode());
-        if from.open.file.attr().size <= MAX_COPIED_BYTES && is_own(&from.open) && is_own(&to.open) {
+        let is_own = |open: &File| self.cluster.is_own(open.inode());
+        if from.file.attr().size <= MAX_COPIED_BYTES && is_own(&from.file) && is_own(&to.file) {
             // The kernel copies the data instead, which does not wait for a namenode.
             return Err(ErrorCode::NotSupported.because("sharing so little takes longer than copying it"));
         }
-        self.strip_for(caller, &to.open).await?;
+        self.strip_for(caller, &to.file).await?;
         let length = length.min(u64::from(u32::MAX));
-        let cloned = from.open.file.clone_range(offset, &to.open.file, to_offset, length).await?;
+        let cloned = from.file.clone_range(offset, &to.file, to_offset, length).await?;
         u32::try_from(cloned).map_err(|_| ErrorCode::Malformed.because("more bytes cloned than requested"))
     }
 
     /// Removes the set-id bits, as the kernel leaves that to the mount. Unlike for a write, it
     /// does not say when.
-    async fn strip_for(&self, caller: Caller, open: &OpenInode) -> Result<()> {
+    async fn strip_for(&self, caller: Caller, open: &File) -> Result<()> {
         if caller.uid != 0 { self.strip_privileges(caller, open).await } else { Ok(()) }
     }
 }

@@ -40,7 +40,7 @@ impl MountState {
             libc::SEEK_HOLE => false,
             _ => return Err(ErrorCode::Invalid.because(format!("lseek whence {whence}"))),
         };
-        let file = &handle.open.file;
+        let file = &handle.file;
         file.commit().await?;
         let mut at = offset;
         // End of the range in which holes are certain.

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use cairn_proto::fs::{FileKind, RemoveXattr, SetXattr, XattrMode, mutation, outcome};
@@ -101,15 +102,15 @@ impl MountState {
     }
 
     async fn mutate(&self, caller: Caller, op: mutation::Op) -> Result<()> {
-        let epoch = self.epoch();
+        let asked = Instant::now();
         let changed = self.cluster.mutate(&self.cred(caller), op).await;
         match &changed {
             // The access control list has changed: the reply has the new mode, and tells whether
             // there is a list.
             Ok(outcome::Result::Attr(attr)) => {
-                self.merge_attrs(*attr, epoch);
+                self.merge_attrs(*attr, asked);
             }
-            _ => self.advance_epoch(),
+            _ => self.note_indirect_change(),
         }
         // Every change updates the inode's ctime, so its old attributes are outdated.
         changed.map(drop)

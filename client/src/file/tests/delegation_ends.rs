@@ -231,3 +231,28 @@ async fn writes_outside_of_delegated_directories_end_with_their_session() {
     assert_eq!(file.close().await.unwrap_err().code, ErrorCode::SessionExpired);
     assert_eq!(seen_by_others(&test.group, file.inode()).await, b"first|synced by the other|");
 }
+
+#[tokio::test]
+async fn a_handle_keeps_its_file_through_a_lost_session_and_releases_it_when_dropped() {
+    let (group, _datanodes) = small_cluster().await;
+    let (cluster, other) = (group.client().await, group.client().await);
+    let (handle, existed) = cluster.create_handle(&root(), ask("f")).await.unwrap();
+    let (inode, node) = (handle.inode(), handle.inode.node());
+    let second = cluster.open_handle(inode).await.unwrap();
+    drop(handle);
+    assert!(!existed && cluster.opened(inode).is_some());
+    let lost = cluster.session_id().unwrap();
+    group.expire(lost, Vec::new());
+    let _ = cluster.close_inodes(Vec::new()).await;
+    // Only the registration opens another session.
+    while group.seen().iter().all(|&(session, _)| session <= lost) {
+        tokio::task::yield_now().await;
+    }
+    other.unlink(&root(), at(ROOT_INODE, "f")).await.unwrap();
+    cluster.release_files().await;
+    assert_eq!(other.stat(&root(), node, false).await.unwrap().nlink, 0);
+    drop(second);
+    cluster.release_files().await;
+    assert!(cluster.opened(inode).is_none() && !cluster.keeps_files());
+    assert_eq!(cluster.open_handle(inode).await.err().unwrap().code, ErrorCode::Stale);
+}

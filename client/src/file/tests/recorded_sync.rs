@@ -27,7 +27,10 @@ async fn delegated_file(group: &Group) -> (Cluster, File) {
 async fn it_needs_no_namenode_and_survives_the_client() {
     let datanode = Datanode::start(FaultMode::Well).await;
     let group = Group::start(2, std::slice::from_ref(&datanode)).await;
-    let (_cluster, file) = delegated_file(&group).await;
+    let (cluster, file) = delegated_file(&group).await;
+    // The first sync has a record if the name was applied before it.
+    cluster.flush().await.unwrap();
+    datanode.commits.lock().unwrap().clear();
     let session = file.inode.client.channel.live_session().unwrap().id();
     group.freeze(0);
     for (offset, words) in [(6, "second "), (13, "third"), (6, "SECOND")] {

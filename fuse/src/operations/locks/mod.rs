@@ -281,7 +281,7 @@ impl MountState {
                 // Left behind by an earlier owner with the same number.
                 mount.release_all(request.owner).await?;
             }
-            let epoch = mount.epoch();
+            let asked = std::time::Instant::now();
             let only_in = match request.range.mode() {
                 LockMode::Unlocked => mount.locks.session_of(request.owner),
                 _ => None,
@@ -293,7 +293,7 @@ impl MountState {
                     if request.range.mode() != LockMode::Unlocked {
                         if let Some(handle) = mount.files.get(request.handle) {
                             handle.locked_in.store(*session, Ordering::Release);
-                            handle.open.update_attrs(attr, epoch);
+                            handle.file.learn_since(attr, asked);
                         }
                         let inode = request.owner.inode;
                         if !mount.kernel_cache.attributes_are(inode, attr.version) {
@@ -353,7 +353,7 @@ impl MountState {
         if handle.locked_in.load(Ordering::Acquire) == 0 {
             return;
         }
-        for owner in self.locks.handle_closed(handle.open.file.inode(), number) {
+        for owner in self.locks.handle_closed(handle.file.inode(), number) {
             self.unlock_all(owner).await;
         }
     }
@@ -409,7 +409,7 @@ impl MountState {
         if !handle.lost.load(Ordering::Acquire) {
             return Ok(());
         }
-        handle.open.file.abandon(lost());
+        handle.file.abandon(lost());
         Err(lost())
     }
 
@@ -448,8 +448,8 @@ impl MountState {
         for handle in &open {
             // In this order, so that a write in between discards itself.
             handle.lost.store(true, Ordering::Release);
-            handle.open.file.abandon(lost());
-            self.kernel_cache.mark_pages_invalid(handle.open.file.inode());
+            handle.file.abandon(lost());
+            self.kernel_cache.mark_pages_invalid(handle.file.inode());
         }
         open.len()
     }

@@ -6,17 +6,17 @@
 //! new handle. Most files are opened again soon, so a file stays registered for a while after its last close, and
 //! closes are sent in batches.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex as StdMutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use cairn_client::Cluster;
 use cairn_proto::fs::{Layout, OpenInode, mutation, outcome};
-use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};
 use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::Instant;
 
-use crate::credentials::ROOT;
+use crate::credentials::root;
+use crate::{Cluster, File};
 
 /// Time for which a file stays registered after its last close. Until then, an unlinked file keeps its space.
 pub(crate) const CLOSE_DELAY: Duration = Duration::from_secs(2);
@@ -25,6 +25,8 @@ const CLOSE_BATCH: usize = 1024;
 
 struct OpenFile {
     holders: usize,
+    /// Set while it has handles.
+    file: Option<File>,
     idle_since: Instant,
     /// Locked while the namenode is called.
     registered: Arc<Mutex<Registration>>,
@@ -69,54 +71,30 @@ impl Registration {
     }
 }
 
-/// The files this mount has registered as open.
+/// The files that have handles, or are still registered as open.
 #[derive(Default)]
-pub(crate) struct OpenFiles {
-    open_files: StdMutex<HashMap<u64, OpenFile>>,
+pub(crate) struct Registrations {
+    open_files: StdMutex<BTreeMap<u64, OpenFile>>,
 }
 
-impl OpenFiles {
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, OpenFile>> {
+impl Registrations {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, OpenFile>> {
         self.open_files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn add_holder(&self, inode: u64) -> Arc<Mutex<Registration>> {
+    /// Keeps an inode in the table, for one more holder.
+    pub(crate) fn hold(self: &Arc<Self>, inode: u64) -> Hold {
         let mut open_files = self.lock();
-        let file = open_files.entry(inode).or_insert_with(|| OpenFile {
-            holders: 0,
-            idle_since: Instant::now(),
-            registered: Arc::default(),
-        });
+        let new =
+            || OpenFile { holders: 0, file: None, idle_since: Instant::now(), registered: Arc::default() };
+        let file = open_files.entry(inode).or_insert_with(new);
         file.holders += 1;
-        file.registered.clone()
+        Hold { table: Arc::clone(self), inode, registered: Arc::clone(&file.registered) }
     }
 
-    /// Registers the inode as open until [`OpenFiles::release`], so that the removal of its last name does not delete it.
-    ///
-    /// Returns its attributes if the namenode had to be called, perhaps with the layout of its beginning.
-    pub(crate) async fn hold(&self, cluster: &Cluster, inode: u64) -> Result<Option<Layout>> {
-        if is_inside(inode) {
-            // The snapshot keeps the inode alive, so no session has to register it.
-            return Ok(None);
-        }
-        let registered = self.add_holder(inode);
-        let mut registered = registered.lock().await;
-        if registered.is_registered(cluster.sessions_lost()) {
-            return Ok(None);
-        }
-        match register(cluster, inode, &mut registered).await {
-            Ok(opened) => Ok(opened),
-            Err(error) => {
-                self.release(inode);
-                Err(error)
-            }
-        }
-    }
-
-    /// As [`OpenFiles::hold`], for an inode that was opened by the mutation that created or found it, which
-    /// began when `era` sessions had been lost.
-    pub(crate) async fn adopt(&self, inode: u64, era: u64) {
-        self.add_holder(inode).lock().await.add(era);
+    /// Returns a file that has a handle.
+    pub(crate) fn find(&self, inode: u64) -> Option<File> {
+        self.lock().get(&inode)?.file.clone()
     }
 
     /// Registers all open files under the next session after one was lost, so that they are not deleted.
@@ -158,14 +136,6 @@ impl OpenFiles {
         }
     }
 
-    /// Ends one [`OpenFiles::hold`] of the inode.
-    pub(crate) fn release(&self, inode: u64) {
-        if let Some(file) = self.lock().get_mut(&inode) {
-            file.holders = file.holders.saturating_sub(1);
-            file.idle_since = Instant::now();
-        }
-    }
-
     /// Closes files at the namenode that have had no handles here for `linger`.
     pub(crate) async fn close_idle(&self, cluster: &Cluster, linger: Duration) {
         let close = |inodes| cluster.close_inodes(inodes);
@@ -198,7 +168,7 @@ impl OpenFiles {
                 tracing::warn!(%error, "closing files at the namenode failed; retrying");
                 if !error.code.is_final() {
                     // The close may have been applied or not, and repeating it is harmless. So all files are
-                    // closed again later: one that stayed open would keep its space until this mount ends.
+                    // closed again later: one that stayed open would keep its space until the session ends.
                     for (_, registered) in &mut idle {
                         registered.in_doubt = true;
                     }
@@ -231,6 +201,47 @@ impl OpenFiles {
     }
 }
 
+/// One holder of an inode. Dropping it releases the inode.
+pub(crate) struct Hold {
+    table: Arc<Registrations>,
+    inode: u64,
+    registered: Arc<Mutex<Registration>>,
+}
+
+impl Hold {
+    /// Registers the inode as open. Returns its attributes if the namenode had to be called, perhaps with the layout of
+    /// its beginning.
+    pub(crate) async fn register(&self, cluster: &Cluster) -> Result<Option<Layout>> {
+        let mut registered = self.registered.lock().await;
+        if registered.is_registered(cluster.sessions_lost()) {
+            return Ok(None);
+        }
+        register(cluster, self.inode, &mut registered).await
+    }
+
+    /// Counts the open by a create that began when `era` sessions had been lost.
+    pub(crate) async fn adopt(&self, era: u64) {
+        self.registered.lock().await.add(era);
+    }
+
+    /// Has the file found by its number until the last holder is gone.
+    pub(crate) fn publish(&self, file: &File) {
+        if self.table.find(self.inode).is_none() {
+            let file = file.reopened();
+            self.table.lock().entry(self.inode).and_modify(|open| open.file = Some(file));
+        }
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        if let Some(open) = self.table.lock().get_mut(&self.inode) {
+            (open.holders, open.idle_since) = (open.holders - 1, Instant::now());
+            open.file.take_if(|_| open.holders == 0);
+        }
+    }
+}
+
 async fn register(cluster: &Cluster, inode: u64, registered: &mut Registration) -> Result<Option<Layout>> {
     let era = cluster.sessions_lost();
     if let Some(layout) = cluster.open_file(inode).await? {
@@ -242,7 +253,7 @@ async fn register(cluster: &Cluster, inode: u64, registered: &mut Registration) 
         }
         return Ok(Some(layout));
     }
-    let outcome = cluster.mutate(&ROOT, mutation::Op::Open(OpenInode { inode })).await?;
+    let outcome = cluster.mutate(&root(), mutation::Op::Open(OpenInode { inode })).await?;
     registered.add(era);
     Ok(match outcome {
         outcome::Result::Attr(attr) => Some(Layout { attr: Some(attr), ..Layout::default() }),
@@ -257,22 +268,20 @@ mod tests {
 
     use super::*;
 
-    async fn is_registered(open_files: &OpenFiles, inode: u64) -> bool {
+    async fn is_registered(open_files: &Registrations, inode: u64) -> bool {
         let registered = open_files.lock()[&inode].registered.clone();
         registered.lock().await.is_registered(0)
     }
 
     #[tokio::test]
     async fn a_close_without_an_answer_is_sent_again() {
-        let open_files = OpenFiles::default();
-        open_files.adopt(5, 0).await;
-        open_files.release(5);
+        let open_files = Arc::new(Registrations::default());
+        open_files.hold(5).adopt(0).await;
         let silent = |_: Vec<u64>| ready(Err(ErrorCode::Timeout.into()));
         open_files.close_idle_by(silent, || 0, Duration::ZERO).await;
         assert!(!is_registered(&open_files, 5).await, "the next open registers it again");
-        open_files.adopt(5, 0).await;
+        open_files.hold(5).adopt(0).await;
         assert!(is_registered(&open_files, 5).await);
-        open_files.release(5);
         let closed = RefCell::new(Vec::new());
         let close = |inodes: Vec<u64>| {
             closed.borrow_mut().extend(inodes);
@@ -285,14 +294,12 @@ mod tests {
 
     #[tokio::test]
     async fn the_files_of_an_expired_session_are_not_closed() {
-        let open_files = OpenFiles::default();
-        open_files.adopt(5, 0).await;
-        open_files.release(5);
+        let open_files = Arc::new(Registrations::default());
+        open_files.hold(5).adopt(0).await;
         let expired = |_: Vec<u64>| ready(Err(ErrorCode::SessionExpired.into()));
         open_files.close_idle_by(expired, || 0, Duration::ZERO).await;
         assert!(open_files.is_empty());
-        open_files.adopt(6, 0).await;
-        open_files.release(6);
+        open_files.hold(6).adopt(0).await;
         let never = |_: Vec<u64>| -> Ready<Result<()>> { panic!("nothing is open any more") };
         open_files.close_idle_by(never, || 1, Duration::ZERO).await;
         assert!(open_files.is_empty());

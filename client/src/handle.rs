@@ -1,0 +1,76 @@
+//! Opening a file so that it outlives its names.
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use cairn_proto::snapshot::is_inside;
+use cairn_proto::{ErrorCode, Result, fs};
+
+use crate::credentials::root;
+use crate::registrations::Hold;
+use crate::{Cluster, File};
+
+/// An open file. The cluster keeps it, whatever happens to its names, until a moment after this is dropped. Dropping flushes
+/// nothing.
+pub struct Handle {
+    file: File,
+    _hold: Hold,
+}
+
+impl Deref for Handle {
+    type Target = File;
+
+    fn deref(&self) -> &File {
+        &self.file
+    }
+}
+
+impl Cluster {
+    /// Opens a file with the rights of root. The handle sees all data that any client has closed or synced before. `Stale`:
+    /// the file is deleted.
+    pub async fn open_handle(&self, inode: u64) -> Result<Handle> {
+        let hold = self.client().registrations.hold(inode);
+        // A snapshot keeps its files by itself.
+        let layout = if is_inside(inode) { None } else { hold.register(self).await? };
+        let attr = match layout.as_ref().and_then(|layout| layout.attr) {
+            Some(attr) => attr,
+            None => self.stat(&root(), fs::NodeRef { inode, ..Default::default() }, false).await?,
+        };
+        let handle = self.handle(hold, attr);
+        handle.learn_layout(layout.unwrap_or_default());
+        Ok(handle)
+    }
+
+    /// Creates a file as [`Cluster::create`] does, and opens it in the same step, as [`Cluster::open_handle`] does. Also
+    /// returns whether it existed.
+    pub async fn create_handle(&self, cred: &fs::Cred, ask: fs::CreateFile) -> Result<(Handle, bool)> {
+        let era = self.sessions_lost();
+        let created = self.create(cred, fs::CreateFile { open: true, ..ask }).await?;
+        let attr =
+            created.attr.ok_or_else(|| ErrorCode::Malformed.because("a created file without attributes"))?;
+        let hold = self.client().registrations.hold(attr.inode);
+        hold.adopt(era).await;
+        Ok((self.handle(hold, attr), created.existed))
+    }
+
+    fn handle(&self, hold: Hold, attr: fs::Attr) -> Handle {
+        let file = self.open(&root(), attr);
+        hold.publish(&file);
+        Handle { file, _hold: hold }
+    }
+
+    /// Returns a file, if it has a [`Handle`].
+    pub fn opened(&self, inode: u64) -> Option<File> {
+        self.client().registrations.find(inode)
+    }
+
+    /// Returns whether the cluster may keep files for handles, also for those that were just dropped.
+    pub fn keeps_files(&self) -> bool {
+        !self.client().registrations.is_empty()
+    }
+
+    /// Tells the cluster now of the handles that were dropped, so that removed files free their space.
+    pub async fn release_files(&self) {
+        self.client().registrations.close_idle(self, Duration::ZERO).await;
+    }
+}
