@@ -6,6 +6,7 @@ use std::time::Duration;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result, fs};
 
+use crate::client::Client;
 use crate::credentials::root;
 use crate::registrations::Hold;
 use crate::{Cluster, File};
@@ -69,8 +70,13 @@ impl Cluster {
         !self.client().registrations.is_empty()
     }
 
-    /// Tells the cluster now of the handles that were dropped, so that removed files free their space.
-    pub async fn release_files(&self) {
-        self.client().registrations.close_idle(self, Duration::ZERO).await;
+    /// Tells the cluster now of removals and of the handles that were dropped, so that removed files free their space. Returns
+    /// whether there was anything to tell.
+    pub async fn release_files(&self) -> bool {
+        let Client { registrations, namespace, .. } = &*self.client;
+        let is_due = registrations.has_idle() || namespace.delegations.has_pending();
+        registrations.close_idle(self, Duration::ZERO).await;
+        // After an error, the operations stay in the queue.
+        namespace.delegations.wait_for_changes().await.is_ok() && is_due
     }
 }

@@ -195,6 +195,11 @@ impl Registrations {
             .collect()
     }
 
+    /// Whether a file without handles is still registered.
+    pub(crate) fn has_idle(&self) -> bool {
+        self.lock().values().any(|file| file.holders == 0)
+    }
+
     /// Whether no file is registered.
     pub(crate) fn is_empty(&self) -> bool {
         self.lock().is_empty()

@@ -243,7 +243,7 @@ impl Delegations {
     }
 
     /// Waits until all changes of names and attributes are applied; the content of closed files may follow.
-    pub(super) async fn wait_for_changes(&self) -> Result<()> {
+    pub(crate) async fn wait_for_changes(&self) -> Result<()> {
         let until = self.lock().last_change;
         self.wait_until(until).await
     }

@@ -13,6 +13,7 @@ use super::Inode;
 use super::descriptor::Descriptor;
 use super::inode::State;
 use super::overlay::PendingAppend;
+use crate::Cluster;
 use crate::channel::NO_TIMEOUT;
 use crate::write::{Append, ChunkRange, Lane, UnplacedCommit, lane_class};
 
@@ -67,8 +68,13 @@ impl Inode {
         match self.lane_ready().await {
             // Lanes repeat the last such answer for a while, and another client may have removed files since.
             Err(error) if error.code == ErrorCode::NoSpace => {
-                let space = self.client.channel.refresh_free_space().await.ok_or(error)?;
-                self.client.lanes.note_free_space(space.available());
+                if (Cluster { client: Arc::clone(&self.client) }).release_files().await {
+                    // The allocation may have overtaken this client's own removals.
+                    self.client.lanes.retry_allocation();
+                } else {
+                    let space = self.client.channel.refresh_free_space().await.ok_or(error)?;
+                    self.client.lanes.note_free_space(space.available());
+                }
                 self.lane_ready().await
             }
             ready => ready,

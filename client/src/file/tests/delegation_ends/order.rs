@@ -3,6 +3,7 @@
 use fs::mutation::Op;
 
 use super::*;
+use crate::delegation::CommitPath;
 
 async fn rewrite(file: &File, content: &'static str) {
     file.truncate(0).await.unwrap();
@@ -161,4 +162,35 @@ async fn a_close_waits_for_the_bytes_if_the_truncation_has_gone_ahead() {
     file.close().await.unwrap();
     test.expire();
     assert_eq!(seen_by_others(&test.group, file.inode()).await, b"new");
+}
+
+#[tokio::test]
+async fn a_write_is_not_refused_for_space_that_an_earlier_removal_frees() {
+    let test = Clients::new(false).await;
+    let directory = mkdir(&test.cluster).await;
+    let (ballast, file) =
+        (create(&test.cluster, directory, "ballast").await, create(&test.cluster, directory, "f").await);
+    test.group.fill(true);
+    assert_eq!(file.write_at(0, "x".into()).await.unwrap_err().code, ErrorCode::NoSpace);
+    drop(ballast);
+    test.cluster.unlink(&root(), at(directory, "ballast")).await.unwrap();
+    test.group.fill(false);
+    file.write_at(0, "x".into()).await.expect("the last answer is outdated");
+    assert!(test.group.take_series().concat().iter().any(|op| matches!(op, Op::Unlink(_))));
+}
+
+/// The leader relies on this before a snapshot or a backup.
+#[tokio::test]
+async fn no_commit_is_recorded_while_a_return_is_pending() {
+    let test = Clients::new(false).await;
+    let file = synced(&test.cluster, mkdir(&test.cluster).await, "f", "old").await;
+    let namespace = &test.cluster.client().namespace;
+    let path = || namespace.delegations.commit_path(file.inode(), Some(&file.descriptor.names));
+    assert_eq!(path(), CommitPath::Record);
+    test.group.freeze(0);
+    namespace.recalled(vec![0]);
+    while !namespace.delegations.has_pending() {
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(path(), CommitPath::Queue);
 }
