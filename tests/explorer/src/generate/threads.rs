@@ -71,9 +71,14 @@ pub fn parallel(g: &mut Generator) {
     });
 }
 
-/// Each thread writes its own part of a result, in several pieces, while another mount waits for the parts.
+/// Threads write several checkpoints. What goes wrong here is a race, so one would seldom be enough.
 pub fn checkpoint(g: &mut Generator) {
-    let (count, is_spread, exist) = (g.between(2, MAX_THREADS), g.chance(25), g.chance(70));
+    (0..g.between(3, 6)).for_each(|_| write_checkpoint(g));
+}
+
+/// Each thread writes its own part of a result, in several pieces, while another mount waits for the parts.
+fn write_checkpoint(g: &mut Generator) {
+    let (count, is_spread, exist) = (g.between(4, MAX_THREADS), g.chance(25), g.chance(50));
     let actors = team(g, count, is_spread);
     let directory = g.new_name("c");
     let here = std::mem::replace(&mut g.here, directory);
@@ -82,7 +87,7 @@ pub fn checkpoint(g: &mut Generator) {
     for part in parts.iter().filter(|_| exist) {
         g.as_thread(maker, |g| g.put(part));
     }
-    let (pieces, stagger_ms) = (g.between(1, 4), g.below(4));
+    let (pieces, stagger_ms) = (g.between(2, 4), g.below(4));
     phase(g, |g| {
         watch(g, 80);
         for (index, (actor, part)) in actors.into_iter().zip(&parts).enumerate() {
