@@ -22,6 +22,7 @@ pub mod nodes;
 pub mod plan;
 #[cfg(test)]
 mod planted_bugs;
+pub mod programs;
 pub mod random;
 pub mod runner;
 pub mod trace;

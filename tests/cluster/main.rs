@@ -17,6 +17,7 @@ mod doctor;
 mod durability;
 mod erasure_coding;
 mod events;
+mod explorer;
 mod faulty_disk;
 mod fsck;
 mod full_disks;

@@ -38,6 +38,7 @@ const MAX_SIZE: u64 = 40 << 10;
 const RACE_NS: u64 = 1_000_000_000;
 
 /// Parameters of a client.
+#[derive(Clone)]
 pub struct Setup {
     /// The client's number and start count.
     pub incarnation: Incarnation,
@@ -93,7 +94,7 @@ pub fn directory((number, start): Incarnation) -> String {
 }
 
 /// Returns whether the error proves that the operation changed nothing.
-fn is_definite(error: &Error) -> bool {
+pub fn is_definite(error: &Error) -> bool {
     use ErrorCode::*;
     matches!(
         error.code,

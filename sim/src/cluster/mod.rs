@@ -303,7 +303,7 @@ impl Cluster {
                         max_pause_ms,
                         transfers_leadership: plan.transfers_leadership,
                     };
-                    client::run(setup).await;
+                    tokio::join!(client::run(setup.clone()), crate::programs::run(&setup));
                     "done".into()
                 }
                 _ => "no process".into(),

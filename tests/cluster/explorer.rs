@@ -1,0 +1,68 @@
+//! Programs on several mounts behave as on a local disk. `tests/explorer/README.md` explains their text form.
+
+use std::time::Duration;
+
+use cairn_explorer::{Explorer, Program, Settings, generate, idiom_names};
+
+use crate::mounting::can_mount;
+
+/// Number of generated programs; `just explore` runs many more.
+const SEEDS: u64 = 16;
+/// Time to shrink a generated program that fails.
+const SHRINK_BUDGET: Duration = Duration::from_secs(60);
+
+fn explorer() -> Option<Explorer> {
+    // Other tests compete for the cores, and a mount that misses its renewals loses changes.
+    let settings = Settings { lease_s: 6, timeout_s: 60, ..Settings::new(env!("CARGO_BIN_EXE_cairn")) };
+    can_mount().then(|| Explorer::on_cluster(settings).expect("a cluster"))
+}
+
+#[track_caller]
+fn replay(explorer: &mut Explorer, text: &str) {
+    let program: Program = text.parse().unwrap();
+    if let Some(failure) = explorer.run(&program).unwrap().first() {
+        panic!("{failure}");
+    }
+}
+
+#[test]
+fn generated_programs_behave_as_on_a_local_disk() {
+    let Some(mut explorer) = explorer() else { return };
+    for seed in 0..SEEDS {
+        if let Some(failure) = explorer.run(&generate(seed, &idiom_names())).unwrap().into_iter().next() {
+            panic!("seed {seed}: {}", explorer.shrink(failure, SHRINK_BUDGET));
+        }
+    }
+}
+
+#[test]
+fn programs_that_have_shown_faults_behave_as_on_a_local_disk() {
+    let Some(mut explorer) = explorer() else { return };
+    // A change of a removed file must not end the delegation of its directory unnoticed.
+    replay(
+        &mut explorer,
+        "mounts defaults delegate_existing; a mkdir d; b open 1 creat d/f; b put d/g 9x1; b put d/h 9x2
+         b unlink d/f; b fchmod 1 6; b put d/i 9x3",
+    );
+    // A rewritten file is old or new.
+    replay(
+        &mut explorer,
+        "mounts defaults delegate_existing; a mkdir d; a put d/f 9x1; a put d/g 9x2; a put d/h 9x3; settle
+         b put d/f 8x4; b put d/g 8x5; b put d/h 8x6; b mkdir d/done; b sleep 70; snapshot; kill b",
+    );
+    // An open brings the size, also for calls that do not ask for it.
+    replay(
+        &mut explorer,
+        "mounts defaults defaults; a put f 18x1; a stat f; b put f 7597x2; a copy range f g",
+    );
+    // A name from before a delegation is not trusted.
+    replay(
+        &mut explorer,
+        "mounts defaults delegate_existing; a mkdir d; a put d/job 9x1; b stat d/job; a rename d/job d/taken
+         b put d/f 9x2; b put d/g 9x3; b rename d/job d/taken",
+    );
+    // An open does not reach a file through a name that it has lost.
+    replay(&mut explorer, "mounts defaults defaults; a put f 9x1; b peek f; a rename f g; b put f 5x2");
+    // The new name of a file works in calls that the kernel does not repeat.
+    replay(&mut explorer, "mounts defaults defaults; a put f 9x1; b stat f; a rename f g; b peek g");
+}
