@@ -220,6 +220,11 @@ impl Cluster {
 }
 
 impl Site for Cluster {
+    // The janitor removes it, even if the explorer is killed.
+    fn scratch(&self) -> PathBuf {
+        self.directory.clone()
+    }
+
     fn begin(&mut self, options: &[String]) -> Result<Vec<PathBuf>> {
         self.case += 1;
         let top = format!("{}/top", self.case);

@@ -61,7 +61,7 @@ impl Explorer {
         if let Some(settings) = self.settings.clone().filter(|_| self.programs > PROGRAMS_PER_CLUSTER) {
             *self = Explorer::on_cluster(settings)?;
         }
-        let local = tempfile::tempdir()?;
+        let local = tempfile::tempdir_in(self.site.scratch())?;
         let plan = reference::plan(program, local.path().into());
         let patience =
             Duration::from_secs(self.settings.as_ref().map_or(60, |settings| 3 * settings.timeout_s));

@@ -9,6 +9,11 @@ use crate::program::Mount;
 
 /// Something that shows one tree in several places.
 pub trait Site {
+    /// Returns a directory on the local disk for the reference's tree.
+    fn scratch(&self) -> PathBuf {
+        std::env::temp_dir()
+    }
+
     /// Starts a mount for each list of options. Returns the top of a new, empty tree on each.
     fn begin(&mut self, options: &[String]) -> Result<Vec<PathBuf>>;
 
