@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use crate::snapshots::{delegated_log, sync_lines};
 use crate::support::{Cluster, digests, make_tree, text, voters};
+use crate::two_mounts::TwoMounts;
 
 #[test]
 fn a_lost_group_of_namenodes_begins_anew_from_a_backup() {
@@ -25,8 +27,7 @@ fn a_lost_group_of_namenodes_begins_anew_from_a_backup() {
     namenodes.iter().for_each(|name| cluster.kill(name));
     cluster.cluster_verb(&["wipe", "nn1", "nn2", "nn3"]);
 
-    let settings = fs::read_to_string(cluster.dir().join("cairn.toml")).expect("the client's configuration");
-    let address = settings.split('"').nth(1).expect("an address");
+    let address = &first_address(&cluster);
     let home = cluster.dir().join("nn1");
     let restore_as = |from: &Path, address: &str| {
         cluster.run(&["restore-metadata", text(from), "--dir", text(&home), "--advertise", address])
@@ -65,6 +66,29 @@ fn a_lost_group_of_namenodes_begins_anew_from_a_backup() {
         cluster.ok(&["get", path, text(&copy)]);
         assert_eq!(digests(tree), digests(&copy), "{path}");
     }
+}
+
+/// Returns the address of `nn1`.
+fn first_address(cluster: &Cluster) -> String {
+    let settings = fs::read_to_string(cluster.dir().join("cairn.toml")).expect("the client's configuration");
+    settings.split('"').nth(1).expect("an address").to_owned()
+}
+
+#[test]
+fn a_backup_has_what_a_killed_mount_had_synced() {
+    let Some(mounts) = TwoMounts::up("5") else { return };
+    let cluster = &mounts.cluster;
+    let mut log = delegated_log(&mounts);
+    let synced = sync_lines(&mut log, 50);
+    mounts.signal(libc::SIGKILL);
+    let (backup, home) = (cluster.scratch("backup"), cluster.dir().join("nn1"));
+    cluster.ok(&["metadata", "backup", text(&backup)]);
+    ["nn1", "nn2", "nn3"].iter().for_each(|name| cluster.kill(name));
+    cluster.cluster_verb(&["wipe", "nn1", "nn2", "nn3"]);
+    let address = first_address(cluster);
+    cluster.ok(&["metadata", "restore", text(&backup), "--dir", text(&home), "--advertise", &address]);
+    cluster.start("nn1");
+    assert_eq!(cluster.ok(&["cat", "/top/db/log"]), synced);
 }
 
 fn mode(file: &Path) -> u32 {

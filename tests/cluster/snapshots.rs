@@ -4,12 +4,14 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
 use crate::mounting::mounted;
 use crate::support::{Cluster, digest, digests, keep_checking, make_file, make_tree, text};
+use crate::two_mounts::TwoMounts;
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
@@ -213,4 +215,84 @@ fn a_restore_neither_removes_nor_opens_what_was_created_since() {
     cluster.ok(&["snapshot", "restore", "-q", "--delete", "/d", "then"]);
     assert_eq!(modes(), "755\n755\n");
     assert_eq!(cluster.ok(&["find", "/d", "-type", "f"]), "");
+}
+
+/// One write to a log.
+const LINE: &str = "a synced line\n";
+
+/// Creates `/top/db/log` through the second mount, to which only `db` is delegated.
+pub fn delegated_log(mounts: &TwoMounts) -> File {
+    mounts.cluster.ok(&["mkdir", "/top"]);
+    fs::create_dir(mounts.second.join("top/db")).unwrap();
+    OpenOptions::new().append(true).create(true).open(mounts.second.join("top/db/log")).unwrap()
+}
+
+/// Appends lines and syncs each, so that only the datanodes know of the last ones. Returns them.
+pub fn sync_lines(log: &mut File, count: usize) -> String {
+    for _ in 0..count {
+        log.write_all(LINE.as_bytes()).unwrap();
+        log.sync_data().unwrap();
+    }
+    LINE.repeat(count)
+}
+
+#[test]
+fn a_snapshot_has_what_a_killed_mount_had_synced_further_down() {
+    let Some(mounts) = TwoMounts::up("5") else { return };
+    let mut log = delegated_log(&mounts);
+    let synced = sync_lines(&mut log, 50);
+    mounts.signal(libc::SIGKILL);
+    mounts.cluster.ok(&["snapshot", "create", "/top", "s"]);
+    assert_eq!(mounts.cluster.ok(&["cat", "/top/.snapshot/s/db/log"]), synced);
+}
+
+#[test]
+fn a_stopped_mount_holds_up_only_the_snapshots_and_backups_that_have_its_directories() {
+    let Some(mounts) = TwoMounts::up("300") else { return };
+    let cluster = &mounts.cluster;
+    let (leader, impatient) = (cluster.leader(), cluster.config_with_timeout(4));
+    let refusal = |args: &[&str]| cluster.fails(&[&["--config", text(&impatient)], args].concat());
+    cluster.ok(&["mkdir", "/other"]);
+    let synced = sync_lines(&mut delegated_log(&mounts), 50);
+    mounts.signal(libc::SIGSTOP);
+    cluster.ok(&["snapshot", "create", "/other", "s"]);
+    let backup = cluster.scratch("backup");
+    for args in [&["snapshot", "create", "/", "never"][..], &["metadata", "backup", text(&backup)]] {
+        let why = refusal(args);
+        assert!(why.contains("may have synced writes"), "{why}");
+    }
+
+    // The next leader needs to know nothing of the request.
+    let mut waiting = cluster.spawn(&["snapshot", "create", "/top", "s"]);
+    cluster.kill(&leader);
+    cluster.ok(&["snapshot", "create", "/other", "later"]);
+    assert_eq!(waiting.try_wait().unwrap(), None);
+    mounts.signal(libc::SIGCONT);
+    assert!(waiting.wait().unwrap().success(), "{}", cluster.logs());
+    assert_eq!(cluster.ok(&["cat", "/top/.snapshot/s/db/log"]), synced);
+
+    mounts.signal(libc::SIGSTOP);
+    let why = refusal(&["ls", "/top/db"]);
+    assert!(why.contains("delegated"), "the mount keeps its delegation: {why}");
+}
+
+#[test]
+fn a_mount_that_keeps_syncing_and_making_directories_lets_snapshots_through() {
+    let Some(mounts) = TwoMounts::up("300") else { return };
+    let mut log = delegated_log(&mounts);
+    let synced = AtomicUsize::new(0);
+    std::thread::scope(|scope| {
+        let snapshots = scope.spawn(|| {
+            for name in ["a", "b", "c", "d"] {
+                let before = synced.load(Ordering::SeqCst);
+                mounts.cluster.ok(&["snapshot", "create", "/top", name]);
+                let found = mounts.cluster.ok(&["cat", &format!("/top/.snapshot/{name}/db/log")]);
+                assert!(found.len() >= before, "{} of {before} bytes", found.len());
+            }
+        });
+        for number in (0..).take_while(|_| !snapshots.is_finished()) {
+            fs::create_dir(mounts.second.join(format!("top/{number}"))).unwrap();
+            synced.fetch_add(sync_lines(&mut log, 5).len(), Ordering::SeqCst);
+        }
+    });
 }

@@ -36,4 +36,5 @@ pub use namespace::open::unlinked;
 pub use namespace::resolve::path_of;
 pub use query::{answer, answer_to, stats};
 pub use records::meta;
+pub use sessions::commit_records;
 pub use snapshot::purge as snapshot_purge;

@@ -19,6 +19,7 @@ use tonic::{Status, Streaming};
 
 use crate::api::audit::AuditEntry;
 use crate::api::auth;
+use crate::api::commit_barrier::{self, Return, Scope};
 use crate::api::inode_leases::LeaseStream;
 use crate::api::open_files::OpenFiles;
 use crate::api::queries::{self, PendingQuery};
@@ -296,9 +297,9 @@ fn no_rights() -> Cred {
     Cred { uid: u32::MAX, gid: u32::MAX, groups: Vec::new() }
 }
 
-/// Proposes a command; its reply uses `slot`.
+/// Proposes a command once the leader has done its part; its reply uses `slot`.
 async fn change(
-    member: &Member,
+    member: &Arc<Member>,
     recalls: &Arc<Recalls>,
     (request, id): (RequestId, u64),
     mut command: Command,
@@ -314,6 +315,30 @@ async fn change(
     {
         return slot.reject(id, error);
     }
+    let Some(mutation::Op::CreateSnapshot(snapshot)) =
+        command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref())
+    else {
+        return propose(member, recalls, (request, id), command, slot).await;
+    };
+    let scope = Scope::Tree(command.cred.clone().unwrap_or_else(no_rights), snapshot.at.clone());
+    let (member, recalls) = (Arc::clone(member), Arc::clone(recalls));
+    // A task of its own: the commits that the snapshot waits for may come on this stream.
+    tokio::spawn(async move {
+        match commit_barrier::pass(&member, &recalls, scope).await {
+            Ok(()) => propose(&member, &recalls, (request, id), command, slot).await,
+            Err(error) => slot.reject(id, error),
+        }
+    });
+}
+
+/// Queues a command for the log, and replies with its outcome.
+async fn propose(
+    member: &Member,
+    recalls: &Arc<Recalls>,
+    (request, id): (RequestId, u64),
+    command: Command,
+    slot: ReplySlot,
+) {
     let leases = member.leases.clone();
     let number = (command.session, command.seq);
     let op = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
@@ -325,6 +350,11 @@ async fn change(
     let audit = audit.map(|entry| (entry, member.store.clone()));
     let may_unlink = op.is_some_and(may_unlink).then(|| member.open_files.clone());
     let ends = matches!(op, Some(mutation::Op::ApplyDelegatedOps(_) | mutation::Op::CloseSession(_)));
+    let returned = match op {
+        Some(mutation::Op::ApplyDelegatedOps(series)) => Return::of(command.session, series),
+        _ => None,
+    };
+    let returned = returned.map(|returned| (returned, member.commit_barrier.clone()));
     let recalls = Arc::clone(recalls);
     let settings = matches!(op, Some(mutation::Op::ChangeSetting(_))).then(|| member.replication.clone());
     let allocated = matches!(op, Some(mutation::Op::Allocate(_)));
@@ -340,6 +370,11 @@ async fn change(
             }
             if ends {
                 recalls.changed();
+            }
+            if let (Some((returned, barrier)), Some(outcome::Result::DelegatedOps(_))) =
+                (returned, &outcome.result)
+            {
+                barrier.applied(returned);
             }
             if let Some(replication) = settings {
                 replication.settings_changed();

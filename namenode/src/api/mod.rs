@@ -4,6 +4,7 @@ pub mod audit;
 pub mod auth;
 pub mod capabilities;
 pub mod client_stream;
+pub mod commit_barrier;
 pub mod connection_limit;
 pub mod inode_leases;
 pub mod open_files;

@@ -1,7 +1,6 @@
 //! Answers clients' queries from views of the namespace, and grants leases on what the answers are about.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use cairn_host::trace::{self, RequestId};
 use cairn_metadata::store::{StoreError, View};
@@ -10,15 +9,13 @@ use cairn_proto::fs::{Answer, Attr, Cred, FileKind, Query, answer, query};
 use cairn_proto::{DelegationConflict, Error, ErrorCode};
 use tokio::time::Instant;
 
-use crate::api::recalls::Recalls;
+use crate::api::recalls::{RECALL_TIMEOUT, Recalls};
 use crate::api::reply_queue::ReplySlot;
 use crate::membership::member::Member;
 use crate::metrics::{query_name, query_number};
 
 /// Maximum number of queries answered from one view before other tasks run.
 const QUERIES_AT_ONCE: usize = 64;
-/// Time for which a query waits for a delegation that another session has.
-const RECALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A query whose reply has its slot.
 pub struct PendingQuery {

@@ -12,6 +12,8 @@ use cairn_proto::DelegationConflict;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
+/// Time for which a request waits for the answer to a recall. Then its client has to retry.
+pub const RECALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of unsent recalls per client stream.
 const MAX_PENDING_RECALLS: usize = 256;
 /// Maximum time between two checks of a waiting request.

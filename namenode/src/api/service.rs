@@ -283,7 +283,9 @@ impl Namenode for NamenodeService {
             .leader_for(&caller, request.get_ref().uid)
             .and_then(|member| Ok((member, self.backups.begin()?)))
         {
-            Ok((member, turn)) => self.spawn(backup::send(member, turn, outgoing)),
+            Ok((member, turn)) => {
+                self.spawn(backup::send(member, self.node_state.recalls.clone(), turn, outgoing))
+            }
             Err(error) => {
                 let leader_address = self.node_state.leader_info().leader_address;
                 // There is room: nothing was sent yet.

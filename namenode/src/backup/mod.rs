@@ -1,17 +1,19 @@
 //! Streams the whole namespace to an administrator as a backup: the leader's store with all acknowledged
-//! changes applied.
+//! changes and all synced writes applied.
 
 pub mod restore;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_metadata::store::Store;
+use cairn_metadata::store::{Store, View};
 use cairn_proto::control::MetadataPart;
 use cairn_proto::{Error, ErrorCode};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 use tonic::Status;
 
+use crate::api::commit_barrier::{self, Scope};
+use crate::api::recalls::Recalls;
 use crate::membership::member::Member;
 
 /// Maximum number of messages between the store's reader and the network.
@@ -33,22 +35,32 @@ impl Backups {
     }
 }
 
+/// Returns a view with all that was acknowledged or synced before this call.
+async fn complete_view(member: &Arc<Member>, recalls: &Recalls) -> Result<Box<dyn View + Send>, Error> {
+    member.group.ensure_readable().await?;
+    commit_barrier::pass(member, recalls, Scope::Everything).await?;
+    member.store.snapshot().map_err(|error| ErrorCode::Io.because(error.to_string()))
+}
+
 /// Sends the store of `member`, a leader, to `outgoing`. A stream that ends early lacks its end block.
 pub async fn send(
     member: Arc<Member>,
-    _turn: OwnedMutexGuard<()>,
+    recalls: Arc<Recalls>,
+    turn: OwnedMutexGuard<()>,
     outgoing: mpsc::Sender<Result<MetadataPart, Status>>,
 ) {
-    let view = match member.group.ensure_readable().await {
-        Ok(()) => member.store.snapshot().map_err(|error| ErrorCode::Io.because(error.to_string())),
-        Err(error) => Err(error),
-    };
-    let view = match view {
+    let view = match complete_view(&member, &recalls).await {
         Ok(view) => view,
         Err(error) => {
-            let refused = MetadataPart { error: Some(error.into()), ..MetadataPart::default() };
+            // Before the answer, after which the client may ask again.
+            drop(turn);
+            let refused = match error.code {
+                // Clients retry after this status until their timeout, but give up after an error in a part.
+                ErrorCode::Delegated => Err(Status::unavailable(error.detail)),
+                _ => Ok(MetadataPart { error: Some(error.into()), ..MetadataPart::default() }),
+            };
             // The queue has room, unless the receiver is gone.
-            let _ = outgoing.try_send(Ok(refused));
+            let _ = outgoing.try_send(refused);
             return;
         }
     };

@@ -22,6 +22,7 @@ use prost::Message;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use crate::api::commit_barrier::CommitBarrier;
 use crate::api::inode_leases::InodeLeases;
 use crate::api::open_files::OpenFiles;
 use crate::api::sessions::Sessions;
@@ -65,6 +66,8 @@ pub struct Member {
     pub open_files: OpenFiles,
     /// Clients' leases on inodes while this namenode leads.
     pub leases: InodeLeases,
+    /// Holds snapshots and backups until the namespace has all that was synced before them.
+    pub commit_barrier: CommitBarrier,
     /// Whether clients' changes are logged with their users.
     pub audit: bool,
     /// Counters of this namenode.
@@ -194,6 +197,7 @@ impl Member {
             sessions,
             open_files,
             leases,
+            commit_barrier: CommitBarrier::default(),
             audit: config.audit,
             counters,
             alarm,

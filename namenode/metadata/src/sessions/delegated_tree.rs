@@ -141,7 +141,7 @@ fn content(batch: &Batch, session: u64, top: u64) -> ApplyResult<(Directories, V
     Ok((directories, files))
 }
 
-fn children(view: &dyn View, directory: u64) -> Result<Vec<Dentry>, StoreError> {
+pub(super) fn children(view: &dyn View, directory: u64) -> Result<Vec<Dentry>, StoreError> {
     let mut found = Vec::new();
     view.scan(Table::Dentry, &key::one(directory), &key::after(directory), &mut |_, value| {
         found.push(records::decode(Table::Dentry, value));

@@ -1,5 +1,6 @@
 //! Sessions of clients, and what they hold: delegated directories and file locks.
 
+pub mod commit_records;
 pub(crate) mod delegated_tree;
 pub(crate) mod delegation;
 pub(crate) mod lock;

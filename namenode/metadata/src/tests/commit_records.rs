@@ -1,5 +1,7 @@
 //! Commits that the datanodes have on record when their client dies.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
     CommitExtents, CommitRecord, DelegatedOp, ExpireSession, Extent, FileCommit, Mutation, RaiseFeatureLevel,
@@ -10,6 +12,7 @@ use prost::Message;
 
 use super::delegation::{DelegatedDir, inode};
 use super::*;
+use crate::commit_records::{recording_sessions, with_delegation_in};
 
 /// A delegated directory `d` with the file `f`, and an open chunk.
 fn cluster() -> (DelegatedDir, u64, u64) {
@@ -77,4 +80,50 @@ fn only_commits_of_files_that_the_session_had_to_itself_count() {
     expire(&mut dir.cluster, commits);
     assert_eq!(dir.cluster.stat("public/f").unwrap().size, 0);
     dir.cluster.assert_sound();
+}
+
+fn recording(cluster: &TestCluster) -> BTreeMap<u64, u64> {
+    cluster.view(|view| recording_sessions(view).unwrap())
+}
+
+#[test]
+fn only_a_session_with_delegated_files_and_an_open_chunk_may_have_some() {
+    let mut dir = DelegatedDir::new();
+    let chunk = dir.cluster.allocate();
+    assert!(recording(&dir.cluster).is_empty(), "the feature level has no records");
+    dir.cluster.upgrade(COMMIT_RECORDS);
+    dir.send_up_to(7, Vec::new());
+    let mut cluster = dir.cluster;
+    assert_eq!(recording(&cluster), BTreeMap::from([(cluster.session, 7)]));
+    cluster.run(Op::Seal(cairn_proto::fs::SealChunk { chunk, ..Default::default() })).unwrap();
+    assert!(recording(&cluster).is_empty());
+
+    cluster.session = cluster.begin();
+    let inodes = vec![cluster.mkdir("existing").unwrap().inode];
+    cluster.allocate();
+    assert!(recording(&cluster).is_empty(), "a client without delegations answers no recall");
+    cluster.run(Op::DelegateTree(cairn_proto::fs::DelegateTree { inodes })).unwrap();
+    assert_eq!(recording(&cluster), BTreeMap::from([(cluster.session, 0)]));
+    expire(&mut cluster, Vec::new());
+    assert!(recording(&cluster).is_empty());
+}
+
+#[test]
+fn a_tree_is_searched_for_the_delegations_of_sessions_unless_it_is_too_large() {
+    let (DelegatedDir { mut cluster, .. }, ..) = cluster();
+    for path in ["a", "a/b", "other", "other/c"] {
+        cluster.mkdir(path).unwrap();
+    }
+    cluster.run(Op::Rename(cairn_proto::fs::Rename { from: at("d"), to: at("a/b/d"), mode: 0 })).unwrap();
+    let all = BTreeSet::from([cluster.session, cluster.begin()]);
+    let found = |path, max_names| {
+        cluster.view(|view| with_delegation_in(view, (&root(), &at(path)), &all, max_names).unwrap())
+    };
+    for path in ["", "a", "a/b/d"] {
+        assert_eq!(found(path, 100), BTreeSet::from([cluster.session]), "{path}");
+    }
+    for path in ["other", "missing", "a/b/d/f"] {
+        assert!(found(path, 100).is_empty(), "{path}");
+    }
+    assert_eq!(found("other", 0), all);
 }
