@@ -411,7 +411,12 @@ fn log_change(audit: Option<(AuditEntry, Arc<RedbStore>)>, outcome: &Outcome) {
 /// Whether a mutation usually removes the last name of a file. The leader finds the files that others remove, too.
 fn may_unlink(op: &mutation::Op) -> bool {
     use mutation::Op;
-    matches!(op, Op::Unlink(_) | Op::Rename(_) | Op::PurgeTrash(_) | Op::Transaction(_))
+    match op {
+        Op::ApplyDelegatedOps(series) => {
+            series.ops.iter().filter_map(|op| op.mutation.as_ref()?.op.as_ref()).any(may_unlink)
+        }
+        _ => matches!(op, Op::Unlink(_) | Op::Rename(_) | Op::PurgeTrash(_) | Op::Transaction(_)),
+    }
 }
 
 fn choose_targets(member: &Member, request: &mut fs::AllocateChunk) -> Result<(), Error> {
@@ -434,5 +439,20 @@ fn conflict_in(outcome: &Outcome) -> Option<DelegationConflict> {
     match &outcome.result {
         Some(outcome::Result::Error(error)) => error.delegation,
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removal_among_delegated_operations_wakes_the_deletion_of_files() {
+        let series = |op| {
+            let op = fs::DelegatedOp { mutation: Some(fs::Mutation { op: Some(op) }), ..Default::default() };
+            mutation::Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops: vec![op], last: 1 })
+        };
+        assert!(may_unlink(&series(mutation::Op::Unlink(fs::Unlink::default()))));
+        assert!(!may_unlink(&series(mutation::Op::Commit(fs::CommitExtents::default()))));
     }
 }

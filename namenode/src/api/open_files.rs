@@ -188,7 +188,10 @@ impl OpenFiles {
             }
             let op = mutation::Op::Close(CloseInodes { inodes: inodes.clone() });
             match proposer.propose(own(op)).await {
-                Ok(_) => self.lock().deleting.retain(|inode| !inodes.contains(inode)),
+                Ok(_) => {
+                    let mut table = self.lock();
+                    inodes.iter().for_each(|inode| _ = table.deleting.remove(inode));
+                }
                 // The command may still be applied, so that these files stay closed to everybody.
                 Err(error) => tracing::debug!(%error, "cannot delete files without names; retrying"),
             }

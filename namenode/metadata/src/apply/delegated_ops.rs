@@ -11,12 +11,12 @@ use cairn_proto::fs::{
     SetXattr, Symlink, Unlink, file_commit, outcome,
 };
 use cairn_proto::limits::{COMMIT_RECORDS, MAX_DELEGATED_OPS};
-use cairn_proto::store::Session;
 use prost::Message;
 
 use crate::apply::operation;
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::resolve::node_ref;
+use crate::sessions::delegation;
 use crate::store::Table;
 use crate::txn::batch::Batch;
 use crate::txn::client_assigned::ClientAssigned;
@@ -34,8 +34,10 @@ pub(crate) fn series(
             .because(format!("{} delegated operations", request.ops.len()))
             .into());
     }
-    let Session { reserved, has_trees, .. } = batch.session(session)?;
-    batch.client_assigned = Some(ClientAssigned { reserved, has_trees, ..ClientAssigned::default() });
+    let record = batch.session(session)?;
+    let has_private_files = delegation::has_private_files(batch.meta.feature_level, &record);
+    batch.client_assigned =
+        Some(ClientAssigned { reserved: record.reserved, has_private_files, ..ClientAssigned::default() });
     let mut outcomes = Vec::with_capacity(request.ops.len());
     for delegated_op in &request.ops {
         if let Some(client_assigned) = &mut batch.client_assigned {

@@ -15,7 +15,7 @@ use crate::error::{ApplyError, ApplyResult, split_error};
 use crate::namespace::create;
 use crate::namespace::permission::{SETGID, SETUID, WRITE, require_content};
 use crate::records::{self, InodeRef};
-use crate::sessions::{delegated_tree, delegation, lock};
+use crate::sessions::{delegation, lock};
 use crate::txn::batch::Batch;
 
 /// Commits several files. Each is committed completely or refused on its own.
@@ -115,7 +115,7 @@ pub(crate) fn content_of(batch: &Batch, cred: &Cred, id: u64, wanted: u32) -> Ap
         return Err(ErrorCode::ReadOnly.because(format!("inode {id}")).into());
     }
     let inode = batch.inode(id)?;
-    delegated_tree::check_file(batch, &inode)?;
+    delegation::check_file(batch, &inode)?;
     require_content(cred, id, &inode, wanted)?;
     Ok(inode)
 }

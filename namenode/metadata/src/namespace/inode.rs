@@ -5,14 +5,14 @@ use cairn_proto::fs::FileKind;
 
 use crate::error::ApplyResult;
 use crate::records::{self, InodeRef};
-use crate::sessions::{delegated_tree, delegation};
+use crate::sessions::delegation;
 use crate::store::View;
 
 /// Returns the inode with this number.
 pub(crate) fn load(view: &dyn View, id: u64) -> ApplyResult<InodeRef> {
     let found = load_child(view, id)?;
     if found.inode.kind() != FileKind::Directory {
-        delegated_tree::check_file(view, &found.inode)?;
+        delegation::check_file(view, &found.inode)?;
     }
     Ok(found)
 }

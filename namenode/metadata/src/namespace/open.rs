@@ -2,8 +2,7 @@
 //!
 //! Most files are open without a record: the leader answers the query `OpenFile` and remembers the session. So
 //! a file that loses its last name stays, open for session 0, until the leader knows that no session has it
-//! open, and closes it. The files of a session that has only new directories delegated are the exception: no other
-//! session can have them open, and the one that has the delegation records its opens.
+//! open, and closes it.
 
 use std::ops::ControlFlow;
 
@@ -16,7 +15,7 @@ use crate::data::extents;
 use crate::error::{ApplyResult, NOTHING};
 use crate::key;
 use crate::records::{self, InodeRef};
-use crate::sessions::{delegated_tree, lock};
+use crate::sessions::{delegation, lock};
 use crate::snapshot::lookup;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -30,7 +29,7 @@ pub(crate) fn open(batch: &mut Batch, session: u64, id: u64) -> ApplyResult<outc
         return Ok(outcome::Result::Attr(lookup::attr(&lookup::start(batch, id)?)));
     }
     let inode = batch.inode(id)?;
-    delegated_tree::check_file(batch, &inode)?;
+    delegation::check_file(batch, &inode)?;
     let count = opens(batch, id, session)? + 1;
     batch.set(Table::OpenInode, &key::two(id, session), count.to_be_bytes().to_vec());
     batch.set(Table::SessionInode, &key::two(session, id), Vec::new());
@@ -60,8 +59,7 @@ pub(crate) fn drop_last_link(batch: &mut Batch, file: InodeRef) -> ApplyResult<(
         return Ok(());
     }
     match &batch.client_assigned {
-        // It was created in a delegated directory.
-        Some(client_assigned) if !client_assigned.has_trees => destroy(batch, file),
+        Some(client_assigned) if client_assigned.has_private_files => destroy(batch, file),
         _ => leave_to_leader(batch, file),
     }
 }

@@ -1,9 +1,7 @@
 //! Delegation of existing directories: a session that changes a tree has it to itself, as if it had created it.
 //!
-//! In a new directory, nobody else can know an inode. Here, other clients may have files open or know their
-//! numbers. So the command reports everything in the tree as changed, which invalidates the others' leases; access
-//! to a file by its number meets the delegation of its directory, too ([`check_file`]); and a file that the session
-//! removes is left to the leader, which knows who has it open (`namespace::open`).
+//! Other clients may have leases on its inodes. So the command reports everything in the tree as changed, which
+//! invalidates them. From then on, it is a delegation like any other ([`super::delegation`]).
 
 use std::ops::ControlFlow;
 
@@ -18,23 +16,6 @@ use crate::sessions::delegation;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};
-
-/// Refuses access by number to a file in a directory that is delegated to another session, if that session has
-/// existing directories. Namenodes without them allow the access, and a group of both has to decide alike.
-pub(crate) fn check_file(view: &dyn View, file: &Inode) -> ApplyResult<()> {
-    if view.caller_session().is_none() || file.parent == 0 {
-        return Ok(());
-    }
-    let Some(directory) = records::inode(view, file.parent)? else { return Ok(()) };
-    let owner = match directory.delegated_to {
-        0 => None,
-        session => records::session(view, session)?,
-    };
-    match owner {
-        Some(owner) if owner.has_trees => delegation::check(view, file.parent, &directory),
-        _ => Ok(()),
-    }
-}
 
 /// Delegates the smallest directory around these inodes to a session, with all directories in it.
 pub(crate) fn delegate(

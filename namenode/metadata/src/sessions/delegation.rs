@@ -8,16 +8,20 @@
 //! directory created in a delegated one is delegated as well. An existing directory is delegated on request
 //! ([`super::delegated_tree`]).
 //!
+//! Other clients may have files of a delegated directory open, or know their numbers. So access to a file by its number
+//! meets the delegation, too ([`check_file`]), and a file that the session removes is left to the leader, which knows
+//! who has it open (`namespace::open`).
+//!
 //! A delegation ends with its session and needs no cleanup: the record names a session that does not exist
 //! any more, and session numbers are never reused.
 
 use cairn_proto::fs::{Attr, InodesReserved, Outcome, ReserveInodes, outcome};
 use cairn_proto::limits::MAX_RESERVED_INODES;
-use cairn_proto::store::{Inode, InodeRange};
+use cairn_proto::store::{Inode, InodeRange, Session};
 use cairn_proto::{DelegationConflict, ErrorCode};
 
 use crate::accounting::limits;
-use crate::error::ApplyResult;
+use crate::error::{ApplyError, ApplyResult};
 use crate::namespace::permission::SETGID;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -25,6 +29,14 @@ use crate::{key, records};
 
 /// Maximum number of ranges of inode numbers that a session may hold at once.
 const MAX_RANGES: usize = 4;
+/// Feature level from which on all delegations have the same rules.
+pub(crate) const UNIFORM_DELEGATIONS: u32 = 10;
+
+/// Whether the rules of earlier namenodes hold, with which a group has to decide alike: they assume that no other client
+/// knows the files of a session that has only had new directories delegated.
+pub(crate) fn has_private_files(feature_level: u32, session: &Session) -> bool {
+    feature_level < UNIFORM_DELEGATIONS && !session.has_trees
+}
 
 /// Refuses access to a directory that is delegated to another session.
 pub(crate) fn check(view: &dyn View, id: u64, inode: &Inode) -> ApplyResult<()> {
@@ -38,7 +50,23 @@ pub(crate) fn check(view: &dyn View, id: u64, inode: &Inode) -> ApplyResult<()> 
     }
 }
 
-/// Whether a command met such a directory, and has to be retried.
+/// Refuses access by number to a file in such a directory.
+pub(crate) fn check_file(view: &dyn View, file: &Inode) -> ApplyResult<()> {
+    if view.caller_session().is_none() || file.parent == 0 {
+        return Ok(());
+    }
+    let Some(directory) = records::inode(view, file.parent)? else { return Ok(()) };
+    let checked = check(view, file.parent, &directory);
+    if let Err(ApplyError::Delegated(conflict)) = &checked
+        && let (Some(meta), Some(owner)) = (records::meta(view)?, records::session(view, conflict.session)?)
+        && has_private_files(meta.feature_level, &owner)
+    {
+        return Ok(());
+    }
+    checked
+}
+
+/// Whether a command met a delegation, and has to be retried.
 pub(crate) fn must_wait(outcome: &Outcome) -> bool {
     matches!(&outcome.result, Some(outcome::Result::Error(error)) if error.code == ErrorCode::Delegated as u32)
 }

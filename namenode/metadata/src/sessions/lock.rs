@@ -15,7 +15,7 @@ use cairn_proto::store::{Inode, Locks};
 use cairn_proto::{ErrorCode, lock};
 
 use crate::error::ApplyResult;
-use crate::sessions::delegated_tree;
+use crate::sessions::delegation;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};
@@ -53,7 +53,7 @@ pub(crate) fn set(batch: &mut Batch, session: u64, request: &SetLock) -> ApplyRe
         return Err(ErrorCode::ReadOnly.because("files in a snapshot cannot be locked").into());
     }
     let inode = batch.inode(request.inode)?;
-    delegated_tree::check_file(batch, &inode)?;
+    delegation::check_file(batch, &inode)?;
     if inode.kind() != FileKind::File {
         return Err(ErrorCode::Invalid
             .because(format!("inode {} is not a regular file", request.inode))

@@ -11,6 +11,7 @@ use cairn_proto::{DelegationConflict, ErrorCode};
 
 use super::acl::list_of;
 use super::*;
+use crate::sessions::delegation::UNIFORM_DELEGATIONS;
 
 /// A cluster with a directory `d` that is delegated to its session, and reserved inode numbers.
 pub(super) struct DelegatedDir {
@@ -361,6 +362,31 @@ fn a_file_in_a_new_delegated_directory_is_opened_by_number_as_in_version_0_1_0()
     let other = dir.cluster.begin();
     let opened_there = dir.cluster.submit(other, 1, 0, Op::Open(OpenInode { inode: file }));
     assert!(opened(opened_there).is_ok(), "a group of both versions decides alike");
+}
+
+#[test]
+fn a_new_directory_has_the_rules_of_an_existing_one_once_all_namenodes_have_them() {
+    for (level, is_uniform) in [(UNIFORM_DELEGATIONS - 1, false), (UNIFORM_DELEGATIONS, true)] {
+        let mut dir = DelegatedDir::new();
+        let file = dir.create("f");
+        dir.cluster.upgrade(level);
+        let held = DelegationConflict { directory: dir.directory, session: dir.cluster.session };
+        let by_number = query::Op::Stat(cairn_proto::fs::Stat { at: inode(file), follow: false });
+        let refusal = is_uniform.then(|| held.error());
+        assert_eq!(dir.stranger(by_number.clone()).err(), refusal, "level {level}");
+        let other = dir.cluster.begin();
+        let chmod = Op::SetAttr(SetAttr { at: inode(file), mode: Some(0o600), ..SetAttr::default() });
+        assert_eq!(opened(dir.cluster.submit(other, 1, 0, chmod.clone())).err(), refusal, "level {level}");
+        dir.perform(chmod).unwrap();
+
+        dir.perform(Op::Unlink(Unlink { at: child(dir.directory, "f") })).unwrap();
+        let unlinked = dir.cluster.view(|view| crate::unlinked(view, 0, 10).unwrap());
+        assert_eq!(unlinked, Vec::from_iter(is_uniform.then_some(file)), "level {level}");
+        dir.cluster.assert_sound();
+        dir.cluster.leader(Op::Close(cairn_proto::fs::CloseInodes { inodes: unlinked })).unwrap();
+        assert_eq!(dir.stranger(by_number).unwrap_err().code, ErrorCode::Stale);
+        dir.cluster.assert_sound();
+    }
 }
 
 #[test]

@@ -11,8 +11,8 @@ pub(crate) struct ClientAssigned {
     pub time_ns: i64,
     pub inode: u64,
     pub reserved: Vec<InodeRange>,
-    /// The session had existing directories delegated, whose files others may have open.
-    pub has_trees: bool,
+    /// Files that lose their last name are deleted at once (`sessions::delegation::has_private_files`).
+    pub has_private_files: bool,
     /// Whether the current operation is subject to quotas all the same.
     pub held: bool,
     /// Whether quotas hold where delegated operations were done.
