@@ -294,9 +294,15 @@ impl DatanodeRegistry {
         self.datanodes.iter().filter(|(_, entry)| entry.stream.is_some()).map(|(node, _)| *node)
     }
 
-    /// Whether most datanodes are connected, so that the others are probably not just starting.
+    /// Whether most datanodes are connected, so that the others are probably not just starting. Those that are
+    /// gone for good do not count: their records stay, and would be the majority one day.
     pub fn is_mostly_connected(&self) -> bool {
-        2 * self.connected().count() >= self.datanodes.len()
+        let is_expected = |&(&node, entry): &(&u32, &DatanodeEntry)| {
+            entry.stream.is_none()
+                && entry.record.admin() != AdminState::Decommissioning
+                && !self.is_replaced(node)
+        };
+        self.connected().count() >= self.datanodes.iter().filter(is_expected).count().max(1)
     }
 
     /// Whether another datanode has taken the address of this one, which lost its disk and never returns.
@@ -344,6 +350,25 @@ fn counts_differently(before: Liveness, now: Liveness) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn replaced_and_decommissioned_datanodes_are_not_waited_for() {
+        let mut registry = DatanodeRegistry::default();
+        let entry = |address: &str, admin: AdminState| DatanodeEntry {
+            record: Datanode { address: address.into(), admin: admin.into(), ..Datanode::default() },
+            ..DatanodeEntry::default()
+        };
+        registry.datanodes.extend((1..=2).map(|node| (node, entry("old:1", AdminState::Decommissioning))));
+        assert!(!registry.is_mostly_connected(), "none is connected");
+        registry.datanodes.extend((3..=4).map(|node| (node, entry("a:1", AdminState::Normal))));
+        let stream = Some(Stream { id: 1, outgoing: mpsc::channel(1).0, _alive: oneshot::channel().0 });
+        let successor =
+            DatanodeEntry { stream, last_message_ms: Some(1), ..entry("a:1", AdminState::Normal) };
+        registry.datanodes.extend([(5, successor), (6, entry("b:1", AdminState::Normal))]);
+        assert!(registry.is_mostly_connected(), "one of two");
+        registry.datanodes.insert(7, entry("c:1", AdminState::Maintenance));
+        assert!(!registry.is_mostly_connected(), "one of three");
+    }
 
     #[test]
     fn an_account_is_whole_when_its_pages_tile_all_ids() {
