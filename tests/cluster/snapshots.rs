@@ -248,16 +248,18 @@ fn a_snapshot_has_what_a_killed_mount_had_synced_further_down() {
 
 #[test]
 fn a_stopped_mount_holds_up_only_the_snapshots_and_backups_that_have_its_directories() {
-    let Some(mounts) = TwoMounts::up("300") else { return };
+    let Some(mounts) = TwoMounts::up("60") else { return };
     let cluster = &mounts.cluster;
-    let (leader, impatient) = (cluster.leader(), cluster.config_with_timeout(4));
+    let (leader, impatient) = (cluster.leader(), cluster.config_with_timeout(5));
     let refusal = |args: &[&str]| cluster.fails(&[&["--config", text(&impatient)], args].concat());
     cluster.ok(&["mkdir", "/other"]);
     let synced = sync_lines(&mut delegated_log(&mounts), 50);
     mounts.signal(libc::SIGSTOP);
     cluster.ok(&["snapshot", "create", "/other", "s"]);
     let backup = cluster.scratch("backup");
-    for args in [&["snapshot", "create", "/", "never"][..], &["metadata", "backup", text(&backup)]] {
+    let back_up = ["metadata", "backup", text(&backup)];
+    // A backup that has timed out is not in the way of the next one.
+    for args in [&["snapshot", "create", "/", "never"][..], &back_up, &back_up] {
         let why = refusal(args);
         assert!(why.contains("may have synced writes"), "{why}");
     }
@@ -278,7 +280,7 @@ fn a_stopped_mount_holds_up_only_the_snapshots_and_backups_that_have_its_directo
 
 #[test]
 fn a_mount_that_keeps_syncing_and_making_directories_lets_snapshots_through() {
-    let Some(mounts) = TwoMounts::up("300") else { return };
+    let Some(mounts) = TwoMounts::up("60") else { return };
     let mut log = delegated_log(&mounts);
     let synced = AtomicUsize::new(0);
     std::thread::scope(|scope| {

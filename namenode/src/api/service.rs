@@ -279,12 +279,10 @@ impl Namenode for NamenodeService {
     ) -> Result<Response<Self::SnapshotMetadataStream>, Status> {
         let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
         let (outgoing, receiver) = mpsc::channel(1);
-        match self
-            .leader_for(&caller, request.get_ref().uid)
-            .and_then(|member| Ok((member, self.backups.begin()?)))
-        {
-            Ok((member, turn)) => {
-                self.spawn(backup::send(member, self.node_state.recalls.clone(), turn, outgoing))
+        match self.leader_for(&caller, request.get_ref().uid) {
+            Ok(member) => {
+                let recalls = self.node_state.recalls.clone();
+                self.spawn(backup::send(member, recalls, self.backups.clone(), outgoing));
             }
             Err(error) => {
                 let leader_address = self.node_state.leader_info().leader_address;

@@ -29,31 +29,35 @@ pub struct Backups {
 
 impl Backups {
     /// Reserves the only slot for a backup.
-    pub fn begin(&self) -> Result<OwnedMutexGuard<()>, Error> {
+    fn begin(&self) -> Result<OwnedMutexGuard<()>, Error> {
         let busy = |_| ErrorCode::Unavailable.because("another snapshot of the metadata is being taken");
         self.busy.clone().try_lock_owned().map_err(busy)
     }
 }
 
-/// Returns a view with all that was acknowledged or synced before this call.
-async fn complete_view(member: &Arc<Member>, recalls: &Recalls) -> Result<Box<dyn View + Send>, Error> {
+/// Returns the slot for a backup, and a view with all that was acknowledged or synced before this call.
+async fn prepare(
+    member: &Arc<Member>,
+    recalls: &Recalls,
+    backups: &Backups,
+) -> Result<(OwnedMutexGuard<()>, Box<dyn View + Send>), Error> {
     member.group.ensure_readable().await?;
     commit_barrier::pass(member, recalls, Scope::Everything).await?;
-    member.store.snapshot().map_err(|error| ErrorCode::Io.because(error.to_string()))
+    // After the wait, which may outlast its client and must not make the next request fail.
+    let turn = backups.begin()?;
+    Ok((turn, member.store.snapshot().map_err(|error| ErrorCode::Io.because(error.to_string()))?))
 }
 
 /// Sends the store of `member`, a leader, to `outgoing`. A stream that ends early lacks its end block.
 pub async fn send(
     member: Arc<Member>,
     recalls: Arc<Recalls>,
-    turn: OwnedMutexGuard<()>,
+    backups: Backups,
     outgoing: mpsc::Sender<Result<MetadataPart, Status>>,
 ) {
-    let view = match complete_view(&member, &recalls).await {
-        Ok(view) => view,
+    let (_turn, view) = match prepare(&member, &recalls, &backups).await {
+        Ok(prepared) => prepared,
         Err(error) => {
-            // Before the answer, after which the client may ask again.
-            drop(turn);
             let refused = match error.code {
                 // Clients retry after this status until their timeout, but give up after an error in a part.
                 ErrorCode::Delegated => Err(Status::unavailable(error.detail)),
