@@ -79,7 +79,7 @@ impl MountOptions {
             sync: false,
             dirsync: false,
             delegate: true,
-            delegate_existing: false,
+            delegate_existing: true,
             short_circuit: true,
             attr_override: AttrOverride::default(),
             attr_ttl: Duration::from_secs(1),

@@ -100,11 +100,6 @@ fn plan(mut connection: Connection, args: Mount) -> Result<Plan> {
     if other_options.remount {
         bail!(Usage("remount is for mount(8): mount -o remount,... DIR".into()));
     }
-    if options.delegate_existing && !options.delegate {
-        bail!(Usage(
-            "mount options delegate_existing and nodelegate contradict each other; leave one out".into()
-        ));
-    }
     other_options.http = http;
     other_options.log_file = log_file.or(other_options.log_file);
     Ok(Plan { connection, options, other_options, trace })

@@ -122,8 +122,8 @@ pub fn served(options: &MountOptions) -> String {
         word("allow_other", options.allow_other),
         word("default_permissions", options.default_permissions),
         word("delegate", options.delegate),
-        // Only if it is set: the program that remounts may be an earlier one, which does not know the option.
-        options.delegate_existing.then(|| "delegate_existing".into()),
+        // Only if it is off: the program that remounts may be an earlier one, which does not know the option.
+        (!options.delegate_existing).then(|| "nodelegate_existing".into()),
         word("shortcircuit", options.short_circuit),
         named("uid", attrs.uid.map(|uid| uid.to_string())),
         named("gid", attrs.gid.map(|gid| gid.to_string())),
@@ -265,10 +265,10 @@ mod tests {
     }
 
     #[test]
-    fn existing_directories_are_delegated_on_request_only() {
+    fn existing_directories_are_delegated_unless_that_is_turned_off() {
         let is_on = |list: &str| applied(list).unwrap().0.delegate_existing;
-        assert!(!is_on("defaults") && !is_on("delegate") && !is_on("delegate_existing,nodelegate_existing"));
-        assert!(is_on(&served(&applied("delegate_existing").unwrap().0)));
+        assert!(is_on("defaults") && is_on("nodelegate_existing,delegate_existing"));
+        assert!(!is_on(&served(&applied("nodelegate_existing").unwrap().0)));
     }
 
     #[test]
