@@ -129,7 +129,10 @@ async fn reply(
             done(flushed?)
         }
         Sync { handle } => done(mount.sync(&*file(handle)?).await?),
-        Release { handle } => done(mount.release(handle).await),
+        Release { handle } => {
+            mount.release(handle).await;
+            Reply::Empty
+        }
         OpenDir => {
             let handle = mount.opendir(caller, node).await?;
             if !mount.interrupts.complete(unique) {
@@ -145,7 +148,10 @@ async fn reply(
         }
         // Only for delegated directories: other changes of names are in a majority's log when acknowledged.
         SyncDir { handle } => done(directory(handle)?.names.sync().await?),
-        ReleaseDir { handle } => done(mount.releasedir(handle)),
+        ReleaseDir { handle } => {
+            mount.releasedir(handle);
+            Reply::Empty
+        }
         StatFs => Reply::Space(mount.statfs(inode).await?),
         SetXattr { flags, name, value } => done(mount.setxattr(caller, inode, name, value, flags).await?),
         GetXattr { size, name } => value(mount.getxattr(caller, inode, name).await?, size)?,
