@@ -4,7 +4,7 @@
 //! hold. So a loan is never taken back. It is short instead, and the client gives up its right to the inode, a lease or a
 //! delegation, only when the loan has lapsed.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use cairn_proto::fs::{Attr, FileKind};
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 pub const LOAN: Duration = Duration::from_millis(10);
 /// Time after which a loan is certainly over: a kernel rounds up to its ticks, and begins to count a little later.
 pub(crate) const LOAN_LAPSE: Duration = Duration::from_millis(30);
-/// Time after a change has waited for a loan in which the inode is not lent again, so that the next ones need not wait.
+/// Time after another client's change has waited for a loan in which the inode is not lent again, so that the next ones need not wait.
 const CONTENTION: Duration = Duration::from_secs(2);
 /// Number of records below which lapsed ones are not removed.
 const MIN_SWEEP: usize = 1024;
@@ -33,6 +33,8 @@ struct Record {
 pub(crate) struct Loans {
     records: HashMap<u64, Record>,
     sweep_at: usize,
+    /// Inodes, lent or contended, whose leases have just ended, each with the time of that.
+    ended: VecDeque<(u64, Instant)>,
 }
 
 impl Loans {
@@ -63,15 +65,29 @@ impl Loans {
 
     /// Records that the lease on an inode has ended. Returns the time at which its loan lapses, if there is one.
     pub(crate) fn end_lease(&mut self, inode: u64, now: Instant) -> Option<Instant> {
-        let record = self.records.get_mut(&inode)?;
-        let lapses = Some(record.lapses).filter(|lapses| *lapses > now);
-        if lapses.is_some() || record.contended_until > now {
+        self.forget_ended(now);
+        let record =
+            self.records.get(&inode).filter(|record| record.lapses.max(record.contended_until) > now)?;
+        self.ended.push_back((inode, now));
+        Some(record.lapses).filter(|lapses| *lapses > now)
+    }
+
+    /// Records that another client waits for the leases that have just ended. Own changes wait for none.
+    pub(crate) fn note_waiter(&mut self, now: Instant) {
+        self.forget_ended(now);
+        for (inode, _) in std::mem::take(&mut self.ended) {
+            let record = self.record(inode, now);
             record.contended_until = now + CONTENTION;
+            if let directory @ 1.. = record.directory {
+                self.record(directory, now).contended_until = now + CONTENTION;
+            }
         }
-        if let (Some(_), directory @ 1..) = (lapses, record.directory) {
-            self.record(directory, now).contended_until = now + CONTENTION;
+    }
+
+    fn forget_ended(&mut self, now: Instant) {
+        while self.ended.front().is_some_and(|(_, at)| *at + LOAN_LAPSE <= now) {
+            self.ended.pop_front();
         }
-        lapses
     }
 
     /// Returns the time at which all loans have lapsed.
@@ -94,11 +110,14 @@ mod tests {
         assert!(loans.lend(&inode(7, FileKind::File), Some(1), now));
         assert_eq!(loans.end_lease(8, now), None);
         assert_eq!(loans.end_lease(7, now), Some(now + LOAN_LAPSE));
+        assert!(loans.lend(&inode(8, FileKind::File), Some(1), now), "it may have been an own change");
+        loans.note_waiter(now);
         assert!(!loans.lend(&inode(7, FileKind::File), None, now));
         assert!(!loans.lend(&inode(8, FileKind::File), Some(1), now));
         assert!(loans.lend(&inode(9, FileKind::Directory), Some(1), now));
         let later = now + CONTENTION / 2;
         assert_eq!(loans.end_lease(1, later), None);
+        loans.note_waiter(later);
         assert!(
             !loans.lend(&inode(8, FileKind::File), Some(1), now + CONTENTION),
             "it is still being changed"

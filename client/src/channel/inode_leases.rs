@@ -188,6 +188,11 @@ impl InodeLeases {
         }
     }
 
+    /// Records that the leader waits for an acknowledgement.
+    pub(super) fn note_waiter(&self) {
+        self.lock().loans.note_waiter(Instant::now());
+    }
+
     /// Returns the number of the last invalidation that may be acknowledged and, if later ones wait for a loan, the
     /// time at which that changes.
     pub(super) fn invalidated(&self) -> (u64, Option<Instant>) {

@@ -126,7 +126,10 @@ impl StreamTask {
             self.shared.open_files.end_leases(&batch.invalidated);
             self.unreported_invalidations = true;
         }
-        self.owes_acknowledgement |= batch.acknowledge;
+        if batch.acknowledge {
+            leases.note_waiter();
+            self.owes_acknowledgement = true;
+        }
     }
 
     /// Schedules another attempt of a call after a delay.
