@@ -23,6 +23,8 @@ pub(crate) struct FileHandle {
     pub locked_in: AtomicU64,
     /// Locks taken through the handle were lost: it must not be used any more.
     pub lost: AtomicBool,
+    /// A descriptor has been closed, so only a mapping may be left.
+    pub was_closed: AtomicBool,
     /// Opened with `O_NOATIME`.
     pub no_atime: bool,
     /// The kernel keeps no pages of what is read through it.

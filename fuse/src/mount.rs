@@ -89,15 +89,15 @@ fn serve(mount: &Arc<MountState>, runtime: &Handle) -> io::Result<()> {
 }
 
 fn mount_error(path: &Path, error: &io::Error) -> Error {
-    let code = match error.kind() {
-        io::ErrorKind::PermissionDenied => ErrorCode::NotPermitted,
-        io::ErrorKind::NotFound => ErrorCode::NotFound,
-        _ => ErrorCode::Io,
+    let (code, remedy) = match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            (ErrorCode::NotPermitted, "; only root, or a user with fusermount3, can")
+        }
+        io::ErrorKind::NotFound => (ErrorCode::NotFound, ""),
+        io::ErrorKind::InvalidInput => (ErrorCode::Invalid, ""),
+        _ => (ErrorCode::Io, ""),
     };
-    code.because(format!(
-        "mounting on {}: {error}; only root, or a user with fusermount3, can",
-        path.display()
-    ))
+    code.because(format!("mounting on {}: {error}{remedy}", path.display()))
 }
 
 /// Result of a session, once it has ended.

@@ -35,6 +35,9 @@ pub fn real_path(path: &Path) -> Result<PathBuf> {
 
 /// Checks whether the file system can be mounted. Errors say what to do about them.
 pub(crate) fn check(options: &MountOptions) -> Result<()> {
+    if options.fs_name.is_empty() {
+        return Err(ErrorCode::Invalid.because("fsname is empty: give it a text, or leave the option out"));
+    }
     if !Path::new(DEVICE).exists() {
         return Err(ErrorCode::NotSupported.because(format!(
             "{DEVICE} is missing: load the kernel's module with `modprobe fuse`, or give the container the device"
@@ -221,6 +224,12 @@ mod tests {
         fs::write(&file, "").unwrap();
         assert_eq!(check_directory(&file).unwrap_err().code, ErrorCode::NotDirectory);
         assert_eq!(check_directory(directory.path()), Ok(()));
+    }
+
+    #[test]
+    fn an_empty_name_is_rejected() {
+        let error = check(&MountOptions { fs_name: String::new(), ..MountOptions::new("/") }).unwrap_err();
+        assert!(error.code == ErrorCode::Invalid && error.detail.contains("fsname"), "{error}");
     }
 
     #[test]

@@ -54,6 +54,7 @@ fn by_default_the_kernel_has_nothing_that_another_mount_has_changed() {
     splice_copies_all_after_an_open(&pair);
     a_lock_brings_the_size(&pair);
     a_mapping_follows_by_itself(&mounts, &pair);
+    munmap_after_the_close_shows_the_writes(&pair);
     a_failed_asynchronous_write_cuts_nothing_off(&mounts);
 }
 
@@ -261,11 +262,10 @@ fn splice_copies_all_after_an_open(pair: &Pair) {
 struct Mapping(*mut libc::c_void);
 
 impl Mapping {
-    fn new(file: &File) -> Mapping {
+    fn new(file: &File, access: i32) -> Mapping {
         // SAFETY: a new mapping at an address that the kernel chooses.
-        let at = unsafe {
-            libc::mmap(ptr::null_mut(), 2 * PAGE, libc::PROT_READ, libc::MAP_SHARED, file.as_raw_fd(), 0)
-        };
+        let at =
+            unsafe { libc::mmap(ptr::null_mut(), 2 * PAGE, access, libc::MAP_SHARED, file.as_raw_fd(), 0) };
         assert_ne!(at, libc::MAP_FAILED);
         Mapping(at)
     }
@@ -290,7 +290,7 @@ impl Drop for Mapping {
 fn a_lock_brings_the_size(pair: &Pair) {
     let (there, here) = pair.seen("table", &[1; 100]);
     let (writer, reader) = (open(&there), open(&here));
-    let mapping = Mapping::new(&reader);
+    let mapping = Mapping::new(&reader, libc::PROT_READ);
     assert_eq!((mapping.byte(0), mapping.byte(PAGE)), (Some(1), None));
     writer.lock().unwrap();
     writer.write_all_at(&[2; 2 * PAGE], 0).unwrap();
@@ -311,10 +311,21 @@ fn a_lock_brings_the_size(pair: &Pair) {
 
 fn a_mapping_follows_by_itself(mounts: &TwoMounts, pair: &Pair) {
     let (there, here) = pair.seen("watched", &[1; PAGE]);
-    let mapping = Mapping::new(&File::open(here).unwrap());
+    let mapping = Mapping::new(&File::open(here).unwrap(), libc::PROT_READ);
     assert_eq!(mapping.byte(0), Some(1));
     open(&there).write_all_at(&[2; 2 * PAGE], 0).unwrap();
     mounts.wait_for("the change in the mapping", || [mapping.byte(0), mapping.byte(PAGE)] == [Some(2); 2]);
+}
+
+fn munmap_after_the_close_shows_the_writes(pair: &Pair) {
+    let (there, here) = pair.seen("array", &[0; PAGE]);
+    for round in 1..10 {
+        let mapping = Mapping::new(&open(&there), libc::PROT_WRITE);
+        // SAFETY: the file has this page.
+        unsafe { mapping.0.cast::<u8>().write(round) };
+        drop(mapping);
+        assert_eq!(fs::read(&here).unwrap()[0], round);
+    }
 }
 
 /// The kernel undoes such a write with a truncation to the size that it knew.

@@ -75,7 +75,9 @@ fn attach_by_helper(point: &Path, options: &str) -> io::Result<Device> {
         .env("_FUSE_COMMFD", "0")
         .stdin(Stdio::from(OwnedFd::from(theirs)))
         .output()?;
-    let said = || io::Error::other(String::from_utf8_lossy(ended.stderr.trim_ascii()).into_owned());
+    let said = || {
+        io::Error::new(io::ErrorKind::PermissionDenied, String::from_utf8_lossy(ended.stderr.trim_ascii()))
+    };
     if !ended.status.success() {
         return Err(said());
     }

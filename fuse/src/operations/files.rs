@@ -236,6 +236,7 @@ impl MountState {
             failed_end: AtomicU64::new(0),
             locked_in: AtomicU64::new(0),
             lost: AtomicBool::new(false),
+            was_closed: AtomicBool::new(false),
             // For cached files, the kernel requests a sync after each write by itself.
             sync: (wanted.sync || self.options.sync) && wanted.writable && wanted.uncached(),
             no_atime: wanted.no_atime,
@@ -304,6 +305,9 @@ impl MountState {
         } else if write.is_direct() && !write.is_append() {
             // An append is committed already.
             self.commit(handle).await?;
+        } else if write.from_cache && handle.was_closed.load(Ordering::Acquire) {
+            // `munmap` waits for this reply, but not for the release of the handle.
+            handle.file.leave().await?;
         }
         Ok(())
     }

@@ -96,7 +96,9 @@ impl MountState {
 
     /// Removes an attribute.
     pub(crate) async fn removexattr(&self, caller: Caller, inode: u64, name: Bytes) -> Result<()> {
-        check_settable(&name)?;
+        if name == CAPABILITY {
+            return Err(ErrorCode::NotSupported.because(path::shown(&name)));
+        }
         let request = RemoveXattr { at: Some(node(inode)), name };
         self.mutate(caller, mutation::Op::RemoveXattr(request)).await
     }
@@ -142,8 +144,9 @@ fn name_list<'a>(names: impl Iterator<Item = &'a Bytes>) -> Bytes {
     list.freeze()
 }
 
+/// Names in `system` have a meaning to a file system, as the lists of NFSv4 do. To store one would pretend to obey it.
 fn check_settable(name: &[u8]) -> Result<()> {
-    if name == CAPABILITY {
+    if name == CAPABILITY || (name.starts_with(b"system.") && !name.starts_with(ACL_PREFIX)) {
         return Err(ErrorCode::NotSupported.because(path::shown(name)));
     }
     Ok(())
@@ -174,8 +177,9 @@ mod tests {
     }
 
     #[test]
-    fn capabilities_are_refused() {
+    fn attributes_that_would_not_be_obeyed_are_refused() {
         assert_eq!(check_settable(CAPABILITY).unwrap_err().code, ErrorCode::NotSupported);
+        assert_eq!(check_settable(b"system.nfs4_acl").unwrap_err().code, ErrorCode::NotSupported);
         assert!(check_settable(b"user.colour").is_ok() && check_settable(ACCESS_LIST).is_ok());
     }
 

@@ -4,6 +4,7 @@
 //! `poll` itself: after the reply "not implemented", it does not send them again.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_proto::fs::{LockKind, LockMode, LockRange};
@@ -122,7 +123,9 @@ async fn reply(
             Reply::Size(mount.write(caller, &*file(handle)?, write, data).await?)
         }
         Flush { handle, owner } => {
-            let flushed = mount.flush(&*file(handle)?).await;
+            let closed = file(handle)?;
+            closed.was_closed.store(true, Ordering::Release);
+            let flushed = mount.flush(&closed).await;
             // After the flush, so that the next holder of the lock sees the data written under it.
             mount.unlock_process(inode, owner).await;
             mount.locks.descriptor_closed(inode, handle);
