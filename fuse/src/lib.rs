@@ -29,6 +29,7 @@ mod options;
 mod request_timeout;
 mod requests;
 mod sparse;
+mod system_call;
 
 /// Limits of a mount, as `docs/limits.md` lists them.
 pub mod limits {

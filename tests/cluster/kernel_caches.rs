@@ -55,6 +55,8 @@ fn by_default_the_kernel_has_nothing_that_another_mount_has_changed() {
     a_lock_brings_the_size(&pair);
     a_mapping_follows_by_itself(&mounts, &pair);
     munmap_after_the_close_shows_the_writes(&pair);
+    renames_are_won_once(&pair);
+    a_rename_splits_no_pipe_and_no_lock_of_a_directory(&pair);
     a_failed_asynchronous_write_cuts_nothing_off(&mounts);
 }
 
@@ -211,6 +213,29 @@ fn new_names_work_in_every_call(pair: &Pair) {
         Command::new("find").arg(pair.reader.join("ckpt")).args(["-printf", "%i "]).output().unwrap();
     let directory = fs::metadata(pair.writer.join("ckpt")).unwrap().ino();
     assert_eq!(String::from_utf8_lossy(&listed.stdout), format!("{directory} {inode} "));
+}
+
+/// The kernel keeps both by itself, so the new name has to lead to its old inode.
+fn a_rename_splits_no_pipe_and_no_lock_of_a_directory(pair: &Pair) {
+    nix::unistd::mkfifo(&pair.writer.join("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+    fs::create_dir(pair.writer.join("spool")).unwrap();
+    let end = |name: &str, write: bool| {
+        OpenOptions::new()
+            .read(!write)
+            .write(write)
+            .custom_flags(libc::O_NONBLOCK)
+            .open(pair.reader.join(name))
+    };
+    let (_reader, spool) = (end("pipe", false).unwrap(), end("spool", false).unwrap());
+    spool.lock().unwrap();
+    for name in ["pipe", "spool"] {
+        fs::rename(pair.writer.join(name), pair.writer.join(format!("{name}2"))).unwrap();
+    }
+    end("pipe2", true).expect("it has a reader");
+    // Others may not be allowed to see which call a thread is in.
+    if nix::unistd::geteuid().is_root() {
+        assert!(end("spool2", false).unwrap().try_lock().is_err());
+    }
 }
 
 fn renames_are_won_once(pair: &Pair) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_client::LOAN;
 use cairn_proto::fs::Attr;
-use cairn_proto::snapshot::is_inside;
+use cairn_proto::snapshot::{is_inside, parts};
 
 use super::dentries::{Dentry, Name};
 use crate::device::Node;
@@ -98,7 +98,11 @@ impl MountState {
     fn record_entry(&self, name: Name<'_>, node: Node, attr: &Attr, thread: u32, is_lent: bool) -> Entry {
         let mut entry = self.entry_without_name(node, attr);
         entry.attr_ttl = self.ttl_of_attributes(attr, is_lent);
-        let ttl = self.entry_ttl.of(attr.inode, is_lent);
+        let ttl = match parts(name.0.0) {
+            // The names of snapshots can change, and no lease covers them.
+            Some((0, _)) => self.entry_ttl.longest(),
+            _ => self.entry_ttl.of(attr.inode, is_lent),
+        };
         let is_cached = !ttl.is_zero() && !self.dentries.is_contested(name);
         let dentry = || Dentry {
             parent: name.0,

@@ -10,6 +10,7 @@ use crate::device::Node;
 use crate::device::reply::Entry;
 use crate::kernel_cache::dentries::{Dentry, Name};
 use crate::mount_state::{MountState, child};
+use crate::system_call::may_be_rename;
 
 /// Maximum number of directories above a file whose names are checked. Outdated names may form a circle.
 const MAX_DEPTH: usize = 64;
@@ -43,6 +44,10 @@ impl MountState {
     async fn node_for(&self, caller: Caller, (parent, name): Name<'_>, attr: &Attr) -> Result<Node> {
         let node = self.aliases.current(attr.inode);
         let is_directory = attr.kind() == FileKind::Directory;
+        if !is_directory && !matches!(attr.kind(), FileKind::File | FileKind::Symlink) {
+            // The kernel connects the users of a pipe or a socket by its node.
+            return Ok(node);
+        }
         let may_be_renamed = |old: &Dentry| {
             let is_beside = old.parent.inode() == parent.inode();
             old.version != attr.version
@@ -53,7 +58,9 @@ impl MountState {
         };
         for old in self.dentries.of(node, may_be_renamed) {
             if is_directory || attr.nlink <= 1 || self.is_lost(&old).await? {
-                return Ok(self.aliases.create(attr.inode));
+                // After a long timeout, an alias also tells opens by the new name from those by the old one.
+                let is_needed = !self.entry_ttl.is_exact() || may_be_rename(caller.pid).await;
+                return Ok(if is_needed { self.aliases.create(attr.inode) } else { node });
             }
         }
         Ok(node)
@@ -80,7 +87,11 @@ impl MountState {
         // Without leases, each name would take a query.
         let depth = if self.cluster.uses_leases() { MAX_DEPTH } else { usize::from(attr.is_some()) };
         for _ in 0..depth {
-            let names = self.dentries.of(at, |_| true);
+            let mut names = self.dentries.of(at, |_| true);
+            if self.entry_ttl.is_exact() && names.iter().any(|dentry| Some(dentry.version) == version) {
+                // The loans of older names had lapsed before this version was shown.
+                names.retain(|dentry| Some(dentry.version) == version);
+            }
             for dentry in names.iter().filter(|dentry| dentry.is_cached && Some(dentry.version) != version) {
                 let name = (dentry.parent, &dentry.name[..]);
                 if self.is_lost(dentry).await? && self.dentries.reject(at, name, caller.pid) {
