@@ -23,6 +23,8 @@ pub(crate) struct FileHandle {
     pub locked_in: AtomicU64,
     /// Locks taken through the handle were lost: it must not be used any more.
     pub lost: AtomicBool,
+    /// Number of expired sessions whose changed pages the kernel may still have. They must not be written.
+    pub expired_pages: AtomicU64,
     /// A descriptor has been closed, so only a mapping may be left.
     pub was_closed: AtomicBool,
     /// Opened with `O_NOATIME`.

@@ -36,6 +36,7 @@ pub fn mount(cluster: Cluster, runtime: Handle, mut options: MountOptions) -> Re
     mount.cluster.on_session_lost(move |session| {
         if let Some(mount) = weak.upgrade() {
             let changed = mount.session_lost(session);
+            mount.discard_changed_pages();
             tokio::spawn(async move {
                 for inode in changed {
                     mount.refresh_changed_pages(inode).await;

@@ -99,6 +99,29 @@ fn a_mount_in_its_own_pid_namespace_keeps_the_promises() {
     checked.unwrap();
 }
 
+#[test]
+fn changed_pages_of_a_mapping_end_with_their_session() {
+    let Some(mounts) = TwoMounts::up("4") else { return };
+    let (there, here) = Pair::new(&mounts, &mounts.second, "expired").seen("page", b"OLD");
+    let file = open(&here);
+    let mapping = Mapping::new(&file, libc::PROT_READ | libc::PROT_WRITE);
+    // Only the mapping is left: a program that another test starts would write the page back when it closes the descriptor.
+    drop(file);
+    let (lock, held) = mounts.both("lock");
+    held.lock().unwrap();
+    // SAFETY: the file has this page.
+    unsafe { mapping.0.cast::<u8>().write(b'A') };
+    mounts.signal(libc::SIGSTOP);
+    // The lock ends with the session.
+    let replaced = lock.lock().and_then(|()| open(&there).write_all_at(b"NEW", 0));
+    mounts.signal(libc::SIGCONT);
+    replaced.unwrap();
+    mounts.wait_for("the other mount's bytes in the mapping", || mapping.byte(1) == Some(b'E'));
+    // SAFETY: the mapping has this page.
+    assert_eq!(unsafe { libc::msync(mapping.0, PAGE, libc::MS_SYNC) }, -1, "the loss is reported");
+    assert_eq!(fs::read(&there).unwrap(), b"NEW");
+}
+
 /// The process is killed when it wants the kernel to drop pages whose read waits for a datanode.
 #[test]
 fn a_killed_mount_ends_while_it_invalidates_pages() {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cairn_client::File;
@@ -117,6 +117,22 @@ impl MountState {
             && let Err(error) = self.refresh_pages(&open).await
         {
             tracing::warn!(inode, %error, "cached pages not refreshed; retrying");
+        }
+    }
+
+    /// Has the kernel drop what programs have written through mappings before their session expired: a whole page would
+    /// overwrite what others have written since. The kernel reports the failure by `msync`, `fsync` and `close`.
+    pub(crate) fn discard_changed_pages(self: &Arc<MountState>) {
+        for handle in self.files.all().into_iter().filter(|handle| handle.readable && handle.writable) {
+            handle.expired_pages.fetch_add(1, Ordering::AcqRel);
+            let mount = Arc::clone(self);
+            tokio::spawn(async move {
+                if let Err(error) = mount.invalidate_pages(handle.file.inode(), ALL).await {
+                    tracing::warn!(%error, "pages of an expired session not dropped; writes through mappings fail");
+                    return;
+                }
+                handle.expired_pages.fetch_sub(1, Ordering::AcqRel);
+            });
         }
     }
 

@@ -237,6 +237,7 @@ impl MountState {
             locked_in: AtomicU64::new(0),
             lost: AtomicBool::new(false),
             was_closed: AtomicBool::new(false),
+            expired_pages: AtomicU64::new(0),
             // For cached files, the kernel requests a sync after each write by itself.
             sync: (wanted.sync || self.options.sync) && wanted.writable && wanted.uncached(),
             no_atime: wanted.no_atime,
@@ -288,6 +289,11 @@ impl MountState {
         data: Bytes,
     ) -> Result<()> {
         self.check_locks(handle).await?;
+        let lost = || ErrorCode::Io.because("writes through a mapping were lost with their session");
+        let sessions_lost = self.cluster.sessions_lost();
+        if write.from_cache && handle.expired_pages.load(Ordering::Acquire) > 0 {
+            return Err(lost());
+        }
         if write.unprivileged {
             self.strip_privileges(caller, &handle.file).await?;
         }
@@ -300,6 +306,11 @@ impl MountState {
             handle.file.write_at(write.offset, data).await?;
         }
         self.check_locks_after_write(handle)?;
+        if write.from_cache && self.cluster.sessions_lost() != sessions_lost {
+            // The write has waited for the next session.
+            handle.file.abandon(lost());
+            return Err(lost());
+        }
         if handle.sync && !write.from_cache {
             self.sync(handle).await?;
         } else if write.is_direct() && !write.is_append() {
