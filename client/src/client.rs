@@ -109,6 +109,7 @@ impl Client {
 
     /// Waits until `bytes` more may be buffered.
     pub(crate) async fn reserve_bytes(&self, bytes: u64) -> Result<()> {
+        self.channel.note_written(bytes);
         if self.dirty_limit.try_take(bytes) {
             return Ok(());
         }

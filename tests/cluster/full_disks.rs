@@ -171,3 +171,23 @@ fn a_small_write_without_space_fails_and_the_old_content_stays() {
     assert_eq!(fs::read(small.point.join("settings")).expect("a file"), b"new content\n");
     small.down();
 }
+
+/// In a delegated directory no `close` waits for the datanodes, and the writer is faster than their reports.
+#[test]
+fn a_writer_that_fills_the_disks_loses_no_closed_file() {
+    let Some(small) = Small::up(&["--datanodes", "1", "--capacity", "96M"]) else { return };
+    fs::create_dir(small.point.join("new")).expect("a directory");
+    let content = vec![7; 3 * MIB];
+    let write = |number: &usize| {
+        let mut file = small.create(&format!("new/{number}"));
+        let written = file.write_all(&content).and(nix::unistd::close(file).map_err(Into::into));
+        written.inspect_err(|error| assert_eq!(error.kind(), ErrorKind::StorageFull)).is_ok()
+    };
+    let closed = (0..100).take_while(write).count();
+    assert!((10..100).contains(&closed), "{closed} files");
+    for number in 0..closed {
+        let read = small.cluster.run(&["cat", &format!("/new/{number}")]).stdout;
+        assert!(read == content, "file {number} of {closed} has {} bytes", read.len());
+    }
+    small.down();
+}

@@ -3,6 +3,7 @@
 //! A write is usually acknowledged before the datanodes have its bytes. Where space is scarce, it waits for them instead:
 //! the error of a later `close` is one that many programs do not look at.
 
+use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ const REPORT_TTL: (Duration, Duration) = (Duration::from_millis(500), Duration::
 const SCARCE_BELOW: u64 = 256 << 20;
 /// ... and less than one part in so many of the capacity.
 const SCARCE_PART: u64 = 8;
+/// Time after which a report shows written bytes: they are sent, and the datanodes tell the leader.
+const REPORT_LAG: Duration = Duration::from_secs(3);
 
 /// The free space and the capacity for new files, in bytes that count each replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +48,11 @@ impl SpaceReport {
     fn ttl(self) -> Duration {
         let (shortest, longest) = REPORT_TTL;
         Duration::from_secs(self.available / FILL_RATE).clamp(shortest, longest)
+    }
+
+    /// Returns the report after `bytes` more have been written.
+    fn after(self, bytes: u64) -> SpaceReport {
+        SpaceReport { available: self.available.saturating_sub(bytes.saturating_mul(self.replicas)), ..self }
     }
 
     fn is_scarce(self) -> bool {
@@ -74,9 +82,32 @@ pub(super) struct FreeSpace {
 struct Known {
     report: Option<(SpaceReport, Instant)>,
     failed: Option<Instant>,
+    /// Bytes that this client has written and that the report may lack, each with the start of their second.
+    written: VecDeque<(Instant, u64)>,
 }
 
 impl Known {
+    fn note_written(&mut self, bytes: u64, now: Instant) {
+        match self.written.back_mut() {
+            Some((since, sum)) if now < *since + Duration::from_secs(1) => *sum += bytes,
+            _ => self.written.push_back((now, bytes)),
+        }
+        // Without reports, as in a client that never asks for one.
+        self.forget_written_before(now, REPORT_TTL.1 + REPORT_LAG);
+    }
+
+    fn forget_written_before(&mut self, now: Instant, age: Duration) {
+        while self.written.front().is_some_and(|(since, _)| *since + age < now) {
+            self.written.pop_front();
+        }
+    }
+
+    /// A single writer can use up what is left of a small cluster before a report shows it.
+    fn is_scarce(&self) -> bool {
+        let written = self.written.iter().map(|(_, bytes)| bytes).sum();
+        self.report.is_some_and(|(report, _)| report.after(written).is_scarce())
+    }
+
     /// Returns what is known at `now`, if that is enough; `None`: the leader has to be asked.
     fn current(&self, now: Instant) -> Option<Option<SpaceReport>> {
         let is_current = self.report.is_some_and(|(report, at)| now < at + report.ttl());
@@ -94,7 +125,9 @@ impl FreeSpace {
     pub(super) fn record(&self, stats: &fs::FsStats) {
         let now = Instant::now();
         if stats.capacity > 0 {
-            *self.known() = Known { report: Some((SpaceReport::of(stats), now)), failed: None };
+            let mut known = self.known();
+            (known.report, known.failed) = (Some((SpaceReport::of(stats), now)), None);
+            known.forget_written_before(now, REPORT_LAG);
         } else {
             self.known().failed = Some(now);
         }
@@ -135,7 +168,12 @@ impl Channel {
 
     /// Returns whether so little space is left that a write has to find out whether there is room for it.
     pub(crate) async fn is_space_scarce(&self) -> bool {
-        self.free_space().await.is_some_and(SpaceReport::is_scarce)
+        self.free_space().await.is_some() && self.shared.space.known().is_scarce()
+    }
+
+    /// Records bytes that this client is about to write.
+    pub(crate) fn note_written(&self, bytes: u64) {
+        self.shared.space.known().note_written(bytes, Instant::now());
     }
 }
 
@@ -161,8 +199,11 @@ mod tests {
     #[test]
     fn a_report_counts_for_as_long_as_the_cluster_cannot_be_full() {
         let start = Instant::now();
-        let known =
-            |available, failed| Known { report: Some((report(available, 9000 * GIB), start)), failed };
+        let known = |available, failed| Known {
+            report: Some((report(available, 9000 * GIB), start)),
+            failed,
+            ..Known::default()
+        };
         let after = |seconds| start + Duration::from_secs(seconds);
         assert!(known(1000 * GIB, None).current(after(29)).is_some());
         assert!(known(1000 * GIB, None).current(after(31)).is_none());
@@ -170,8 +211,26 @@ mod tests {
         // While no leader answers, writes do not wait for one again and again.
         assert!(known(GIB, Some(after(10))).current(after(10)).is_some());
         assert!(known(GIB, Some(after(10))).current(after(11)).is_none());
-        let unknown = |failed| Known { report: None, failed };
+        let unknown = |failed| Known { failed, ..Known::default() };
         assert!(unknown(None).current(after(1)).is_none());
         assert_eq!(unknown(Some(after(1))).current(after(1)), Some(None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn own_writes_count_until_a_report_shows_them() {
+        let space = FreeSpace::default();
+        let stats =
+            fs::FsStats { capacity: 2400, available: 1200, default_replication: 3, ..Default::default() };
+        space.record(&stats);
+        space.known().note_written(300, Instant::now());
+        assert!(!space.known().is_scarce());
+        space.known().note_written(1, Instant::now());
+        tokio::time::advance(REPORT_LAG).await;
+        space.record(&stats);
+        assert!(space.known().is_scarce(), "the datanodes may not have told the leader");
+        tokio::time::advance(REPORT_LAG).await;
+        assert!(space.known().is_scarce(), "there is no later report");
+        space.record(&stats);
+        assert!(!space.known().is_scarce());
     }
 }
