@@ -2,7 +2,7 @@
 # A CairnFS cluster on this machine, three namenodes and four datanodes with fsync on, and a mount of it.
 #   cairn.sh start|mount|umount|stop
 # Env: CAIRN (the binary), BASE (/tmp/peers-cairn)  MNT ($BASE/mnt; with another one, `mount` adds a mount)
-#      OPTIONS (of the mount, such as delegate_existing)
+#      OPTIONS (of the mount, such as noshortcircuit)
 set -u
 BASE=${BASE:-/tmp/peers-cairn}; MNT=${MNT:-$BASE/mnt}
 CAIRN=${CAIRN:-$(dirname "$0")/../../target/release/cairn}
