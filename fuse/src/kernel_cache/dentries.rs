@@ -274,7 +274,7 @@ mod tests {
         (0..50).for_each(|_| dentries.tick());
         assert_eq!(names(&dentries, 7), ["job"]);
         drop(lookup);
-        (0..3).for_each(|_| dentries.tick());
+        (0..dentries.ticks_per_generation).for_each(|_| dentries.tick());
         assert_eq!(names(&dentries, 7), ["job"], "the kernel may have it cached");
         dentries.tick();
         assert!(names(&dentries, 7).is_empty());
