@@ -13,7 +13,7 @@ use crate::delegation::Namespace;
 use crate::dirty_limit::DirtyLimit;
 use crate::durable_chunks::DurableChunks;
 use crate::metrics::Counters;
-use crate::open_files::{OpenFiles, commit_each};
+use crate::open_files::OpenFiles;
 use crate::read::{Pool, Reader, ShortCircuitReader};
 use crate::registrations::{CLOSE_DELAY, Registrations};
 use crate::write::{LanePools, NamenodeAllocator, ReplicaSync, WriteConfig};
@@ -147,29 +147,11 @@ impl Client {
         self.config.machine.clock.now_ns()
     }
 
-    /// Commits all written bytes and all delegated changes. Returns the first error.
-    pub(crate) async fn write_back(&self) -> Result<()> {
-        let committed = commit_each(self.open_files.dirty()).await;
-        let changed = self.namespace.delegations.wait_until_applied().await;
-        committed.into_iter().map(|(_, committed)| committed).chain([changed]).collect()
-    }
-
-    /// As [`Client::write_back`], but a loss that was not reported comes first, also of closed files.
-    pub(crate) async fn flush(&self) -> Result<()> {
-        let written = self.write_back().await;
-        self.take_unreported_error().map_or(written, Err)
-    }
-
     /// Returns a loss of bytes or of delegated operations that was not reported, and marks all as reported.
     pub(crate) fn take_unreported_error(&self) -> Option<Error> {
         // In this order: the delegations may find that their session has ended, and drop bytes.
         let changes = self.namespace.delegations.take_unreported_error();
         self.open_files.take_unreported_error().or(changes)
-    }
-
-    /// Returns whether all writes are committed and all delegated operations applied.
-    pub(crate) fn is_flushed(&self) -> bool {
-        self.open_files.dirty().is_empty() && !self.namespace.delegations.has_pending()
     }
 
     /// Closes the lanes and drops uncommitted writes.

@@ -8,13 +8,14 @@ use bytes::Bytes;
 use cairn_proto::{ErrorCode, Result, control, data, fs};
 use futures::Stream;
 
-use crate::channel::Channel;
+use crate::channel::{Channel, RpcClient};
 use crate::client::Client;
 use crate::config::Config;
 use crate::credentials::root;
 use crate::errseq::ErrSeqCursor;
 use crate::file::{self, File, Inode};
 use crate::metrics::{Counters, Metrics};
+use crate::open_files::commit_each;
 
 /// Time for which closing waits for the leader: a session that is not closed expires.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -76,17 +77,20 @@ impl Cluster {
     /// Commits all bytes written through any file, and all changes in delegated directories. Returns the latest loss that no
     /// file or directory has reported, such as that of a file that was closed before, or else the first error.
     pub async fn flush(&self) -> Result<()> {
-        self.client.flush().await
+        let written = self.write_back().await;
+        self.client.take_unreported_error().map_or(written, Err)
     }
 
     /// As [`Cluster::flush`]; earlier losses stay to be reported.
     pub async fn write_back(&self) -> Result<()> {
-        self.client.write_back().await
+        let committed = commit_each(self.client.open_files.dirty()).await;
+        let changed = self.client.namespace.delegations.wait_until_applied().await;
+        committed.into_iter().map(|(_, committed)| committed).chain([changed]).collect()
     }
 
     /// Returns whether nothing is left for [`Cluster::write_back`] to do. A loss may still be unreported.
     pub fn is_flushed(&self) -> bool {
-        self.client.is_flushed()
+        self.client.open_files.dirty().is_empty() && !self.client.namespace.delegations.has_pending()
     }
 
     /// The name of [`Cluster::flush`] in the first release.
@@ -198,17 +202,22 @@ impl Cluster {
         &self,
         ask: control::MembershipRequest,
     ) -> Result<control::MembershipReply> {
-        self.client.channel.change_membership(ask).await
+        let ask = &ask;
+        let call = |mut stub: RpcClient| async move { stub.change_membership(ask.clone()).await };
+        self.client.channel.call_leader(call, |reply| (&reply.error, &reply.leader_address)).await
     }
 
     /// Has datanodes read and verify their replicas soon.
     pub async fn scrub(&self, ask: control::ScrubRequest) -> Result<control::ScrubReply> {
-        self.client.channel.scrub(ask).await
+        let ask = &ask;
+        let call = |mut stub: RpcClient| async move { stub.scrub(ask.clone()).await };
+        self.client.channel.call_leader(call, |reply| (&reply.error, &reply.leader_address)).await
     }
 
     /// Has replicas moved from full datanodes to empty ones for the next seconds, and returns the progress.
     pub async fn balance(&self, ask: control::BalanceRequest) -> Result<control::BalanceReply> {
-        self.client.channel.balance(ask).await
+        let call = |mut stub: RpcClient| async move { stub.balance(ask).await };
+        self.client.channel.call_leader(call, |reply| (&reply.error, &reply.leader_address)).await
     }
 
     /// Writes all metadata of the leader to `out`, and returns the number of bytes. The output is complete
@@ -223,7 +232,15 @@ impl Cluster {
         let cut = |status: tonic::Status| {
             ErrorCode::Unavailable.because(format!("the snapshot was cut short: {}", status.message()))
         };
-        let (first, mut parts) = self.client.channel.snapshot_metadata(uid).await?;
+        let call = |mut stub: RpcClient| async move {
+            let mut parts =
+                stub.snapshot_metadata(control::SnapshotMetadataRequest { uid }).await?.into_inner();
+            let first = parts.message().await?;
+            let first = first.ok_or_else(|| tonic::Status::unavailable("the stream ended at once"))?;
+            Ok(tonic::Response::new((first, parts)))
+        };
+        let (first, mut parts) =
+            self.client.channel.call_leader(call, |(first, _)| (&first.error, &first.leader_address)).await?;
         out.write_all(&first.data).map_err(failed)?;
         let mut written = first.data.len() as u64;
         while let Some(part) = parts.message().await.map_err(cut)? {
@@ -235,13 +252,20 @@ impl Cluster {
 
     /// Takes a datanode out of service, or back in.
     pub async fn set_datanode(&self, ask: control::SetDatanodeRequest) -> Result<()> {
-        self.client.channel.set_datanode(ask).await.map(drop)
+        self.set_datanodes(ask).await.map(drop)
     }
 
     /// Takes several datanodes out of service, or back in: all of them, or none. Returns those that were changed; none if
     /// the leader is of an earlier version, which has changed `node` alone.
     pub async fn set_datanodes(&self, ask: control::SetDatanodeRequest) -> Result<Vec<u32>> {
-        Ok(self.client.channel.set_datanode(ask).await?.changed)
+        let ask = &ask;
+        let call = |mut stub: RpcClient| async move { stub.set_datanode(ask.clone()).await };
+        Ok(self
+            .client
+            .channel
+            .call_leader(call, |reply| (&reply.error, &reply.leader_address))
+            .await?
+            .changed)
     }
 
     /// Returns a file to read and write, from local state only. All `File`s of one inode share it, so a

@@ -8,6 +8,7 @@ use cairn_proto::{ErrorCode, Result, fs};
 
 use crate::client::Client;
 use crate::credentials::root;
+use crate::messages::by_number;
 use crate::registrations::Hold;
 use crate::{Cluster, File};
 
@@ -35,7 +36,7 @@ impl Cluster {
         let layout = if is_inside(inode) { None } else { hold.register(self).await? };
         let attr = match layout.as_ref().and_then(|layout| layout.attr) {
             Some(attr) => attr,
-            None => self.stat(&root(), fs::NodeRef { inode, ..Default::default() }, false).await?,
+            None => self.stat(&root(), by_number(inode), false).await?,
         };
         let handle = self.handle(hold, attr);
         handle.learn_layout(layout.unwrap_or_default());

@@ -26,6 +26,7 @@ mod inode_table;
 mod layout_pages;
 mod loans;
 mod locks;
+mod messages;
 mod metrics;
 mod namespace;
 mod open_files;

@@ -1,9 +1,10 @@
 //! Locks on files, which end with the session.
 
-use cairn_proto::{ErrorCode, Result, fs};
+use cairn_proto::{Result, fs};
 
 use crate::Cluster;
 use crate::credentials::root;
+use crate::messages::{extract, malformed};
 
 /// Result of a lock request.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -28,10 +29,7 @@ impl Cluster {
         let channel = &self.client().channel;
         let session = match only_in {
             None => channel.session().await?,
-            Some(id) => channel
-                .live_session()
-                .filter(|session| session.id() == id)
-                .ok_or_else(|| ErrorCode::SessionExpired.because(format!("session {id}")))?,
+            Some(id) => channel.session_by_id(id)?,
         };
         self.client().namespace.delegations.wait_for_inode(ask.inode).await?;
         match channel.mutate_in(&session, &root(), fs::mutation::Op::SetLock(ask)).await? {
@@ -39,7 +37,7 @@ impl Cluster {
                 Ok(Locked::Done { session: session.id(), attr })
             }
             fs::outcome::Result::Lock(conflict) if conflict.range.is_some() => Ok(Locked::Refused(conflict)),
-            _ => Err(ErrorCode::Malformed.because("the outcome of a lock")),
+            _ => malformed("a lock"),
         }
     }
 
@@ -47,12 +45,9 @@ impl Cluster {
     pub async fn lock_conflict(&self, ask: fs::SetLock) -> Result<Option<fs::LockConflict>> {
         let fs::SetLock { inode, kind, owner, range, .. } = ask;
         let ask = fs::GetLock { inode, kind, session: self.session_id().unwrap_or(0), owner, range };
-        match self.query(&root(), fs::query::Op::GetLock(ask)).await? {
-            fs::answer::Result::Lock(conflict) => {
-                Ok(Some(conflict).filter(|conflict| conflict.range.is_some()))
-            }
-            _ => Err(ErrorCode::Malformed.because("the namenode's answer about a lock")),
-        }
+        let answer = self.query(&root(), fs::query::Op::GetLock(ask)).await?;
+        let conflict = extract!(answer, fs::answer::Result::Lock, "a query about a lock")?;
+        Ok(conflict.range.is_some().then_some(conflict))
     }
 
     /// Returns the session's id, while there is one.
@@ -74,8 +69,7 @@ impl Cluster {
     /// Confirms that `session` still lives; asks the leader if the lease may have expired.
     pub async fn confirm_session(&self, session: u64) -> Result<()> {
         let channel = &self.client().channel;
-        let gone = || ErrorCode::SessionExpired.because(format!("session {session}"));
-        let live = channel.live_session().filter(|live| live.id() == session).ok_or_else(gone)?;
+        let live = channel.session_by_id(session)?;
         if !channel.fenced() {
             return Ok(());
         }

@@ -12,27 +12,17 @@ use crate::Cluster;
 use crate::credentials::root;
 use crate::inode_table::Source;
 use crate::layout_pages::join_pages;
+use crate::messages::{extract, malformed};
 use crate::read::WINDOW;
-
-/// Returns the error for an answer of the wrong kind, which a newer or broken namenode sends.
-fn malformed<T>(what: &str) -> Result<T> {
-    Err(ErrorCode::Malformed.because(format!("the namenode's answer to {what}")))
-}
-
-/// Extracts the expected variant from an answer.
-macro_rules! expect {
-    ($result:expr, $variant:path, $what:literal) => {
-        match $result {
-            $variant(value) => Ok(value),
-            _ => malformed($what),
-        }
-    };
-}
 
 impl Cluster {
     /// Returns the attributes of a file; `follow` resolves a final symlink.
     pub async fn stat(&self, cred: &fs::Cred, at: fs::NodeRef, follow: bool) -> Result<fs::Attr> {
-        expect!(self.query(cred, Ask::Stat(fs::Stat { at: Some(at), follow })).await?, Answered::Attr, "stat")
+        extract!(
+            self.query(cred, Ask::Stat(fs::Stat { at: Some(at), follow })).await?,
+            Answered::Attr,
+            "stat"
+        )
     }
 
     /// Returns a file's attributes if `cred` may do all of `mask` (4 read, 2 write, 1 execute or search).
@@ -44,7 +34,7 @@ impl Cluster {
         mask: u32,
     ) -> Result<fs::Attr> {
         let ask = fs::Access { at: Some(at), follow, mask };
-        expect!(self.query(cred, Ask::Access(ask)).await?, Answered::Attr, "access")
+        extract!(self.query(cred, Ask::Access(ask)).await?, Answered::Attr, "access")
     }
 
     /// Returns one page of a directory: entries with names greater than `after`.
@@ -56,19 +46,19 @@ impl Cluster {
         limit: u32,
     ) -> Result<fs::Listing> {
         let ask = fs::ListDirectory { at: Some(at), after, limit };
-        expect!(self.query(cred, Ask::List(ask)).await?, Answered::Listing, "list")
+        extract!(self.query(cred, Ask::List(ask)).await?, Answered::Listing, "list")
     }
 
     /// Returns the target of a symlink.
     pub async fn read_link(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<Bytes> {
         let ask = fs::ReadLink { at: Some(at) };
-        expect!(self.query(cred, Ask::ReadLink(ask)).await?, Answered::Bytes, "readlink")
+        extract!(self.query(cred, Ask::ReadLink(ask)).await?, Answered::Bytes, "readlink")
     }
 
     /// Creates a file, or opens an existing one, as `ask` says.
     pub async fn create(&self, cred: &fs::Cred, ask: fs::CreateFile) -> Result<fs::Created> {
         let truncates = ask.truncate;
-        let created = expect!(self.mutate(cred, Mutate::Create(ask)).await?, Outcome::Created, "create")?;
+        let created = extract!(self.mutate(cred, Mutate::Create(ask)).await?, Outcome::Created, "create")?;
         if let Some(attr) = &created.attr
             && let Some(inode) = self.client().open_files.find(attr.inode)
         {
@@ -136,13 +126,13 @@ impl Cluster {
     /// Returns the value of an extended attribute.
     pub async fn get_xattr(&self, cred: &fs::Cred, at: fs::NodeRef, name: Bytes) -> Result<Bytes> {
         let ask = fs::GetXattr { at: Some(at), name };
-        expect!(self.query(cred, Ask::GetXattr(ask)).await?, Answered::Bytes, "getxattr")
+        extract!(self.query(cred, Ask::GetXattr(ask)).await?, Answered::Bytes, "getxattr")
     }
 
     /// Returns the names of all extended attributes.
     pub async fn list_xattr(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<Vec<Bytes>> {
         let ask = fs::ListXattr { at: Some(at) };
-        let names = expect!(self.query(cred, Ask::ListXattr(ask)).await?, Answered::Names, "listxattr")?;
+        let names = extract!(self.query(cred, Ask::ListXattr(ask)).await?, Answered::Names, "listxattr")?;
         Ok(names.names)
     }
 
@@ -199,7 +189,7 @@ impl Cluster {
                 length: end - from,
                 limit: MAX_LAYOUT_PAGE,
             };
-            async move { expect!(self.query(cred, Ask::Layout(ask)).await?, Answered::Layout, "layout") }
+            async move { extract!(self.query(cred, Ask::Layout(ask)).await?, Answered::Layout, "layout") }
         };
         join_pages(offset, end, page).await
     }
@@ -212,27 +202,24 @@ impl Cluster {
     /// Returns the cluster's capacity and totals, and the quotas that apply to an inode.
     pub async fn fs_stats_at(&self, inode: u64) -> Result<fs::FsStats> {
         let ask = Ask::StatFs(fs::StatFs { inode });
-        expect!(self.query(&root(), ask).await?, Answered::Fs, "statfs")
+        extract!(self.query(&root(), ask).await?, Answered::Fs, "statfs")
     }
 
     /// Returns what has happened to the cluster since the event `after`, the oldest first; 0: all that is known.
     pub async fn events(&self, after: u64) -> Result<Vec<fs::Event>> {
         let ask = Ask::ListEvents(fs::ListEvents { after });
-        expect!(self.query(&root(), ask).await?, Answered::Events, "events").map(|list| list.events)
+        extract!(self.query(&root(), ask).await?, Answered::Events, "events").map(|list| list.events)
     }
 
     /// Returns the settings of the running cluster.
     pub async fn settings(&self) -> Result<Vec<fs::SettingInfo>> {
         let ask = Ask::ListSettings(fs::ListSettings {});
-        expect!(self.query(&root(), ask).await?, Answered::Settings, "settings").map(|list| list.settings)
+        extract!(self.query(&root(), ask).await?, Answered::Settings, "settings").map(|list| list.settings)
     }
 
     /// Changes a setting of the running cluster. `NotSupported`: not all namenodes know settings yet.
     pub async fn change_setting(&self, cred: &fs::Cred, ask: fs::ChangeSetting) -> Result<()> {
-        if !self.client().channel.supports_now(SETTINGS).await {
-            return Err(ErrorCode::NotSupported
-                .because("upgrade all namenodes first, then run `cairn admin finalize-upgrade`"));
-        }
+        self.client().channel.require(SETTINGS).await?;
         self.mutate(cred, Mutate::ChangeSetting(ask)).await.map(drop)
     }
 
@@ -241,7 +228,7 @@ impl Cluster {
         let (mut sessions, mut after) = (Vec::new(), 0);
         loop {
             let ask = Ask::ListSessions(fs::ListSessions { after });
-            let page = expect!(self.query(&root(), ask).await?, Answered::Sessions, "sessions")?;
+            let page = extract!(self.query(&root(), ask).await?, Answered::Sessions, "sessions")?;
             sessions.extend(page.sessions);
             after = page.next;
             if after == 0 {
@@ -259,18 +246,18 @@ impl Cluster {
     /// number of a file leads to its accounting directory; older namenodes answer `NotDirectory`.
     pub async fn usage(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<fs::Usage> {
         let ask = Ask::Usage(fs::GetUsage { at: Some(at) });
-        expect!(self.query(cred, ask).await?, Answered::Usage, "usage")
+        extract!(self.query(cred, ask).await?, Answered::Usage, "usage")
     }
 
     /// Sets the quota of a directory. Returns its current usage.
     pub async fn set_quota(&self, cred: &fs::Cred, ask: fs::SetQuota) -> Result<fs::TreeUsage> {
-        expect!(self.mutate(cred, Mutate::SetQuota(ask)).await?, Outcome::Usage, "set quota")
+        extract!(self.mutate(cred, Mutate::SetQuota(ask)).await?, Outcome::Usage, "set quota")
     }
 
     /// Moves a file, or a directory with all its content, into the trash. `NotSupported`: the trash is off.
     pub async fn discard(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<fs::TrashItem> {
         let ask = fs::MoveToTrash { at: Some(at), no_directory: false };
-        expect!(self.mutate(cred, Mutate::MoveToTrash(ask)).await?, Outcome::Trash, "discard")
+        extract!(self.mutate(cred, Mutate::MoveToTrash(ask)).await?, Outcome::Trash, "discard")
     }
 
     /// As [`Cluster::discard`], but a directory stays, with the error `IsDirectory`.
@@ -281,12 +268,12 @@ impl Cluster {
             return Err(ErrorCode::IsDirectory.because(cairn_proto::path::shown(&at.path)));
         }
         let ask = fs::MoveToTrash { at: Some(at), no_directory: true };
-        expect!(self.mutate(cred, Mutate::MoveToTrash(ask)).await?, Outcome::Trash, "discard")
+        extract!(self.mutate(cred, Mutate::MoveToTrash(ask)).await?, Outcome::Trash, "discard")
     }
 
     /// Moves an item of the trash back. Returns the item with its new path.
     pub async fn restore(&self, cred: &fs::Cred, ask: fs::RestoreFromTrash) -> Result<fs::TrashItem> {
-        expect!(self.mutate(cred, Mutate::RestoreFromTrash(ask)).await?, Outcome::Trash, "restore")
+        extract!(self.mutate(cred, Mutate::RestoreFromTrash(ask)).await?, Outcome::Trash, "restore")
     }
 
     /// Deletes an item of the trash for good, in as many steps as necessary.
@@ -294,7 +281,7 @@ impl Cluster {
         loop {
             let ask = fs::PurgeTrash { item };
             let done = self.mutate(cred, Mutate::PurgeTrash(ask)).await?;
-            if expect!(done, Outcome::TrashPurged, "purge trash")?.end {
+            if extract!(done, Outcome::TrashPurged, "purge trash")?.end {
                 return Ok(());
             }
         }
@@ -310,7 +297,7 @@ impl Cluster {
         let mut list = fs::TrashList::default();
         loop {
             let ask = Ask::ListTrash(fs::ListTrash { all, after: list.next });
-            let page = expect!(self.query(cred, ask).await?, Answered::Trash, "list trash")?;
+            let page = extract!(self.query(cred, ask).await?, Answered::Trash, "list trash")?;
             list.items.extend(page.items);
             (list.next, list.keep_ns) = (page.next, page.keep_ns);
             if list.next == 0 {
@@ -327,7 +314,7 @@ impl Cluster {
         name: Bytes,
     ) -> Result<fs::SnapshotInfo> {
         let ask = fs::CreateSnapshot { at: Some(at), name };
-        expect!(self.mutate(cred, Mutate::CreateSnapshot(ask)).await?, Outcome::Snapshot, "create snapshot")
+        extract!(self.mutate(cred, Mutate::CreateSnapshot(ask)).await?, Outcome::Snapshot, "create snapshot")
     }
 
     /// Removes a snapshot. The space that only this snapshot used is freed afterwards.
@@ -338,7 +325,7 @@ impl Cluster {
         name: Bytes,
     ) -> Result<fs::SnapshotInfo> {
         let ask = fs::RemoveSnapshot { at: Some(at), name };
-        expect!(self.mutate(cred, Mutate::RemoveSnapshot(ask)).await?, Outcome::Snapshot, "remove snapshot")
+        extract!(self.mutate(cred, Mutate::RemoveSnapshot(ask)).await?, Outcome::Snapshot, "remove snapshot")
     }
 
     /// Gives a snapshot another name.
@@ -349,12 +336,9 @@ impl Cluster {
         name: Bytes,
         new_name: Bytes,
     ) -> Result<fs::SnapshotInfo> {
-        if !self.client().channel.supports_now(SNAPSHOT_RENAMES).await {
-            return Err(ErrorCode::NotSupported
-                .because("upgrade all namenodes first, then run `cairn admin finalize-upgrade`"));
-        }
+        self.client().channel.require(SNAPSHOT_RENAMES).await?;
         let ask = fs::RenameSnapshot { at: Some(at), name, new_name };
-        expect!(self.mutate(cred, Mutate::RenameSnapshot(ask)).await?, Outcome::Snapshot, "rename snapshot")
+        extract!(self.mutate(cred, Mutate::RenameSnapshot(ask)).await?, Outcome::Snapshot, "rename snapshot")
     }
 
     /// Returns the snapshots of a directory, or all snapshots, oldest first.
@@ -364,7 +348,7 @@ impl Cluster {
         loop {
             let after_name = found.last().map_or(Bytes::new(), |last| last.name.clone());
             let ask = Ask::ListSnapshots(fs::ListSnapshots { at: at.clone(), after_name, before });
-            let page = expect!(self.query(cred, ask).await?, Answered::Snapshots, "list snapshots")?;
+            let page = extract!(self.query(cred, ask).await?, Answered::Snapshots, "list snapshots")?;
             before = page.next;
             found.extend(page.snapshots);
             if page.end {
@@ -380,7 +364,7 @@ impl Cluster {
         let mut after = 0;
         loop {
             let ask = Ask::ListQuotas(fs::ListQuotas { after, limit: 0 });
-            let page = expect!(self.query(cred, ask).await?, Answered::Quotas, "list quotas")?;
+            let page = extract!(self.query(cred, ask).await?, Answered::Quotas, "list quotas")?;
             let last = page.trees.last().map(|tree| tree.inode);
             all.extend(page.trees);
             match last {
@@ -393,7 +377,7 @@ impl Cluster {
     /// Returns the leader's report on the cluster's health.
     pub async fn status(&self) -> Result<fs::ClusterStatus> {
         let ask = Ask::Status(fs::GetStatus {});
-        expect!(self.query(&root(), ask).await?, Answered::Status, "status")
+        extract!(self.query(&root(), ask).await?, Answered::Status, "status")
     }
 
     /// Returns one chunk and its replicas.

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use cairn_proto::limits::REPEATED_CALLS;
-use cairn_proto::{ErrorCode, Result, fs};
+use cairn_proto::{Result, fs};
 
 use crate::Cluster;
 use crate::credentials::root;
+use crate::messages::extract;
 
 /// Time for which the outcome of such a call is kept after its answer, which may not have reached who asked for it.
 pub(crate) const KEEP_TIME: Duration = Duration::from_secs(10);
@@ -37,9 +38,7 @@ impl Cluster {
         if call == 0 || !self.client().channel.supports_now(REPEATED_CALLS).await {
             return Ok(false);
         }
-        match self.query(&root(), fs::query::Op::Call(fs::GetCall { call })).await? {
-            fs::answer::Result::Call(status) => Ok(status.done),
-            _ => Err(ErrorCode::Malformed.because("the namenode's answer about a call")),
-        }
+        let answer = self.query(&root(), fs::query::Op::Call(fs::GetCall { call })).await?;
+        Ok(extract!(answer, fs::answer::Result::Call, "a query about a call")?.done)
     }
 }

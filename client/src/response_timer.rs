@@ -14,8 +14,8 @@ pub(crate) struct ResponseTimer {
 #[derive(Debug)]
 struct State {
     pending: usize,
+    /// Time of the last answer, or of the first pending call if that is later.
     since: Instant,
-    last_answer: Instant,
 }
 
 /// A pending call.
@@ -24,8 +24,7 @@ pub(crate) struct PendingResponse<'a>(&'a ResponseTimer);
 impl ResponseTimer {
     /// Starts without pending calls.
     pub(crate) fn new() -> ResponseTimer {
-        let now = Instant::now();
-        ResponseTimer { state: Mutex::new(State { pending: 0, since: now, last_answer: now }) }
+        ResponseTimer { state: Mutex::new(State { pending: 0, since: Instant::now() }) }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -44,7 +43,7 @@ impl ResponseTimer {
 
     /// Records an answer of the leader, to any call.
     pub(crate) fn record_answer(&self) {
-        self.lock().last_answer = Instant::now();
+        self.lock().since = Instant::now();
     }
 
     /// Returns the time for which calls have waited without any answer; zero while none is pending.
@@ -52,7 +51,7 @@ impl ResponseTimer {
         let state = self.lock();
         match state.pending {
             0 => Duration::ZERO,
-            _ => now.saturating_duration_since(state.since.max(state.last_answer)),
+            _ => now.saturating_duration_since(state.since),
         }
     }
 }
@@ -77,7 +76,7 @@ mod tests {
         assert!(response_timer.silence(later) > Duration::from_secs(4));
         drop(first);
         assert!(response_timer.silence(later) > Duration::from_secs(4), "the other still waits");
-        response_timer.state.lock().unwrap().last_answer = later;
+        response_timer.state.lock().unwrap().since = later;
         assert_eq!(response_timer.silence(later), Duration::ZERO);
         drop(second);
         assert_eq!(response_timer.silence(later + Duration::from_secs(9)), Duration::ZERO);

@@ -7,6 +7,7 @@ use fs::answer::Result as Answered;
 use fs::mutation::Op;
 
 use crate::Cluster;
+use crate::messages::{extract, malformed};
 
 impl Cluster {
     /// Returns whether all namenodes know what is in this file.
@@ -24,13 +25,11 @@ impl Cluster {
     ) -> Result<Vec<fs::outcome::Result>> {
         let mutations = ops.into_iter().map(|op| fs::Mutation { op: Some(op) }).collect();
         let done = self.mutate(cred, Op::Transaction(fs::Transaction { expected, mutations })).await?;
-        let fs::outcome::Result::Transaction(done) = done else {
-            return Err(ErrorCode::Malformed.because("the outcome of a transaction"));
-        };
-        let outcomes = done.outcomes.into_iter().map(|outcome| outcome.result);
-        outcomes
-            .collect::<Option<_>>()
-            .ok_or_else(|| ErrorCode::Malformed.because("an outcome without a result"))
+        let done = extract!(done, fs::outcome::Result::Transaction, "a transaction")?;
+        done.outcomes
+            .into_iter()
+            .map(|outcome| outcome.result.map_or_else(|| malformed("a transaction"), Ok))
+            .collect()
     }
 
     /// Stores the content of a small file (at most 8 MiB), and returns the mutation that creates the file with it, for a
@@ -55,7 +54,7 @@ impl Cluster {
         let ask = fs::query::Op::AccessWithXattr(fs::AccessWithXattr { access: Some(access), name });
         match self.query(cred, ask).await? {
             Answered::AttrWithXattr(fs::AttrWithXattr { attr: Some(attr), value }) => Ok((attr, value)),
-            _ => Err(ErrorCode::Malformed.because("the namenode's answer to access")),
+            _ => malformed("access"),
         }
     }
 
@@ -67,12 +66,10 @@ impl Cluster {
         name: Bytes,
     ) -> Result<fs::ListingWithXattr> {
         let ask = fs::query::Op::ListWithXattr(fs::ListWithXattr { list: Some(list), name });
-        match self.query(cred, ask).await? {
-            Answered::ListingWithXattr(page) => match &page.listing {
-                Some(listing) if listing.entries.len() == page.values.len() => Ok(page),
-                _ => Err(ErrorCode::Malformed.because("a listing with other attributes than entries")),
-            },
-            _ => Err(ErrorCode::Malformed.because("the namenode's answer to list")),
+        let page = extract!(self.query(cred, ask).await?, Answered::ListingWithXattr, "list")?;
+        match &page.listing {
+            Some(listing) if listing.entries.len() == page.values.len() => Ok(page),
+            _ => Err(ErrorCode::Malformed.because("a listing with other attributes than entries")),
         }
     }
 }

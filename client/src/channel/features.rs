@@ -4,11 +4,10 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use cairn_proto::fs;
+use cairn_proto::{ErrorCode, Result, fs};
 use tokio::time::Instant;
 
 use super::Channel;
-use crate::credentials::root;
 
 /// Minimum interval between queries for the feature level.
 const QUERY_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,8 +53,14 @@ impl Channel {
     pub(crate) async fn supports_now(&self, level: u32) -> bool {
         if !self.supports(level) && self.shared.features.may_query() {
             // The stream task records the level. After an error, the old one stands.
-            let _ = self.query(&root(), fs::query::Op::StatFs(fs::StatFs::default())).await;
+            let _ = self.stats().await;
         }
         self.supports(level)
+    }
+
+    /// Fails with `NotSupported` unless [`Channel::supports_now`].
+    pub(crate) async fn require(&self, level: u32) -> Result<()> {
+        let remedy = "upgrade all namenodes first, then run `cairn admin finalize-upgrade`";
+        self.supports_now(level).await.then_some(()).ok_or_else(|| ErrorCode::NotSupported.because(remedy))
     }
 }

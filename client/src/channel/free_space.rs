@@ -11,7 +11,6 @@ use cairn_proto::fs;
 use tokio::time::{Instant, timeout};
 
 use super::Channel;
-use crate::credentials::root;
 
 /// Time for which a write waits for a report.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(200);
@@ -156,9 +155,7 @@ impl Channel {
     /// Asks the leader. Returns the last report if it does not answer within `patience`.
     async fn query_free_space(&self, patience: Duration) -> Option<SpaceReport> {
         // The stream task records the answer.
-        let cred = root();
-        let query = self.query(&cred, fs::query::Op::StatFs(fs::StatFs::default()));
-        let answered = timeout(patience, query).await.is_ok_and(|answer| answer.is_ok());
+        let answered = timeout(patience, self.stats()).await.is_ok_and(|answer| answer.is_ok());
         let mut known = self.shared.space.known();
         if !answered {
             known.failed = Some(Instant::now());

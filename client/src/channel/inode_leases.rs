@@ -222,12 +222,9 @@ mod tests {
     use cairn_proto::fs::{AtimeUpdate, DirectoryEntry, ListDirectory, Listing, Stat, UpdateAtimes};
 
     use super::*;
+    use crate::fake::at;
 
     const TRUST: Duration = Duration::from_millis(400);
-
-    fn at(inode: u64, name: &str) -> NodeRef {
-        NodeRef { inode, path: Bytes::copy_from_slice(name.as_bytes()) }
-    }
 
     fn stat(inode: u64, name: &str) -> query::Op {
         query::Op::Stat(Stat { at: Some(at(inode, name)), follow: false })

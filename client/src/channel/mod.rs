@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use cairn_host::trace::{RequestId, SpanTimer};
 use cairn_proto::limits::OPEN_BY_QUERY;
 use cairn_proto::{Error, ErrorCode, Result, control, fs};
@@ -27,6 +26,7 @@ use crate::backoff::Backoff;
 use crate::config::Config;
 use crate::credentials::root;
 use crate::inode_table::InodeTable;
+use crate::messages::{by_number, extract};
 use crate::metrics::Counters;
 use crate::released_chunks::ReleasedChunks;
 use crate::response_timer::ResponseTimer;
@@ -36,7 +36,7 @@ use free_space::FreeSpace;
 use inode_leases::InodeLeases;
 use open_files_reporter::OpenFilesReporter;
 
-pub(crate) use namenodes::{Namenodes, is_rejection, status_text};
+pub(crate) use namenodes::{Namenodes, RpcClient, is_rejection, status_text};
 
 /// Maximum number of calls queued for the stream task.
 const MAX_QUEUED_CALLS: usize = 4096;
@@ -98,10 +98,7 @@ enum Kind {
 impl Pending {
     /// Returns whether the client asks for a lease on the answer.
     fn wants_lease(&self) -> bool {
-        let op = match &self.kind {
-            Kind::Query(fs::Query { op: Some(op) }) => op,
-            _ => return false,
-        };
+        let Kind::Query(fs::Query { op: Some(op) }) = &self.kind else { return false };
         self.cred.uid == 0 && inode_leases::wants_lease(op)
     }
 }
@@ -199,9 +196,11 @@ impl Channel {
         if self.shared.config.leases {
             self.open_session_soon();
         }
-        let timeout = self.shared.config.operation_timeout;
-        let kind = Kind::Query(fs::Query { op: Some(op) });
-        match self.call(cred, kind, timeout).await? {
+        self.ask(cred, Kind::Query(fs::Query { op: Some(op) })).await
+    }
+
+    async fn ask(&self, cred: &fs::Cred, query: Kind) -> Result<fs::answer::Result> {
+        match self.call(cred, query, self.shared.config.operation_timeout).await? {
             Replied::Answer(answer) => match *answer {
                 fs::answer::Result::Error(error) => Err(error.into()),
                 answer => Ok(answer),
@@ -219,7 +218,7 @@ impl Channel {
         }
         // First the open, then the lease or the query: an invalidation or a report from now on finds the file open.
         self.shared.open_files.open(inode);
-        if let Some(Ok(attr)) = self.leased(&fs::NodeRef { inode, path: Bytes::new() }) {
+        if let Some(Ok(attr)) = self.leased(&by_number(inode)) {
             return Ok(Some(fs::Layout { attr: Some(attr), ..fs::Layout::default() }));
         }
         let opened = self.open_by_query(inode, length).await;
@@ -235,15 +234,11 @@ impl Channel {
     async fn open_by_query(&self, inode: u64, length: u64) -> Result<fs::Layout> {
         let session = self.session_in_time().await?;
         let query = fs::Query { op: Some(fs::query::Op::OpenFile(fs::OpenFile { inode, length })) };
-        let kind = Kind::SessionQuery(session, query);
-        match self.call(&root(), kind, self.shared.config.operation_timeout).await? {
-            Replied::Answer(answer) => match *answer {
-                fs::answer::Result::Layout(layout) => Ok(layout),
-                fs::answer::Result::Error(error) => Err(error.into()),
-                _ => Err(ErrorCode::Malformed.because("the answer to an open")),
-            },
-            Replied::Outcome(..) => Err(ErrorCode::Malformed.because("an outcome for a query")),
-        }
+        extract!(
+            self.ask(&root(), Kind::SessionQuery(session, query)).await?,
+            fs::answer::Result::Layout,
+            "open"
+        )
     }
 
     /// Closes a file that [`Channel::open_file`] has opened. The leader learns of it within a second.
@@ -253,10 +248,14 @@ impl Channel {
 
     /// Returns the namenode's record of a chunk.
     pub(crate) async fn chunk(&self, chunk: u64) -> Result<fs::ChunkInfo> {
-        match self.query(&root(), fs::query::Op::Chunk(fs::GetChunk { chunk })).await? {
-            fs::answer::Result::Chunk(info) => Ok(info),
-            _ => Err(ErrorCode::Malformed.because("the namenode's answer about a chunk")),
-        }
+        let answer = self.query(&root(), fs::query::Op::Chunk(fs::GetChunk { chunk })).await?;
+        extract!(answer, fs::answer::Result::Chunk, "a query about a chunk")
+    }
+
+    /// Returns the cluster's capacity and totals.
+    pub(crate) async fn stats(&self) -> Result<fs::FsStats> {
+        let answer = self.query(&root(), fs::query::Op::StatFs(fs::StatFs::default())).await?;
+        extract!(answer, fs::answer::Result::Fs, "statfs")
     }
 
     /// Sends a mutation to the leader, which applies it exactly once.
@@ -291,10 +290,8 @@ impl Channel {
     /// Returns the session, opened now if there is none, within the timeout of an operation.
     pub(crate) async fn session_in_time(&self) -> Result<Arc<Session>> {
         let timeout = self.shared.config.operation_timeout;
-        match tokio::time::timeout(timeout, self.session()).await {
-            Ok(session) => session,
-            Err(_) => Err(self.shared.namenodes.timeout_error(timeout)),
-        }
+        let late = |_| self.shared.namenodes.timeout_error(timeout);
+        tokio::time::timeout(timeout, self.session()).await.map_err(late)?
     }
 
     /// Opens a session in the background if there is none: the leader gives leases to sessions only.
@@ -318,9 +315,7 @@ impl Channel {
         let open = fs::OpenSession { client: self.shared.config.name.clone(), ..Default::default() };
         let op = fs::mutation::Op::OpenSession(open);
         let (outcome, sent) = self.write(&root(), None, op, self.shared.config.operation_timeout).await?;
-        let fs::outcome::Result::Session(opened) = outcome else {
-            return Err(ErrorCode::Malformed.because("the outcome of opening a session"));
-        };
+        let opened = extract!(outcome, fs::outcome::Result::Session, "opening a session")?;
         let session = Session::new(opened.session, sent);
         *self.shared.session() = Some(Arc::clone(&session));
         Ok(session)
@@ -389,74 +384,12 @@ impl Channel {
         });
     }
 
-    /// Has the leader change the membership of the namenode group.
-    pub(crate) async fn change_membership(
-        &self,
-        ask: control::MembershipRequest,
-    ) -> Result<control::MembershipReply> {
-        let ask = &ask;
-        self.call_leader(
-            |mut stub| async move { stub.change_membership(ask.clone()).await },
-            |reply| Some((reply.error.clone()?, reply.leader_address.clone())),
-        )
-        .await
-    }
-
-    /// Has the leader order datanodes to verify their replicas.
-    pub(crate) async fn scrub(&self, ask: control::ScrubRequest) -> Result<control::ScrubReply> {
-        let ask = &ask;
-        self.call_leader(
-            |mut stub| async move { stub.scrub(ask.clone()).await },
-            |reply| Some((reply.error.clone()?, reply.leader_address.clone())),
-        )
-        .await
-    }
-
-    pub(crate) async fn set_datanode(
-        &self,
-        ask: control::SetDatanodeRequest,
-    ) -> Result<control::SetDatanodeReply> {
-        let ask = &ask;
-        self.call_leader(
-            |mut stub| async move { stub.set_datanode(ask.clone()).await },
-            |reply| Some((reply.error.clone()?, reply.leader_address.clone())),
-        )
-        .await
-    }
-
-    /// Has the leader move replicas for the next seconds.
-    pub(crate) async fn balance(&self, ask: control::BalanceRequest) -> Result<control::BalanceReply> {
-        self.call_leader(
-            |mut stub| async move { stub.balance(ask).await },
-            |reply| Some((reply.error.clone()?, reply.leader_address.clone())),
-        )
-        .await
-    }
-
-    /// Returns the first part of the leader's metadata store, and the stream of the other parts.
-    pub(crate) async fn snapshot_metadata(
-        &self,
-        uid: Option<u32>,
-    ) -> Result<(control::MetadataPart, MetadataParts)> {
-        self.call_leader(
-            |mut stub| async move {
-                let mut parts =
-                    stub.snapshot_metadata(control::SnapshotMetadataRequest { uid }).await?.into_inner();
-                let first = parts.message().await?;
-                let first = first.ok_or_else(|| tonic::Status::unavailable("the stream ended at once"))?;
-                Ok(tonic::Response::new((first, parts)))
-            },
-            |(first, _)| Some((first.error.clone()?, first.leader_address.clone())),
-        )
-        .await
-    }
-
     /// Sends one call to the leader outside of the stream. `error_of` extracts the error from a reply, and
     /// the address of the leader that the reply names.
-    async fn call_leader<R, F>(
+    pub(crate) async fn call_leader<R, F>(
         &self,
-        call: impl Fn(namenodes::RpcClient) -> F,
-        error_of: impl Fn(&R) -> Option<(fs::Error, String)>,
+        call: impl Fn(RpcClient) -> F,
+        error_of: impl Fn(&R) -> (&Option<fs::Error>, &String),
     ) -> Result<R>
     where
         F: Future<Output = std::result::Result<tonic::Response<R>, tonic::Status>>,
@@ -468,20 +401,19 @@ impl Channel {
         let mut target = namenodes.leader();
         while Instant::now() < deadline {
             if target.is_none() {
-                let reply = namenodes.find_leader().await.ok();
-                target = reply.map(|reply| reply.leader_address).filter(|address| !address.is_empty());
+                target = namenodes.find_leader_address().await;
             }
             if let Some(address) = target.take() {
                 let stub = namenodes.stub(&address)?;
                 match timeout_at(deadline, call(stub)).await {
                     Ok(Ok(reply)) => {
                         let reply = reply.into_inner();
-                        let Some((error, leader)) = error_of(&reply) else { return Ok(reply) };
-                        let error = Error::from(error);
+                        let (Some(error), leader) = error_of(&reply) else { return Ok(reply) };
+                        let error = Error::from(error.clone());
                         if !matches!(error.code, ErrorCode::NotLeader | ErrorCode::NoLeader) {
                             return Err(error);
                         }
-                        target = Some(leader).filter(|address| !address.is_empty());
+                        target = Some(leader.clone()).filter(|address| !address.is_empty());
                     }
                     Ok(Err(status)) if is_rejection(&status) => {
                         let detail = format!("namenode {address}: {}", status.message());
@@ -498,7 +430,12 @@ impl Channel {
 
     /// Returns the session, if there is one.
     pub(crate) fn live_session(&self) -> Option<Arc<Session>> {
-        self.shared.session().as_ref().filter(|session| !session.expired()).cloned()
+        self.shared.live_session()
+    }
+
+    /// Returns the session with this id, unless it has ended.
+    pub(crate) fn session_by_id(&self, id: u64) -> Result<Arc<Session>> {
+        self.live_session().filter(|session| session.id() == id).ok_or_else(|| expired(id))
     }
 
     async fn write(
@@ -536,11 +473,16 @@ impl Channel {
     }
 }
 
-/// The stream of parts of the leader's metadata store.
-pub(crate) type MetadataParts = tonic::Streaming<control::MetadataPart>;
-
 impl ChannelState {
     fn session(&self) -> MutexGuard<'_, Option<Arc<Session>>> {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
+
+    fn live_session(&self) -> Option<Arc<Session>> {
+        self.session().as_ref().filter(|session| !session.expired()).cloned()
+    }
+}
+
+fn expired(session: u64) -> Error {
+    ErrorCode::SessionExpired.because(format!("session {session}"))
 }

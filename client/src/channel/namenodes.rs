@@ -118,13 +118,9 @@ impl Namenodes {
     /// Connects to a namenode, and returns a stub over this connection.
     pub(crate) async fn dial(&self, address: &str) -> Result<RpcClient> {
         let unreachable = |why: String| ErrorCode::Unavailable.because(format!("namenode {address}: {why}"));
-        let connecting = endpoint(address)?;
-        match timeout(
-            CONNECT_TIMEOUT + CONNECT_TIMEOUT / 2,
-            connecting.connect_with_connector(self.connector()),
-        )
-        .await
-        {
+        let endpoint = endpoint(address)?;
+        let connecting = endpoint.connect_with_connector(self.connector());
+        match timeout(CONNECT_TIMEOUT + CONNECT_TIMEOUT / 2, connecting).await {
             Ok(Ok(channel)) => Ok(sized(NamenodeClient::new(channel))),
             Ok(Err(error)) => Err(unreachable(cause(&error))),
             Err(_) => Err(unreachable("no connection in time".into())),
@@ -180,6 +176,11 @@ impl Namenodes {
         Err(error)
     }
 
+    /// Returns the address that [`Namenodes::find_leader`] finds, if any.
+    pub(super) async fn find_leader_address(&self) -> Option<String> {
+        Some(self.find_leader().await.ok()?.leader_address).filter(|address| !address.is_empty())
+    }
+
     async fn get_leader(&self, address: &str) -> Result<GetLeaderReply> {
         let mut stub = self.stub(address)?;
         let reply = match timeout(ROUND_TIMEOUT, stub.get_leader(GetLeaderRequest {})).await {
@@ -230,29 +231,19 @@ fn sized(stub: RpcClient) -> RpcClient {
 
 /// The innermost cause of a transport error: the outer ones only say "transport error".
 fn cause(error: &dyn std::error::Error) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
+    causes(error).last().map_or_else(|| error.to_string(), ToString::to_string)
+}
+
+/// Lists the causes of an error, the outermost first.
+fn causes(error: &dyn std::error::Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(error.source(), |&cause| cause.source())
 }
 
 /// Returns whether one side rejects the other for good, so that a retry would not help.
 pub(crate) fn is_rejection(status: &tonic::Status) -> bool {
-    if status.code() == tonic::Code::PermissionDenied {
-        return true;
-    }
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        if error
-            .downcast_ref::<std::io::Error>()
-            .is_some_and(|error| error.kind() == ErrorKind::PermissionDenied)
-        {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
+    let mut io_errors = causes(status).filter_map(|error| error.downcast_ref::<std::io::Error>());
+    status.code() == tonic::Code::PermissionDenied
+        || io_errors.any(|error| error.kind() == ErrorKind::PermissionDenied)
 }
 
 /// Returns the text of a status for messages.

@@ -14,14 +14,15 @@ use cairn_host::trace::RequestId;
 use cairn_proto::control::{self, Call, CallBatch, ReplyBatch};
 use cairn_proto::limits::{MAX_BATCH_CALLS, MAX_MESSAGE};
 use cairn_proto::{Error, ErrorCode, Result};
-use futures::future::{BoxFuture, OptionFuture};
+use futures::FutureExt;
+use futures::future::{Fuse, FusedFuture, OptionFuture};
 use prost::Message;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::{ChannelState, Kind, Pending, Replied, is_rejection, status_text};
+use super::{ChannelState, Kind, Pending, Replied, expired, is_rejection, status_text};
 use crate::backoff::Backoff;
 use crate::credentials::root;
 use crate::metrics::Counters;
@@ -109,7 +110,7 @@ impl StreamTask {
         let mut target = self.shared.namenodes.leader();
         let mut backoff = Backoff::new();
         loop {
-            if self.unanswered.is_empty() && self.live_session().is_none() {
+            if self.unanswered.is_empty() && self.shared.live_session().is_none() {
                 match self.queue.recv().await {
                     Some(pending) => self.accept(pending),
                     None => return,
@@ -201,8 +202,7 @@ impl StreamTask {
         let mut ticker = tokio::time::interval(CHECK_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let shared = Arc::clone(&self.shared);
-        let mut probe: OptionFuture<BoxFuture<'_, Option<String>>> = None.into();
-        let mut probing = false;
+        let mut probe = Fuse::terminated();
         let mut probed = Instant::now();
         let mut fresh = Vec::new();
         loop {
@@ -239,16 +239,13 @@ impl StreamTask {
                 }
                 _ = ticker.tick() => {
                     let stalled = self.tick();
-                    if stalled && !probing && probed.elapsed() > self.shared.config.probe_after {
+                    if stalled && probe.is_terminated() && probed.elapsed() > self.shared.config.probe_after {
                         probed = Instant::now();
-                        probing = true;
-                        probe = Some(Box::pin(current_leader(&shared)) as BoxFuture<'_, _>).into();
+                        probe = shared.namenodes.find_leader_address().boxed().fuse();
                     }
                 }
-                found = &mut probe, if probing => {
-                    probing = false;
-                    probe = None.into();
-                    if let Some(Some(leader)) = found && leader != stream.address {
+                found = &mut probe, if !probe.is_terminated() => {
+                    if let Some(leader) = found && leader != stream.address {
                         return StreamEnd::Lost(Some(leader));
                     }
                 }
@@ -263,8 +260,7 @@ impl StreamTask {
         if let Some(session) = pending.kind.session()
             && session.expired()
         {
-            let detail = format!("session {}", session.id());
-            let _ = pending.reply.send(Err(ErrorCode::SessionExpired.because(detail)));
+            let _ = pending.reply.send(Err(expired(session.id())));
             return;
         }
         let id = self.next_id;
@@ -285,7 +281,7 @@ impl StreamTask {
     /// Takes as many calls from the outbox as fit into one message and belong to one session.
     fn batch(&mut self) -> CallBatch {
         let now = Instant::now();
-        let current = self.live_session();
+        let current = self.shared.live_session();
         let mut named: Option<Option<Arc<Session>>> = None;
         let mut calls = Vec::new();
         let mut bytes = 0;
@@ -317,7 +313,8 @@ impl StreamTask {
             calls.push(call);
         }
         let session = named.unwrap_or(current);
-        let is_current = |other: &Arc<Session>| self.live_session().is_some_and(|own| own.id() == other.id());
+        let is_current =
+            |other: &Arc<Session>| self.shared.live_session().is_some_and(|own| own.id() == other.id());
         let may_lease = self.shared.config.leases && session.as_ref().is_some_and(is_current);
         for call in &mut calls {
             if let Some(flight) = self.unanswered.get_mut(&call.id) {
@@ -363,7 +360,7 @@ impl StreamTask {
             }
         }
         if let Some(expiry_check) = &self.expiry_check
-            && self.live_session().is_some_and(|session| session.id() == expiry_check.session)
+            && self.shared.live_session().is_some_and(|session| session.id() == expiry_check.session)
         {
             // The last check may have been rejected, or have timed out without a leader.
             self.check_session();
@@ -376,7 +373,7 @@ impl StreamTask {
             true => session.renewal_interval().min(REPORT_INTERVAL),
             false => session.renewal_interval(),
         };
-        if let Some(session) = self.live_session()
+        if let Some(session) = self.shared.live_session()
             && self.last_named.is_none_or(|at| at.elapsed() >= interval(&session))
         {
             self.renew();
@@ -428,9 +425,4 @@ impl InFlightCall {
         drop(kind);
         let _ = reply.send(result);
     }
-}
-
-async fn current_leader(shared: &ChannelState) -> Option<String> {
-    let reply = shared.namenodes.find_leader().await.ok()?;
-    Some(reply.leader_address).filter(|address| !address.is_empty())
 }

@@ -4,19 +4,21 @@ use std::collections::BTreeSet;
 
 use cairn_proto::{ErrorCode, ROOT_INODE, fs};
 
-use crate::fake::Group;
-use crate::{Cluster, Config};
+use crate::credentials::root;
+use crate::fake::{Group, at};
+use crate::{Cluster, Config, Result};
 
-fn root() -> fs::Cred {
-    fs::Cred::default()
+async fn mkdir(cluster: &Cluster, name: &str) -> Result<fs::Attr> {
+    let ask = fs::Mkdir { at: Some(at(ROOT_INODE, name)), mode: 0o755, ..Default::default() };
+    cluster.mkdir(&root(), ask).await
 }
 
-fn at(path: &str) -> fs::NodeRef {
-    fs::NodeRef { inode: ROOT_INODE, path: path.to_owned().into() }
-}
-
-fn directory(name: &str) -> fs::Mkdir {
-    fs::Mkdir { at: Some(at(name)), mode: 0o755, ..Default::default() }
+/// Starts namenodes, and a client that has opened its session with a first mutation.
+async fn with_session(namenodes: usize) -> (Group, Cluster) {
+    let group = Group::start(namenodes, &[]).await;
+    let cluster = group.client().await;
+    mkdir(&cluster, "before").await.unwrap();
+    (group, cluster)
 }
 
 #[tokio::test]
@@ -24,17 +26,14 @@ async fn answers_find_their_callers() {
     let group = Group::start(1, &[]).await;
     let cluster = group.client().await;
     assert_eq!(cluster.cluster_id(), "cluster");
-    let made = (0..300).map(|i| {
-        let cluster = cluster.clone();
-        async move { cluster.mkdir(&root(), directory(&format!("d{i}"))).await.unwrap().inode }
-    });
+    let made = (0..300).map(async |i| mkdir(&cluster, &format!("d{i}")).await.unwrap().inode);
     let inodes: BTreeSet<u64> = futures::future::join_all(made).await.into_iter().collect();
     assert_eq!(inodes.len(), 300);
-    let error = cluster.mkdir(&root(), directory("d7")).await.unwrap_err();
+    let error = mkdir(&cluster, "d7").await.unwrap_err();
     assert_eq!(error.code, ErrorCode::Exists);
-    let error = cluster.stat(&root(), at("nothing"), true).await.unwrap_err();
+    let error = cluster.stat(&root(), at(ROOT_INODE, "nothing"), true).await.unwrap_err();
     assert_eq!(error.code, ErrorCode::NotFound);
-    let page = cluster.list(&root(), at(""), bytes::Bytes::new(), 1000).await.unwrap();
+    let page = cluster.list(&root(), at(ROOT_INODE, ""), bytes::Bytes::new(), 1000).await.unwrap();
     assert_eq!(page.entries.len(), 300);
     cluster.close().await.unwrap();
 }
@@ -45,7 +44,7 @@ async fn a_call_follows_the_leader() {
     let cluster = group.client().await;
     for (i, leader) in [0, 2, 1, 0].into_iter().enumerate() {
         group.lead(leader);
-        cluster.mkdir(&root(), directory(&format!("d{i}"))).await.unwrap();
+        mkdir(&cluster, &format!("d{i}")).await.unwrap();
     }
     assert!(cluster.metrics().leader_changes >= 3);
     assert_eq!(cluster.who_leads().await.unwrap().leader_address, group.addresses[0]);
@@ -53,22 +52,18 @@ async fn a_call_follows_the_leader() {
 
 #[tokio::test]
 async fn a_frozen_leader_is_left_for_its_successor() {
-    let group = Group::start(3, &[]).await;
-    let cluster = group.client().await;
-    cluster.mkdir(&root(), directory("before")).await.unwrap();
+    let (group, cluster) = with_session(3).await;
     group.freeze(0);
     group.lead(1);
-    cluster.mkdir(&root(), directory("after")).await.unwrap();
+    mkdir(&cluster, "after").await.unwrap();
 }
 
 #[tokio::test]
 async fn a_lost_answer_is_asked_for_again_under_the_same_number() {
-    let group = Group::start(1, &[]).await;
-    let cluster = group.client().await;
-    cluster.mkdir(&root(), directory("first")).await.unwrap();
+    let (group, cluster) = with_session(1).await;
     group.swallow(2);
     // Applied twice, the mutation would return "file exists".
-    cluster.mkdir(&root(), directory("second")).await.unwrap();
+    mkdir(&cluster, "second").await.unwrap();
     let seen = group.seen();
     let last = *seen.last().unwrap();
     assert_eq!(seen.iter().filter(|&&call| call == last).count(), 3, "{seen:?}");
@@ -77,14 +72,12 @@ async fn a_lost_answer_is_asked_for_again_under_the_same_number() {
 
 #[tokio::test]
 async fn an_expired_session_fails_its_mutations_and_is_replaced() {
-    let group = Group::start(1, &[]).await;
-    let cluster = group.client().await;
-    cluster.mkdir(&root(), directory("before")).await.unwrap();
+    let (group, cluster) = with_session(1).await;
     let session = group.seen().last().unwrap().0;
     group.expire(session, Vec::new());
-    let error = cluster.mkdir(&root(), directory("lost")).await.unwrap_err();
+    let error = mkdir(&cluster, "lost").await.unwrap_err();
     assert_eq!(error.code, ErrorCode::SessionExpired);
-    cluster.mkdir(&root(), directory("after")).await.unwrap();
+    mkdir(&cluster, "after").await.unwrap();
     assert_ne!(group.seen().last().unwrap().0, session);
 }
 
@@ -104,15 +97,13 @@ async fn the_error_of_a_failed_connect_names_the_namenodes() {
 
 #[tokio::test]
 async fn a_session_is_given_up_only_when_the_log_says_so() {
-    let group = Group::start(1, &[]).await;
-    let cluster = group.client().await;
-    cluster.mkdir(&root(), directory("before")).await.unwrap();
+    let (group, cluster) = with_session(1).await;
     let session = group.seen().last().unwrap().0;
     group.confuse(true);
     for i in 0..5 {
-        cluster.mkdir(&root(), directory(&format!("d{i}"))).await.unwrap();
+        mkdir(&cluster, &format!("d{i}")).await.unwrap();
     }
     group.confuse(false);
-    cluster.mkdir(&root(), directory("after")).await.unwrap();
+    mkdir(&cluster, "after").await.unwrap();
     assert_eq!(group.seen().last().unwrap().0, session);
 }

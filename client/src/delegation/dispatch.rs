@@ -8,8 +8,7 @@ use cairn_proto::limits::XATTR_OPS;
 use cairn_proto::{ErrorCode, Result, fs, safe_mode};
 
 use super::effects::{Effects, LocalUpdate, Scope, effects, number, place};
-use super::local_mutations::LocalResult;
-use super::local_namespace::Place;
+use super::local_namespace::{LocalError, Place};
 use super::{Delegations, Namespace};
 use crate::inode_table::Source;
 use crate::session::Session;
@@ -158,19 +157,22 @@ impl Namespace {
             {
                 self.commit_before_rename(moved).await?;
             }
-            match self.apply_locally(op) {
-                LocalResult::Done(done) => {
-                    delegations.work.notify_one();
-                    if delegations.needs_refill() {
-                        let namespace = Arc::clone(self);
-                        // After a failure, the next operation that needs a number tries again.
-                        tokio::spawn(async move { namespace.reserve_inodes().await });
-                    }
-                    return done.map(Some);
+            let done = match self.apply_locally(op) {
+                Ok(done) => Ok(Some(done)),
+                Err(LocalError::Rejected(error)) => Err(error),
+                Err(LocalError::NotLocal) => return Ok(None),
+                Err(LocalError::NoNumbers) => {
+                    self.reserve_inodes().await?;
+                    continue;
                 }
-                LocalResult::NotLocal => return Ok(None),
-                LocalResult::NoNumbers => self.reserve_inodes().await?,
+            };
+            delegations.work.notify_one();
+            if delegations.needs_refill() {
+                let namespace = Arc::clone(self);
+                // After a failure, the next operation that needs a number tries again.
+                tokio::spawn(async move { namespace.reserve_inodes().await });
             }
+            return done;
         }
     }
 
@@ -189,18 +191,19 @@ impl Namespace {
 
     async fn try_local_query(&self, cred: &fs::Cred, op: &query::Op) -> Result<Option<answer::Result>> {
         let delegations = &self.delegations;
-        let at = match op {
-            query::Op::Stat(ask) => &ask.at,
-            query::Op::Access(ask) => &ask.at,
-            query::Op::ReadLink(ask) => &ask.at,
-            query::Op::List(ask) => &ask.at,
-            query::Op::GetXattr(ask) => &ask.at,
-            query::Op::ListXattr(ask) => &ask.at,
-            query::Op::Layout(ask) => &ask.at,
-            query::Op::Usage(ask) => &ask.at,
-            query::Op::FsckFile(ask) => &ask.at,
-            query::Op::AccessWithXattr(fs::AccessWithXattr { access: Some(ask), .. }) => &ask.at,
-            query::Op::ListWithXattr(fs::ListWithXattr { list: Some(ask), .. }) => &ask.at,
+        // `is_shown`: the answer has only names and attributes, which the content of closed files need not precede.
+        let (at, is_shown) = match op {
+            query::Op::Stat(ask) => (&ask.at, true),
+            query::Op::Access(ask) => (&ask.at, true),
+            query::Op::List(ask) => (&ask.at, true),
+            query::Op::GetXattr(ask) => (&ask.at, true),
+            query::Op::ListXattr(ask) => (&ask.at, true),
+            query::Op::AccessWithXattr(fs::AccessWithXattr { access: Some(ask), .. }) => (&ask.at, true),
+            query::Op::ListWithXattr(fs::ListWithXattr { list: Some(ask), .. }) => (&ask.at, true),
+            query::Op::ReadLink(ask) => (&ask.at, false),
+            query::Op::Layout(ask) => (&ask.at, false),
+            query::Op::Usage(ask) => (&ask.at, false),
+            query::Op::FsckFile(ask) => (&ask.at, false),
             query::Op::GetLock(ask) => {
                 delegations.wait_for_inode(ask.inode).await?;
                 return Ok(None);
@@ -209,26 +212,19 @@ impl Namespace {
         };
         let Some(target) = at else { return Ok(None) };
         delegations.wait_while_returning(&[target.inode]).await?;
-        let usable = cred.uid == 0 && !self.channel.fenced();
-        if usable && let Some(found) = self.answer_locally(op) {
-            return found.map(Some);
+        if cred.uid == 0 && !self.channel.fenced() {
+            match self.answer_locally(op) {
+                Ok(found) => return Ok(Some(found)),
+                Err(LocalError::Rejected(error)) => return Err(error),
+                Err(LocalError::NotLocal | LocalError::NoNumbers) => {}
+            }
         }
         if number(at).is_some() {
             // The query names an inode by number, which the namenode has to know.
             delegations.wait_for_inode(target.inode).await?;
         }
         // Delegated inodes that cannot be shown locally now: the namenode must have all changes first.
-        let is_shown = matches!(
-            op,
-            query::Op::Stat(_)
-                | query::Op::Access(_)
-                | query::Op::List(_)
-                | query::Op::GetXattr(_)
-                | query::Op::ListXattr(_)
-                | query::Op::AccessWithXattr(_)
-                | query::Op::ListWithXattr(_)
-        );
-        let is_own = is_shown && delegations.attr(target.inode).is_some();
+        let is_own = is_shown && delegations.has(target.inode);
         // A name in another directory leads to nothing delegated, unless it is that of a root.
         let is_lookup = matches!(op, query::Op::Stat(fs::Stat { follow: false, .. }))
             && place(at).is_some_and(|place| delegations.lock().tree.root_at(&place).is_none());

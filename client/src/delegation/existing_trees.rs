@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::fs::{DirectoryEntry, FileKind, NodeRef, answer, mutation, outcome, query};
+use cairn_proto::fs::{DirectoryEntry, FileKind, answer, mutation, outcome, query};
 use cairn_proto::limits::{DELEGATED_TREES, MAX_LIST_PAGE};
 use cairn_proto::path::is_plain_name;
-use cairn_proto::{ErrorCode, Result, fs};
+use cairn_proto::{Result, fs};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, timeout};
 
@@ -21,6 +21,7 @@ use super::effects::{Effects, Scope};
 use super::local_namespace::{ExistingDirectory, Place};
 use super::{Delegations, Namespace};
 use crate::credentials::root;
+use crate::messages::{by_number, extract, malformed};
 use crate::session::Session;
 
 /// Time to wait for this client's other changes to end. If they take longer, it asks again after the next one.
@@ -86,13 +87,13 @@ impl Namespace {
         // The request must not overtake a return.
         self.delegations.wait_until_applied().await?;
         let op = mutation::Op::DelegateTree(fs::DelegateTree { inodes: around });
-        let malformed = || ErrorCode::Malformed.because("the outcome of a delegation");
-        let outcome::Result::DelegatedTree(tree) = self.channel.mutate_in(&session, &root(), op).await?
+        let done = self.channel.mutate_in(&session, &root(), op).await?;
+        let outcome::Result::DelegatedTree(fs::DelegatedTree { directory: Some(top), parent, name, .. }) =
+            done
         else {
-            return Err(malformed());
+            return malformed("a request for a delegation");
         };
-        let place = (tree.parent, tree.name);
-        let mut level = vec![tree.directory.ok_or_else(malformed)?];
+        let (place, mut level) = ((parent, name), vec![top]);
         let mut directories = Vec::new();
         while !level.is_empty() {
             let listings = stream::iter(level).map(|attr| self.fetch_directory(attr));
@@ -110,29 +111,20 @@ impl Namespace {
     }
 
     async fn fetch_directory(&self, attr: fs::Attr) -> Result<ExistingDirectory> {
-        let at = |inode| Some(NodeRef { inode, path: Bytes::new() });
-        let malformed = || ErrorCode::Malformed.because("the namenode's answer about a delegated directory");
         let mut entries: Vec<(DirectoryEntry, Bytes)> = Vec::new();
         loop {
             let after = entries.last().map(|(entry, _)| entry.name.clone()).unwrap_or_default();
-            let page = fs::ListDirectory { at: at(attr.inode), after, limit: MAX_LIST_PAGE };
-            let answer::Result::Listing(page) = self.channel.query(&root(), query::Op::List(page)).await?
-            else {
-                return Err(malformed());
-            };
+            let ask = fs::ListDirectory { at: Some(by_number(attr.inode)), after, limit: MAX_LIST_PAGE };
+            let page = self.channel.query(&root(), query::Op::List(ask)).await?;
+            let page = extract!(page, answer::Result::Listing, "list")?;
             let is_end = page.end || page.entries.is_empty();
             for entry in page.entries {
-                let link = entry.attr.filter(|attr| attr.kind() == FileKind::Symlink);
-                let target = match link {
-                    None => Bytes::new(),
-                    Some(link) => {
-                        let request = query::Op::ReadLink(fs::ReadLink { at: at(link.inode) });
-                        match self.channel.query(&root(), request).await? {
-                            answer::Result::Bytes(target) => target,
-                            _ => return Err(malformed()),
-                        }
-                    }
-                };
+                let mut target = Bytes::new();
+                if let Some(link) = entry.attr.filter(|attr| attr.kind() == FileKind::Symlink) {
+                    let ask = query::Op::ReadLink(fs::ReadLink { at: Some(by_number(link.inode)) });
+                    target =
+                        extract!(self.channel.query(&root(), ask).await?, answer::Result::Bytes, "readlink")?;
+                }
                 entries.push((entry, target));
             }
             if is_end {

@@ -3,11 +3,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use cairn_proto::fs::{answer, mutation, outcome, query};
-use cairn_proto::{ErrorCode, Result, fs};
+use cairn_proto::fs::{mutation, outcome};
+use cairn_proto::{Result, fs};
 
 use super::{Delegations, Namespace};
 use crate::credentials::root;
+use crate::messages::extract;
 use crate::session::Session;
 
 /// Number of inode numbers reserved at once.
@@ -48,22 +49,13 @@ impl Namespace {
             return self.delegations.wait_for_numbers().await;
         };
         let reserve = async {
-            let stats = self.stats().await?;
+            let stats = self.channel.stats().await?;
             let op = mutation::Op::ReserveInodes(fs::ReserveInodes { count: RESERVED_INODES });
-            match self.channel.mutate_in(&session, &root(), op).await? {
-                outcome::Result::Reserved(range) => Ok((range, stats)),
-                _ => Err(ErrorCode::Malformed.because("the outcome of reserving inodes")),
-            }
+            let done = self.channel.mutate_in(&session, &root(), op).await?;
+            Ok((extract!(done, outcome::Result::Reserved, "reserving inodes")?, stats))
         };
         let reserved = reserve.await;
         self.delegations.finish_refill(&session, reserved)
-    }
-
-    async fn stats(&self) -> Result<fs::FsStats> {
-        match self.channel.query(&root(), query::Op::StatFs(fs::StatFs::default())).await? {
-            answer::Result::Fs(stats) => Ok(stats),
-            _ => Err(ErrorCode::Malformed.because("the namenode's answer to statfs")),
-        }
     }
 }
 

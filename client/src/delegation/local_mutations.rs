@@ -4,20 +4,15 @@ use bytes::Bytes;
 use cairn_proto::acl::is_list;
 use cairn_proto::fs::{FileKind, NodeRef, RenameMode, mutation, outcome};
 use cairn_proto::limits::{DELEGATED_TREES, XATTR_OPS};
-use cairn_proto::{ErrorCode, Result, fs};
+use cairn_proto::{Result, fs};
 
 use super::effects::{number, place};
-use super::local_namespace::{LocalNamespace, LocalXattrError, NewInode, Place, SETGID};
+use super::local_namespace::LocalError::{self, NoNumbers, NotLocal};
+use super::local_namespace::{LocalNamespace, Place, SETGID};
 use super::{Delegations, Namespace};
 
 /// Result of an attempt to apply a mutation locally.
-pub(super) enum LocalResult {
-    Done(Result<outcome::Result>),
-    /// The namenode has to apply the mutation.
-    NotLocal,
-    /// The reserved inode numbers are used up.
-    NoNumbers,
-}
+type LocalResult = Result<outcome::Result, LocalError>;
 
 impl Namespace {
     /// Applies a mutation in delegated directories, and queues it for the namenode.
@@ -25,91 +20,69 @@ impl Namespace {
         use mutation::Op;
         let delegations = &self.delegations;
         let now = self.clock.now_ns();
-        let attr = |attr| outcome::Result::Attr(attr);
         match op {
             Op::Create(ask) => {
-                let new_inode = new_inode(FileKind::File, ask.mode & !ask.umask, ask.uid, ask.gid);
-                let created = |attr| {
-                    outcome::Result::Created(fs::Created { attr: Some(attr), ..fs::Created::default() })
-                };
-                match place(&ask.at).map(|place| delegations.lock().tree.child(place.0, &place.1)) {
+                let (directory, name) = place(&ask.at).ok_or(NotLocal)?;
+                if !ask.exclusive && delegations.lock().tree.child(directory, &name).is_ok() {
                     // The existing file is opened, and perhaps truncated.
-                    Some(Ok(_)) if !ask.exclusive => LocalResult::NotLocal,
-                    _ => delegations.create(
-                        &ask.at,
-                        NewInode { replication: ask.replication, ..new_inode },
-                        now,
-                        op,
-                        created,
-                    ),
+                    return Err(NotLocal);
                 }
+                let mut new = new_inode(FileKind::File, ask.mode & !ask.umask, ask.uid, ask.gid);
+                new.replication = ask.replication;
+                let attr = Some(delegations.create(&ask.at, new, now, op)?);
+                Ok(outcome::Result::Created(fs::Created { attr, ..fs::Created::default() }))
             }
             Op::Mkdir(ask) if !ask.parents && ask.mode & SETGID == 0 => {
-                let new_inode = new_inode(FileKind::Directory, ask.mode & !ask.umask, ask.uid, ask.gid);
-                let mut ask = ask.clone();
-                ask.delegate = true;
-                let at = ask.at.clone();
-                delegations.create(&at, new_inode, now, &Op::Mkdir(ask), attr)
+                let new = new_inode(FileKind::Directory, ask.mode & !ask.umask, ask.uid, ask.gid);
+                let op = Op::Mkdir(fs::Mkdir { delegate: true, ..ask.clone() });
+                delegations.create(&ask.at, new, now, &op).map(outcome::Result::Attr)
             }
             Op::Mknod(ask) => {
-                let new_inode = new_inode(ask.kind(), ask.mode & !ask.umask, ask.uid, ask.gid);
-                delegations.create(&ask.at, NewInode { rdev: ask.rdev, ..new_inode }, now, op, attr)
+                let mut new = new_inode(ask.kind(), ask.mode & !ask.umask, ask.uid, ask.gid);
+                new.rdev = ask.rdev;
+                delegations.create(&ask.at, new, now, op).map(outcome::Result::Attr)
             }
             Op::Symlink(ask) => {
-                let new_inode = new_inode(FileKind::Symlink, 0o777, ask.uid, ask.gid);
-                delegations.create(
-                    &ask.at,
-                    NewInode { target: ask.target.clone(), ..new_inode },
-                    now,
-                    op,
-                    attr,
-                )
+                let new = new_inode(FileKind::Symlink, 0o777, ask.uid, ask.gid);
+                delegations.create(&ask.at, new, now, op).map(outcome::Result::Attr)
             }
-            Op::Unlink(ask) => delegations.change(&[&ask.at], now, op, |tree, places, now| {
+            Op::Unlink(ask) => delegations.change(&[&ask.at], now, op, |tree, places| {
                 let inode = tree.unlink(&places[0], now)?;
                 Ok(self.open_without_name(tree, inode))
             }),
             Op::Rmdir(ask) => delegations
-                .change(&[&ask.at], now, op, |tree, places, now| tree.rmdir(&places[0], now).map(|_| None)),
+                .change(&[&ask.at], now, op, |tree, places| tree.rmdir(&places[0], now).map(|_| None)),
             Op::Link(ask) => self.link_locally(ask, now),
             Op::Rename(ask) if ask.mode() != RenameMode::Exchange => {
-                delegations.change(&[&ask.from, &ask.to], now, op, |tree, places, now| {
+                delegations.change(&[&ask.from, &ask.to], now, op, |tree, places| {
                     let replaced = tree.rename(&places[0], &places[1], ask.mode(), now)?;
                     Ok(replaced.and_then(|inode| self.open_without_name(tree, inode)))
                 })
             }
             Op::SetAttr(ask) => self.set_attr_locally(ask, now),
-            Op::SetXattr(ask) => {
-                self.change_xattr_locally((&ask.at, &ask.name[..]), now, |tree, inode, as_delegated_ops| {
-                    tree.set_xattr(inode, ask, as_delegated_ops, now)
-                })
-            }
-            Op::RemoveXattr(ask) => {
-                self.change_xattr_locally((&ask.at, &ask.name[..]), now, |tree, inode, _| {
-                    tree.remove_xattr(inode, ask, now)
-                })
-            }
+            Op::SetXattr(ask) => self.change_xattr_locally(&ask.at, &ask.name, now, |tree, inode| {
+                tree.set_xattr(inode, ask, self.channel.supports(XATTR_OPS), now)
+            }),
+            Op::RemoveXattr(ask) => self.change_xattr_locally(&ask.at, &ask.name, now, |tree, inode| {
+                tree.remove_xattr(inode, ask, now)
+            }),
             Op::Open(ask) => {
                 let mut state = delegations.lock();
-                let Some(node) = state.tree.node(ask.inode) else { return LocalResult::NotLocal };
-                if state.tree.is_returning(ask.inode) {
-                    return LocalResult::NotLocal;
-                }
-                let known = node.attr();
+                let known = state.tree.delegated(ask.inode).ok_or(NotLocal)?.attr();
                 state.push(now, 0, op.clone());
                 drop(state);
-                LocalResult::Done(Ok(attr(self.attr_with_writes(known))))
+                Ok(outcome::Result::Attr(self.attr_with_writes(known)))
             }
             Op::Close(_) => {
                 let mut state = delegations.lock();
                 // The operations before it may be done by now, or lost with their session.
                 if !state.has_pending() {
-                    return LocalResult::NotLocal;
+                    return Err(NotLocal);
                 }
                 state.push(now, 0, op.clone());
-                LocalResult::Done(Ok(outcome::Result::Nothing(fs::Empty {})))
+                Ok(outcome::Result::Nothing(fs::Empty {}))
             }
-            _ => LocalResult::NotLocal,
+            _ => Err(NotLocal),
         }
     }
 
@@ -120,35 +93,28 @@ impl Namespace {
     }
 
     fn link_locally(&self, ask: &fs::Link, now: i64) -> LocalResult {
-        let (Some(inode), Some(place)) = (number(&ask.from), place(&ask.at)) else {
-            return LocalResult::NotLocal;
-        };
+        let (inode, place) = number(&ask.from).zip(place(&ask.at)).ok_or(NotLocal)?;
         let mut state = self.delegations.lock();
-        let returning = state.tree.is_returning(place.0) || state.tree.is_returning(inode);
-        if returning || !state.tree.may_link(inode, place.0) {
-            return LocalResult::NotLocal;
+        if !state.tree.may_link(inode, place.0) {
+            return Err(NotLocal);
         }
-        let linked = state.tree.link(inode, &place, now);
-        if linked.is_ok() {
-            state.tree.record_use(place.0, self.delegations.seconds());
-            state.push(now, 0, mutation::Op::Link(ask.clone()));
-        }
+        let attr = state.tree.link(inode, &place, now)?;
+        state.tree.record_use(place.0, self.delegations.seconds());
+        state.push(now, 0, mutation::Op::Link(ask.clone()));
         drop(state);
-        LocalResult::Done(linked.map(|attr| outcome::Result::Attr(self.attr_with_writes(attr))))
+        Ok(outcome::Result::Attr(self.attr_with_writes(attr)))
     }
 
     fn set_attr_locally(&self, ask: &fs::SetAttr, now: i64) -> LocalResult {
-        let Some(inode) = number(&ask.at) else { return LocalResult::NotLocal };
+        let inode = number(&ask.at).ok_or(NotLocal)?;
         let mut state = self.delegations.lock();
-        let Some(node) = state.tree.node(inode) else { return LocalResult::NotLocal };
-        let directory = node.attr().kind() == FileKind::Directory;
+        let kind = state.tree.delegated(inode).ok_or(NotLocal)?.attr().kind();
         // Only the namenode handles the inheritance of the group.
-        let special = directory && ask.mode.is_some_and(|mode| mode & SETGID != 0);
-        let truncates = ask.size == Some(0)
-            && node.attr().kind() == FileKind::File
-            && self.channel.supports(DELEGATED_TREES);
-        if (ask.size.is_some() && !truncates) || special || state.tree.is_returning(inode) {
-            return LocalResult::NotLocal;
+        let special = kind == FileKind::Directory && ask.mode.is_some_and(|mode| mode & SETGID != 0);
+        let truncates =
+            ask.size == Some(0) && kind == FileKind::File && self.channel.supports(DELEGATED_TREES);
+        if (ask.size.is_some() && !truncates) || special {
+            return Err(NotLocal);
         }
         // Exact times, so that both sides set the same.
         let mut ask = ask.clone();
@@ -167,36 +133,30 @@ impl Namespace {
         // Until the namenode has truncated the file, its layout is that of the old content.
         state.push(now, if truncates { inode } else { 0 }, mutation::Op::SetAttr(ask));
         drop(state);
-        LocalResult::Done(changed.map(|attr| outcome::Result::Attr(self.attr_with_writes(attr))))
+        Ok(outcome::Result::Attr(self.attr_with_writes(changed?)))
     }
 
     /// Changes an extended attribute. The outcome is the same as the namenode's.
     fn change_xattr_locally(
         &self,
-        (at, name): (&Option<NodeRef>, &[u8]),
+        at: &Option<NodeRef>,
+        name: &[u8],
         now: i64,
-        change: impl FnOnce(&mut LocalNamespace, u64, bool) -> Result<Option<mutation::Op>, LocalXattrError>,
+        change: impl FnOnce(&mut LocalNamespace, u64) -> Result<Option<mutation::Op>, LocalError>,
     ) -> LocalResult {
-        let Some(inode) = number(at) else { return LocalResult::NotLocal };
+        let inode = number(at).ok_or(NotLocal)?;
         let mut state = self.delegations.lock();
-        if state.tree.node(inode).is_none() || state.tree.is_returning(inode) {
-            return LocalResult::NotLocal;
-        }
-        let as_delegated_ops = self.channel.supports(XATTR_OPS);
-        let op = match change(&mut state.tree, inode, as_delegated_ops) {
-            Ok(op) => op,
-            Err(LocalXattrError::NotLocal) => return LocalResult::NotLocal,
-            Err(LocalXattrError::Rejected(error)) => return LocalResult::Done(Err(error)),
-        };
-        let Some(attr) = state.tree.node(inode).map(|node| node.attr()) else { return LocalResult::NotLocal };
+        state.tree.delegated(inode).ok_or(NotLocal)?;
+        let op = change(&mut state.tree, inode)?;
+        let attr = state.tree.node(inode).ok_or(NotLocal)?.attr();
         if let Some(op) = op {
             state.push(now, 0, op);
         }
         drop(state);
-        LocalResult::Done(Ok(match is_list(name) {
+        Ok(match is_list(name) {
             true => outcome::Result::Attr(self.attr_with_writes(attr)),
             false => outcome::Result::Nothing(fs::Empty {}),
-        }))
+        })
     }
 }
 
@@ -204,37 +164,32 @@ impl Delegations {
     fn create(
         &self,
         at: &Option<NodeRef>,
-        mut new_inode: NewInode,
+        mut new: fs::Attr,
         now: i64,
         op: &mutation::Op,
-        outcome: impl FnOnce(fs::Attr) -> outcome::Result,
-    ) -> LocalResult {
-        let Some(place) = place(at) else { return LocalResult::NotLocal };
+    ) -> Result<fs::Attr, LocalError> {
+        let place = place(at).ok_or(NotLocal)?;
         let mut state = self.lock();
-        if !state.tree.is_directory(place.0) || state.tree.is_returning(place.0) {
-            return LocalResult::NotLocal;
+        if !state.tree.is_delegated_directory(place.0) {
+            return Err(NotLocal);
         }
-        if state.tree.child(place.0, &place.1).is_ok() {
-            return LocalResult::Done(Err(ErrorCode::Exists.because(cairn_proto::path::shown(&place.1))));
-        }
-        let Some(inode) = state.numbers.next() else { return LocalResult::NoNumbers };
-        new_inode.inode = inode;
+        state.tree.check_free(&place)?;
+        new.inode = state.numbers.next().ok_or(NoNumbers)?;
         let policy =
             state.tree.node(place.0).map_or((0, 0), |node| (node.attr().replication, node.attr().coding));
-        match new_inode.kind {
-            FileKind::Directory => (new_inode.replication, new_inode.coding) = policy,
-            FileKind::File | FileKind::Fifo | FileKind::Socket if new_inode.replication == 0 => {
-                (new_inode.replication, new_inode.coding) =
+        match new.kind() {
+            FileKind::Directory => (new.replication, new.coding) = policy,
+            FileKind::File | FileKind::Fifo | FileKind::Socket if new.replication == 0 => {
+                (new.replication, new.coding) =
                     if policy.0 == 0 { (state.numbers.replication, 0) } else { policy };
             }
             _ => {}
         }
-        let created = state.tree.create(&place, new_inode, now);
-        if created.is_ok() {
-            state.tree.record_use(place.0, self.seconds());
-            state.push(now, inode, op.clone());
-        }
-        LocalResult::Done(created.map(outcome))
+        let target = if let mutation::Op::Symlink(ask) = op { ask.target.clone() } else { Bytes::new() };
+        let attr = state.tree.create(&place, new, target, now)?;
+        state.tree.record_use(place.0, self.seconds());
+        state.push(now, attr.inode, op.clone());
+        Ok(attr)
     }
 
     /// Changes names. `change` returns the inode, if any, on which other operations have to wait for this one.
@@ -243,25 +198,23 @@ impl Delegations {
         at: &[&Option<NodeRef>],
         now: i64,
         op: &mutation::Op,
-        change: impl FnOnce(&mut LocalNamespace, &[Place], i64) -> Result<Option<u64>>,
+        change: impl FnOnce(&mut LocalNamespace, &[Place]) -> Result<Option<u64>>,
     ) -> LocalResult {
         let places: Vec<Place> = at.iter().filter_map(|at| place(at)).collect();
         let mut state = self.lock();
-        let is_local = |place: &Place| state.tree.is_directory(place.0) && !state.tree.is_returning(place.0);
+        let is_local = |place: &Place| state.tree.is_delegated_directory(place.0);
         // Nor may the delegation of an inode that is moved or removed be in return.
         let is_child_returning = |place: &Place| {
             state.tree.child(place.0, &place.1).is_ok_and(|child| state.tree.is_returning(child))
         };
         if places.len() < at.len() || !places.iter().all(is_local) || places.iter().any(is_child_returning) {
-            return LocalResult::NotLocal;
+            return Err(NotLocal);
         }
-        let done = change(&mut state.tree, &places, now);
-        if let Ok(pending) = &done {
-            let seconds = self.seconds();
-            places.iter().for_each(|place| state.tree.record_use(place.0, seconds));
-            state.push(now, pending.unwrap_or(0), op.clone());
-        }
-        LocalResult::Done(done.map(|_| outcome::Result::Nothing(fs::Empty {})))
+        let pending = change(&mut state.tree, &places)?;
+        let seconds = self.seconds();
+        places.iter().for_each(|place| state.tree.record_use(place.0, seconds));
+        state.push(now, pending.unwrap_or(0), op.clone());
+        Ok(outcome::Result::Nothing(fs::Empty {}))
     }
 
     /// Returns the inode that the rename would move over another one.
@@ -273,6 +226,6 @@ impl Delegations {
     }
 }
 
-fn new_inode(kind: FileKind, mode: u32, uid: u32, gid: u32) -> NewInode {
-    NewInode { kind, mode: mode & 0o7777, uid, gid, target: Bytes::new(), ..NewInode::default() }
+fn new_inode(kind: FileKind, mode: u32, uid: u32, gid: u32) -> fs::Attr {
+    fs::Attr { kind: kind.into(), mode: mode & 0o7777, uid, gid, ..fs::Attr::default() }
 }

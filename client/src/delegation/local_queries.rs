@@ -5,64 +5,52 @@ use cairn_proto::limits::MAX_LIST_PAGE;
 use cairn_proto::{Result, fs};
 
 use super::effects::{number, place};
+use super::local_namespace::LocalError::{self, NotLocal};
 use super::{Delegations, Namespace};
 
 impl Namespace {
     /// Answers a query, if the answer is known locally for certain.
-    pub(super) fn answer_locally(&self, op: &query::Op) -> Option<Result<answer::Result>> {
-        let attr_of = |at: &Option<NodeRef>, follow: bool| {
-            let found = self.delegations.find(at)?;
-            let link = |attr: &fs::Attr| attr.kind() == FileKind::Symlink;
-            // The target of a symlink may be anywhere.
-            if follow && found.as_ref().is_ok_and(link) {
-                return None;
+    pub(super) fn answer_locally(&self, op: &query::Op) -> Result<answer::Result, LocalError> {
+        let delegations = &self.delegations;
+        Ok(match op {
+            query::Op::Stat(fs::Stat { at, follow }) | query::Op::Access(fs::Access { at, follow, .. }) => {
+                let attr = delegations.find(at)?;
+                // The target of a symlink may be anywhere.
+                if *follow && attr.kind() == FileKind::Symlink {
+                    return Err(NotLocal);
+                }
+                answer::Result::Attr(self.attr_with_writes(attr))
             }
-            Some(found)
-        };
-        let attr =
-            |found: Result<fs::Attr>| found.map(|attr| answer::Result::Attr(self.attr_with_writes(attr)));
-        match op {
-            query::Op::Stat(ask) => attr_of(&ask.at, ask.follow).map(attr),
-            query::Op::Access(ask) => attr_of(&ask.at, ask.follow).map(attr),
             query::Op::ReadLink(ask) => {
-                let found = self.delegations.find(&ask.at)?;
-                let target = found.and_then(|attr| self.delegations.lock().tree.target(attr.inode));
-                Some(target.map(answer::Result::Bytes))
+                let inode = delegations.find(&ask.at)?.inode;
+                answer::Result::Bytes(delegations.lock().tree.target(inode)?)
             }
-            query::Op::List(ask) => self.list_locally(ask),
+            query::Op::List(ask) => answer::Result::Listing(self.list_locally(ask)?),
             query::Op::GetXattr(ask) => {
-                let found = self.delegations.find(&ask.at)?;
-                let value = found.map(|attr| self.delegations.lock().tree.xattr(attr.inode, &ask.name));
-                value.transpose().map(|value| value.flatten().map(answer::Result::Bytes))
+                let inode = delegations.find(&ask.at)?.inode;
+                answer::Result::Bytes(delegations.lock().tree.xattr(inode, &ask.name).ok_or(NotLocal)??)
             }
             query::Op::ListXattr(ask) => {
-                let found = self.delegations.find(&ask.at)?;
-                let names = found.map(|attr| self.delegations.lock().tree.xattr_names(attr.inode));
-                names
-                    .transpose()
-                    .map(|names| names.map(|names| answer::Result::Names(fs::XattrNames { names })))
+                let inode = delegations.find(&ask.at)?.inode;
+                let names = delegations.lock().tree.xattr_names(inode).ok_or(NotLocal)?;
+                answer::Result::Names(fs::XattrNames { names })
             }
-            _ => None,
-        }
+            _ => return Err(NotLocal),
+        })
     }
 
-    fn list_locally(&self, ask: &fs::ListDirectory) -> Option<Result<answer::Result>> {
-        let inode = number(&ask.at)?;
-        let listing = {
-            let mut state = self.delegations.lock();
-            if !state.tree.is_directory(inode) || state.tree.is_returning(inode) {
-                return None;
-            }
-            state.tree.record_use(inode, self.delegations.seconds());
-            let limit = if ask.limit == 0 { MAX_LIST_PAGE } else { ask.limit.min(MAX_LIST_PAGE) };
-            state.tree.list(inode, &ask.after, limit as usize)
-        };
-        Some(listing.map(|mut listing| {
-            for entry in &mut listing.entries {
-                entry.attr = entry.attr.map(|attr| self.attr_with_writes(attr));
-            }
-            answer::Result::Listing(listing)
-        }))
+    fn list_locally(&self, ask: &fs::ListDirectory) -> Result<fs::Listing, LocalError> {
+        let mut state = self.delegations.lock();
+        let inode =
+            number(&ask.at).filter(|&inode| state.tree.is_delegated_directory(inode)).ok_or(NotLocal)?;
+        state.tree.record_use(inode, self.delegations.seconds());
+        let limit = if ask.limit == 0 { MAX_LIST_PAGE } else { ask.limit.min(MAX_LIST_PAGE) };
+        let mut listing = state.tree.list(inode, &ask.after, limit as usize)?;
+        drop(state);
+        for entry in &mut listing.entries {
+            entry.attr = entry.attr.map(|attr| self.attr_with_writes(attr));
+        }
+        Ok(listing)
     }
 }
 
@@ -72,27 +60,19 @@ impl Delegations {
         self.lock().tree.node(inode).map(|node| node.attr())
     }
 
-    /// Finds the inode that `at` names, if it is local; `None`: it is not, or may not be.
-    fn find(&self, at: &Option<NodeRef>) -> Option<Result<fs::Attr>> {
+    /// Finds the inode that `at` names, if it is local for certain.
+    fn find(&self, at: &Option<NodeRef>) -> Result<fs::Attr, LocalError> {
         let mut state = self.lock();
         let inode = match place(at) {
-            Some(place) if state.tree.is_directory(place.0) => match state.tree.child(place.0, &place.1) {
-                Ok(inode) => inode,
-                Err(error) => return Some(Err(error)),
-            },
+            Some(place) if state.tree.is_directory(place.0) => state.tree.child(place.0, &place.1)?,
             // No other client moves or removes a delegated directory.
-            Some(place) => state.tree.root_at(&place)?,
-            None => number(at)?,
+            Some(place) => state.tree.root_at(&place).ok_or(NotLocal)?,
+            None => number(at).ok_or(NotLocal)?,
         };
-        let attr = state.tree.node(inode)?.attr();
-        for directory in
-            [place(at).map(|place| place.0), state.tree.directory_of(inode)].into_iter().flatten()
-        {
+        let own = state.tree.directory_of(inode).ok_or(NotLocal)?;
+        for directory in place(at).map(|place| place.0).into_iter().chain([own]) {
             state.tree.record_use(directory, self.seconds());
         }
-        if state.tree.is_returning(inode) {
-            return None;
-        }
-        Some(Ok(attr))
+        Ok(state.tree.delegated(inode).ok_or(NotLocal)?.attr())
     }
 }

@@ -123,10 +123,7 @@ struct State {
 impl State {
     /// As [`Delegations::defers`].
     fn defers(&self, inode: u64) -> bool {
-        self.tree.node(inode).is_some()
-            && !self.tree.is_returning(inode)
-            && !self.is_fenced()
-            && !self.is_stalled()
+        self.tree.delegated(inode).is_some() && !self.is_fenced() && !self.is_stalled()
     }
 
     /// Drops all delegations if their session has expired, and returns whether it has.
@@ -251,7 +248,7 @@ impl Delegations {
     /// Runs `work` if the inode is delegated and not being returned; a return waits for `work`.
     pub(crate) fn if_not_returning(&self, inode: u64, work: impl FnOnce()) {
         let state = self.lock();
-        if state.tree.node(inode).is_some() && !state.tree.is_returning(inode) {
+        if state.tree.delegated(inode).is_some() {
             work();
         }
     }
@@ -266,9 +263,8 @@ impl Delegations {
     ) -> Result<()> {
         let deadline = Instant::now() + self.timeout;
         loop {
+            // Before the check: it receives each `notify_waiters` from now on.
             let notified = notify.notified();
-            tokio::pin!(notified);
-            notified.as_mut().enable();
             if !wait(&self.lock()) {
                 return Ok(());
             }

@@ -11,6 +11,7 @@ use super::{Delegations, op_queue, return_delegation};
 use crate::channel::Channel;
 use crate::config::Config;
 use crate::credentials::root;
+use crate::messages::by_number;
 use crate::open_files::OpenFiles;
 
 /// The delegated directories of a client, and its stream to the leader for everything else.
@@ -86,8 +87,7 @@ impl Namespace {
 
     /// Fetches the time of change that the namenode gave a delegated inode, so that programs see it at once.
     pub(super) async fn update_ctime(&self, inode: u64) {
-        let at = Some(fs::NodeRef { inode, ..Default::default() });
-        let ask = query::Op::Stat(fs::Stat { at, follow: false });
+        let ask = query::Op::Stat(fs::Stat { at: Some(by_number(inode)), follow: false });
         if let Ok(answer::Result::Attr(attr)) = self.channel.query(&root(), ask).await {
             // The inode may be deleted, or its delegation returned, by now.
             _ = self.delegations.lock().tree.set_attr(inode, &fs::SetAttr::default(), attr.ctime_ns);

@@ -33,15 +33,6 @@ impl Delegations {
         self.wait_while(&self.returned, "a delegation is not returned yet", returning).await
     }
 
-    /// Filters recalled directories: drops those whose delegation is already being returned.
-    fn not_returning(&self, mut directories: Vec<u64>) -> Vec<u64> {
-        directories.sort_unstable();
-        directories.dedup();
-        let state = self.lock();
-        directories.retain(|&directory| !state.tree.is_returning(directory));
-        directories
-    }
-
     /// Remembers and lists the recalled directories not known here: their delegation may still arrive.
     fn remember_recalled(&self, session: Option<Arc<Session>>, directories: &[u64]) -> Vec<u64> {
         let mut state = self.lock();
@@ -68,11 +59,12 @@ impl Delegations {
 
 impl Namespace {
     /// Returns recalled delegations. The recall is repeated until they are returned.
-    pub(crate) fn recalled(self: &Arc<Namespace>, directories: Vec<u64>) {
-        if !self.delegations.enabled {
-            return;
-        }
-        let wanted = self.delegations.not_returning(directories);
+    pub(crate) fn recalled(self: &Arc<Namespace>, mut wanted: Vec<u64>) {
+        wanted.sort_unstable();
+        wanted.dedup();
+        let state = self.delegations.lock();
+        wanted.retain(|&directory| !state.tree.is_returning(directory));
+        drop(state);
         if wanted.is_empty() {
             return;
         }
@@ -222,11 +214,9 @@ pub(super) async fn tidy(namespace: Weak<Namespace>) {
         tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
         let Some(namespace) = namespace.upgrade() else { return };
         let idle = namespace.delegations.idle();
-        if !idle.is_empty() {
-            let directories = idle.len();
-            if let Err(error) = namespace.return_delegations(idle).await {
-                tracing::warn!(directories, %error, "delegation not returned; retrying");
-            }
+        let directories = idle.len();
+        if let Err(error) = namespace.return_delegations(idle).await {
+            tracing::warn!(directories, %error, "delegation not returned; retrying");
         }
     }
 }

@@ -10,16 +10,9 @@ use cairn_proto::limits::XATTR_OPS;
 use cairn_proto::{ErrorCode, ROOT_INODE, fs};
 use futures::TryStreamExt;
 
-use crate::fake::{Datanode, FaultMode, Group};
+use crate::credentials::root;
+use crate::fake::{Datanode, FaultMode, Group, at};
 use crate::{Cluster, Config, File};
-
-fn root() -> fs::Cred {
-    fs::Cred::default()
-}
-
-fn at(inode: u64, name: &'static str) -> fs::NodeRef {
-    fs::NodeRef { inode, path: Bytes::from_static(name.as_bytes()) }
-}
 
 fn moving(from: fs::NodeRef, to: fs::NodeRef) -> fs::Rename {
     fs::Rename { from: Some(from), to: Some(to), mode: fs::RenameMode::Replace.into() }

@@ -28,14 +28,11 @@ proptest! {
             pair.run(step);
         }
         pair.compare(pair.root);
-        let wrong = {
-            let mut wrong = Vec::new();
-            pair.store.read(&mut |view| {
-                wrong = cairn_metadata::check::check(view)?;
-                Ok(())
-            }).unwrap();
-            wrong
-        };
+        let mut wrong = Vec::new();
+        pair.store.read(&mut |view| {
+            wrong = cairn_metadata::check::check(view)?;
+            Ok(())
+        }).unwrap();
         prop_assert!(wrong.is_empty(), "{:?}", wrong);
     }
 }

@@ -45,6 +45,7 @@ pub(crate) enum FaultMode {
 }
 
 /// One datanode, which stands for the whole chain behind it.
+#[derive(Clone)]
 pub(crate) struct Datanode {
     pub(crate) address: String,
     pub(crate) fault: Arc<Mutex<FaultMode>>,
@@ -78,15 +79,7 @@ impl Datanode {
             commits: Arc::default(),
             frames: Arc::default(),
         };
-        let shared = Shared {
-            fault: Arc::clone(&node.fault),
-            chunks: Arc::clone(&node.chunks),
-            sealed: Arc::clone(&node.sealed),
-            recovered: Arc::clone(&node.recovered),
-            on_disk: Arc::clone(&node.on_disk),
-            commits: Arc::clone(&node.commits),
-            frames: Arc::clone(&node.frames),
-        };
+        let shared = node.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 tokio::spawn(serve(stream, shared.clone()));
@@ -148,39 +141,21 @@ async fn send_range(stream: &mut TcpStream, read: Read, held: Option<Vec<u8>>, f
     }
 }
 
-/// State that the connections of one datanode share with its test.
-#[derive(Clone)]
-struct Shared {
-    fault: Arc<Mutex<FaultMode>>,
-    chunks: Chunks,
-    sealed: Arc<AtomicBool>,
-    recovered: Arc<AtomicU64>,
-    on_disk: Arc<AtomicU64>,
-    commits: Commits,
-    frames: Arc<AtomicU64>,
-}
-
-async fn serve(mut stream: TcpStream, shared: Shared) {
-    let Shared { fault, chunks, sealed, recovered, on_disk, commits, frames } = shared;
+async fn serve(mut stream: TcpStream, node: Datanode) {
+    let Datanode { fault, chunks, sealed, recovered, on_disk, commits, frames, .. } = node;
     let mut chunk = 0;
     let mut crc = BlockCrc::default();
     let mut synced = 0;
     while let Some((kind, payload)) = read_frame(&mut stream).await {
         let now = *fault.lock().unwrap();
-        if now == FaultMode::Frozen {
-            std::future::pending::<()>().await;
-        }
-        if now == FaultMode::Hung && !matches!(kind, request::Kind::Hello(_)) {
+        if now == FaultMode::Frozen || (now == FaultMode::Hung && !matches!(kind, request::Kind::Hello(_))) {
             std::future::pending::<()>().await;
         }
         match kind {
             request::Kind::Hello(hello) => {
                 assert_eq!(hello.cluster_id, "cluster");
-                reply(
-                    &mut stream,
-                    response::Kind::Hello(HelloReply { version: 1, node: 0, ..Default::default() }),
-                )
-                .await;
+                let hello = HelloReply { version: 1, ..Default::default() };
+                reply(&mut stream, response::Kind::Hello(hello)).await;
             }
             request::Kind::OpenReplica(_) => panic!("there is no door here"),
             request::Kind::Open(open) => {

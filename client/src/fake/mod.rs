@@ -3,11 +3,17 @@
 
 mod datanode;
 mod namenode;
+pub(crate) mod store;
 
 pub(crate) use datanode::{Datanode, FaultMode};
 pub(crate) use namenode::Group;
 
-use crate::{Cluster, Config};
+use crate::{Cluster, Config, fs};
+
+/// Names a path that begins at an inode.
+pub(crate) fn at(inode: u64, path: &str) -> fs::NodeRef {
+    fs::NodeRef { inode, path: path.to_owned().into() }
+}
 
 impl Group {
     /// Connects a client with short timeouts to this group.

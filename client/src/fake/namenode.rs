@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use cairn_metadata::memory::MemoryStore;
-use cairn_metadata::store::{Durability, Store};
 use cairn_proto::control::namenode_server::{Namenode, NamenodeServer};
 use cairn_proto::control::{
     BalanceReply, BalanceRequest, Call, CallBatch, ClientReplicaReport, ClientReplicaReportReply,
@@ -19,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Datanode;
+use super::{Datanode, store};
 
 /// A group of fake namenodes.
 #[derive(Clone)]
@@ -30,6 +29,8 @@ pub(crate) struct Group {
 
 struct Shared {
     store: MemoryStore,
+    /// Number of datanodes.
+    nodes: u32,
     state: Mutex<State>,
 }
 
@@ -60,6 +61,7 @@ struct State {
     series: Vec<Vec<fs::mutation::Op>>,
 }
 
+#[derive(Clone)]
 struct Server {
     index: usize,
     shared: Arc<Shared>,
@@ -68,22 +70,22 @@ struct Server {
 impl Group {
     /// Starts `count` namenodes; the first is the leader. Chunks go to all of `datanodes`, in turn first.
     pub(crate) async fn start(count: usize, datanodes: &[Datanode]) -> Group {
-        let state = State { term: 1, ..State::default() };
-        let shared = Arc::new(Shared { store: MemoryStore::default(), state: Mutex::new(state) });
+        let state = Mutex::new(State { term: 1, ..State::default() });
+        let shared = Arc::new(Shared { store: MemoryStore::default(), nodes: datanodes.len() as u32, state });
         let form = fs::InitializeCluster {
             cluster_id: "cluster".into(),
             default_replication: datanodes.len().max(1) as u32,
             chunk_size: 1 << 20,
             ..Default::default()
         };
-        shared.propose(0, 0, 0, fs::mutation::Op::InitializeCluster(form));
+        shared.propose(fs::mutation::Op::InitializeCluster(form));
         for (index, datanode) in datanodes.iter().enumerate() {
             let register = fs::RegisterDatanode {
                 uuid: format!("uuid{index}"),
                 address: datanode.address.clone(),
                 ..Default::default()
             };
-            shared.propose(0, 0, 0, fs::mutation::Op::RegisterDatanode(register));
+            shared.propose(fs::mutation::Op::RegisterDatanode(register));
         }
         let mut addresses = Vec::new();
         for index in 0..count {
@@ -95,126 +97,106 @@ impl Group {
                 tonic::transport::Server::builder().add_service(server).serve_with_incoming(incoming),
             );
         }
-        shared.state.lock().unwrap().addresses = addresses.clone();
+        shared.state().addresses = addresses.clone();
         Group { addresses, shared }
     }
 
     pub(crate) fn lead(&self, index: usize) {
-        let mut state = self.shared.state.lock().unwrap();
+        let mut state = self.shared.state();
         state.leader = index;
         state.term += 1;
     }
 
     /// Freezes a namenode: from now on it receives and answers nothing.
     pub(crate) fn freeze(&self, index: usize) {
-        self.shared.state.lock().unwrap().frozen.insert(index);
+        self.shared.state().frozen.insert(index);
     }
 
     pub(crate) fn swallow(&self, batches: u32) {
-        self.shared.state.lock().unwrap().swallow = batches;
+        self.shared.state().swallow = batches;
     }
 
     pub(crate) fn confuse(&self, confused: bool) {
-        self.shared.state.lock().unwrap().confused = confused;
+        self.shared.state().confused = confused;
     }
 
     pub(crate) fn fill(&self, full: bool) {
-        self.shared.state.lock().unwrap().full = full;
+        self.shared.state().full = full;
     }
 
     /// Counts these datanodes as dead, and all others as live.
     pub(crate) fn set_dead(&self, nodes: &[u32]) {
-        self.shared.state.lock().unwrap().dead = nodes.to_vec();
+        self.shared.state().dead = nodes.to_vec();
     }
 
     /// Returns how often clients have queried the status.
     pub(crate) fn statuses(&self) -> usize {
-        self.shared.state.lock().unwrap().statuses
+        self.shared.state().statuses
     }
 
     /// Reports so many free bytes of a capacity of 1 GiB from now on; until now, no figures.
     pub(crate) fn report_free_space(&self, available: u64) {
-        self.shared.state.lock().unwrap().available = Some(available);
+        self.shared.state().available = Some(available);
     }
 
     /// Raises the feature level; until now the namenodes were of the first release.
     pub(crate) fn upgrade(&self, feature_level: u32) {
-        self.shared.state.lock().unwrap().feature_level = feature_level;
+        self.shared.state().feature_level = feature_level;
         let raise = fs::RaiseFeatureLevel { level: feature_level };
-        self.shared.propose(0, 0, 0, fs::mutation::Op::RaiseFeatureLevel(raise));
+        self.shared.propose(fs::mutation::Op::RaiseFeatureLevel(raise));
     }
 
     pub(crate) fn seen(&self) -> Vec<(u64, u64)> {
-        self.shared.state.lock().unwrap().seen.clone()
+        self.shared.state().seen.clone()
     }
 
     /// Returns the delegated operations of each entry of the log since the last call.
     pub(crate) fn take_series(&self) -> Vec<Vec<fs::mutation::Op>> {
-        std::mem::take(&mut self.shared.state.lock().unwrap().series)
+        std::mem::take(&mut self.shared.state().series)
     }
 
     pub(crate) fn bad(&self) -> Vec<ClientReplicaReport> {
-        self.shared.state.lock().unwrap().bad.clone()
+        self.shared.state().bad.clone()
     }
 
     /// Expires a session, with the commits that the datanodes have on record.
     pub(crate) fn expire(&self, session: u64, commits: Vec<fs::CommitRecord>) {
         let expire = fs::ExpireSession { session, commits };
-        self.shared.propose(0, 0, 0, fs::mutation::Op::ExpireSession(expire));
+        self.shared.propose(fs::mutation::Op::ExpireSession(expire));
     }
 }
 
 impl Shared {
-    fn propose(&self, session: u64, seq: u64, acked: u64, op: fs::mutation::Op) -> fs::Outcome {
-        self.propose_as(fs::Cred::default(), session, seq, acked, Some(op))
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
     }
 
-    fn propose_as(
-        &self,
-        cred: fs::Cred,
-        session: u64,
-        seq: u64,
-        acked: u64,
-        op: Option<fs::mutation::Op>,
-    ) -> fs::Outcome {
-        let time_ns = {
-            let mut state = self.state.lock().unwrap();
-            state.time_ns += 1_000_000;
-            state.time_ns
-        };
-        let mutation = Some(fs::Mutation { op });
-        let command = fs::Command { session, seq, acked, cred: Some(cred), mutation, call: 0 };
-        let batch = fs::CommandBatch { time_ns, commands: vec![command] };
-        let mut outcomes = Vec::new();
-        self.store
-            .write(Durability::Applied, &mut |txn| {
-                outcomes = cairn_metadata::apply(txn, &batch)?;
-                Ok(())
-            })
-            .unwrap();
-        outcomes.pop().unwrap()
+    /// Applies a mutation of the leader itself.
+    fn propose(&self, op: fs::mutation::Op) {
+        let (cred, mutation) = (Some(fs::Cred::default()), Some(fs::Mutation { op: Some(op) }));
+        self.apply(fs::Command { cred, mutation, ..Default::default() });
     }
 
-    fn execute(&self, session: u64, call: Call, nodes: u32) -> Reply {
+    fn apply(&self, command: fs::Command) -> fs::Outcome {
+        let mut state = self.state();
+        state.time_ns += 1_000_000;
+        store::apply(&self.store, state.time_ns, command)
+    }
+
+    fn execute(&self, session: u64, call: Call) -> Reply {
         let cred = call.cred.unwrap_or_default();
         let result = match call.kind.unwrap() {
             call::Kind::Query(query) => {
-                let mut answer = fs::Answer::default();
-                self.store
-                    .read(&mut |view| {
-                        answer = cairn_metadata::answer_to(view, session, &cred, &query)?;
-                        Ok(())
-                    })
-                    .unwrap();
+                let mut answer = store::answer(&self.store, session, &cred, &query);
                 if let Some(fs::answer::Result::Fs(stats)) = &mut answer.result {
-                    let state = self.state.lock().unwrap();
+                    let state = self.state();
                     stats.feature_level = state.feature_level;
                     if let Some(available) = state.available {
                         (stats.available, stats.capacity) = (available, 1 << 30);
                     }
                 }
                 if let Some(fs::answer::Result::Status(status)) = &mut answer.result {
-                    let mut state = self.state.lock().unwrap();
+                    let mut state = self.state();
                     state.statuses += 1;
                     for datanode in &mut status.datanodes {
                         let is_dead = state.dead.contains(&datanode.node);
@@ -225,65 +207,53 @@ impl Shared {
                 reply::Result::Answer(answer)
             }
             call::Kind::Mutation(write) => {
-                self.state.lock().unwrap().seen.push((session, write.seq));
+                self.state().seen.push((session, write.seq));
                 let mut op = write.mutation.unwrap().op;
                 if let Some(fs::mutation::Op::ApplyDelegatedOps(series)) = &op {
                     let ops = series.ops.iter().filter_map(|op| op.mutation.clone()?.op);
-                    self.state.lock().unwrap().series.push(ops.collect());
+                    self.state().series.push(ops.collect());
                 }
                 if let Some(fs::mutation::Op::Allocate(ask)) = &mut op {
-                    if self.state.lock().unwrap().full {
+                    if self.state().full {
                         let error = Some(reply::Result::Error(ErrorCode::NoSpace.because("test").into()));
                         return Reply { id: call.id, result: error, ..Reply::default() };
                     }
-                    let dead = self.state.lock().unwrap().dead.clone();
-                    let all: Vec<u32> = (1..=nodes).filter(|node| !dead.contains(node)).collect();
+                    let dead = self.state().dead.clone();
+                    let all: Vec<u32> = (1..=self.nodes).filter(|node| !dead.contains(node)).collect();
                     let (avoid, mut targets): (Vec<u32>, Vec<u32>) =
                         all.into_iter().partition(|node| ask.exclude.contains(node));
                     targets.extend(avoid);
                     ask.targets = targets;
                 }
-                reply::Result::Outcome(self.propose_as(cred, session, write.seq, write.acked, op))
+                let (cred, mutation) = (Some(cred), Some(fs::Mutation { op }));
+                let command =
+                    fs::Command { session, seq: write.seq, acked: write.acked, cred, mutation, call: 0 };
+                reply::Result::Outcome(self.apply(command))
             }
         };
         Reply { id: call.id, result: Some(result), ..Reply::default() }
-    }
-
-    fn datanodes(&self) -> u32 {
-        let mut nodes = 0;
-        let query = fs::Query { op: Some(fs::query::Op::Status(fs::GetStatus {})) };
-        self.store
-            .read(&mut |view| {
-                let answer = cairn_metadata::answer(view, &fs::Cred::default(), &query)?;
-                if let Some(fs::answer::Result::Status(status)) = answer.result {
-                    nodes = status.datanodes.len() as u32;
-                }
-                Ok(())
-            })
-            .unwrap();
-        nodes
     }
 }
 
 impl Server {
     async fn frozen(&self) {
-        let frozen = self.shared.state.lock().unwrap().frozen.contains(&self.index);
+        let frozen = self.shared.state().frozen.contains(&self.index);
         if frozen {
             std::future::pending::<()>().await;
         }
     }
 
     /// Returns the answer to a batch; `None`: the stream breaks.
-    fn answer(shared: &Shared, index: usize, batch: CallBatch) -> Option<ReplyBatch> {
+    fn answer(&self, batch: CallBatch) -> Option<ReplyBatch> {
+        let shared = &self.shared;
         let (leader, address) = {
-            let state = shared.state.lock().unwrap();
+            let state = shared.state();
             (state.leader, state.addresses[state.leader].clone())
         };
         let mut replies = Vec::new();
-        let nodes = shared.datanodes();
         let mut writes = false;
         for call in batch.calls {
-            if leader != index {
+            if leader != self.index {
                 let error = Some(reply::Result::Error(ErrorCode::NotLeader.because("test").into()));
                 replies.push(Reply {
                     id: call.id,
@@ -294,9 +264,9 @@ impl Server {
                 continue;
             }
             writes |= matches!(call.kind, Some(call::Kind::Mutation(_)));
-            replies.push(shared.execute(batch.session, call, nodes));
+            replies.push(shared.execute(batch.session, call));
         }
-        let mut state = shared.state.lock().unwrap();
+        let mut state = shared.state();
         if writes && state.swallow > 0 {
             state.swallow -= 1;
             return None;
@@ -321,13 +291,11 @@ impl Namenode for Server {
         self.frozen().await;
         let mut calls = request.into_inner();
         let (answers, stream) = tokio::sync::mpsc::channel(16);
-        let (shared, index) = (Arc::clone(&self.shared), self.index);
+        let server = self.clone();
         tokio::spawn(async move {
             while let Ok(Some(batch)) = calls.message().await {
-                if shared.state.lock().unwrap().frozen.contains(&index) {
-                    std::future::pending::<()>().await;
-                }
-                let Some(replies) = Server::answer(&shared, index, batch) else { return };
+                server.frozen().await;
+                let Some(replies) = server.answer(batch) else { return };
                 if answers.send(Ok(replies)).await.is_err() {
                     return;
                 }
@@ -360,7 +328,7 @@ impl Namenode for Server {
 
     async fn get_leader(&self, _: Request<GetLeaderRequest>) -> Result<Response<GetLeaderReply>, Status> {
         self.frozen().await;
-        let state = self.shared.state.lock().unwrap();
+        let state = self.shared.state();
         Ok(Response::new(GetLeaderReply {
             cluster_id: "cluster".into(),
             id: self.index as u64 + 1,
@@ -375,7 +343,7 @@ impl Namenode for Server {
         &self,
         request: Request<ClientReplicaReport>,
     ) -> Result<Response<ClientReplicaReportReply>, Status> {
-        self.shared.state.lock().unwrap().bad.push(request.into_inner());
+        self.shared.state().bad.push(request.into_inner());
         Ok(Response::new(ClientReplicaReportReply {}))
     }
 

@@ -40,9 +40,7 @@ impl StreamTask {
                             self.expire(flight.named.clone());
                             flight.finish(Err(error));
                         }
-                        (_, RetryAction::Retry) => {
-                            self.retry_later(reply.id, flight, &error);
-                        }
+                        (_, RetryAction::Retry) => self.retry_later(reply.id, flight, &error),
                         _ => flight.finish(Err(error)),
                     }
                 }
@@ -100,7 +98,7 @@ impl StreamTask {
     /// reply.
     fn apply_leases(&mut self, batch: &ReplyBatch) {
         let leases = &self.shared.leases;
-        let session = self.live_session();
+        let session = self.shared.live_session();
         for reply in &batch.replies {
             let Some(flight) = self.unanswered.get(&reply.id) else { continue };
             let is_own = |named: &Arc<Session>| session.as_ref().is_some_and(|own| own.id() == named.id());
@@ -108,8 +106,8 @@ impl StreamTask {
                 continue;
             }
             // The first send: the answer may be to that one, although the call was sent again since.
-            if let (Some(sent), false) =
-                (flight.first_sent, matches!(reply.result, Some(control::reply::Result::Error(_))))
+            if let Some(sent) = flight.first_sent
+                && !matches!(reply.result, Some(control::reply::Result::Error(_)))
             {
                 leases.renew(sent, Duration::from_millis(batch.trust_ms.into()));
             }

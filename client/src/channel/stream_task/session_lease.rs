@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-use cairn_proto::{ErrorCode, fs};
+use cairn_proto::fs;
 use tokio::time::Instant;
 
 use super::{InFlightCall, StreamTask};
-use crate::channel::Kind;
+use crate::channel::{Kind, expired};
 use crate::session::Session;
 
 /// A session that the leader has reported as expired, perhaps by mistake.
@@ -30,7 +30,7 @@ impl StreamTask {
     /// Checks whether the session still exists: a leader that was just elected may report a live session as
     /// expired. Only the log can tell: a mutation without effect is rejected if the session is gone.
     pub(super) fn check_session(&mut self) {
-        let Some(session) = self.live_session() else { return };
+        let Some(session) = self.shared.live_session() else { return };
         let is_under_way =
             |check: &ExpiryCheck| check.session == session.id() && self.unanswered.contains_key(&check.probe);
         if self.expiry_check.as_ref().is_some_and(is_under_way) {
@@ -53,18 +53,14 @@ impl StreamTask {
         {
             callback(session.id());
         }
-        let mut current = self.shared.session();
-        if current.as_ref().is_some_and(|current| current.id() == session.id()) {
-            *current = None;
-        }
-        drop(current);
+        self.shared.session().take_if(|current| current.id() == session.id());
         let is_affected =
             |flight: &InFlightCall| flight.pending.kind.session().is_some_and(|own| own.id() == session.id());
         let dead: Vec<u64> =
             self.unanswered.iter().filter(|(_, flight)| is_affected(flight)).map(|(&id, _)| id).collect();
         for id in dead {
             if let Some(flight) = self.unanswered.remove(&id) {
-                flight.finish(Err(ErrorCode::SessionExpired.because(format!("session {}", session.id()))));
+                flight.finish(Err(expired(session.id())));
             }
         }
     }
@@ -76,9 +72,5 @@ impl StreamTask {
         self.queue_own_call(Kind::Query(fs::Query {
             op: Some(fs::query::Op::StatFs(fs::StatFs::default())),
         }));
-    }
-
-    pub(super) fn live_session(&self) -> Option<Arc<Session>> {
-        self.shared.session().as_ref().filter(|session| !session.expired()).cloned()
     }
 }

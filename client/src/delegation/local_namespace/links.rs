@@ -16,33 +16,30 @@ use crate::inode_table::Event;
 pub(super) type Names = BTreeMap<u64, u32>;
 
 impl LocalNamespace {
-    /// Returns whether a file may get a name in a directory: both have to be local.
+    /// Returns whether a file may get a name in a directory: both have to be delegated.
     pub(crate) fn may_link(&self, inode: u64, directory: u64) -> bool {
-        let node = self.nodes.get(&inode);
-        self.is_directory(directory)
-            && node.is_some_and(|node| !node.is_directory() && node.attr().nlink < MAX_LINKS)
+        self.is_delegated_directory(directory)
+            && self.delegated(inode).is_some_and(|node| !node.is_directory() && node.attr().nlink < MAX_LINKS)
     }
 
     /// Adds a name to a file.
-    pub(crate) fn link(&mut self, inode: u64, (directory, name): &Place, now: i64) -> Result<Attr> {
-        if self.entries(*directory)?.contains_key(name) {
-            return Err(ErrorCode::Exists.because(path::shown(name)));
-        }
-        self.count_name(inode, *directory);
+    pub(crate) fn link(&mut self, inode: u64, place: &Place, now: i64) -> Result<Attr> {
+        self.check_free(place)?;
+        self.count_name(inode, place.0);
         let node = self.nodes.get_mut(&inode).ok_or(ErrorCode::Stale)?;
         node.change(now, |attr| attr.nlink += 1);
         let attr = node.attr();
-        self.add_entry(*directory, name.clone(), inode, now);
+        self.set_entry(place, Some(inode), now);
         Ok(attr)
     }
 
     /// Removes a name of anything but a directory, and the inode with its last name.
-    pub(crate) fn unlink(&mut self, (directory, name): &Place, now: i64) -> Result<u64> {
+    pub(crate) fn unlink(&mut self, place @ (directory, name): &Place, now: i64) -> Result<u64> {
         let inode = self.child(*directory, name)?;
         if self.is_directory(inode) {
             return Err(ErrorCode::IsDirectory.because(path::shown(name)));
         }
-        self.remove_entry(*directory, name, now);
+        self.set_entry(place, None, now);
         self.remove_name(inode, *directory, now);
         Ok(inode)
     }

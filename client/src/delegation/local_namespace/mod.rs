@@ -15,11 +15,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_proto::fs::{Attr, DirectoryEntry, FileKind, Listing, RenameMode, SetAttr};
-use cairn_proto::{ErrorCode, Result, path};
+use cairn_proto::{Error, ErrorCode, Result, path};
 
 use crate::inode_table::{Authority, Grant, InodeTable};
 pub(crate) use existing::ExistingDirectory;
-pub(crate) use xattrs::LocalXattrError;
 use xattrs::Xattrs;
 
 const SETUID: u32 = 0o4000;
@@ -63,19 +62,21 @@ struct Directory {
     last_used: u64,
 }
 
-/// Attributes of an inode to create.
-#[derive(Debug, Default)]
-pub(crate) struct NewInode {
-    pub(crate) inode: u64,
-    pub(crate) kind: FileKind,
-    /// After the umask.
-    pub(crate) mode: u32,
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
-    pub(crate) rdev: u32,
-    pub(crate) replication: u32,
-    pub(crate) coding: u32,
-    pub(crate) target: Bytes,
+/// Why an operation has no local result.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum LocalError {
+    /// It has to go to the namenode.
+    NotLocal,
+    /// The reserved inode numbers are used up.
+    NoNumbers,
+    /// The namenode would return this error.
+    Rejected(Error),
+}
+
+impl From<Error> for LocalError {
+    fn from(error: Error) -> LocalError {
+        LocalError::Rejected(error)
+    }
 }
 
 impl Node {
@@ -134,7 +135,17 @@ impl LocalNamespace {
         self.nodes.get(&inode)
     }
 
-    /// Returns whether this is a delegated directory.
+    /// Returns a local inode whose delegation is not being returned.
+    pub(crate) fn delegated(&self, inode: u64) -> Option<&Node> {
+        self.node(inode).filter(|node| !node.is_returning())
+    }
+
+    /// Returns whether this is a directory whose delegation is not being returned.
+    pub(crate) fn is_delegated_directory(&self, inode: u64) -> bool {
+        self.delegated(inode).is_some_and(Node::is_directory)
+    }
+
+    /// Returns whether this is a local directory.
     pub(crate) fn is_directory(&self, inode: u64) -> bool {
         self.nodes.get(&inode).is_some_and(Node::is_directory)
     }
@@ -190,31 +201,23 @@ impl LocalNamespace {
         Ok(Listing { entries, end: rest.next().is_none(), directory: attr })
     }
 
-    /// Creates an inode with a name.
-    pub(crate) fn create(&mut self, (directory, name): &Place, new: NewInode, now: i64) -> Result<Attr> {
-        if self.entries(*directory)?.contains_key(name) {
-            return Err(ErrorCode::Exists.because(path::shown(name)));
+    /// Fails if a directory has this name.
+    pub(crate) fn check_free(&self, (directory, name): &Place) -> Result<()> {
+        match self.entries(*directory)?.contains_key(name) {
+            true => Err(ErrorCode::Exists.because(path::shown(name))),
+            false => Ok(()),
         }
-        let is_directory = new.kind == FileKind::Directory;
-        let attr = Attr {
-            inode: new.inode,
-            kind: new.kind.into(),
-            mode: new.mode,
-            uid: new.uid,
-            gid: new.gid,
-            nlink: if is_directory { 2 } else { 1 },
-            size: new.target.len() as u64,
-            atime_ns: now,
-            mtime_ns: now,
-            ctime_ns: now,
-            rdev: new.rdev,
-            replication: new.replication,
-            coding: new.coding,
-            delegated: is_directory,
-            ..Attr::default()
-        };
-        self.nodes.insert(new.inode, Node::new(self.inodes.delegate(&attr), *directory, new.target));
-        self.add_entry(*directory, name.clone(), new.inode, now);
+    }
+
+    /// Creates an inode with a name. `attr` lacks the size, the links and the times; `target` is that of a symbolic link.
+    pub(crate) fn create(&mut self, place: &Place, mut attr: Attr, target: Bytes, now: i64) -> Result<Attr> {
+        self.check_free(place)?;
+        attr.delegated = attr.kind() == FileKind::Directory;
+        attr.nlink = if attr.delegated { 2 } else { 1 };
+        attr.size = target.len() as u64;
+        (attr.atime_ns, attr.mtime_ns, attr.ctime_ns) = (now, now, now);
+        self.nodes.insert(attr.inode, Node::new(self.inodes.delegate(&attr), place.0, target));
+        self.set_entry(place, Some(attr.inode), now);
         Ok(attr)
     }
 
@@ -227,7 +230,7 @@ impl LocalNamespace {
     }
 
     /// Removes an empty directory.
-    pub(crate) fn rmdir(&mut self, (directory, name): &Place, now: i64) -> Result<u64> {
+    pub(crate) fn rmdir(&mut self, place @ (directory, name): &Place, now: i64) -> Result<u64> {
         let inode = self.child(*directory, name)?;
         if !self.is_directory(inode) {
             return Err(ErrorCode::NotDirectory.because(path::shown(name)));
@@ -235,7 +238,7 @@ impl LocalNamespace {
         if !self.entries(inode)?.is_empty() {
             return Err(ErrorCode::NotEmpty.because(path::shown(name)));
         }
-        self.remove_entry(*directory, name, now);
+        self.set_entry(place, None, now);
         self.drop_node(inode);
         Ok(inode)
     }
@@ -267,11 +270,11 @@ impl LocalNamespace {
                 }
                 _ => {}
             }
-            self.remove_entry(to.0, &to.1, now);
+            self.set_entry(to, None, now);
             self.remove_name(target, to.0, now);
         }
-        self.remove_entry(from.0, &from.1, now);
-        self.add_entry(to.0, to.1.clone(), moved, now);
+        self.set_entry(from, None, now);
+        self.set_entry(to, Some(moved), now);
         if let Some(node) = self.nodes.get_mut(&moved) {
             node.touch(now);
             if node.is_directory() || node.attr().nlink == 1 {
@@ -294,26 +297,19 @@ impl LocalNamespace {
         Ok(())
     }
 
-    fn add_entry(&mut self, directory: u64, name: Bytes, inode: u64, now: i64) {
-        self.set_entry(directory, name, Some(inode), now);
-    }
-
-    fn remove_entry(&mut self, directory: u64, name: &Bytes, now: i64) {
-        self.set_entry(directory, name.clone(), None, now);
-    }
-
-    fn set_entry(&mut self, directory: u64, name: Bytes, inode: Option<u64>, now: i64) {
+    /// Adds a name to a directory, or removes it.
+    fn set_entry(&mut self, (directory, name): &Place, inode: Option<u64>, now: i64) {
         let Some(Directory { entries, .. }) =
-            self.nodes.get_mut(&directory).and_then(|node| node.directory.as_mut())
+            self.nodes.get_mut(directory).and_then(|node| node.directory.as_mut())
         else {
             return;
         };
         let old = match inode {
-            Some(inode) => entries.insert(name, inode),
-            None => entries.remove(&name),
+            Some(inode) => entries.insert(name.clone(), inode),
+            None => entries.remove(name),
         };
         let links = |inode: Option<u64>| u32::from(inode.is_some_and(|inode| self.is_directory(inode)));
-        self.nodes[&directory]
+        self.nodes[directory]
             .change(now, |attr| (attr.nlink, attr.mtime_ns) = (attr.nlink + links(inode) - links(old), now));
     }
 
@@ -355,11 +351,13 @@ impl LocalNamespace {
         Some(root)
     }
 
+    fn directories(&self) -> impl Iterator<Item = (u64, &Directory)> {
+        self.nodes.iter().filter_map(|(&inode, node)| Some((inode, node.directory.as_ref()?)))
+    }
+
     /// Returns all names of these inodes.
     pub(crate) fn names_of(&self, inodes: &HashSet<u64>) -> Vec<(Place, u64)> {
-        let directories =
-            self.nodes.iter().filter_map(|(&inode, node)| Some((inode, node.directory.as_ref()?)));
-        let names = directories.flat_map(|(parent, directory)| {
+        let names = self.directories().flat_map(|(parent, directory)| {
             let wanted = directory.entries.iter().filter(|(_, inode)| inodes.contains(inode));
             wanted.map(move |(name, &inode)| ((parent, name.clone()), inode))
         });

@@ -60,31 +60,25 @@ impl LocalNamespace {
         files
     }
 
-    /// Removes directories whose delegation was returned, with the files in them. Lists all inodes removed.
-    pub(crate) fn forget(&mut self, directories: &[u64]) -> Vec<u64> {
-        let mut gone = Vec::new();
+    /// Removes directories whose delegation was returned, with the files in them.
+    pub(crate) fn forget(&mut self, directories: &[u64]) {
         for &inode in directories {
             let Some(Node { directory: Some(directory), .. }) = self.drop_node(inode) else { continue };
-            gone.push(inode);
             for (name, child) in directory.entries {
                 if self.is_directory(child) {
                     self.roots.insert((inode, name), child);
-                } else if self.drop_node(child).is_some() {
-                    gone.push(child);
+                } else {
+                    self.drop_node(child);
                 }
             }
         }
         self.roots.retain(|_, root| self.nodes.contains_key(root));
-        gone
     }
 
     /// Lists directories that were not used since `before`, if none that must be returned with them was.
     pub(crate) fn idle_since(&self, before: u64) -> Vec<u64> {
-        let directories = || {
-            let all = self.nodes.iter();
-            all.filter_map(|(&inode, node)| node.directory.as_ref().map(|directory| (inode, directory)))
-        };
-        let in_use = directories()
+        let in_use = self
+            .directories()
             .filter(|(inode, directory)| directory.last_used >= before || self.is_returning(*inode));
         let mut rest: Vec<u64> = in_use.map(|(inode, _)| inode).collect();
         let mut needed = HashSet::new();
@@ -95,7 +89,7 @@ impl LocalNamespace {
             }
         }
         let mut idle: Vec<u64> =
-            directories().map(|(inode, _)| inode).filter(|inode| !needed.contains(inode)).collect();
+            self.directories().map(|(inode, _)| inode).filter(|inode| !needed.contains(inode)).collect();
         idle.sort_unstable();
         idle
     }

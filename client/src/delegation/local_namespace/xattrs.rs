@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cairn_proto::acl::{ACCESS, Acl, DEFAULT, is_list};
 use cairn_proto::fs::mutation::Op;
-use cairn_proto::fs::{FileKind, NodeRef, RemoveXattr, SetAttr, SetXattr, XattrMode};
+use cairn_proto::fs::{FileKind, RemoveXattr, SetAttr, SetXattr, XattrMode};
 use cairn_proto::limits::MAX_NAME;
 use cairn_proto::{Error, ErrorCode, Result, path};
 
-use super::{LocalNamespace, SETGID};
+use super::{LocalError, LocalNamespace, SETGID};
+use crate::messages::by_number;
 
 /// Maximum length of an attribute that is kept here, with its name, in bytes.
 const MAX_LENGTH: usize = 4096;
@@ -30,20 +31,6 @@ pub(super) struct Xattrs {
     values: BTreeMap<Bytes, Bytes>,
     /// There may be other attributes, which only the namenode knows.
     incomplete: bool,
-}
-
-/// Why an attribute is not changed locally.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum LocalXattrError {
-    /// The namenode has to make the change.
-    NotLocal,
-    Rejected(Error),
-}
-
-impl From<Error> for LocalXattrError {
-    fn from(error: Error) -> LocalXattrError {
-        LocalXattrError::Rejected(error)
-    }
 }
 
 impl Xattrs {
@@ -66,14 +53,14 @@ impl LocalNamespace {
         ask: &SetXattr,
         as_delegated_ops: bool,
         now: i64,
-    ) -> Result<Option<Op>, LocalXattrError> {
+    ) -> Result<Option<Op>, LocalError> {
         if !is_list(&ask.name) {
             return self.set_value(inode, ask, as_delegated_ops, now).map(Some);
         }
         match Acl::decode(&ask.value)? {
             None => self.remove_list(inode, &ask.name, now),
             // Only the namenode handles the inheritance of lists.
-            Some(_) if &ask.name[..] == DEFAULT => Err(LocalXattrError::NotLocal),
+            Some(_) if &ask.name[..] == DEFAULT => Err(LocalError::NotLocal),
             Some(list) => self.set_list(inode, ask, &list, as_delegated_ops, now).map(Some),
         }
     }
@@ -85,8 +72,8 @@ impl LocalNamespace {
         list: &Acl,
         as_delegated_ops: bool,
         now: i64,
-    ) -> Result<Op, LocalXattrError> {
-        let node = self.nodes.get_mut(&inode).ok_or(LocalXattrError::NotLocal)?;
+    ) -> Result<Op, LocalError> {
+        let node = self.nodes.get_mut(&inode).ok_or(LocalError::NotLocal)?;
         if node.attr().kind() == FileKind::Symlink {
             return Err(ErrorCode::NotSupported.because("a symbolic link").into());
         }
@@ -97,7 +84,7 @@ impl LocalNamespace {
             // Namenodes of any version accept a delegated change of a mode.
             false => Op::SetAttr(SetAttr { at: ask.at.clone(), mode: Some(mode), ..SetAttr::default() }),
             true if as_delegated_ops => Op::SetXattr(ask.clone()),
-            true => return Err(LocalXattrError::NotLocal),
+            true => return Err(LocalError::NotLocal),
         };
         node.change(now, |attr| (attr.mode, attr.acl) = (mode, is_extended));
         if !matches!(op, Op::SetAttr(_)) {
@@ -113,8 +100,8 @@ impl LocalNamespace {
         ask: &SetXattr,
         as_delegated_ops: bool,
         now: i64,
-    ) -> Result<Op, LocalXattrError> {
-        let node = self.nodes.get_mut(&inode).ok_or(LocalXattrError::NotLocal)?;
+    ) -> Result<Op, LocalError> {
+        let node = self.nodes.get_mut(&inode).ok_or(LocalError::NotLocal)?;
         let known = node.xattrs.as_deref();
         let present = known.is_some_and(|xattrs| xattrs.values.contains_key(&ask.name));
         let is_full = !present && known.is_some_and(|xattrs| xattrs.values.len() >= MAX_VALUES);
@@ -126,7 +113,7 @@ impl LocalNamespace {
             || length > MAX_LENGTH
             || self.xattr_bytes + length > MAX_BYTES
         {
-            return Err(LocalXattrError::NotLocal);
+            return Err(LocalError::NotLocal);
         }
         match ask.mode() {
             XattrMode::Create if present => {
@@ -146,14 +133,14 @@ impl LocalNamespace {
         inode: u64,
         ask: &RemoveXattr,
         now: i64,
-    ) -> Result<Option<Op>, LocalXattrError> {
+    ) -> Result<Option<Op>, LocalError> {
         if is_list(&ask.name) {
             return self.remove_list(inode, &ask.name, now);
         }
-        let node = self.nodes.get_mut(&inode).ok_or(LocalXattrError::NotLocal)?;
+        let node = self.nodes.get_mut(&inode).ok_or(LocalError::NotLocal)?;
         let known = node.xattrs.as_deref();
         if known.is_some_and(|xattrs| xattrs.incomplete) || !may_have(node.attr().kind(), &ask.name) {
-            return Err(LocalXattrError::NotLocal);
+            return Err(LocalError::NotLocal);
         }
         if !known.is_some_and(|xattrs| xattrs.values.contains_key(&ask.name)) {
             return Err(no_attribute(&ask.name).into());
@@ -164,15 +151,14 @@ impl LocalNamespace {
     }
 
     /// Removes an access control list; the mode stays. A missing list is no error.
-    fn remove_list(&mut self, inode: u64, name: &Bytes, now: i64) -> Result<Option<Op>, LocalXattrError> {
-        let node = self.nodes.get_mut(&inode).ok_or(LocalXattrError::NotLocal)?;
+    fn remove_list(&mut self, inode: u64, name: &Bytes, now: i64) -> Result<Option<Op>, LocalError> {
+        let node = self.nodes.get_mut(&inode).ok_or(LocalError::NotLocal)?;
         if &name[..] == DEFAULT || !node.attr().acl {
             return Ok(None);
         }
         node.change(now, |attr| attr.acl = false);
         self.update_xattrs(inode, |xattrs| xattrs.list = Bytes::new());
-        let at = Some(NodeRef { inode, path: Bytes::new() });
-        Ok(Some(Op::RemoveXattr(RemoveXattr { at, name: name.clone() })))
+        Ok(Some(Op::RemoveXattr(RemoveXattr { at: Some(by_number(inode)), name: name.clone() })))
     }
 
     /// Adapts the access control list to a new mode.

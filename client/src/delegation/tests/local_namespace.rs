@@ -1,21 +1,28 @@
 //! The local namespace by itself: which delegations are returned together, and which attributes are local.
 
 use bytes::Bytes;
-use cairn_proto::fs::{FileKind, NodeRef, RenameMode};
+use cairn_proto::fs::{FileKind, RenameMode};
 use cairn_proto::{ErrorCode, fs};
 
-use crate::delegation::local_namespace::{LocalNamespace, LocalXattrError, NewInode};
+use crate::delegation::local_namespace::{LocalError, LocalNamespace, Place};
+use crate::messages::by_number;
+
+fn name(directory: u64, name: &'static str) -> Place {
+    (directory, name.into())
+}
+
+fn create(tree: &mut LocalNamespace, place: Place, inode: u64, kind: FileKind) {
+    let attr = fs::Attr { inode, kind: kind.into(), ..Default::default() };
+    tree.create(&place, attr, Bytes::new(), 1).unwrap();
+}
 
 fn tree_of(directories: &[(u64, u64, &'static str)]) -> LocalNamespace {
     let mut tree = LocalNamespace::default();
     let attr = |inode| fs::Attr { inode, kind: FileKind::Directory.into(), nlink: 2, ..Default::default() };
-    for &(parent, inode, name) in directories {
-        let place = (parent, Bytes::from_static(name.as_bytes()));
-        if tree.is_directory(parent) {
-            let new_inode = NewInode { inode, kind: FileKind::Directory, ..NewInode::default() };
-            tree.create(&place, new_inode, 1).unwrap();
-        } else {
-            tree.add_root(place, attr(inode));
+    for &(parent, inode, own) in directories {
+        match tree.is_directory(parent) {
+            true => create(&mut tree, name(parent, own), inode, FileKind::Directory),
+            false => tree.add_root(name(parent, own), attr(inode)),
         }
     }
     tree
@@ -33,21 +40,15 @@ fn a_delegation_is_returned_with_those_of_subdirectories_and_parents() {
 #[test]
 fn a_subdirectory_of_a_returned_directory_is_a_root_and_found_by_its_name() {
     let mut tree = tree_of(&[(1, 10, "a"), (10, 11, "b")]);
-    tree.create(
-        &(10, Bytes::from_static(b"f")),
-        NewInode { inode: 12, kind: FileKind::File, ..NewInode::default() },
-        1,
-    )
-    .unwrap();
+    create(&mut tree, name(10, "f"), 12, FileKind::File);
     assert_eq!(tree.mark_returning(&[10], false), [10]);
-    let mut gone = tree.forget(&[10]);
-    gone.sort_unstable();
-    assert_eq!(gone, [10, 12]);
-    let place = (10, Bytes::from_static(b"b"));
+    tree.forget(&[10]);
+    assert_eq!(tree.inodes(), [11]);
+    let place = name(10, "b");
     assert_eq!(tree.root_at(&place), Some(11));
-    tree.root_moved(&place, (1, Bytes::from_static(b"c")), 2);
-    assert_eq!((tree.root_at(&place), tree.root_at(&(1, Bytes::from_static(b"c")))), (None, Some(11)));
-    let place = (1, Bytes::from_static(b"c"));
+    tree.root_moved(&place, name(1, "c"), 2);
+    assert_eq!((tree.root_at(&place), tree.root_at(&name(1, "c"))), (None, Some(11)));
+    let place = name(1, "c");
     tree.root_moved(&place, place.clone(), 3);
     assert_eq!(tree.root_at(&place), Some(11), "moved onto itself it stays");
     assert_eq!(tree.root_removed(&place), Some(11));
@@ -57,9 +58,7 @@ fn a_subdirectory_of_a_returned_directory_is_a_root_and_found_by_its_name() {
 #[test]
 fn directories_that_share_a_file_are_returned_together() {
     let mut tree = tree_of(&[(1, 10, "a"), (1, 20, "b"), (20, 21, "c"), (1, 30, "d")]);
-    let name = |directory, name: &'static str| (directory, Bytes::from_static(name.as_bytes()));
-    tree.create(&name(10, "f"), NewInode { inode: 40, kind: FileKind::File, ..NewInode::default() }, 1)
-        .unwrap();
+    create(&mut tree, name(10, "f"), 40, FileKind::File);
     assert!(tree.may_link(40, 21) && !tree.may_link(40, 99));
     tree.link(40, &name(21, "g"), 2).unwrap();
     tree.record_use(10, 100);
@@ -72,16 +71,15 @@ fn directories_that_share_a_file_are_returned_together() {
     tree.link(40, &name(21, "g"), 5).unwrap();
     assert_eq!(tree.mark_returning(&[30], false), [20, 21, 30]);
     assert!(tree.is_returning(40) && !tree.is_returning(10));
-    let mut gone = tree.forget(&[20, 21, 30]);
-    gone.sort_unstable();
-    assert_eq!(gone, [20, 21, 30, 40]);
+    tree.forget(&[20, 21, 30]);
+    assert_eq!(tree.inodes(), [10]);
 }
 
 #[test]
 fn long_or_many_attributes_are_left_to_the_namenode() {
     let mut tree = tree_of(&[(1, 10, "a")]);
     let set = |name: String, length: usize| fs::SetXattr {
-        at: Some(NodeRef { inode: 10, path: Bytes::new() }),
+        at: Some(by_number(10)),
         name: name.into(),
         value: vec![7; length].into(),
         ..Default::default()
@@ -89,7 +87,7 @@ fn long_or_many_attributes_are_left_to_the_namenode() {
     for number in 0..32 {
         assert!(tree.set_xattr(10, &set(format!("user.{number}"), 10), true, 1).unwrap().is_some());
     }
-    let not_local = Err(LocalXattrError::NotLocal);
+    let not_local = Err(LocalError::NotLocal);
     assert_eq!(tree.set_xattr(10, &set("user.32".into(), 10), true, 1), not_local);
     assert_eq!(tree.set_xattr(10, &set("user.1".into(), 60_000), true, 1), not_local);
     assert_eq!(tree.set_xattr(10, &set("system.other".into(), 1), true, 1), not_local);
@@ -114,6 +112,6 @@ fn a_directory_is_idle_only_with_those_around_it() {
 #[test]
 fn a_directory_that_still_has_something_stays() {
     let mut tree = tree_of(&[(1, 10, "a"), (10, 11, "b"), (11, 12, "c")]);
-    let refused = tree.rmdir(&(10, Bytes::from_static(b"b")), 5).unwrap_err();
+    let refused = tree.rmdir(&name(10, "b"), 5).unwrap_err();
     assert_eq!(refused.code, ErrorCode::NotEmpty);
 }

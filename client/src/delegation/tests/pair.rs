@@ -2,20 +2,21 @@
 
 use bytes::Bytes;
 use cairn_metadata::memory::MemoryStore;
-use cairn_metadata::store::{Durability, Store};
 use cairn_proto::acl::ACCESS;
 use cairn_proto::fs::{FileKind, NodeRef, RenameMode, mutation::Op, outcome};
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::{ErrorCode, ROOT_INODE, Result, fs};
 
 use super::steps::Step;
-use crate::delegation::local_namespace::{
-    ExistingDirectory, LocalNamespace, LocalXattrError, NewInode, Place,
-};
+use crate::delegation::local_namespace::{ExistingDirectory, LocalError, LocalNamespace, Place};
+use crate::delegation::op_queue::delegated;
+use crate::fake::store;
+use crate::messages::by_number;
 
 const OWN: &str = "own";
 
 /// The local tree, and a namenode that receives all operations.
+#[derive(Default)]
 pub(super) struct Pair {
     tree: LocalNamespace,
     pub(super) store: MemoryStore,
@@ -34,17 +35,7 @@ fn node((directory, name): &Place) -> Option<NodeRef> {
 
 impl Pair {
     pub(super) fn new() -> Pair {
-        let mut pair = Pair {
-            tree: LocalNamespace::default(),
-            store: MemoryStore::default(),
-            session: 0,
-            seq: 0,
-            root: 0,
-            next: 0,
-            now: 10_000,
-            directories: Vec::new(),
-            inodes: Vec::new(),
-        };
+        let mut pair = Pair { now: 10_000, ..Pair::default() };
         let form =
             fs::InitializeCluster { cluster_id: "c".into(), default_replication: 3, ..Default::default() };
         pair.apply(Op::InitializeCluster(form));
@@ -69,29 +60,16 @@ impl Pair {
 
     fn apply(&mut self, op: Op) -> outcome::Result {
         self.seq += u64::from(self.session != 0);
-        let command = fs::Command {
-            session: self.session,
-            seq: self.seq,
-            acked: 0,
-            cred: Some(fs::Cred::default()),
-            mutation: Some(fs::Mutation { op: Some(op) }),
-            call: 0,
-        };
-        let batch = fs::CommandBatch { time_ns: self.now, commands: vec![command] };
-        let mut outcomes = Vec::new();
-        let applied = self.store.write(Durability::Applied, &mut |txn| {
-            outcomes = cairn_metadata::apply(txn, &batch)?;
-            Ok(())
-        });
-        applied.unwrap();
-        outcomes.remove(0).result.unwrap()
+        let (cred, mutation) = (Some(fs::Cred::default()), Some(fs::Mutation { op: Some(op) }));
+        let command =
+            fs::Command { session: self.session, seq: self.seq, cred, mutation, ..Default::default() };
+        store::apply(&self.store, self.now, command).result.unwrap()
     }
 
     /// Sends a change to the namenode. Returns the code if the change is rejected.
     fn send(&mut self, inode: u64, op: Op) -> Option<u32> {
-        let delegated_op =
-            fs::DelegatedOp { time_ns: self.now, inode, mutation: Some(fs::Mutation { op: Some(op) }) };
-        match self.apply(Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops: vec![delegated_op], last: 0 })) {
+        let ops = vec![delegated(self.now, inode, op)];
+        match self.apply(Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last: 0 })) {
             outcome::Result::DelegatedOps(mut done) => match done.outcomes.remove(0).result.unwrap() {
                 outcome::Result::Error(error) => Some(error.code),
                 _ => None,
@@ -116,43 +94,29 @@ impl Pair {
                 let target =
                     if kind == FileKind::Symlink { Bytes::from_static(b"elsewhere") } else { Bytes::new() };
                 let shown = if kind == FileKind::Symlink { 0o777 } else { mode };
-                let new_inode = NewInode {
-                    inode,
-                    kind,
-                    mode: shown,
-                    uid: 7,
-                    gid: 8,
-                    replication: if matches!(kind, FileKind::File | FileKind::Fifo) { 3 } else { 0 },
-                    target: target.clone(),
-                    ..NewInode::default()
-                };
-                let created = self.tree.create(&place, new_inode, now);
+                let replication = if matches!(kind, FileKind::File | FileKind::Fifo) { 3 } else { 0 };
                 let (at, uid, gid) = (node(&place), 7, 8);
-                let sent = self.send(
-                    inode,
-                    match kind {
-                        FileKind::Directory => {
-                            Op::Mkdir(fs::Mkdir { at, mode, uid, gid, delegate: true, ..Default::default() })
-                        }
-                        FileKind::Symlink => Op::Symlink(fs::Symlink { at, target, uid, gid }),
-                        FileKind::Fifo => Op::Mknod(fs::Mknod {
-                            at,
-                            kind: kind.into(),
-                            mode,
-                            uid,
-                            gid,
-                            ..Default::default()
-                        }),
-                        _ => Op::Create(fs::CreateFile {
-                            at,
-                            mode,
-                            uid,
-                            gid,
-                            exclusive: true,
-                            ..Default::default()
-                        }),
-                    },
-                );
+                let mut new = fs::Attr { inode, mode: shown, uid, gid, replication, ..Default::default() };
+                new.set_kind(kind);
+                let created = self.tree.create(&place, new, target.clone(), now);
+                let op = match kind {
+                    FileKind::Directory => {
+                        Op::Mkdir(fs::Mkdir { at, mode, uid, gid, delegate: true, ..Default::default() })
+                    }
+                    FileKind::Symlink => Op::Symlink(fs::Symlink { at, target, uid, gid }),
+                    FileKind::Fifo => {
+                        Op::Mknod(fs::Mknod { at, kind: kind.into(), mode, uid, gid, ..Default::default() })
+                    }
+                    _ => Op::Create(fs::CreateFile {
+                        at,
+                        mode,
+                        uid,
+                        gid,
+                        exclusive: true,
+                        ..Default::default()
+                    }),
+                };
+                let sent = self.send(inode, op);
                 if created.is_ok() {
                     self.next += 1;
                     self.inodes.push(inode);
@@ -169,7 +133,7 @@ impl Pair {
                     return;
                 }
                 let done = self.tree.link(inode, &place, now);
-                let from = Some(NodeRef { inode, path: Bytes::new() });
+                let from = Some(by_number(inode));
                 (done.map(drop), self.send(0, Op::Link(fs::Link { from, at: node(&place) })))
             }
             Step::Unlink { at } => {
@@ -193,13 +157,13 @@ impl Pair {
                 let inode = self.one_of_all(inode);
                 let is_file = self.tree.node(inode).is_some_and(|node| node.attr().kind() == FileKind::File);
                 let size = ask.size.filter(|_| is_file);
-                let ask = fs::SetAttr { at: Some(NodeRef { inode, path: Bytes::new() }), size, ..*ask };
+                let ask = fs::SetAttr { at: Some(by_number(inode)), size, ..*ask };
                 let done = self.tree.set_attr(inode, &ask, now);
                 (done.map(drop), self.send(0, Op::SetAttr(ask)))
             }
             Step::SetXattr { inode, name, value, mode, drop_setgid } => {
                 let inode = self.one_of_all(inode);
-                let at = Some(NodeRef { inode, path: Bytes::new() });
+                let at = Some(by_number(inode));
                 let ask = fs::SetXattr {
                     at,
                     name: Bytes::from_static(name),
@@ -212,7 +176,7 @@ impl Pair {
             }
             Step::RemoveXattr { inode, name } => {
                 let inode = self.one_of_all(inode);
-                let at = Some(NodeRef { inode, path: Bytes::new() });
+                let at = Some(by_number(inode));
                 let ask = fs::RemoveXattr { at, name: Bytes::from_static(name) };
                 let changed = self.tree.remove_xattr(inode, &ask, now);
                 return self.change_xattr(Op::RemoveXattr(ask), changed);
@@ -250,7 +214,7 @@ impl Pair {
     }
 
     fn list(&self, directory: u64) -> fs::Listing {
-        let at = Some(NodeRef { inode: directory, path: Bytes::new() });
+        let at = Some(by_number(directory));
         match self.ask(fs::query::Op::List(fs::ListDirectory { at, ..Default::default() })) {
             fs::answer::Result::Listing(listing) => listing,
             other => panic!("{other:?}"),
@@ -258,12 +222,12 @@ impl Pair {
     }
 
     /// Sends the operation to the namenode that a local change of an attribute returned.
-    fn change_xattr(&mut self, op: Op, changed: Result<Option<Op>, LocalXattrError>) {
+    fn change_xattr(&mut self, op: Op, changed: Result<Option<Op>, LocalError>) {
         match changed {
             Ok(Some(sent)) => assert_eq!(self.send(0, sent), None),
-            Ok(None) => {}
-            Err(LocalXattrError::NotLocal) => {}
-            Err(LocalXattrError::Rejected(error)) => match self.apply(op) {
+            Ok(None) | Err(LocalError::NotLocal) => {}
+            Err(LocalError::NoNumbers) => panic!("an attribute needs no inode number"),
+            Err(LocalError::Rejected(error)) => match self.apply(op) {
                 outcome::Result::Error(there) => assert_eq!(there.code, error.code as u32),
                 other => panic!("{error} here, and there {other:?}"),
             },
@@ -284,18 +248,12 @@ impl Pair {
 
     fn ask(&self, op: fs::query::Op) -> fs::answer::Result {
         let query = fs::Query { op: Some(op) };
-        let mut answer = None;
-        let read = self.store.read(&mut |view| {
-            answer = cairn_metadata::answer_to(view, self.session, &fs::Cred::default(), &query)?.result;
-            Ok(())
-        });
-        read.unwrap();
-        answer.unwrap()
+        store::answer(&self.store, self.session, &fs::Cred::default(), &query).result.unwrap()
     }
 
     /// Compares all extended attributes of an inode with the namenode's.
     fn compare_xattrs(&self, inode: u64) {
-        let at = Some(NodeRef { inode, path: Bytes::new() });
+        let at = Some(by_number(inode));
         let there = self.ask(fs::query::Op::ListXattr(fs::ListXattr { at: at.clone() }));
         let Some(names) = self.tree.xattr_names(inode) else {
             let there =
