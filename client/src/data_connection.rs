@@ -65,7 +65,7 @@ async fn greet(network: &dyn Network, address: &str, cluster_id: &str) -> Result
         short_circuit_socket: String::new(),
     };
     let hello = Hello { version: PROTOCOL_VERSION, cluster_id: cluster_id.to_owned() };
-    connection.writer.send(request::Kind::Hello(hello), &[]).await?;
+    connection.writer.send(request::Kind::Hello(hello)).await?;
     match connection.reader.next().await?.0 {
         response::Kind::Hello(reply) if reply.version == PROTOCOL_VERSION => {
             connection.node = reply.node;
@@ -128,19 +128,9 @@ fn received_bytes(read: std::io::Result<usize>) -> Result<usize> {
 }
 
 impl FrameWriter {
-    /// Sends one frame; the payload's parts follow the header in one vectored write.
-    pub(crate) async fn send(&mut self, kind: request::Kind, payload: &[Bytes]) -> Result<()> {
-        self.send_for(RequestId::current(), kind, payload).await
-    }
-
-    /// As [`FrameWriter::send`], for a request that is not the current one.
-    pub(crate) async fn send_for(
-        &mut self,
-        request: RequestId,
-        kind: request::Kind,
-        payload: &[Bytes],
-    ) -> Result<()> {
-        self.send_encoded(&encode_frame(request, kind, payload)?).await
+    /// Sends a frame without payload, for the current request.
+    pub(crate) async fn send(&mut self, kind: request::Kind) -> Result<()> {
+        self.send_encoded(&encode_frame(RequestId::current(), kind, &[])?).await
     }
 
     /// Sends frames from [`encode_frame`] in one vectored write.

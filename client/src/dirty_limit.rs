@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{ErrorCode, Result};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Bytes that may still be buffered. Clones share them.
 #[derive(Clone)]
@@ -28,13 +28,7 @@ impl DirtyLimit {
 
     /// Acquires `bytes` if they are available.
     pub(crate) fn try_take(&self, bytes: u64) -> bool {
-        match self.bytes.try_acquire_many(bytes as u32) {
-            Ok(taken) => {
-                taken.forget();
-                true
-            }
-            Err(_) => false,
-        }
+        self.bytes.try_acquire_many(bytes as u32).map(SemaphorePermit::forget).is_ok()
     }
 
     /// Acquires `bytes`, and waits until enough are released, at most for `timeout`.

@@ -1,16 +1,14 @@
 //! Appends whose offset the namenode assigns, and small files that appear whole.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{ErrorCode, Result, fs};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::Inode;
+use super::File;
 use super::commit::owned;
-use super::descriptor::Descriptor;
+use super::durable::chunk_ends;
 use super::overlay::push_merged;
 use crate::client::Client;
 use crate::inode_table::Source;
@@ -23,26 +21,22 @@ const MAX_SMALL: usize = 8 << 20;
 /// Length up to which synced appends all take the same lane, in bytes: the sync that they share costs more than they do.
 const ONE_LANE_BYTES: usize = 16 << 10;
 
-impl Inode {
-    pub(crate) async fn append(
-        self: &Arc<Inode>,
-        cred: &fs::Cred,
-        descriptor: &Descriptor,
-        data: Bytes,
-    ) -> Result<u64> {
+impl File {
+    /// Appends where the file ends when the namenode applies it, and returns that offset. Committed on
+    /// return, unless no other client can see the file.
+    pub async fn append(&self, data: Bytes) -> Result<u64> {
         if data.len() > MAX_APPEND {
             return Err(ErrorCode::TooLarge.because(format!("an append of {} bytes", data.len())));
         }
-        if let Some(offset) = self.append_here(cred, descriptor, &data).await? {
+        if let Some(offset) = self.append_here(&data).await? {
             return Ok(offset);
         }
-        let inode = Arc::clone(self);
-        let (cred, descriptor) = (cred.clone(), descriptor.clone());
+        let File { inode, cred, descriptor } = self.clone();
         owned(async move {
             inode.commit_all().await?;
             descriptor.check_append(&mut inode.state())?;
             if data.is_empty() {
-                return Ok(inode.state().shown().size);
+                return Ok(inode.attr().size);
             }
             let class = lane_class(&inode.state().entry.attr());
             let places = inode.client.place(class, data).await?;
@@ -65,40 +59,27 @@ impl Inode {
         })
         .await
     }
-}
 
-impl Inode {
     /// Appends locally if no other client can append: then this client knows where the file ends.
-    async fn append_here(
-        self: &Arc<Inode>,
-        cred: &fs::Cred,
-        descriptor: &Descriptor,
-        data: &Bytes,
-    ) -> Result<Option<u64>> {
-        let length = data.len() as u64;
-        let is_local = !data.is_empty() && data.len() <= MAX_PAYLOAD && self.can_wait();
-        if !is_local || self.client.channel.is_space_scarce().await {
+    async fn append_here(&self, data: &Bytes) -> Result<Option<u64>> {
+        let (client, length) = (&self.inode.client, data.len() as u64);
+        let is_local = !data.is_empty() && data.len() <= MAX_PAYLOAD && self.inode.can_wait();
+        if !is_local || client.channel.is_space_scarce().await {
             return Ok(None);
         }
-        self.client.reserve_bytes(length).await?;
-        let mut taken = None;
+        client.reserve_bytes(length).await?;
+        let mut offset = None;
         // The bytes are buffered before a return of the delegation starts, which then commits them.
-        self.client
-            .namespace
-            .delegations
-            .if_not_returning(self.number(), || taken = Some(self.buffer_at_end(cred, descriptor, data)));
-        match taken {
-            Some((offset, due)) => {
-                if due {
-                    Arc::clone(self).commit_soon();
-                }
-                Ok(Some(offset))
-            }
-            None => {
-                self.client.release(length);
-                Ok(None)
-            }
+        client.namespace.delegations.if_not_returning(self.inode(), || {
+            let state = self.inode.state();
+            let end = state.shown().size;
+            self.buffer_locked(state, end, data.clone(), None);
+            offset = Some(end);
+        });
+        if offset.is_none() {
+            client.release(length);
         }
+        Ok(offset)
     }
 }
 
@@ -116,7 +97,7 @@ impl Client {
         let (attr, _) = self.commit_file(cred, file, self.now_ns()).await?;
         if sync {
             // Waits for every replica that counts, also where the chain has ended.
-            self.make_durable(ends(&places)).await?;
+            self.make_durable(chunk_ends(&consecutive_extents(&places))).await?;
         }
         Ok(attr)
     }
@@ -163,13 +144,11 @@ impl Client {
             self.reserve_bytes(length).await?;
             let (done, places) = oneshot::channel();
             let dirty_limit = self.dirty_limit();
-            lane.append(
-                Append::new(piece, deadline, move |placed| {
-                    dirty_limit.release(length);
-                    let _ = done.send(placed);
-                })
-                .synced(true),
-            );
+            let append = Append::new(piece, deadline, move |placed| {
+                dirty_limit.release(length);
+                let _ = done.send(placed);
+            });
+            lane.append(append.synced(true));
             waiting.push(places);
         }
         let mut all: Vec<ChunkRange> = Vec::new();
@@ -185,24 +164,14 @@ impl Client {
     }
 }
 
-/// Returns the end of each range in its chunk.
-fn ends(places: &[ChunkRange]) -> Vec<(u64, u64)> {
-    places.iter().map(|place| (place.chunk, place.offset + place.length)).collect()
-}
-
 /// Returns the ranges as consecutive extents from offset 0, with adjacent ones merged.
 fn consecutive_extents(places: &[ChunkRange]) -> Vec<fs::Extent> {
     let mut extents: Vec<fs::Extent> = Vec::new();
     let mut at = 0;
     for place in places {
-        let extent = fs::Extent {
-            file_offset: at,
-            chunk: place.chunk,
-            chunk_offset: place.offset,
-            length: place.length,
-        };
-        push_merged(&mut extents, extent, usize::MAX);
-        at += place.length;
+        let ChunkRange { chunk, offset: chunk_offset, length, .. } = *place;
+        push_merged(&mut extents, fs::Extent { file_offset: at, chunk, chunk_offset, length }, usize::MAX);
+        at += length;
     }
     extents
 }

@@ -11,21 +11,26 @@ use cairn_proto::limits::{DELEGATED_TREES, MAX_COMMIT_EXTENTS};
 use cairn_proto::{ErrorCode, Result, fs};
 use tokio::time::Instant;
 
-use super::Inode;
 use super::commit::StartedCommit;
 use super::descriptor::Descriptor;
 use super::inode::State;
+use super::{File, Inode};
+use crate::client::Client;
 use crate::delegation::{QueuedCommit, ReservedCommit};
 
 /// Maximum number of spans of a commit in a reserved place. Each may be split between chunks.
 const MAX_CLOSED_SPANS: usize = MAX_COMMIT_EXTENTS / 4;
 
-impl Inode {
-    pub(crate) async fn close(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<()> {
-        let committed = if self.reserve_place(Some(descriptor)) { Ok(()) } else { self.commit_now().await };
-        let mut state = self.state();
+impl File {
+    /// As [`File::flush`], but an earlier error is reported again until a sync: a forked child may close the
+    /// descriptor and ignore the error.
+    pub async fn close(&self) -> Result<()> {
+        let inode = &self.inode;
+        let committed =
+            if inode.reserve_place(Some(&self.descriptor)) { Ok(()) } else { inode.commit_now().await };
+        let mut state = inode.state();
         state.own_lane = None;
-        let lost = descriptor.check(&state).cloned();
+        let lost = self.descriptor.check(&state).cloned();
         if lost.is_some() {
             // The program gets the error now, and again until it syncs.
             state.losses.take_unreported();
@@ -33,18 +38,57 @@ impl Inode {
         lost.map_or(committed, Err)
     }
 
-    pub(crate) async fn leave(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<()> {
-        if !self.is_dirty() {
+    /// Has all writes committed: now or, if no other client can see the file, soon. Those of this descriptor are then committed
+    /// before any later change.
+    pub async fn leave(&self) -> Result<()> {
+        let inode = &self.inode;
+        if !inode.is_dirty() {
             return Ok(());
         }
         // A reader must not have half of another descriptor's content committed.
-        let is_writer = self.state().writer == descriptor.number;
-        let can_wait = if is_writer { self.reserve_place(None) } else { self.can_wait() };
-        if can_wait { Ok(()) } else { self.commit_now().await }
+        let is_writer = inode.state().writer == self.descriptor.number;
+        let can_wait = if is_writer { inode.reserve_place(None) } else { inode.can_wait() };
+        if can_wait { Ok(()) } else { inode.commit_now().await }
     }
 
+    /// Truncates the file to zero with its next commit. False: the truncation cannot wait.
+    pub(super) async fn truncate_here(&self) -> bool {
+        let inode = &self.inode;
+        let (channel, lanes) = (&inode.client.channel, &inode.client.lanes);
+        let is_local = self.cred.uid == 0
+            && inode.can_wait()
+            && channel.supports(DELEGATED_TREES)
+            && !channel.is_in_safe_mode();
+        // The new content may need the space of the old one.
+        if !is_local || lanes.was_full() || channel.is_space_scarce().await {
+            return false;
+        }
+        let Ok(_in_order) = inode.committing.try_lock() else { return false };
+        let mut is_done = false;
+        // Before a return of the delegation starts, which then commits it.
+        inode.client.namespace.delegations.if_not_returning(inode.number(), || {
+            let mut state = inode.state();
+            is_done = state.entry.is_local()
+                && !state.is_sequential
+                && state.entry.attr().kind() == fs::FileKind::File;
+            if is_done {
+                state.end_hold(&self.descriptor);
+                let buffered = state.overlay.truncate();
+                state.note_written(self);
+                inode.recount(&mut state);
+                drop(state);
+                inode.client.release(buffered);
+                inode.client.open_files.note_dirty(Arc::clone(inode));
+                inode.client.namespace.count_change();
+            }
+        });
+        is_done
+    }
+}
+
+impl Inode {
     async fn commit_now(self: &Arc<Inode>) -> Result<()> {
-        let has_bytes = self.dirty_bytes() > 0;
+        let has_bytes = self.state().overlay.bytes() > 0;
         Arc::clone(self).commit().await?;
         self.state().is_half_rewritten &= !has_bytes;
         Ok(())
@@ -67,51 +111,15 @@ impl Inode {
                 && !state.is_half_rewritten
                 && state.overlay.len() <= MAX_CLOSED_SPANS
         };
+        let Client { lanes, namespace, .. } = &*self.client;
         is_plain
-            && self.client.lanes.full().is_none()
-            && self
-                .client
-                .namespace
-                .delegations
-                .reserve_closed(self, |place| self.state().close(place, closer))
+            && lanes.full().is_none()
+            && namespace.delegations.reserve_closed(self, |place| self.state().close(place, closer))
     }
 
     /// Returns the time since which `place` is held.
     pub(crate) fn held_since(&self, place: u64) -> Option<Instant> {
         self.state().held.filter(|held| held.0 == place).map(|held| held.1)
-    }
-
-    /// Truncates the file to zero with its next commit. False: the truncation cannot wait.
-    pub(super) async fn truncate_here(self: &Arc<Inode>, cred: &fs::Cred, descriptor: &Descriptor) -> bool {
-        let (channel, lanes) = (&self.client.channel, &self.client.lanes);
-        let is_local = cred.uid == 0
-            && self.can_wait()
-            && channel.supports(DELEGATED_TREES)
-            && !channel.is_in_safe_mode();
-        // The new content may need the space of the old one.
-        if !is_local || lanes.was_full() || channel.is_space_scarce().await {
-            return false;
-        }
-        let Ok(_in_order) = self.committing.try_lock() else { return false };
-        let mut is_done = false;
-        // Before a return of the delegation starts, which then commits it.
-        self.client.namespace.delegations.if_not_returning(self.number(), || {
-            let mut state = self.state();
-            is_done = state.entry.is_local()
-                && !state.is_sequential
-                && state.entry.attr().kind() == fs::FileKind::File;
-            if is_done {
-                state.end_hold(descriptor);
-                let buffered = state.overlay.truncate();
-                state.note_written(cred, descriptor, self.client.now_ns());
-                self.recount(&mut state);
-                drop(state);
-                self.client.release(buffered);
-                self.client.open_files.note_dirty(Arc::clone(self));
-                self.client.namespace.count_change();
-            }
-        });
-        is_done
     }
 
     /// Stores the bytes of the closes that have reserved these places, and submits their commits. All bytes were sent.

@@ -1,42 +1,59 @@
 //! Making written bytes visible, and durable.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cairn_host::trace::RequestId;
 use cairn_proto::limits::MAX_COMMIT_EXTENTS;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 
-use super::Inode;
 use super::descriptor::Descriptor;
 use super::inode::State;
+use super::{File, Inode};
 use crate::client::Client;
 use crate::delegation::{CommitPath, QueuedCommit, ReservedCommit};
 use crate::inode_table::{Event, Source};
 
-impl Inode {
+impl File {
+    /// Commits all own writes, so that other clients see them. Each descriptor reports an earlier error once.
+    pub async fn flush(&self) -> Result<fs::Attr> {
+        self.flush_to(false).await
+    }
+
+    /// As [`File::flush`], once the bytes are on the disks of all replicas and all delegated operations are
+    /// applied. Each descriptor reports a loss of such operations once, too.
+    pub async fn sync(&self) -> Result<fs::Attr> {
+        self.flush_to(true).await
+    }
+
     /// Commits all writes so far; `durable`: waits until they are on the disks of all replicas.
-    pub(crate) async fn flush(self: &Arc<Inode>, durable: bool, descriptor: &Descriptor) -> Result<fs::Attr> {
-        let (inode, descriptor) = (Arc::clone(self), descriptor.clone());
+    async fn flush_to(&self, durable: bool) -> Result<fs::Attr> {
+        let (inode, descriptor) = (Arc::clone(&self.inode), self.descriptor.clone());
         // In a task of its own: a caller that is cancelled must not leave a commit half accounted for.
         owned(async move {
-            let flushed = match durable {
-                true => inode.sync_here(&descriptor).await,
-                false => inode.commit_all().await,
-            };
-            let earlier = {
-                let mut state = inode.state();
-                state.own_lane = None;
-                descriptor.check_and_advance(&mut state)
-            };
+            let flushed = if durable { inode.sync_here(&descriptor).await } else { inode.commit_all().await };
+            let mut state = inode.state();
+            state.own_lane = None;
+            let earlier = descriptor.check_and_advance(&mut state);
             flushed?;
-            match earlier {
-                Some(error) => Err(error),
-                None => Ok(inode.attr()),
-            }
+            earlier.map_or(Ok(state.shown()), Err)
         })
         .await
     }
 
+    /// Sets the size, after all earlier writes. If no other client can see the file, a truncation to zero is committed together
+    /// with the writes that follow it.
+    pub async fn truncate(&self, size: u64) -> Result<fs::Attr> {
+        if size == 0 && self.truncate_here().await {
+            return Ok(self.attr());
+        }
+        self.inode.state().is_half_rewritten |= size == 0;
+        let ask = fs::SetAttr { at: Some(self.inode.node()), size: Some(size), ..Default::default() };
+        self.inode.set_attr(&self.cred, ask).await
+    }
+}
+
+impl Inode {
     async fn sync_here(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<()> {
         if self.sync_with_record(descriptor).await? {
             return Ok(());
@@ -45,10 +62,8 @@ impl Inode {
         // The commit waits for the bytes by itself. Of a chunk whose chain has ended, `fsync` waits for more replicas.
         let (unnamed, committed) = futures::join!(self.make_durable(), self.commit_all());
         committed?;
-        let unnamed = unnamed?;
-        if !unnamed.is_empty() {
-            self.make_named_durable(unnamed).await?;
-        }
+        // The commit may have referred to these chunks. Those that still have no reference hold no bytes of this file.
+        self.make_chunks_durable(unnamed?, BTreeMap::new()).await?;
         // Sync the file's name, too.
         self.client.namespace.delegations.flush(&descriptor.names).await
     }
@@ -120,8 +135,6 @@ impl Inode {
         self.client.namespace.delegations.wait_until(last).await?;
         loop {
             let ended = self.append_done.notified();
-            tokio::pin!(ended);
-            ended.as_mut().enable();
             if !self.state().overlay.is_committing() {
                 return Ok(());
             }
@@ -159,20 +172,6 @@ impl Inode {
                 Err(error)
             }
         }
-    }
-
-    pub(crate) async fn truncate(
-        self: &Arc<Inode>,
-        cred: &fs::Cred,
-        descriptor: &Descriptor,
-        size: u64,
-    ) -> Result<fs::Attr> {
-        if size == 0 && self.truncate_here(cred, descriptor).await {
-            return Ok(self.attr());
-        }
-        self.state().is_half_rewritten |= size == 0;
-        let ask = fs::SetAttr { at: Some(self.node()), size: Some(size), ..Default::default() };
-        self.set_attr(cred, ask).await
     }
 
     /// Changes attributes after all earlier writes: their commit would set times again.
@@ -290,8 +289,6 @@ pub(crate) fn committed_file(outcome: fs::outcome::Result) -> Result<(fs::Attr, 
 pub(super) async fn owned<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
-    match tokio::spawn(RequestId::current().scope(work)).await {
-        Ok(result) => result,
-        Err(error) => Err(ErrorCode::Io.because(format!("an operation was interrupted: {error}"))),
-    }
+    let ended = tokio::spawn(RequestId::current().scope(work)).await;
+    ended.map_err(|error| ErrorCode::Io.because(format!("an operation was interrupted: {error}")))?
 }

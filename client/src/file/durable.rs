@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use cairn_proto::data::StatReplicaReply;
-use cairn_proto::limits::MAX_LAYOUT_PAGE;
 use cairn_proto::{Error, ErrorCode, Result, fs};
+use futures::{StreamExt, TryStreamExt};
 
 use super::Inode;
 use super::inode::State;
@@ -19,6 +19,22 @@ use crate::write::counted;
 
 /// Maximum number of chunks that are synced at the same time.
 pub(super) const SYNCS_AT_ONCE: usize = 8;
+
+/// For each of some chunks, the end of the bytes that are of interest.
+pub(super) type ChunkEnds = BTreeMap<u64, u64>;
+
+pub(super) fn extend_end(ends: &mut ChunkEnds, chunk: u64, end: u64) {
+    let known = ends.entry(chunk).or_default();
+    *known = end.max(*known);
+}
+
+pub(super) fn chunk_ends(extents: &[fs::Extent]) -> ChunkEnds {
+    let mut ends = ChunkEnds::new();
+    extents
+        .iter()
+        .for_each(|extent| extend_end(&mut ends, extent.chunk, extent.chunk_offset + extent.length));
+    ends
+}
 
 impl State {
     /// Records that the committed bytes at `offset` may not be on disk.
@@ -33,65 +49,47 @@ impl State {
     }
 }
 
-impl State {
-    /// Records that chunks are on disk up to these lengths.
-    fn synced(&mut self, lengths: &BTreeMap<u64, u64>) {
-        self.unsynced.retain(|chunk, end| lengths.get(chunk).is_none_or(|synced| *end > *synced));
-    }
-}
-
 impl Inode {
     /// Waits until all acknowledged bytes are on disk, except in the chunks returned: these are sealed
     /// without a reference from any file, so their replicas are never sealed. Their bytes are overwritten, or
     /// not committed yet.
-    pub(super) async fn make_durable(&self) -> Result<BTreeMap<u64, u64>> {
+    pub(super) async fn make_durable(&self) -> Result<ChunkEnds> {
         let (unsynced, unconfirmed, unconfirmed_updates) = {
             let state = self.state();
             (state.unsynced.clone(), state.unconfirmed, state.unconfirmed_updates)
         };
-        let mut wanted = unsynced.clone();
-        self.add_unconfirmed_chunks(unconfirmed, &mut wanted).await?;
-        let unnamed = self.client.make_durable(wanted.into_iter().collect()).await?;
+        let others = self.unconfirmed_chunks(unconfirmed).await?;
+        let unnamed = self.make_chunks_durable(unsynced, others).await?;
         let mut state = self.state();
         // Not before: another sync that starts meanwhile must wait for this range, too.
         if state.unconfirmed_updates == unconfirmed_updates {
             state.unconfirmed = None;
         }
-        let synced = unsynced.into_iter().filter(|(chunk, _)| !unnamed.contains_key(chunk)).collect();
-        state.synced(&synced);
         Ok(unnamed)
     }
 
-    /// Waits for chunks that had no reference before the last commit. If they still have none, they hold no
-    /// bytes of this file.
-    pub(super) async fn make_named_durable(&self, unnamed: BTreeMap<u64, u64>) -> Result<()> {
-        let still = self.client.make_durable(unnamed.clone().into_iter().collect()).await?;
+    /// As [`Client::make_durable`], for chunks with `own` bytes and for `others`. The own bytes then count as synced.
+    pub(super) async fn make_chunks_durable(
+        &self,
+        own: ChunkEnds,
+        mut others: ChunkEnds,
+    ) -> Result<ChunkEnds> {
+        own.iter().for_each(|(&chunk, &end)| extend_end(&mut others, chunk, end));
+        let unnamed = self.client.make_durable(others).await?;
         // A commit may still refer to the chunks that have no reference now.
-        let synced = unnamed.into_iter().filter(|(chunk, _)| !still.contains_key(chunk)).collect();
-        self.state().synced(&synced);
-        Ok(())
+        self.state().unsynced.retain(|chunk, end| {
+            unnamed.contains_key(chunk) || own.get(chunk).is_none_or(|synced| *end > *synced)
+        });
+        Ok(unnamed)
     }
 
-    /// Adds the chunks of a range that this client has to sync or check.
-    async fn add_unconfirmed_chunks(
-        &self,
-        range: Option<(u64, u64)>,
-        wanted: &mut BTreeMap<u64, u64>,
-    ) -> Result<()> {
-        let Some((mut start, end)) = range else { return Ok(()) };
+    /// Returns the chunks of a range that this client has to sync or check.
+    async fn unconfirmed_chunks(&self, range: Option<(u64, u64)>) -> Result<ChunkEnds> {
+        let mut wanted = ChunkEnds::new();
+        let Some((mut start, end)) = range else { return Ok(wanted) };
         let session = self.client.channel.live_session().map(|session| session.id());
         while start < end {
-            let ask = fs::GetLayout {
-                at: Some(self.node()),
-                follow: false,
-                offset: start,
-                length: end - start,
-                limit: MAX_LAYOUT_PAGE,
-            };
-            let answer = self.client.namespace.query(&root(), fs::query::Op::Layout(ask)).await?;
-            let fs::answer::Result::Layout(layout) = answer else {
-                return Err(ErrorCode::Malformed.because("the namenode's answer to layout"));
-            };
+            let layout = self.layout_page(&root(), start, end).await?;
             let unconfirmed: Vec<u64> = layout
                 .chunks
                 .iter()
@@ -102,26 +100,22 @@ impl Inode {
                 })
                 .map(|chunk| chunk.chunk)
                 .collect();
-            for extent in &layout.extents {
-                if unconfirmed.contains(&extent.chunk) {
-                    let end = wanted.entry(extent.chunk).or_default();
-                    *end = (extent.chunk_offset + extent.length).max(*end);
-                }
+            for extent in layout.extents.iter().filter(|extent| unconfirmed.contains(&extent.chunk)) {
+                extend_end(&mut wanted, extent.chunk, extent.chunk_offset + extent.length);
             }
             match layout.extents.last() {
                 Some(last) if !layout.end => start = last.file_offset + last.length,
                 _ => break,
             }
         }
-        Ok(())
+        Ok(wanted)
     }
 }
 
 impl Client {
     /// Waits until each chunk is on the disks of its replicas up to the given length. Returns the sealed
     /// chunks that no file refers to, without waiting for these.
-    pub(crate) async fn make_durable(&self, lengths: Vec<(u64, u64)>) -> Result<BTreeMap<u64, u64>> {
-        use futures::{StreamExt, TryStreamExt};
+    pub(crate) async fn make_durable(&self, lengths: ChunkEnds) -> Result<ChunkEnds> {
         let unnamed: Vec<Option<(u64, u64)>> = futures::stream::iter(lengths)
             .map(|(chunk, length)| async move {
                 let is_named = self.make_chunk_durable(chunk, length).await?;

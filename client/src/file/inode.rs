@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use cairn_proto::{Error, ErrorCode, fs};
+use cairn_proto::limits::MAX_LAYOUT_PAGE;
+use cairn_proto::{Error, ErrorCode, Result, fs};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::durable::ChunkEnds;
 use super::overlay::Overlay;
 use crate::client::Client;
 use crate::errseq::ErrSeq;
@@ -63,7 +65,7 @@ pub(super) struct State {
     /// Time since which writes are uncommitted.
     pub(super) dirty_since: Option<Instant>,
     /// For each chunk with own bytes, the end of those that are not known to be on disk.
-    pub(super) unsynced: BTreeMap<u64, u64>,
+    pub(super) unsynced: ChunkEnds,
     /// Range of committed bytes not confirmed to be on disk, whichever client wrote them.
     pub(super) unconfirmed: Option<(u64, u64)>,
     /// Number of times that the range was extended.
@@ -135,23 +137,16 @@ impl Inode {
         }
     }
 
-    /// Sets the owner of the lock on which commits depend.
-    pub(crate) fn guard(&self, lock_owner: u64) {
-        self.state().lock_owner = lock_owner;
-    }
-
-    pub(crate) fn dirty_bytes(&self) -> u64 {
-        self.state().overlay.bytes()
-    }
-
     /// Drops uncommitted writes: the file was truncated after them, or they would leave a hole in a sequential file.
     pub(crate) fn discard(&self) {
-        let mut state = self.state();
-        let buffered = state.overlay.clear();
+        self.drop_writes(&mut self.state());
+    }
+
+    /// Empties the overlay, and gives its memory back to the client.
+    fn drop_writes(&self, state: &mut State) {
+        self.client.release(state.overlay.clear());
         state.update_dirty_since();
-        self.recount(&mut state);
-        drop(state);
-        self.client.release(buffered);
+        self.recount(state);
     }
 
     /// Updates the client's count of uncommitted spans.
@@ -171,16 +166,12 @@ impl Inode {
 
     /// As [`Inode::abandon`], also if there are no uncommitted writes.
     pub(super) fn lose_writes(&self, mut state: MutexGuard<'_, State>, error: Error) {
-        let buffered = state.overlay.clear();
+        self.drop_writes(&mut state);
         // Of the chunks written to, only committed bytes still have to be synced.
         state.unsynced.clear();
         let committed = state.entry.attr().size;
         state.note_unconfirmed(0, committed);
-        state.update_dirty_since();
-        self.recount(&mut state);
         state.fail(error);
-        drop(state);
-        self.client.release(buffered);
     }
 
     /// As [`Inode::lose_writes`], if the programs' offsets rest on what is lost: the descriptors that are open refuse writes.
@@ -197,16 +188,21 @@ impl Inode {
     pub(super) fn node(&self) -> fs::NodeRef {
         fs::NodeRef { inode: self.number, path: bytes::Bytes::new() }
     }
+
+    /// Queries the first page of the layout of `[start, end)`.
+    pub(super) async fn layout_page(&self, cred: &fs::Cred, start: u64, end: u64) -> Result<fs::Layout> {
+        let (at, length) = (Some(self.node()), end - start);
+        let ask = fs::GetLayout { at, follow: false, offset: start, length, limit: MAX_LAYOUT_PAGE };
+        match self.client.namespace.query(cred, fs::query::Op::Layout(ask)).await? {
+            fs::answer::Result::Layout(layout) => Ok(layout),
+            _ => Err(ErrorCode::Malformed.because("the namenode's answer to layout")),
+        }
+    }
 }
 
 impl Drop for Inode {
     fn drop(&mut self) {
-        let (counted, buffered) = {
-            let mut state = self.state();
-            (state.counted, state.overlay.clear())
-        };
-        self.client.open_files.count_spans(counted, 0);
-        self.client.release(buffered);
+        self.discard();
         if let Some(error) = self.take_unreported_error() {
             self.client.open_files.record_unreported_error(error);
         }
@@ -265,14 +261,12 @@ impl State {
     }
 
     pub(super) fn fail(&mut self, error: Error) {
+        let inode = self.entry.attr().inode;
         if error.code == ErrorCode::Stale {
             // The file has no name any more and is not open.
-            tracing::debug!(
-                inode = self.entry.attr().inode,
-                "file deleted: its uncommitted writes are discarded"
-            );
+            tracing::debug!(inode, "file deleted: its uncommitted writes are discarded");
         } else {
-            tracing::warn!(inode = self.entry.attr().inode, %error, "write-back failed: written bytes are lost");
+            tracing::warn!(inode, %error, "write-back failed: written bytes are lost");
         }
         self.losses.record(error);
     }

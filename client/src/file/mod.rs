@@ -2,7 +2,7 @@
 //!
 //! [`Inode`] is the state that all [`File`]s of one inode share: its attributes, its uncommitted writes
 //! ([`overlay`]), and the layout of its committed bytes. [`mod@write`] moves written bytes into chunks,
-//! [`commit`] makes them visible, [`read`] puts the two together.
+//! [`commit`] makes them visible, [`read`] puts the two together. Each has its methods of [`File`].
 
 mod append;
 mod close;
@@ -58,7 +58,7 @@ impl File {
     /// Makes all later commits depend on an exclusive lock of this owner on the whole file (`LockKind::Flock`): when another
     /// one has it, writes are refused. Older namenodes do not check.
     pub fn guard(&self, lock_owner: u64) {
-        self.inode.guard(lock_owner);
+        self.inode.state().lock_owner = lock_owner;
     }
 
     /// Declares that this client writes the file from front to back. From then on, bytes are committed only with or after
@@ -125,69 +125,9 @@ impl File {
         self.inode.read_at(&self.cred, offset, length as u64).await
     }
 
-    /// Writes into the buffer; waits when the dirty limit is reached. Own reads see the data at once. Fails for good
-    /// once changes of the file were lost with its delegation: the file has to be opened again.
-    pub async fn write_at(&self, offset: u64, data: Bytes) -> Result<()> {
-        self.inode.write_at(&self.cred, &self.descriptor, offset, data).await
-    }
-
-    /// Appends where the file ends when the namenode applies it, and returns that offset. Committed on
-    /// return, unless no other client can see the file.
-    pub async fn append(&self, data: Bytes) -> Result<u64> {
-        self.inode.append(&self.cred, &self.descriptor, data).await
-    }
-
-    /// Sets the size, after all earlier writes. If no other client can see the file, a truncation to zero is committed together
-    /// with the writes that follow it.
-    pub async fn truncate(&self, size: u64) -> Result<fs::Attr> {
-        self.inode.truncate(&self.cred, &self.descriptor, size).await
-    }
-
-    /// Makes a range read as zeros and frees its space, after all earlier writes. `grow`: a file that ends
-    /// before the range does is extended to its end; otherwise the size stays.
-    pub async fn clear_range(&self, offset: u64, length: u64, grow: bool) -> Result<fs::Attr> {
-        self.inode.clear_range(&self.cred, offset, length, grow).await
-    }
-
-    /// Clones `length` bytes at `offset` to `to` at `to_offset`, sharing the chunks: no byte is moved, and
-    /// holes stay holes. Returns the number of bytes: fewer than `length` at the end of this file, or when a
-    /// later part failed. Ranges of one file that overlap are `Invalid`.
-    pub async fn clone_range(&self, offset: u64, to: &File, to_offset: u64, length: u64) -> Result<u64> {
-        self.inode.clone_range(&to.cred, offset, &to.inode, to_offset, length).await
-    }
-
-    /// As `fallocate`: marks the file as changed and, with a `size`, makes it at least so many bytes long. No space
-    /// is reserved.
-    pub async fn allocate(&self, size: Option<u64>) -> Result<fs::Attr> {
-        self.inode.allocate(&self.cred, size).await
-    }
-
-    /// Commits all own writes, so that other clients see them. Each descriptor reports an earlier error once.
-    pub async fn flush(&self) -> Result<fs::Attr> {
-        self.inode.flush(false, &self.descriptor).await
-    }
-
     /// As [`File::flush`], for a caller that did not write: write-back errors stay unreported.
     pub async fn commit(&self) -> Result<()> {
         Arc::clone(&self.inode).commit().await
-    }
-
-    /// As [`File::flush`], but an earlier error is reported again until a sync: a forked child may close the
-    /// descriptor and ignore the error.
-    pub async fn close(&self) -> Result<()> {
-        self.inode.close(&self.descriptor).await
-    }
-
-    /// Has all writes committed: now or, if no other client can see the file, soon. Those of this descriptor are then committed
-    /// before any later change.
-    pub async fn leave(&self) -> Result<()> {
-        self.inode.leave(&self.descriptor).await
-    }
-
-    /// As [`File::flush`], once the bytes are on the disks of all replicas and all delegated operations are
-    /// applied. Each descriptor reports a loss of such operations once, too.
-    pub async fn sync(&self) -> Result<fs::Attr> {
-        self.inode.flush(true, &self.descriptor).await
     }
 
     /// Drops uncommitted writes, because the writer lost the right to them; the next flush reports `error`.
@@ -197,6 +137,6 @@ impl File {
 
     /// Returns the number of bytes that are written and not committed yet.
     pub fn dirty_bytes(&self) -> u64 {
-        self.inode.dirty_bytes()
+        self.inode.state().overlay.bytes()
     }
 }

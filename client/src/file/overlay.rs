@@ -182,7 +182,7 @@ impl Overlay {
             }
             let Some(&(last, length)) = ranges.last() else { break };
             from = last + length;
-            let data = joined(parts, total);
+            let data = joined(parts);
             let id = self.next_job;
             self.next_job += 1;
             let mut at = 0;
@@ -280,18 +280,16 @@ impl Overlay {
             Some(commit) if commit == number => self.truncation = Some(0),
             _ => {}
         }
-        let mut gone = 0;
         self.spans.retain(|_, span| {
             if span.commit != number {
                 return true;
             }
             span.commit = 0;
             if done {
-                gone += span.length;
+                self.bytes -= span.length;
             }
             !done
         });
-        self.bytes -= gone;
     }
 
     /// Returns `[start, end)` as a reader sees it, without gaps.
@@ -337,16 +335,12 @@ impl Overlay {
 
     /// Removes `[start, end)` from all spans.
     fn cut(&mut self, start: u64, end: u64) {
-        let first = self.spans.range(..start).next_back().map(|(&from, _)| from);
+        let first = self.spans.range(..start).next_back().filter(|(from, span)| *from + span.length > start);
         let touched: Vec<u64> =
-            first.into_iter().chain(self.spans.range(start..end).map(|(&from, _)| from)).collect();
+            first.into_iter().chain(self.spans.range(start..end)).map(|(&from, _)| from).collect();
         for from in touched {
-            let Some(length) = self.spans.get(&from).map(|span| span.length) else { continue };
-            let until = from + length;
-            if until <= start {
-                continue;
-            }
             let Some(span) = self.take(from) else { continue };
+            let until = from + span.length;
             if from < start {
                 self.put(from, span.part(0, start - from));
             }
@@ -443,11 +437,12 @@ pub(crate) fn push_merged(extents: &mut Vec<fs::Extent>, next: fs::Extent, most:
     true
 }
 
-fn joined(mut parts: Vec<Bytes>, total: usize) -> Bytes {
-    if parts.len() == 1 {
-        return parts.swap_remove(0);
+/// Returns the parts as one; a single part is not copied.
+pub(super) fn joined(mut parts: Vec<Bytes>) -> Bytes {
+    if parts.len() <= 1 {
+        return parts.pop().unwrap_or_default();
     }
-    let mut data = BytesMut::with_capacity(total);
+    let mut data = BytesMut::with_capacity(parts.iter().map(Bytes::len).sum());
     parts.iter().for_each(|part| data.extend_from_slice(part));
     data.freeze()
 }

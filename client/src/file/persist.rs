@@ -3,13 +3,11 @@
 //! A commit drops the file's old content, and is in the log of a majority at once. If it came before its
 //! bytes, a loss of power everywhere would take the new bytes and the old ones with them.
 
-use std::collections::BTreeMap;
-
 use cairn_proto::{ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
-use super::durable::SYNCS_AT_ONCE;
+use super::durable::{SYNCS_AT_ONCE, chunk_ends};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::write::Durable;
@@ -18,12 +16,7 @@ impl Client {
     /// Waits until the bytes of `extents`, which this client has appended, are on disk: on all replicas while
     /// the chain lives, else on those that answer. After a final error, they are lost.
     pub(crate) async fn persist(&self, extents: &[fs::Extent]) -> Result<()> {
-        let mut ends = BTreeMap::new();
-        for extent in extents {
-            let end = ends.entry(extent.chunk).or_insert(0);
-            *end = (extent.chunk_offset + extent.length).max(*end);
-        }
-        futures::stream::iter(ends)
+        futures::stream::iter(chunk_ends(extents))
             .map(|(chunk, end)| self.persist_chunk(chunk, end))
             .buffer_unordered(SYNCS_AT_ONCE)
             .try_collect()

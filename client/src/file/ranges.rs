@@ -4,23 +4,16 @@ use std::sync::Arc;
 
 use cairn_proto::{ErrorCode, Result, fs};
 
-use super::Inode;
+use super::File;
 use super::commit::owned;
 use crate::client::Client;
 use crate::inode_table::Source;
 
-impl Inode {
-    /// Makes `[offset, offset + length)` read as zeros, after all earlier writes. `grow`: the file is
-    /// extended to the end of the range, if it is shorter.
-    pub(crate) async fn clear_range(
-        self: &Arc<Inode>,
-        cred: &fs::Cred,
-        offset: u64,
-        length: u64,
-        grow: bool,
-    ) -> Result<fs::Attr> {
-        let inode = Arc::clone(self);
-        let cred = cred.clone();
+impl File {
+    /// Makes a range read as zeros and frees its space, after all earlier writes. `grow`: a file that ends
+    /// before the range does is extended to its end; otherwise the size stays.
+    pub async fn clear_range(&self, offset: u64, length: u64, grow: bool) -> Result<fs::Attr> {
+        let File { inode, cred, .. } = self.clone();
         owned(async move {
             inode.commit_all().await?;
             let _in_order = inode.committing.lock().await;
@@ -46,18 +39,11 @@ impl Inode {
         .await
     }
 
-    /// Shares a range of this file with `to`, after all earlier writes to both. Returns the number of bytes:
-    /// fewer than requested at the end of this file, or when a later part failed.
-    pub(crate) async fn clone_range(
-        self: &Arc<Inode>,
-        cred: &fs::Cred,
-        offset: u64,
-        to: &Arc<Inode>,
-        to_offset: u64,
-        length: u64,
-    ) -> Result<u64> {
-        let (from, to) = (Arc::clone(self), Arc::clone(to));
-        let cred = cred.clone();
+    /// Clones `length` bytes at `offset` to `to` at `to_offset`, sharing the chunks: no byte is moved, and
+    /// holes stay holes. Returns the number of bytes: fewer than `length` at the end of this file, or when a
+    /// later part failed. Ranges of one file that overlap are `Invalid`.
+    pub async fn clone_range(&self, offset: u64, to: &File, to_offset: u64, length: u64) -> Result<u64> {
+        let (from, File { inode: to, cred, .. }) = (Arc::clone(&self.inode), to.clone());
         owned(async move {
             from.commit_all().await?;
             to.commit_all().await?;
@@ -89,10 +75,10 @@ impl Inode {
         .await
     }
 
-    /// Marks the file as changed and extends it to at least `size` bytes, after all earlier writes.
-    pub(crate) async fn allocate(self: &Arc<Inode>, cred: &fs::Cred, size: Option<u64>) -> Result<fs::Attr> {
-        let inode = Arc::clone(self);
-        let cred = cred.clone();
+    /// As `fallocate`: marks the file as changed and, with a `size`, makes it at least so many bytes long. No space
+    /// is reserved.
+    pub async fn allocate(&self, size: Option<u64>) -> Result<fs::Attr> {
+        let File { inode, cred, .. } = self.clone();
         owned(async move {
             inode.commit_all().await?;
             let _in_order = inode.committing.lock().await;

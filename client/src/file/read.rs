@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use cairn_proto::limits::{MAX_LAYOUT_PAGE, MAX_PAYLOAD};
+use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
 use super::Inode;
-use super::overlay::Content;
+use super::overlay::{Content, joined};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::inode_table;
@@ -33,12 +33,7 @@ const LOST_TIMEOUT: Duration = Duration::from_secs(2);
 enum Source {
     Memory(Bytes),
     Zeros(u64),
-    /// `committed`: the range is in a layout, so every replica should have it.
-    Chunk {
-        span: ChunkSpan,
-        replicas: Option<Arc<[fs::ReplicaInfo]>>,
-        committed: bool,
-    },
+    Chunk(ChunkRead),
 }
 
 /// One read of a chunk; it may serve many sources.
@@ -46,14 +41,8 @@ enum Source {
 struct ChunkRead {
     span: ChunkSpan,
     replicas: Option<Arc<[fs::ReplicaInfo]>>,
+    /// The range is in a layout, so every replica should have it.
     committed: bool,
-}
-
-/// Sources of the bytes of a read, as far as they are known now.
-enum ReadPlan {
-    Complete(Vec<Source>),
-    /// The layout of the file is not known at this offset.
-    Unknown(u64),
 }
 
 impl Inode {
@@ -65,7 +54,7 @@ impl Inode {
         let mut missing_since = None;
         loop {
             let error = match self.plan(offset, length) {
-                ReadPlan::Complete(sources) => match self.client.fetch(sources).await {
+                Ok(sources) => match self.client.fetch(sources).await {
                     Ok(bytes) => return Ok(bytes),
                     // Chunks are moved and deleted; a new layout has their current places.
                     Err(error) => {
@@ -78,7 +67,7 @@ impl Inode {
                         error
                     }
                 },
-                ReadPlan::Unknown(at) => {
+                Err(at) => {
                     self.fetch_layout(cred, at).await?;
                     if Instant::now() < deadline {
                         continue;
@@ -94,13 +83,14 @@ impl Inode {
         }
     }
 
-    fn plan(&self, offset: u64, length: u64) -> ReadPlan {
+    /// Returns the sources of the bytes of a read, or the first offset at which the layout is not known.
+    fn plan(&self, offset: u64, length: u64) -> Result<Vec<Source>, u64> {
         let mut state = self.state();
         let kept = state.kept();
         state.layout.keep(kept.version);
         let end = offset.saturating_add(length).min(kept.size.max(state.overlay.end()));
         if offset >= end {
-            return ReadPlan::Complete(Vec::new());
+            return Ok(Vec::new());
         }
         let mut sources = Vec::new();
         for segment in state.overlay.view(offset, end) {
@@ -109,28 +99,22 @@ impl Inode {
                     sources.push(Source::Memory(data))
                 }
                 Some(Content::Placed { chunk, offset, .. }) => {
-                    split(ChunkSpan { chunk, offset, length: segment.length }, |span| {
-                        sources.push(Source::Chunk { span, replicas: None, committed: false });
-                    });
+                    sources.extend(split(ChunkSpan { chunk, offset, length: segment.length }, None));
                 }
                 None => {
                     let (from, until) = (segment.offset, segment.offset + segment.length);
                     // Past the committed end there is no layout to fetch.
                     let known = until.min(kept.size);
                     if from < known {
-                        let pieces = match state.layout.view(from, known) {
-                            Ok(pieces) => pieces,
-                            Err(at) => return ReadPlan::Unknown(at),
-                        };
-                        for piece in pieces {
+                        for piece in state.layout.view(from, known)? {
                             let Some((chunk, offset, replicas)) = piece.at else {
                                 sources.push(Source::Zeros(piece.length));
                                 continue;
                             };
-                            split(ChunkSpan { chunk, offset, length: piece.length }, |span| {
-                                let replicas = Some(Arc::clone(&replicas));
-                                sources.push(Source::Chunk { span, replicas, committed: true });
-                            });
+                            sources.extend(split(
+                                ChunkSpan { chunk, offset, length: piece.length },
+                                Some(replicas),
+                            ));
                         }
                     }
                     let beyond = until - known.max(from).min(until);
@@ -140,7 +124,7 @@ impl Inode {
                 }
             }
         }
-        ReadPlan::Complete(sources)
+        Ok(sources)
     }
 
     /// Fetches the layout around `at`, as far as one page goes.
@@ -149,17 +133,7 @@ impl Inode {
         // If a window has more extents than a page, the next page continues where the last one ended.
         let start = if self.state().layout.view(start, start + 1).is_ok() { at } else { start };
         let end = (start / WINDOW + 1) * WINDOW;
-        let ask = fs::GetLayout {
-            at: Some(self.node()),
-            follow: false,
-            offset: start,
-            length: end - start,
-            limit: MAX_LAYOUT_PAGE,
-        };
-        let answer = self.client.namespace.query(cred, fs::query::Op::Layout(ask)).await?;
-        let fs::answer::Result::Layout(layout) = answer else {
-            return Err(ErrorCode::Malformed.because("the namenode's answer to layout"));
-        };
+        let layout = self.layout_page(cred, start, end).await?;
         let Some(attr) = layout.attr else {
             return Err(ErrorCode::Malformed.because("a layout without attributes"));
         };
@@ -181,24 +155,19 @@ impl Client {
             .buffered(MAX_PARALLEL_READS)
             .try_collect()
             .await?;
-        let mut parts: Vec<Bytes> = sources
+        let parts: Vec<Bytes> = sources
             .into_iter()
             .zip(read_of)
             .map(|(source, read)| match source {
                 Source::Memory(bytes) => bytes,
                 Source::Zeros(length) => BytesMut::zeroed(length as usize).freeze(),
-                Source::Chunk { span, .. } => {
+                Source::Chunk(ChunkRead { span, .. }) => {
                     let from = (span.offset - reads[read].span.offset) as usize;
                     fetched[read].slice(from..from + span.length as usize)
                 }
             })
             .collect();
-        if parts.len() <= 1 {
-            return Ok(parts.pop().unwrap_or_default());
-        }
-        let mut whole = BytesMut::with_capacity(parts.iter().map(Bytes::len).sum());
-        parts.iter().for_each(|part| whole.extend_from_slice(part));
-        Ok(whole.freeze())
+        Ok(joined(parts))
     }
 
     async fn fetch_read(&self, read: ChunkRead) -> Result<Bytes> {
@@ -224,17 +193,19 @@ impl Client {
 ///
 /// A file written at random has many small pieces, but these lie close together in a chunk or two.
 fn coalesce(sources: &[Source]) -> (Vec<ChunkRead>, Vec<usize>) {
-    let mut wanted: Vec<(ChunkSpan, bool, usize)> = Vec::new();
+    let mut wanted: Vec<(&ChunkRead, usize)> = Vec::new();
     for (index, source) in sources.iter().enumerate() {
-        if let Source::Chunk { span, committed, .. } = source {
-            wanted.push((*span, *committed, index));
+        if let Source::Chunk(piece) = source {
+            wanted.push((piece, index));
         }
     }
-    wanted.sort_unstable_by_key(|(span, committed, index)| (span.chunk, *committed, span.offset, *index));
+    wanted.sort_unstable_by_key(|(piece, index)| {
+        (piece.span.chunk, piece.committed, piece.span.offset, *index)
+    });
     let mut reads: Vec<ChunkRead> = Vec::new();
     let mut read_of = vec![0; sources.len()];
     let mut unneeded = 0;
-    for (span, committed, index) in wanted {
+    for (piece @ &ChunkRead { span, committed, .. }, index) in wanted {
         let end = span.offset + span.length;
         let gap = |read: &ChunkRead| span.offset.saturating_sub(read.span.offset + read.span.length);
         match reads.last_mut().filter(|read| {
@@ -247,27 +218,20 @@ fn coalesce(sources: &[Source]) -> (Vec<ChunkRead>, Vec<usize>) {
                 unneeded += gap(read);
                 read.span.length = read.span.length.max(end - read.span.offset);
             }
-            None => {
-                let replicas = match &sources[index] {
-                    Source::Chunk { replicas, .. } => replicas.clone(),
-                    _ => None,
-                };
-                reads.push(ChunkRead { span, replicas, committed });
-            }
+            None => reads.push(piece.clone()),
         }
         read_of[index] = reads.len() - 1;
     }
     (reads, read_of)
 }
 
-/// Splits a range into reads of at most a frame's payload.
-fn split(span: ChunkSpan, mut each: impl FnMut(ChunkSpan)) {
-    let mut done = 0;
-    while done < span.length {
+/// Splits a range into reads of at most a frame's payload. `replicas`: from the layout, if the range is committed.
+fn split(span: ChunkSpan, replicas: Option<Arc<[fs::ReplicaInfo]>>) -> impl Iterator<Item = Source> {
+    (0..span.length).step_by(MAX_PAYLOAD).map(move |done| {
         let length = (span.length - done).min(MAX_PAYLOAD as u64);
-        each(ChunkSpan { chunk: span.chunk, offset: span.offset + done, length });
-        done += length;
-    }
+        let span = ChunkSpan { offset: span.offset + done, length, ..span };
+        Source::Chunk(ChunkRead { span, replicas: replicas.clone(), committed: replicas.is_some() })
+    })
 }
 
 #[cfg(test)]
@@ -275,7 +239,11 @@ mod tests {
     use super::*;
 
     fn piece(chunk: u64, offset: u64, length: u64) -> Source {
-        Source::Chunk { span: ChunkSpan { chunk, offset, length }, replicas: None, committed: true }
+        Source::Chunk(ChunkRead {
+            span: ChunkSpan { chunk, offset, length },
+            replicas: None,
+            committed: true,
+        })
     }
 
     fn spans(sources: &[Source]) -> (Vec<(u64, u64, u64)>, Vec<usize>) {
@@ -303,7 +271,7 @@ mod tests {
         assert!((1000..=MAX_UNNEEDED + 1000).contains(&fetched), "{fetched} bytes");
         // Uncommitted bytes may be missing on a replica without being a fault.
         let mut sources = [piece(7, 0, 10), piece(7, 10, 10)];
-        if let Source::Chunk { committed, .. } = &mut sources[1] {
+        if let Source::Chunk(ChunkRead { committed, .. }) = &mut sources[1] {
             *committed = false;
         }
         assert_eq!(spans(&sources).0.len(), 2);

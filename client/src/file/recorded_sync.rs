@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::Inode;
 use super::descriptor::Descriptor;
+use super::durable::extend_end;
 use super::inode::State;
 use crate::delegation::{CommitPath, ReservedCommit};
 use crate::write::UnplacedCommit;
@@ -63,7 +64,7 @@ impl Inode {
         };
         if !is_recorded {
             let mut state = self.state();
-            places.into_iter().for_each(|(chunk, end)| state.note_unsynced_end(chunk, end));
+            places.into_iter().for_each(|(chunk, end)| extend_end(&mut state.unsynced, chunk, end));
         }
         if let Some(commit) = self.start_commit() {
             match self.client.persist(&commit.queued.file.extents).await {
@@ -76,24 +77,19 @@ impl Inode {
 
     /// Sends the buffered bytes with their commit, in the reserved place. `None`: they do not fit into one append.
     fn send_with_commit(self: &Arc<Inode>, reserved: &ReservedCommit) -> Option<Arc<UnplacedCommit>> {
-        let (jobs, commit) = {
-            let mut state = self.state();
-            let jobs = self.start_appends(&mut state);
-            let commit = match &jobs[..] {
-                [(only, _)] => {
-                    let mut offset = 0;
-                    let extents = only.ranges.iter().map(|&(file_offset, length)| {
-                        offset += length;
-                        fs::Extent { file_offset, chunk: 0, chunk_offset: offset - length, length }
-                    });
-                    let file = state.commit_of(self.number(), extents.collect());
-                    let place = (reserved.session, reserved.number, reserved.applied);
-                    Some(Arc::new(UnplacedCommit::new(place, state.written_ns, file)))
-                }
-                _ => None,
-            };
-            (jobs, commit)
-        };
+        let mut state = self.state();
+        let jobs = self.start_appends(&mut state);
+        let commit = (jobs.len() == 1).then(|| {
+            let mut offset = 0;
+            let extents = jobs[0].0.ranges.iter().map(|&(file_offset, length)| {
+                offset += length;
+                fs::Extent { file_offset, chunk: 0, chunk_offset: offset - length, length }
+            });
+            let file = state.commit_of(self.number(), extents.collect());
+            let place = (reserved.session, reserved.number, reserved.applied);
+            Arc::new(UnplacedCommit::new(place, state.written_ns, file))
+        });
+        drop(state);
         self.send(jobs, true, None, commit.clone());
         commit
     }

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::limits::{MAX_FILE_SIZE, MAX_PAYLOAD};
-use cairn_proto::{ErrorCode, Result, fs};
+use cairn_proto::{ErrorCode, Result};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::Inode;
-use super::descriptor::Descriptor;
+use super::durable::extend_end;
 use super::inode::State;
 use super::overlay::PendingAppend;
+use super::{File, Inode};
 use crate::Cluster;
 use crate::channel::NO_TIMEOUT;
 use crate::write::{Append, ChunkRange, Lane, UnplacedCommit, lane_class};
@@ -31,38 +31,102 @@ const MAX_SPANS: usize = 64 << 10;
 /// Results of the appends that a writer waits for.
 type AppendResults = mpsc::UnboundedSender<Result<()>>;
 
-impl Inode {
-    pub(crate) async fn write_at(
-        self: &Arc<Inode>,
-        cred: &fs::Cred,
-        descriptor: &Descriptor,
-        offset: u64,
-        mut data: Bytes,
-    ) -> Result<()> {
+impl File {
+    /// Writes into the buffer; waits when the dirty limit is reached. Own reads see the data at once. Fails for good
+    /// once changes of the file were lost with its delegation: the file has to be opened again.
+    pub async fn write_at(&self, offset: u64, mut data: Bytes) -> Result<()> {
+        let inode = &self.inode;
         let end = offset.checked_add(data.len() as u64).filter(|&end| end <= MAX_FILE_SIZE);
         if end.is_none() {
-            return Err(ErrorCode::FileTooBig.because(format!("inode {} at {offset}", self.number())));
+            return Err(ErrorCode::FileTooBig.because(format!("inode {} at {offset}", inode.number())));
         }
         // So that programs do not write everything in vain, or go on behind a hole without knowing it.
-        descriptor.write_error(&mut self.state()).map_or(Ok(()), Err)?;
-        self.check_space().await?;
-        let is_space_scarce = self.client.channel.is_space_scarce().await;
+        self.descriptor.write_error(&mut inode.state()).map_or(Ok(()), Err)?;
+        inode.check_space().await?;
+        let is_space_scarce = inode.client.channel.is_space_scarce().await;
         let mut at = offset;
         while !data.is_empty() {
             let piece = data.split_to(data.len().min(MAX_PAYLOAD));
             let length = piece.len() as u64;
-            self.client.reserve_bytes(length).await?;
+            inode.client.reserve_bytes(length).await?;
             if is_space_scarce {
-                self.write_through(cred, descriptor, at, piece).await?;
-            } else if self.buffer(cred, descriptor, at, piece, None)? {
-                Arc::clone(self).commit_soon();
-                self.limit_spans().await?;
+                self.write_through(at, piece).await?;
+            } else if self.buffer(at, piece, None)? {
+                inode.limit_spans().await?;
             }
             at += length;
         }
         Ok(())
     }
 
+    /// Buffers a piece, and sends buffered bytes if there are enough. True: a commit was due, and is started. With `results`,
+    /// all buffered bytes are sent at once, and their writer waits for the results.
+    fn buffer(&self, at: u64, piece: Bytes, results: Option<AppendResults>) -> Result<bool> {
+        let state = self.inode.state();
+        // Not earlier: the delegation may end while the write waits for a chunk or for memory.
+        self.descriptor
+            .check_offsets(&state)
+            .inspect_err(|_| self.inode.client.release(piece.len() as u64))?;
+        Ok(self.buffer_locked(state, at, piece, results))
+    }
+
+    /// Writes a piece, and waits until the datanodes have it. If they have no room for it, the file stays as it was
+    /// before.
+    async fn write_through(&self, at: u64, piece: Bytes) -> Result<()> {
+        // Earlier writes were acknowledged, and must not fail with this one.
+        self.inode.push_out(false);
+        let (results, mut appends) = mpsc::unbounded_channel();
+        self.buffer(at, piece, Some(results))?;
+        // Ends when the last append has dropped its sender.
+        while let Some(result) = appends.recv().await {
+            result?;
+        }
+        self.inode.limit_spans().await
+    }
+
+    /// As [`File::buffer`], under the caller's lock.
+    pub(super) fn buffer_locked(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        at: u64,
+        piece: Bytes,
+        results: Option<AppendResults>,
+    ) -> bool {
+        let inode = &self.inode;
+        let length = piece.len() as u64;
+        state.sequential_bytes = if at == state.sequential_end { state.sequential_bytes + length } else { 0 };
+        state.sequential_end = at + length;
+        if state.sequential_bytes == 0 {
+            state.own_lane = None;
+        }
+        state.end_hold(&self.descriptor);
+        let replaced = state.overlay.write(at, piece);
+        let is_newly_dirty = state.note_written(self);
+        let is_threshold_reached = state.overlay.buffered() >= FLUSH_THRESHOLD;
+        let jobs = if is_threshold_reached || results.is_some() {
+            inode.start_appends(&mut state)
+        } else {
+            Vec::new()
+        };
+        inode.recount(&mut state);
+        let due = state.overlay.bytes() >= inode.client.config.uncommitted_bytes
+            || state.overlay.len() >= COMMIT_SPANS
+            || inode.client.open_files.spans() >= inode.client.config.uncommitted_pieces;
+        drop(state);
+        inode.client.release(replaced);
+        inode.client.namespace.count_change();
+        if is_newly_dirty {
+            inode.client.open_files.note_dirty(Arc::clone(inode));
+        }
+        inode.send(jobs, false, results, None);
+        if due {
+            Arc::clone(inode).commit_soon();
+        }
+        due
+    }
+}
+
+impl Inode {
     /// Rejects a write for which the namenode has no space to allocate a chunk.
     async fn check_space(&self) -> Result<()> {
         match self.lane_ready().await {
@@ -93,95 +157,6 @@ impl Inode {
             Some(lane) => lane.ready().await,
             None => self.client.lanes.ready(class).await,
         }
-    }
-
-    /// Buffers a piece, and sends buffered bytes if there are enough. True: a commit is due. With `results`, all
-    /// buffered bytes are sent at once, and their writer waits for the results.
-    fn buffer(
-        self: &Arc<Inode>,
-        cred: &fs::Cred,
-        descriptor: &Descriptor,
-        at: u64,
-        piece: Bytes,
-        results: Option<AppendResults>,
-    ) -> Result<bool> {
-        let state = self.state();
-        // Not earlier: the delegation may end while the write waits for a chunk or for memory.
-        descriptor.check_offsets(&state).inspect_err(|_| self.client.release(piece.len() as u64))?;
-        Ok(self.buffer_locked(state, cred, descriptor, at, piece, results))
-    }
-
-    /// Writes a piece, and waits until the datanodes have it. If they have no room for it, the file stays as it was
-    /// before.
-    async fn write_through(
-        self: &Arc<Inode>,
-        cred: &fs::Cred,
-        descriptor: &Descriptor,
-        at: u64,
-        piece: Bytes,
-    ) -> Result<()> {
-        // Earlier writes were acknowledged, and must not fail with this one.
-        self.push_out(false);
-        let (results, mut appends) = mpsc::unbounded_channel();
-        if self.buffer(cred, descriptor, at, piece, Some(results))? {
-            Arc::clone(self).commit_soon();
-        }
-        // Ends when the last append has dropped its sender.
-        while let Some(result) = appends.recv().await {
-            result?;
-        }
-        self.limit_spans().await
-    }
-
-    /// As [`Inode::buffer`], at the end of the file. Also returns that offset.
-    pub(super) fn buffer_at_end(
-        self: &Arc<Inode>,
-        cred: &fs::Cred,
-        descriptor: &Descriptor,
-        piece: &Bytes,
-    ) -> (u64, bool) {
-        let state = self.state();
-        let at = state.shown().size;
-        (at, self.buffer_locked(state, cred, descriptor, at, piece.clone(), None))
-    }
-
-    /// As [`Inode::buffer`], under the caller's lock.
-    fn buffer_locked(
-        self: &Arc<Inode>,
-        mut state: MutexGuard<'_, State>,
-        cred: &fs::Cred,
-        descriptor: &Descriptor,
-        at: u64,
-        piece: Bytes,
-        results: Option<AppendResults>,
-    ) -> bool {
-        let length = piece.len() as u64;
-        state.sequential_bytes = if at == state.sequential_end { state.sequential_bytes + length } else { 0 };
-        state.sequential_end = at + length;
-        if state.sequential_bytes == 0 {
-            state.own_lane = None;
-        }
-        state.end_hold(descriptor);
-        let replaced = state.overlay.write(at, piece);
-        let is_newly_dirty = state.note_written(cred, descriptor, self.client.now_ns());
-        let is_threshold_reached = state.overlay.buffered() >= FLUSH_THRESHOLD;
-        let jobs = if is_threshold_reached || results.is_some() {
-            self.start_appends(&mut state)
-        } else {
-            Vec::new()
-        };
-        self.recount(&mut state);
-        let due = state.overlay.bytes() >= self.client.config.uncommitted_bytes
-            || state.overlay.len() >= COMMIT_SPANS
-            || self.client.open_files.spans() >= self.client.config.uncommitted_pieces;
-        drop(state);
-        self.client.release(replaced);
-        self.client.namespace.count_change();
-        if is_newly_dirty {
-            self.client.open_files.note_dirty(self.clone());
-        }
-        self.send(jobs, false, results, None);
-        due
     }
 
     /// Sends all buffered bytes; `to_disk`: the datanodes sync them as they arrive.
@@ -221,9 +196,8 @@ impl Inode {
         let lasting = self.state().entry.is_local() && results.is_none();
         let timeout = if lasting { NO_TIMEOUT } else { self.client.config.operation_timeout };
         let deadline = Instant::now() + timeout;
-        for (job, lane) in jobs {
+        for (PendingAppend { id, data, ranges }, lane) in jobs {
             let inode = Arc::clone(self);
-            let PendingAppend { id, data, ranges } = job;
             let length = data.len() as u64;
             let results = results.clone();
             let done = move |places: Result<Vec<ChunkRange>>| {
@@ -234,9 +208,8 @@ impl Inode {
                 inode.client.release(length);
                 inode.append_done.notify_waiters();
             };
-            let mut append = Append::new(data, deadline, done).synced(to_disk).lasting(lasting);
-            append = commit.iter().fold(append, |append, commit| append.with_commit(Arc::clone(commit)));
-            lane.append(append);
+            let append = Append::new(data, deadline, done).synced(to_disk).lasting(lasting);
+            lane.append(append.with_commit(commit.clone()));
         }
     }
 
@@ -283,8 +256,6 @@ impl Inode {
         let deadline = began + self.client.config.operation_timeout * 2;
         loop {
             let append_done = self.append_done.notified();
-            tokio::pin!(append_done);
-            append_done.as_mut().enable();
             if self.state().in_flight.range(..until).next().is_none() {
                 return Ok(());
             }
@@ -324,11 +295,12 @@ impl Inode {
 
 impl State {
     /// Records an uncommitted change of the content. Returns whether it is the only one.
-    pub(super) fn note_written(&mut self, cred: &fs::Cred, descriptor: &Descriptor, now: i64) -> bool {
-        (self.mtime_ns, self.written_ns, self.writer) = (Some(now), now, descriptor.number);
+    pub(super) fn note_written(&mut self, file: &File) -> bool {
+        let now = file.inode.client.now_ns();
+        (self.mtime_ns, self.written_ns, self.writer) = (Some(now), now, file.descriptor.number);
         self.entry.lock().change(|attr| (attr.mtime_ns, attr.ctime_ns) = (now, attr.ctime_ns.max(now)));
-        if self.cred != *cred {
-            self.cred = cred.clone();
+        if self.cred != file.cred {
+            self.cred = file.cred.clone();
         }
         let is_newly_dirty = self.dirty_since.is_none();
         self.dirty_since.get_or_insert_with(Instant::now);
@@ -337,13 +309,7 @@ impl State {
 
     pub(super) fn note_unsynced(&mut self, places: &[ChunkRange]) {
         for place in places {
-            self.note_unsynced_end(place.chunk, place.offset + place.length);
+            extend_end(&mut self.unsynced, place.chunk, place.offset + place.length);
         }
-    }
-
-    /// Records that a chunk has bytes of the file up to `end` that may not be on disk.
-    pub(super) fn note_unsynced_end(&mut self, chunk: u64, end: u64) {
-        let known = self.unsynced.entry(chunk).or_default();
-        *known = end.max(*known);
     }
 }

@@ -10,7 +10,7 @@ use cairn_proto::checksum::piece_crcs;
 use cairn_proto::data::{
     ListReplicasReply, ListReplicasRequest, Read, StatReplicaReply, StatReplicaRequest, request, response,
 };
-use cairn_proto::{ErrorCode, Result, fs};
+use cairn_proto::{Error, ErrorCode, Result, fs};
 use tokio::time::{Instant, timeout};
 
 use super::replicas::ChunkSpan;
@@ -146,7 +146,7 @@ impl Pool {
     }
 
     async fn exchange(&self, connection: &mut Connection, ask: &request::Kind) -> Result<Answer> {
-        connection.writer.send(ask.clone(), &[]).await?;
+        connection.writer.send(ask.clone()).await?;
         if let request::Kind::Read(Read { chunk, offset, length, .. }) = *ask {
             return self.receive(connection, chunk, offset, length).await.map(Answer::Bytes);
         }
@@ -225,19 +225,10 @@ impl Pool {
     /// Keeps the connection if it is at the start of a frame: after success, or after an error that came as a
     /// frame.
     fn return_connection(&self, address: &str, connection: Connection, result: &Result<Answer>) {
-        let is_reusable = match result {
-            Ok(_) => true,
-            Err(error) => {
-                matches!(
-                    error.code,
-                    ErrorCode::ChunkNotFound
-                        | ErrorCode::InvalidCapability
-                        | ErrorCode::Unverified
-                        | ErrorCode::DiskFailed
-                )
-            }
-        };
-        if is_reusable {
+        use ErrorCode::{ChunkNotFound, DiskFailed, InvalidCapability, Unverified};
+        if let Ok(_) | Err(Error { code: ChunkNotFound | InvalidCapability | Unverified | DiskFailed, .. }) =
+            result
+        {
             self.keep(address, connection);
         }
     }

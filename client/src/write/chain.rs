@@ -199,7 +199,7 @@ impl Chain {
         let (chunk, node, capability) = (self.chunk, head.node, head.capability.clone());
         let open = OpenChain { chunk, length: 0, links, node, capability };
         let exchange = async {
-            connection.writer.send(request::Kind::Open(open), &[]).await.map_err(blame_head)?;
+            connection.writer.send(request::Kind::Open(open)).await.map_err(blame_head)?;
             match connection.reader.next().await.map_err(blame_head)?.0 {
                 response::Kind::Opened(opened) => {
                     let mut state = self.state();
@@ -335,8 +335,7 @@ impl Chain {
         allocator: &dyn ChunkAllocator,
         write_config: &WriteConfig,
     ) -> Result<(), BlamedError> {
-        let head = self.replicas.first().map_or(0, |replica| replica.node);
-        let blame_head = |error: Error| (error, head);
+        let blame_head = |error: Error| (error, self.head());
         let mut crc = BlockCrc::default();
         let mut idle_since = Instant::now();
         loop {
@@ -353,7 +352,10 @@ impl Chain {
                     writer.send_encoded(&frames).await.map_err(blame_head)?;
                     idle_since = Instant::now();
                 }
-                Step::Sync(request) => writer.send_for(request, SYNC, &[]).await.map_err(blame_head)?,
+                Step::Sync(request) => {
+                    let frame = encode_frame(request, SYNC, &[]).map_err(blame_head)?;
+                    writer.send_encoded(&frame).await.map_err(blame_head)?;
+                }
                 Step::Finished => return Ok(()),
                 Step::Wait => {
                     if timeout(write_config.idle, self.wake.notified()).await.is_err() {
@@ -424,7 +426,7 @@ impl Chain {
     }
 
     async fn receive(&self, mut reader: FrameReader, counters: &Counters) -> BlamedError {
-        let head = self.replicas.first().map_or(0, |replica| replica.node);
+        let head = self.head();
         loop {
             match reader.next().await {
                 Ok((response::Kind::Ack(ack), _)) => match self.acknowledge(ack.length, ack.synced) {
@@ -459,13 +461,8 @@ impl Chain {
             placed.extend(state.unacked.pop_front());
         }
         let synced = state.synced;
-        let waiters = std::mem::take(&mut state.sync_waiters);
-        for (target, done) in waiters {
-            if target <= synced {
-                let _ = done.send(());
-            } else {
-                state.sync_waiters.push((target, done));
-            }
+        for (_, done) in state.sync_waiters.extract_if(.., |(target, _)| *target <= synced) {
+            let _ = done.send(());
         }
         drop(state);
         self.wake.notify_one();
@@ -475,7 +472,7 @@ impl Chain {
     /// Returns the error when the chain stalls or its first datanode is gone.
     async fn watch(&self, write_config: &WriteConfig) -> BlamedError {
         let append_timeout = write_config.chain_stall_timeout(self.replicas.len());
-        let head = self.replicas.first().map_or(0, |replica| replica.node);
+        let head = self.head();
         let interval = write_config.stall_timeout / CHECKS_PER_TIMEOUT;
         loop {
             tokio::time::sleep(interval).await;
@@ -508,6 +505,11 @@ impl Chain {
             tokio::time::sleep(FENCE_CHECK_INTERVAL).await;
             self.state().progress = Some(Instant::now());
         }
+    }
+
+    /// Returns the first datanode.
+    fn head(&self) -> u32 {
+        self.replicas.first().map_or(0, |replica| replica.node)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

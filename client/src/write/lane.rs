@@ -1,71 +1,30 @@
 //! A lane: accepts appends and writes them into one chain after the other, also when chains fail.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cairn_host::net::Network;
 use cairn_proto::error::RetryAction;
 use cairn_proto::limits::MAX_PAYLOAD;
-use cairn_proto::{Error, ErrorCode, Result, fs};
+use cairn_proto::{Error, ErrorCode, Result};
 use futures::StreamExt;
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, OptionFuture};
 use futures::stream::FuturesUnordered;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
+use super::Append;
 use super::chain::{Chain, ChainEnd, NO_NODE, OfferResult};
+use super::lane_context::LaneContext;
 use super::piece::Piece;
 use super::short_chain::{self, Pace};
-use super::{Append, ChunkAllocator, WriteConfig};
 use crate::backoff::Backoff;
-use crate::data_connection;
 use crate::metrics::Counters;
-use crate::released_chunks::ReleasedChunks;
-use crate::suspects::Suspects;
 
 /// Maximum number of ended chains of one lane that wait to be handled.
 const MAX_QUEUED_ENDS: usize = 16;
-
-/// State that all lanes of a client share.
-pub(super) struct LaneContext {
-    pub(super) allocator: Arc<dyn ChunkAllocator>,
-    pub(super) network: Arc<dyn Network>,
-    pub(super) write_config: WriteConfig,
-    pub(super) counters: Arc<Counters>,
-    pub(super) chains: Chains,
-    pub(super) closed: AtomicBool,
-    releases: Arc<ReleasedChunks>,
-    excluded: Mutex<BTreeMap<u32, Instant>>,
-    /// The same datanodes except full ones, so that readers avoid them too.
-    suspects: Arc<Suspects>,
-    /// The last allocation, if the namenode had no space for it.
-    full: Mutex<Option<NoSpace>>,
-    /// Free bytes of the cluster when a write was last rejected.
-    available: AtomicU64,
-}
-
-/// An allocation for which the namenode had no space.
-struct NoSpace {
-    at: Instant,
-    error: Error,
-    /// Files were removed since, so the error does not count any more.
-    is_outdated: bool,
-}
-
-/// Chains by chunk, kept for a while after they ended: for syncs, and for reads of uncommitted bytes.
-#[derive(Default)]
-pub(super) struct Chains(Mutex<BTreeMap<u64, Arc<Chain>>>);
-
 /// Time for which a "no space" answer is repeated without asking the namenode.
 const NO_SPACE_REPEAT: Duration = Duration::from_secs(1);
-/// Time for which a "no space" answer counts, unless a chunk was allocated since.
-const NO_SPACE_TTL: Duration = Duration::from_secs(5);
-/// Time for which new chunks avoid a full datanode; its heartbeats have reported its free space by then.
-const FULL_NODE_TTL: Duration = Duration::from_secs(2);
-/// Number of chains above which the oldest ended one is dropped.
-const MAX_CHAINS: usize = 512;
 /// Time for which a write waits for a chunk: longer than the deletion of garbage usually takes, and short enough for a
 /// cluster that does not respond.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -103,7 +62,7 @@ impl Lane {
     /// Queues an append. Its callback gets the chunk ranges when every replica has the bytes, also after
     /// retries.
     pub(crate) fn append(&self, append: Append) {
-        let piece = append.held_by(&self.context.releases).into_piece();
+        let piece = append.into_piece(&self.context.releases);
         if piece.data.is_empty() || piece.data.len() > MAX_PAYLOAD {
             let detail = format!("an append of {} bytes", piece.data.len());
             return piece.failed(ErrorCode::TooLarge.because(detail));
@@ -275,17 +234,11 @@ impl Supervisor {
                 self.opening = Some(self.open());
             }
             let lane = Arc::clone(&self.lane);
-            let opening = async {
-                match &mut self.opening {
-                    Some(opening) => opening.await,
-                    None => std::future::pending().await,
-                }
-            };
             tokio::select! {
                 () = lane.wake.notified() => {}
                 Some(end) = self.ends.recv() => self.ended(end),
                 Some(()) = self.seals.next() => {}
-                opened = opening => {
+                Some(opened) = OptionFuture::from(self.opening.as_mut()) => {
                     self.opening = None;
                     self.opened(opened);
                 }
@@ -293,54 +246,22 @@ impl Supervisor {
         }
     }
 
-    /// Tries once to allocate a chunk and open its chain. The error code tells the two failures apart.
+    /// Tries once to open a chain, and runs it in a task of its own.
     fn open(&self) -> Opening {
         let context = Arc::clone(&self.lane.context);
         let replication = self.lane.replication;
-        let ends = self.ends_in.clone();
-        let not_before = self.not_before;
-        let pace = Arc::clone(&self.pace);
+        let (ends, not_before, pace) = (self.ends_in.clone(), self.not_before, Arc::clone(&self.pace));
         async move {
             if let Some(at) = not_before {
                 tokio::time::sleep_until(at).await;
             }
-            let allocated = context.allocator.allocate(replication, context.excluded_now()).await?;
-            let chain = Chain::new(allocated);
-            let connection = match chain
-                .open(&*context.network, &context.allocator.cluster_id(), &context.write_config)
-                .await
-            {
-                Ok(connection) => connection,
-                Err((error, node)) => {
-                    Counters::add(&context.counters.chain_failures, 1);
-                    let chunk = chain.chunk;
-                    tracing::warn!(
-                        chunk,
-                        node,
-                        %error,
-                        "cannot open the write chain; retrying on other datanodes"
-                    );
-                    context.releases.end(chain.chunk);
-                    let abandoned = Arc::clone(&chain);
-                    let sealing = Arc::clone(&context);
-                    // Sealing must not delay the next attempt.
-                    tokio::spawn(async move { sealing.seal(&abandoned, 0).await });
-                    context.blame(&chain.replicas, node, error.code).await;
-                    return Err(Error::new(ErrorCode::ChainBroken, error.to_string()));
-                }
-            };
-            context.chains.insert(Arc::clone(&chain));
+            let (chain, connection) = context.open_chain(replication).await?;
             let running = Arc::clone(&chain);
             tokio::spawn(async move {
-                let run = Arc::clone(&running).run(
-                    connection,
-                    &*context.allocator,
-                    &context.counters,
-                    context.write_config,
-                );
+                let LaneContext { allocator, counters, write_config, .. } = &*context;
                 let end = tokio::select! {
                     biased;
-                    end = run => end,
+                    end = Arc::clone(&running).run(connection, &**allocator, counters, *write_config) => end,
                     never = short_chain::watch(&running, &context, &pace) => match never {},
                 };
                 // If the lane is gone, its pieces have failed already and need no report.
@@ -384,14 +305,9 @@ impl Supervisor {
 
     fn ended(&mut self, end: ChainEnd) {
         let mut state = self.lane.state();
-        for slot in [false, true] {
-            let slot = if slot { &mut state.next } else { &mut state.current };
-            if slot.as_ref().is_some_and(|chain| chain.chunk == end.chain.chunk) {
-                *slot = None;
-            }
-        }
-        let context = Arc::clone(&self.lane.context);
-        let chunk = end.chain.chunk;
+        let (context, chunk) = (Arc::clone(&self.lane.context), end.chain.chunk);
+        state.current.take_if(|chain| chain.chunk == chunk);
+        state.next.take_if(|chain| chain.chunk == chunk);
         context.releases.end(chunk);
         if let Some((error, node)) = &end.failure {
             Counters::add(&context.counters.chain_failures, 1);
@@ -445,157 +361,5 @@ impl Supervisor {
             }
             .boxed(),
         );
-    }
-}
-
-impl LaneContext {
-    pub(super) fn new(
-        allocator: Arc<dyn ChunkAllocator>,
-        network: Arc<dyn Network>,
-        write_config: WriteConfig,
-        counters: Arc<Counters>,
-        suspects: Arc<Suspects>,
-    ) -> LaneContext {
-        LaneContext {
-            releases: allocator.releases(),
-            allocator,
-            network,
-            write_config,
-            counters,
-            chains: Chains::default(),
-            closed: AtomicBool::new(false),
-            excluded: Mutex::default(),
-            suspects,
-            full: Mutex::default(),
-            available: AtomicU64::new(0),
-        }
-    }
-
-    pub(super) fn note_full(&self, error: Option<Error>) {
-        *self.full() = error.map(|error| NoSpace { at: Instant::now(), error, is_outdated: false });
-    }
-
-    fn full(&self) -> MutexGuard<'_, Option<NoSpace>> {
-        self.full.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Has the next write request a chunk from the namenode again.
-    pub(super) fn retry_allocation(&self) {
-        if let Some(full) = &mut *self.full() {
-            full.is_outdated = true;
-        }
-    }
-
-    /// As [`LaneContext::retry_allocation`] if the free space has grown. Space that was too little for a chunk before is
-    /// no reason to let each write wait for another attempt.
-    pub(super) fn note_free_space(&self, available: u64) {
-        // Locked first, so that no other write finds the new figure with the old answer.
-        let mut full = self.full();
-        if self.available.swap(available, Ordering::Relaxed) < available
-            && let Some(full) = &mut *full
-        {
-            full.is_outdated = true;
-        }
-    }
-
-    /// Returns whether a recent allocation found no space, even if files were removed since.
-    pub(super) fn was_full(&self) -> bool {
-        self.full().as_ref().is_some_and(|full| full.at.elapsed() < NO_SPACE_TTL)
-    }
-
-    /// Returns the last "no space" error, if it came after `since` and no chunk was allocated later.
-    pub(super) fn full_since(&self, since: Instant) -> Option<Error> {
-        let full = self.full();
-        full.as_ref().filter(|full| full.at >= since && !full.is_outdated).map(|full| full.error.clone())
-    }
-
-    /// Returns the last "no space" error, if it is recent and no chunk was allocated later.
-    pub(super) fn full_lately(&self) -> Option<Error> {
-        self.full_within(NO_SPACE_TTL)
-    }
-
-    fn full_within(&self, time: Duration) -> Option<Error> {
-        self.full_since(Instant::now().checked_sub(time)?)
-    }
-
-    /// Returns the datanodes that new chunks should avoid for now.
-    pub(super) fn excluded_now(&self) -> Vec<u32> {
-        let mut excluded = self.excluded.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = Instant::now();
-        excluded.retain(|_, until| *until > now);
-        excluded.keys().copied().collect()
-    }
-
-    /// Excludes the datanode `node`, or if that is 0, those that fail a probe. If all answer, the first one:
-    /// it would have reported a stalled datanode downstream by now, so its own disk hangs.
-    async fn blame(&self, replicas: &[fs::ReplicaInfo], node: u32, reason: ErrorCode) {
-        if node != 0 {
-            return self.exclude([node], reason);
-        }
-        let probes = replicas
-            .iter()
-            .map(|replica| self.answers(&replica.address).map(|answers| (!answers).then_some(replica.node)));
-        let mut silent: Vec<u32> = futures::future::join_all(probes).await.into_iter().flatten().collect();
-        if silent.is_empty() {
-            silent.extend(replicas.first().map(|head| head.node));
-        }
-        self.exclude(silent, reason);
-    }
-
-    /// Returns whether a datanode completes a handshake in time.
-    pub(super) async fn answers(&self, address: &str) -> bool {
-        let (cluster_id, timeout) = (self.allocator.cluster_id(), self.write_config.probe_timeout());
-        data_connection::dial(&*self.network, address, &cluster_id, timeout).await.is_ok()
-    }
-
-    /// Lets new chunks use these datanodes again.
-    pub(super) fn include(&self, nodes: &[u32]) {
-        self.excluded.lock().unwrap_or_else(PoisonError::into_inner).retain(|node, _| !nodes.contains(node));
-    }
-
-    pub(super) fn exclude(&self, nodes: impl IntoIterator<Item = u32>, reason: ErrorCode) {
-        let is_full = reason == ErrorCode::DiskFull;
-        let until = Instant::now() + if is_full { FULL_NODE_TTL } else { self.write_config.exclude_for };
-        let mut excluded = self.excluded.lock().unwrap_or_else(PoisonError::into_inner);
-        for node in nodes.into_iter().filter(|&node| node != NO_NODE) {
-            excluded.insert(node, until);
-            if !is_full {
-                self.suspects.note(node);
-            }
-        }
-    }
-
-    /// Seals the chunk, and retries for as long as the namenodes are away: an unsealed chunk is not repaired,
-    /// and only the session's end would seal it otherwise.
-    async fn seal(&self, chain: &Chain, length: u64) {
-        let (chunk, session) = (chain.chunk, chain.session);
-        let mut backoff = Backoff::new();
-        while let Err(error) = self.allocator.seal(session, chunk, length, chain.synced()).await {
-            tracing::debug!(chunk, length, %error, "sealing the chunk failed; retrying");
-            if error.code.is_final()
-                || self.closed.load(Ordering::Relaxed)
-                || self.allocator.session() != session
-            {
-                return;
-            }
-            tokio::time::sleep(backoff.pause()).await;
-        }
-    }
-}
-
-impl Chains {
-    fn insert(&self, chain: Arc<Chain>) {
-        let mut chains = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        while chains.len() >= MAX_CHAINS {
-            let Some(oldest) = chains.iter().find(|(_, chain)| chain.ended()).map(|(&chunk, _)| chunk) else {
-                break;
-            };
-            chains.remove(&oldest);
-        }
-        chains.insert(chain.chunk, chain);
-    }
-
-    pub(super) fn get(&self, chunk: u64) -> Option<Arc<Chain>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&chunk).cloned()
     }
 }

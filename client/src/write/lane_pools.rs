@@ -8,7 +8,8 @@ use cairn_host::net::Network;
 use cairn_proto::{Error, Result, fs};
 use tokio::time::Instant;
 
-use super::lane::{Lane, LaneContext};
+use super::lane::Lane;
+use super::lane_context::LaneContext;
 use super::{ChunkAllocator, WriteConfig};
 use crate::metrics::Counters;
 use crate::suspects::Suspects;
@@ -31,7 +32,7 @@ fn replication_of(class: u32) -> u32 {
 
 /// All lanes, by [`lane_class`].
 pub(crate) struct LanePools {
-    context: Arc<LaneContext>,
+    pub(super) context: Arc<LaneContext>,
     pools: Mutex<BTreeMap<u32, LanePool>>,
     turn: AtomicUsize,
 }
@@ -127,21 +128,6 @@ impl LanePools {
         self.context.full_since(since)
     }
 
-    /// Discards the last "no space" answer, so that the next write requests a chunk again.
-    pub(crate) fn retry_allocation(&self) {
-        self.context.retry_allocation();
-    }
-
-    /// Discards the last "no space" answer if the cluster has more free bytes than at the last call.
-    pub(crate) fn note_free_space(&self, available: u64) {
-        self.context.note_free_space(available);
-    }
-
-    /// Returns whether a recent allocation found no space, even if files were removed since.
-    pub(crate) fn was_full(&self) -> bool {
-        self.context.was_full()
-    }
-
     /// Returns the last "no space" error, if it is recent and no chunk was allocated later.
     pub(crate) fn full(&self) -> Option<Error> {
         self.context.full_lately()
@@ -173,11 +159,9 @@ impl OwnLane {
 
 impl Drop for OwnLane {
     fn drop(&mut self) {
-        match self.lanes.upgrade() {
-            Some(lanes) => match lanes.pools().get_mut(&self.class) {
-                Some(pool) => pool.free.push(Arc::clone(&self.lane)),
-                None => self.lane.close(),
-            },
+        let Some(lanes) = self.lanes.upgrade() else { return self.lane.close() };
+        match lanes.pools().get_mut(&self.class) {
+            Some(pool) => pool.free.push(Arc::clone(&self.lane)),
             None => self.lane.close(),
         }
     }

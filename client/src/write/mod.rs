@@ -8,6 +8,7 @@
 mod chain;
 mod chunk_allocator;
 mod lane;
+mod lane_context;
 mod lane_pools;
 mod piece;
 mod record;

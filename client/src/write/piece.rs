@@ -15,14 +15,9 @@ type Done = Box<dyn FnOnce(Result<Vec<ChunkRange>>) + Send>;
 
 /// Bytes to append to some chunk, at most the payload of one frame.
 pub(crate) struct Append {
-    request: RequestId,
     data: Bytes,
     sync: bool,
-    lasting: bool,
-    deadline: Instant,
-    releases: Option<Arc<ReleasedChunks>>,
-    commit: Option<Arc<UnplacedCommit>>,
-    done: Done,
+    job: Job,
 }
 
 /// A part of an append that lies in one chunk; most appends have one.
@@ -62,16 +57,18 @@ impl Append {
         deadline: Instant,
         done: impl FnOnce(Result<Vec<ChunkRange>>) + Send + 'static,
     ) -> Append {
-        Append {
+        let progress =
+            Progress { places: Vec::with_capacity(1), missing: data.len(), done: Some(Box::new(done)) };
+        let job = Job {
             request: RequestId::current(),
-            data,
-            sync: false,
-            lasting: false,
             deadline,
+            lasting: false,
             releases: None,
             commit: None,
-            done: Box::new(done),
-        }
+            length: data.len(),
+            progress: Mutex::new(progress),
+        };
+        Append { data, sync: false, job }
     }
 
     /// Sets whether the bytes are synced at once, because a caller will wait for that.
@@ -80,33 +77,21 @@ impl Append {
     }
 
     /// Has the datanodes keep the commit of the bytes, if they all can, and if the bytes end up in one piece.
-    pub(crate) fn with_commit(self, commit: Arc<UnplacedCommit>) -> Append {
-        Append { commit: Some(commit), ..self }
+    pub(crate) fn with_commit(mut self, commit: Option<Arc<UnplacedCommit>>) -> Append {
+        self.job.commit = commit;
+        self
     }
 
     /// Sets whether the append waits for free space, because its write was already acknowledged.
-    pub(crate) fn lasting(self, lasting: bool) -> Append {
-        Append { lasting, ..self }
+    pub(crate) fn lasting(mut self, lasting: bool) -> Append {
+        self.job.lasting = lasting;
+        self
     }
 
-    /// Keeps the chunks that receive the append from being released until it is committed.
-    pub(super) fn held_by(self, releases: &Arc<ReleasedChunks>) -> Append {
-        Append { releases: Some(Arc::clone(releases)), ..self }
-    }
-
-    pub(super) fn into_piece(self) -> Piece {
-        let progress =
-            Progress { places: Vec::with_capacity(1), missing: self.data.len(), done: Some(self.done) };
-        let job = Job {
-            request: self.request,
-            deadline: self.deadline,
-            lasting: self.lasting,
-            releases: self.releases,
-            commit: self.commit,
-            length: self.data.len(),
-            progress: Mutex::new(progress),
-        };
-        Piece { data: self.data, sync: self.sync, offset: 0, at: 0, job: Arc::new(job) }
+    /// `releases` keeps the chunks that receive the append from being released until it is committed.
+    pub(super) fn into_piece(mut self, releases: &Arc<ReleasedChunks>) -> Piece {
+        self.job.releases = Some(Arc::clone(releases));
+        Piece { data: self.data, sync: self.sync, offset: 0, at: 0, job: Arc::new(self.job) }
     }
 }
 

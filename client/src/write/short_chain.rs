@@ -10,7 +10,7 @@ use cairn_proto::fs::{AdminState, DatanodeInfo, Liveness};
 use tokio::time::Instant;
 
 use super::chain::Chain;
-use super::lane::LaneContext;
+use super::lane_context::LaneContext;
 
 /// Interval at which a short chain asks the leader for the datanodes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

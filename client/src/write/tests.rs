@@ -13,10 +13,9 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::lane::LaneContext;
+use super::lane_context::LaneContext;
 use super::{Allocated, Append, ChunkAllocator, ChunkRange, LanePools, WriteConfig};
 use crate::fake::{Datanode, FaultMode};
-use crate::metrics::Counters;
 
 /// A fake namenode that allocates chunks on the given datanodes, in turn.
 struct Chunks {
@@ -117,27 +116,22 @@ fn write_config() -> WriteConfig {
     }
 }
 
-fn lanes(chunks: &Arc<Chunks>) -> (Arc<LanePools>, Arc<Counters>) {
-    let counters = Arc::new(Counters::default());
-    let allocator: Arc<dyn ChunkAllocator> = Arc::clone(chunks) as Arc<dyn ChunkAllocator>;
-    (
-        LanePools::new(
-            allocator,
-            Arc::new(RealNetwork),
-            write_config(),
-            Arc::clone(&counters),
-            Arc::default(),
-        ),
-        counters,
-    )
+fn lanes(chunks: &Arc<Chunks>) -> Arc<LanePools> {
+    let allocator = Arc::clone(chunks) as Arc<dyn ChunkAllocator>;
+    LanePools::new(allocator, Arc::new(RealNetwork), write_config(), Arc::default(), Arc::default())
 }
 
 type Waiting = oneshot::Receiver<Result<Vec<ChunkRange>>>;
 
-fn append(lanes: &LanePools, data: Bytes) -> Waiting {
+fn new_append(data: Bytes, seconds: u64) -> (Append, Waiting) {
     let (done, waiting) = oneshot::channel();
-    let deadline = Instant::now() + Duration::from_secs(20);
-    lanes.shared(3).append(Append::new(data, deadline, move |places| drop(done.send(places))));
+    let deadline = Instant::now() + Duration::from_secs(seconds);
+    (Append::new(data, deadline, move |places| drop(done.send(places))), waiting)
+}
+
+fn append(lanes: &LanePools, data: Bytes) -> Waiting {
+    let (append, waiting) = new_append(data, 20);
+    lanes.shared(3).append(append);
     waiting
 }
 
@@ -145,9 +139,9 @@ fn pattern(seed: usize, length: usize) -> Bytes {
     (0..length).map(|i| (i * 7 + seed * 31) as u8).collect()
 }
 
-/// Appends pieces of many sizes, and checks that each is found at its reported range.
-async fn appends_survive(chunks: Arc<Chunks>) -> Arc<Counters> {
-    let (lanes, counters) = lanes(&chunks);
+/// Appends pieces of many sizes, and checks that each is found at its reported range. Returns how many chains failed.
+async fn appends_survive(chunks: Arc<Chunks>) -> u64 {
+    let lanes = lanes(&chunks);
     let sent: Vec<(Bytes, Waiting)> = (0..60)
         .map(|i| {
             let data = pattern(i, 1 + (i * 977) % 9000);
@@ -159,7 +153,7 @@ async fn appends_survive(chunks: Arc<Chunks>) -> Arc<Counters> {
         let found: Vec<u8> = places.iter().flat_map(|place| chunks.content(place)).collect();
         assert_eq!(found, data);
     }
-    counters
+    lanes.context.counters.reading().chain_failures
 }
 
 #[tokio::test]
@@ -174,8 +168,7 @@ async fn appends_go_over_many_chunks() {
 #[tokio::test]
 async fn a_failure_in_the_middle_moves_to_another_datanode() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::FailsAt(30_000, 1), FaultMode::Well]).await;
-    let counters = appends_survive(Arc::clone(&chunks)).await;
-    assert_eq!(counters.reading().chain_failures, 1);
+    assert_eq!(appends_survive(Arc::clone(&chunks)).await, 1);
     let sealed = chunks.seals.lock().unwrap()[&1];
     assert!(sealed <= 30_000);
 }
@@ -196,8 +189,7 @@ async fn a_datanode_that_was_full_gets_chunks_again_soon() {
 #[tokio::test]
 async fn a_closed_connection_moves_to_another_datanode() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::ClosesAt(30_000), FaultMode::Well]).await;
-    let counters = appends_survive(chunks).await;
-    assert_eq!(counters.reading().chain_failures, 1);
+    assert_eq!(appends_survive(chunks).await, 1);
 }
 
 #[tokio::test]
@@ -209,8 +201,7 @@ async fn a_stall_is_noticed() {
         tokio::time::sleep(Duration::from_millis(150)).await;
         *stalling.lock().unwrap() = FaultMode::Frozen;
     });
-    let counters = appends_survive(chunks).await;
-    assert!(counters.reading().chain_failures >= 1);
+    assert!(appends_survive(chunks).await >= 1);
 }
 
 #[tokio::test]
@@ -222,21 +213,19 @@ async fn a_frozen_datanode_does_not_stop_a_chain_from_opening_elsewhere() {
 #[tokio::test]
 async fn a_datanode_that_greets_and_whose_disk_hangs_is_asked_once() {
     let chunks = Chunks::new(40_000, &[FaultMode::Hung, FaultMode::Well]).await;
-    let counters = appends_survive(chunks).await;
-    assert_eq!(counters.reading().chain_failures, 1, "every chunk after the first is somewhere else");
+    assert_eq!(appends_survive(chunks).await, 1, "every chunk after the first is somewhere else");
 }
 
 #[tokio::test]
 async fn a_disk_that_hangs_under_a_chain_is_left_out_of_the_next() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::StallsAt(10_000), FaultMode::Well]).await;
-    let counters = appends_survive(chunks).await;
-    assert_eq!(counters.reading().chain_failures, 1);
+    assert_eq!(appends_survive(chunks).await, 1);
 }
 
 #[tokio::test]
 async fn a_sync_covers_what_was_appended() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::Well]).await;
-    let (lanes, _) = lanes(&chunks);
+    let lanes = lanes(&chunks);
     let places = append(&lanes, pattern(1, 5000)).await.unwrap().unwrap();
     assert!(lanes.sync(places[0].chunk, 5000).await);
     assert!(!lanes.sync(4711, 1).await, "a chunk nobody wrote here cannot be synced here");
@@ -245,21 +234,19 @@ async fn a_sync_covers_what_was_appended() {
 #[tokio::test]
 async fn a_disk_that_is_slow_to_sync_is_not_given_up() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::SyncsFor(1000), FaultMode::Well]).await;
-    let (lanes, counters) = lanes(&chunks);
-    let (done, waiting) = oneshot::channel();
-    let deadline = Instant::now() + Duration::from_secs(20);
-    let append = Append::new(pattern(1, 10), deadline, move |places| drop(done.send(places)));
+    let lanes = lanes(&chunks);
+    let (append, waiting) = new_append(pattern(1, 10), 20);
     lanes.shared(3).append(append.synced(true));
     let places = waiting.await.unwrap().unwrap();
     assert!(lanes.sync(places[0].chunk, 10).await);
-    assert_eq!((places[0].chunk, counters.reading().chain_failures), (1, 0));
+    assert_eq!((places[0].chunk, lanes.context.counters.reading().chain_failures), (1, 0));
 }
 
 /// Returns lanes whose chain of chunk 1 has ended while its seal fails with `code`.
 async fn refused_seal(code: ErrorCode) -> (Arc<Chunks>, Arc<LanePools>) {
     let chunks = Chunks::new(5000, &[FaultMode::Well]).await;
     *chunks.seal_refusal.lock().unwrap() = Some(code);
-    let (lanes, _) = lanes(&chunks);
+    let lanes = lanes(&chunks);
     append(&lanes, pattern(1, 5000)).await.unwrap().unwrap();
     while chunks.seal_requests.load(Ordering::Relaxed) == 0 {
         // The next append needs another chunk, so the chain of the first one ends.
@@ -308,7 +295,7 @@ async fn a_seal_is_given_up_when_it_is_refused_or_its_session_or_its_client_ends
 #[tokio::test]
 async fn chunks_of_an_expired_session_are_left() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::Well]).await;
-    let (lanes, _) = lanes(&chunks);
+    let lanes = lanes(&chunks);
     let before = append(&lanes, pattern(1, 5000)).await.unwrap().unwrap();
     chunks.session.store(2, Ordering::Relaxed);
     let after = append(&lanes, pattern(2, 5000)).await.unwrap().unwrap();
@@ -319,7 +306,7 @@ async fn chunks_of_an_expired_session_are_left() {
 async fn a_final_refusal_reaches_the_writer() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::Well]).await;
     *chunks.refusal.lock().unwrap() = Some(ErrorCode::NoSpace);
-    let (lanes, _) = lanes(&chunks);
+    let lanes = lanes(&chunks);
     let error = append(&lanes, pattern(1, 10)).await.unwrap().unwrap_err();
     assert_eq!(error.code, ErrorCode::NoSpace);
 }
@@ -328,11 +315,9 @@ async fn a_final_refusal_reaches_the_writer() {
 async fn a_lasting_append_waits_for_free_space() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::Well]).await;
     *chunks.refusal.lock().unwrap() = Some(ErrorCode::NoSpace);
-    let (lanes, _) = lanes(&chunks);
+    let lanes = lanes(&chunks);
     let began = Instant::now();
-    let (done, waiting) = oneshot::channel();
-    let deadline = began + Duration::from_secs(1000);
-    let lasting = Append::new(pattern(1, 10), deadline, move |places| drop(done.send(places)));
+    let (lasting, waiting) = new_append(pattern(1, 10), 1000);
     lanes.shared(3).append(lasting.lasting(true));
     let error = append(&lanes, pattern(2, 10)).await.unwrap().unwrap_err();
     assert_eq!(error.code, ErrorCode::NoSpace);
@@ -345,7 +330,7 @@ async fn a_lasting_append_waits_for_free_space() {
 #[tokio::test]
 async fn closing_fails_pending_appends() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::Frozen]).await;
-    let (lanes, _) = lanes(&chunks);
+    let lanes = lanes(&chunks);
     let waiting = append(&lanes, pattern(1, 10));
     lanes.close();
     assert_eq!(waiting.await.unwrap().unwrap_err().code, ErrorCode::Unavailable);
@@ -354,14 +339,13 @@ async fn closing_fails_pending_appends() {
 #[tokio::test]
 async fn an_own_lane_lays_its_bytes_together() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::Well]).await;
-    let (lanes, _) = lanes(&chunks);
+    let lanes = lanes(&chunks);
     let own = lanes.own(3).unwrap();
     let mut next = 0;
     for i in 0..20 {
         append(&lanes, pattern(i, 100)).await.unwrap().unwrap();
-        let (done, waiting) = oneshot::channel();
-        let deadline = Instant::now() + Duration::from_secs(20);
-        own.lane().append(Append::new(pattern(i, 1000), deadline, move |places| drop(done.send(places))));
+        let (append, waiting) = new_append(pattern(i, 1000), 20);
+        own.lane().append(append);
         let places = waiting.await.unwrap().unwrap();
         assert_eq!(places[0].offset, next);
         next += 1000;
@@ -388,7 +372,7 @@ fn a_chain_is_not_given_up_before_its_first_datanode_can_say_who_stalls() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn appends_of_tasks_that_are_ready_together_share_frames() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::Well]).await;
-    let (lanes, _) = lanes(&chunks);
+    let lanes = lanes(&chunks);
     let write = move || {
         let lanes = Arc::clone(&lanes);
         tokio::spawn(async move { append(&lanes, Bytes::from_static(b"bytes")).await.unwrap().unwrap() })

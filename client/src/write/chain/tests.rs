@@ -8,7 +8,7 @@ fn a_sync_that_comes_with_its_bytes_has_the_time_of_a_sync() {
     let chain = Chain::new(Allocated { info, capacity: 1 << 20, session: 1 });
     let push = |sync| {
         let append = crate::write::Append::new(Bytes::from_static(b"bytes"), Instant::now(), drop);
-        assert!(matches!(chain.push(append.synced(sync).into_piece()), OfferResult::Whole));
+        assert!(matches!(chain.push(append.synced(sync).into_piece(&Arc::default())), OfferResult::Whole));
     };
     let append = Duration::from_secs(2);
     let progress_timeout = || chain.state().progress_timeout(append);
@@ -33,7 +33,7 @@ fn a_sync_that_comes_with_its_bytes_has_the_time_of_a_sync() {
 /// Sends five bytes with a sync. Returns whether the sync request follows at once.
 fn appends_and_syncs(chain: &Chain) -> bool {
     let append = crate::write::Append::new(Bytes::from_static(b"bytes"), Instant::now(), drop);
-    assert!(matches!(chain.push(append.synced(true).into_piece()), OfferResult::Whole));
+    assert!(matches!(chain.push(append.synced(true).into_piece(&Arc::default())), OfferResult::Whole));
     assert!(matches!(chain.step(1 << 20), Step::Append(..)));
     matches!(chain.step(1 << 20), Step::Sync(_))
 }

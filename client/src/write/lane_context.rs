@@ -1,0 +1,232 @@
+//! What the lanes of a client share: their chains, the datanodes to avoid, and whether the cluster has space.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use cairn_host::net::Network;
+use cairn_proto::{Error, ErrorCode, Result, fs};
+use futures::FutureExt;
+use tokio::time::Instant;
+
+use super::chain::{Chain, NO_NODE};
+use super::{ChunkAllocator, LanePools, WriteConfig};
+use crate::backoff::Backoff;
+use crate::data_connection::{self, Connection};
+use crate::metrics::Counters;
+use crate::released_chunks::ReleasedChunks;
+use crate::suspects::Suspects;
+
+/// Time for which a "no space" answer counts, unless a chunk was allocated since.
+const NO_SPACE_TTL: Duration = Duration::from_secs(5);
+/// Time for which new chunks avoid a full datanode; its heartbeats have reported its free space by then.
+const FULL_NODE_TTL: Duration = Duration::from_secs(2);
+/// Number of chains above which the oldest ended one is dropped.
+const MAX_CHAINS: usize = 512;
+
+/// State that all lanes of a client share.
+pub(super) struct LaneContext {
+    pub(super) allocator: Arc<dyn ChunkAllocator>,
+    network: Arc<dyn Network>,
+    pub(super) write_config: WriteConfig,
+    pub(super) counters: Arc<Counters>,
+    pub(super) chains: Chains,
+    pub(super) closed: AtomicBool,
+    pub(super) releases: Arc<ReleasedChunks>,
+    excluded: Mutex<BTreeMap<u32, Instant>>,
+    /// The same datanodes except full ones, so that readers avoid them too.
+    suspects: Arc<Suspects>,
+    /// The last allocation, if the namenode had no space for it.
+    full: Mutex<Option<NoSpace>>,
+    /// Free bytes of the cluster when a write was last rejected.
+    available: AtomicU64,
+}
+
+/// An allocation for which the namenode had no space.
+struct NoSpace {
+    at: Instant,
+    error: Error,
+    /// Files were removed since, so the error does not count any more.
+    is_outdated: bool,
+}
+
+/// Chains by chunk, kept for a while after they ended: for syncs, and for reads of uncommitted bytes.
+#[derive(Default)]
+pub(super) struct Chains(Mutex<BTreeMap<u64, Arc<Chain>>>);
+
+impl LaneContext {
+    pub(super) fn new(
+        allocator: Arc<dyn ChunkAllocator>,
+        network: Arc<dyn Network>,
+        write_config: WriteConfig,
+        counters: Arc<Counters>,
+        suspects: Arc<Suspects>,
+    ) -> LaneContext {
+        LaneContext {
+            releases: allocator.releases(),
+            allocator,
+            network,
+            write_config,
+            counters,
+            chains: Chains::default(),
+            closed: AtomicBool::new(false),
+            excluded: Mutex::default(),
+            suspects,
+            full: Mutex::default(),
+            available: AtomicU64::new(0),
+        }
+    }
+
+    /// Tries once to allocate a chunk and open its chain. The error code tells the two failures apart.
+    pub(super) async fn open_chain(self: &Arc<Self>, replication: u32) -> Result<(Arc<Chain>, Connection)> {
+        let chain = Chain::new(self.allocator.allocate(replication, self.excluded_now()).await?);
+        match chain.open(&*self.network, &self.allocator.cluster_id(), &self.write_config).await {
+            Ok(connection) => {
+                self.chains.insert(Arc::clone(&chain));
+                Ok((chain, connection))
+            }
+            Err((error, node)) => {
+                Counters::add(&self.counters.chain_failures, 1);
+                let chunk = chain.chunk;
+                tracing::warn!(chunk, node, %error, "cannot open the write chain; retrying on other datanodes");
+                self.releases.end(chunk);
+                let (context, abandoned) = (Arc::clone(self), Arc::clone(&chain));
+                // Sealing must not delay the next attempt.
+                tokio::spawn(async move { context.seal(&abandoned, 0).await });
+                self.blame(&chain.replicas, node, error.code).await;
+                Err(Error::new(ErrorCode::ChainBroken, error.to_string()))
+            }
+        }
+    }
+
+    pub(super) fn note_full(&self, error: Option<Error>) {
+        *self.full() = error.map(|error| NoSpace { at: Instant::now(), error, is_outdated: false });
+    }
+
+    fn full(&self) -> MutexGuard<'_, Option<NoSpace>> {
+        self.full.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the last "no space" error, if it came after `since` and no chunk was allocated later.
+    pub(super) fn full_since(&self, since: Instant) -> Option<Error> {
+        let full = self.full();
+        full.as_ref().filter(|full| full.at >= since && !full.is_outdated).map(|full| full.error.clone())
+    }
+
+    /// Returns the last "no space" error, if it is recent and no chunk was allocated later.
+    pub(super) fn full_lately(&self) -> Option<Error> {
+        self.full_within(NO_SPACE_TTL)
+    }
+
+    pub(super) fn full_within(&self, time: Duration) -> Option<Error> {
+        self.full_since(Instant::now().checked_sub(time)?)
+    }
+
+    /// Returns the datanodes that new chunks should avoid for now.
+    pub(super) fn excluded_now(&self) -> Vec<u32> {
+        let mut excluded = self.excluded.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        excluded.retain(|_, until| *until > now);
+        excluded.keys().copied().collect()
+    }
+
+    /// Excludes the datanode `node`, or if that is 0, those that fail a probe. If all answer, the first one:
+    /// it would have reported a stalled datanode downstream by now, so its own disk hangs.
+    pub(super) async fn blame(&self, replicas: &[fs::ReplicaInfo], node: u32, reason: ErrorCode) {
+        if node != 0 {
+            return self.exclude([node], reason);
+        }
+        let probes = replicas
+            .iter()
+            .map(|replica| self.answers(&replica.address).map(|answers| (!answers).then_some(replica.node)));
+        let mut silent: Vec<u32> = futures::future::join_all(probes).await.into_iter().flatten().collect();
+        if silent.is_empty() {
+            silent.extend(replicas.first().map(|head| head.node));
+        }
+        self.exclude(silent, reason);
+    }
+
+    /// Returns whether a datanode completes a handshake in time.
+    pub(super) async fn answers(&self, address: &str) -> bool {
+        let (cluster_id, timeout) = (self.allocator.cluster_id(), self.write_config.probe_timeout());
+        data_connection::dial(&*self.network, address, &cluster_id, timeout).await.is_ok()
+    }
+
+    /// Lets new chunks use these datanodes again.
+    pub(super) fn include(&self, nodes: &[u32]) {
+        self.excluded.lock().unwrap_or_else(PoisonError::into_inner).retain(|node, _| !nodes.contains(node));
+    }
+
+    pub(super) fn exclude(&self, nodes: impl IntoIterator<Item = u32>, reason: ErrorCode) {
+        let is_full = reason == ErrorCode::DiskFull;
+        let until = Instant::now() + if is_full { FULL_NODE_TTL } else { self.write_config.exclude_for };
+        let mut excluded = self.excluded.lock().unwrap_or_else(PoisonError::into_inner);
+        for node in nodes.into_iter().filter(|&node| node != NO_NODE) {
+            excluded.insert(node, until);
+            if !is_full {
+                self.suspects.note(node);
+            }
+        }
+    }
+
+    /// Seals the chunk, and retries for as long as the namenodes are away: an unsealed chunk is not repaired,
+    /// and only the session's end would seal it otherwise.
+    pub(super) async fn seal(&self, chain: &Chain, length: u64) {
+        let (chunk, session) = (chain.chunk, chain.session);
+        let mut backoff = Backoff::new();
+        while let Err(error) = self.allocator.seal(session, chunk, length, chain.synced()).await {
+            tracing::debug!(chunk, length, %error, "sealing the chunk failed; retrying");
+            if error.code.is_final()
+                || self.closed.load(Ordering::Relaxed)
+                || self.allocator.session() != session
+            {
+                return;
+            }
+            tokio::time::sleep(backoff.pause()).await;
+        }
+    }
+}
+
+impl LanePools {
+    /// Has the next write request a chunk from the namenode again.
+    pub(crate) fn retry_allocation(&self) {
+        if let Some(full) = &mut *self.context.full() {
+            full.is_outdated = true;
+        }
+    }
+
+    /// As [`LanePools::retry_allocation`] if the free space has grown. Space that was too little for a chunk before is
+    /// no reason to let each write wait for another attempt.
+    pub(crate) fn note_free_space(&self, available: u64) {
+        // Locked first, so that no other write finds the new figure with the old answer.
+        let mut full = self.context.full();
+        if self.context.available.swap(available, Ordering::Relaxed) < available
+            && let Some(full) = &mut *full
+        {
+            full.is_outdated = true;
+        }
+    }
+
+    /// Returns whether a recent allocation found no space, even if files were removed since.
+    pub(crate) fn was_full(&self) -> bool {
+        self.context.full().as_ref().is_some_and(|full| full.at.elapsed() < NO_SPACE_TTL)
+    }
+}
+
+impl Chains {
+    fn insert(&self, chain: Arc<Chain>) {
+        let mut chains = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        while chains.len() >= MAX_CHAINS {
+            let Some(oldest) = chains.iter().find(|(_, chain)| chain.ended()).map(|(&chunk, _)| chunk) else {
+                break;
+            };
+            chains.remove(&oldest);
+        }
+        chains.insert(chain.chunk, chain);
+    }
+
+    pub(super) fn get(&self, chunk: u64) -> Option<Arc<Chain>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&chunk).cloned()
+    }
+}
