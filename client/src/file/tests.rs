@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::{ErrorCode, ROOT_INODE, fs};
@@ -10,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::fake::{Datanode, FaultMode, Group};
-use crate::{Cluster, File};
+use crate::{Cluster, Config, File};
 
 mod delegation_ends;
 mod memory;
@@ -25,29 +26,73 @@ fn root() -> fs::Cred {
     fs::Cred::default()
 }
 
+fn at(inode: u64, name: &str) -> fs::NodeRef {
+    fs::NodeRef { inode, path: name.to_owned().into() }
+}
+
 fn ask(name: &str) -> fs::CreateFile {
-    let at = fs::NodeRef { inode: ROOT_INODE, path: name.to_owned().into() };
-    fs::CreateFile { at: Some(at), mode: 0o644, truncate: true, ..Default::default() }
+    fs::CreateFile { at: Some(at(ROOT_INODE, name)), mode: 0o644, truncate: true, ..Default::default() }
+}
+
+/// Makes the directory `/d`.
+async fn mkdir(cluster: &Cluster) -> u64 {
+    let ask = fs::Mkdir { at: Some(at(ROOT_INODE, "d")), mode: 0o755, ..Default::default() };
+    cluster.mkdir(&root(), ask).await.unwrap().inode
 }
 
 async fn make(cluster: &Cluster, name: &str) -> File {
-    let created = cluster.create(&root(), ask(name)).await.unwrap();
-    cluster.open(&root(), created.attr.unwrap())
+    make_in(cluster, ROOT_INODE, name).await
+}
+
+async fn make_in(cluster: &Cluster, directory: u64, name: &str) -> File {
+    let created =
+        cluster.create(&root(), fs::CreateFile { at: Some(at(directory, name)), ..ask(name) }).await;
+    cluster.open(&root(), created.unwrap().attr.unwrap())
+}
+
+/// Starts a datanode for each fault mode, all with the same chunks, and a namenode.
+async fn cluster_of(faults: &[FaultMode]) -> (Group, Vec<Datanode>) {
+    let mut datanodes = vec![Datanode::start(faults[0]).await];
+    for &fault in &faults[1..] {
+        datanodes.push(Datanode::sharing(fault, Arc::clone(&datanodes[0].chunks)).await);
+    }
+    (Group::start(1, &datanodes).await, datanodes)
 }
 
 async fn small_cluster() -> (Group, Vec<Datanode>) {
-    let first = Datanode::start(FaultMode::Well).await;
-    let second = Datanode::sharing(FaultMode::Well, Arc::clone(&first.chunks)).await;
-    let datanodes = vec![first, second];
-    datanodes.iter().for_each(|datanode| datanode.sealed.store(true, Ordering::Relaxed));
-    (Group::start(1, &datanodes).await, datanodes)
+    let (group, datanodes) = cluster_of(&[FaultMode::Well; 2]).await;
+    set_sealed(&datanodes, true);
+    (group, datanodes)
+}
+
+/// Returns a small cluster, and a client with an empty file.
+async fn one_file() -> (Group, Vec<Datanode>, Cluster, File) {
+    let (group, datanodes) = small_cluster().await;
+    let cluster = group.client().await;
+    let file = make(&cluster, "f").await;
+    (group, datanodes, cluster, file)
+}
+
+async fn connect(group: &Group, config: Config) -> Cluster {
+    Cluster::connect(Config { namenodes: group.addresses.clone(), ..config }).await.unwrap()
+}
+
+fn delegating() -> Config {
+    Config { delegate: true, ..Config::default() }
+}
+
+fn set_fault(datanodes: &[Datanode], fault: FaultMode) {
+    datanodes.iter().for_each(|datanode| *datanode.fault.lock().unwrap() = fault);
+}
+
+fn set_sealed(datanodes: &[Datanode], sealed: bool) {
+    datanodes.iter().for_each(|datanode| datanode.sealed.store(sealed, Ordering::Relaxed));
 }
 
 /// Returns the content that another client reads.
 async fn seen_by_others(group: &Group, inode: u64) -> Vec<u8> {
     let other = group.client().await;
-    let at = fs::NodeRef { inode, path: Bytes::new() };
-    let attr = other.stat(&root(), at, false).await.unwrap();
+    let attr = other.stat(&root(), at(inode, ""), false).await.unwrap();
     let pieces: Vec<Bytes> = other.read_stream(&attr, 0, u64::MAX).try_collect().await.unwrap();
     pieces.concat()
 }
@@ -130,9 +175,7 @@ async fn random_writes_reads_and_truncations_agree_with_a_vector() {
 
 #[tokio::test]
 async fn a_clone_sees_what_was_written_before_and_nothing_after() {
-    let (group, datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let from = make(&cluster, "from").await;
+    let (group, datanodes, cluster, from) = one_file().await;
     let to = make(&cluster, "to").await;
     from.write_at(0, Bytes::from_static(b"first words")).await.unwrap();
     to.write_at(0, Bytes::from_static(b"overwritten, kept")).await.unwrap();
@@ -171,7 +214,7 @@ async fn bytes_are_on_disk_before_a_commit_names_them() {
     file.append(content.clone()).await.unwrap();
     assert_eq!(on_disk(), 45, "appended");
     // While the datanodes sync, other clients see the old state.
-    datanodes.iter().for_each(|datanode| *datanode.fault.lock().unwrap() = FaultMode::SyncsFor(300));
+    set_fault(&datanodes, FaultMode::SyncsFor(300));
     let slow = make(&cluster, "slow").await;
     slow.write_at(0, content).await.unwrap();
     let flushed = tokio::spawn({
@@ -202,19 +245,17 @@ async fn a_sync_covers_what_was_committed_before_the_rest_was_given_up() {
 /// The replicas of such a chunk are never sealed, so a sync must not wait for that.
 #[tokio::test]
 async fn a_sync_does_not_wait_for_a_sealed_chunk_that_no_file_names() {
-    let (group, datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = make(&cluster, "f").await;
+    let (group, datanodes, cluster, file) = one_file().await;
     file.write_at(0, Bytes::from(vec![1; 5 << 20])).await.unwrap();
     file.flush().await.unwrap();
     // Full chunks are sealed in the background.
     while cluster.status().await.unwrap().sealed_chunks == 0 {
-        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
     file.truncate(0).await.unwrap();
     file.write_at(0, Bytes::from_static(b"what stays")).await.unwrap();
-    datanodes.iter().for_each(|datanode| datanode.sealed.store(false, Ordering::Relaxed));
-    let synced = tokio::time::timeout(std::time::Duration::from_secs(30), file.sync()).await;
+    set_sealed(&datanodes, false);
+    let synced = tokio::time::timeout(Duration::from_secs(30), file.sync()).await;
     synced.expect("the sync ends").unwrap();
     assert_eq!(seen_by_others(&group, file.inode()).await, b"what stays");
 }
@@ -222,30 +263,24 @@ async fn a_sync_does_not_wait_for_a_sealed_chunk_that_no_file_names() {
 /// The replicas of the file's chunks are never sealed.
 #[tokio::test]
 async fn a_sync_takes_what_is_on_the_disks_of_a_chunk_that_cannot_be_sealed() {
-    let (group, datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = make(&cluster, "f").await;
+    let (_group, datanodes, _cluster, file) = one_file().await;
     // Each chain breaks after it has acknowledged its appends.
-    datanodes.iter().for_each(|datanode| {
-        datanode.sealed.store(false, Ordering::Relaxed);
-        *datanode.fault.lock().unwrap() = FaultMode::ClosesAtSync;
-    });
+    set_sealed(&datanodes, false);
+    set_fault(&datanodes, FaultMode::ClosesAtSync);
     file.write_at(0, Bytes::from(vec![1; 1 << 19])).await.unwrap();
-    let timeout = std::time::Duration::from_secs(2);
+    let timeout = Duration::from_secs(2);
     let synced = tokio::time::timeout(timeout, file.sync()).await;
     assert!(synced.is_err(), "no datanode has the bytes on disk, and the sync ended with {synced:?}");
     datanodes[0].recovered.store(1 << 20, Ordering::Relaxed);
     assert!(tokio::time::timeout(timeout, file.sync()).await.is_err(), "one replica is not all");
     datanodes[1].recovered.store(1 << 20, Ordering::Relaxed);
-    let synced = tokio::time::timeout(std::time::Duration::from_secs(30), file.sync()).await;
+    let synced = tokio::time::timeout(Duration::from_secs(30), file.sync()).await;
     synced.expect("the sync ends").unwrap();
 }
 
 #[tokio::test]
 async fn a_big_file_goes_through_and_comes_back() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = make(&cluster, "big").await;
+    let (group, _datanodes, cluster, file) = one_file().await;
     let content: Vec<u8> = (0..20_000_000u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     let mut at = 0;
     for piece in content.chunks(131_072) {
@@ -254,8 +289,7 @@ async fn a_big_file_goes_through_and_comes_back() {
     }
     file.flush().await.unwrap();
     assert!(seen_by_others(&group, file.inode()).await == content);
-    let node = fs::NodeRef { inode: file.inode(), path: Bytes::new() };
-    let layout = cluster.layout(&root(), node, false, 0, u64::MAX).await.unwrap();
+    let layout = cluster.layout(&root(), file.inode.node(), false, 0, u64::MAX).await.unwrap();
     assert!(layout.extents.len() <= 30, "contiguous appends merge: {}", layout.extents.len());
     // Read where nothing was written, and past the end.
     assert_eq!(file.read_at(20_000_000, 10).await.unwrap().len(), 0);
@@ -283,41 +317,34 @@ async fn small_files_appear_whole_and_share_chunks() {
 
 #[tokio::test]
 async fn uncommitted_writes_count_as_allocated() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = make(&cluster, "f").await;
+    let (_group, _datanodes, _cluster, file) = one_file().await;
     file.write_at(4096, Bytes::from(vec![1; 4096])).await.unwrap();
     assert_eq!((file.attr().size, file.attr().allocated), (8192, 4096), "or it would be taken for a hole");
 }
 
 #[tokio::test]
 async fn two_files_of_one_inode_are_one() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let one = make(&cluster, "f").await;
+    let (_group, _datanodes, cluster, one) = one_file().await;
     let two = cluster.open(&root(), one.attr());
     one.write_at(3, Bytes::from_static(b"def")).await.unwrap();
     assert_eq!(&two.read_at(0, 10).await.unwrap()[..], b"\0\0\0def");
     assert_eq!(two.attr().size, 6);
     // A time set after a write is not undone by the commit of that write.
-    let at = fs::NodeRef { inode: one.inode(), path: Bytes::new() };
-    let times = fs::SetAttr { at: Some(at), mtime_ns: Some(42), ..Default::default() };
+    let times = fs::SetAttr { at: Some(one.inode.node()), mtime_ns: Some(42), ..Default::default() };
     cluster.set_attr(&root(), times).await.unwrap();
     assert_eq!(one.flush().await.unwrap().mtime_ns, 42);
 }
 
 #[tokio::test]
 async fn one_read_may_cross_pages_of_the_layout() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = make(&cluster, "f").await;
+    let (_group, _datanodes, _cluster, file) = one_file().await;
     let pieces = u64::from(cairn_proto::limits::MAX_LAYOUT_PAGE) + 100;
     // From the end, so that no two pieces are adjacent in a chunk.
     for piece in (0..pieces).rev() {
         file.write_at(piece * 8, Bytes::from(vec![piece as u8 | 1; 4])).await.unwrap();
     }
     file.flush().await.unwrap();
-    let content = tokio::time::timeout(std::time::Duration::from_secs(30), file.read_at(0, 1 << 20));
+    let content = tokio::time::timeout(Duration::from_secs(30), file.read_at(0, 1 << 20));
     let content = content.await.expect("an answer").unwrap();
     assert_eq!(content.len() as u64, pieces * 8 - 4);
     for (piece, bytes) in content.chunks(8).enumerate() {
@@ -330,54 +357,38 @@ async fn one_read_may_cross_pages_of_the_layout() {
 #[tokio::test]
 async fn a_directory_is_not_handed_back_before_what_was_closed_in_it_is_there() {
     let (group, datanodes) = small_cluster().await;
-    let config = crate::Config {
-        namenodes: group.addresses.clone(),
-        delegate: true,
-        operation_timeout: std::time::Duration::from_secs(1),
-        stall_timeout: std::time::Duration::from_millis(200),
-        ..crate::Config::default()
-    };
-    let cluster = Cluster::connect(config).await.unwrap();
-    let at = |inode, name: &'static [u8]| Some(fs::NodeRef { inode, path: Bytes::from_static(name) });
-    let ask_own = fs::Mkdir { at: at(ROOT_INODE, b"own"), mode: 0o755, ..Default::default() };
-    let own = cluster.mkdir(&root(), ask_own).await.unwrap().inode;
-    let set_fault = |fault| datanodes.iter().for_each(|datanode| *datanode.fault.lock().unwrap() = fault);
-    set_fault(FaultMode::Frozen);
-    let created = cluster.create(&root(), fs::CreateFile { at: at(own, b"f"), ..ask("f") }).await.unwrap();
-    let file = cluster.open(&root(), created.attr.unwrap());
+    let (operation_timeout, stall_timeout) = (Duration::from_secs(1), Duration::from_millis(200));
+    let cluster = connect(&group, Config { operation_timeout, stall_timeout, ..delegating() }).await;
+    let own = mkdir(&cluster).await;
+    set_fault(&datanodes, FaultMode::Frozen);
+    let file = make_in(&cluster, own, "f").await;
     file.write_at(0, Bytes::from_static(b"closed")).await.unwrap();
     file.close().await.unwrap();
     let other = group.client().await;
     let seen = tokio::spawn(async move {
         loop {
-            match other.stat(&root(), at(ROOT_INODE, b"own/f").unwrap(), false).await {
+            match other.stat(&root(), at(ROOT_INODE, "d/f"), false).await {
                 Ok(attr) => return attr.size,
-                Err(_) => tokio::time::sleep(std::time::Duration::from_millis(10)).await,
+                Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
             }
         }
     });
     cluster.client().namespace.recalled(vec![own]);
     // Longer than the client's timeout for its bytes.
-    tokio::time::sleep(std::time::Duration::from_secs(4)).await;
-    set_fault(FaultMode::Well);
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    set_fault(&datanodes, FaultMode::Well);
     assert_eq!(seen.await.unwrap(), 6);
 }
 
 #[tokio::test]
 async fn attributes_of_an_own_file_follow_what_is_set_after_its_last_name_went() {
     let (group, _datanodes) = small_cluster().await;
-    let namenodes = group.addresses.clone();
-    let config = crate::Config { namenodes, delegate: true, ..crate::Config::default() };
-    let cluster = Cluster::connect(config).await.unwrap();
-    let at =
-        |inode, name: &'static str| Some(fs::NodeRef { inode, path: Bytes::from_static(name.as_bytes()) });
-    let ask_own = fs::Mkdir { at: at(ROOT_INODE, "own"), mode: 0o755, ..Default::default() };
-    let own = cluster.mkdir(&root(), ask_own).await.unwrap().inode;
-    let created = cluster.create(&root(), fs::CreateFile { at: at(own, "f"), ..ask("f") }).await.unwrap();
-    let file = cluster.open(&root(), created.attr.unwrap());
+    let cluster = connect(&group, delegating()).await;
+    let own = mkdir(&cluster).await;
+    let file = make_in(&cluster, own, "f").await;
     cluster.open_inode(&root(), file.inode()).await.unwrap();
-    cluster.unlink(&root(), at(own, "f").unwrap()).await.unwrap();
-    let chmod = fs::SetAttr { at: at(file.inode(), ""), mode: Some(0o600), ..Default::default() };
+    cluster.unlink(&root(), at(own, "f")).await.unwrap();
+    let chmod = fs::SetAttr { at: Some(file.inode.node()), mode: Some(0o600), ..Default::default() };
     assert_eq!(cluster.set_attr(&root(), chmod).await.unwrap().mode & 0o777, 0o600);
     assert_eq!(file.attr().mode & 0o777, 0o600);
 }

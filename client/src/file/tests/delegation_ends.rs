@@ -1,17 +1,10 @@
 //! Files whose delegation is returned or lost while they are in use.
 
-use std::time::Duration;
-
 use cairn_proto::limits::DELEGATED_TREES;
 
 use super::*;
-use crate::Config;
 
 mod order;
-
-fn at(inode: u64, name: &str) -> fs::NodeRef {
-    fs::NodeRef { inode, path: name.to_owned().into() }
-}
 
 /// A client that has directories delegated, and another one.
 struct Clients {
@@ -25,9 +18,8 @@ impl Clients {
     async fn new(delegate_existing: bool) -> Clients {
         let (group, datanodes) = small_cluster().await;
         group.upgrade(DELEGATED_TREES);
-        let namenodes = group.addresses.clone();
-        let config = Config { namenodes, delegate: true, delegate_existing, ..Config::default() };
-        let (cluster, other) = (Cluster::connect(config).await.unwrap(), group.client().await);
+        let cluster = connect(&group, Config { delegate_existing, ..delegating() }).await;
+        let other = group.client().await;
         Clients { group, datanodes, cluster, other }
     }
 
@@ -50,11 +42,6 @@ impl Clients {
         let attr = self.other.stat(&root(), file.inode.node(), false).await.unwrap();
         self.other.open(&root(), attr).append(line.into()).await.unwrap();
     }
-}
-
-async fn mkdir(cluster: &Cluster) -> u64 {
-    let ask = fs::Mkdir { at: Some(at(ROOT_INODE, "d")), mode: 0o755, ..Default::default() };
-    cluster.mkdir(&root(), ask).await.unwrap().inode
 }
 
 async fn create(cluster: &Cluster, directory: u64, name: &str) -> File {

@@ -5,13 +5,9 @@ use super::*;
 #[tokio::test]
 async fn the_budget_bounds_what_is_buffered() {
     let (group, _datanodes) = small_cluster().await;
-    let config = crate::Config {
-        namenodes: group.addresses.clone(),
-        dirty_bytes: 4 << 20,
-        operation_timeout: std::time::Duration::from_secs(20),
-        ..Default::default()
-    };
-    let cluster = Cluster::connect(config).await.unwrap();
+    let config =
+        Config { dirty_bytes: 4 << 20, operation_timeout: Duration::from_secs(20), ..Default::default() };
+    let cluster = connect(&group, config).await;
     // Together these files buffer more than the limit, and none enough to be sent by itself.
     let mut files = Vec::new();
     for i in 0..12 {
@@ -28,25 +24,21 @@ async fn the_budget_bounds_what_is_buffered() {
 #[tokio::test]
 async fn pieces_and_layouts_of_many_files_take_bounded_memory() {
     let (group, _datanodes) = small_cluster().await;
-    let config = crate::Config {
-        namenodes: group.addresses.clone(),
+    let config = Config {
         uncommitted_pieces: 200,
         layout_bytes: 20_000,
-        commit_after: std::time::Duration::from_secs(3600),
+        commit_after: Duration::from_secs(3600),
         ..Default::default()
     };
-    let cluster = Cluster::connect(config).await.unwrap();
+    let cluster = connect(&group, config).await;
     let client = Arc::clone(cluster.client());
     let mut files = Vec::new();
     for i in 0..20 {
         let file = make(&cluster, &format!("f{i}")).await;
         for piece in 0..50 {
             file.write_at(piece * 10, Bytes::from(vec![i + 1; 5])).await.unwrap();
-            assert!(
-                client.open_files.spans() <= 2 * 200 + 1,
-                "{} pieces are uncommitted",
-                client.open_files.spans()
-            );
+            let spans = client.open_files.spans();
+            assert!(spans <= 2 * 200 + 1, "{spans} pieces are uncommitted");
         }
         files.push(file);
     }

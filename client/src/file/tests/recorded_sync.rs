@@ -3,31 +3,23 @@
 use cairn_proto::limits::COMMIT_RECORDS;
 
 use super::*;
-use crate::Config;
 
-/// A file in a delegated directory, whose name is on the namenodes' disks.
-async fn delegated_file(group: &Group) -> (Cluster, File) {
+/// A cluster of so many namenodes and one datanode, and a file in a delegated directory, whose name is on the namenodes' disks.
+async fn delegated_file(namenodes: usize) -> (Group, Datanode, Cluster, File) {
+    let datanode = Datanode::start(FaultMode::Well).await;
+    let group = Group::start(namenodes, std::slice::from_ref(&datanode)).await;
     group.upgrade(COMMIT_RECORDS);
-    let config = Config { namenodes: group.addresses.clone(), delegate: true, ..Config::default() };
-    let cluster = Cluster::connect(config).await.unwrap();
+    let cluster = connect(&group, delegating()).await;
     cluster.query(&root(), fs::query::Op::StatFs(fs::StatFs::default())).await.unwrap();
-    let at = fs::NodeRef { inode: ROOT_INODE, path: Bytes::from_static(b"own") };
-    let ask = fs::Mkdir { at: Some(at), mode: 0o755, ..Default::default() };
-    let own = cluster.mkdir(&root(), ask).await.unwrap();
-    let at = fs::NodeRef { inode: own.inode, path: Bytes::from_static(b"f") };
-    let ask = fs::CreateFile { at: Some(at), mode: 0o644, ..Default::default() };
-    let created = cluster.create(&root(), ask).await.unwrap();
-    let file = cluster.open(&root(), created.attr.unwrap());
+    let file = make_in(&cluster, mkdir(&cluster).await, "f").await;
     file.write_at(0, Bytes::from_static(b"first ")).await.unwrap();
     file.sync().await.unwrap();
-    (cluster, file)
+    (group, datanode, cluster, file)
 }
 
 #[tokio::test]
 async fn it_needs_no_namenode_and_survives_the_client() {
-    let datanode = Datanode::start(FaultMode::Well).await;
-    let group = Group::start(2, std::slice::from_ref(&datanode)).await;
-    let (cluster, file) = delegated_file(&group).await;
+    let (group, datanode, cluster, file) = delegated_file(2).await;
     // The first sync has a record if the name was applied before it.
     cluster.flush().await.unwrap();
     datanode.commits.lock().unwrap().clear();
@@ -48,9 +40,7 @@ async fn it_needs_no_namenode_and_survives_the_client() {
 
 #[tokio::test]
 async fn later_changes_follow_in_order() {
-    let datanode = Datanode::start(FaultMode::Well).await;
-    let group = Group::start(1, std::slice::from_ref(&datanode)).await;
-    let (cluster, file) = delegated_file(&group).await;
+    let (group, _datanode, cluster, file) = delegated_file(1).await;
     for round in 0..20u8 {
         file.write_at(u64::from(round), vec![round; 100].into()).await.unwrap();
         file.sync().await.unwrap();
@@ -82,9 +72,7 @@ async fn append_and_close(cluster: &Cluster, file: File) -> fs::Attr {
 
 #[tokio::test]
 async fn the_late_outcome_of_an_earlier_commit_does_not_shorten_the_file() {
-    let datanode = Datanode::start(FaultMode::Well).await;
-    let group = Group::start(1, std::slice::from_ref(&datanode)).await;
-    let (cluster, file) = delegated_file(&group).await;
+    let (_group, _datanode, cluster, file) = delegated_file(1).await;
     let (client, node) = (Arc::clone(&file.inode.client), file.inode.node());
     let before = append_and_close(&cluster, file).await;
     client.channel.inodes().entry(&before).lock().merge(&before, crate::inode_table::Source::Change);
@@ -93,9 +81,7 @@ async fn the_late_outcome_of_an_earlier_commit_does_not_shorten_the_file() {
 
 #[tokio::test]
 async fn a_file_that_is_opened_with_outdated_attributes_is_appended_to_at_its_end() {
-    let datanode = Datanode::start(FaultMode::Well).await;
-    let group = Group::start(1, std::slice::from_ref(&datanode)).await;
-    let (cluster, file) = delegated_file(&group).await;
+    let (group, _datanode, cluster, file) = delegated_file(1).await;
     let before = append_and_close(&cluster, file).await;
     let file = cluster.open(&root(), before);
     file.append(Bytes::from_static(b"third")).await.unwrap();

@@ -23,12 +23,8 @@ async fn a_bad_replica_is_passed_over_and_reported() {
 
 #[tokio::test]
 async fn three_replicas_damaged_in_different_places_are_one_good_file() {
-    let first = Datanode::start(FaultMode::Well).await;
-    let second = Datanode::sharing(FaultMode::Well, Arc::clone(&first.chunks)).await;
-    let third = Datanode::sharing(FaultMode::Well, Arc::clone(&first.chunks)).await;
-    let datanodes = vec![first, second, third];
-    datanodes.iter().for_each(|datanode| datanode.sealed.store(true, Ordering::Relaxed));
-    let group = Group::start(1, &datanodes).await;
+    let (group, datanodes) = cluster_of(&[FaultMode::Well; 3]).await;
+    set_sealed(&datanodes, true);
     let cluster = group.client().await;
     let content: Vec<u8> = (0..1_000_000u32).map(|i| (i / 77) as u8).collect();
     let attr = cluster.put_small(&root(), ask("f"), content.clone().into(), None, false).await.unwrap();
@@ -41,9 +37,7 @@ async fn three_replicas_damaged_in_different_places_are_one_good_file() {
     for (at, length) in [(65_000, 1000), (100, 65_536), (131_071, 2), (65_536, 65_536), (999_999, 1)] {
         assert!(file.read_at(at as u64, length).await.unwrap() == content[at..at + length], "{at}");
     }
-    *datanodes[0].fault.lock().unwrap() = FaultMode::Bad(1);
-    *datanodes[1].fault.lock().unwrap() = FaultMode::Bad(1);
-    *datanodes[2].fault.lock().unwrap() = FaultMode::Bad(1);
+    set_fault(&datanodes, FaultMode::Bad(1));
     assert_eq!(file.read_at(0, 10).await.unwrap_err().code, ErrorCode::Corrupt);
     assert!(file.read_at(65_536, 10).await.unwrap() == content[65_536..65_546]);
 }
@@ -54,13 +48,9 @@ async fn a_replica_that_stalls_does_not_hold_up_a_read() {
     let content = Bytes::from(vec![5; 700_000]);
     let cluster = group.client().await;
     let attr = cluster.put_small(&root(), ask("f"), content.clone(), None, false).await.unwrap();
-    let patient = crate::Config {
-        namenodes: group.addresses.clone(),
-        operation_timeout: std::time::Duration::from_secs(3600),
-        read_timeout: std::time::Duration::from_secs(3600),
-        ..crate::Config::default()
-    };
-    let cluster = Cluster::connect(patient).await.unwrap();
+    let hour = Duration::from_secs(3600);
+    let cluster =
+        connect(&group, Config { operation_timeout: hour, read_timeout: hour, ..Config::default() }).await;
     let file = cluster.open(&root(), attr);
     for frozen in [0, 1] {
         *datanodes[frozen].fault.lock().unwrap() = FaultMode::Frozen;
@@ -75,17 +65,14 @@ async fn a_replica_that_stalls_does_not_hold_up_a_read() {
 
 #[tokio::test]
 async fn writing_goes_on_when_a_chain_fails() {
-    let first = Datanode::start(FaultMode::FailsAt(200_000, 1)).await;
-    let second = Datanode::sharing(FaultMode::Well, Arc::clone(&first.chunks)).await;
-    let datanodes = vec![first, second];
-    let group = Group::start(1, &datanodes).await;
+    let (group, datanodes) = cluster_of(&[FaultMode::FailsAt(200_000, 1), FaultMode::Well]).await;
     let cluster = group.client().await;
     let file = make(&cluster, "f").await;
     let content: Vec<u8> = (0..3_000_000u32).map(|i| (i / 1000) as u8).collect();
     for (i, piece) in content.chunks(50_000).enumerate() {
         file.write_at(i as u64 * 50_000, Bytes::copy_from_slice(piece)).await.unwrap();
     }
-    datanodes.iter().for_each(|datanode| datanode.sealed.store(true, Ordering::Relaxed));
+    set_sealed(&datanodes, true);
     file.sync().await.unwrap();
     assert!(cluster.metrics().chain_failures >= 1);
     assert!(seen_by_others(&group, file.inode()).await == content);

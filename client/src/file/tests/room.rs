@@ -2,26 +2,24 @@
 
 use super::*;
 
-/// Returns a file in a directory with a quota of so many bytes.
-async fn under_quota(cluster: &Cluster, bytes: u64) -> File {
-    let at = fs::NodeRef { inode: ROOT_INODE, path: "q".into() };
-    let mkdir = fs::Mkdir { at: Some(at.clone()), mode: 0o755, ..Default::default() };
-    cluster.mkdir(&root(), mkdir).await.unwrap();
-    set_quota(cluster, bytes).await;
-    make(cluster, "q/f").await
+/// As [`one_file`], in a directory with a quota of so many bytes.
+async fn under_quota(bytes: u64) -> (Group, Vec<Datanode>, Cluster, File) {
+    let (group, datanodes) = small_cluster().await;
+    let cluster = group.client().await;
+    let directory = mkdir(&cluster).await;
+    set_quota(&cluster, bytes).await;
+    let file = make_in(&cluster, directory, "f").await;
+    (group, datanodes, cluster, file)
 }
 
 async fn set_quota(cluster: &Cluster, bytes: u64) {
-    let at = fs::NodeRef { inode: ROOT_INODE, path: "q".into() };
-    let ask = fs::SetQuota { at: Some(at), max_bytes: Some(bytes), ..Default::default() };
+    let ask = fs::SetQuota { at: Some(at(ROOT_INODE, "d")), max_bytes: Some(bytes), ..Default::default() };
     cluster.set_quota(&root(), ask).await.unwrap();
 }
 
 #[tokio::test]
 async fn bytes_over_a_quota_are_rejected_and_reported_once() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = under_quota(&cluster, 100_000).await;
+    let (group, _datanodes, _cluster, file) = under_quota(100_000).await;
     file.write_at(0, vec![1; 60_000].into()).await.unwrap();
     file.flush().await.unwrap();
     file.write_at(60_000, vec![2; 60_000].into()).await.unwrap();
@@ -35,9 +33,7 @@ async fn bytes_over_a_quota_are_rejected_and_reported_once() {
 
 #[tokio::test]
 async fn a_quota_error_of_a_background_commit_is_reported_to_the_writer() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = under_quota(&cluster, 10).await;
+    let (_group, _datanodes, cluster, file) = under_quota(10).await;
     file.write_at(0, vec![1; 11].into()).await.unwrap();
     assert_eq!(file.commit().await.unwrap_err().code, ErrorCode::QuotaExceeded);
     let more = file.write_at(11, vec![1; 1].into()).await.unwrap_err();
@@ -55,9 +51,7 @@ async fn a_quota_error_of_a_background_commit_is_reported_to_the_writer() {
 
 #[tokio::test]
 async fn a_program_that_never_syncs_can_write_again_once_the_quota_has_space() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = under_quota(&cluster, 10).await;
+    let (group, _datanodes, cluster, file) = under_quota(10).await;
     let other = file.reopened();
     file.write_at(0, vec![1; 11].into()).await.unwrap();
     assert_eq!(file.commit().await.unwrap_err().code, ErrorCode::QuotaExceeded);
@@ -76,9 +70,7 @@ async fn a_program_that_never_syncs_can_write_again_once_the_quota_has_space() {
 /// A mount empties a file if `check_space` agrees, so the write that follows must not fail for an earlier answer.
 #[tokio::test]
 async fn space_that_another_client_has_freed_can_be_written_at_once() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = make(&cluster, "f").await;
+    let (group, _datanodes, cluster, file) = one_file().await;
     group.fill(true);
     group.report_free_space(0);
     assert_eq!(cluster.check_space(3).await.unwrap_err().code, ErrorCode::NoSpace);
@@ -95,18 +87,10 @@ async fn space_that_another_client_has_freed_can_be_written_at_once() {
 #[tokio::test]
 async fn writes_of_a_closed_file_wait_for_free_space() {
     let (group, datanodes) = small_cluster().await;
-    let namenodes = group.addresses.clone();
-    let config = crate::Config { namenodes, delegate: true, ..crate::Config::default() };
-    let cluster = Cluster::connect(config).await.unwrap();
-    let at = Some(fs::NodeRef { inode: ROOT_INODE, path: Bytes::from_static(b"own") });
-    let own = cluster.mkdir(&root(), fs::Mkdir { at, mode: 0o755, ..Default::default() }).await.unwrap();
+    let cluster = connect(&group, delegating()).await;
+    let own = mkdir(&cluster).await;
     group.fill(true);
-    let create = async |name: &str| {
-        let at = Some(fs::NodeRef { inode: own.inode, path: name.to_owned().into() });
-        let created = cluster.create(&root(), fs::CreateFile { at, ..ask(name) }).await.unwrap();
-        cluster.open(&root(), created.attr.unwrap())
-    };
-    let set_fault = |fault| datanodes.iter().for_each(|datanode| *datanode.fault.lock().unwrap() = fault);
+    let create = async |name: &str| make_in(&cluster, own, name).await;
     let error = create("refused").await.write_at(0, Bytes::from_static(b"x")).await.unwrap_err();
     assert_eq!(error.code, ErrorCode::NoSpace, "the write reports that no chunk can be allocated");
     // This write gets a chunk, but its chain fails before it has the bytes, and then there is no other.
@@ -115,23 +99,23 @@ async fn writes_of_a_closed_file_wait_for_free_space() {
     let first = create("first").await;
     first.write_at(0, Bytes::from_static(b"first")).await.unwrap();
     group.fill(true);
-    set_fault(FaultMode::ClosesAt(0));
+    set_fault(&datanodes, FaultMode::ClosesAt(0));
     first.close().await.unwrap();
     let second = create("second").await;
     let error = loop {
         match second.write_at(0, Bytes::from_static(b"second")).await {
-            Ok(()) => tokio::time::sleep(std::time::Duration::from_millis(10)).await,
+            Ok(()) => tokio::time::sleep(Duration::from_millis(10)).await,
             Err(error) => break error,
         }
     };
     assert_eq!(error.code, ErrorCode::NoSpace);
     assert_eq!(second.close().await.unwrap_err().code, ErrorCode::NoSpace, "the lack of space is known now");
     group.fill(false);
-    set_fault(FaultMode::Well);
+    set_fault(&datanodes, FaultMode::Well);
     let inode = first.inode();
     drop((first, second));
-    cluster.client().namespace.recalled(vec![own.inode]);
+    cluster.client().namespace.recalled(vec![own]);
     while seen_by_others(&group, inode).await != b"first" {
-        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

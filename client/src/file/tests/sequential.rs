@@ -6,9 +6,7 @@ use super::*;
 
 #[tokio::test]
 async fn bytes_behind_a_late_or_failed_append_are_not_committed() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = make(&cluster, "f").await;
+    let (group, _datanodes, _cluster, file) = one_file().await;
     file.set_sequential();
     file.write_at(0, Bytes::from_static(b"one")).await.unwrap();
     file.inode.push_and_wait().await.unwrap();
@@ -29,9 +27,7 @@ async fn bytes_behind_a_late_or_failed_append_are_not_committed() {
 
 #[tokio::test]
 async fn flushed_records_share_their_extents() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = make(&cluster, "log").await;
+    let (_group, _datanodes, cluster, file) = one_file().await;
     file.set_sequential();
     for offset in 0..20 {
         file.write_at(offset, Bytes::from_static(b"x")).await.unwrap();

@@ -1,7 +1,5 @@
 //! Chains that began while there were too few datanodes.
 
-use std::time::Duration;
-
 use super::*;
 
 async fn chunks(cluster: &Cluster, file: &File) -> Vec<fs::ChunkInfo> {
@@ -12,9 +10,8 @@ async fn chunks(cluster: &Cluster, file: &File) -> Vec<fs::ChunkInfo> {
 async fn a_short_chain_ends_when_a_longer_one_can_be_had_and_not_before() {
     let (group, _datanodes) = small_cluster().await;
     group.set_dead(&[2]);
-    let (namenodes, lane_idle) = (group.addresses.clone(), Duration::from_secs(3600));
-    let config = crate::Config { namenodes, lanes: 1, lane_idle, ..Default::default() };
-    let cluster = Cluster::connect(config).await.unwrap();
+    let lane_idle = Duration::from_secs(3600);
+    let cluster = connect(&group, Config { lanes: 1, lane_idle, ..Config::default() }).await;
     let file = make(&cluster, "log").await;
     let test = async {
         // The client has seen the answer to the first query when it sends the second.

@@ -2,11 +2,13 @@
 
 use super::*;
 
+fn code<T: std::fmt::Debug>(result: cairn_proto::Result<T>) -> ErrorCode {
+    result.unwrap_err().code
+}
+
 #[tokio::test]
 async fn losing_the_session_is_reported_once() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let file = make(&cluster, "f").await;
+    let (group, _datanodes, _cluster, file) = one_file().await;
     file.write_at(0, Bytes::from_static(b"committed")).await.unwrap();
     file.flush().await.unwrap();
     file.write_at(0, Bytes::from(vec![1; 2 << 20])).await.unwrap();
@@ -23,23 +25,17 @@ async fn losing_the_session_is_reported_once() {
 
 #[tokio::test]
 async fn each_open_descriptor_reports_a_loss_once() {
-    let (group, _datanodes) = small_cluster().await;
-    let cluster = group.client().await;
-    let one = make(&cluster, "f").await;
+    let (_group, _datanodes, _cluster, one) = one_file().await;
     let two = one.reopened();
     one.write_at(0, Bytes::from_static(b"lost")).await.unwrap();
     one.inode.abandon(ErrorCode::Io.because("on purpose"));
     let later = one.reopened();
-    assert_eq!(one.sync().await.unwrap_err().code, ErrorCode::Io);
+    assert_eq!(code(one.sync().await), ErrorCode::Io);
     one.sync().await.expect("reported already");
     for _ in 0..2 {
-        assert_eq!(two.close().await.unwrap_err().code, ErrorCode::Io);
+        assert_eq!(code(two.close().await), ErrorCode::Io);
     }
-    assert_eq!(
-        two.sync().await.unwrap_err().code,
-        ErrorCode::Io,
-        "only the other descriptor has reported it"
-    );
+    assert_eq!(code(two.sync().await), ErrorCode::Io, "only the other descriptor has reported it");
     two.close().await.expect("reported already");
     later.sync().await.expect("opened after the loss");
 }
@@ -56,27 +52,26 @@ async fn a_loss_after_the_last_close_is_reported_by_settle() {
     };
     drop(lose("closed").await);
     cluster.write_back().await.expect("the remaining writes are committed");
-    assert_eq!(cluster.flush().await.unwrap_err().code, ErrorCode::Io);
+    assert_eq!(code(cluster.flush().await), ErrorCode::Io);
     cluster.flush().await.expect("reported already");
     let reported = lose("reported").await;
-    assert_eq!(reported.close().await.unwrap_err().code, ErrorCode::Io);
+    assert_eq!(code(reported.close().await), ErrorCode::Io);
     drop(reported);
     cluster.flush().await.expect("the close has reported the loss");
     let lost = lose("other").await;
     lost.reopened().close().await.expect("opened after the loss");
     drop(lost);
-    assert_eq!(cluster.flush().await.unwrap_err().code, ErrorCode::Io, "the close reported no loss");
+    assert_eq!(code(cluster.flush().await), ErrorCode::Io, "the close reported no loss");
     let open = lose("open").await;
-    assert_eq!(cluster.flush().await.unwrap_err().code, ErrorCode::Io);
-    assert_eq!(open.sync().await.unwrap_err().code, ErrorCode::Io, "the descriptor reports it, too");
+    assert_eq!(code(cluster.flush().await), ErrorCode::Io);
+    assert_eq!(code(open.sync().await), ErrorCode::Io, "the descriptor reports it, too");
 }
 
 #[tokio::test]
 async fn closing_the_client_reports_what_is_lost() {
     let (group, _datanodes) = small_cluster().await;
-    let config = crate::Config { namenodes: group.addresses.clone(), delegate: true, ..Default::default() };
     for (is_flushed, is_rejected) in [(true, false), (false, false), (true, true)] {
-        let cluster = Cluster::connect(config.clone()).await.unwrap();
+        let cluster = connect(&group, delegating()).await;
         make(&cluster, "f").await.write_at(0, Bytes::from_static(b"written")).await.unwrap();
         if is_flushed {
             cluster.flush().await.unwrap();
@@ -93,23 +88,18 @@ async fn closing_the_client_reports_what_is_lost() {
 #[tokio::test]
 async fn each_open_file_and_directory_reports_lost_operations_once() {
     let (group, _datanodes) = small_cluster().await;
-    let config = crate::Config { namenodes: group.addresses.clone(), delegate: true, ..Default::default() };
-    let cluster = Cluster::connect(config).await.unwrap();
+    let cluster = connect(&group, delegating()).await;
     let one = make(&cluster, "f").await;
     let (two, names) = (one.reopened(), cluster.names());
     cluster.client().namespace.delegations.lose(ErrorCode::SessionExpired.because("on purpose"));
-    assert_eq!(one.sync().await.unwrap_err().code, ErrorCode::SessionExpired);
+    assert_eq!(code(one.sync().await), ErrorCode::SessionExpired);
     let later = two.reopened();
     assert_eq!(
-        two.sync().await.unwrap_err().code,
+        code(two.sync().await),
         ErrorCode::SessionExpired,
         "only the other descriptor has reported it"
     );
-    assert_eq!(
-        names.sync().await.unwrap_err().code,
-        ErrorCode::SessionExpired,
-        "only files have reported it"
-    );
+    assert_eq!(code(names.sync().await), ErrorCode::SessionExpired, "only files have reported it");
     one.sync().await.expect("reported already");
     two.sync().await.expect("reported already");
     names.sync().await.expect("reported already");

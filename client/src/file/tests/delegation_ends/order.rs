@@ -26,12 +26,6 @@ fn log(group: &Group) -> Vec<Vec<String>> {
     group.take_series().into_iter().map(|ops| ops.into_iter().filter_map(shown).collect()).collect()
 }
 
-impl Clients {
-    fn set_fault(&self, fault: FaultMode) {
-        self.datanodes.iter().for_each(|datanode| *datanode.fault.lock().unwrap() = fault);
-    }
-}
-
 #[tokio::test]
 async fn rewritten_files_share_entries_of_the_log_with_their_truncations() {
     let test = Clients::new(false).await;
@@ -88,7 +82,7 @@ async fn no_later_change_is_applied_without_the_content_of_a_closed_file() {
     let directory = mkdir(&test.cluster).await;
     let outside = synced(&test.cluster, ROOT_INODE, "outside", "old").await;
     let file = synced(&test.cluster, directory, "f", "old").await;
-    test.set_fault(FaultMode::Frozen);
+    set_fault(&test.datanodes, FaultMode::Frozen);
     rewrite(&file, "new").await;
     create(&test.cluster, directory, "done").await;
     tokio::select! {
@@ -100,7 +94,7 @@ async fn no_later_change_is_applied_without_the_content_of_a_closed_file() {
             }
         } => test.expire(),
     }
-    test.set_fault(FaultMode::Well);
+    set_fault(&test.datanodes, FaultMode::Well);
     assert_eq!(
         test.other.stat(&root(), at(directory, "done"), false).await.unwrap_err().code,
         ErrorCode::NotFound
@@ -118,13 +112,13 @@ async fn bytes_without_space_let_removals_pass_and_leave_the_old_content() {
     synced(&test.cluster, directory, "ballast", "ballast").await;
     rewrite(&file, "new content").await;
     test.group.fill(true);
-    test.set_fault(FaultMode::ClosesAt(0));
+    set_fault(&test.datanodes, FaultMode::ClosesAt(0));
     log(&test.group);
     test.cluster.unlink(&root(), at(directory, "ballast")).await.unwrap();
     test.cluster.sync_names().await.unwrap();
     assert_eq!(log(&test.group).concat(), ["n"]);
     assert_eq!(file.read_at(0, 100).await.unwrap(), "new content");
-    test.set_fault(FaultMode::Well);
+    set_fault(&test.datanodes, FaultMode::Well);
     test.group.fill(false);
     while file.flush().await.is_err() {}
     assert_eq!(log(&test.group), [["t", "11"]]);
