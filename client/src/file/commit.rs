@@ -6,6 +6,7 @@ use std::sync::Arc;
 use cairn_host::trace::RequestId;
 use cairn_proto::limits::MAX_COMMIT_EXTENTS;
 use cairn_proto::{Error, ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 
 use super::descriptor::Descriptor;
 use super::inode::State;
@@ -285,10 +286,13 @@ pub(crate) fn committed_file(outcome: fs::outcome::Result) -> Result<(fs::Attr, 
     }
 }
 
-/// Runs `work` to its end, also if the caller is cancelled.
-pub(super) async fn owned<T: Send + 'static>(
+/// Runs `work` to its end, also if the caller is cancelled. Boxed, or the future of every caller would have room for it:
+/// a mount allocates and copies the largest of them for each request.
+pub(super) fn owned<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
-) -> Result<T> {
-    let ended = tokio::spawn(RequestId::current().scope(work)).await;
-    ended.map_err(|error| ErrorCode::Io.because(format!("an operation was interrupted: {error}")))?
+) -> BoxFuture<'static, Result<T>> {
+    Box::pin(async move {
+        let ended = tokio::spawn(RequestId::current().scope(work)).await;
+        ended.map_err(|error| ErrorCode::Io.because(format!("an operation was interrupted: {error}")))?
+    })
 }

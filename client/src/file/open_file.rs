@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_proto::{Error, ErrorCode, Result, fs};
-use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use super::Inode;
@@ -77,7 +76,7 @@ impl Inode {
 
     /// Sends buffered bytes, waits until they are on disk, and commits them; continues if the caller is cancelled.
     pub(crate) fn commit(self: Arc<Self>) -> BoxFuture<'static, Result<()>> {
-        owned(async move { self.commit_all().await }).boxed()
+        owned(async move { self.commit_all().await })
     }
 
     /// Starts a commit in the background, unless one is under way.

@@ -62,8 +62,7 @@ impl Generations {
             }
             self.old = std::mem::take(&mut self.young);
         }
-        let old = self.old.get(&inode).copied().unwrap_or_default();
-        self.young.entry(inode).or_insert(old)
+        self.young.entry(inode).or_insert_with(|| self.old.get(&inode).copied().unwrap_or_default())
     }
 
     /// Whether an inode's record may have been evicted while a reply with older attributes is in flight.
