@@ -166,7 +166,7 @@ impl Namespace {
                     continue;
                 }
             };
-            delegations.work.notify_one();
+            delegations.wake_sender(&mut delegations.lock());
             if delegations.needs_refill() {
                 let namespace = Arc::clone(self);
                 // After a failure, the next operation that needs a number tries again.

@@ -98,6 +98,8 @@ struct State {
     closed: VecDeque<ClosedFile>,
     /// Number up to which they are, and since when.
     filling: (u64, Option<Instant>),
+    /// Time until which the sending task sleeps, while it does.
+    sender_sleeps_until: Option<Instant>,
     /// The client was closed before all places were filled, so nothing more is sent.
     is_stopped: bool,
     /// Time since which operations are pending and none was completed.

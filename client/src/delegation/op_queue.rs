@@ -9,7 +9,7 @@ use cairn_proto::limits::MAX_DELEGATED_OPS;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use prost::Message;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{ClosedFile, Delegations, Namespace, State, joined_commits};
 use crate::credentials::root;
@@ -50,8 +50,8 @@ type Reply = oneshot::Sender<Result<fs::outcome::Result>>;
 
 /// What the sending task does next.
 enum Step {
-    /// Waits for so long, or for a change of the queue.
-    Wait(Duration),
+    /// Waits until then, or for a change of the queue.
+    Wait(Instant),
     /// Has the bytes of closed files stored, for the places up to this number.
     Fill(u64),
     Send,
@@ -119,7 +119,7 @@ impl State {
 
     fn next_step(&self, now: Instant) -> Step {
         let Some(first) = self.queue.front().filter(|_| !self.is_stopped) else {
-            return Step::Wait(CLIENT_CHECK_INTERVAL);
+            return Step::Wait(now + CLIENT_CHECK_INTERVAL);
         };
         let since = self.pending_since.unwrap_or(now);
         let is_full = self.queue.len() >= BATCH_OPS;
@@ -127,7 +127,7 @@ impl State {
         if started.any(|queued| queued.ops.is_empty()) {
             // Files that share a sync should share an entry of the log.
             if let Some(due) = self.filling.1.map(|since| since + BATCH_DELAY).filter(|&due| now < due) {
-                return Step::Wait(due - now);
+                return Step::Wait(due);
             }
         } else if let Some(closed) = self.closed.front() {
             let (is_urgent, is_next) = (closed.number <= self.urgent, closed.number == first.number);
@@ -144,15 +144,15 @@ impl State {
                 return Step::Fill(held.map_or(last, |held| last.min(held.number - 1)));
             }
             if is_next {
-                return Step::Wait(due - now);
+                return Step::Wait(due);
             }
         }
         if first.ops.is_empty() {
-            Step::Wait(CLIENT_CHECK_INTERVAL)
+            Step::Wait(now + CLIENT_CHECK_INTERVAL)
         } else if self.urgent > self.completed || is_full || now >= since + BATCH_DELAY {
             Step::Send
         } else {
-            Step::Wait(since + BATCH_DELAY - now)
+            Step::Wait(since + BATCH_DELAY)
         }
     }
 
@@ -314,20 +314,31 @@ impl Delegations {
         done.must_return || !all_done
     }
 
+    /// Wakes the sending task if the queue needs it earlier than it would wake by itself. To wake a thread for each
+    /// operation costs more than the operation.
+    pub(super) fn wake_sender(&self, state: &mut State) {
+        let Some(until) = state.sender_sleeps_until else { return };
+        if !matches!(state.next_step(Instant::now()), Step::Wait(due) if due >= until) {
+            state.sender_sleeps_until = None;
+            self.work.notify_one();
+        }
+    }
+
     /// Takes one step, and returns the batch if that is to be sent.
     async fn batch(self: &Arc<Delegations>) -> Option<(Arc<Session>, Vec<QueuedOp>)> {
-        let wait = {
+        let until = {
             let mut state = self.lock();
+            state.sender_sleeps_until = None;
             match state.next_step(Instant::now()) {
                 Step::Send => return Some((state.session.clone()?, state.take())),
                 Step::Fill(until) => {
                     self.fill_closed(state, until);
                     return None;
                 }
-                Step::Wait(wait) => wait,
+                Step::Wait(until) => *state.sender_sleeps_until.insert(until),
             }
         };
-        let _ = timeout(wait, self.work.notified()).await;
+        let _ = timeout_at(until, self.work.notified()).await;
         None
     }
 }

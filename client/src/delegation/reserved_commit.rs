@@ -140,7 +140,7 @@ impl Delegations {
             state.last_closed = number;
             state.closed.push_back(ClosedFile { number, file: Arc::clone(file), outcome });
         }
-        self.work.notify_one();
+        self.wake_sender(&mut state);
         true
     }
 
