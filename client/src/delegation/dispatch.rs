@@ -263,7 +263,7 @@ impl Namespace {
         }
         // No change overtakes earlier ones, wherever it is made: it may tell a reader that they are done.
         if effects.scope != Scope::Bookkeeping {
-            return delegations.wait_until_applied().await;
+            return delegations.wait_to_follow().await;
         }
         for &inode in &effects.inodes {
             delegations.wait_for_inode(inode).await?;

@@ -242,6 +242,19 @@ impl Delegations {
         self.wait_until(u64::MAX).await
     }
 
+    /// As [`Delegations::wait_until_applied`], for a change that must not be made without the operations before it.
+    pub(super) async fn wait_to_follow(&self) -> Result<()> {
+        let session =
+            Some(self.lock()).filter(|state| state.has_pending()).and_then(|state| state.session.clone());
+        self.wait_until_applied().await?;
+        match session {
+            Some(session) if session.expired() => {
+                Err(ErrorCode::SessionExpired.because("earlier changes may be lost"))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Waits until all changes of names and attributes are applied; the content of closed files may follow.
     pub(crate) async fn wait_for_changes(&self) -> Result<()> {
         let until = self.lock().last_change;

@@ -85,15 +85,15 @@ async fn no_later_change_is_applied_without_the_content_of_a_closed_file() {
     set_fault(&test.datanodes, FaultMode::Frozen);
     rewrite(&file, "new").await;
     create(&test.cluster, directory, "done").await;
-    tokio::select! {
-        done = outside.truncate(1) => panic!("{done:?}"),
-        () = async {
-            // The bytes were sent, and their chain has stalled.
-            while test.cluster.metrics().chain_failures == 0 {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        } => test.expire(),
-    }
+    let (truncated, ()) = tokio::join!(outside.truncate(1), async {
+        // The bytes were sent, and their chain has stalled.
+        while test.cluster.metrics().chain_failures == 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        test.expire();
+        test.wake().await;
+    });
+    assert_eq!(truncated.unwrap_err().code, ErrorCode::SessionExpired);
     set_fault(&test.datanodes, FaultMode::Well);
     assert_eq!(
         test.other.stat(&root(), at(directory, "done"), false).await.unwrap_err().code,
