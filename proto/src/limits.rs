@@ -60,6 +60,9 @@ pub const MAX_CLIENT_NAME: usize = 256;
 /// Maximum number of files in one report of access times.
 pub const MAX_ATIME_UPDATES: usize = 4096;
 
+/// Maximum number of mirrors in one cluster.
+pub const MAX_MIRRORS: usize = 256;
+
 /// Maximum number of files that one session keeps open by the query `OpenFile`.
 pub const MAX_OPEN_FILES: usize = 1 << 20;
 
@@ -73,6 +76,9 @@ pub const CHECKED_MEMBERS: u32 = 10;
 /// Feature level from which on a snapshot keeps the attributes of a file that loses its only name outside of it; see
 /// [`FEATURE_LEVEL`].
 pub const KEPT_LINK_COUNTS: u32 = 10;
+/// Feature level from which on a directory can be a mirror, and the leader tells where snapshots differ; see
+/// [`FEATURE_LEVEL`].
+pub const MIRRORS: u32 = 10;
 /// Feature level from which on extended attributes can be changed by delegated operations; see
 /// [`FEATURE_LEVEL`].
 pub const XATTR_OPS: u32 = 1;

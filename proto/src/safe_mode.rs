@@ -31,6 +31,7 @@ pub fn is_rejected(op: &mutation::Op) -> bool {
         | Op::CreateSnapshot(_)
         | Op::RemoveSnapshot(_)
         | Op::RenameSnapshot(_)
+        | Op::ChangeMirror(_)
         | Op::ClearRange(_)
         | Op::CloneRange(_)
         | Op::DelegateTree(_)

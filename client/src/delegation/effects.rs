@@ -126,6 +126,7 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         | Op::SetQuota(fs::SetQuota { at, .. })
         | Op::MoveToTrash(fs::MoveToTrash { at, .. })
         | Op::RestoreFromTrash(fs::RestoreFromTrash { to: at, .. })
+        | Op::ChangeMirror(fs::ChangeMirror { at, .. })
         | Op::CreateSnapshot(fs::CreateSnapshot { at, .. })
         | Op::RemoveSnapshot(fs::RemoveSnapshot { at, .. })
         | Op::RenameSnapshot(fs::RenameSnapshot { at, .. }) => Effects::new(Other, [at]),

@@ -114,6 +114,7 @@ fn changes(op: &mutation::Op) -> Vec<Change> {
         Op::CreateSnapshot(request) => one("create_snapshot", &request.at),
         Op::RemoveSnapshot(request) => one("remove_snapshot", &request.at),
         Op::RenameSnapshot(request) => one("rename_snapshot", &request.at),
+        Op::ChangeMirror(request) => one("change_mirror", &request.at),
         Op::SetTrash(_) | Op::ChangeSetting(_) => one("change_setting", &None),
         Op::CloneRange(request) => match &request.target {
             Some(clone_range::Target::Create(request)) => one("create", &request.at),

@@ -92,6 +92,11 @@ fn check(op: &mutation::Op) -> Result<()> {
             let longest = request.name.len().max(request.new_name.len());
             at_most(longest, MAX_NAME, ErrorCode::NameTooLong, "the snapshot's name")
         }
+        Op::ChangeMirror(request) => {
+            path(&request.at)?;
+            let length = prost::Message::encoded_len(request);
+            at_most(length, 3 * MAX_PATH, ErrorCode::TooLarge, "the bytes of the request")
+        }
         Op::SetReplication(request) => path(&request.at).and_then(|()| replication(request.replication)),
         Op::Allocate(request) => allocate(request),
         Op::Commit(request) => commit(request),

@@ -78,6 +78,7 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
         Op::ListTrash(request) => trash::list(view, cred, request),
         Op::ListQuotas(request) => quota::list(view, cred, request),
         Op::ListSnapshots(request) => snapshot::list(view, cred, request),
+        Op::ListChanged(_) | Op::ListInodes(_) => Err(ErrorCode::NotSupported.into()),
         Op::ListEvents(request) => events::list(view, request),
         Op::ListSessions(request) => session::list(view, request),
         Op::ListSettings(request) => settings::list(view, request),
