@@ -79,6 +79,8 @@ pub const KEPT_LINK_COUNTS: u32 = 10;
 /// Feature level from which on a directory can be a mirror, and the leader tells where snapshots differ; see
 /// [`FEATURE_LEVEL`].
 pub const MIRRORS: u32 = 10;
+/// Feature level from which on a client can promise that a chunk gets no commit records; see [`FEATURE_LEVEL`].
+pub const CHUNKS_WITHOUT_RECORDS: u32 = 10;
 /// Feature level from which on extended attributes can be changed by delegated operations; see
 /// [`FEATURE_LEVEL`].
 pub const XATTR_OPS: u32 = 1;

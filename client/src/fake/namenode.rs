@@ -361,6 +361,13 @@ impl Namenode for Server {
         Err(Status::unimplemented("test"))
     }
 
+    async fn end_session(
+        &self,
+        _: Request<cairn_proto::control::EndSessionRequest>,
+    ) -> Result<Response<cairn_proto::control::EndSessionReply>, Status> {
+        Err(Status::unimplemented("test"))
+    }
+
     async fn scrub(&self, _: Request<ScrubRequest>) -> Result<Response<ScrubReply>, Status> {
         Err(Status::unimplemented("test"))
     }

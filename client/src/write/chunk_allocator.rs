@@ -53,7 +53,7 @@ impl ChunkAllocator for NamenodeAllocator {
                 replication,
                 exclude,
                 client_host: self.host.clone(),
-                targets: Vec::new(),
+                ..Default::default()
             };
             let session = self.channel.session().await?;
             let op = fs::mutation::Op::Allocate(ask);

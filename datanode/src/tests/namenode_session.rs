@@ -85,6 +85,13 @@ impl Namenode for Script {
         Err(Status::unimplemented(""))
     }
 
+    async fn end_session(
+        &self,
+        _: Request<cairn_proto::control::EndSessionRequest>,
+    ) -> Result<Response<cairn_proto::control::EndSessionReply>, Status> {
+        Err(Status::unimplemented("test"))
+    }
+
     async fn scrub(&self, _: Request<ScrubRequest>) -> Result<Response<ScrubReply>, Status> {
         Err(Status::unimplemented(""))
     }

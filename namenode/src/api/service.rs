@@ -247,6 +247,13 @@ impl Namenode for NamenodeService {
         Ok(Response::new(reply))
     }
 
+    async fn end_session(
+        &self,
+        _: Request<cairn_proto::control::EndSessionRequest>,
+    ) -> Result<Response<cairn_proto::control::EndSessionReply>, Status> {
+        Err(Status::unimplemented("test"))
+    }
+
     async fn scrub(&self, request: Request<ScrubRequest>) -> Result<Response<ScrubReply>, Status> {
         let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
         let sent = self
