@@ -100,6 +100,8 @@ named!(MUTATIONS, mutation_number, mutation::Op,
     DelegateTree => "delegate_tree",
     RaiseFeatureLevel => "raise_feature_level", RecordEvents => "record_events",
     ChangeSetting => "change_setting", Transaction => "transaction",
+    SetSchedule => "set_schedule", RunSchedule => "run_schedule", RecordBackup => "record_backup",
+    AcceptRestore => "accept_restore", SettleChunk => "settle_chunk",
 );
 
 named!(QUERIES, query_number, query::Op,
@@ -110,6 +112,7 @@ named!(QUERIES, query_number, query::Op,
     ListQuotas => "list_quotas", ListTrash => "list_trash", ListSnapshots => "list_snapshots",
     OpenFile => "open_file", ListEvents => "list_events", ListSessions => "list_sessions",
     ListSettings => "list_settings", ListChanged => "list_changed", ListInodes => "list_inodes",
+    ListSchedules => "list_schedules",
     Call => "call", AccessWithXattr => "access_with_xattr", ListWithXattr => "list_with_xattr",
 );
 

@@ -19,6 +19,10 @@ pub fn kind_name(kind: EventKind) -> &'static str {
         EventKind::ChunksMissing => "chunks_missing",
         EventKind::SettingChanged => "setting_changed",
         EventKind::UpgradeFinalized => "upgrade_finalized",
+        EventKind::Restored => "restored",
+        EventKind::RestoreAccepted => "restore_accepted",
+        EventKind::BackupHoldBroken => "backup_hold_broken",
+        EventKind::ScheduleChanged => "schedule_changed",
     }
 }
 
@@ -52,6 +56,14 @@ pub fn describe(event: &Event, user: impl FnOnce(u32) -> String) -> String {
         EventKind::ChunksMissing => format!("{} without any live replica", counted(event.chunks, "chunk")),
         EventKind::SettingChanged => format!("{name} = {value}{by}"),
         EventKind::UpgradeFinalized => format!("upgrade to {name} finalized: feature level {value}{by}"),
+        EventKind::Restored => {
+            format!("metadata restored from {name}, whose last change was {} earlier", span(event.lasted_ns))
+        }
+        EventKind::RestoreAccepted => format!("restore accepted{by}"),
+        EventKind::BackupHoldBroken => {
+            "datanodes short of space: chunks that backups name were purged".into()
+        }
+        EventKind::ScheduleChanged => format!("schedule of {name}: {value}{by}"),
         EventKind::Unspecified => format!("an event of a later version: {name} {value}"),
     }
 }

@@ -81,6 +81,9 @@ pub const KEPT_LINK_COUNTS: u32 = 10;
 pub const MIRRORS: u32 = 10;
 /// Feature level from which on a client can promise that a chunk gets no commit records; see [`FEATURE_LEVEL`].
 pub const CHUNKS_WITHOUT_RECORDS: u32 = 10;
+/// Feature level from which on chunks are held for backups, a restore waits for an administrator, and there are
+/// schedules; see [`FEATURE_LEVEL`].
+pub const BACKUPS: u32 = 10;
 /// Feature level from which on extended attributes can be changed by delegated operations; see
 /// [`FEATURE_LEVEL`].
 pub const XATTR_OPS: u32 = 1;
@@ -123,3 +126,7 @@ pub const FILE_DISCARDS: u32 = 9;
 pub const MAX_COMMIT_RECORD: usize = 1024;
 /// Maximum number of commit records of a session that are not applied yet, and of those that a replica keeps.
 pub const MAX_COMMIT_RECORDS: usize = 256;
+/// Maximum number of schedules in a cluster.
+pub const MAX_SCHEDULES: usize = 1024;
+/// Maximum number of snapshots or backups that one schedule keeps.
+pub const MAX_SCHEDULE_KEEP: u32 = 1000;

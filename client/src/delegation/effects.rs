@@ -126,6 +126,7 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         | Op::SetQuota(fs::SetQuota { at, .. })
         | Op::MoveToTrash(fs::MoveToTrash { at, .. })
         | Op::RestoreFromTrash(fs::RestoreFromTrash { to: at, .. })
+        | Op::SetSchedule(fs::SetSchedule { at, .. })
         | Op::ChangeMirror(fs::ChangeMirror { at, .. })
         | Op::CreateSnapshot(fs::CreateSnapshot { at, .. })
         | Op::RemoveSnapshot(fs::RemoveSnapshot { at, .. })
@@ -149,6 +150,7 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         | Op::SetTrash(_)
         | Op::PurgeTrash(_)
         | Op::ChangeSetting(_)
+        | Op::AcceptRestore(_)
         | Op::ApplyDelegatedOps(_)
         | Op::ReturnDelegations(_)
         | Op::DelegateTree(_)
@@ -169,6 +171,9 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         | Op::RecordEvents(_)
         | Op::BeginStripe(_)
         | Op::FormStripe(_)
+        | Op::RunSchedule(_)
+        | Op::RecordBackup(_)
+        | Op::SettleChunk(_)
         | Op::DissolveStripe(_) => Effects::new(Other, []),
     }
 }

@@ -218,7 +218,8 @@ impl NamenodeStream {
                 _ => None,
             })
             .await;
-        let registered = Registered { node: 5, cluster_id: cluster_id.into(), heartbeat_ms: 50, keys: None };
+        let registered =
+            Registered { node: 5, cluster_id: cluster_id.into(), heartbeat_ms: 50, ..Registered::default() };
         self.send(namenode_message::Kind::Registered(registered)).await;
         address
     }

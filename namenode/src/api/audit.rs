@@ -115,6 +115,8 @@ fn changes(op: &mutation::Op) -> Vec<Change> {
         Op::RemoveSnapshot(request) => one("remove_snapshot", &request.at),
         Op::RenameSnapshot(request) => one("rename_snapshot", &request.at),
         Op::ChangeMirror(request) => one("change_mirror", &request.at),
+        Op::SetSchedule(request) => one("set_schedule", &request.at),
+        Op::AcceptRestore(_) => one("accept_restore", &None),
         Op::SetTrash(_) | Op::ChangeSetting(_) => one("change_setting", &None),
         Op::CloneRange(request) => match &request.target {
             Some(clone_range::Target::Create(request)) => one("create", &request.at),

@@ -52,7 +52,13 @@ fn is_administrative(kind: &call::Kind) -> bool {
         },
         call::Kind::Mutation(write) => {
             let op = write.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
-            matches!(op, Some(Op::SetQuota(_) | Op::SetTrash(_) | Op::ChangeSetting(_)))
+            match op {
+                Some(Op::SetSchedule(request)) => request.at.is_none(),
+                op => matches!(
+                    op,
+                    Some(Op::SetQuota(_) | Op::SetTrash(_) | Op::ChangeSetting(_) | Op::AcceptRestore(_))
+                ),
+            }
         }
     }
 }

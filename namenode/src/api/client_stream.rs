@@ -264,8 +264,11 @@ async fn handle_batch(
             Some(call::Kind::Mutation(mut write)) => {
                 auth::set_owner(&context.caller, cred.as_ref(), write.mutation.as_mut());
                 let op = write.mutation.as_mut().and_then(|mutation| mutation.op.as_mut());
-                if let Some(mutation::Op::ChangeSetting(change)) = op {
-                    change.uid = uid;
+                match op {
+                    Some(mutation::Op::ChangeSetting(change)) => change.uid = uid,
+                    Some(mutation::Op::SetSchedule(change)) => change.uid = uid,
+                    Some(mutation::Op::AcceptRestore(change)) => change.uid = uid,
+                    _ => {}
                 }
                 match validate::command(batch.session, &context.owner, cred, write) {
                     Ok(command) => change(&member, &node_state.recalls, (request, id), command, slot).await,

@@ -79,7 +79,9 @@ fn check(op: &mutation::Op) -> Result<()> {
         Op::SetQuota(request) => path(&request.at),
         Op::MoveToTrash(request) => path(&request.at),
         Op::RestoreFromTrash(request) if request.to.is_some() => path(&request.to),
+        Op::SetSchedule(request) if request.at.is_some() => path(&request.at),
         Op::RestoreFromTrash(_) | Op::PurgeTrash(_) | Op::SetTrash(_) => Ok(()),
+        Op::SetSchedule(_) | Op::AcceptRestore(_) => Ok(()),
         Op::ChangeSetting(request) => {
             at_most(request.name.len(), MAX_NAME, ErrorCode::NameTooLong, "the setting's name")
         }
@@ -138,6 +140,9 @@ fn check(op: &mutation::Op) -> Result<()> {
         | Op::SwapExtents(_)
         | Op::BeginStripe(_)
         | Op::FormStripe(_)
+        | Op::RunSchedule(_)
+        | Op::RecordBackup(_)
+        | Op::SettleChunk(_)
         | Op::DissolveStripe(_)
         | Op::PurgeSnapshot(_)
         | Op::RecordEvents(_)

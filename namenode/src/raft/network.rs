@@ -202,6 +202,7 @@ impl Peer {
             to: self.target,
             feature_level: FEATURE_LEVEL,
             version: String::new(),
+            incarnation: 0,
         })
     }
 

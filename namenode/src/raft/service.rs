@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use cairn_proto::control::raft_server::Raft as RaftRpc;
 use cairn_proto::control::{RaftBytes, SnapshotPart};
+use cairn_proto::fs::{RecordBackup, mutation, outcome};
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::version::VERSION;
 use futures::stream::{BoxStream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
+use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -20,6 +22,7 @@ use super::snapshot_receive::{self, SnapshotReceiver};
 use super::types::{SnapshotHead, Types, VoteMessage};
 use crate::api::connection_limit::ConnectionHandle;
 use crate::membership::node_state::NodeState;
+use crate::propose::own;
 use crate::repeated_log::RepeatedLog;
 
 /// Serves the Raft group of the namenode on `node_state`, once that group runs.
@@ -105,6 +108,7 @@ impl RaftHandle {
             to: to.from,
             feature_level: FEATURE_LEVEL,
             version: VERSION.into(),
+            incarnation: to.incarnation,
         }))
     }
 }
@@ -169,6 +173,18 @@ impl RaftRpc for RaftService {
         let snapshot = Snapshot { meta, snapshot: Content::File(received) };
         let answer = group.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         group.reply(&head, &answer)
+    }
+
+    async fn record_backup(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {
+        let (message, group) = self.admit(request)?;
+        let backup = RecordBackup::decode(&*message.payload)
+            .map_err(|error| Status::invalid_argument(format!("record of a backup: {error}")))?;
+        let member = self.node_state.member().ok_or_else(|| stopped("this namenode is stopping"))?;
+        let outcome = member.proposer.propose(own(mutation::Op::RecordBackup(backup))).await;
+        match outcome.map_err(stopped)?.result {
+            Some(outcome::Result::Error(error)) => Err(Status::failed_precondition(error.detail)),
+            _ => group.reply(&message, &()),
+        }
     }
 
     async fn transfer_leader(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {

@@ -102,7 +102,13 @@ where
     let generation = shared.with(None, |leader, _| leader.generation).ok_or_else(not_leading)?;
     let (node, record, cluster_id) = register(shared, generation, &request).await?;
     let (heartbeat_ms, keys) = (HEARTBEAT_MS as u32, shared.capabilities.keys());
-    let kind = Some(namenode_message::Kind::Registered(Registered { node, cluster_id, heartbeat_ms, keys }));
+    let kind = Some(namenode_message::Kind::Registered(Registered {
+        node,
+        cluster_id,
+        heartbeat_ms,
+        keys,
+        incarnation: 0,
+    }));
     let message = NamenodeMessage { kind, ..NamenodeMessage::default() };
     let registration = shared
         .with(Some(generation), |leader, now_ms| {

@@ -82,6 +82,7 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
         Op::ListEvents(request) => events::list(view, request),
         Op::ListSessions(request) => session::list(view, request),
         Op::ListSettings(request) => settings::list(view, request),
+        Op::ListSchedules(_) => Err(ErrorCode::NotSupported.into()),
     }
 }
 
