@@ -1,7 +1,8 @@
-//! Idle connections to other datanodes, kept for the next read.
+//! Idle connections to other datanodes, kept for the next read, and the datanodes that were slow a moment ago.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use cairn_proto::Result;
 
@@ -11,17 +12,36 @@ use crate::store::locked;
 
 /// Maximum number of idle connections to one datanode.
 const MAX_IDLE: usize = 8;
+/// Time for which a datanode counts as slow, unless it answers before.
+const SLOW_FOR: Duration = Duration::from_secs(10);
 
-/// Connections to other datanodes.
+/// Connections to other datanodes. Clones share them.
+#[derive(Clone)]
 pub struct PeerPool {
     settings: Arc<ConnectionLimits>,
-    idle: Mutex<BTreeMap<String, Vec<Peer>>>,
+    idle: Arc<Mutex<BTreeMap<String, Vec<Peer>>>>,
+    /// Addresses of slow datanodes, each with the time at which it was slow last.
+    slow: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 impl PeerPool {
     /// Creates a pool without connections.
     pub fn new(settings: Arc<ConnectionLimits>) -> PeerPool {
-        PeerPool { settings, idle: Mutex::default() }
+        PeerPool { settings, idle: Arc::default(), slow: Arc::default() }
+    }
+
+    /// Records whether a datanode has let a reader wait.
+    pub fn set_slow(&self, address: &str, is_slow: bool) {
+        let mut slow = locked(&self.slow);
+        slow.retain(|other, since| other != address && since.elapsed() < SLOW_FOR);
+        if is_slow {
+            slow.insert(address.to_owned(), Instant::now());
+        }
+    }
+
+    /// Whether a datanode has let a reader wait a moment ago.
+    pub fn is_slow(&self, address: &str) -> bool {
+        locked(&self.slow).get(address).is_some_and(|since| since.elapsed() < SLOW_FOR)
     }
 
     /// Returns an idle connection that is still open, or else a new one.

@@ -15,6 +15,7 @@ pub mod limits;
 pub mod lock;
 pub mod path;
 pub mod protection;
+pub mod redundancy;
 pub mod safe_mode;
 pub mod snapshot;
 pub mod version;

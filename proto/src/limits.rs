@@ -37,6 +37,9 @@ pub const MAX_LAYOUT_PAGE: u32 = 4096;
 pub const SESSION_LEASE_MS: u64 = 30_000;
 /// Interval between a datanode's heartbeats, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 1_000;
+/// Time in which a datanode computes one frame of a read from the other parts of a stripe, or else answers with an error,
+/// in milliseconds. A reader waits so much longer for such a frame than for another.
+pub const COMPUTED_READ_MS: u64 = 4_000;
 /// Maximum number of locked ranges in one file, over all owners.
 pub const MAX_FILE_LOCKS: u64 = 4096;
 /// Maximum number of locked ranges of one session, over all files.
@@ -84,6 +87,15 @@ pub const CHUNKS_WITHOUT_RECORDS: u32 = 10;
 /// Feature level from which on chunks are held for backups, a restore waits for an administrator, and there are
 /// schedules; see [`FEATURE_LEVEL`].
 pub const BACKUPS: u32 = 10;
+/// Feature level from which on a chunk has the strongest policy of the files and snapshots with bytes in it, and not the
+/// coding of the last one; see [`FEATURE_LEVEL`].
+pub const STRONGEST_POLICY: u32 = 10;
+/// Feature level from which on a create can name a coding, or prefer the directory's policy to its own; see
+/// [`FEATURE_LEVEL`].
+pub const CREATE_POLICIES: u32 = 10;
+/// Feature level from which on a lost part of a stripe can be restored on a datanode that was to delete its replica of
+/// it; see [`FEATURE_LEVEL`].
+pub const RECLAIMED_REPLICAS: u32 = 10;
 /// Feature level from which on extended attributes can be changed by delegated operations; see
 /// [`FEATURE_LEVEL`].
 pub const XATTR_OPS: u32 = 1;

@@ -27,6 +27,10 @@ impl Namespace {
                     // The existing file is opened, and perhaps truncated.
                     return Err(NotLocal);
                 }
+                if ask.coding != 0 || ask.prefer_directory {
+                    // The result depends on the feature level.
+                    return Err(NotLocal);
+                }
                 let mut new = new_inode(FileKind::File, ask.mode & !ask.umask, ask.uid, ask.gid);
                 new.replication = ask.replication;
                 let attr = Some(delegations.create(&ask.at, new, now, op)?);

@@ -150,6 +150,7 @@ impl Run {
         });
         let (coding, parts) = (self.coding.number(), parts.collect());
         order::Kind::Compute(ComputeReplica {
+            last_resort: Vec::new(),
             chunk: self.parts[index].chunk,
             length: self.parts[index].length,
             blake3: self.blake3.clone(),

@@ -47,6 +47,7 @@ pub(crate) fn info(view: &dyn View, id: u64, chunk: &Chunk) -> Result<ChunkInfo,
             Some(stripe) => stripe::computed_by(view, stripe)?,
             None => Vec::new(),
         },
+        others: Vec::new(),
     })
 }
 
