@@ -1,16 +1,20 @@
 //! A workload on delegated directories. Other clients see all acknowledged operations. After the loss of a
-//! client, a directory is in a state that it had at or after the client's last sync.
+//! client, a directory is in a state that it had at or after the client's last sync, and so it is in a snapshot:
+//! no change is there without the content of the files that were closed before, and no rewritten file is empty.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_client::{Cluster, Error, ErrorCode, File, Result, fs};
 use cairn_host::Env;
+use cairn_proto::ROOT_INODE;
 
-use crate::client::{at, config, root};
+use crate::client::{at, config, root, snapshots};
 use crate::delegated_directory::{DirectoryRecord, Entries, Entry};
 use crate::event;
 use crate::history::{History, Incarnation};
+use crate::machine::now;
 use crate::random::Random;
 
 /// Number of names in a delegated directory.
@@ -25,6 +29,8 @@ const OPS_PER_DIRECTORY: usize = 60;
 /// A client's connection that works in delegated directories, and its current directory.
 pub struct DelegationWorkload {
     cluster: Cluster,
+    /// The directory in which the delegated ones are created, by path and inode number.
+    parent: (&'static str, u64),
     name: String,
     inode: u64,
     sessions_lost: u64,
@@ -51,6 +57,7 @@ impl DelegationWorkload {
         let cluster = Cluster::connect(config).await?;
         Ok(DelegationWorkload {
             cluster,
+            parent: ("", ROOT_INODE),
             name: String::new(),
             inode: 0,
             sessions_lost: 0,
@@ -60,6 +67,16 @@ impl DelegationWorkload {
             is_dying: false,
             directories: Vec::new(),
         })
+    }
+
+    /// Has the delegated directories created in the directory with this path and inode number.
+    pub fn below(self, path: &'static str, inode: u64) -> DelegationWorkload {
+        DelegationWorkload { parent: (path, inode), ..self }
+    }
+
+    /// Returns the connection.
+    pub fn cluster(&self) -> &Cluster {
+        &self.cluster
     }
 
     fn record<T>(&self, history: &History, change: impl FnOnce(&mut DirectoryRecord) -> T) -> T {
@@ -75,13 +92,22 @@ impl DelegationWorkload {
         self.cluster.sessions_lost() != self.sessions_lost
     }
 
+    fn base_name(&self) -> String {
+        format!("w{}-{}-{}", self.incarnation.0, self.incarnation.1, self.created)
+    }
+
     /// Creates another directory. Returns false if the outcome is unknown.
     async fn next_directory(&mut self) -> bool {
         self.created += 1;
         self.ops_in_directory = 0;
         self.inode = 0;
-        self.name = format!("w{}-{}-{}", self.incarnation.0, self.incarnation.1, self.created);
-        let request = fs::Mkdir { at: Some(at(&self.name)), mode: 0o755, ..Default::default() };
+        let ((path, inode), name) = (self.parent, self.base_name());
+        self.name = if path.is_empty() { name.clone() } else { format!("{path}/{name}") };
+        let request = fs::Mkdir {
+            at: Some(fs::NodeRef { inode, path: name.into() }),
+            mode: 0o755,
+            ..Default::default()
+        };
         let created = self.cluster.mkdir(&root(), request).await;
         self.sessions_lost = self.cluster.sessions_lost();
         event!(
@@ -129,6 +155,48 @@ impl DelegationWorkload {
                 self.record(history, |record| record.synced = record.synced.max(acknowledged));
             }
         }
+    }
+
+    /// Runs operations in a new directory, and ends with some that the namenodes learn of late. Returns a time after which
+    /// they may know a part of them.
+    pub async fn run_last_operations(&mut self, history: &History, random: &mut Random) -> Result<Duration> {
+        (self.inode, self.is_dying) = (0, false);
+        self.run_operations(history, random).await;
+        if self.inode == 0 || self.is_lost() {
+            return Err(ErrorCode::Unavailable.because("the directory is abandoned"));
+        }
+        let pause = self.sync_or_close(history, random).await;
+        match &pause {
+            Err(error) => self.abandon(history, error),
+            Ok(_) if self.is_lost() => self.record(history, |record| record.indeterminate = true),
+            Ok(_) => self.end(history),
+        }
+        pause
+    }
+
+    /// Writes a file. Then syncs appends to it, or rewrites it and makes a later change.
+    async fn sync_or_close(&self, history: &History, random: &mut Random) -> Result<Duration> {
+        let size = random.between(1, MAX_SIZE);
+        self.write(history, "last", size, true).await?;
+        if random.chance(40) {
+            self.append_and_sync(history, "last", size, random.between(1, 3)).await?;
+            return Ok(Duration::ZERO);
+        }
+        self.rewrite(history, "last", random.between(1, MAX_SIZE), false).await?;
+        self.mkdir(history, "later").await?;
+        Ok(random.millis(0, 400))
+    }
+
+    /// Checks the current directory in a snapshot of its parent that was taken after the last operation.
+    pub async fn check_snapshot(&self, history: &History, reader: &Cluster, snapshot: &str) -> Result<()> {
+        let path = format!("{}/{}", snapshots::path(self.parent.0, snapshot), self.base_name());
+        let found = observe(reader, at(&path)).await?;
+        let record = self.record(history, |record| record.clone());
+        if !record.indeterminate && !record.allows(&found, record.synced, !history.may_lack_datanodes()) {
+            let synced = record.states.get(record.synced);
+            history.violation(format!("{path} is {found:?}, which is none of its states from {synced:?} on"));
+        }
+        Ok(())
     }
 
     /// Checks that the client sees its own operations, by the directory's path or by its inode number.
@@ -192,12 +260,7 @@ impl DelegationWorkload {
         };
         let other = format!("n{}", random.below(NAMES));
         match state.get(&name) {
-            None if random.chance(20) => {
-                self.begin(history, |state| _ = state.insert(name.clone(), Entry::Directory));
-                let request = fs::Mkdir { at: Some(self.node_ref(&name)), mode: 0o755, ..Default::default() };
-                self.cluster.mkdir(&root(), request).await?;
-                event!("{} mkdir {name}", self.name);
-            }
+            None if random.chance(20) => self.mkdir(history, &name).await?,
             None => self.write(history, &name, random.between(1, MAX_SIZE), random.chance(15)).await?,
             Some(entry) if random.chance(40) && may_rename(entry, state.get(&other)) && name != other => {
                 let entry = *entry;
@@ -233,6 +296,14 @@ impl DelegationWorkload {
         Ok(())
     }
 
+    async fn mkdir(&self, history: &History, name: &str) -> Result<()> {
+        self.begin(history, |state| _ = state.insert(name.to_owned(), Entry::Directory));
+        let request = fs::Mkdir { at: Some(self.node_ref(name)), mode: 0o755, ..Default::default() };
+        self.cluster.mkdir(&root(), request).await?;
+        event!("{} mkdir {name}", self.name);
+        Ok(())
+    }
+
     async fn write(&self, history: &History, name: &str, size: u64, sync: bool) -> Result<()> {
         self.begin(history, |state| _ = state.insert(name.to_owned(), Entry::File(0)));
         let request = fs::CreateFile {
@@ -245,18 +316,24 @@ impl DelegationWorkload {
         self.end(history);
         let attr =
             created.attr.ok_or_else(|| ErrorCode::Malformed.because("a created file has no attributes"))?;
-        self.fill(history, &self.cluster.open(&root(), attr), name, size, sync).await
+        let file = self.cluster.open(&root(), attr);
+        self.begin(history, |state| _ = state.insert(name.to_owned(), Entry::File(size)));
+        file.write_at(0, content(size)).await?;
+        self.close_file(history, &file, name, sync).await
     }
 
     /// Truncates a file and writes it anew.
     async fn rewrite(&self, history: &History, name: &str, size: u64, sync: bool) -> Result<()> {
         let attr = self.cluster.stat(&root(), self.node_ref(name), false).await?;
         let file = self.cluster.open(&root(), attr);
+        self.record(history, |record| record.note_rewrite(file.attr().size, size));
         self.begin(history, |state| _ = state.insert(name.to_owned(), Entry::File(0)));
-        file.truncate(0).await?;
-        self.end(history);
+        self.begin(history, |state| _ = state.insert(name.to_owned(), Entry::File(size)));
+        if rewrite_at_once(&self.cluster, &file, content(size)).await? {
+            self.record(history, |record| record.hidden.insert(record.states.len() - 2));
+        }
         event!("{} truncated {name}", self.name);
-        self.fill(history, &file, name, size, sync).await
+        self.close_file(history, &file, name, sync).await
     }
 
     /// Appends several times to a file, and syncs each append: the datanodes keep most of these commits on record.
@@ -269,7 +346,7 @@ impl DelegationWorkload {
             self.begin(history, |state| {
                 state.insert(name.to_owned(), Entry::File(offset + APPEND_BYTES));
             });
-            file.write_at(offset, Bytes::from(vec![7; APPEND_BYTES as usize])).await?;
+            file.write_at(offset, content(APPEND_BYTES)).await?;
             file.sync().await?;
             self.end(history);
             if self.is_lost() {
@@ -281,13 +358,12 @@ impl DelegationWorkload {
         Ok(())
     }
 
-    async fn fill(&self, history: &History, file: &File, name: &str, size: u64, sync: bool) -> Result<()> {
-        self.begin(history, |state| _ = state.insert(name.to_owned(), Entry::File(size)));
-        file.write_at(0, Bytes::from(vec![7; size as usize])).await?;
+    async fn close_file(&self, history: &History, file: &File, name: &str, sync: bool) -> Result<()> {
         file.close().await?;
         event!("{} wrote {name}", self.name);
         if sync {
-            file.sync().await?;
+            let size = file.sync().await?.size;
+            self.record(history, |record| record.old_sizes.remove(&size));
             self.end(history);
             event!("{} synced {name}", self.name);
             if !self.is_lost() {
@@ -314,6 +390,20 @@ impl DelegationWorkload {
             }
         }
     }
+}
+
+fn content(size: u64) -> Bytes {
+    Bytes::from(vec![7; size as usize])
+}
+
+/// Truncates a file and writes its new content. Returns whether both have to be committed together: the file was
+/// delegated, and there was no time between them for a recall or a snapshot.
+pub async fn rewrite_at_once(cluster: &Cluster, file: &File, content: Bytes) -> Result<bool> {
+    let was_delegated = cluster.is_own(file.inode());
+    file.truncate(0).await?;
+    let truncated_at = now();
+    file.write_at(0, content).await?;
+    Ok(was_delegated && cluster.is_own(file.inode()) && now() == truncated_at)
 }
 
 /// Returns whether `source` may be renamed to the name of `existing`.
@@ -382,7 +472,7 @@ pub async fn check(cluster: &Cluster, history: &History) {
             }
         };
         let from = if record.finished { record.acknowledged } else { record.synced };
-        if !record.allows(&found, from, record.finished) {
+        if !record.allows(&found, from, record.finished || !history.may_lack_datanodes()) {
             let last = record.states.last();
             history.violation(format!(
                 "{name} is {found:?}, which is none of its states from {:?} to {last:?}",

@@ -89,6 +89,12 @@ impl History {
         self.records().violations.push(description);
     }
 
+    /// Returns whether a client may have found no datanode for its bytes, or lost them with the datanodes. Then
+    /// later changes go on without them.
+    pub fn may_lack_datanodes(&self) -> bool {
+        self.disk_full.load(Ordering::Relaxed) || self.lone_datanode.load(Ordering::Relaxed)
+    }
+
     /// Returns whether clients should stop.
     pub fn stopping(&self) -> bool {
         self.stop.load(Ordering::Relaxed)

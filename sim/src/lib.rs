@@ -19,6 +19,7 @@ pub mod machine;
 pub mod model;
 pub mod network;
 pub mod nodes;
+pub mod outages;
 pub mod plan;
 #[cfg(test)]
 mod planted_bugs;

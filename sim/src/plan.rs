@@ -117,6 +117,8 @@ pub struct Plan {
     pub log_retain_entries: u64,
     /// Whether clients transfer the leadership, as administrators do.
     pub transfers_leadership: bool,
+    /// Whether two more clients go through [outages](crate::outages).
+    pub has_outages: bool,
     /// Latency between namenodes during the whole run, in milliseconds. 0: the same as on other links.
     pub namenode_latency_ms: u64,
     /// The datanode (from 0) whose disk may be damaged or lost. Replication could not make up for a second
@@ -154,6 +156,7 @@ impl Plan {
             faulty_datanode: random.below(datanodes),
             // Leaders that change for two reasons at once would hide that two of them answer.
             transfers_leadership: !has_late_answers && leader_random.chance(50),
+            has_outages: Random::new(seed, "has outages").chance(50),
             namenode_latency_ms,
             chunk_size: *random.pick(&[24 << 10, 24 << 10, 160 << 10]),
         }

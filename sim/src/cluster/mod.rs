@@ -17,7 +17,7 @@ use crate::network::Net;
 use crate::nodes::{datanode, namenode};
 use crate::plan::{Fault, Plan};
 use crate::random::Random;
-use crate::{check, client, event};
+use crate::{check, client, event, outages};
 
 mod faults;
 
@@ -32,6 +32,10 @@ const FIRST_CLIENT: Id = 21;
 const CHECKER: Id = 31;
 /// The machine that watches the leaders. No fault concerns it.
 const WATCHER: Id = 32;
+/// The machine of the two clients that go through outages, and their places in the network. Only the servers' faults
+/// concern them.
+const HOLDER: Id = 33;
+const OTHER: Id = 34;
 /// Time that suffices for an election and for a new namenode to catch up, in milliseconds.
 const CATCH_UP_MS: u64 = 12_000;
 
@@ -174,6 +178,9 @@ impl Cluster {
             let watch = one_leader::watch(self.addresses(), self.net.of(WATCHER), self.history.clone());
             self.machines.start(WATCHER, "watch", watch);
         }
+        if self.plan.has_outages {
+            self.start_outages();
+        }
         let faults_end = nanos(self.plan.workload_time);
         while now() < faults_end {
             self.step();
@@ -190,6 +197,9 @@ impl Cluster {
                 self.take_down(id, false, None);
             }
         }
+        self.net.disconnect(HOLDER);
+        self.net.disconnect(OTHER);
+        self.machines.crash(HOLDER);
         self.start_checker();
         let deadline = now() + nanos(check::RECOVERY_TIMEOUT) * 2;
         while self.machines.is_up(CHECKER) && now() < deadline {
@@ -331,6 +341,19 @@ impl Cluster {
     fn pick_running(&mut self, ids: Vec<Id>) -> Option<Id> {
         let running: Vec<Id> = ids.into_iter().filter(|id| self.machines.is_up(*id)).collect();
         (!running.is_empty()).then(|| *self.random.pick(&running))
+    }
+
+    fn start_outages(&mut self) {
+        let setup = outages::Setup {
+            seed: self.plan.seed,
+            namenodes: self.addresses(),
+            net: self.net.clone(),
+            servers: FIRST_NAMENODE..FIRST_CLIENT,
+            holder: HOLDER,
+            other: OTHER,
+            history: self.history.clone(),
+        };
+        self.machines.start(HOLDER, "out", outages::run(setup));
     }
 
     fn start_checker(&mut self) {
