@@ -99,6 +99,10 @@ mod tests {
             Err(Status::unimplemented(""))
         }
 
+        async fn record_backup(&self, _: Request<RaftBytes>) -> Answered {
+            Err(Status::unimplemented(""))
+        }
+
         async fn transfer_leader(&self, _: Request<RaftBytes>) -> Answered {
             Err(Status::unimplemented(""))
         }
