@@ -1,6 +1,7 @@
 //! A connection to another datanode: the next one in a chain, or the source of a copy.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_host::trace::RequestId;
 use cairn_proto::data::{Hello, Read, Request, Response, request, response};
@@ -181,7 +182,18 @@ impl Peer {
         length: u64,
         take: &mut dyn FnMut(&[u8]) -> Result<()>,
     ) -> Result<()> {
-        let timeout = ReadTimeout { idle: self.settings.read_stall, frame: self.settings.read_stall };
+        self.receive_range_within(self.settings.read_stall, chunk, (offset, length), take)
+    }
+
+    /// As [`Peer::receive_range`], for a caller with other sources: waits `limit` for each frame.
+    pub fn receive_range_within(
+        &mut self,
+        limit: Duration,
+        chunk: u64,
+        (offset, length): (u64, u64),
+        take: &mut dyn FnMut(&[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let timeout = ReadTimeout { idle: limit, frame: limit };
         let mut payload = Vec::with_capacity(MAX_PAYLOAD);
         let (mut at, end) = (offset, offset + length);
         loop {
