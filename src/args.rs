@@ -45,6 +45,9 @@ pub enum Command {
     Cp(WithConnection<commands::cp::Cp>),
     /// Make one tree like another: to or from this machine, in the cluster, or between clusters
     Sync(WithConnection<sync::Sync>),
+    /// Keep a read-only copy of a directory in another cluster
+    #[command(subcommand)]
+    Mirror(commands::mirror::Mirror),
     /// Run a command line of `hdfs dfs` or `hadoop fs`
     Dfs(WithConnection<dfs::Dfs>),
     /// Search for files by name, size, time and other attributes

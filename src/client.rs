@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use cairn_client::{Cluster, ErrorCode, fs};
+use cairn_client::{Cluster, ErrorCode, User, fs};
 use cairn_host::Env;
 use cairn_host::tls::Tls;
 use nix::unistd::{getegid, geteuid, getgroups};
@@ -54,6 +54,11 @@ impl Client {
     /// Wraps an existing connection to a cluster.
     pub fn from_cluster(cluster: Cluster, verb: &'static str) -> Client {
         Client { cluster, cred: process_cred(), umask: process_umask(), report: FailureLog::new(verb) }
+    }
+
+    /// Returns the user of this process, as the library takes it.
+    pub fn user(&self) -> User {
+        User { uid: self.cred.uid, gid: self.cred.gid, groups: self.cred.groups.clone() }
     }
 
     /// Owner and group of a copy that is to keep those of its original: only root may give files away.

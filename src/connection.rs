@@ -38,6 +38,30 @@ impl Connection {
             log: self.log.or_else(|| before.log.clone()),
         }
     }
+
+    /// Returns the same options for the cluster with these namenodes; without any, for the same one.
+    pub fn with_namenodes(self, namenodes: &[String]) -> Connection {
+        if namenodes.is_empty() { self } else { Connection { namenodes: namenodes.to_vec(), ..self } }
+    }
+}
+
+/// The certificates of a command that copies between two clusters, each of which may have its own authority.
+#[derive(Args, Debug)]
+pub struct Certificates {
+    /// Directory with the certificate for the cluster of FROM (else as --tls)
+    #[arg(long, value_name = "DIR")]
+    from_tls: Option<PathBuf>,
+    /// Directory with the certificate for the cluster of TO (else as --tls)
+    #[arg(long, value_name = "DIR")]
+    to_tls: Option<PathBuf>,
+}
+
+impl Certificates {
+    /// Returns the options for FROM and for TO.
+    pub fn connections(&self, common: &Connection) -> [Connection; 2] {
+        [&self.from_tls, &self.to_tls]
+            .map(|tls| Connection { tls: tls.clone().or(common.tls.clone()), ..common.clone() })
+    }
 }
 
 /// A command's own arguments and its cluster.

@@ -257,6 +257,15 @@ async fn dispatch(cli: Cli) -> u8 {
             start_log(connection.log.as_deref(), "off");
             finish("sync", Box::pin(sync::run(&connection, on.args)).await)
         }
+        Command::Mirror(commands::mirror::Mirror::Run(on)) => {
+            let connection = on.connection.merged(&top);
+            start_log(connection.log.as_deref(), "off");
+            finish("mirror", Box::pin(commands::mirror::run(&connection, on.args)).await)
+        }
+        Command::Mirror(commands::mirror::Mirror::Ls(on)) => verb!("mirror ls", on, commands::mirror::list),
+        Command::Mirror(commands::mirror::Mirror::Promote(on)) => {
+            verb!("mirror promote", on, commands::mirror::promote)
+        }
         Command::Dfs(on) => {
             let connection = on.connection.merged(&top);
             match dfs::parse(on.args, &connection) {

@@ -19,6 +19,7 @@ pub mod get;
 pub mod ln;
 pub mod ls;
 pub mod metadata;
+pub mod mirror;
 pub mod mkdir;
 pub mod mv;
 pub mod node;

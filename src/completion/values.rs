@@ -83,7 +83,7 @@ fn kind_of(command: &[&str], argument: &Arg) -> Option<Kind> {
     match (command, value_name) {
         (["put" | "append"], Some("LOCAL")) => Some(Kind::IntoCluster),
         (["get"], Some("PATH")) => Some(Kind::OutOfCluster),
-        (["sync"], Some("FROM" | "TO")) => Some(Kind::Side),
+        (["sync"] | ["mirror", "run"], Some("FROM" | "TO")) => Some(Kind::Side),
         (["dfs"], _) if argument.is_positional() => Some(Kind::Hadoop),
         (["find"], _) if argument.is_positional() => Some(Kind::ClusterPath),
         (["ln"], Some("TARGET")) => Some(Kind::ClusterPath),

@@ -1,4 +1,4 @@
-//! The two sides of `cairn sync` as they are written.
+//! The two sides of `cairn sync` and `cairn mirror` as they are written.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

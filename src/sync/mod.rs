@@ -13,11 +13,11 @@ use std::sync::Arc;
 use anyhow::{Result, bail};
 use clap::Args;
 
-use self::address::Address;
+pub use self::address::Address;
 use self::side::Side;
 use self::tree::{Options, Synchronisation};
 use crate::client::Client;
-use crate::connection::Connection;
+use crate::connection::{Certificates, Connection};
 use crate::exit::{self, Usage};
 use crate::pattern::Excluded;
 use crate::transfer::{Progress, expected};
@@ -31,6 +31,8 @@ pub struct Sync {
     /// What is to become like FROM
     #[arg(value_name = "TO")]
     to: OsString,
+    #[command(flatten)]
+    certificates: Certificates,
     /// Also remove what FROM does not have; in a cluster, into the trash
     #[arg(long)]
     delete: bool,
@@ -64,7 +66,7 @@ pub async fn run(connection: &Connection, args: Sync) -> Result<u8> {
     if args.delete && args.exclude.iter().any(|pattern| pattern.is_empty()) {
         bail!(Usage("a pattern of --exclude is empty, and would keep nothing from --delete".into()));
     }
-    let clients = Clients::connect(connection, [&from, &to]).await?;
+    let clients = Clients::connect(args.certificates.connections(connection), [&from, &to]).await?;
     let [source, target] = [clients.side(0, from), clients.side(1, to)];
     let Some(client) = clients.0.iter().flatten().next().cloned() else {
         bail!(Usage("neither FROM nor TO is in a cluster: write cairn:/PATH for a path there".into()));
@@ -118,21 +120,19 @@ fn count_in_background(source: &Side, progress: &Arc<Progress>) {
 struct Clients([Option<Arc<Client>>; 2]);
 
 impl Clients {
-    async fn connect(connection: &Connection, sides: [&Address; 2]) -> Result<Clients> {
+    async fn connect(connections: [Connection; 2], sides: [&Address; 2]) -> Result<Clients> {
         let mut clients = [None, None];
         for (index, side) in sides.into_iter().enumerate() {
             let Address::Cluster { namenodes, .. } = side else { continue };
             if index == 1
                 && let Address::Cluster { namenodes: first, .. } = sides[0]
                 && first == namenodes
+                && connections[0].tls == connections[1].tls
             {
                 clients[1] = clients[0].clone();
                 continue;
             }
-            let mut connection = connection.clone();
-            if !namenodes.is_empty() {
-                connection.namenodes = namenodes.clone();
-            }
+            let connection = connections[index].clone().with_namenodes(namenodes);
             clients[index] = Some(Arc::new(Client::connect("sync", &connection).await?));
         }
         Ok(Clients(clients))

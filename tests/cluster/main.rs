@@ -35,6 +35,7 @@ mod mapped;
 mod membership;
 mod memory;
 mod metadata_backup;
+mod mirror;
 mod mount_command;
 mod mounting;
 mod permissions;

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use cairn_metadata::memory::MemoryStore;
+use cairn_metadata::store::Store;
 use cairn_proto::control::namenode_server::{Namenode, NamenodeServer};
 use cairn_proto::control::{
     BalanceReply, BalanceRequest, Call, CallBatch, ClientReplicaReport, ClientReplicaReportReply,
@@ -157,6 +158,21 @@ impl Group {
 
     pub(crate) fn bad(&self) -> Vec<ClientReplicaReport> {
         self.shared.state().bad.clone()
+    }
+
+    /// Purges removed snapshots, as the leader does, and checks the state.
+    pub(crate) fn purge_and_check(&self) {
+        loop {
+            let mut next = None;
+            let read = self.shared.store.read(&mut |view| {
+                next = cairn_metadata::snapshot_purge::next(view)?;
+                assert!(next.is_some() || cairn_metadata::check::check(view)?.is_empty());
+                Ok(())
+            });
+            read.unwrap();
+            let Some(seq) = next else { return };
+            self.shared.propose(fs::mutation::Op::PurgeSnapshot(fs::PurgeSnapshot { seq }));
+        }
     }
 
     /// Expires a session, with the commits that the datanodes have on record.

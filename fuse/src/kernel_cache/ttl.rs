@@ -101,6 +101,10 @@ impl MountState {
         let ttl = match parts(name.0.0) {
             // The names of snapshots can change, and no lease covers them.
             Some((0, _)) => self.entry_ttl.longest(),
+            // Nor does one cover the names in the directory of a mirror, which lead into another snapshot after each round.
+            None if parts(attr.inode).is_some_and(|(snapshot, _)| snapshot != 0) => {
+                self.entry_ttl.of(0, false)
+            }
             _ => self.entry_ttl.of(attr.inode, is_lent),
         };
         let is_cached = !ttl.is_zero() && !self.dentries.is_contested(name);

@@ -29,6 +29,7 @@ impl MetricsSource for HttpStatus {
         group(&member, page);
         let Some(status) = status(&member) else { return };
         namespace(&status, page);
+        mirrors(&status, self.clock.now_ns(), page);
         if member.refusal().is_none() {
             health(&status, page);
             versions(&status, page);
@@ -121,6 +122,18 @@ fn namespace(status: &fs::ClusterStatus, page: &mut MetricsWriter<'_>) {
         "cairn_snapshot_bytes",
         "Bytes of earlier states that snapshots name, some of them several times",
         fs.kept_bytes as f64,
+    );
+}
+
+fn mirrors(status: &fs::ClusterStatus, now_ns: i64, page: &mut MetricsWriter<'_>) {
+    let age = |mirror: &fs::Mirror| {
+        let age_ns = now_ns.saturating_sub(mirror.copy_of.as_ref().map_or(0, |copy_of| copy_of.time_ns));
+        (vec![("directory", String::from_utf8_lossy(&mirror.path).into_owned())], age_ns.max(0) as f64 / 1e9)
+    };
+    page.gauges(
+        "cairn_mirror_age_seconds",
+        "Age of the source's snapshot that a mirror shows; until its first round ends, of the mirror",
+        status.mirrors.iter().map(age),
     );
 }
 

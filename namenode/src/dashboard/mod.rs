@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_host::clock::Clock;
 use cairn_host::disk::{FileType, SharedDisk};
 use cairn_host::net::Network;
 use cairn_ops::http::{HttpRequest, HttpResponse, StatusSource};
@@ -38,6 +39,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 pub struct HttpStatus {
     context: DashboardContext,
     connections: ConnectionCounts,
+    clock: Arc<dyn Clock>,
     disk: SharedDisk,
     dir: PathBuf,
     publisher: SamplePublisher,
@@ -76,7 +78,8 @@ impl HttpStatus {
             let context = sampling.clone();
             Box::pin(async move { context.sample().await })
         }));
-        HttpStatus { context, connections, disk: config.disk.clone(), dir: config.dir.clone(), publisher }
+        let (clock, disk) = (config.host.clock.clone(), config.disk.clone());
+        HttpStatus { context, connections, clock, disk, dir: config.dir.clone(), publisher }
     }
 
     /// Returns the size of the store's file and of the log's files, in bytes.

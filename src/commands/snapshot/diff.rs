@@ -1,7 +1,7 @@
 //! `cairn snapshot diff`: the changes of a directory between two snapshots, or since one.
 //!
-//! Both trees are listed and compared by inode: an inode keeps its number, so one that has another name was
-//! renamed, whatever else has changed. The contents of a directory that was created, deleted or renamed are
+//! The library's comparison returns names with their inodes. An inode keeps its number, so one that has another name
+//! was renamed, whatever else has changed. The contents of a directory that was created, deleted or renamed are
 //! not listed one by one.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,15 +9,15 @@ use std::io::Write;
 use std::sync::Arc;
 
 use anyhow::Result;
-use cairn_client::fs;
+use cairn_client::{Difference, FileType, Metadata, TreeEntry, TreeState, fs};
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::{own_number, top};
 use crate::client::Client;
 use crate::output;
+use crate::path_error::PathError;
 use crate::paths::ClusterPath;
-use crate::tree::Walk;
 
 /// Arguments of `cairn snapshot diff`.
 #[derive(Args)]
@@ -38,15 +38,18 @@ pub struct Diff {
 
 /// Shows the changes.
 pub async fn diff(client: Arc<Client>, args: Diff) -> Result<()> {
-    let from = top(&client, &args.directory, &args.from).await?;
+    let (_, from) = top(&client, &args.directory, &args.from).await?;
     let to = match &args.to {
-        Some(name) => top(&client, &args.directory, name).await?,
-        None => (args.directory.clone(), client.stat(&args.directory, true).await?),
+        Some(name) => state(&top(&client, &args.directory, name).await?.1),
+        None => TreeState::Present,
     };
-    let (before, after) = (tree(&client, from).await, tree(&client, to).await);
-    if client.report.failures() > 0 {
-        // Entries that could not be listed would look deleted.
-        return Ok(());
+    let mut comparison = client.cluster.compare(&client.user(), own_number(&from), state(&from), to);
+    let (mut before, mut after) = (Tree::default(), Tree::default());
+    while let Some(page) = comparison.next_page().await.map_err(PathError::remote(&args.directory))? {
+        for Difference { directory, name, before: old, after: new } in page {
+            before.add((directory, name.clone()), old);
+            after.add((directory, name), new);
+        }
     }
     let changes = compare(&before, &after);
     if args.json {
@@ -72,41 +75,36 @@ enum Change {
 /// A name: the inode of its directory, and the name itself.
 type Name = (u64, Vec<u8>);
 
-/// The tree of a directory at one moment.
+/// The part of a tree that differs from another.
 #[derive(Default)]
 struct Tree {
     /// Inode and path of each name.
     names: BTreeMap<Name, (u64, Vec<u8>)>,
-    inodes: BTreeMap<u64, fs::Attr>,
+    inodes: BTreeMap<u64, Metadata>,
 }
 
-async fn tree(client: &Arc<Client>, (path, attr): (ClusterPath, fs::Attr)) -> Tree {
-    let mut found = Tree::default();
-    // Inodes of the directories from the top to the current entry, by depth.
-    let mut way: Vec<u64> = Vec::new();
-    let start = path.as_bytes().len();
-    let mut walk = Walk::new(client.clone(), path.clone(), attr);
-    while let Some(entry) = walk.next_listed().await {
-        let inode = own_number(&entry.attr);
-        way.truncate(entry.depth);
-        let name = entry.path.name().unwrap_or_default().to_vec();
-        let relative = entry.path.as_bytes()[start..].to_vec();
-        let key = way.last().map_or((0, Vec::new()), |parent| (*parent, name));
-        found.names.insert(key, (inode, relative));
-        found.inodes.insert(inode, entry.attr);
-        way.push(inode);
+impl Tree {
+    fn add(&mut self, name: Name, entry: Option<TreeEntry>) {
+        if let Some(TreeEntry { path, metadata }) = entry {
+            self.names.insert(name, (metadata.inode, path));
+            self.inodes.insert(metadata.inode, metadata);
+        }
     }
-    found
+}
+
+/// Returns the state that the top of a tree is in.
+fn state(top: &fs::Attr) -> TreeState {
+    cairn_proto::snapshot::parts(top.inode).map_or(TreeState::Present, |(seq, _)| TreeState::Snapshot(seq))
 }
 
 /// Whether an inode has changed, apart from its names.
-fn is_modified(before: &fs::Attr, after: &fs::Attr, renamed: bool) -> bool {
-    let shape = |attr: &fs::Attr| (attr.mode, attr.uid, attr.gid, attr.acl);
-    if before.kind() == fs::FileKind::Directory {
+fn is_modified(before: &Metadata, after: &Metadata, renamed: bool) -> bool {
+    let shape = |attr: &Metadata| (attr.mode, attr.uid, attr.gid, attr.has_acl);
+    if before.is_dir() {
         // A directory's times and version change with its names, which are compared separately.
         return shape(before) != shape(after);
     }
-    let content = |attr: &fs::Attr| (attr.size, attr.allocated, attr.mtime_ns, attr.replication);
+    let content = |attr: &Metadata| (attr.size, attr.allocated, attr.mtime_ns, attr.replication);
     // Adding or removing a name changes the version as well.
     let same_names = !renamed && before.nlink == after.nlink;
     shape(before) != shape(after)
@@ -120,7 +118,7 @@ fn is_replaced(before: &Tree, after: &Tree, name: &Name) -> bool {
         return false;
     };
     let is_file =
-        |tree: &Tree, inode| tree.inodes.get(inode).is_some_and(|attr| attr.kind() == fs::FileKind::File);
+        |tree: &Tree, inode| tree.inodes.get(inode).is_some_and(|attr| attr.file_type == FileType::File);
     let have_other_names = after.inodes.contains_key(old) || before.inodes.contains_key(new);
     old != new && is_file(before, old) && is_file(after, new) && !have_other_names
 }
@@ -222,10 +220,9 @@ mod tests {
         for (parent, name, inode, version) in names {
             let plain = name.trim_end_matches('/');
             let path = if *parent == 0 { String::new() } else { format!("{}/{plain}", paths[parent]) };
-            let kind =
-                if *name != plain || *parent == 0 { fs::FileKind::Directory } else { fs::FileKind::File };
-            let attr =
-                fs::Attr { inode: *inode, version: *version, kind: kind.into(), ..fs::Attr::default() };
+            let kind = if *name != plain || *parent == 0 { FileType::Directory } else { FileType::File };
+            let mut attr = Metadata::default();
+            (attr.inode, attr.version, attr.file_type) = (*inode, *version, kind);
             tree.names.insert((*parent, plain.as_bytes().to_vec()), (*inode, path.clone().into_bytes()));
             tree.inodes.insert(*inode, attr);
             paths.insert(*inode, path);

@@ -10,7 +10,7 @@ use cairn_proto::fs::{
 use crate::accounting::{dir_usage, limits};
 use crate::error::ApplyResult;
 use crate::namespace::inode;
-use crate::namespace::resolve::resolve;
+use crate::namespace::resolve::resolve_with_mirror;
 use crate::store::{Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};
@@ -20,7 +20,7 @@ const MAX_PAGE: usize = 256;
 
 /// Sets or clears the limits of a directory. Its usage may already be higher: then it only may not grow.
 pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetQuota) -> ApplyResult<outcome::Result> {
-    let found = resolve(batch, cred, &request.at, true)?;
+    let found = resolve_with_mirror(batch, cred, &request.at)?;
     if found.inode.kind() != FileKind::Directory {
         return Err(ErrorCode::NotDirectory.because("a quota is a directory's").into());
     }
@@ -66,7 +66,7 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &ListQuotas) -> ApplyR
 pub(crate) fn usage(view: &dyn View, cred: &Cred, request: &GetUsage) -> ApplyResult<answer::Result> {
     let found = match accounting_dir_of(view, &request.at)? {
         Some(directory) => inode::load(view, directory)?,
-        None => resolve(view, cred, &request.at, true)?,
+        None => resolve_with_mirror(view, cred, &request.at)?,
     };
     if found.inode.kind() != FileKind::Directory {
         return Err(ErrorCode::NotDirectory.into());

@@ -16,6 +16,7 @@ use crate::namespace::create;
 use crate::namespace::permission::{SETGID, SETUID, WRITE, require_content};
 use crate::records::{self, InodeRef};
 use crate::sessions::{delegation, lock};
+use crate::snapshot::mirror;
 use crate::txn::batch::Batch;
 
 /// Commits several files. Each is committed completely or refused on its own.
@@ -116,6 +117,7 @@ pub(crate) fn content_of(batch: &Batch, cred: &Cred, id: u64, wanted: u32) -> Ap
     }
     let inode = batch.inode(id)?;
     delegation::check_file(batch, &inode)?;
+    mirror::check_writable(batch, &inode)?;
     require_content(cred, id, &inode, wanted)?;
     Ok(inode)
 }

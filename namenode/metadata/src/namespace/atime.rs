@@ -7,6 +7,7 @@ use cairn_proto::limits::MAX_ATIME_UPDATES;
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::permission::{READ, SEARCH, permits};
 use crate::records;
+use crate::snapshot::mirror;
 use crate::txn::batch::Batch;
 
 /// Raises access times. A file that is gone, or that the caller may not read, is skipped.
@@ -33,7 +34,7 @@ fn mark(batch: &mut Batch, cred: &Cred, read: &AtimeUpdate) -> ApplyResult<()> {
     // is wrong.
     let current = read.version == inode.version || read.atime_ns >= inode.ctime_ns;
     let atime_ns = read.atime_ns.min(batch.now);
-    if readable && current && atime_ns > inode.atime_ns {
+    if readable && current && atime_ns > inode.atime_ns && mirror::hiding(batch, &inode)?.is_none() {
         inode.atime_ns = atime_ns;
         // A read is no change that snapshots keep the old inode for.
         batch.without_copy_on_write(|batch| batch.set_inode(read.inode, &inode));

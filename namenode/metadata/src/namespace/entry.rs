@@ -9,7 +9,7 @@ use crate::accounting::usage;
 use crate::error::ApplyResult;
 use crate::key;
 use crate::records::InodeRef;
-use crate::snapshot::index;
+use crate::snapshot::{index, mirror};
 use crate::store::Table;
 use crate::txn::batch::Batch;
 
@@ -23,6 +23,7 @@ pub(crate) fn add_entry(
     if name == SNAPSHOT_DIR_NAME {
         return Err(ErrorCode::Invalid.because(".snapshot is a reserved name").into());
     }
+    child.inode.mirror = mirror::of(batch, &parent.inode)?.map_or(0, |mirror| mirror.id);
     let dentry = Dentry { inode: child.id, kind: child.inode.kind };
     batch.set_record(Table::Dentry, &key::named(parent.id, name), &dentry);
     parent.inode.entries += 1;
@@ -42,6 +43,7 @@ pub(crate) fn remove_entry(
     child: &mut InodeRef,
 ) -> ApplyResult<()> {
     if batch.meta.snapshots > 0 && child.inode.kind() == FileKind::Directory {
+        mirror::refuse_to_move(batch, child)?;
         index::refuse_to_move(batch, child.id, name)?;
     }
     batch.remove(Table::Dentry, &key::named(parent.id, name));

@@ -9,10 +9,11 @@ use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
 use crate::accounting::dir_usage;
 use crate::error::ApplyResult;
-use crate::namespace::inode::child;
+use crate::namespace::inode::{self, child};
 use crate::namespace::permission::{SEARCH, require_at};
 use crate::records::{self, InodeRef};
 use crate::snapshot::lookup::{self, LookupScope, ScopedInode};
+use crate::snapshot::mirror;
 use crate::store::View;
 
 /// Maximum number of symbolic links on one path (`MAXSYMLINKS`).
@@ -36,7 +37,21 @@ pub(crate) fn resolve(
     at: &Option<NodeRef>,
     follow: bool,
 ) -> ApplyResult<InodeRef> {
-    present(reach(view, cred, at, follow)?, at)
+    present(view, reach(view, cred, at, follow)?, at)
+}
+
+/// Like [`resolve`], but returns the present directory of a mirror, too: for what is not a part of its content, such as
+/// its quota.
+pub(crate) fn resolve_with_mirror(
+    view: &dyn View,
+    cred: &Cred,
+    at: &Option<NodeRef>,
+) -> ApplyResult<InodeRef> {
+    let reached = reach(view, cred, at, true)?;
+    match reached.scope {
+        LookupScope::Mirror(_) => inode::load(view, reached.found.id),
+        _ => present(view, reached, at),
+    }
 }
 
 /// Like [`resolve`], but also enters snapshots, and accepts the path `..` from a directory known by its
@@ -55,13 +70,12 @@ pub(crate) fn reach(
     walk(view, cred, at.inode, &parts, follow, &at.path)
 }
 
-fn present(reached: ScopedInode, at: &Option<NodeRef>) -> ApplyResult<InodeRef> {
-    match reached.scope {
-        LookupScope::Present => Ok(reached.found),
-        LookupScope::SnapshotDir | LookupScope::Snapshot(_) => {
-            Err(ErrorCode::ReadOnly.because(path::shown(&node_ref(at)?.path)).into())
-        }
+fn present(view: &dyn View, reached: ScopedInode, at: &Option<NodeRef>) -> ApplyResult<InodeRef> {
+    if reached.scope == LookupScope::Present {
+        return Ok(reached.found);
     }
+    mirror::check_writable(view, &reached.found.inode)?;
+    Err(ErrorCode::ReadOnly.because(path::shown(&node_ref(at)?.path)).into())
 }
 
 /// Returns the directory and name that `at` ends in. The name need not exist. `ReadOnly` if it is in a
@@ -70,7 +84,7 @@ pub(crate) fn resolve_place(view: &dyn View, cred: &Cred, place: &Option<NodeRef
     let at = node_ref(place)?;
     let mut parts = path::components(&at.path)?;
     let name = parts.pop().ok_or_else(|| ErrorCode::Invalid.because("the request names no entry"))?;
-    let parent = present(walk(view, cred, at.inode, &parts, true, &at.path)?, place)?;
+    let parent = present(view, walk(view, cred, at.inode, &parts, true, &at.path)?, place)?;
     if parent.inode.kind() != FileKind::Directory {
         return Err(ErrorCode::NotDirectory.because(path::shown(&at.path)).into());
     }

@@ -33,9 +33,10 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
     match scoped.scope {
         LookupScope::Present => Err(ErrorCode::ReadOnly.because("a snapshot").into()),
         LookupScope::SnapshotDir => answer_snapshot_dir(view, cred, &scoped, op),
-        LookupScope::Snapshot(seq) => {
+        LookupScope::Snapshot(seq) | LookupScope::Mirror(seq) => {
+            let kept_number = (scoped.scope == LookupScope::Mirror(seq)).then_some(scoped.found.id);
             let mut result = one_state::answer(&SnapshotView::new(view, seq), cred, &query)?;
-            renumber(&mut result, seq);
+            renumber(&mut result, seq, kept_number);
             Ok(result)
         }
     }
@@ -58,6 +59,7 @@ fn place(op: &mut Op) -> Option<(&mut Option<NodeRef>, bool)> {
             let access = request.access.as_mut()?;
             (&mut access.at, access.follow)
         }
+        Op::ListInodes(request) => (&mut request.list.as_mut()?.at, true),
         Op::ListWithXattr(request) => (&mut request.list.as_mut()?.at, true),
         _ => return None,
     })
@@ -111,9 +113,13 @@ fn list_snapshot_dir(
     Ok(Listing { entries, end, directory: Some(attr(dir)) })
 }
 
-/// Replaces the inode numbers in an answer by those of the snapshot.
-fn renumber(result: &mut answer::Result, seq: u64) {
-    let change = |attr: &mut Attr| *attr = attr_in_snapshot(seq, *attr);
+/// Replaces the inode numbers in an answer by those of the snapshot, all but that of a mirror's directory.
+fn renumber(result: &mut answer::Result, seq: u64, kept_number: Option<u64>) {
+    let change = |attr: &mut Attr| {
+        if Some(attr.inode) != kept_number {
+            *attr = attr_in_snapshot(seq, *attr);
+        }
+    };
     let change_all = |listing: &mut Listing| {
         listing.entries.iter_mut().filter_map(|entry| entry.attr.as_mut()).for_each(change);
         listing.directory.iter_mut().for_each(change);

@@ -1,11 +1,12 @@
 //! Answers queries about one state of the namespace: the current one, or that of a snapshot.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::query::Op;
 use cairn_proto::fs::{
     CallStatus, ClusterStatus, Cred, DirectoryEntry, FileKind, FsStats, GetLayout, GetXattr, Layout,
-    ListDirectory, Listing, NodeRef, OpenFile, Query, XattrNames, answer,
+    ListDirectory, ListInodes, Listing, NodeRef, OpenFile, Query, XattrNames, answer,
 };
 use cairn_proto::limits::{MAX_LAYOUT_PAGE, MAX_LIST_PAGE};
 use cairn_proto::store::Dentry;
@@ -21,11 +22,14 @@ use crate::namespace::xattr;
 use crate::query::with_xattr;
 use crate::records::{self, InodeRef};
 use crate::sessions::{lock, repeated_call, session};
+use crate::snapshot::{lookup, mirror};
 use crate::store::{StoreError, Table, View};
 use crate::{events, key, settings, snapshot, trash};
 
 /// Maximum number of extents in the answer to an open.
 const OPENED_EXTENTS: u32 = 64;
+/// Maximum number of names that one page of a listing examines.
+const MAX_EXAMINED_NAMES: usize = 65_536;
 
 /// Answers a query about one state of the namespace.
 pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult<answer::Result> {
@@ -40,12 +44,12 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
             Ok(answer::Result::Attr(records::attr(found.id, &found.inode)))
         }
         Op::ReadLink(request) => read_link(view, cred, &request.at),
-        Op::List(request) => Ok(answer::Result::Listing(list(view, cred, request)?)),
+        Op::List(request) => Ok(answer::Result::Listing(list(view, cred, request, None)?)),
         Op::AccessWithXattr(request) => with_xattr::access(view, cred, request),
         Op::ListWithXattr(request) => {
             with_xattr::check_name(request)?;
             let page = request.list.as_ref().ok_or_else(|| with_xattr::missing("list"))?;
-            with_xattr::list(view, cred, request, list(view, cred, page)?)
+            with_xattr::list(view, cred, request, list(view, cred, page, None)?)
         }
         Op::GetXattr(request) => get_xattr(view, cred, request),
         Op::ListXattr(request) => {
@@ -78,7 +82,8 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
         Op::ListTrash(request) => trash::list(view, cred, request),
         Op::ListQuotas(request) => quota::list(view, cred, request),
         Op::ListSnapshots(request) => snapshot::list(view, cred, request),
-        Op::ListChanged(_) | Op::ListInodes(_) => Err(ErrorCode::NotSupported.into()),
+        Op::ListChanged(request) => snapshot::changed::list(view, cred, request),
+        Op::ListInodes(request) => list_inodes(view, cred, request),
         Op::ListEvents(request) => events::list(view, request),
         Op::ListSessions(request) => session::list(view, request),
         Op::ListSettings(request) => settings::list(view, request),
@@ -106,7 +111,22 @@ fn get_xattr(view: &dyn View, cred: &Cred, request: &GetXattr) -> ApplyResult<an
     Ok(answer::Result::Bytes(value.into()))
 }
 
-fn list(view: &dyn View, cred: &Cred, request: &ListDirectory) -> ApplyResult<Listing> {
+fn list_inodes(view: &dyn View, cred: &Cred, request: &ListInodes) -> ApplyResult<answer::Result> {
+    let page = request.list.as_ref().ok_or_else(|| with_xattr::missing("list"))?;
+    if request.inodes.len() > MAX_LIST_PAGE as usize {
+        return Err(ErrorCode::TooLarge.because(format!("{} inodes", request.inodes.len())).into());
+    }
+    let only = request.inodes.iter().copied().collect();
+    Ok(answer::Result::Listing(list(view, cred, page, Some(&only))?))
+}
+
+/// Returns a page of a directory; with `only`, of the names that lead to these inodes.
+fn list(
+    view: &dyn View,
+    cred: &Cred,
+    request: &ListDirectory,
+    only: Option<&BTreeSet<u64>>,
+) -> ApplyResult<Listing> {
     let directory = resolve(view, cred, &request.at, true)?;
     if directory.inode.kind() != FileKind::Directory {
         return Err(ErrorCode::NotDirectory.into());
@@ -114,19 +134,26 @@ fn list(view: &dyn View, cred: &Cred, request: &ListDirectory) -> ApplyResult<Li
     require(cred, &directory.inode, READ | SEARCH, "no read permission in the directory")?;
     let limit = if request.limit == 0 { MAX_LIST_PAGE } else { request.limit.min(MAX_LIST_PAGE) } as usize;
     let start = key::after_name(directory.id, &request.after);
-    let mut rows: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
-    let mut end = true;
+    let mut rows: Vec<(Vec<u8>, Result<Dentry, StoreError>)> = Vec::new();
+    let (mut end, mut examined) = (true, 0);
     view.scan(Table::Dentry, &start, &key::after(directory.id), &mut |at, value| {
-        if rows.len() >= limit {
+        if rows.len() >= limit || examined >= MAX_EXAMINED_NAMES {
             end = false;
             return ControlFlow::Break(());
         }
-        rows.push((at[8..].to_vec(), value.to_vec()));
+        examined += 1;
+        let dentry = records::decode::<Dentry>(Table::Dentry, value);
+        let is_other =
+            only.zip(dentry.as_ref().ok()).is_some_and(|(only, found)| !only.contains(&found.inode));
+        // The last name that is examined tells where the next page begins.
+        if !is_other || examined == MAX_EXAMINED_NAMES {
+            rows.push((at[8..].to_vec(), dentry));
+        }
         ControlFlow::Continue(())
     })?;
     let mut entries = Vec::with_capacity(rows.len());
-    for (name, value) in rows {
-        let dentry: Dentry = records::decode(Table::Dentry, &value)?;
+    for (name, dentry) in rows {
+        let dentry = dentry?;
         let inode = match records::inode(view, dentry.inode)? {
             Some(inode) => inode,
             // The client named a directory that the snapshot never had.
@@ -136,7 +163,8 @@ fn list(view: &dyn View, cred: &Cred, request: &ListDirectory) -> ApplyResult<Li
                 return Err(StoreError::Damaged(detail).into());
             }
         };
-        entries.push(DirectoryEntry { name: name.into(), attr: Some(records::attr(dentry.inode, &inode)) });
+        let attr = lookup::attr(&lookup::visible(view, InodeRef { id: dentry.inode, inode })?);
+        entries.push(DirectoryEntry { name: name.into(), attr: Some(attr) });
     }
     let attr = records::attr(directory.id, &directory.inode);
     Ok(Listing { entries, end, directory: Some(attr) })
@@ -158,7 +186,7 @@ fn layout(view: &dyn View, cred: &Cred, request: &GetLayout) -> ApplyResult<answ
     let mut found = extents::touching(view, id, &inode, range, limit + 1)?;
     let end = found.len() <= limit;
     found.truncate(limit);
-    let ids: std::collections::BTreeSet<u64> = found.iter().map(|extent| extent.chunk).collect();
+    let ids: BTreeSet<u64> = found.iter().map(|extent| extent.chunk).collect();
     let mut chunks = Vec::with_capacity(ids.len());
     for chunk_id in ids {
         let record = records::chunk(view, chunk_id)?
@@ -211,6 +239,7 @@ fn status(view: &dyn View) -> ApplyResult<answer::Result> {
         fs: Some(stats(view)?),
         datanodes: datanode::list(view, &log)?,
         events: events::recent(&log),
+        mirrors: mirror::list(view)?,
         open_chunks: meta.open_chunks,
         sealed_chunks: meta.sealed_chunks,
         sessions: meta.sessions,

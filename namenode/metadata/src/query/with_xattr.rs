@@ -10,6 +10,8 @@ use crate::namespace::permission::{READ, permits, require};
 use crate::namespace::resolve::resolve;
 use crate::namespace::xattr;
 use crate::records::{self, InodeRef};
+use crate::snapshot::view::SnapshotView;
+use crate::snapshot::{lookup, mirror};
 use crate::store::{StoreError, View};
 
 /// Answers like `Access`.
@@ -39,7 +41,13 @@ pub(super) fn list(
         let value = match attr.map(|attr| records::inode(view, attr.inode)).transpose()?.flatten() {
             Some(inode) => {
                 let found = InodeRef { id: attr.map_or(0, |attr| attr.inode), inode };
-                readable_value(view, cred, &found, &request.name)?
+                match mirror::hiding(view, &found.inode)? {
+                    Some(mirror) => {
+                        let shown = lookup::visible(view, found)?.found;
+                        readable_value(&SnapshotView::new(view, mirror.shown), cred, &shown, &request.name)?
+                    }
+                    None => readable_value(view, cred, &found, &request.name)?,
+                }
             }
             None => None,
         };

@@ -13,6 +13,7 @@ use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 use crate::accounting::{dir_usage, limits};
 use crate::error::ApplyResult;
 use crate::sessions::delegation;
+use crate::snapshot::mirror;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};
@@ -103,6 +104,9 @@ fn content(batch: &Batch, session: u64, top: u64) -> ApplyResult<(Directories, V
         let (id, owner) = (*id, inode.delegated_to);
         if !delegation::is_plain(inode) || limits::is_limited(&dir_usage::tree(batch, id)?) {
             return Err(refused("a set-group-id bit, an access control list or a quota is in it").into());
+        }
+        if mirror::of(batch, inode)?.is_some() {
+            return Err(refused("a mirror is in it").into());
         }
         if owner != 0 && owner != session && records::session(batch, owner)?.is_some() {
             return Err(refused("another client has a part of it").into());

@@ -4,6 +4,8 @@
 //! component is the name of one. From there on, everything is read through a [`SnapshotView`] and cannot be
 //! changed. The inodes in an answer are numbered as [`cairn_proto::snapshot`] says.
 //!
+//! A path also enters a snapshot at the directory of a [`mirror`], unless it is that of the mirror's own session.
+//!
 //! A client may invent a number. So a record that does not fit the snapshot counts as missing, not as damage.
 
 use cairn_proto::ErrorCode;
@@ -16,6 +18,7 @@ use crate::namespace::inode;
 use crate::namespace::permission::{READ, require_content};
 use crate::records::{self, InodeRef};
 use crate::snapshot::index::named;
+use crate::snapshot::mirror;
 use crate::snapshot::view::SnapshotView;
 use crate::store::View;
 
@@ -28,6 +31,9 @@ pub(crate) enum LookupScope {
     SnapshotDir,
     /// The state when this snapshot was created.
     Snapshot(u64),
+    /// The directory of a mirror that shows this snapshot. It keeps its number from round to round, so that it can be
+    /// mounted, and be a working directory.
+    Mirror(u64),
 }
 
 /// An inode, and where it was found.
@@ -39,7 +45,7 @@ pub(crate) struct ScopedInode {
 /// Returns the inode with a number that a client knows.
 pub(crate) fn start(view: &dyn View, known: u64) -> ApplyResult<ScopedInode> {
     match parts(known) {
-        None => Ok(ScopedInode { found: inode::load(view, known)?, scope: LookupScope::Present }),
+        None => visible(view, inode::load(view, known)?),
         Some((0, id)) => {
             let stale = || ErrorCode::Stale.because(format!("inode {id} has no snapshots"));
             Ok(snapshot_dir(view, id)?.ok_or_else(stale)?)
@@ -51,12 +57,23 @@ pub(crate) fn start(view: &dyn View, known: u64) -> ApplyResult<ScopedInode> {
     }
 }
 
+/// Returns an inode of the present as the caller sees it.
+pub(crate) fn visible(view: &dyn View, found: InodeRef) -> ApplyResult<ScopedInode> {
+    let Some(mirror) = mirror::hiding(view, &found.inode)? else {
+        return Ok(ScopedInode { found, scope: LookupScope::Present });
+    };
+    let stale = || ErrorCode::Stale.because(format!("inode {} in a mirror", found.id));
+    let shown = in_snapshot(view, mirror.shown, found.id)?.ok_or_else(stale)?;
+    let scope = if found.id == mirror.directory { LookupScope::Mirror(mirror.shown) } else { shown.scope };
+    Ok(ScopedInode { scope, ..shown })
+}
+
 /// Returns the inode under a name in a directory.
 pub(crate) fn child(view: &dyn View, at: &ScopedInode, name: &[u8]) -> ApplyResult<Option<ScopedInode>> {
     let id = at.found.id;
     match at.scope {
         LookupScope::Present => match inode::child(view, id, name)? {
-            Some(found) => Ok(Some(ScopedInode { found, scope: LookupScope::Present })),
+            Some(found) => visible(view, found).map(Some),
             None if name == SNAPSHOT_DIR_NAME => snapshot_dir(view, id),
             None => Ok(None),
         },
@@ -64,20 +81,26 @@ pub(crate) fn child(view: &dyn View, at: &ScopedInode, name: &[u8]) -> ApplyResu
             Some((seq, _)) => in_snapshot(view, seq, id),
             None => Ok(None),
         },
-        LookupScope::Snapshot(seq) => match records::dentry(&SnapshotView::new(view, seq), id, name)? {
-            Some(dentry) => in_snapshot(view, seq, dentry.inode),
-            None => Ok(None),
-        },
+        LookupScope::Snapshot(seq) | LookupScope::Mirror(seq) => {
+            match records::dentry(&SnapshotView::new(view, seq), id, name)? {
+                Some(dentry) => in_snapshot(view, seq, dentry.inode),
+                None => Ok(None),
+            }
+        }
     }
 }
 
 /// Returns the directory above.
 pub(crate) fn parent(view: &dyn View, at: &ScopedInode) -> ApplyResult<ScopedInode> {
     match at.scope {
-        LookupScope::Present => start(view, at.found.inode.parent),
+        LookupScope::Present | LookupScope::Mirror(_) => start(view, at.found.inode.parent),
         LookupScope::SnapshotDir => start(view, at.found.id),
         LookupScope::Snapshot(seq) => {
             let top = records::snapshot(view, seq)?.map(|snapshot| snapshot.directory);
+            let mirror = mirror::hiding(view, &at.found.inode)?.map(|mirror| mirror.directory);
+            if top == mirror && top == Some(at.found.inode.parent) {
+                return start(view, at.found.inode.parent);
+            }
             let above =
                 if top == Some(at.found.id) { (0, at.found.id) } else { (seq, at.found.inode.parent) };
             start(view, number(above.0, above.1))
@@ -124,7 +147,7 @@ pub(crate) fn in_snapshot(view: &dyn View, seq: u64, id: u64) -> ApplyResult<Opt
 pub(crate) fn attr(scoped: &ScopedInode) -> Attr {
     let attr = records::attr(scoped.found.id, &scoped.found.inode);
     match scoped.scope {
-        LookupScope::Present => attr,
+        LookupScope::Present | LookupScope::Mirror(_) => attr,
         LookupScope::SnapshotDir => Attr { inode: number(0, attr.inode), acl: false, ..attr },
         LookupScope::Snapshot(seq) => attr_in_snapshot(seq, attr),
     }

@@ -4,14 +4,17 @@
 //! before they change ([`copy_on_write`], [`coverage`]), and a [`view`] of the snapshot has the kept records
 //! in place of the current ones. Inodes in a snapshot have numbers of their own ([`cairn_proto::snapshot`])
 //! and are found below `DIRECTORY/.snapshot/NAME` ([`lookup`], [`index`]). A removed snapshot disappears at
-//! once; the records kept for it are purged in steps ([`purge`]).
+//! once; the records kept for it are purged in steps ([`purge`]). The kept records also tell where two snapshots
+//! differ ([`changed`]). A [`mirror`] is a directory that shows one of its snapshots.
 //!
 //! `docs/decisions/0020-snapshots.md` gives the reasons.
 
+pub(crate) mod changed;
 pub(crate) mod copy_on_write;
 pub(crate) mod coverage;
 pub(crate) mod index;
 pub(crate) mod lookup;
+pub(crate) mod mirror;
 mod name;
 pub mod purge;
 pub(crate) mod view;
@@ -29,7 +32,7 @@ use crate::accounting::dir_usage;
 use crate::error::ApplyResult;
 use crate::key;
 use crate::namespace::permission::{READ, SEARCH, require, require_owner};
-use crate::namespace::resolve::resolve;
+use crate::namespace::resolve::{resolve, resolve_with_mirror};
 use crate::records::{self, InodeRef};
 use crate::snapshot::index::{named, names, newest_of};
 use crate::store::{StoreError, Table, View};
@@ -50,15 +53,20 @@ pub(crate) fn create(
     let name =
         if request.name.is_empty() { name::of_time(batch.now).into_bytes() } else { request.name.to_vec() };
     path::check_name(&name)?;
-    let shown = path::shown(&dir_usage::path_of(batch, found.id)?);
-    if records::dentry(batch, found.id, SNAPSHOT_DIR_NAME)?.is_some() {
+    mirror::refuse_snapshot_above(batch, found.id)?;
+    Ok(outcome::Result::Snapshot(take(batch, found.id, name)?))
+}
+
+fn take(batch: &mut Batch, directory: u64, name: Vec<u8>) -> ApplyResult<SnapshotInfo> {
+    let shown = path::shown(&dir_usage::path_of(batch, directory)?);
+    if records::dentry(batch, directory, SNAPSHOT_DIR_NAME)?.is_some() {
         let detail = format!("{shown} has an entry named .snapshot: give it another name first");
         return Err(ErrorCode::Exists.because(detail).into());
     }
     if shown == "/.trash" || shown.starts_with("/.trash/") {
         return Err(ErrorCode::Invalid.because("cannot snapshot a directory in the trash").into());
     }
-    let at = key::named(found.id, &name);
+    let at = key::named(directory, &name);
     if batch.get(Table::SnapshotName, &at)?.is_some() {
         return Err(ErrorCode::Exists.because(path::shown(&name)).into());
     }
@@ -73,7 +81,7 @@ pub(crate) fn create(
     batch.meta.snapshots += 1;
     batch.meta.snapshot_changes += 1;
     let snapshot = Snapshot {
-        directory: found.id,
+        directory,
         name: name.into(),
         time_ns: batch.now,
         next_inode: batch.meta.next_inode,
@@ -81,8 +89,8 @@ pub(crate) fn create(
     };
     batch.set(Table::Snapshot, &key::descending(seq), snapshot.encode_to_vec());
     batch.set(Table::SnapshotName, &at, seq.to_be_bytes().to_vec());
-    set_newest(batch, found.id, seq)?;
-    Ok(outcome::Result::Snapshot(describe(batch, seq, &snapshot)?))
+    set_newest(batch, directory, seq)?;
+    Ok(describe(batch, seq, &snapshot)?)
 }
 
 /// Removes a snapshot.
@@ -94,6 +102,9 @@ pub(crate) fn remove(
     let found = directory(batch, cred, &request.at)?;
     let (seq, snapshot) = named(batch, found.id, &request.name)?
         .ok_or_else(|| ErrorCode::NotFound.because(format!("snapshot {}", path::shown(&request.name))))?;
+    if let Some(mirror) = mirror::of(batch, &found.inode)?.filter(|mirror| mirror.shown == seq) {
+        return Err(ErrorCode::Busy.because(mirror::is_mirror(&mirror)).into());
+    }
     let info = describe(batch, seq, &snapshot)?;
     remove_snapshot(batch, seq, snapshot)?;
     Ok(outcome::Result::Snapshot(info))
@@ -185,7 +196,7 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &ListSnapshots) -> App
     if request.at.is_none() {
         return list_all(view, cred, request.before);
     }
-    let found = resolve(view, cred, &request.at, true)?;
+    let found = resolve_with_mirror(view, cred, &request.at)?;
     if found.inode.kind() != FileKind::Directory {
         return Err(ErrorCode::NotDirectory.because("snapshots are a directory's").into());
     }

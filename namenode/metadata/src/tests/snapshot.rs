@@ -1,5 +1,7 @@
 //! Tests of snapshots: what they contain, and the records kept for them.
 
+mod changed;
+mod mirror;
 mod paths;
 mod purge;
 mod rules;

@@ -1,0 +1,143 @@
+//! Lists one state of a tree, whole or where the leader's hints lead.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use cairn_proto::fs::answer::Result as Answered;
+use cairn_proto::fs::query::Op as Ask;
+use cairn_proto::limits::MAX_LIST_PAGE;
+use cairn_proto::{Error, Result, fs, path, snapshot};
+use futures::future::try_join_all;
+
+use super::{LISTINGS_IN_FLIGHT, TreeEntry, TreeState};
+use crate::Cluster;
+use crate::messages::{by_number, extract, malformed};
+use crate::metadata::Metadata;
+
+/// The directories to list, each with the inodes whose names are wanted; `None`: all names.
+pub(super) type Hints = BTreeMap<u64, Option<BTreeSet<u64>>>;
+
+/// Entries by the inode of their directory and their name.
+pub(super) type Names = BTreeMap<(u64, Vec<u8>), TreeEntry>;
+
+/// Entries with their names, and where the listing goes on.
+type Page = (Vec<(Vec<u8>, TreeEntry)>, Option<Place>);
+
+/// One state of a tree.
+pub(super) struct Tree {
+    pub cluster: Cluster,
+    pub cred: fs::Cred,
+    pub directory: u64,
+    pub state: TreeState,
+}
+
+/// Where a listing begins.
+pub(super) struct Place {
+    pub directory: u64,
+    path: Vec<u8>,
+    after: Bytes,
+}
+
+impl Place {
+    pub fn of(directory: &TreeEntry) -> Place {
+        Place { directory: directory.metadata.inode, path: directory.path.clone(), after: Bytes::new() }
+    }
+}
+
+impl Tree {
+    fn seq(&self) -> Option<u64> {
+        match self.state {
+            TreeState::Snapshot(seq) => Some(seq),
+            TreeState::Nothing | TreeState::Present => None,
+        }
+    }
+
+    fn node(&self, inode: u64) -> fs::NodeRef {
+        by_number(self.seq().map_or(inode, |seq| snapshot::number(seq, inode)))
+    }
+
+    /// Adds the leader's hints at the differences from another snapshot or, if there are any, at the names of `inodes`.
+    pub async fn add_hints(&self, other: &Tree, inodes: &[u64], hints: &mut Hints) -> Result<()> {
+        let mut ask = fs::ListChanged {
+            at: Some(by_number(self.directory)),
+            from: self.seq().unwrap_or(0),
+            to: other.seq().unwrap_or(0),
+            after: Bytes::new(),
+            inodes: inodes.to_vec(),
+        };
+        loop {
+            let answer = self.cluster.query(&self.cred, Ask::ListChanged(ask.clone())).await?;
+            let page = extract!(answer, Answered::Changed, "list changed")?;
+            for found in page.directories {
+                let wanted = hints.entry(found.directory).or_insert_with(|| Some(BTreeSet::new()));
+                wanted.iter_mut().for_each(|wanted| wanted.extend(&found.inodes));
+                wanted.take_if(|wanted| found.all || wanted.len() > MAX_LIST_PAGE as usize);
+            }
+            if page.next.is_empty() {
+                return Ok(());
+            }
+            ask.after = page.next;
+        }
+    }
+
+    /// Returns the top, and the names that the hints lead to; without hints, all names.
+    pub async fn walk(&self, hints: Option<&Hints>) -> Result<Names> {
+        if self.state == TreeState::Nothing {
+            return Ok(Names::new());
+        }
+        let top = self.cluster.stat(&self.cred, self.node(self.directory), false).await?;
+        let top = TreeEntry { path: Vec::new(), metadata: Metadata::of(&top) };
+        let is_listed = |entry: &TreeEntry| {
+            entry.metadata.is_dir() && hints.is_none_or(|hints| hints.contains_key(&entry.metadata.inode))
+        };
+        let mut places = Vec::from_iter(is_listed(&top).then(|| Place::of(&top)));
+        let mut names = Names::from([((0, Vec::new()), top)]);
+        while !places.is_empty() {
+            let listed = places.split_off(places.len().saturating_sub(LISTINGS_IN_FLIGHT));
+            let only = |place: &Place| hints.and_then(|hints| hints.get(&place.directory)?.as_ref());
+            let pages: Vec<_> = listed.iter().map(|place| self.page(place, only(place))).collect();
+            let pages = try_join_all(pages).await?;
+            for (place, (entries, rest)) in listed.iter().zip(pages) {
+                places.extend(rest);
+                for (name, entry) in entries {
+                    places.extend(is_listed(&entry).then(|| Place::of(&entry)));
+                    names.insert((place.directory, name), entry);
+                }
+            }
+        }
+        Ok(names)
+    }
+
+    /// Returns one page of a directory; with `only`, of the names that lead to these inodes.
+    pub async fn page(&self, place: &Place, only: Option<&BTreeSet<u64>>) -> Result<Page> {
+        let list =
+            fs::ListDirectory { at: Some(self.node(place.directory)), after: place.after.clone(), limit: 0 };
+        let ask = match only {
+            Some(only) => {
+                Ask::ListInodes(fs::ListInodes { list: Some(list), inodes: only.iter().copied().collect() })
+            }
+            None => Ask::List(list),
+        };
+        let with_path = |error: Error| match place.path.is_empty() {
+            true => error,
+            false => error.code.because(format!("{}: {}", path::shown(&place.path), error.detail)),
+        };
+        let answer = self.cluster.query(&self.cred, ask).await.map_err(with_path)?;
+        let listing = extract!(answer, Answered::Listing, "list")?;
+        let rest = match listing.entries.last() {
+            _ if listing.end => None,
+            Some(last) => {
+                Some(Place { directory: place.directory, path: place.path.clone(), after: last.name.clone() })
+            }
+            None => return malformed("list"),
+        };
+        let separator: &[u8] = if place.path.is_empty() { b"" } else { b"/" };
+        let entries = listing.entries.into_iter().filter_map(|found| {
+            let metadata = Metadata::of(&found.attr?);
+            let path = [&place.path, separator, &found.name].concat();
+            let is_wanted = only.is_none_or(|only| only.contains(&metadata.inode));
+            is_wanted.then(|| (found.name.to_vec(), TreeEntry { path, metadata }))
+        });
+        Ok((entries.collect(), rest))
+    }
+}

@@ -1,0 +1,297 @@
+//! Mirrors between two clusters of the real state machine.
+
+mod trees;
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+
+use bytes::Bytes;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+use self::trees::{Description, change, describe};
+use super::*;
+use crate::Difference;
+use crate::credentials::root;
+use crate::fake::{Datanode, FaultMode, Group, at};
+
+/// The source, inside of a directory with which it exchanges files and directories.
+const SOURCE: &str = "all/source";
+const TARGET: &str = "target";
+
+fn root_user() -> User {
+    User { uid: 0, gid: 0, groups: Vec::new() }
+}
+
+async fn start() -> Group {
+    let first = Datanode::start(FaultMode::Well).await;
+    let datanodes = [Datanode::sharing(FaultMode::Well, Arc::clone(&first.chunks)).await, first];
+    datanodes.iter().for_each(|datanode| datanode.sealed.store(true, Ordering::Relaxed));
+    let group = Group::start(1, &datanodes).await;
+    group.upgrade(MIRRORS);
+    group
+}
+
+async fn end(group: &Group, path: &str) -> End {
+    End { cluster: group.client().await, user: root_user(), path: path.into() }
+}
+
+async fn mkdir(cluster: &Cluster, path: &str) -> u64 {
+    let ask = fs::Mkdir { at: Some(at(ROOT_INODE, path)), mode: 0o755, parents: true, ..Default::default() };
+    cluster.mkdir(&root(), ask).await.unwrap().inode
+}
+
+/// Two clusters, with the source and a reader of the target.
+struct Pair {
+    groups: [Group; 2],
+    source: End,
+    directory: u64,
+    reader: Cluster,
+}
+
+impl Pair {
+    async fn new() -> Pair {
+        let groups = [start().await, start().await];
+        let (source, reader) = (end(&groups[0], SOURCE).await, groups[1].client().await);
+        let directory = mkdir(&source.cluster, SOURCE).await;
+        Pair { groups, source, directory, reader }
+    }
+
+    async fn target(&self) -> End {
+        end(&self.groups[1], TARGET).await
+    }
+
+    /// Runs a round in a new process, as it were.
+    async fn round(&self, options: Options) -> Result<Round> {
+        round(&self.source, &self.target().await, &Options { take_over: true, ..options }).await
+    }
+
+    /// Runs `work` until the target has received so many mutations. The client goes on with what it has begun.
+    async fn interrupted<T>(&self, mutations: usize, work: impl Future<Output = Result<T>>) -> Option<T> {
+        let (limit, mut work) = (self.groups[1].seen().len() + mutations, pin!(work));
+        poll_fn(|context| match self.groups[1].seen().len() >= limit {
+            true => Poll::Ready(None),
+            false => work.as_mut().poll(context).map(|done| Some(done.unwrap())),
+        })
+        .await
+    }
+
+    async fn snapshot(&self, name: String) -> u64 {
+        self.source
+            .cluster
+            .create_snapshot(&root(), by_number(self.directory), name.into())
+            .await
+            .unwrap()
+            .seq
+    }
+
+    async fn remove_snapshot(&self, name: Bytes) {
+        self.source.cluster.remove_snapshot(&root(), by_number(self.directory), name).await.unwrap();
+    }
+
+    async fn snapshots(&self) -> Vec<fs::SnapshotInfo> {
+        self.source.cluster.snapshots(&root(), Some(by_number(self.directory))).await.unwrap()
+    }
+
+    async fn mirror(&self) -> fs::Mirror {
+        self.reader.status().await.unwrap().mirrors.remove(0)
+    }
+
+    async fn differences(&self, before: TreeState, after: TreeState) -> Vec<Difference> {
+        let mut comparison = self.source.cluster.compare(&root_user(), self.directory, before, after);
+        let mut all = Vec::new();
+        while let Some(page) = comparison.next_page().await.unwrap() {
+            all.extend(page);
+        }
+        all.sort_by_key(|difference| (difference.directory, difference.name.clone()));
+        all
+    }
+
+    async fn change(&self, rng: &mut StdRng, most: usize) {
+        for _ in 0..rng.random_range(0..most) {
+            let top = if rng.random_ratio(1, 3) { "all" } else { SOURCE };
+            change(&self.source.cluster, top, &["/source"], rng).await;
+        }
+    }
+
+    async fn write(&self, name: &str, offset: u64, bytes: Vec<u8>) {
+        let ask = fs::CreateFile { at: Some(at(self.directory, name)), ..Default::default() };
+        let attr = self.source.cluster.create(&root(), ask).await.unwrap().attr.unwrap();
+        let file = self.source.cluster.open(&root(), attr);
+        file.write_at(offset, bytes.into()).await.unwrap();
+        file.flush().await.unwrap();
+    }
+
+    async fn assert_equal(&self) {
+        assert_eq!(describe(&self.reader, TARGET).await, describe(&self.source.cluster, SOURCE).await);
+    }
+}
+
+/// The seeds of the random tests: `CAIRN_MIRROR_SEEDS=FROM..TO`, or a few.
+fn seeds() -> std::ops::Range<u64> {
+    let Ok(text) = std::env::var("CAIRN_MIRROR_SEEDS") else { return 0..6 };
+    let (from, to) = text.split_once("..").expect("FROM..TO");
+    from.parse().unwrap()..to.parse().unwrap()
+}
+
+#[tokio::test]
+async fn the_target_shows_a_snapshot_of_the_source_wherever_rounds_are_interrupted() {
+    for seed in seeds() {
+        println!("seed {seed}");
+        let (pair, rng) = (Pair::new().await, &mut StdRng::seed_from_u64(seed));
+        let options = Options { existing: true, anew: true, ..Options::default() };
+        let mut states = std::collections::BTreeMap::<u64, Description>::new();
+        for turn in 0..10 {
+            pair.change(rng, if turn == 0 { 60 } else { 20 }).await;
+            let seq = pair.snapshot(format!("s{turn}")).await;
+            states.insert(seq, describe(&pair.source.cluster, SOURCE).await);
+            for _ in 0..rng.random_range(1..3) {
+                let mutations =
+                    if turn == 0 || rng.random_ratio(1, 4) { 100_000 } else { rng.random_range(1..40) };
+                let is_done = pair.interrupted(mutations, pair.round(options.clone())).await.is_some();
+                // A claim shuts out what the interrupted client has still sent, so that the target holds still.
+                Target::claim(&pair.target().await, None, true).await.unwrap();
+                let shown = pair.mirror().await.copy_of.unwrap().seq;
+                assert!(!is_done || shown == seq);
+                assert_eq!(describe(&pair.reader, TARGET).await, states[&shown], "turn {turn}");
+            }
+            // Among them are those of the last round and of an interrupted one.
+            for found in pair.snapshots().await {
+                if rng.random_ratio(1, 6) {
+                    pair.remove_snapshot(found.name).await;
+                }
+            }
+            pair.groups.iter().for_each(Group::purge_and_check);
+        }
+        pair.interrupted(rng.random_range(1..20), promote(&pair.target().await)).await;
+        let target = pair.target().await;
+        if tolerate(Target::claim(&target, None, true).await, &[ErrorCode::Invalid]).unwrap().is_some() {
+            let shown = pair.mirror().await.copy_of.unwrap();
+            assert_eq!(promote(&target).await.unwrap(), Promoted::AsOf(shown.time_ns));
+            assert_eq!(describe(&pair.reader, TARGET).await, states[&shown.seq]);
+        }
+        let promoted = describe(&pair.reader, TARGET).await;
+        assert!(states.values().any(|state| *state == promoted));
+        mkdir(&pair.reader, "target/writable").await;
+        pair.groups[1].purge_and_check();
+    }
+}
+
+#[tokio::test]
+async fn following_the_kept_records_finds_what_listing_both_trees_finds() {
+    for seed in seeds() {
+        println!("seed {seed}");
+        let (pair, rng) = (Pair::new().await, &mut StdRng::seed_from_u64(seed));
+        let mut listed = Vec::new();
+        for turn in 0..8 {
+            pair.change(rng, if turn == 0 { 80 } else { 25 }).await;
+            let earlier = pair.snapshots().await;
+            let to = pair.snapshot(format!("s{turn}")).await;
+            for from in earlier {
+                listed.push((
+                    from.seq,
+                    to,
+                    pair.differences(TreeState::Snapshot(from.seq), TreeState::Present).await,
+                ));
+                if rng.random_ratio(1, 8) {
+                    pair.remove_snapshot(from.name).await;
+                    listed.retain(|(one, other, _)| *one != from.seq && *other != from.seq);
+                }
+            }
+            if rng.random() {
+                pair.groups[0].purge_and_check();
+            }
+        }
+        pair.change(rng, 40).await;
+        for (from, to, mut expected) in listed {
+            let (from, to) = (TreeState::Snapshot(from), TreeState::Snapshot(to));
+            assert_eq!(pair.differences(from, to).await, expected, "{from:?} to {to:?}");
+            expected.iter_mut().for_each(|found| std::mem::swap(&mut found.before, &mut found.after));
+            assert_eq!(pair.differences(to, from).await, expected, "{to:?} back to {from:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_changed_ranges_travel_and_the_mirror_keeps_one_snapshot_at_each_end() {
+    let pair = Pair::new().await;
+    pair.write("f", 1000, vec![1; 300_000]).await;
+    assert_eq!(pair.round(Options::default()).await.unwrap().bytes, 300_000, "the hole does not travel");
+    pair.write("f", 5000, vec![2; 10]).await;
+    let rename =
+        fs::Rename { from: Some(at(pair.directory, "f")), to: Some(at(pair.directory, "g")), mode: 0 };
+    pair.source.cluster.rename(&root(), rename).await.unwrap();
+    assert_eq!(pair.round(Options::default()).await.unwrap().bytes, 10);
+    pair.assert_equal().await;
+    let before = pair.mirror().await;
+    assert_eq!(pair.round(Options::default()).await.unwrap().inodes, 0);
+    let after = pair.mirror().await;
+    assert_eq!(after.shown, before.shown, "a round without changes takes no snapshot of the target");
+    assert!(after.copy_of.unwrap().time_ns > before.copy_of.unwrap().time_ns, "but makes it younger");
+    assert_eq!(pair.snapshots().await.len(), 1);
+    assert_eq!(pair.reader.snapshots(&root(), None).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_full_target_keeps_its_state_and_goes_on_or_is_promoted() {
+    for is_promoted in [false, true] {
+        let pair = Pair::new().await;
+        pair.write("old", 0, vec![1; 100]).await;
+        pair.round(Options::default()).await.unwrap();
+        let shown = describe(&pair.reader, TARGET).await;
+        pair.source.cluster.unlink(&root(), at(pair.directory, "old")).await.unwrap();
+        pair.write("new", 0, vec![2; 200]).await;
+        let quota = |bytes| fs::SetQuota {
+            at: Some(at(ROOT_INODE, TARGET)),
+            max_bytes: Some(bytes),
+            ..Default::default()
+        };
+        pair.reader.set_quota(&root(), quota(150)).await.unwrap();
+        let error = pair.round(Options::default()).await.unwrap_err();
+        assert!(error.detail.contains("./new") && !is_refusal(&error), "{error}");
+        assert_eq!(describe(&pair.reader, TARGET).await, shown);
+        if is_promoted {
+            pair.groups[1].fill(true);
+            promote(&pair.target().await).await.unwrap();
+            assert_eq!(describe(&pair.reader, TARGET).await, shown);
+        } else {
+            pair.reader.set_quota(&root(), quota(200)).await.unwrap();
+            pair.round(Options::default()).await.unwrap();
+            pair.assert_equal().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lost_base_is_refused_unless_everything_may_be_copied_again() {
+    let pair = Pair::new().await;
+    pair.write("f", 0, vec![1; 100]).await;
+    let name = pair.round(Options::default()).await.unwrap().snapshot;
+    pair.remove_snapshot(name.into()).await;
+    let error = pair.round(Options::default()).await.unwrap_err();
+    assert!(is_refusal(&error) && error.detail.contains("--anew"), "{error}");
+    assert!(pair.snapshots().await.is_empty());
+    pair.assert_equal().await;
+    assert_eq!(pair.round(Options { anew: true, ..Options::default() }).await.unwrap().bytes, 100);
+    pair.assert_equal().await;
+}
+
+#[tokio::test]
+async fn directories_that_overlap_are_refused_also_behind_a_symbolic_link() {
+    let group = start().await;
+    let cluster = group.client().await;
+    mkdir(&cluster, "a/b").await;
+    let link = fs::Symlink { at: Some(at(ROOT_INODE, "link")), target: "a".into(), ..Default::default() };
+    cluster.symlink(&root(), link).await.unwrap();
+    for (from, to) in [("a", "a"), ("a", "a/b"), ("a", "link/new"), ("link/b", "a"), ("/", "new"), ("a", "/")]
+    {
+        let error =
+            round(&end(&group, from).await, &end(&group, to).await, &Options::default()).await.unwrap_err();
+        assert!(error.detail.contains("inside of the other"), "{from} to {to}: {error}");
+    }
+    assert_eq!(describe(&cluster, "").await.into_keys().collect::<Vec<_>>(), ["", "/a", "/a/b", "/link"]);
+    round(&end(&group, "a/b").await, &end(&group, "a/bc").await, &Options::default()).await.unwrap();
+}
