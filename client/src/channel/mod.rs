@@ -12,7 +12,7 @@ mod stream_task;
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -59,6 +59,8 @@ struct ChannelState {
     namenodes: Namenodes,
     session: Mutex<Option<Arc<Session>>>,
     opening: tokio::sync::Mutex<()>,
+    /// No other session is opened after the current one.
+    is_last_session: AtomicBool,
     response_timer: ResponseTimer,
     releases: Arc<ReleasedChunks>,
     open_files: OpenFilesReporter,
@@ -151,6 +153,7 @@ impl Channel {
             namenodes,
             session: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
+            is_last_session: AtomicBool::new(false),
             response_timer: ResponseTimer::new(),
             releases: Arc::default(),
             open_files: OpenFilesReporter::default(),
@@ -294,6 +297,13 @@ impl Channel {
         tokio::time::timeout(timeout, self.session()).await.map_err(late)?
     }
 
+    /// Opens a session if there is none, and never another: when the cluster ends it, this client changes nothing any more.
+    pub(crate) async fn keep_to_one_session(&self) -> Result<()> {
+        self.session_in_time().await?;
+        self.shared.is_last_session.store(true, Ordering::Release);
+        Ok(())
+    }
+
     /// Opens a session in the background if there is none: the leader gives leases to sessions only.
     fn open_session_soon(&self) {
         // While one is being opened, the lock is taken.
@@ -311,6 +321,9 @@ impl Channel {
         let _one_at_a_time = self.shared.opening.lock().await;
         if let Some(session) = self.live_session() {
             return Ok(session);
+        }
+        if self.shared.is_last_session.load(Ordering::Acquire) {
+            return Err(ErrorCode::SessionExpired.because("the client has lost its only session"));
         }
         let open = fs::OpenSession { client: self.shared.config.name.clone(), ..Default::default() };
         let op = fs::mutation::Op::OpenSession(open);

@@ -4,8 +4,9 @@
 //! out in a tree that only its session sees (`steps.rs`, `content.rs`), and has the target's namenodes show the result at
 //! once. Those namenodes keep all state, so any machine can go on after any failure. [`promote`] ends a mirror.
 //!
-//! After an error or a cancelled call, close the target's [`Cluster`] and connect again: writes of the old session may
-//! still be on their way, and only the claim of a new one shuts them out.
+//! The target's [`Cluster`] should serve nothing else: it keeps to one session from then on, which the next claim of the
+//! mirror ends. After an error or a cancelled call, close it and connect again: writes of the old session may still
+//! be on their way, and only the claim of a new one shuts them out.
 
 mod content;
 mod plan;

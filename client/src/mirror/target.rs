@@ -28,7 +28,14 @@ impl<'a> Target<'a> {
         source: Option<fs::MirrorSource>,
         take_over: bool,
     ) -> Result<Target<'a>> {
-        end.cluster.client().channel.require(MIRRORS).await?;
+        let client = end.cluster.client();
+        if client.config.delegate {
+            // It would lose the changes that it delays when the next claim ends its session.
+            return Err(ErrorCode::Invalid.because("a mirror needs a client without delegations"));
+        }
+        client.channel.require(MIRRORS).await?;
+        // In a later session, a round would go on in a directory that was promoted meanwhile, where nothing stops it.
+        client.channel.keep_to_one_session().await?;
         let directory = send(end, end.node(), Step::Claim(fs::ClaimMirror { source, take_over })).await?;
         Ok(Target { end, mirror: record(end, directory).await? })
     }

@@ -3,12 +3,14 @@
 mod trees;
 
 use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
 use bytes::Bytes;
+use futures::{FutureExt, StreamExt, stream};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -130,18 +132,22 @@ impl Pair {
     }
 }
 
-/// The seeds of the random tests: `CAIRN_MIRROR_SEEDS=FROM..TO`, or a few.
-fn seeds() -> std::ops::Range<u64> {
-    let Ok(text) = std::env::var("CAIRN_MIRROR_SEEDS") else { return 0..6 };
+/// Runs a random test with a few seeds, or with those of `CAIRN_MIRROR_SEEDS=FROM..TO`; several at a time, since each mostly
+/// waits for the network.
+async fn with_seeds(test: impl AsyncFn(Pair, &mut StdRng)) {
+    let text = std::env::var("CAIRN_MIRROR_SEEDS").unwrap_or_else(|_| "0..8".into());
     let (from, to) = text.split_once("..").expect("FROM..TO");
-    from.parse().unwrap()..to.parse().unwrap()
+    let run = async |seed: u64| {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let done = AssertUnwindSafe(test(Pair::new().await, rng)).catch_unwind().await;
+        assert!(done.is_ok(), "seed {seed} has failed");
+    };
+    stream::iter(from.parse().unwrap()..to.parse().unwrap()).for_each_concurrent(8, &run).await;
 }
 
 #[tokio::test]
 async fn the_target_shows_a_snapshot_of_the_source_wherever_rounds_are_interrupted() {
-    for seed in seeds() {
-        println!("seed {seed}");
-        let (pair, rng) = (Pair::new().await, &mut StdRng::seed_from_u64(seed));
+    with_seeds(async |pair, rng| {
         let options = Options { existing: true, anew: true, ..Options::default() };
         let mut states = std::collections::BTreeMap::<u64, Description>::new();
         for turn in 0..10 {
@@ -177,14 +183,13 @@ async fn the_target_shows_a_snapshot_of_the_source_wherever_rounds_are_interrupt
         assert!(states.values().any(|state| *state == promoted));
         mkdir(&pair.reader, "target/writable").await;
         pair.groups[1].purge_and_check();
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn following_the_kept_records_finds_what_listing_both_trees_finds() {
-    for seed in seeds() {
-        println!("seed {seed}");
-        let (pair, rng) = (Pair::new().await, &mut StdRng::seed_from_u64(seed));
+    with_seeds(async |pair, rng| {
         let mut listed = Vec::new();
         for turn in 0..8 {
             pair.change(rng, if turn == 0 { 80 } else { 25 }).await;
@@ -212,7 +217,8 @@ async fn following_the_kept_records_finds_what_listing_both_trees_finds() {
             expected.iter_mut().for_each(|found| std::mem::swap(&mut found.before, &mut found.after));
             assert_eq!(pair.differences(to, from).await, expected, "{to:?} back to {from:?}");
         }
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -263,6 +269,28 @@ async fn a_full_target_keeps_its_state_and_goes_on_or_is_promoted() {
             pair.assert_equal().await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_round_that_was_cut_off_changes_nothing_after_a_promotion() {
+    let pair = Pair::new().await;
+    pair.write("f", 0, vec![1; 100]).await;
+    pair.round(Options::default()).await.unwrap();
+    let shown = describe(&pair.reader, TARGET).await;
+    pair.write("f", 0, vec![2; 100]).await;
+    mkdir(&pair.source.cluster, "all/source/a/b/c/d").await;
+    let (target, options) = (pair.target().await, Options { take_over: true, ..Options::default() });
+    let mut running = pin!(round(&pair.source, &target, &options));
+    assert_eq!(pair.interrupted(4, running.as_mut()).await, None);
+    assert!(pair.mirror().await.round.is_some());
+    promote(&pair.target().await).await.unwrap();
+    // The first makes the client notice that its session has ended; the second would get a new one.
+    for _ in 0..2 {
+        let ask = fs::Mkdir { at: Some(at(ROOT_INODE, "target/late")), ..Default::default() };
+        assert_eq!(target.cluster.mkdir(&root(), ask).await.unwrap_err().code, ErrorCode::SessionExpired);
+    }
+    running.await.unwrap_err();
+    assert_eq!(describe(&pair.reader, TARGET).await, shown);
 }
 
 #[tokio::test]

@@ -19,6 +19,7 @@ use crate::accounting::dir_usage;
 use crate::error::ApplyResult;
 use crate::namespace::resolve::resolve_with_mirror;
 use crate::records::{self, InodeRef};
+use crate::sessions;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 
@@ -140,11 +141,15 @@ pub(crate) fn change(
         }
         (Some(mirror), Step::Claim(claim)) => {
             check_claim(batch, session, &mirror, claim)?;
+            if mirror.session != session {
+                // After a promotion, nothing else would keep it from going on with its round.
+                sessions::session::end(batch, mirror.session)?;
+            }
             let source = claim.source.clone().or(mirror.source.clone());
             store(batch, &Mirror { session, source, ..mirror });
         }
         (Some(mirror), _) if mirror.session != session => {
-            return Err(ErrorCode::Busy.because("another client has taken the mirror over").into());
+            return Err(ErrorCode::Busy.because("this session has not claimed the mirror").into());
         }
         (Some(mirror), Step::Begin(round)) => store(batch, &Mirror { round: Some(round.clone()), ..mirror }),
         (Some(mirror), Step::Publish(copy_of)) => {

@@ -123,7 +123,8 @@ fn one_session_at_a_time_keeps_a_mirror_of_one_source() {
     assert_eq!(code(cluster.step("/up/m", claim(8, true))), ErrorCode::Invalid);
     cluster.step("/up/m", claim(7, true)).unwrap();
     let second = std::mem::replace(&mut cluster.session, first);
-    assert_eq!(code(cluster.create("/up/m/late")), ErrorCode::ReadOnly);
+    assert_eq!(code(cluster.create("/up/m/late")), ErrorCode::SessionExpired);
+    cluster.session = cluster.begin();
     assert_eq!(code(cluster.step("/up/m", publish())), ErrorCode::Busy);
     cluster.leader(Op::ExpireSession(ExpireSession { session: second, ..Default::default() })).unwrap();
     cluster.step("/up/m", claim(7, false)).unwrap();
