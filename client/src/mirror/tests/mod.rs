@@ -294,6 +294,30 @@ async fn a_round_that_was_cut_off_changes_nothing_after_a_promotion() {
 }
 
 #[tokio::test]
+async fn a_directory_that_enters_the_tree_keeps_its_links_to_unchanged_files() {
+    let pair = Pair::new().await;
+    let (cluster, path) = (&pair.source.cluster, |path: &str| Some(at(ROOT_INODE, path)));
+    let options = Options { existing: true, ..Options::default() };
+    mkdir(cluster, "all/outside").await;
+    for name in ["stays", "goes"] {
+        pair.write(name, 0, vec![1; 100]).await;
+        let link =
+            fs::Link { from: Some(at(pair.directory, name)), at: path(&format!("all/outside/{name}")) };
+        cluster.link(&root(), link).await.unwrap();
+    }
+    pair.snapshot("before".into()).await;
+    pair.round(options.clone()).await.unwrap();
+    let rename = fs::Rename { from: path("all/outside"), to: path("all/source/inside"), mode: 0 };
+    cluster.rename(&root(), rename).await.unwrap();
+    pair.snapshot("after".into()).await;
+    let expected = describe(cluster, SOURCE).await;
+    // The present no longer tells where this name was.
+    cluster.unlink(&root(), at(pair.directory, "goes")).await.unwrap();
+    assert_eq!(pair.round(options).await.unwrap().bytes, 0);
+    assert_eq!(describe(&pair.reader, TARGET).await, expected);
+}
+
+#[tokio::test]
 async fn a_lost_base_is_refused_unless_everything_may_be_copied_again() {
     let pair = Pair::new().await;
     pair.write("f", 0, vec![1; 100]).await;
