@@ -101,8 +101,8 @@ pub enum Command {
     Doctor(WithConnection<doctor::Doctor>),
     /// Show what happened: which datanodes died and returned, who led, when repair was complete
     Events(WithConnection<commands::events::Events>),
-    /// List the connected clients: mounts, gateways and commands, with their open files and locks
-    Sessions(WithConnection<commands::sessions::Sessions>),
+    /// List the connected clients: mounts, gateways and commands, with their open files and locks; end a session
+    Sessions(commands::sessions::SessionsCommand),
     /// Show and change settings of the running cluster, such as the rate of repair
     #[command(subcommand)]
     Config(commands::config::Config),

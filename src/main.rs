@@ -149,7 +149,10 @@ async fn dispatch(cli: Cli) -> u8 {
             finish("top", Box::pin(top::run(&connection, on.args)).await)
         }
         Command::Events(on) => verb!("events", on, commands::events::run),
-        Command::Sessions(on) => verb!("sessions", on, commands::sessions::run),
+        Command::Sessions(commands::sessions::SessionsCommand { list, action }) => match action {
+            None => verb!("sessions", list, commands::sessions::run),
+            Some(commands::sessions::Action::End(on)) => verb!("sessions end", on, commands::sessions::end),
+        },
         Command::Config(commands::config::Config::Ls(on)) => verb!("config ls", on, commands::config::list),
         Command::Config(commands::config::Config::Get(on)) => verb!("config get", on, commands::config::get),
         Command::Config(commands::config::Config::Set(on)) => verb!("config set", on, commands::config::set),

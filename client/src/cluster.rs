@@ -207,6 +207,12 @@ impl Cluster {
         self.client.channel.call_leader(call, |reply| (&reply.error, &reply.leader_address)).await
     }
 
+    /// Has the session of a client ended. Returns what that still waits for; `None`: there is no such session any more.
+    pub async fn end_session(&self, ask: control::EndSessionRequest) -> Result<Option<fs::SessionWait>> {
+        let call = |mut stub: RpcClient| async move { stub.end_session(ask).await };
+        Ok(self.client.channel.call_leader(call, |reply| (&reply.error, &reply.leader_address)).await?.wait)
+    }
+
     /// Has datanodes read and verify their replicas soon.
     pub async fn scrub(&self, ask: control::ScrubRequest) -> Result<control::ScrubReply> {
         let ask = &ask;

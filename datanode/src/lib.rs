@@ -98,7 +98,7 @@ pub async fn run(config: Config, mut shutdown: watch::Receiver<bool>) -> Result<
     let trust = Arc::new(Authorizer::new(tls.clone()));
     let settings = ConnectionLimits { trust: trust.clone(), ..config.settings() };
     let server = Server::start(listener, store.clone(), settings)?;
-    let short_circuit = if config.short_circuit { open_short_circuit(&config, &server) } else { None };
+    let short_circuit = if config.short_circuit { open_short_circuit(&server) } else { None };
     let advertise = config.advertised(server.local_addr());
     let drainer = match config.drain.is_empty() {
         true => None,
@@ -215,8 +215,8 @@ async fn monitor_disks(store: &Store) -> Infallible {
 
 /// Opens the socket for short-circuit reads. Without it, clients on this host read through the datanode,
 /// which is slower.
-fn open_short_circuit(config: &Config, server: &Server) -> Option<ShortCircuitServer> {
-    match ShortCircuitServer::open(config.dirs.first()?, server.shared()) {
+fn open_short_circuit(server: &Server) -> Option<ShortCircuitServer> {
+    match ShortCircuitServer::open(server.shared().store.first_directory()?.path(), server.shared()) {
         Ok(short_circuit) => Some(short_circuit),
         Err(error) => {
             tracing::warn!(%error, "short-circuit reads disabled: cannot open the socket");

@@ -178,9 +178,7 @@ impl ExecutorState {
         let store = self.store.clone();
         let sealed = match kind {
             order::Kind::ReadCommits(read) => {
-                let work = move || store.end_writes(read.chunk);
-                let commits = self.run_fast(read.chunk, work).await?;
-                return Ok(OrderResult { commits, ..OrderResult::default() });
+                return self.run_fast(read.chunk, move || store.end_writes(read.chunk)).await;
             }
             order::Kind::Seal(seal) => {
                 self.run_fast(seal.chunk, move || store.seal(seal.chunk, seal.length).map(Some)).await

@@ -21,7 +21,7 @@ use crate::connection;
 use crate::server_state::ServerState;
 use crate::store::SharedReplica;
 
-/// Name of the socket in the first data directory.
+/// Name of the socket in the first data directory that works.
 const SOCKET_NAME: &str = "door.sock";
 /// Maximum number of connected clients.
 const MAX_CLIENTS: usize = 128;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use cairn_proto::fs::session_wait::Reason as WaitReason;
 use cairn_proto::fs::{self, Liveness};
 
 use crate::health_code::HealthCode;
@@ -105,6 +106,13 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
             add(code, format!("{} {word}", counted(count, "datanode")));
         }
     }
+    if let Some((longest, others)) = status.waits.split_first() {
+        let mut text = describe_wait(longest);
+        if !others.is_empty() {
+            text += &format!("; {} more", counted(others.len() as u64, "session"));
+        }
+        add(HealthCode::SessionsBlocking, text);
+    }
     let failed_dirs = failed_directories(status);
     if failed_dirs > 0 {
         let text = format!("{} failed", counted(failed_dirs, "data directory").replace("ys", "ies"));
@@ -160,6 +168,24 @@ pub fn repair_obstacle(status: &fs::ClusterStatus) -> Option<String> {
         obstacles.push(format!("no datanode has space for another replica of {chunks}"));
     }
     (!obstacles.is_empty()).then(|| obstacles.join("; "))
+}
+
+/// Describes a wait of the leader for a session.
+pub fn describe_wait(wait: &fs::SessionWait) -> String {
+    let cause = match wait.reason() {
+        WaitReason::Lease => "it is being ended".into(),
+        WaitReason::Recall => "its client does not return a directory".into(),
+        WaitReason::CommitRecords => {
+            let nodes: Vec<String> = wait.nodes.iter().map(u32::to_string).collect();
+            format!("its last synced writes may be on datanodes that do not answer ({})", nodes.join(", "))
+        }
+    };
+    let left = match wait.left_ms.div_ceil(1000) {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7200 => format!("{} min", seconds.div_ceil(60)),
+        seconds => format!("{} h", seconds.div_ceil(3600)),
+    };
+    format!("session {} holds up other clients for up to {left} more: {cause}", wait.session)
 }
 
 /// Describes how much space is left, and how much of it the trash and snapshots could release.

@@ -75,6 +75,9 @@ codes! {
     /// The datanodes are nearly full.
     SpaceLow => "SPACE_LOW",
         "Delete files, or add disks or datanodes.";
+    /// The leader waits for sessions that hold up other clients.
+    SessionsBlocking => "SESSIONS_BLOCKING",
+        "Start the datanodes or look at the client that it names, or end the wait with `cairn sessions end`.";
     // Of the way to a cluster.
     /// The addresses of the namenodes are not configured.
     NamenodesNotConfigured => "NAMENODES_NOT_CONFIGURED",
@@ -103,7 +106,10 @@ codes! {
         "Make a new one with `cairn ca`, and let whoever runs the service read its key.";
     /// A directory cannot be used.
     DirectoryUnusable => "DIRECTORY_UNUSABLE",
-        "Create it, and give it to the user that the service runs as (`chown cairn:cairn DIR`).";
+        "Check that its disk is mounted; then create it for the user that the service runs as (`chown cairn:cairn DIR`).";
+    /// The disk of a data directory is missing.
+    DiskNotMounted => "DISK_NOT_MOUNTED",
+        "Mount the disk, or take the directory out of `dirs`. Do not create the directory while the disk is missing.";
     /// A directory's disk has little room.
     DirectoryFull => "DIRECTORY_FULL",
         "Free some space, or add a disk.";

@@ -70,6 +70,10 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
         "copies": status.copies.iter().map(|copy| json!({
             "from": copy.from, "to": copy.to, "chunks": copy.chunks, "bytes": copy.bytes,
         })).collect::<Vec<_>>(),
+        "waits": status.waits.iter().map(|wait| json!({
+            "session": wait.session, "client": wait.client, "reason": wait.reason().as_str_name().to_lowercase(),
+            "waited_ms": wait.waited_ms, "left_ms": wait.left_ms, "nodes": wait.nodes, "chunks": wait.chunks,
+        })).collect::<Vec<_>>(),
         "events": status.events.iter().map(events::as_json).collect::<Vec<_>>(),
         "stripes": {
             "stripes": stripes.stripes, "candidates": stripes.candidates, "forming": stripes.forming,

@@ -1,16 +1,24 @@
-//! `cairn sessions`: who is connected.
+//! `cairn sessions`: who is connected; and `cairn sessions end`.
 
 use std::io::Write;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use cairn_client::fs::SessionInfo;
-use clap::Args;
+use cairn_client::fs::session_wait::Reason;
+use cairn_ops::health::describe_wait;
+use cairn_proto::control::EndSessionRequest;
+use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::client::Client;
+use crate::connection::WithConnection;
 use crate::output::{self, Table};
 use crate::quoting::one_line;
+
+/// Interval at which `cairn sessions end` asks whether the session is over.
+const END_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `cairn sessions`.
 #[derive(Args)]
@@ -18,6 +26,34 @@ pub struct Sessions {
     /// As a JSON array
     #[arg(long)]
     json: bool,
+}
+
+/// `cairn sessions` with the commands below it.
+#[derive(Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct SessionsCommand {
+    #[command(flatten)]
+    pub list: WithConnection<Sessions>,
+    #[command(subcommand)]
+    pub action: Option<Action>,
+}
+
+/// The commands below `cairn sessions`.
+#[derive(Subcommand)]
+pub enum Action {
+    /// End a session, so that other clients get its directories and locks; writes that it has not synced are lost
+    End(WithConnection<End>),
+}
+
+/// Arguments of `cairn sessions end`.
+#[derive(Args)]
+pub struct End {
+    /// Its number, as `cairn sessions` and `cairn status` show it
+    #[arg(value_name = "ID")]
+    session: u64,
+    /// Do not wait for datanodes that do not answer; the last synced writes that only they have are lost
+    #[arg(long)]
+    force: bool,
 }
 
 /// What a client says of itself: `cairn-mount@host:4711 0.2.0 /mnt/cairn`.
@@ -51,6 +87,24 @@ pub async fn run(client: Arc<Client>, args: Sessions) -> Result<()> {
     write!(out, "{}", table(&sessions))?;
     out.flush()?;
     Ok(())
+}
+
+/// Ends a session, and waits until it is over.
+pub async fn end(client: Arc<Client>, End { session, force }: End) -> Result<()> {
+    let request = EndSessionRequest { session, force, uid: Some(client.cred.uid) };
+    let ask = async || client.cluster.end_session(request).await.map_err(|error| anyhow!("{error}"));
+    let Some(mut wait) = ask().await? else { bail!("no session {session}; `cairn sessions` lists them") };
+    if wait.reason() == Reason::Lease && wait.left_ms > 0 {
+        eprintln!("session {session} ends with its lease, in {}", output::span(wait.left_ms));
+    }
+    loop {
+        if wait.reason() == Reason::CommitRecords && !force {
+            bail!("{}; start them, or give these writes up with --force", one_line(&describe_wait(&wait)));
+        }
+        tokio::time::sleep(END_INTERVAL).await;
+        let Some(next) = ask().await? else { return Ok(()) };
+        wait = next;
+    }
 }
 
 fn table(sessions: &[SessionInfo]) -> String {

@@ -55,6 +55,8 @@ pub struct DirectoryFacts {
 enum State {
     /// Does not exist; whether it can be created.
     Absent(Result<(), String>),
+    /// Is missing or empty, because its disk is; how that is known.
+    NotMounted(String),
     /// Exists, and cannot be used.
     Unusable(String),
     /// Exists, and can be used.
@@ -81,6 +83,18 @@ pub fn examine(path: &Path) -> DirectoryFacts {
         Err(error) => State::Unusable(io_text(&error)),
     };
     DirectoryFacts { path: path.to_owned(), real, state }
+}
+
+/// Examines the directories of a datanode, by the rule with which the datanode tells a missing disk from a new one.
+pub fn examine_data_directories(paths: &[PathBuf]) -> Vec<DirectoryFacts> {
+    let absent = cairn_datanode::store::absent_disks(&*cairn_host::disk::real(), paths);
+    let examine = |path: &PathBuf| match absent.iter().find(|(other, _)| other == path) {
+        Some((_, why)) => {
+            DirectoryFacts { path: path.clone(), real: path.clone(), state: State::NotMounted(why.clone()) }
+        }
+        None => examine(path),
+    };
+    paths.iter().map(examine).collect()
 }
 
 /// Whether this user may create entries in the nearest existing directory above.
@@ -143,6 +157,9 @@ pub fn check(directories: &[DirectoryFacts], purpose: Purpose, findings: &mut Fi
                 HealthCode::DirectoryUnusable,
                 format!("{path}: does not exist, and this user cannot create it ({why})"),
             ),
+            State::NotMounted(why) => {
+                findings.fail(role, HealthCode::DiskNotMounted, format!("{path}: {why}"))
+            }
             State::Unusable(why) => {
                 findings.fail(role, HealthCode::DirectoryUnusable, format!("{path}: cannot be used: {why}"));
             }

@@ -217,7 +217,7 @@ fn datanode(
     if let Err(error) = config.check() {
         findings.fail(role, HealthCode::ConfigInvalid, format!("[datanode] {}", error.detail));
     }
-    let directories: Vec<disk::DirectoryFacts> = config.dirs.iter().map(|dir| disk::examine(dir)).collect();
+    let directories: Vec<disk::DirectoryFacts> = disk::examine_data_directories(&config.dirs);
     disk::check(&directories, Purpose::datanode(config.reserve_bytes), findings);
     certificates::check(role, config.tls.as_deref(), findings);
     let pid = port::check(role, "listen", config.listen, &port::probe(config.listen), findings);

@@ -233,6 +233,53 @@ fn damage(path: &Path) {
     fs::write(path, content).expect("a file");
 }
 
+/// A file system in memory, unmounted when dropped.
+struct Mounted<'a>(&'a Path);
+
+impl Mounted<'_> {
+    fn at(point: &Path) -> Option<Mounted<'_>> {
+        let mounted = Command::new("mount").args(["-t", "tmpfs", "none"]).arg(point).status();
+        mounted.is_ok_and(|status| status.success()).then(|| Mounted(point))
+    }
+}
+
+impl Drop for Mounted<'_> {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").arg("-l").arg(self.0).status();
+    }
+}
+
+#[test]
+fn the_empty_mount_point_of_a_missing_disk_stays_empty_and_a_new_disk_is_used() {
+    if !can_mount() {
+        return;
+    }
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1"]);
+    let (sound, point) = (cluster.scratch("sound"), cluster.scratch("disk2"));
+    fs::create_dir(&point).unwrap();
+    let run_with = |failed_dirs: u64| {
+        let _process = Killed(spawn(&cluster, &[&point, &sound]));
+        cluster.wait_for("the datanode with its working disks", |status| {
+            let own: Vec<Value> =
+                datanodes(status).into_iter().filter(|node| node["host"] == "own").collect();
+            matches!(&own[..], [own] if own["liveness"] == "live" && own["failed_dirs"] == failed_dirs)
+        });
+    };
+    let Some(disk) = Mounted::at(&point) else { return eprintln!("skipped: only root can mount a disk") };
+    run_with(0);
+    drop(disk);
+    run_with(1);
+    let config = cluster.scratch("doctor.toml");
+    fs::write(&config, format!("[datanode]\ndirs = [{point:?}, {sound:?}]\n")).unwrap();
+    let advice = cluster.run(&["doctor", "--local", "--config", text(&config)]);
+    let advice = String::from_utf8_lossy(&advice.stdout);
+    assert!(advice.contains("DISK_NOT_MOUNTED") && !advice.contains("DIRECTORY_UNUSABLE"), "{advice}");
+    assert_eq!(fs::read_dir(&point).unwrap().count(), 0);
+    let _new_disk = Mounted::at(&point);
+    run_with(0);
+    assert!(point.join("VERSION").exists());
+}
+
 #[test]
 fn a_directory_is_drained_and_its_disk_taken_out() {
     // The datanode restarts during the test. However long that takes, nothing is copied in its place.

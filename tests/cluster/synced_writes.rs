@@ -2,8 +2,11 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::thread;
+
+use serde_json::Value;
 
 use crate::two_mounts::TwoMounts;
 
@@ -72,6 +75,83 @@ fn a_datanode_and_the_leader_may_die_with_it() {
     });
     mounts.cluster.wait_healed();
     mounts.cluster.ok(&["fsck", "/"]);
+}
+
+fn waits_for(status: &Value, reason: &str) -> bool {
+    status["waits"][0]["reason"] == reason
+}
+
+/// Changes the first byte of each replica on a datanode that is down.
+fn damage_replicas(mounts: &TwoMounts, datanode: &str) {
+    let below = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let files = below(&mounts.cluster.dir().join(datanode).join("chunks")).flat_map(|part| below(&part));
+    for path in files.filter(|path| path.extension().is_some_and(|suffix| suffix == "data")) {
+        OpenOptions::new().write(true).open(path).unwrap().write_all_at(b"?", 0).unwrap();
+    }
+}
+
+#[test]
+fn a_damaged_replica_does_not_outvote_a_late_one() {
+    let Some(mounts) = TwoMounts::up("4") else { return };
+    let cluster = &mounts.cluster;
+    // Without namenodes, the last commit is known to the datanodes only.
+    write_and_die(&mounts, || ["nn1", "nn2", "nn3"].into_iter().for_each(|name| cluster.kill(name)));
+    ["dn1", "dn2", "dn3"].into_iter().for_each(|name| cluster.kill(name));
+    damage_replicas(&mounts, "dn1");
+    cluster.cluster_verb(&["start", "nn1", "nn2", "nn3", "dn1"]);
+    let status = cluster.wait_for("the wait for the late datanodes", |status| {
+        waits_for(status, "commit_records") && status["waits"][0]["nodes"].as_array().unwrap().len() == 2
+    });
+    assert!(status["codes"].as_array().unwrap().contains(&"SESSIONS_BLOCKING".into()), "{status}");
+    assert!(cluster.logs().contains("expired session keeps its directories"));
+    cluster.start("dn3");
+    assert_complete(&mounts);
+}
+
+#[test]
+fn root_ends_the_wait_for_datanodes_only_by_force() {
+    let Some(mounts) = TwoMounts::up("2") else { return };
+    let cluster = &mounts.cluster;
+    write_and_die(&mounts, || ());
+    cluster.cluster_verb(&["kill", "dn1", "dn2", "dn3"]);
+    let status = cluster.wait_for("the wait", |status| waits_for(status, "commit_records"));
+    let session = status["waits"][0]["session"].to_string();
+    assert!(cluster.fails(&["sessions", "end", &session]).contains("--force"));
+    cluster.ok(&["sessions", "end", "--force", &session]);
+    assert!(cluster.ok(&["ls", "/own"]).contains("log"));
+    assert!(cluster.fails(&["sessions", "end", &session]).contains("no session"));
+    cluster.wait_for("no wait", |status| status["waits"] == Value::Array(Vec::new()));
+}
+
+#[test]
+fn the_session_of_a_running_mount_is_ended_with_its_synced_writes() {
+    let Some(mounts) = TwoMounts::up("2") else { return };
+    fs::create_dir(mounts.second.join("own")).unwrap();
+    let mut log = File::create(mounts.second.join("own/log")).unwrap();
+    for number in 0..=LINES {
+        log.write_all(line(number).as_bytes()).unwrap();
+        log.sync_data().unwrap();
+    }
+    log.lock().unwrap();
+    let sessions: Vec<Value> = serde_json::from_str(&mounts.cluster.ok(&["sessions", "--json"])).unwrap();
+    let own = sessions.iter().find(|session| session["pid"] == mounts.serving.id()).unwrap();
+    mounts.cluster.ok(&["sessions", "end", &own["session"].to_string()]);
+    assert_complete(&mounts);
+    File::open(mounts.first.join("own/log")).unwrap().try_lock().expect("the lock has ended");
+    fs::write(mounts.second.join("later"), "in another session").unwrap();
+}
+
+#[test]
+fn a_lost_chunk_without_records_does_not_block_the_directories_of_a_dead_mount() {
+    let Some(mounts) = TwoMounts::up("2") else { return };
+    let cluster = &mounts.cluster;
+    cluster.ok(&["mkdir", "/scratch"]);
+    cluster.ok(&["policy", "set", "1x", "/scratch"]);
+    fs::write(mounts.second.join("scratch/file"), "x").unwrap();
+    let chunks: Value = serde_json::from_str(&cluster.ok(&["chunks", "--json", "/scratch/file"])).unwrap();
+    write_and_die(&mounts, || ());
+    cluster.kill(chunks[0]["chunks"][0]["replicas"][0]["host"].as_str().unwrap());
+    assert_complete(&mounts);
 }
 
 /// The commits of several syncs are answered together, and the mount handles their outcomes in any order.

@@ -6,6 +6,7 @@
 //! A record takes as many slots of the log as it needs: a head, and the message, padded with zeros.
 
 use cairn_proto::checksum::crc32c;
+use cairn_proto::control::OrderResult;
 use cairn_proto::fs::CommitRecord;
 use cairn_proto::limits::{MAX_COMMIT_RECORD, MAX_COMMIT_RECORDS};
 use cairn_proto::{ErrorCode, Result};
@@ -15,18 +16,25 @@ use super::format::{RECORD, salted};
 
 /// Stands where a record of a block has its length: no block is that long.
 const MARK: u32 = u32::MAX;
+/// A slot that is no valid record of any kind.
+const GAP: [u8; RECORD] = [0xff; RECORD];
 /// Maximum size of an encoded record in bytes, with its two numbers.
 const MAX_ENCODED: usize = MAX_COMMIT_RECORD + 32;
 
-/// The commit records of a replica that may still be needed, in order.
+/// The commit records of a replica that may still be needed.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Commits(Vec<CommitRecord>);
+pub(super) struct Commits {
+    /// In order.
+    records: Vec<CommitRecord>,
+    /// The log had a slot that is not valid, which may have been part of another record.
+    has_gap: bool,
+}
 
 impl Commits {
     /// Fails if the records are more or larger than a client may have.
     pub fn check(&self, chunk: u64, added: &[CommitRecord]) -> Result<()> {
         let applied = added.iter().map(|record| record.applied).max().unwrap_or(0);
-        let kept = self.0.iter().filter(|record| record.number > applied).count();
+        let kept = self.records.iter().filter(|record| record.number > applied).count();
         let is_large = |record: &CommitRecord| record.operation.len() > MAX_COMMIT_RECORD;
         if kept + added.len() > MAX_COMMIT_RECORDS || added.iter().any(is_large) {
             let detail = format!("chunk {chunk}: {} commit records more than {kept}", added.len());
@@ -37,17 +45,29 @@ impl Commits {
 
     /// Adds a record, and drops those of commits that are applied.
     pub fn add(&mut self, record: CommitRecord) {
-        self.0.retain(|known| known.number > record.applied && known.number != record.number);
-        self.0.push(record);
+        self.records.retain(|known| known.number > record.applied && known.number != record.number);
+        self.records.push(record);
     }
 
-    pub fn all(&self) -> &[CommitRecord] {
-        &self.0
+    /// Notes a slot of the log that is not valid.
+    pub fn add_gap(&mut self) {
+        self.has_gap = true;
     }
 
-    /// Returns the records as they stand in the log of `chunk`.
+    /// Returns the answer to the leader for a replica of `length` bytes.
+    ///
+    /// A torn write and a flipped bit look the same, so both count as damage: only the leader, which hears all replicas,
+    /// can tell whether a record was acknowledged.
+    pub fn report(&self, length: u64) -> OrderResult {
+        let commits: Vec<_> = self.records.iter().filter(|record| record.end <= length).cloned().collect();
+        let lost_commits = self.has_gap || commits.len() < self.records.len();
+        OrderResult { length, commits, lost_commits, ..OrderResult::default() }
+    }
+
+    /// Returns the records as they stand in the log of `chunk`. A gap stays, so that the next start knows of it, too.
     pub fn encode(&self, chunk: u64) -> Vec<u8> {
-        self.0.iter().flat_map(|record| encode(record, chunk)).collect()
+        let gap = if self.has_gap { &GAP[..] } else { &[] };
+        self.records.iter().flat_map(|record| encode(record, chunk)).chain(gap.iter().copied()).collect()
     }
 }
 
@@ -119,7 +139,7 @@ mod tests {
         (1..=9).for_each(|number| commits.add(record(number, 0, 1)));
         commits.add(record(10, 8, 1));
         commits.add(record(10, 8, 2));
-        assert_eq!(commits.all(), [record(9, 0, 1), record(10, 8, 2)]);
+        assert_eq!(commits.records, [record(9, 0, 1), record(10, 8, 2)]);
         let many: Vec<_> = (11..11 + MAX_COMMIT_RECORDS as u64).map(|number| record(number, 8, 1)).collect();
         assert!(commits.check(7, &many).is_err());
         assert!(commits.check(7, &many[2..]).is_ok());

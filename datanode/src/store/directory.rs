@@ -12,10 +12,11 @@ use cairn_host::disk::{Access, Disk, DiskFile, DiskLock, Handle, SharedDisk, Spa
 use cairn_proto::{Error, ErrorCode, Result};
 
 use super::choose_directory;
-use super::hang_detector::{HangDetector, WatchedDisk};
+use super::hang_detector::HangDetector;
 use super::locks::locked;
 use super::pending_reports::PendingReports;
 use super::replica::Replica;
+use super::start_tasks::TrackedDisk;
 
 /// Maximum number of sealed chunks in each directory whose files are kept open between reads.
 const OPEN_FILES: usize = 256;
@@ -97,8 +98,8 @@ pub struct InjectedFaults {
 
 impl Directory {
     /// Creates a directory whose lock is held.
-    pub fn new(
-        disk: SharedDisk,
+    pub(super) fn new(
+        TrackedDisk { disk, hang_detector }: TrackedDisk,
         path: PathBuf,
         lock: Box<dyn DiskLock>,
         reserve: u64,
@@ -106,9 +107,8 @@ impl Directory {
         reports: Arc<PendingReports>,
     ) -> Directory {
         let device = disk.space(&path).map(|space| space.device).unwrap_or(0);
-        let hang_detector = Arc::new(HangDetector::default());
         Directory {
-            disk: Arc::new(WatchedDisk::new(disk, hang_detector.clone())),
+            disk,
             path,
             device,
             reserve,

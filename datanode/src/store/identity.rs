@@ -25,6 +25,9 @@ pub struct Identity {
     /// All directories of the datanode at its last start, by id, with the path of each. Empty in older files.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub siblings: BTreeMap<String, PathBuf>,
+    /// Where the disk of each of them was mounted, by id. Empty in older files.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub mount_points: BTreeMap<String, PathBuf>,
 }
 
 /// Creates the directory if needed, and locks it against other processes.
@@ -137,6 +140,7 @@ fn start_error(path: &Path, what: &str, error: &io::Error) -> Error {
         Some(libc::ENOSPC | libc::EDQUOT) => ErrorCode::DiskFull,
         Some(libc::EACCES | libc::EPERM) => ErrorCode::PermissionDenied,
         Some(libc::ENOTDIR) => ErrorCode::NotDirectory,
+        Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM) => ErrorCode::Unavailable,
         _ => ErrorCode::Io,
     };
     code.because(format!("data directory {} {what}: {error}", path.display()))

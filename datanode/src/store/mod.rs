@@ -2,6 +2,7 @@
 //!
 //! Everything here blocks: callers are threads of the data plane, or tasks' blocking threads.
 
+mod absent_disks;
 mod choose_directory;
 mod commits;
 #[cfg(test)]
@@ -25,6 +26,7 @@ mod read;
 mod recover;
 mod replica;
 mod seal;
+mod start_tasks;
 #[cfg(test)]
 mod tests;
 mod verify;
@@ -36,10 +38,12 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use cairn_host::disk::{self, SharedDisk};
-use cairn_proto::fs::{CommitRecord, FailedDirectory};
+use cairn_proto::control::OrderResult;
+use cairn_proto::fs::FailedDirectory;
 use cairn_proto::{Error, ErrorCode, Result};
 use tokio::sync::watch::{Receiver, Sender};
 
+pub use absent_disks::absent_disks;
 pub use directory::Directory;
 pub use format::Seal;
 pub use incoming::Incoming;
@@ -271,11 +275,17 @@ impl Store {
         replica.sync()
     }
 
-    /// Ends the chain that writes an open chunk, and returns the commit records whose bytes are on disk.
-    pub fn end_writes(&self, chunk: u64) -> Result<Vec<CommitRecord>> {
+    /// Ends the chain that writes an open chunk, and returns the commit records whose bytes are on disk, as the answer
+    /// to the leader's order.
+    pub fn end_writes(&self, chunk: u64) -> Result<OrderResult> {
         self.check_reachable(chunk)?;
         let _lock = self.lock_chunk(chunk)?;
-        let replica = self.get(chunk)?;
+        let replica = self.get(chunk).map_err(|error| match self.failed_directories().first() {
+            Some(failed) if error.code == ErrorCode::ChunkNotFound => {
+                ErrorCode::DiskFailed.because(format!("chunk {chunk} may be in {}", failed.path))
+            }
+            _ => error,
+        })?;
         self.verify_unchecked(&replica)?;
         replica.end_writes()
     }
@@ -483,15 +493,20 @@ impl Store {
         replicas.range(first..).map(|(_, replica)| replica).find(sealed).cloned()
     }
 
+    /// Returns the first directory that works.
+    pub fn first_directory(&self) -> Option<&Arc<Directory>> {
+        self.dirs.iter().find(|dir| dir.is_usable())
+    }
+
     /// Returns what [`Store::save_scrub`] saved, if it can be read.
     pub fn load_scrub(&self) -> Option<Vec<u8>> {
-        let dir = self.dirs.iter().find(|dir| dir.is_usable())?;
+        let dir = self.first_directory()?;
         disk::read(dir.disk(), &dir.path().join(SCRUB_FILE)).ok()
     }
 
     /// Saves the progress of scrubbing, in the first directory that works.
     pub fn save_scrub(&self, text: &[u8]) -> Result<()> {
-        let Some(dir) = self.dirs.iter().find(|dir| dir.is_usable()) else {
+        let Some(dir) = self.first_directory() else {
             return Err(ErrorCode::DiskFailed.because("all data directories failed"));
         };
         dir.replace(&dir.path().join(SCRUB_FILE), text).map(drop)

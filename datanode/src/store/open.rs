@@ -1,7 +1,7 @@
 //! Opening a store: checks the identity of its directories, and finds their replicas.
 
 use std::collections::{BTreeMap, HashSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Condvar, Mutex, RwLock};
 
@@ -11,100 +11,101 @@ use cairn_proto::{Error, ErrorCode, Result};
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use super::absent_disks::{mount_point, why_absent};
 use super::directory::{Directory, SpaceUsage};
 use super::duplicates::DuplicateReplicas;
 use super::identity::{self, Identity};
 use super::pending_reports::PendingReports;
 use super::replica::{Replica, ReplicaState};
+use super::start_tasks::{StartTask, TrackedDisk};
 use super::{Store, StoreConfig, recover};
 
 /// A locked directory, with the content of its `VERSION`.
-struct OpenedDirectory<'a> {
-    path: &'a Path,
+struct OpenedDirectory {
+    path: PathBuf,
+    tracked: TrackedDisk,
     lock: Box<dyn DiskLock>,
     identity: Option<Identity>,
 }
 
+/// A directory with its replicas.
+struct LoadedDirectory {
+    dir: Arc<Directory>,
+    identity: Identity,
+    mount_point: Option<PathBuf>,
+    replicas: Vec<Arc<Replica>>,
+}
+
+/// The directories that the datanode starts without, each with the reason.
+#[derive(Default)]
+struct Skipped(Vec<(PathBuf, Error)>);
+
+impl Skipped {
+    /// Returns the results of the directories that work. Fails for an error that is not the fault of one directory.
+    fn finish<T>(&mut self, tasks: Vec<(PathBuf, StartTask<T>)>) -> Result<Vec<T>> {
+        // All of them first: no thread may keep a directory locked after the start has failed.
+        let results: Vec<_> = tasks.into_iter().map(|(path, task)| (task.finish(&path), path)).collect();
+        let mut done = Vec::new();
+        for (result, path) in results {
+            match result {
+                Ok(one) => done.push(one),
+                Err(error) if stops_the_start(&error) => return Err(error),
+                Err(error) => self.0.push((path, error)),
+            }
+        }
+        Ok(done)
+    }
+}
+
 impl Store {
-    /// Opens the directories, prepares new ones, and finds the replicas. A failed disk is left out as long as
-    /// another one works; a wrong setting is an error.
+    /// Opens the directories, prepares new ones, and finds the replicas. A directory whose disk fails, hangs or is
+    /// missing is left out as long as another one works; a wrong setting is an error.
     pub fn open(config: &StoreConfig) -> Result<Store> {
         if config.dirs.is_empty() {
             return Err(ErrorCode::Invalid.because("no data directory is configured; name at least one"));
         }
-        let mut found = Vec::new();
-        let mut lost: Vec<Error> = Vec::new();
-        let mut lost_paths = Vec::new();
-        let disk = &config.disk;
-        for path in &config.dirs {
-            let opened = identity::lock(&**disk, path).and_then(|lock| {
-                let identity = identity::load(&**disk, path)?;
-                Ok(OpenedDirectory { path, lock, identity })
-            });
-            match opened {
-                Ok(one) => found.push(one),
-                Err(error) if is_disk_failure(&error) => {
-                    lost.push(error);
-                    lost_paths.push(path.as_path());
-                }
-                Err(error) => return Err(error),
-            }
+        let mut skipped = Skipped::default();
+        let found = lock_all(config, &mut skipped)?;
+        // A new identity would keep the datanode from starting once a skipped directory is back with the old one.
+        if found.iter().all(|one| one.identity.is_none())
+            && let Some((_, error)) = skipped.0.iter().find(|(_, error)| !is_disk_failure(error))
+        {
+            return Err(error.clone());
         }
-        let (cluster_id, datanode) = common_identity(&found)?;
+        let ids = common_identity(&found)?;
         let usage = Arc::new(SpaceUsage::new(config.capacity_limit));
         let reports = Arc::new(PendingReports::default());
-        let (mut dirs, mut identities, mut replicas) = (Vec::new(), Vec::new(), BTreeMap::new());
-        let duplicates = DuplicateReplicas::default();
-        for OpenedDirectory { path, lock, identity } in found {
-            let prepared = prepare(&**disk, path, identity, &cluster_id, &datanode);
-            let (identity, clean) = match prepared {
-                Ok(prepared) => prepared,
-                Err(error) if is_disk_failure(&error) => {
-                    lost.push(error);
-                    lost_paths.push(path);
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            let dir = Directory::new(
-                disk.clone(),
-                path.to_owned(),
-                lock,
-                config.reserve_bytes,
-                usage.clone(),
-                reports.clone(),
-            );
-            let dir = Arc::new(dir);
-            match recover::load(&dir, clean) {
-                Ok(loaded) => {
-                    loaded.into_iter().for_each(|replica| keep_better(&mut replicas, &duplicates, replica))
-                }
-                Err(error) if dir.is_fenced() => log_load_error(&dir, &error),
-                Err(error) => return Err(error),
-            }
-            dirs.push(dir);
-            identities.push(identity);
+        let tasks = found.into_iter().map(|opened| {
+            let (ids, shared) = (ids.clone(), (config.reserve_bytes, usage.clone(), reports.clone()));
+            (opened.path.clone(), opened.tracked.clone().begin(move |_| load(opened, &ids, shared)))
+        });
+        let mut loaded = skipped.finish(tasks.collect())?;
+        if loaded.is_empty()
+            && let Some((_, error)) = skipped.0.pop()
+        {
+            return Err(error);
+        }
+        let (mut replicas, duplicates) = (BTreeMap::new(), DuplicateReplicas::default());
+        for replica in loaded.iter_mut().flat_map(|one| std::mem::take(&mut one.replicas)) {
+            replica.dir().gained(replica.length());
+            keep_better(&mut replicas, &duplicates, replica);
         }
         for replica in replicas.values() {
             if let Some(damage) = replica.damage() {
                 reports.bad(replica.chunk(), &damage);
             }
         }
-        let failed = lost_paths.iter().zip(&lost).map(|(path, error)| {
+        let lost = skipped.0.iter().map(|(path, error)| {
             tracing::error!(%error, "data directory skipped");
             FailedDirectory { path: path.display().to_string(), cause: error.to_string() }
         });
-        let failed = failed.collect();
-        if dirs.is_empty()
-            && let Some(error) = lost.pop()
-        {
-            return Err(error);
-        }
-        record_siblings(&mut identities, &dirs, &lost_paths);
+        let lost = lost.collect();
+        record_siblings(&mut loaded, &skipped);
+        let (dirs, identities) = loaded.into_iter().map(|one| (one.dir, one.identity)).unzip();
         Ok(Store {
-            disk: disk.clone(),
+            disk: config.disk.clone(),
             dirs,
-            lost: failed,
+            lost,
             usage,
             reports,
             identity: Mutex::new(identities),
@@ -118,24 +119,78 @@ impl Store {
     }
 }
 
+/// Locks the directories and reads their identities. Creates nothing where a disk is missing.
+fn lock_all(config: &StoreConfig, skipped: &mut Skipped) -> Result<Vec<OpenedDirectory>> {
+    let tasks = config.dirs.iter().map(|path| {
+        let own = path.clone();
+        // An error comes again under the lock.
+        let read = move |tracked: TrackedDisk| {
+            Ok((identity::load(&*tracked.disk, &own).ok().flatten(), (own, tracked)))
+        };
+        (path.clone(), TrackedDisk::new(&config.disk).begin(read))
+    });
+    let (known, answering): (Vec<_>, Vec<_>) = skipped.finish(tasks.collect())?.into_iter().unzip();
+    let known: Arc<[Identity]> = known.into_iter().flatten().collect();
+    let tasks = answering.into_iter().map(|(path, tracked)| {
+        let (own, known) = (path.clone(), known.clone());
+        (path, tracked.begin(move |tracked| lock(own, tracked, &known)))
+    });
+    skipped.finish(tasks.collect())
+}
+
+fn lock(path: PathBuf, tracked: TrackedDisk, known: &[Identity]) -> Result<OpenedDirectory> {
+    if let Some(why) = why_absent(&*tracked.disk, &path, known) {
+        return Err(ErrorCode::NotFound.because(format!(
+            "data directory {} is not used: {why}; mount its disk, and start the datanode again",
+            path.display()
+        )));
+    }
+    let lock = identity::lock(&*tracked.disk, &path)?;
+    let identity = identity::load(&*tracked.disk, &path)?;
+    Ok(OpenedDirectory { path, tracked, lock, identity })
+}
+
+/// Prepares a directory for this cluster and datanode, and finds its replicas.
+fn load(
+    OpenedDirectory { path, tracked, lock, identity }: OpenedDirectory,
+    (cluster_id, datanode): &(String, String),
+    (reserve_bytes, usage, reports): (u64, Arc<SpaceUsage>, Arc<PendingReports>),
+) -> Result<LoadedDirectory> {
+    let (identity, clean) = prepare(&*tracked.disk, &path, identity, cluster_id, datanode)?;
+    let mount_point = mount_point(&*tracked.disk, &path);
+    let dir = Arc::new(Directory::new(tracked, path, lock, reserve_bytes, usage, reports));
+    let replicas = match recover::load(&dir, clean) {
+        Err(error) if dir.is_fenced() => {
+            log_load_error(&dir, &error);
+            Vec::new()
+        }
+        loaded => loaded?,
+    };
+    Ok(LoadedDirectory { dir, identity, mount_point, replicas })
+}
+
 /// Logs the directories that were this datanode's at its last start and are missing now, and records the
 /// current ones.
-fn record_siblings(identities: &mut [Identity], dirs: &[Arc<Directory>], lost: &[&Path]) {
-    let known: BTreeMap<_, _> = identities.iter().flat_map(|identity| identity.siblings.clone()).collect();
-    let pairs = identities.iter().zip(dirs);
+fn record_siblings(loaded: &mut [LoadedDirectory], skipped: &Skipped) {
+    let known: BTreeMap<_, _> = loaded.iter().flat_map(|one| one.identity.siblings.clone()).collect();
     let mut now: BTreeMap<_, _> =
-        pairs.map(|(identity, dir)| (identity.directory.clone(), dir.path().to_owned())).collect();
+        loaded.iter().map(|one| (one.identity.directory.clone(), one.dir.path().to_owned())).collect();
+    let mut mount_points: BTreeMap<_, _> =
+        loaded.iter().flat_map(|one| one.identity.mount_points.clone()).collect();
+    let found =
+        loaded.iter().filter_map(|one| Some((one.identity.directory.clone(), one.mount_point.clone()?)));
+    mount_points.extend(found);
     for (id, path) in known {
         if now.contains_key(&id) {
             continue;
         }
-        if lost.contains(&path.as_path()) {
+        if skipped.0.iter().any(|(other, _)| *other == path) {
             now.insert(id, path);
         } else if now.values().any(|other| *other == path) {
             tracing::error!(
                 directory = %path.display(), lost = id,
-                "this data directory held another directory of this datanode before: a disk was replaced, or is not \
-                 mounted; what it held is copied from other datanodes"
+                "this data directory held another directory of this datanode before: its disk was \
+                 replaced; what it held is copied from other datanodes"
             );
         } else {
             tracing::error!(
@@ -144,18 +199,25 @@ fn record_siblings(identities: &mut [Identity], dirs: &[Arc<Directory>], lost: &
             );
         }
     }
-    for (identity, dir) in identities.iter_mut().zip(dirs) {
-        if identity.siblings == now || dir.is_fenced() {
+    mount_points.retain(|id, _| now.contains_key(id));
+    for LoadedDirectory { identity, dir, .. } in loaded {
+        if (identity.siblings == now && identity.mount_points == mount_points) || dir.is_fenced() {
             continue;
         }
-        identity.siblings = now.clone();
+        (identity.siblings, identity.mount_points) = (now.clone(), mount_points.clone());
         if let Err(error) = identity::save(dir.disk(), dir.path(), identity) {
             tracing::warn!(%error, "cannot record the list of data directories");
         }
     }
 }
 
-/// Whether an error is the fault of one directory, and not of the datanode's settings.
+/// Whether an error concerns the whole datanode: another process uses a directory, this one lacks memory or descriptors, or
+/// a later version has written the data.
+fn stops_the_start(error: &Error) -> bool {
+    matches!(error.code, ErrorCode::Unavailable | ErrorCode::UnsupportedVersion)
+}
+
+/// Whether an error shows that a disk has failed, and not that it is missing or set up wrongly.
 fn is_disk_failure(error: &Error) -> bool {
     matches!(error.code, ErrorCode::DiskFailed | ErrorCode::ReadOnly | ErrorCode::Corrupt)
 }
@@ -217,6 +279,7 @@ fn prepare(
                 datanode: datanode.to_owned(),
                 directory,
                 siblings: BTreeMap::new(),
+                mount_points: BTreeMap::new(),
             };
             // Before the subdirectories: a directory with chunks but without `VERSION` would be rejected.
             identity::save(disk, path, &identity)?;

@@ -56,10 +56,7 @@ pub(super) fn load(dir: &Arc<Directory>, clean: bool) -> Result<Vec<Arc<Replica>
             dir.remove(&dir.data_path(chunk))?;
         }
         for chunk in sums {
-            if let Some(replica) = load_replica(dir, chunk, clean)? {
-                dir.gained(replica.length());
-                found.push(Arc::new(replica));
-            }
+            found.extend(load_replica(dir, chunk, clean)?.map(Arc::new));
         }
     }
     Ok(found)
@@ -233,6 +230,9 @@ fn read_log(sums: &dyn DiskFile, size: u64, chunk: u64) -> Result<Log, String> {
             Some(record) => log.blocks.entry(record.block).or_default().push((record.length, record.crc)),
             None => log.torn += 1,
         }
+    }
+    if log.torn > 0 {
+        log.commits.add_gap();
     }
     Ok(log)
 }

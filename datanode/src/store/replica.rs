@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use cairn_host::disk::Handle;
 use cairn_proto::checksum::BlockCrc;
+use cairn_proto::control::OrderResult;
 use cairn_proto::data::Append;
 use cairn_proto::fs::CommitRecord;
 use cairn_proto::limits::{BLOCK_SIZE, MAX_CHUNK_SIZE};
@@ -355,12 +356,10 @@ impl Replica {
     }
 
     /// Ends all appending, and returns the commit records whose bytes are on disk.
-    pub(super) fn end_writes(&self) -> Result<Vec<CommitRecord>> {
+    pub(super) fn end_writes(&self) -> Result<OrderResult> {
         let length = self.close()?;
         match &*self.lock() {
-            State::Open(log) => {
-                Ok(log.commits.all().iter().filter(|commit| commit.end <= length).cloned().collect())
-            }
+            State::Open(log) => Ok(log.commits.report(length)),
             other => Err(other.rejection(self.chunk)),
         }
     }

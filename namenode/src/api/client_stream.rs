@@ -358,7 +358,7 @@ async fn propose(
         _ => None,
     };
     let returned = returned.map(|returned| (returned, member.commit_barrier.clone()));
-    let recalls = Arc::clone(recalls);
+    let (recalls, sessions) = (Arc::clone(recalls), member.sessions.clone());
     let settings = matches!(op, Some(mutation::Op::ChangeSetting(_))).then(|| member.replication.clone());
     let allocated = matches!(op, Some(mutation::Op::Allocate(_)));
     let signing = allocated.then(|| (command.session, member.replication.clone()));
@@ -368,7 +368,7 @@ async fn propose(
                 datanodes.capabilities().sign_outcome(&mut outcome, session);
             }
             match conflict_in(&outcome) {
-                Some(conflict) => recalls.send(conflict),
+                Some(conflict) => recalls.send(conflict, &sessions),
                 None => log_change(audit, &outcome),
             }
             if ends {
@@ -377,6 +377,7 @@ async fn propose(
             if let (Some((returned, barrier)), Some(outcome::Result::DelegatedOps(_))) =
                 (returned, &outcome.result)
             {
+                sessions.returned(returned.session, &returned.directories);
                 barrier.applied(returned);
             }
             if let Some(replication) = settings {

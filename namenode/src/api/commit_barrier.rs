@@ -22,7 +22,7 @@ use crate::api::recalls::{RECALL_TIMEOUT, Recalls};
 use crate::membership::member::Member;
 
 /// The directory that is recalled: no inode has this number.
-const NO_DIRECTORY: u64 = 0;
+pub const NO_DIRECTORY: u64 = 0;
 /// Time for which clients may take to answer before the recall is repeated.
 const RECALL_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of names in a tree that is searched for the delegations of silent clients.
@@ -39,9 +39,12 @@ pub enum Scope {
 }
 
 /// A series of delegated operations that contains a return.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct Return {
-    session: u64,
+    /// The session that has sent it.
+    pub session: u64,
+    /// The directories that it returns.
+    pub directories: Vec<u64>,
     /// Number of its last operation; 0: the client is of a version that numbers none and records no commits.
     last: u64,
 }
@@ -49,9 +52,13 @@ pub struct Return {
 impl Return {
     /// Returns the return in a series, if there is one.
     pub fn of(session: u64, series: &ApplyDelegatedOps) -> Option<Return> {
-        let mut ops = series.ops.iter().filter_map(|op| op.mutation.as_ref()?.op.as_ref());
-        let returns = ops.any(|op| matches!(op, mutation::Op::ReturnDelegations(_)));
-        returns.then_some(Return { session, last: series.last })
+        let mut directories: Option<Vec<u64>> = None;
+        for op in series.ops.iter().filter_map(|op| op.mutation.as_ref()?.op.as_ref()) {
+            if let mutation::Op::ReturnDelegations(returned) = op {
+                directories.get_or_insert_default().extend(&returned.directories);
+            }
+        }
+        Some(Return { session, directories: directories?, last: series.last })
     }
 }
 
@@ -109,7 +116,7 @@ pub async fn pass(member: &Arc<Member>, recalls: &Recalls, scope: Scope) -> Resu
             return Err(silent(session, member.sessions.length_ms()));
         }
         for &session in awaited.0.keys() {
-            recalls.send(DelegationConflict { directory: NO_DIRECTORY, session });
+            recalls.send(DelegationConflict { directory: NO_DIRECTORY, session }, &member.sessions);
         }
         let next_recall = Instant::now() + RECALL_INTERVAL;
         while !awaited.0.is_empty() {
@@ -165,12 +172,12 @@ mod tests {
     #[test]
     fn only_a_return_that_is_applied_after_the_request_ends_the_wait() {
         let mut awaited = Awaited(BTreeMap::from([(5, 40), (6, 0)]));
-        awaited.record(Return { session: 5, last: 40 });
-        awaited.record(Return { session: 7, last: 41 });
+        awaited.record(Return { session: 5, directories: Vec::new(), last: 40 });
+        awaited.record(Return { session: 7, directories: Vec::new(), last: 41 });
         assert_eq!(awaited.0.len(), 2, "commits may have been recorded since operation 40");
-        awaited.record(Return { session: 5, last: 41 });
+        awaited.record(Return { session: 5, directories: Vec::new(), last: 41 });
         assert_eq!(awaited.0, BTreeMap::from([(6, 0)]));
-        awaited.record(Return { session: 6, last: 0 });
+        awaited.record(Return { session: 6, directories: Vec::new(), last: 0 });
         assert!(awaited.0.is_empty(), "a client that numbers nothing records nothing");
     }
 
@@ -183,6 +190,6 @@ mod tests {
         let commit = mutation::Op::Commit(CommitExtents::default());
         let returned = mutation::Op::ReturnDelegations(ReturnDelegations { directories: vec![NO_DIRECTORY] });
         assert!(series(vec![commit.clone()]).is_none());
-        assert!(matches!(series(vec![commit, returned]), Some(Return { session: 5, last: 9 })));
+        assert!(matches!(series(vec![commit, returned]), Some(Return { session: 5, last: 9, .. })));
     }
 }

@@ -8,6 +8,7 @@ pub mod commit_barrier;
 pub mod connection_limit;
 pub mod inode_leases;
 pub mod open_files;
+mod open_recalls;
 pub mod queries;
 pub mod recalls;
 pub mod reply_queue;

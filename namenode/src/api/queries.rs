@@ -63,7 +63,7 @@ pub async fn answer_all(member: &Arc<Member>, recalls: &Arc<Recalls>, pending: V
                 for (pending, answer) in batch.into_iter().zip(answers) {
                     match conflict_in(&answer) {
                         Some(conflict) => {
-                            recalls.send(conflict);
+                            recalls.send(conflict, &member.sessions);
                             tokio::spawn(answer_later(Arc::clone(member), Arc::clone(recalls), pending));
                         }
                         None => finish(member, pending, answer, latest_change),
@@ -98,7 +98,7 @@ async fn answer_later(member: Arc<Member>, recalls: Arc<Recalls>, pending: Pendi
             Some(conflict) if Instant::now() >= until => {
                 return pending.slot.reject(pending.id, conflict.error());
             }
-            Some(conflict) => recalls.send(conflict),
+            Some(conflict) => recalls.send(conflict, &member.sessions),
         }
     }
 }

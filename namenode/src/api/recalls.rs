@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use cairn_proto::DelegationConflict;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
+
+use crate::api::sessions::Sessions;
 
 /// Time for which a request waits for the answer to a recall. Then its client has to retry.
 pub const RECALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,8 +52,9 @@ impl Recalls {
         (Registration { all: Arc::clone(self), sender, session: 0, number }, recalled)
     }
 
-    /// Recalls a directory from the session that has it.
-    pub fn send(&self, conflict: DelegationConflict) {
+    /// Recalls a directory from the session that has it; `sessions` follow how long that takes.
+    pub fn send(&self, conflict: DelegationConflict, sessions: &Sessions) {
+        sessions.recalled(conflict, Instant::now());
         if let Some(stream) = self.lock().get(&conflict.session) {
             // If the queue is full, or the session has no stream now, the recall is repeated later.
             let _ = stream.recalls.try_send(conflict.directory);
@@ -104,18 +107,22 @@ impl Drop for Registration {
 mod tests {
     use super::*;
 
+    fn sessions() -> Sessions {
+        Sessions::new(Duration::ZERO)
+    }
+
     #[test]
     fn the_newest_conversation_of_a_session_is_asked() {
         let recalls = Arc::new(Recalls::default());
         let conflict = DelegationConflict { directory: 77, session: 5 };
-        recalls.send(conflict);
+        recalls.send(conflict, &sessions());
         let (mut old, mut heard_by_old) = recalls.register();
         old.set_session(5);
         let (mut new, mut heard_by_new) = recalls.register();
         new.set_session(5);
-        recalls.send(conflict);
+        recalls.send(conflict, &sessions());
         drop(old);
-        recalls.send(conflict);
+        recalls.send(conflict, &sessions());
         assert_eq!((heard_by_new.try_recv(), heard_by_new.try_recv()), (Ok(77), Ok(77)));
         assert!(heard_by_old.try_recv().is_err());
         drop(new);
@@ -133,7 +140,7 @@ mod tests {
         let (mut third, mut heard_by_third) = recalls.register();
         third.set_session(5);
         drop(first);
-        recalls.send(DelegationConflict { directory: 77, session: 5 });
+        recalls.send(DelegationConflict { directory: 77, session: 5 }, &sessions());
         assert_eq!(heard_by_third.try_recv(), Ok(77));
     }
 
@@ -143,6 +150,6 @@ mod tests {
         let (mut deaf, _heard) = recalls.register();
         deaf.set_session(5);
         (0..10 * MAX_PENDING_RECALLS as u64)
-            .for_each(|directory| recalls.send(DelegationConflict { directory, session: 5 }));
+            .for_each(|directory| recalls.send(DelegationConflict { directory, session: 5 }, &sessions()));
     }
 }

@@ -14,9 +14,9 @@ use cairn_proto::control::membership_request::Action;
 use cairn_proto::control::namenode_server::Namenode;
 use cairn_proto::control::{
     BalanceReply, BalanceRequest, CallBatch, ClientReplicaReport, ClientReplicaReportReply, DashboardQuery,
-    DashboardReply, DatanodeMessage, GetLeaderReply, GetLeaderRequest, MembershipReply, MembershipRequest,
-    MetadataPart, NamenodeMessage, ReplyBatch, ScrubReply, ScrubRequest, SetDatanodeReply,
-    SetDatanodeRequest, SnapshotMetadataRequest, namenode_message,
+    DashboardReply, DatanodeMessage, EndSessionReply, EndSessionRequest, GetLeaderReply, GetLeaderRequest,
+    MembershipReply, MembershipRequest, MetadataPart, NamenodeMessage, ReplyBatch, ScrubReply, ScrubRequest,
+    SetDatanodeReply, SetDatanodeRequest, SnapshotMetadataRequest, namenode_message,
 };
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::{Error, ErrorCode};
@@ -28,6 +28,7 @@ use crate::api::audit;
 use crate::api::auth::{self, may_query};
 use crate::api::client_stream;
 use crate::api::connection_limit::ConnectionHandle;
+use crate::api::sessions;
 use crate::backup::{self, Backups};
 use crate::dashboard::{self, ApiResponse};
 use crate::membership::features;
@@ -249,9 +250,20 @@ impl Namenode for NamenodeService {
 
     async fn end_session(
         &self,
-        _: Request<cairn_proto::control::EndSessionRequest>,
-    ) -> Result<Response<cairn_proto::control::EndSessionReply>, Status> {
-        Err(Status::unimplemented("test"))
+        request: Request<EndSessionRequest>,
+    ) -> Result<Response<EndSessionReply>, Status> {
+        let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
+        let ended = match self.leader_for(&caller, request.get_ref().uid) {
+            Ok(member) => sessions::end(&member, request.get_ref()).await,
+            Err(error) => Err(error),
+        };
+        Ok(Response::new(match ended {
+            Ok(wait) => EndSessionReply { wait, ..EndSessionReply::default() },
+            Err(error) => {
+                let leader_address = self.node_state.leader_info().leader_address;
+                EndSessionReply { error: Some(error.into()), leader_address, wait: None }
+            }
+        }))
     }
 
     async fn scrub(&self, request: Request<ScrubRequest>) -> Result<Response<ScrubReply>, Status> {

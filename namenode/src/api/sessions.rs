@@ -3,6 +3,9 @@
 //! Renewals are not logged. A new leader knows none, so it gives every session a full lease from its own
 //! start; a session expires only if the leader itself has received nothing from it for a whole lease. The
 //! same holds for a leader that could not answer for a while, because it missed the renewals of that time.
+//!
+//! An administrator ends a session by having its renewals rejected, and so does the leader if the client ignores a recall
+//! for too long. The session still lasts until its lease is over, because its client may rely on the lease until then.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,14 +13,19 @@ use std::time::Duration;
 
 use cairn_metadata::records;
 use cairn_metadata::store::{Store, View};
-use cairn_proto::ErrorCode;
-use cairn_proto::fs::{ExpireSession, mutation};
+use cairn_planner::commit_recovery::Connected;
+use cairn_proto::control::EndSessionRequest;
+use cairn_proto::fs::session_wait::Reason;
+use cairn_proto::fs::{ExpireSession, SessionWait, mutation};
+use cairn_proto::{DelegationConflict, Error, ErrorCode};
 use tokio::time::Instant;
 
+use crate::api::open_recalls::OpenRecalls;
 use crate::fatal::FatalSignal;
+use crate::membership::member::Member;
 use crate::propose::{Proposer, own};
 use crate::raft::RaftHandle;
-use crate::replication::ReplicationManager;
+use crate::replication::{Recovery, ReplicationManager};
 
 /// Factor by which a check of the leases may be late before the leader assumes that it missed renewals.
 const MAX_LATE_CHECKS: u32 = 5;
@@ -25,6 +33,8 @@ const MAX_LATE_CHECKS: u32 = 5;
 const RECOVERY_INTERVAL: Duration = Duration::from_millis(20);
 /// ... for this time. Then it asks as often as it checks the leases.
 const FAST_RECOVERY: Duration = Duration::from_secs(2);
+/// Maximum number of waits in a status.
+const MAX_LISTED_WAITS: usize = 64;
 
 /// The leader's leases; `None` while this namenode follows. Clones share them.
 #[derive(Debug, Clone)]
@@ -38,6 +48,41 @@ struct Leases {
     renewed: BTreeMap<u64, Instant>,
     /// Sessions whose lease has expired; renewals come too late. True: their expiry may be in the log.
     expiring: BTreeMap<u64, bool>,
+    /// Sessions that are being ended; their renewals are rejected, too.
+    ending: BTreeMap<u64, Ending>,
+    recalls: OpenRecalls,
+    /// The sessions that held up other clients at the last check.
+    waits: BTreeMap<u64, SessionWait>,
+}
+
+#[derive(Debug)]
+struct Ending {
+    since: Instant,
+    /// Datanodes that do not answer are not waited for.
+    force: bool,
+}
+
+impl Leases {
+    /// Returns the time until the lease of a session is over; 0 if it is.
+    fn left_ms(&self, session: u64, length: Duration, now: Instant) -> u64 {
+        if self.expiring.contains_key(&session) {
+            return 0;
+        }
+        let end = *self.renewed.get(&session).unwrap_or(&now) + length;
+        end.saturating_duration_since(now).as_millis() as u64
+    }
+
+    /// Returns the wait for the lease of a session that is being ended.
+    fn lease_wait(&self, session: u64, length: Duration, now: Instant) -> SessionWait {
+        let since = self.ending.get(&session).map_or(now, |ending| ending.since);
+        SessionWait {
+            session,
+            reason: Reason::Lease.into(),
+            waited_ms: now.saturating_duration_since(since).as_millis() as u64,
+            left_ms: self.left_ms(session, length, now),
+            ..SessionWait::default()
+        }
+    }
 }
 
 impl Sessions {
@@ -76,7 +121,7 @@ impl Sessions {
     pub fn renew(&self, session: u64, now: Instant) -> bool {
         let mut guard = self.lock();
         let Some(leases) = guard.as_mut() else { return true };
-        if leases.expiring.contains_key(&session) {
+        if leases.expiring.contains_key(&session) || leases.ending.contains_key(&session) {
             return false;
         }
         leases.renewed.insert(session, now);
@@ -89,6 +134,71 @@ impl Sessions {
         u64::try_from(now.saturating_duration_since(renewed).as_millis()).ok()
     }
 
+    /// Notes that a request waits for a session to return a directory.
+    pub fn recalled(&self, conflict: DelegationConflict, now: Instant) {
+        if let Some(leases) = self.lock().as_mut() {
+            leases.recalls.sent(conflict, now);
+        }
+    }
+
+    /// Notes that a session has returned these directories.
+    pub fn returned(&self, session: u64, directories: &[u64]) {
+        if let Some(leases) = self.lock().as_mut() {
+            leases.recalls.returned(session, directories);
+        }
+    }
+
+    /// Rejects the renewals of a session from now on. Returns what its end waits for; `None` if this namenode follows.
+    fn end(&self, request: &EndSessionRequest, now: Instant) -> Option<SessionWait> {
+        let EndSessionRequest { session, force, uid } = *request;
+        let mut guard = self.lock();
+        let leases = guard.as_mut()?;
+        if leases.ending.get(&session).is_none_or(|ending| force && !ending.force) {
+            tracing::warn!(session, force, uid, "session is ended by an administrator");
+        }
+        leases.ending.entry(session).or_insert(Ending { since: now, force }).force |= force;
+        let for_records = leases.waits.get(&session).filter(|wait| wait.reason() == Reason::CommitRecords);
+        Some(for_records.cloned().unwrap_or_else(|| leases.lease_wait(session, self.length, now)))
+    }
+
+    fn is_forced(&self, session: u64) -> bool {
+        self.lock().as_ref().and_then(|leases| leases.ending.get(&session)).is_some_and(|ending| ending.force)
+    }
+
+    /// Updates the waits, of which `for_records` are those for datanodes, and logs the new ones. Ends the sessions that
+    /// have ignored a recall for too long.
+    fn update_waits(
+        &self,
+        existing: &[u64],
+        connected: Connected,
+        for_records: Vec<SessionWait>,
+        now: Instant,
+    ) {
+        let mut guard = self.lock();
+        let Some(leases) = guard.as_mut() else { return };
+        let mut waits = BTreeMap::new();
+        for wait in leases.recalls.waits(existing, connected, now) {
+            let session = wait.session;
+            if wait.left_ms == 0 && !leases.ending.contains_key(&session) {
+                tracing::error!(session, "session is ended: its client does not return a delegation");
+                leases.ending.insert(session, Ending { since: now, force: false });
+            }
+            // A client that is heard has most of its lease left; a dead one is waited for until that is over.
+            let lease_ms = leases.left_ms(session, self.length, now);
+            let is_silent = lease_ms < u64::from(self.length_ms()) / 2;
+            waits.insert(
+                session,
+                SessionWait { left_ms: if is_silent { lease_ms } else { wait.left_ms }, ..wait },
+            );
+        }
+        waits.extend(leases.ending.keys().map(|&id| (id, leases.lease_wait(id, self.length, now))));
+        waits.extend(for_records.into_iter().map(|wait| (wait.session, wait)));
+        let is_new =
+            |wait: &&SessionWait| leases.waits.get(&wait.session).is_none_or(|old| old.reason != wait.reason);
+        waits.values().filter(is_new).for_each(log_wait);
+        leases.waits = waits;
+    }
+
     /// Compares the leases with the existing sessions, and returns the sessions whose lease has expired.
     fn overdue(&self, existing: &[u64], now: Instant) -> Vec<u64> {
         let length = self.length;
@@ -96,6 +206,7 @@ impl Sessions {
         let Some(leases) = guard.as_mut() else { return Vec::new() };
         leases.renewed.retain(|session, _| existing.binary_search(session).is_ok());
         leases.expiring.retain(|session, _| existing.binary_search(session).is_ok());
+        leases.ending.retain(|session, _| existing.binary_search(session).is_ok());
         for &session in existing {
             leases.renewed.entry(session).or_insert(now);
         }
@@ -152,6 +263,7 @@ impl Sessions {
                 recovering.clear();
                 continue;
             }
+            datanodes.retain_recoveries(|session| recovering.contains_key(&session));
             let answers = group.refusal().is_none() && group.ensure_readable().await.is_ok();
             let now = Instant::now();
             let since = now.saturating_duration_since(std::mem::replace(&mut last_check, now));
@@ -171,14 +283,21 @@ impl Sessions {
             }
             existing.sort_unstable();
             for session in self.overdue(&existing, now) {
-                tracing::info!(session, "session lease expired");
-                recovering.entry(session).or_insert(now);
+                recovering.entry(session).or_insert_with(|| {
+                    tracing::info!(session, "session lease expired");
+                    now
+                });
             }
             recovering.retain(|session, _| existing.binary_search(session).is_ok());
+            let mut for_records = Vec::new();
             for session in recovering.keys().copied().collect::<Vec<_>>() {
-                let commits = match datanodes.commits_of(session) {
-                    Ok(Some(commits)) => commits,
-                    Ok(None) => continue,
+                let commits = match datanodes.commits_of(session, self.is_forced(session)) {
+                    Ok(Recovery::Done(commits)) => commits,
+                    Ok(Recovery::Asking) => continue,
+                    Ok(Recovery::Waiting(wait)) => {
+                        for_records.push(wait);
+                        continue;
+                    }
                     Err(error) => return alarm.raise(error.to_string()),
                 };
                 if !commits.is_empty() {
@@ -193,10 +312,54 @@ impl Sessions {
                         _ => self.cancel_expiry(&[session]),
                     }
                     self.cancel_expiry(&std::mem::take(&mut recovering).into_keys().collect::<Vec<_>>());
+                    // These clients may go on now, so their records are not final.
+                    break;
                 }
             }
+            self.update_waits(&existing, datanodes.connected(), for_records, now);
         }
     }
+}
+
+fn log_wait(wait: &SessionWait) {
+    let SessionWait { session, left_ms, nodes, chunks, .. } = wait;
+    match wait.reason() {
+        Reason::Lease => {}
+        Reason::Recall => tracing::warn!(
+            session,
+            left_ms,
+            "session holds up other clients: it does not return a delegation; `cairn sessions end` ends it"
+        ),
+        Reason::CommitRecords => tracing::warn!(
+            session,
+            left_ms,
+            ?nodes,
+            ?chunks,
+            "expired session keeps its directories and locks: datanodes that may have its synced writes do not \
+             answer; start them, or give these writes up with `cairn sessions end --force`"
+        ),
+    }
+}
+
+/// Has a session ended. Returns what that still waits for; `None`: the session is over.
+pub async fn end(member: &Member, request: &EndSessionRequest) -> Result<Option<SessionWait>, Error> {
+    member.group.ensure_readable().await?;
+    let Some(record) = member.view(|view| records::session(view, request.session))? else { return Ok(None) };
+    let wait = member.sessions.end(request, Instant::now()).ok_or(ErrorCode::NoLeader)?;
+    Ok(Some(SessionWait { client: record.client, ..wait }))
+}
+
+/// Returns the sessions that hold up other clients, the longest wait first.
+pub fn waits(member: &Member) -> Vec<SessionWait> {
+    let mut waits: Vec<SessionWait> =
+        member.sessions.lock().iter().flat_map(|leases| leases.waits.values().cloned()).collect();
+    waits.sort_by_key(|wait| std::cmp::Reverse(wait.waited_ms));
+    waits.truncate(MAX_LISTED_WAITS);
+    let describe = |wait: SessionWait| {
+        let record = member.view(|view| records::session(view, wait.session)).ok()??;
+        Some(SessionWait { client: record.client, ..wait })
+    };
+    waits.into_iter().filter_map(describe).collect()
 }
 
 /// Whether the leader has received all renewals since its last check of the leases, `since` ago, with checks
@@ -223,6 +386,40 @@ mod tests {
         assert!(!sessions.renew(2, start + LEASE), "too late");
         assert!(sessions.renew(1, start + LEASE));
         assert!(sessions.overdue(&[1], start + LEASE).is_empty());
+    }
+
+    #[test]
+    fn a_session_that_is_ended_keeps_its_lease_and_gets_no_other() {
+        let sessions = Sessions::new(LEASE);
+        let start = Instant::now();
+        let request = EndSessionRequest { session: 1, ..EndSessionRequest::default() };
+        assert_eq!(sessions.end(&request, start), None, "only the leader ends it");
+        sessions.lead();
+        sessions.overdue(&[1, 2], start);
+        let wait = sessions.end(&request, start + LEASE / 3).unwrap();
+        assert_eq!((wait.reason(), wait.left_ms), (Reason::Lease, 20_000));
+        assert!(!sessions.renew(1, start + LEASE / 2) && sessions.renew(2, start + LEASE / 2));
+        assert!(sessions.overdue(&[1, 2], start + LEASE / 2).is_empty(), "its client may be cut off");
+        assert_eq!(sessions.overdue(&[1, 2], start + LEASE), [1]);
+        sessions.cancel_expiry(&[1]);
+        assert!(!sessions.renew(1, start + LEASE) && !sessions.is_forced(1));
+        sessions.end(&EndSessionRequest { force: true, ..request }, start + LEASE);
+        assert!(sessions.is_forced(1));
+    }
+
+    #[test]
+    fn a_client_that_renews_its_lease_and_ignores_a_recall_loses_its_session() {
+        let sessions = Sessions::new(LEASE);
+        let start = Instant::now();
+        sessions.lead();
+        let lost = (0..1000).find(|&second| {
+            let now = start + Duration::from_secs(second);
+            sessions.recalled(DelegationConflict { directory: 77, session: 1 }, now);
+            sessions.update_waits(&[1], Connected::Most, Vec::new(), now);
+            assert_eq!(sessions.lock().as_ref().unwrap().waits.contains_key(&1), second >= 5);
+            !sessions.renew(1, now)
+        });
+        assert_eq!(lost, Some(600));
     }
 
     #[test]

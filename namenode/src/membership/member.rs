@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use crate::api::commit_barrier::CommitBarrier;
 use crate::api::inode_leases::InodeLeases;
 use crate::api::open_files::OpenFiles;
-use crate::api::sessions::Sessions;
+use crate::api::sessions::{self, Sessions};
 use crate::background_tasks::{EmptyTrash, ReleaseSnapshots, run_task};
 use crate::config::Config;
 use crate::fatal::FatalSignal;
@@ -260,6 +260,7 @@ impl Member {
         }
         if let Some(answer::Result::Status(status)) = &mut answer.result {
             status.namenodes = self.group.namenodes();
+            status.waits = sessions::waits(self);
             status.term = self.group.leadership().term;
             status.applied = self.group.applied();
             status.work = Some(Box::new(self.counters.work()));

@@ -59,6 +59,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
+pub use self::commit_recovery::Recovery;
 pub use self::health_map::HealthCounts;
 use self::leader_state::LeaderState;
 use self::registry::DatanodeEntry;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cairn_planner::commit_recovery::Connected;
 use cairn_planner::liveness::{self, LivenessTimeouts};
 use cairn_planner::{Node, Nodes, space};
 use cairn_proto::control::{DiskSpace, FileSystem, NamenodeMessage};
@@ -303,6 +304,15 @@ impl DatanodeRegistry {
                 && !self.is_replaced(node)
         };
         self.connected().count() >= self.datanodes.iter().filter(is_expected).count().max(1)
+    }
+
+    /// Returns how many of the datanodes are connected.
+    pub fn how_connected(&self) -> Connected {
+        match self.connected().next() {
+            None => Connected::None,
+            Some(_) if self.is_mostly_connected() => Connected::Most,
+            Some(_) => Connected::Few,
+        }
     }
 
     /// Whether another datanode has taken the address of this one, which lost its disk and never returns.

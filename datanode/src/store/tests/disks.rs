@@ -146,3 +146,55 @@ fn a_replica_that_cannot_be_deleted_stays_in_the_index() {
     store.delete(1).unwrap();
     assert_eq!(store.get(1).unwrap_err().code, ErrorCode::ChunkNotFound);
 }
+
+#[test]
+fn a_directory_that_cannot_be_opened_costs_only_its_own_replicas() {
+    type Damage = fn(&Path);
+    let cases: [(&str, Damage); 5] = [
+        ("is gone", |dir| std::fs::remove_dir_all(dir).unwrap()),
+        ("cannot be used", |dir| {
+            std::fs::remove_dir_all(dir).unwrap();
+            std::fs::write(dir, "a file").unwrap();
+        }),
+        ("no VERSION file", |dir| std::fs::remove_file(dir.join("VERSION")).unwrap()),
+        ("VERSION", |dir| std::fs::write(dir.join("VERSION"), "").unwrap()),
+        ("unlink", |dir| std::fs::create_dir(dir.join("tmp/unremovable")).unwrap()),
+    ];
+    for (cause, damage) in cases {
+        let root = TempDir::new().unwrap();
+        let (bad, good) = (root.path().join("bad"), root.path().join("good"));
+        drop(with_chunk(&good, 5, b"abc", 3));
+        drop(open(&[&bad, &good], None).unwrap());
+        damage(&bad);
+        let existed = bad.exists();
+        for _start in 0..2 {
+            let store = open(&[&bad, &good], None).unwrap();
+            let failed = store.failed_directories();
+            assert!(failed.len() == 1 && failed[0].cause.contains(cause), "{cause}: {failed:?}");
+            assert_eq!((store.replica_count(), store.space().used), (1, 3), "{cause}");
+            assert_eq!((store.first_directory().unwrap().path(), bad.exists()), (&*good, existed), "{cause}");
+        }
+    }
+}
+
+#[test]
+fn an_empty_directory_in_the_place_of_a_lost_one_is_a_new_disk() {
+    let (one, two) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let failed = || open(&[one.path(), two.path()], None).unwrap().failed_directories().len();
+    assert_eq!(failed(), 0);
+    std::fs::remove_dir_all(two.path()).unwrap();
+    assert_eq!(failed(), 1);
+    std::fs::create_dir(two.path()).unwrap();
+    assert_eq!(failed(), 0);
+}
+
+#[test]
+fn no_identity_is_created_beside_a_directory_that_may_have_one() {
+    let (old, new) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    drop(open(&[old.path()], None).unwrap());
+    let (version, away) = (old.path().join("VERSION"), old.path().join("away"));
+    std::fs::rename(&version, &away).unwrap();
+    assert_eq!(open(&[old.path(), new.path()], None).unwrap_err().code, ErrorCode::Malformed);
+    std::fs::rename(&away, &version).unwrap();
+    assert!(open(&[old.path(), new.path()], None).unwrap().failed_directories().is_empty());
+}

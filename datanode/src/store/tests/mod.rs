@@ -1,6 +1,7 @@
 //! The store: appends, torn tails, flipped bits, restarts, failing and full disks.
 
 mod appends;
+mod commit_records;
 mod disks;
 mod duplicates;
 mod identity;

@@ -1,0 +1,120 @@
+//! Recalls that clients leave unanswered, while requests of other clients wait.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_planner::commit_recovery::{Connected, Deadline};
+use cairn_proto::DelegationConflict;
+use cairn_proto::fs::{SessionWait, session_wait};
+use tokio::time::Instant;
+
+use crate::api::commit_barrier::NO_DIRECTORY;
+
+/// Time for which a recall is repeated before its wait is reported.
+const REPORT_AFTER: Duration = Duration::from_secs(5);
+/// Time without a repetition after which no request waits for a recall any more.
+const LAPSE: Duration = Duration::from_secs(15);
+/// Maximum number of recalls that are followed at a time.
+const MAX_RECALLS: usize = 4096;
+
+/// The recalls that requests wait for, by session and directory.
+#[derive(Debug, Default)]
+pub struct OpenRecalls(BTreeMap<(u64, u64), OpenRecall>);
+
+#[derive(Debug)]
+struct OpenRecall {
+    first: Instant,
+    last: Instant,
+    /// A client may need datanodes before it can return a directory.
+    deadline: Deadline,
+}
+
+impl OpenRecalls {
+    /// Notes a recall, or its repetition.
+    pub fn sent(&mut self, conflict: DelegationConflict, now: Instant) {
+        let (key, has_room) = ((conflict.session, conflict.directory), self.0.len() < MAX_RECALLS);
+        match self.0.get_mut(&key) {
+            Some(recall) => recall.last = now,
+            None if has_room => {
+                self.0.insert(key, OpenRecall { first: now, last: now, deadline: Deadline::default() });
+            }
+            None => {}
+        }
+    }
+
+    /// Notes that a session has returned these directories.
+    pub fn returned(&mut self, session: u64, directories: &[u64]) {
+        for &directory in directories.iter().chain([&NO_DIRECTORY]) {
+            self.0.remove(&(session, directory));
+        }
+    }
+
+    /// Forgets the recalls that no request waits for, and returns the longest wait for each session that takes long.
+    /// `existing` is sorted.
+    pub fn waits(&mut self, existing: &[u64], connected: Connected, now: Instant) -> Vec<SessionWait> {
+        self.0.retain(|(session, _), recall| {
+            existing.binary_search(session).is_ok() && now.saturating_duration_since(recall.last) < LAPSE
+        });
+        let mut longest: BTreeMap<u64, SessionWait> = BTreeMap::new();
+        for (&(session, _), recall) in &mut self.0 {
+            let waited_ms = now.saturating_duration_since(recall.first).as_millis() as u64;
+            let left_ms = recall.deadline.left_ms(connected, waited_ms);
+            if recall.last.saturating_duration_since(recall.first) >= REPORT_AFTER
+                && longest.get(&session).is_none_or(|other| other.waited_ms < waited_ms)
+            {
+                let reason = session_wait::Reason::Recall.into();
+                let wait = SessionWait { session, reason, waited_ms, left_ms, ..SessionWait::default() };
+                longest.insert(session, wait);
+            }
+        }
+        longest.into_values().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_planner::commit_recovery::WAIT_MS;
+
+    use super::*;
+
+    const CONFLICT: DelegationConflict = DelegationConflict { directory: 77, session: 5 };
+
+    /// Repeats a recall once a second, and calls `between` before each. Returns the time that is left at the end, if the
+    /// wait is reported.
+    fn repeat(seconds: u64, connected: Connected, between: impl Fn(&mut OpenRecalls)) -> Option<u64> {
+        let (mut recalls, start) = (OpenRecalls::default(), Instant::now());
+        let mut waits = Vec::new();
+        for now in (0..=seconds).map(|second| start + Duration::from_secs(second)) {
+            between(&mut recalls);
+            recalls.sent(CONFLICT, now);
+            waits = recalls.waits(&[5], connected, now);
+        }
+        waits.pop().map(|wait| wait.left_ms)
+    }
+
+    #[test]
+    fn a_recall_without_an_answer_is_reported_and_has_an_end() {
+        assert_eq!(repeat(4, Connected::Most, |_| ()), None);
+        assert_eq!(repeat(5, Connected::Most, |_| ()), Some(WAIT_MS - 5000));
+        assert_eq!(repeat(WAIT_MS / 1000, Connected::Most, |recalls| recalls.returned(5, &[78])), Some(0));
+        assert!(repeat(WAIT_MS / 1000, Connected::Few, |_| ()) > Some(0), "it may wait for datanodes");
+    }
+
+    #[test]
+    fn a_directory_that_is_returned_and_recalled_again_and_again_is_no_wait() {
+        assert_eq!(repeat(WAIT_MS / 1000, Connected::Most, |recalls| recalls.returned(5, &[77])), None);
+    }
+
+    #[test]
+    fn a_recall_is_forgotten_with_its_last_request_and_with_its_session() {
+        let start = Instant::now();
+        for (existing, later) in [(5, LAPSE), (6, Duration::ZERO)] {
+            let mut recalls = OpenRecalls::default();
+            recalls.sent(CONFLICT, start);
+            recalls.sent(CONFLICT, start + REPORT_AFTER);
+            assert_eq!(recalls.waits(&[5], Connected::Most, start + REPORT_AFTER).len(), 1);
+            assert_eq!(recalls.waits(&[existing], Connected::Most, start + REPORT_AFTER + later), []);
+            assert!(recalls.0.is_empty());
+        }
+    }
+}
