@@ -25,6 +25,8 @@ pub(crate) type Commits = Arc<Mutex<Vec<CommitRecord>>>;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum FaultMode {
     Well,
+    /// Is of a version that keeps no commit records.
+    KeepsNoRecords,
     FailsAt(usize, u32),
     StallsAt(usize),
     /// Receives each append together with its sync, and takes so many milliseconds for both.
@@ -161,7 +163,10 @@ async fn serve(mut stream: TcpStream, node: Datanode) {
             request::Kind::Open(open) => {
                 chunk = open.chunk;
                 chunks.lock().unwrap().insert(chunk, Vec::new());
-                let opened = ChainOpened { commit_records: true, ..ChainOpened::default() };
+                let opened = ChainOpened {
+                    commit_records: now != FaultMode::KeepsNoRecords,
+                    ..ChainOpened::default()
+                };
                 reply(&mut stream, response::Kind::Opened(opened)).await;
             }
             request::Kind::Append(append) => {

@@ -113,6 +113,7 @@ impl Inode {
         let until =
             if state.is_sequential { state.overlay.placed_end(state.entry.attr().size) } else { u64::MAX };
         let (number, extents) = state.overlay.start_commit(MAX_COMMIT_EXTENTS, until)?;
+        state.last_unrecorded = number;
         let (file, truncates) = (state.commit_of(self.number(), extents), state.overlay.truncates(number));
         state.is_half_rewritten |= truncates;
         let queued = QueuedCommit { file, time_ns: state.written_ns, truncates };

@@ -62,6 +62,8 @@ pub(super) struct State {
     pub(super) is_half_rewritten: bool,
     /// Number of the last place that the file has reserved among the delegated operations.
     pub(super) last_place: u64,
+    /// Number of the last commit that the datanodes do not have on record.
+    pub(super) last_unrecorded: u64,
     /// Time since which writes are uncommitted.
     pub(super) dirty_since: Option<Instant>,
     /// For each chunk with own bytes, the end of those that are not known to be on disk.
@@ -230,6 +232,7 @@ impl State {
             held: None,
             is_half_rewritten: false,
             last_place: 0,
+            last_unrecorded: 0,
             dirty_since: None,
             unsynced: BTreeMap::new(),
             unconfirmed: None,

@@ -117,10 +117,10 @@ impl Overlay {
         !self.commits.is_empty()
     }
 
-    /// Returns whether each span is in memory only, or named by a commit under way.
-    pub(crate) fn is_buffered_or_committing(&self) -> bool {
+    /// Returns whether each span is in memory only, or named by a commit under way that is later than number `after`.
+    pub(crate) fn is_buffered_or_committing(&self, after: u64) -> bool {
         let is_buffered = |span: &Span| matches!(span.content, Content::Buffered(_));
-        !self.is_truncated() && self.spans.values().all(|span| span.commit != 0 || is_buffered(span))
+        !self.is_truncated() && self.spans.values().all(|span| span.commit > after || is_buffered(span))
     }
 
     /// Returns the start of the first span.

@@ -32,7 +32,7 @@ impl State {
             && self.unsynced.is_empty()
             && self.in_flight.is_empty()
             && self.overlay.buffered() <= MAX_PAYLOAD as u64
-            && self.overlay.is_buffered_or_committing()
+            && self.overlay.is_buffered_or_committing(self.last_unrecorded)
     }
 }
 
@@ -66,7 +66,12 @@ impl Inode {
             let mut state = self.state();
             places.into_iter().for_each(|(chunk, end)| extend_end(&mut state.unsynced, chunk, end));
         }
+        let (recorded_ns, last_unrecorded) = (commit.time_ns, self.state().last_unrecorded);
         if let Some(commit) = self.start_commit() {
+            // Bytes that were written meanwhile may be in the commit, and are not in the record.
+            if is_recorded && commit.queued.time_ns == recorded_ns {
+                self.state().last_unrecorded = last_unrecorded;
+            }
             match self.client.persist(&commit.queued.file.extents).await {
                 Ok(()) => self.submit(reserved, commit),
                 Err(error) => self.end_commit(commit, Err(error))?,

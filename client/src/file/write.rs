@@ -145,11 +145,20 @@ impl Inode {
         }
     }
 
+    /// Returns the class of the file's lanes, and prepares them for commit records if the file is delegated.
+    fn lane_class(&self, state: &State) -> u32 {
+        let class = lane_class(&state.entry.attr());
+        if state.entry.is_local() {
+            self.client.lanes.expect_records(class);
+        }
+        class
+    }
+
     /// Waits until a lane for this file has a chunk.
     async fn lane_ready(&self) -> Result<()> {
         let (own, class) = {
             let state = self.state();
-            (state.own_lane.as_ref().map(|own| Arc::clone(own.lane())), lane_class(&state.entry.attr()))
+            (state.own_lane.as_ref().map(|own| Arc::clone(own.lane())), self.lane_class(&state))
         };
         match own {
             // The lane allocates chunks while bytes arrive, and reports soon enough if there is no space.
@@ -170,7 +179,7 @@ impl Inode {
         if jobs.is_empty() {
             return Vec::new();
         }
-        let class = lane_class(&state.entry.attr());
+        let class = self.lane_class(state);
         if state.sequential_bytes >= SEQUENTIAL_THRESHOLD && state.own_lane.is_none() {
             state.own_lane = self.client.lanes.own(class);
         }

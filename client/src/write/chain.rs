@@ -68,6 +68,8 @@ struct State {
     heartbeat: Duration,
     /// Whether the datanodes keep commit records.
     keeps_commits: bool,
+    /// The chunk was allocated with the promise that it gets none: the leader would not read them.
+    without_records: bool,
     /// Number of consecutive checks with acknowledgements outstanding and no message. Counted, not measured:
     /// time in which this process was stopped is one check.
     silent: u32,
@@ -266,6 +268,11 @@ impl Chain {
         self.wake.notify_one();
     }
 
+    /// Sends no commit records into the chunk.
+    pub(super) fn forbid_records(&self) {
+        self.state().without_records = true;
+    }
+
     /// Ends the chain at once.
     pub(super) fn abort(&self) {
         let mut state = self.state();
@@ -414,10 +421,13 @@ impl Chain {
             }
             bytes = together;
             parts.push(piece.data.clone());
-            if state.keeps_commits {
+            let needs_other_chunk = state.without_records && piece.has_commit();
+            if state.keeps_commits && !state.without_records {
                 commits.extend(piece.commit_record(self.chunk, self.session));
             }
             state.sent = piece.end();
+            // This sync waits for the namenodes; the next one finds a chunk that takes records.
+            state.finishing |= needs_other_chunk;
             if let Some(piece) = state.unsent.pop_front() {
                 state.unacked.push_back(piece);
             }

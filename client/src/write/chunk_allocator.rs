@@ -46,14 +46,20 @@ impl NamenodeAllocator {
 }
 
 impl ChunkAllocator for NamenodeAllocator {
-    fn allocate(&self, replication: u32, exclude: Vec<u32>) -> BoxFuture<'_, Result<Allocated>> {
+    fn allocate(
+        &self,
+        replication: u32,
+        exclude: Vec<u32>,
+        with_records: bool,
+    ) -> BoxFuture<'_, Result<Allocated>> {
         async move {
             let capacity = self.chunk_size().await?;
             let ask = fs::AllocateChunk {
                 replication,
                 exclude,
                 client_host: self.host.clone(),
-                ..Default::default()
+                targets: Vec::new(),
+                without_records: !with_records,
             };
             let session = self.channel.session().await?;
             let op = fs::mutation::Op::Allocate(ask);

@@ -41,6 +41,9 @@ pub(super) struct LaneContext {
     full: Mutex<Option<NoSpace>>,
     /// Free bytes of the cluster when a write was last rejected.
     available: AtomicU64,
+    /// A bit for each number of replicas whose new chunks may get commit records. If this client dies, its session lasts until
+    /// datanodes of these chunks answer.
+    recording: AtomicU64,
 }
 
 /// An allocation for which the namenode had no space.
@@ -75,12 +78,23 @@ impl LaneContext {
             suspects,
             full: Mutex::default(),
             available: AtomicU64::new(0),
+            recording: AtomicU64::new(0),
         }
+    }
+
+    /// Lets new chunks with this number of replicas get commit records.
+    pub(super) fn expect_records(&self, replication: u32) {
+        self.recording.fetch_or(1u64.rotate_left(replication), Ordering::Relaxed);
     }
 
     /// Tries once to allocate a chunk and open its chain. The error code tells the two failures apart.
     pub(super) async fn open_chain(self: &Arc<Self>, replication: u32) -> Result<(Arc<Chain>, Connection)> {
-        let chain = Chain::new(self.allocator.allocate(replication, self.excluded_now()).await?);
+        let with_records = self.recording.load(Ordering::Relaxed) & 1u64.rotate_left(replication) != 0;
+        let chain =
+            Chain::new(self.allocator.allocate(replication, self.excluded_now(), with_records).await?);
+        if !with_records {
+            chain.forbid_records();
+        }
         match chain.open(&*self.network, &self.allocator.cluster_id(), &self.write_config).await {
             Ok(connection) => {
                 self.chains.insert(Arc::clone(&chain));

@@ -99,6 +99,11 @@ impl LanePools {
         self.shared(class).ready().await
     }
 
+    /// Lets the next chunks of a class get commit records.
+    pub(crate) fn expect_records(&self, class: u32) {
+        self.context.expect_records(replication_of(class));
+    }
+
     /// Reserves a lane for one file, unless too many are reserved.
     pub(crate) fn own(self: &Arc<LanePools>, class: u32) -> Option<OwnLane> {
         let mut pools = self.pools();

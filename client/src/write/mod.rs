@@ -54,8 +54,13 @@ pub(crate) struct Allocated {
 
 /// Interface of the lanes to the namenode.
 pub(crate) trait ChunkAllocator: Send + Sync + 'static {
-    /// Allocates a chunk, not on the datanodes `exclude` if possible.
-    fn allocate(&self, replication: u32, exclude: Vec<u32>) -> BoxFuture<'_, Result<Allocated>>;
+    /// Allocates a chunk, not on the datanodes `exclude` if possible. `with_records`: it may get commit records.
+    fn allocate(
+        &self,
+        replication: u32,
+        exclude: Vec<u32>,
+        with_records: bool,
+    ) -> BoxFuture<'_, Result<Allocated>>;
     /// Seals a chunk of the given session at `length`, or at the length that is left if no datanode has that
     /// much any more. `synced`: bytes that are known to be on disk.
     fn seal(&self, session: u64, chunk: u64, length: u64, synced: u64) -> BoxFuture<'_, Result<()>>;

@@ -123,6 +123,11 @@ impl Piece {
         (self.data.len() == self.job.length).then(|| commit.place(chunk, self.offset, self.length()))?
     }
 
+    /// Returns whether the append has a commit that is to be recorded.
+    pub(super) fn has_commit(&self) -> bool {
+        self.job.commit.is_some()
+    }
+
     /// Splits the piece after `length` bytes; the rest goes to another chunk.
     pub(super) fn split(mut self, length: usize) -> (Piece, Piece) {
         let rest = Piece {

@@ -60,7 +60,7 @@ impl Chunks {
 }
 
 impl ChunkAllocator for Chunks {
-    fn allocate(&self, _replication: u32, exclude: Vec<u32>) -> BoxFuture<'_, Result<Allocated>> {
+    fn allocate(&self, _replication: u32, exclude: Vec<u32>, _: bool) -> BoxFuture<'_, Result<Allocated>> {
         async move {
             if let Some(code) = *self.refusal.lock().unwrap() {
                 return Err(code.because("test"));

@@ -89,3 +89,42 @@ async fn a_file_that_is_opened_with_outdated_attributes_is_appended_to_at_its_en
     cluster.close().await.unwrap();
     assert_eq!(seen_by_others(&group, file.inode()).await, b"first second third");
 }
+
+#[tokio::test]
+async fn a_commit_without_a_record_does_not_count_as_synced_while_it_is_under_way() {
+    let datanode = Datanode::start(FaultMode::KeepsNoRecords).await;
+    let group = Group::start(1, std::slice::from_ref(&datanode)).await;
+    group.upgrade(COMMIT_RECORDS);
+    let cluster = connect(&group, delegating()).await;
+    let file = make_in(&cluster, mkdir(&cluster).await, "f").await;
+    file.write_at(0, "first".into()).await.unwrap();
+    file.sync().await.unwrap();
+    cluster.flush().await.unwrap();
+    group.freeze(0);
+    file.write_at(5, "second".into()).await.unwrap();
+    // What an `fsync` does before it waits for the namenode, and times out.
+    assert!(!file.inode.sync_with_record(&file.descriptor).await.unwrap());
+    file.inode.make_durable().await.unwrap();
+    assert!(file.inode.state().overlay.is_committing());
+    assert!(!file.inode.sync_with_record(&file.descriptor).await.unwrap(), "the commit is nowhere");
+}
+
+#[tokio::test]
+async fn a_chunk_that_was_allocated_without_records_gets_none_and_is_replaced() {
+    let datanode = Datanode::start(FaultMode::Well).await;
+    let group = Group::start(1, std::slice::from_ref(&datanode)).await;
+    group.upgrade(COMMIT_RECORDS);
+    let cluster = connect(&group, Config { lanes: 1, ..delegating() }).await;
+    let outside = make(&cluster, "outside").await;
+    outside.write_at(0, "x".into()).await.unwrap();
+    outside.sync().await.unwrap();
+    let file = make_in(&cluster, mkdir(&cluster).await, "f").await;
+    let mut records = Vec::new();
+    for offset in 0..3 {
+        cluster.flush().await.unwrap();
+        file.write_at(offset, "y".into()).await.unwrap();
+        file.sync().await.unwrap();
+        records.push(datanode.commits.lock().unwrap().len());
+    }
+    assert_eq!((records[0], records[2] > 0), (0, true));
+}

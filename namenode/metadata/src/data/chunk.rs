@@ -4,7 +4,7 @@ use cairn_proto::fs::{
     AddReplica, AllocateChunk, ChunkAllocated, ChunkInfo, ChunkState, MarkReplicaForDeletion, PurgeChunk,
     ReplicaDeleted, ReplicaInfo, SealChunk, SetChunkDigest, outcome,
 };
-use cairn_proto::limits::{MAX_CHUNK_SIZE, MAX_REPLICATION};
+use cairn_proto::limits::{CHUNKS_WITHOUT_RECORDS, MAX_CHUNK_SIZE, MAX_REPLICATION};
 use cairn_proto::store::{Chunk, Inode};
 use cairn_proto::{ErrorCode, fs};
 
@@ -84,6 +84,7 @@ pub(crate) fn allocate(
         session,
         replication: wanted,
         replicas: targets,
+        without_records: request.without_records && batch.meta.feature_level >= CHUNKS_WITHOUT_RECORDS,
         dead_since_ns: batch.now,
         ..Chunk::default()
     };
