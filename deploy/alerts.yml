@@ -76,6 +76,33 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Less than a tenth of the space is left"
+      - alert: CairnRestoreUnaccepted
+        expr: max(cairn_restore_unaccepted) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "A restore of the metadata waits for an administrator"
+          description: "No older replica is deleted until `cairn metadata accept`."
+      - alert: CairnBackupOverdue
+        expr: max(cairn_backup_overdue) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A scheduled backup of the metadata is late, or has failed"
+          description: "`cairn metadata schedule` names the namenode and the cause."
+      - alert: CairnBackupHoldBroken
+        expr: max(cairn_backup_hold_broken) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Chunks that the newest backup names were purged for space"
+          description: "Free space or add disks, then take a new backup."
+      - alert: CairnSnapshotsOverdue
+        expr: max(cairn_snapshot_schedules_overdue) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} schedules of snapshots are late"
+          description: "`cairn snapshot schedule` names the directories."
       - alert: CairnSlowCommits
         expr: >-
           histogram_quantile(0.99, sum by (le) (rate(cairn_raft_commit_duration_seconds_bucket[5m]))) > 0.5

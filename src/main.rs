@@ -166,7 +166,20 @@ async fn dispatch(cli: Cli) -> u8 {
         }
         Command::Metadata(commands::metadata::Metadata::Restore(args)) | Command::RestoreMetadata(args) => {
             start_log(top.log.as_deref(), "off");
-            finish("metadata restore", commands::metadata::run_restore(&args))
+            finish("metadata restore", Box::pin(commands::metadata::restore(&top, args)).await)
+        }
+        Command::Metadata(commands::metadata::Metadata::Recover(args)) => {
+            start_log(top.log.as_deref(), "off");
+            finish("metadata recover", Box::pin(commands::metadata::recover(&top, args)).await)
+        }
+        Command::Metadata(commands::metadata::Metadata::Accept(on)) => {
+            verb!("metadata accept", on, commands::metadata::accept)
+        }
+        Command::Metadata(commands::metadata::Metadata::Schedule(on)) => {
+            verb!("metadata schedule", on, commands::schedule::backups)
+        }
+        Command::Snapshot(commands::snapshot::Snapshot::Schedule(on)) => {
+            verb!("snapshot schedule", on, commands::schedule::snapshots)
         }
         Command::Admin(commands::admin::Admin::RemoveNamenode(on)) => {
             verb!("admin remove-namenode", on, commands::admin::remove_namenode)

@@ -194,7 +194,8 @@ impl NamenodeSession {
             .ok_or_else(|| lost("the namenode ended the stream".into()))?;
         match first.kind {
             Some(namenode_message::Kind::Registered(registered)) => {
-                match self.store().adopt_cluster(&registered.cluster_id) {
+                let adopted = self.store().adopt_cluster(&registered.cluster_id);
+                match adopted.and_then(|()| self.store().adopt_incarnation(registered.incarnation)) {
                     Ok(()) => {}
                     Err(error) if error.code == ErrorCode::WrongCluster => {
                         return Err(SessionEnd::Final(error));
@@ -447,7 +448,7 @@ async fn connect(network: &Arc<dyn Network>, address: &str) -> Result<NamenodeCl
     Ok(NamenodeClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
 }
 
-/// Sends a request to all namenodes at once; the reply with the highest term counts.
+/// Sends a request to all namenodes at once; the reply of the newest group with the highest term counts.
 async fn find_leader(network: &Arc<dyn Network>, namenodes: &[String]) -> Result<String> {
     let mut requests = JoinSet::new();
     for address in namenodes {
@@ -465,13 +466,14 @@ async fn find_leader(network: &Arc<dyn Network>, namenodes: &[String]) -> Result
                 .unwrap_or_else(|_| Err(ErrorCode::Timeout.because(format!("namenode {address}"))))
         });
     }
-    let mut best: Option<(u64, String)> = None;
+    let mut best: Option<((u64, u64), String)> = None;
     let mut failure = ErrorCode::NoLeader.because("namenodes");
     while let Some(reply) = requests.join_next().await {
         match reply {
             Ok(Ok(reply)) if !reply.leader_address.is_empty() => {
-                if best.as_ref().is_none_or(|(term, _)| *term < reply.term) {
-                    best = Some((reply.term, reply.leader_address));
+                let rank = (reply.incarnation, reply.term);
+                if best.as_ref().is_none_or(|(highest, _)| *highest < rank) {
+                    best = Some((rank, reply.leader_address));
                 }
             }
             Ok(Ok(_)) => {}

@@ -32,6 +32,8 @@ cairn_ops::settings! {
         default_policy: String = "default".into(), "";
         /// Size of a chunk in bytes, set when the cluster is formed; 1 MiB to 1 GiB.
         chunk_size: u64 = CHUNK_SIZE, "bytes";
+        /// Directory for this namenode's scheduled backups of the metadata, best on another disk or machine; else `backups` in `dir`.
+        backup_dir: Option<PathBuf> = None, "";
         /// Log each change of names and attributes with its user and its path, under the target `audit`.
         audit: bool = false, "";
         /// Address of the HTTP server with metrics and the dashboard; off unless set.

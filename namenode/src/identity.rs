@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::fatal::REMEDY;
 
-const NAME: &str = "identity.json";
+/// Name of the file in a namenode's directory.
+pub const NAME: &str = "identity.json";
 /// Highest format version of the whole directory; `docs/formats/store.md` says what each version added.
 const VERSION: u32 = 7;
 
@@ -52,6 +53,13 @@ pub struct Identity {
     pub phase: Phase,
     /// The first members of the group, if this namenode is one of them; otherwise empty.
     pub first_members: BTreeMap<u64, String>,
+    /// Incarnation of the group: 0 for the one that formed the cluster, greater after each restore.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub incarnation: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl Identity {
@@ -63,7 +71,13 @@ impl Identity {
             cluster_id: cluster_id.into(),
             phase,
             first_members: BTreeMap::new(),
+            incarnation: 0,
         }
+    }
+
+    /// Returns this identity in a group of the given incarnation.
+    pub fn of_incarnation(self, incarnation: u64) -> Identity {
+        Identity { incarnation, ..self }
     }
 
     /// Reads the identity in `dir`; `None` if there never was one.

@@ -1,11 +1,12 @@
 //! Starts a namenode, serves, and stops it.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_host::Env;
-use cairn_host::disk::{self, DiskLock};
+use cairn_host::disk::{self, Disk, DiskLock};
 use cairn_host::rlimit;
 use cairn_host::tls::peer::Kind;
 use cairn_host::tls::{self, Tls};
@@ -20,19 +21,21 @@ use tonic::transport::Server;
 
 use crate::api::connection_limit::{Acceptor, ConnectionCounts};
 use crate::api::service::NamenodeService;
+use crate::backup::files::{self, BackupFiles};
+use crate::backup::{restore, schedules};
 use crate::config::Config;
 use crate::dashboard::HttpStatus;
 use crate::disk_watchdog;
 use crate::events;
 use crate::fatal::FatalSignal;
 use crate::identity::{Identity, Phase};
-use crate::membership::bootstrap;
 use crate::membership::member::Member;
 use crate::membership::node_state::NodeState;
+use crate::membership::{bootstrap, replaced};
 use crate::raft::{MESSAGE_LIMIT, RaftService};
 
 /// Name of the lock file in the directory; one process at a time holds it.
-const LOCK: &str = "lock";
+pub(crate) const LOCK: &str = "lock";
 /// Maximum number of streams on one connection.
 const MAX_STREAMS: u32 = 1024;
 const KEEPALIVE: Duration = Duration::from_secs(2);
@@ -50,7 +53,9 @@ pub fn run(config: Config, shutdown: watch::Receiver<bool>) -> BoxFuture<'static
 pub async fn run_checked(mut config: Config, shutdown: watch::Receiver<bool>) -> Result<(), Error> {
     rlimit::raise_limit();
     let tls = enable_tls(&mut config)?;
-    let _lock = lock_directory(&config)?;
+    let _lock = lock_directory(&*config.disk, &config.dir)?;
+    restore::require_finished(&*config.disk, &config.dir)?;
+    replaced::require_current(&*config.disk, &config.dir)?;
     let listener = config.host.network.bind(config.listen).await.map_err(|error| {
         ErrorCode::Unavailable.because(format!("listening on {}: {error}", config.listen))
     })?;
@@ -67,16 +72,19 @@ pub async fn run_checked(mut config: Config, shutdown: watch::Receiver<bool>) ->
     let (closing, closed) = watch::channel(false);
     let mut server = tokio::spawn(serve(node_state.clone(), config.host.clone(), acceptor, closed));
     let stopped = stop_requested(shutdown);
-    tokio::pin!(stopped);
+    let replaced = replaced::watch(&config, &node_state);
+    tokio::pin!(stopped, replaced);
 
     let result = tokio::select! {
         result = join_group(&config, &node_state, &alarm) => result,
         () = &mut stopped => Ok(false),
+        error = &mut replaced => Err(error),
         ended = &mut server => Err(server_error(ended)),
     };
     let result = match result {
         Ok(true) => tokio::select! {
             () = &mut stopped => Ok(()),
+            error = &mut replaced => Err(error),
             why = alarm.raised() => Err(ErrorCode::Io.because(why)),
             ended = &mut server => Err(server_error(ended)),
         },
@@ -131,12 +139,14 @@ fn enable_tls(config: &mut Config) -> Result<Option<Tls>, Error> {
     Ok(Some(tls))
 }
 
-fn lock_directory(config: &Config) -> Result<Box<dyn DiskLock>, Error> {
-    let dir = config.dir.display();
-    disk::create_dirs(&*config.disk, &config.dir)
-        .map_err(|error| ErrorCode::Io.because(format!("{dir}: {error}")))?;
-    config.disk.lock(&config.dir.join(LOCK)).map_err(|error| match error.kind() {
-        std::io::ErrorKind::WouldBlock => ErrorCode::Unavailable.because(format!("{dir}: {error}")),
+/// Creates a namenode's directory if it is missing, and locks it against other processes.
+pub(crate) fn lock_directory(disk: &dyn Disk, path: &Path) -> Result<Box<dyn DiskLock>, Error> {
+    let dir = path.display();
+    disk::create_dirs(disk, path).map_err(|error| ErrorCode::Io.because(format!("{dir}: {error}")))?;
+    disk.lock(&path.join(LOCK)).map_err(|error| match error.kind() {
+        std::io::ErrorKind::WouldBlock => {
+            ErrorCode::Unavailable.because(format!("{dir}: {error}; stop the namenode that runs there"))
+        }
         std::io::ErrorKind::PermissionDenied => ErrorCode::PermissionDenied
             .because(format!("{dir} must belong, with all in it, to the user that this runs as (chown -R)")),
         _ => ErrorCode::Io.because(format!("{dir}: {error}")),
@@ -156,8 +166,13 @@ async fn join_group(config: &Config, node_state: &NodeState, alarm: &FatalSignal
         None => bootstrap::join_or_form(config, node_state).await?,
     };
     let member = Member::start(config, &mut identity, alarm.clone()).await?;
+    let backup_dir = config.backup_dir.clone().unwrap_or_else(|| config.dir.join(files::DEFAULT_DIR));
+    let backups = BackupFiles::new(backup_dir, &identity.cluster_id, identity.id);
     node_state.set_identity(identity);
-    // It ends with the member.
+    // They end with the member.
+    let running = schedules::propose_runs(Arc::downgrade(&member), node_state.recalls.clone());
+    alarm.spawn("the task that runs the schedules", running);
+    alarm.spawn("the task that writes backups", schedules::write_backups(Arc::downgrade(&member), backups));
     alarm.spawn("the task that records events", events::keep(Arc::downgrade(&member)));
     node_state.set_member(member);
     Ok(true)

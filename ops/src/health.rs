@@ -141,6 +141,7 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
         let text = "no datanode has space for files: each leaves `reserve_bytes` of its disks free";
         add(HealthCode::SpaceLow, text.into());
     }
+    reasons.extend(crate::backups::reasons(status));
     let health = match reasons.first() {
         None => Health::Healthy,
         Some(Reason { code: HealthCode::ChunksMissing, .. }) => Health::Missing,

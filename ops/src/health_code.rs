@@ -78,6 +78,18 @@ codes! {
     /// The leader waits for sessions that hold up other clients.
     SessionsBlocking => "SESSIONS_BLOCKING",
         "Start the datanodes or look at the client that it names, or end the wait with `cairn sessions end`.";
+    /// A restore waits for an administrator.
+    RestoreUnaccepted => "RESTORE_UNACCEPTED",
+        "Check the files with `cairn fsck /`, then run `cairn metadata accept`; until then no older replica is deleted.";
+    /// A scheduled backup of the metadata is late, or has failed.
+    BackupOverdue => "BACKUP_OVERDUE",
+        "`cairn metadata schedule` names the namenode and the cause; make its `backup_dir` usable.";
+    /// Scheduled snapshots are late.
+    SnapshotsOverdue => "SNAPSHOTS_OVERDUE",
+        "`cairn snapshot schedule` names the directories, and the leader's log the cause.";
+    /// The newest backup names chunks that are gone.
+    BackupHoldBroken => "BACKUP_HOLD_BROKEN",
+        "Free space or add disks, then run `cairn metadata backup`.";
     // Of the way to a cluster.
     /// The addresses of the namenodes are not configured.
     NamenodesNotConfigured => "NAMENODES_NOT_CONFIGURED",

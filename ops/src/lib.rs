@@ -6,6 +6,7 @@
 //! alike, with a [`health_code`] for each reason; [`status`] is the status as JSON, and [`upgrade`] says how
 //! far an upgrade is.
 
+pub mod backups;
 pub mod config_key;
 pub mod events;
 pub mod health;

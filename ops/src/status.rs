@@ -75,6 +75,7 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
             "waited_ms": wait.waited_ms, "left_ms": wait.left_ms, "nodes": wait.nodes, "chunks": wait.chunks,
         })).collect::<Vec<_>>(),
         "events": status.events.iter().map(events::as_json).collect::<Vec<_>>(),
+        "restore": crate::backups::restore_json(status), "backups": crate::backups::backups_json(status),
         "stripes": {
             "stripes": stripes.stripes, "candidates": stripes.candidates, "forming": stripes.forming,
             "restoring": stripes.restoring,

@@ -29,6 +29,7 @@ pub mod put;
 pub mod quota;
 pub mod report;
 pub mod rm;
+pub mod schedule;
 pub mod sessions;
 pub mod setrep;
 pub mod snapshot;

@@ -43,6 +43,8 @@ struct KnownNamenodes {
     stubs: BTreeMap<String, RpcClient>,
     leader: Option<String>,
     last_error: Option<String>,
+    /// The greatest incarnation of the group that has answered: a restore has replaced those below it.
+    incarnation: u64,
 }
 
 impl Namenodes {
@@ -150,7 +152,9 @@ impl Namenodes {
             if !reply.leader_address.is_empty() {
                 until = until.min(Instant::now() + ROUND_GRACE);
             }
-            let rank = |r: &GetLeaderReply| (!r.leader_address.is_empty(), !r.cluster_id.is_empty(), r.term);
+            let rank = |r: &GetLeaderReply| {
+                (r.incarnation, !r.leader_address.is_empty(), !r.cluster_id.is_empty(), r.term)
+            };
             if best.as_ref().is_none_or(|best| rank(&reply) > rank(best)) {
                 best = Some(reply);
             }
@@ -198,6 +202,13 @@ impl Namenodes {
             let detail = format!("namenode {address} is of cluster {}", reply.cluster_id);
             return Err(ErrorCode::WrongCluster.because(detail));
         }
+        let mut known = self.known();
+        if !reply.blank && reply.incarnation < known.incarnation {
+            return Err(
+                ErrorCode::Unavailable.because(format!("namenode {address} is of a group that was replaced"))
+            );
+        }
+        known.incarnation = known.incarnation.max(reply.incarnation);
         Ok(reply)
     }
 

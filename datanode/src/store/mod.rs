@@ -15,6 +15,7 @@ mod duplicates;
 pub mod format;
 mod hang_detector;
 mod identity;
+mod incarnation;
 mod incoming;
 mod inventory;
 mod locks;

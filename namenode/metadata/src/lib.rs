@@ -10,6 +10,7 @@
 
 mod accounting;
 mod apply;
+pub mod backup_hold;
 pub mod check;
 mod data;
 mod error;
@@ -19,6 +20,8 @@ pub mod memory;
 mod namespace;
 mod query;
 pub mod records;
+pub mod restore;
+pub mod schedule;
 mod sessions;
 pub mod settings;
 mod snapshot;

@@ -3,6 +3,7 @@
 use cairn_proto::fs::{
     ChangeSetting, Cred, Event, EventKind, ListSettings, Setting, SettingInfo, SettingList, answer, outcome,
 };
+use cairn_proto::limits::BACKUPS;
 use cairn_proto::store::Meta;
 use cairn_proto::{Error, ErrorCode};
 
@@ -17,6 +18,8 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Name of the setting that makes the cluster read-only.
 pub const SAFE_MODE: &str = cairn_proto::safe_mode::SETTING;
+/// Name of the setting for the time for which the chunks of a backup are held.
+pub const BACKUP_HOLD_MS: &str = "backup_hold_ms";
 const DEFAULT_REPLICATION: &str = "default_replication";
 /// Name of the setting for the trash, which has a command of its own, too.
 pub(crate) const TRASH_KEEP_MS: &str = "trash_keep_ms";
@@ -39,7 +42,13 @@ const fn define(
 }
 
 /// All settings. A new one needs a feature level of its own, because earlier versions reject it.
-const DEFINITIONS: [Definition; 7] = [
+const DEFINITIONS: [Definition; 8] = [
+    define(
+        BACKUP_HOLD_MS,
+        "ms",
+        (0, 3650 * DAY_MS),
+        "time for which the data of a metadata backup is held; 0: off",
+    ),
     define(
         "compaction_bytes_per_second",
         "bytes/s",
@@ -64,8 +73,14 @@ const DEFINITIONS: [Definition; 7] = [
     define(TRASH_KEEP_MS, "ms", (0, 3650 * DAY_MS), "time for which removed files are kept; 0: off"),
 ];
 
-fn definition(name: &str) -> Result<&'static Definition, Error> {
-    let found = DEFINITIONS.iter().find(|definition| definition.name == name);
+/// Returns the settings that a cluster has at its feature level.
+fn definitions(meta: &Meta) -> impl Iterator<Item = &'static Definition> + use<> {
+    let has_holds = meta.feature_level >= BACKUPS;
+    DEFINITIONS.iter().filter(move |definition| has_holds || definition.name != BACKUP_HOLD_MS)
+}
+
+fn definition(meta: &Meta, name: &str) -> Result<&'static Definition, Error> {
+    let found = definitions(meta).find(|definition| definition.name == name);
     found.ok_or_else(|| {
         ErrorCode::Invalid.because(format!("no setting {name:?}; `cairn config ls` lists them"))
     })
@@ -89,7 +104,7 @@ pub(crate) fn change(
     if cred.uid != 0 {
         return Err(ErrorCode::NotPermitted.because("only root may change settings").into());
     }
-    let Definition { name, unit, values: (lowest, highest), .. } = definition(&request.name)?;
+    let Definition { name, unit, values: (lowest, highest), .. } = definition(&batch.meta, &request.name)?;
     if let Some(value) = request.value.filter(|value| !(lowest..=highest).contains(&value)) {
         let what = format!("{name}: {value} is not in {lowest}..={highest} {unit}");
         return Err(ErrorCode::Invalid.because(what.trim_end()).into());
@@ -143,5 +158,5 @@ pub(crate) fn list(view: &dyn View, _: &ListSettings) -> ApplyResult<answer::Res
             about: definition.about.into(),
         }
     };
-    Ok(answer::Result::Settings(SettingList { settings: DEFINITIONS.iter().map(describe).collect() }))
+    Ok(answer::Result::Settings(SettingList { settings: definitions(&meta).map(describe).collect() }))
 }

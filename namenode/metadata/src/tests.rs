@@ -1,6 +1,7 @@
 //! Tests of the state machine as a whole; the model tests are in their own file.
 
 mod acl;
+mod backups;
 mod chunks;
 mod commit_records;
 mod compact;
@@ -12,6 +13,7 @@ mod namespace;
 mod quota;
 mod ranges;
 mod replacing;
+mod schedules;
 mod sessions;
 mod settings;
 mod snapshot;

@@ -8,10 +8,12 @@
 
 use std::collections::BTreeMap;
 
-use cairn_proto::fs::ChunkState;
+use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::store::Chunk;
 
+use super::placement::FULL_BELOW;
 use super::space::Scarcity;
+use super::{Node, Nodes};
 use cairn_metadata::records;
 
 /// Minimum grace period of garbage, in nanoseconds: longer than a reader takes from requesting a layout to
@@ -117,6 +119,28 @@ pub fn is_purgeable(chunk: &Chunk, grace: Grace) -> bool {
         && chunk.dead_since_ns > 0
         && grace.steady_ns >= grace.grace_ns
         && grace.now_ns.saturating_sub(chunk.dead_since_ns) >= grace.grace_ns
+}
+
+/// Whether garbage that is held for a backup has to make room all the same.
+///
+/// The bytes of files that were removed or changed go first, when one of their datanodes has a quarter of its space left.
+/// A compacted chunk has bytes of files that nobody has touched, and stays until that is a twentieth.
+pub fn must_make_room(chunk: &Chunk, nodes: &Nodes) -> bool {
+    let is_full = |node: &Node| {
+        let least = (node.for_replicas() / 20).max(2 * FULL_BELOW);
+        // A capacity of 0 is not reported yet.
+        node.is_present() && node.capacity > 0 && node.for_writers() < least
+    };
+    chunk.replicas.iter().filter_map(|node| nodes.get(node)).any(is_full)
+        || (!chunk.compacted && Scarcity::on(nodes, &chunk.replicas) == Scarcity::greatest())
+}
+
+/// Whether garbage that is held for a backup is copied like a live chunk: it has a replica on a datanode that is dead or
+/// leaves, and one to copy from. Without any, it does not count as missing, since no file needs it.
+pub fn needs_copy(chunk: &Chunk, nodes: &Nodes, is_bad: impl Fn(u32) -> bool) -> bool {
+    let holders = || chunk.replicas.iter().filter_map(|id| Some((*id, nodes.get(id)?)));
+    holders().any(|(_, node)| node.is_leaving() || node.liveness == Liveness::Dead)
+        && holders().any(|(id, node)| node.is_present() && !is_bad(id))
 }
 
 /// Chunks whose time of death is in the future: a leader whose clock was ahead stamped the log's time, which
@@ -260,5 +284,26 @@ mod tests {
         let mut sample = |now_ms: u64| steady.sample(now_ms, now_ms as i64 * 1_000_000) / 1_000_000;
         assert_eq!((sample(1_000), sample(9_000), sample(19_000)), (1_000, 9_000, 19_000), "a busy machine");
         assert_eq!((sample(200_000), sample(200_200)), (0, 200));
+    }
+
+    #[test]
+    fn held_garbage_of_untouched_files_is_the_last_to_make_room() {
+        for (free_percent, expected) in [(30, [false, false]), (20, [true, false]), (4, [true, true])] {
+            let mut nodes = Node::live(2);
+            nodes.entry(2).and_modify(|node| node.available = node.capacity / 100 * free_percent);
+            let chunk = |compacted| Chunk { replicas: vec![1, 2], compacted, ..Chunk::default() };
+            assert_eq!([false, true].map(|compacted| must_make_room(&chunk(compacted), &nodes)), expected);
+            assert!(!must_make_room(&Chunk { replicas: vec![1], ..chunk(false) }, &nodes));
+        }
+    }
+
+    #[test]
+    fn held_garbage_is_copied_while_it_can_be() {
+        let mut nodes = Node::live(2);
+        let chunk = Chunk { replicas: vec![1, 2], ..Chunk::default() };
+        assert!(!needs_copy(&chunk, &nodes, |_| false));
+        nodes.entry(2).and_modify(|node| node.liveness = Liveness::Dead);
+        assert!(needs_copy(&chunk, &nodes, |_| false));
+        assert!(!needs_copy(&chunk, &nodes, |node| node == 1));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cairn_proto::control::ReplicaReport;
-use cairn_proto::fs::ChunkState;
+use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::store::Chunk;
 
 use super::Nodes;
@@ -73,6 +73,8 @@ pub struct InventoryDiff {
     /// Chunks whose replica is known to be bad and is reported whole, or long enough to be sealed, with their
     /// sealed lengths: a check may clear the replica.
     pub recheckable: Vec<(u64, u64)>,
+    /// Chunks that were open in a restored state, with the length that they get: propose `SettleChunk`.
+    pub settled: Vec<(u64, u64)>,
     /// Number of replicas that were not compared because the datanode has not checked them yet: request them
     /// again soon.
     pub unchecked: usize,
@@ -128,6 +130,9 @@ fn present(
 ) {
     let node = slice.node;
     let Some(chunk) = ChunkView::of(record, |holder| (slice.is_bad)(id, holder)) else { return };
+    if record.unsettled && (report.unchecked || report.length >= record.length) {
+        return settle(slice, (id, record), report, nodes, diff);
+    }
     let check = Action::Check { chunk: id, length: record.length };
     let is_bad = (slice.is_bad)(id, node);
     // A replica that is known to be bad is not checked: the result is known.
@@ -153,6 +158,31 @@ fn present(
         diff.unclear += 1;
     } else {
         diff.actions.push(Action::Drop { chunk: id });
+    }
+}
+
+/// Finds the length of a chunk that was open in a restored state. A seal at the recorded length would fail on the
+/// replicas that the lost group has sealed, and cut bytes off the others. An unsealed replica may have missed the end, so
+/// it counts only when the other datanodes have reported no sealed one.
+fn settle(
+    slice: &InventorySlice<'_>,
+    (id, record): (u64, &Chunk),
+    report: &ReplicaReport,
+    nodes: &Nodes,
+    diff: &mut InventoryDiff,
+) {
+    let has_reported = |holder: &u32| {
+        *holder == slice.node
+            || (slice.is_confirmed)(id, *holder)
+            || (slice.is_bad)(id, *holder)
+            || nodes.get(holder).is_none_or(|node| node.liveness == Liveness::Dead)
+    };
+    if report.unchecked {
+        diff.unchecked += 1;
+    } else if report.sealed || record.replicas.iter().all(has_reported) {
+        diff.settled.push((id, report.length));
+    } else {
+        diff.unclear += 1;
     }
 }
 
@@ -345,5 +375,19 @@ mod tests {
             is_confirmed: &|_, _| true,
         };
         assert_eq!(reconcile(&slice, &nodes(5)), InventoryDiff::default());
+    }
+
+    #[test]
+    fn a_chunk_that_was_open_in_a_restored_state_gets_the_length_of_a_replica() {
+        let record = Chunk { unsettled: true, ..sealed(&[1, 2, 3], &[]) };
+        let found = |report, others_reported: bool| {
+            let diff =
+                find_with(Some(record.clone()), Some(report), 5, &|_, _| false, &|_, _| others_reported);
+            (diff.settled, diff.actions)
+        };
+        assert_eq!(found(report(150, true), false), (vec![(7, 150)], vec![]));
+        assert_eq!(found(report(120, false), false), (vec![], vec![]), "another one may be sealed");
+        assert_eq!(found(report(120, false), true), (vec![(7, 120)], vec![]));
+        assert_eq!(found(report(99, true), true), (vec![], vec![Action::Check { chunk: 7, length: 100 }]));
     }
 }

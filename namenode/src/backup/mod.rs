@@ -1,13 +1,23 @@
-//! Streams the whole namespace to an administrator as a backup: the leader's store with all acknowledged
-//! changes and all synced writes applied.
+//! Backups of the metadata: a store with all acknowledged changes and all synced writes applied.
+//!
+//! This file streams the leader's to an administrator; `schedules` has every namenode write [`files`] at regular times.
+//! Before a byte of either is written, the log holds the chunks that it names. [`restore`] makes a new group.
 
+pub mod files;
+pub mod old_group;
 pub mod restore;
+pub(crate) mod schedules;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_metadata::records;
 use cairn_metadata::store::{Store, View};
 use cairn_proto::control::MetadataPart;
+use cairn_proto::fs::{RecordBackup, mutation, outcome};
+use cairn_proto::limits::BACKUPS;
 use cairn_proto::{Error, ErrorCode};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 use tonic::Status;
@@ -15,6 +25,7 @@ use tonic::Status;
 use crate::api::commit_barrier::{self, Scope};
 use crate::api::recalls::Recalls;
 use crate::membership::member::Member;
+use crate::propose::own;
 
 /// Maximum number of messages between the store's reader and the network.
 const PARTS_AHEAD: usize = 4;
@@ -45,7 +56,29 @@ async fn prepare(
     commit_barrier::pass(member, recalls, Scope::Everything).await?;
     // After the wait, which may outlast its client and must not make the next request fail.
     let turn = backups.begin()?;
-    Ok((turn, member.store.snapshot().map_err(|error| ErrorCode::Io.because(error.to_string()))?))
+    let view = member.store.snapshot().map_err(|error| ErrorCode::Io.because(error.to_string()))?;
+    if let Some(hold) = hold_of(&*view)? {
+        record(member, hold).await?;
+    }
+    Ok((turn, view))
+}
+
+/// Returns the command that holds the chunks of a backup of `view`; `None` if a namenode may not know it.
+fn hold_of(view: &dyn View) -> Result<Option<RecordBackup>, Error> {
+    let meta = records::meta(view).map_err(|error| ErrorCode::Io.because(error.to_string()))?;
+    let meta = meta.filter(|meta| meta.feature_level >= BACKUPS);
+    Ok(meta.map(|meta| RecordBackup { time_ns: meta.time_ns, next_chunk: meta.next_chunk, result: None }))
+}
+
+/// Has the leader record a backup, whether or not that is this namenode.
+async fn record(member: &Member, backup: RecordBackup) -> Result<(), Error> {
+    if !member.group.leadership().leads {
+        return member.group.forward_backup(&backup).await;
+    }
+    match member.proposer.propose(own(mutation::Op::RecordBackup(backup))).await?.result {
+        Some(outcome::Result::Error(error)) => Err(error.into()),
+        _ => Ok(()),
+    }
 }
 
 /// Sends the store of `member`, a leader, to `outgoing`. A stream that ends early lacks its end block.

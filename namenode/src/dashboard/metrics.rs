@@ -33,6 +33,7 @@ impl MetricsSource for HttpStatus {
         if member.refusal().is_none() {
             health(&status, page);
             versions(&status, page);
+            cairn_ops::backups::write_metrics(&status, page);
             datanodes(&status, page);
             repair(&status, page);
         }

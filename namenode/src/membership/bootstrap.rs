@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cairn_proto::control::membership_request::Action;
-use cairn_proto::control::{GetLeaderReply, GetLeaderRequest, MembershipReply, MembershipRequest};
+use cairn_proto::control::{GetLeaderReply, MembershipReply, MembershipRequest};
 use cairn_proto::{Error, ErrorCode};
 use futures::future::join_all;
 
@@ -95,19 +95,20 @@ type Replies = BTreeMap<String, Option<GetLeaderReply>>;
 async fn query_peers(config: &Config) -> Replies {
     let others = config.peers.iter().filter(|peer| **peer != config.advertise);
     let queries = others.map(|peer| async move {
-        let answer = async {
-            peer_client::namenode(&config.host.network, peer).ok()?.get_leader(GetLeaderRequest {}).await.ok()
-        };
-        let reply = tokio::time::timeout(PEER_TIMEOUT, answer).await.ok().flatten();
-        (peer.clone(), reply.map(|reply| reply.into_inner()))
+        (peer.clone(), peer_client::get_leader(&config.host.network, peer, PEER_TIMEOUT).await)
     });
     join_all(queries).await.into_iter().collect()
 }
 
 /// Decides on the next step. `cluster_id` is the one that this namenode would form.
 fn decide(config: &Config, held: Option<&Identity>, cluster_id: &str, replies: &Replies) -> Step {
+    // Members of a group that a restore has replaced may still run.
+    let newest = replies.values().flatten().map(|reply| reply.incarnation).max().unwrap_or(0);
     let mut members = replies.iter().filter_map(|(address, reply)| {
-        reply.as_ref().filter(|reply| !reply.blank).map(|reply| (address, reply))
+        reply
+            .as_ref()
+            .filter(|reply| !reply.blank && reply.incarnation == newest)
+            .map(|reply| (address, reply))
     });
     if let Some((address, member)) = members.next() {
         let leader =
@@ -205,6 +206,9 @@ async fn request_id(config: &Config, node_state: &NodeState, held: Option<Identi
 
 /// Requests an id from a leader; `None` if the request has to be repeated.
 async fn join(config: &Config, node_state: &NodeState, leader: &str) -> Result<Option<Identity>, Error> {
+    let Some(group) = peer_client::get_leader(&config.host.network, leader, PEER_TIMEOUT).await else {
+        return Ok(None);
+    };
     let Some(reply) = request_membership(config, leader).await else { return Ok(None) };
     if let Some(error) = reply.error {
         let error = Error::from(error);
@@ -223,7 +227,9 @@ async fn join(config: &Config, node_state: &NodeState, leader: &str) -> Result<O
         return Ok(None);
     }
     tracing::info!(id = reply.id, cluster = %reply.cluster_id, "joining a cluster");
-    save_identity(config, node_state, Identity::new(reply.id, reply.cluster_id, Phase::Entering)).map(Some)
+    let identity =
+        Identity::new(reply.id, reply.cluster_id, Phase::Entering).of_incarnation(group.incarnation);
+    save_identity(config, node_state, identity).map(Some)
 }
 
 #[cfg(test)]
@@ -299,6 +305,21 @@ mod tests {
         assert_eq!(decide(&config("c:1"), None, "y", &some), Step::Join { through: "c:1".into() });
         let leaderless = replies([("a:1", member("x", "")), ("b:1", blank())]);
         assert_eq!(decide(&config("c:1"), None, "y", &leaderless), Step::Wait);
+    }
+
+    #[test]
+    fn the_leader_of_a_replaced_group_is_not_joined() {
+        let restored = |leader| member("x", leader).map(|reply| GetLeaderReply { incarnation: 5, ..reply });
+        let step = |leader| {
+            decide(
+                &config("c:1"),
+                None,
+                "y",
+                &replies([("a:1", member("x", "a:1")), ("b:1", restored(leader))]),
+            )
+        };
+        assert_eq!(step("b:1"), Step::Join { through: "b:1".into() });
+        assert_eq!(step(""), Step::Wait);
     }
 
     #[test]

@@ -27,6 +27,7 @@ use crate::api::inode_leases::InodeLeases;
 use crate::api::open_files::OpenFiles;
 use crate::api::sessions::{self, Sessions};
 use crate::background_tasks::{EmptyTrash, ReleaseSnapshots, run_task};
+use crate::backup::schedules;
 use crate::config::Config;
 use crate::fatal::FatalSignal;
 use crate::identity::{Identity, Phase};
@@ -76,6 +77,10 @@ pub struct Member {
     pub alarm: FatalSignal,
     /// Held while a namenode joins or an upgrade is finalized: each checks versions against what the other changes.
     pub admission: tokio::sync::Mutex<()>,
+    /// The clock that stamps this namenode's commands.
+    pub clock: LeaderClock,
+    /// The group was made by a restore.
+    is_restored: bool,
     log: Log,
     disk: SharedDisk,
     /// Whether this namenode leads and has set up everything that a leader needs.
@@ -117,6 +122,7 @@ impl Member {
             disk: config.disk.clone(),
             leases: leases.clone(),
             required_level,
+            incarnation: identity.incarnation,
         };
         let cluster_id = identity.cluster_id.clone();
         let group =
@@ -167,7 +173,7 @@ impl Member {
         let emptying = run_task(emptying, sessions.clone(), store.clone(), proposer.clone(), alarm.clone());
         let releasing =
             run_task(ReleaseSnapshots, sessions.clone(), store.clone(), proposer.clone(), alarm.clone());
-        let comparing = clock.keep(group.clone(), config.host.network.clone());
+        let comparing = clock.clone().keep(group.clone(), config.host.network.clone());
         let deleting = open_files.clone().delete_unlinked(
             leases.clone(),
             store.clone(),
@@ -202,6 +208,8 @@ impl Member {
             counters,
             alarm,
             admission: tokio::sync::Mutex::default(),
+            clock,
+            is_restored: identity.incarnation != 0,
             log,
             disk,
             ready,
@@ -238,9 +246,20 @@ impl Member {
         }
     }
 
-    /// Returns the owner of a session, if the session exists; empty: opened without a certificate.
+    /// Returns the owner of a session, if the session exists; empty: opened without a certificate. A session from
+    /// before a restore counts as ended, because its client may know of changes that are lost.
     pub fn owner_of(&self, session: u64) -> Result<Option<String>, Error> {
-        self.view(|view| Ok(records::session(view, session)?.map(|session| session.owner)))
+        self.view(|view| {
+            let restore =
+                if self.is_restored { records::meta(view)?.and_then(|meta| meta.restore) } else { None };
+            let is_current = restore.is_none_or(|restore| session >= restore.first_session);
+            Ok(records::session(view, session)?.filter(|_| is_current).map(|session| session.owner))
+        })
+    }
+
+    /// Returns term and index of the last entry in this namenode's log.
+    pub fn last_entry(&self) -> (u64, u64) {
+        self.log.last().map_or((0, 0), |last| (last.term, last.index))
     }
 
     /// Returns the number of replicas of a chunk whose client does not specify one.
@@ -258,11 +277,15 @@ impl Member {
                 info.last_heard_ms = self.sessions.last_renewed_ms(info.session, Instant::now());
             }
         }
+        if let Some(answer::Result::Schedules(list)) = &mut answer.result {
+            list.schedules.iter_mut().for_each(|info| schedules::complete(self, info));
+        }
         if let Some(answer::Result::Status(status)) = &mut answer.result {
             status.namenodes = self.group.namenodes();
             status.waits = sessions::waits(self);
             status.term = self.group.leadership().term;
             status.applied = self.group.applied();
+            status.backups = schedules::summary(self).ok();
             status.work = Some(Box::new(self.counters.work()));
         }
     }

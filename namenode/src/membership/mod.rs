@@ -7,4 +7,5 @@ pub mod leader_clock;
 pub mod member;
 pub mod node_state;
 pub mod peer_client;
+pub mod replaced;
 pub mod upgrade;

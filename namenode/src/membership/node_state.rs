@@ -95,6 +95,12 @@ impl NodeState {
                 identity.id, identity.cluster_id, head.to, head.cluster_id
             )));
         }
+        // The id proves nothing here: the old group may have given it out after the state that was restored.
+        if identity.incarnation != head.incarnation {
+            return Err(Status::failed_precondition(
+                "the metadata was restored: one of the two groups is replaced",
+            ));
+        }
         match &state.member {
             Some(member) => Ok(member.group.clone()),
             None => {
@@ -112,11 +118,13 @@ impl NodeState {
         if let Some(identity) = &state.identity {
             reply.cluster_id = identity.cluster_id.clone();
             reply.id = identity.id;
+            reply.incarnation = identity.incarnation;
             reply.blank = identity.phase == Phase::Awaiting;
         }
         if let Some(member) = &state.member {
             let leadership = member.group.leadership();
             reply.term = leadership.term;
+            (reply.last_log_term, reply.last_log_index) = member.last_entry();
             if let Some((id, address)) = leadership.leader {
                 reply.leader_id = id;
                 reply.leader_address = address;

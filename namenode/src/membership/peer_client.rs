@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cairn_host::net::{Connector, Network};
 use cairn_proto::control::namenode_client::NamenodeClient;
+use cairn_proto::control::{GetLeaderReply, GetLeaderRequest};
 use cairn_proto::limits::MAX_MESSAGE;
 use cairn_proto::{Error, ErrorCode};
 use tonic::transport::{Channel, Endpoint};
@@ -31,4 +32,14 @@ pub fn connect_lazily(network: &Arc<dyn Network>, address: &str) -> Result<Chann
 pub fn namenode(network: &Arc<dyn Network>, address: &str) -> Result<NamenodeClient<Channel>, Error> {
     let client = NamenodeClient::new(connect_lazily(network, address)?);
     Ok(client.max_decoding_message_size(MAX_MESSAGE))
+}
+
+/// Sends `GetLeader` to `address`; `None` without an answer within `limit`.
+pub async fn get_leader(
+    network: &Arc<dyn Network>,
+    address: &str,
+    limit: Duration,
+) -> Option<GetLeaderReply> {
+    let mut client = namenode(network, address).ok()?;
+    Some(tokio::time::timeout(limit, client.get_leader(GetLeaderRequest {})).await.ok()?.ok()?.into_inner())
 }

@@ -33,6 +33,15 @@ pub async fn write_first_members(log: &Log, members: &BTreeMap<u64, String>) -> 
     written.await.map_err(|error| ErrorCode::Io.because(format!("writing the first members: {error}")))
 }
 
+/// Appends a batch to a log that has its first entry, in term 1.
+#[cfg(test)]
+pub fn append_for_test(log: &Log, batch: &cairn_proto::fs::CommandBatch) {
+    let at = log_id(Position { term: 1, index: log.last().unwrap().index + 1 });
+    let proposal = super::types::Proposal(prost::Message::encode_to_vec(batch).into());
+    let record = to_record(&Entry::new(at, EntryPayload::Normal(proposal))).unwrap();
+    futures::executor::block_on(flushed(|done| log.append(vec![record], done))).unwrap();
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

@@ -42,8 +42,10 @@ use openraft::impls::OneshotResponder;
 use openraft::{Instant, LinearizerOption, Raft, RaftMetrics, ServerState, SnapshotPolicy};
 use tokio::task::AbortHandle;
 
+#[cfg(test)]
+pub use first_members::append_for_test;
 pub use first_members::write_first_members;
-pub use force_new_cluster::force_new_cluster;
+pub use force_new_cluster::{StoredGroup, apply_whole_log, begin_log, force_new_cluster};
 pub use network::{MESSAGE_LIMIT, send_parts};
 pub use service::RaftService;
 pub use snapshot::highest_id;
@@ -95,6 +97,8 @@ pub struct GroupSettings {
     pub leases: InodeLeases,
     /// The feature level that applied commands raise, and that the other members must support.
     pub required_level: RequiredLevel,
+    /// Incarnation of the group: members exchange messages only with their own.
+    pub incarnation: u64,
 }
 
 impl GroupSettings {
@@ -112,6 +116,7 @@ impl GroupSettings {
             required_level: RequiredLevel::new(disk.clone(), dir.into()),
             disk,
             leases: InodeLeases::default(),
+            incarnation: 0,
         }
     }
 
@@ -186,6 +191,7 @@ impl RaftHandle {
         let network = Network {
             id,
             cluster_id: cluster_id.clone(),
+            incarnation: settings.incarnation,
             disk: settings.disk.clone(),
             network: settings.network.clone(),
             sending: SnapshotTracker::default(),

@@ -67,6 +67,8 @@ pub struct Network {
     pub id: u64,
     /// Id of the cluster that both sides must belong to.
     pub cluster_id: String,
+    /// Incarnation of the group that both sides must belong to.
+    pub incarnation: u64,
     /// The disk of this namenode.
     pub disk: SharedDisk,
     /// Network to the other members.
@@ -202,7 +204,7 @@ impl Peer {
             to: self.target,
             feature_level: FEATURE_LEVEL,
             version: String::new(),
-            incarnation: 0,
+            incarnation: self.network.incarnation,
         })
     }
 

@@ -1,12 +1,15 @@
 //! The gRPC service that receives Raft messages.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use cairn_proto::control::raft_client::RaftClient;
 use cairn_proto::control::raft_server::Raft as RaftRpc;
 use cairn_proto::control::{RaftBytes, SnapshotPart};
 use cairn_proto::fs::{RecordBackup, mutation, outcome};
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::version::VERSION;
+use cairn_proto::{Error, ErrorCode};
 use futures::stream::{BoxStream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
 use prost::Message;
@@ -22,8 +25,12 @@ use super::snapshot_receive::{self, SnapshotReceiver};
 use super::types::{SnapshotHead, Types, VoteMessage};
 use crate::api::connection_limit::ConnectionHandle;
 use crate::membership::node_state::NodeState;
+use crate::membership::peer_client;
 use crate::propose::own;
 use crate::repeated_log::RepeatedLog;
+
+/// Time limit for the leader to record a backup.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves the Raft group of the namenode on `node_state`, once that group runs.
 pub struct RaftService {
@@ -97,6 +104,28 @@ impl RaftHandle {
             self.contact.record_leader();
         }
         self.reply(message, &answer)
+    }
+
+    /// Sends the record of this namenode's backup to the leader, and waits until it is applied.
+    pub async fn forward_backup(&self, backup: &RecordBackup) -> Result<(), Error> {
+        let (to, address) = self.leadership().leader.ok_or(ErrorCode::NoLeader)?;
+        let message = RaftBytes {
+            cluster_id: self.cluster_id.clone(),
+            payload: backup.encode_to_vec().into(),
+            from: self.id,
+            to,
+            feature_level: FEATURE_LEVEL,
+            version: String::new(),
+            incarnation: self.settings.incarnation,
+        };
+        let mut leader = RaftClient::new(peer_client::connect_lazily(&self.settings.network, &address)?);
+        match tokio::time::timeout(FORWARD_TIMEOUT, leader.record_backup(message)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(status)) => {
+                Err(ErrorCode::Unavailable.because(format!("{address}: {}", status.message())))
+            }
+            Err(_) => Err(ErrorCode::Timeout.because(address)),
+        }
     }
 
     fn reply(&self, to: &RaftBytes, message: &impl Serialize) -> Result<Response<RaftBytes>, Status> {

@@ -130,7 +130,7 @@ pub async fn checkpoint_loop(
 
 /// Applies `entries` and records the last applied log id, in one transaction. A panic in the metadata code
 /// becomes an error: it must end the process, not only one task.
-fn apply(
+pub(super) fn apply(
     store: &RedbStore,
     entries: &[Entry],
     leases: &InodeLeases,

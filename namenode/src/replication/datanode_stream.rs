@@ -99,7 +99,9 @@ where
     let Some(Ok(DatanodeMessage { kind: Some(datanode_message::Kind::Register(request)) })) = first else {
         return Err(ErrorCode::Malformed.because("the first message is not a registration"));
     };
-    let generation = shared.with(None, |leader, _| leader.generation).ok_or_else(not_leading)?;
+    let (generation, incarnation) = shared
+        .with(None, |leader, _| (leader.generation, leader.meta.incarnation))
+        .ok_or_else(not_leading)?;
     let (node, record, cluster_id) = register(shared, generation, &request).await?;
     let (heartbeat_ms, keys) = (HEARTBEAT_MS as u32, shared.capabilities.keys());
     let kind = Some(namenode_message::Kind::Registered(Registered {
@@ -107,7 +109,7 @@ where
         cluster_id,
         heartbeat_ms,
         keys,
-        incarnation: 0,
+        incarnation,
     }));
     let message = NamenodeMessage { kind, ..NamenodeMessage::default() };
     let registration = shared
@@ -297,6 +299,7 @@ async fn reconcile(
             .map_err(|error| ErrorCode::Io.because(error.to_string()))?;
         is_queued &= shared
             .with(Some(registration.generation), |leader, now_ms| {
+                leader.unknown.count(registration.node, &part);
                 let diff = part.compare(&leader.replicas, registration.node, now_ms);
                 let jobs = (&leader.compactor, &leader.stripes);
                 inventory::act(&mut leader.replicas, jobs, registration.node, diff, now_ms)

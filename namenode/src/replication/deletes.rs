@@ -8,9 +8,11 @@ use super::proposal::{Change, Proposal};
 use super::replicas::{CHUNKS_PER_ROUND, Replicas};
 
 impl Replicas {
-    /// Orders a deletion, unless another operation on the replica is pending, or one failed recently.
+    /// Orders a deletion, unless another operation on the replica is pending, or one failed recently, or the chunk is
+    /// from before a restore that is not accepted yet.
     pub fn delete(&mut self, node: u32, chunk: u64, now_ms: u64) -> bool {
-        self.orders.deletes(node) < DELETES_PER_NODE
+        chunk >= self.settings.kept_below
+            && self.orders.deletes(node) < DELETES_PER_NODE
             && !self.is_busy(chunk, node)
             && !self.failures.is_delayed(chunk, node, now_ms)
             && self.send(node, chunk, OrderKind::Delete, 0, now_ms)

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cairn_metadata::records;
 use cairn_metadata::store::{Store, StoreError};
+use cairn_metadata::{records, restore};
 use cairn_planner::reconcile::{Action, InventoryDiff, InventorySlice, reconcile};
 use cairn_proto::control::{Inventory, ReplicaReport};
 use cairn_proto::store::Chunk;
@@ -26,6 +26,8 @@ pub(super) struct InventoryPart {
     pub replicas: Vec<ReplicaReport>,
     pub records: BTreeMap<u64, Chunk>,
     pub next_chunk: u64,
+    /// Unknown chunks with a lower id are kept: they may have data that a restored state lacks.
+    pub kept_below: u64,
 }
 
 impl InventoryPart {
@@ -41,7 +43,42 @@ impl InventoryPart {
             is_bad: &|chunk, node| replicas.is_bad(chunk, node),
             is_confirmed: &|chunk, node| replicas.is_confirmed(chunk, node, now_ms),
         };
-        reconcile(&slice, &replicas.registry.nodes)
+        let mut diff = reconcile(&slice, &replicas.registry.nodes);
+        diff.actions.retain(|action| !matches!(action, Action::Delete { chunk } if *chunk < self.kept_below));
+        diff
+    }
+}
+
+/// The replicas that are kept although their chunks have no record, counted in the inventories after a restore.
+#[derive(Debug, Default)]
+pub(super) struct UnknownReplicas {
+    /// Replicas and bytes, by datanode and first such chunk in a part of its inventory.
+    counted: BTreeMap<(u32, u64), (u64, u64)>,
+}
+
+impl UnknownReplicas {
+    /// Counts a part of the inventory of `node`, in place of what earlier inventories had in its range.
+    pub fn count(&mut self, node: u32, part: &InventoryPart) {
+        let last = part.next.wrapping_sub(1).max(part.first);
+        let outdated: Vec<_> =
+            self.counted.range((node, part.first)..=(node, last)).map(|(at, _)| *at).collect();
+        for at in outdated {
+            self.counted.remove(&at);
+        }
+        let is_unknown = |report: &&ReplicaReport| {
+            report.chunk < part.kept_below && !part.records.contains_key(&report.chunk)
+        };
+        let unknown = || part.replicas.iter().filter(is_unknown);
+        if let Some(first) = unknown().next() {
+            let bytes = unknown().map(|report| report.length).fold(0, u64::saturating_add);
+            self.counted.insert((node, first.chunk), (unknown().count() as u64, bytes));
+        }
+    }
+
+    /// Returns the number of replicas, and their bytes.
+    pub fn total(&self) -> (u64, u64) {
+        let add = |sum: (u64, u64), one: &(u64, u64)| (sum.0 + one.0, sum.1.saturating_add(one.1));
+        self.counted.values().fold((0, 0), add)
     }
 }
 
@@ -75,7 +112,9 @@ pub(super) fn read(
                 part.records.insert(chunk, record);
             }
         }
-        part.next_chunk = records::meta(view)?.unwrap_or_default().next_chunk;
+        let meta = records::meta(view)?.unwrap_or_default();
+        part.next_chunk = meta.next_chunk;
+        part.kept_below = restore::unaccepted(&meta).map_or(0, |restore| restore.first_chunk);
         Ok(())
     })?;
     Ok(part)
@@ -92,6 +131,11 @@ pub(super) fn act(
     let (mut is_complete, mut is_queued) = (diff.unchecked + diff.unclear == 0, true);
     for (chunk, length) in diff.recheckable {
         replicas.recheck_unfit(node, chunk, length);
+    }
+    for (chunk, length) in diff.settled {
+        replicas.propose(Proposal { chunk, node, change: Change::Settle { length } }, now_ms);
+        // The replica is compared once the log has the length.
+        is_complete = false;
     }
     for action in diff.actions {
         let chunk = action.chunk();

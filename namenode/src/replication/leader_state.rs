@@ -1,10 +1,12 @@
 //! Soft state that the leader keeps about datanodes and replicas beyond the log. It is lost with the
 //! leadership, and the next leader rebuilds it from the records and from the datanodes' reports.
 
-use cairn_metadata::records;
+use cairn_metadata::{records, restore};
 use cairn_planner::compact::Policy;
+use cairn_planner::garbage;
 use cairn_planner::short_chains::ShortChains;
 use cairn_planner::space::Scarcity;
+use cairn_proto::fs::{Liveness, RestoreInfo};
 use cairn_proto::limits::CHUNK_SIZE;
 use cairn_proto::store::{Chunk, Meta};
 
@@ -13,8 +15,10 @@ use super::balancer::Balancer;
 use super::commit_recovery::CommitRecovery;
 use super::compaction::{self, Compactor};
 use super::health_map::ChunkHealthMap;
+use super::inventory::UnknownReplicas;
 use super::orders::OrderKind;
 use super::purges::Purges;
+use super::registry::{DatanodeEntry, ReportProgress};
 use super::repair::Repair;
 use super::replicas::Replicas;
 use super::scan::Scan;
@@ -44,6 +48,7 @@ pub(super) struct LeaderState {
     pub at_risk: AtRisk,
     pub commit_recovery: CommitRecovery,
     pub stripes: Stripes,
+    pub unknown: UnknownReplicas,
 }
 
 impl LeaderState {
@@ -66,6 +71,7 @@ impl LeaderState {
             at_risk: AtRisk::default(),
             commit_recovery: CommitRecovery::default(),
             stripes: Stripes::default(),
+            unknown: UnknownReplicas::default(),
         }
     }
 
@@ -84,6 +90,37 @@ impl LeaderState {
         self.repair.is_idle() && self.scan.is_up_to_date()
     }
 
+    /// Follows the cluster's record that was just read. `configured`: the settings of this namenode.
+    pub fn set_meta(&mut self, meta: Meta, configured: &Settings, now_ms: u64) {
+        let settings = configured.under(&meta);
+        if settings.kept_below < self.replicas.settings.kept_below {
+            // A restore was accepted, and only the datanodes know the replicas that were kept.
+            for node in self.replicas.registry.connected().collect::<Vec<_>>() {
+                self.replicas.registry.request_inventory(node, now_ms);
+            }
+        }
+        self.replicas.settings = settings;
+        self.meta = meta;
+    }
+
+    /// Describes the restore that waits for an administrator, if there is one.
+    pub fn restore_info(&self) -> Option<RestoreInfo> {
+        let restore = restore::unaccepted(&self.meta)?;
+        let (unknown_replicas, unknown_bytes) = self.unknown.total();
+        let registry = &self.replicas.registry;
+        let is_unreported = |(node, entry): &(&u32, &DatanodeEntry)| {
+            entry.report != ReportProgress::Whole && registry.liveness(**node) != Liveness::Dead
+        };
+        Some(RestoreInfo {
+            incarnation: self.meta.incarnation,
+            restored_ns: restore.time_ns,
+            state_ns: restore.state_ns,
+            unknown_replicas,
+            unknown_bytes,
+            unreported: registry.datanodes.iter().filter(is_unreported).count() as u32,
+        })
+    }
+
     /// Updates the state from a chunk record that was just read.
     pub fn update(&mut self, id: u64, record: Option<&Chunk>, now_ms: u64, now_ns: i64) {
         let mut policy = self.compaction_policy(self.reclaim.scarcity);
@@ -97,7 +134,7 @@ impl LeaderState {
         self.balancer.update(id, record);
         self.short_chains.update(id, record, &self.replicas.registry.nodes, now_ms);
         let view = record.and_then(|record| self.replicas.view(id, record));
-        let (Some(record), Some(view)) = (record, view) else {
+        let (Some(record), Some(mut view)) = (record, view) else {
             self.repair.queue.forget(id);
             if record.is_none() {
                 self.replicas.forget(id);
@@ -105,8 +142,19 @@ impl LeaderState {
             }
             return;
         };
+        view.live |= self.replicas.settings.hold.covers(id, record, now_ns)
+            && garbage::needs_copy(record, &self.replicas.registry.nodes, |node| {
+                self.replicas.is_bad(id, node)
+            });
         self.repair.queue.update(id, view, &self.replicas.registry.nodes);
-        if !records::is_dead(record) && record.blake3.is_empty() {
+        if record.unsettled {
+            // The inventories have its length.
+            for &node in &record.replicas {
+                if !self.replicas.is_bad(id, node) {
+                    self.replicas.registry.request_inventory(node, now_ms);
+                }
+            }
+        } else if !records::is_dead(record) && record.blake3.is_empty() {
             self.replicas.queue_checks(id, record, now_ms);
         }
         let is_wanted = self.replicas.in_flight.targets_of(id).next().is_some()

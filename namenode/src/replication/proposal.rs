@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use cairn_proto::fs::{
     AddReplica, BeginCompaction, BeginStripe, ChunkPiece, DissolveStripe, FormStripe, MarkReplicaForDeletion,
-    PurgeChunk, ReplicaDeleted, SetChunkDigest, StripeReplica, SwapExtents, mutation,
+    PurgeChunk, ReplicaDeleted, SetChunkDigest, SettleChunk, StripeReplica, SwapExtents, mutation,
 };
 
 /// Maximum number of pending proposals; further changes are found again later.
@@ -34,6 +34,10 @@ pub(super) enum Change {
         holders: Vec<u32>,
     },
     Digest(Bytes),
+    /// The length of a chunk that was open in a restored state.
+    Settle {
+        length: u64,
+    },
     /// Steps of the compaction `run`: allocate its chunk, record a gathered replica, move extents.
     Begin {
         run: u64,
@@ -85,6 +89,7 @@ impl Proposal {
             Change::Digest(blake3) => {
                 mutation::Op::SetChunkDigest(SetChunkDigest { chunk, node, blake3: blake3.clone() })
             }
+            Change::Settle { length } => mutation::Op::SettleChunk(SettleChunk { chunk, length: *length }),
             Change::Begin { length, replication, .. } => {
                 mutation::Op::BeginCompaction(BeginCompaction { length: *length, replication: *replication })
             }

@@ -1,7 +1,7 @@
 //! Purges of garbage: removes the records of chunks that no file uses, then their replicas.
 
 use cairn_metadata::records;
-use cairn_planner::garbage::{ClockStability, FutureTimestamps, Grace, ReleasedChunks};
+use cairn_planner::garbage::{self, ClockStability, FutureTimestamps, Grace, ReleasedChunks};
 use cairn_planner::space::Scarcity;
 use cairn_proto::store::Chunk;
 
@@ -30,7 +30,8 @@ impl Purges {
         }
     }
 
-    /// Proposes to purge the chunk if its grace period is over, unless another job is writing to it.
+    /// Proposes to purge the chunk if its grace period is over, unless another job is writing to it, or it is kept for a
+    /// backup or a restore.
     pub fn update(
         &mut self,
         replicas: &mut Replicas,
@@ -48,7 +49,10 @@ impl Purges {
         if self.released.contains(id, record) {
             grace = grace.of_released(Scarcity::on(&replicas.registry.nodes, &record.replicas));
         }
-        if self.future_timestamps.is_purgeable(id, record, grace, now_ms) && !is_wanted {
+        let is_held = replicas.settings.hold.covers(id, record, now_ns)
+            && !garbage::must_make_room(record, &replicas.registry.nodes);
+        let is_kept = is_wanted || is_held || id < replicas.settings.kept_below;
+        if self.future_timestamps.is_purgeable(id, record, grace, now_ms) && !is_kept {
             let holders = record.replicas.iter().chain(&record.pending_deletion).copied().collect();
             replicas.propose(Proposal { chunk: id, node: 0, change: Change::Purge { holders } }, now_ms);
         }

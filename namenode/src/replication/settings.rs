@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use cairn_metadata::settings;
+use cairn_metadata::backup_hold::{DEFAULT_HOLD_MS, Hold};
+use cairn_metadata::{restore, settings};
 use cairn_planner::liveness::LivenessTimeouts;
 use cairn_proto::store::Meta;
 
@@ -47,6 +48,10 @@ pub struct Settings {
     pub inventory_delay: Duration,
     /// Whether datanodes check capabilities.
     pub capabilities: bool,
+    /// The garbage that is held for backups of the metadata.
+    pub hold: Hold,
+    /// Chunks with a lower id are from before a restore that is not accepted yet: none of their replicas is deleted.
+    pub kept_below: u64,
 }
 
 impl Default for Settings {
@@ -70,6 +75,8 @@ impl Default for Settings {
             scan_slice: 4096,
             inventory_delay: Duration::from_secs(15),
             capabilities: false,
+            hold: Hold::default(),
+            kept_below: 0,
         }
     }
 }
@@ -92,6 +99,8 @@ impl Settings {
             suspect_after,
             copy_bytes_per_second: value(REPAIR_RATE).unwrap_or(self.copy_bytes_per_second),
             compaction_bytes_per_second: value(COMPACTION_RATE).unwrap_or(self.compaction_bytes_per_second),
+            hold: Hold::of(meta),
+            kept_below: restore::unaccepted(meta).map_or(0, |restore| restore.first_chunk),
             ..self.clone()
         }
     }
@@ -99,6 +108,7 @@ impl Settings {
     /// Returns the value of a setting that the cluster does not have.
     pub(super) fn configured(&self, name: &str) -> Option<u64> {
         match name {
+            settings::BACKUP_HOLD_MS => Some(DEFAULT_HOLD_MS),
             DEAD_AFTER => Some(millis(self.dead_after)),
             SUSPECT_AFTER => Some(millis(self.suspect_after)),
             REPAIR_RATE => Some(self.copy_bytes_per_second),
@@ -133,7 +143,8 @@ mod tests {
         let now = configured.under(&Meta { settings, ..Meta::default() });
         assert_eq!((now.copy_bytes_per_second, now.suspect_after), (7, Duration::from_secs(60)));
         assert_eq!(now.dead_after, Duration::from_secs(60), "never before it is suspect");
-        assert_eq!(configured.under(&Meta::default()), configured);
+        let hold = Hold::of(&Meta::default());
+        assert_eq!(configured.under(&Meta::default()), Settings { hold, ..configured.clone() });
         assert_eq!(configured.configured(DEAD_AFTER), Some(10_000));
     }
 }

@@ -127,9 +127,8 @@ impl Shared {
             match reconcile_loop::read_datanodes(self.store.as_ref()) {
                 Ok((meta, records)) => {
                     self.refresh_safe_mode();
-                    self.with(Some(generation), |leader, _| {
-                        leader.replicas.settings = self.settings.under(&meta);
-                        leader.meta = meta;
+                    self.with(Some(generation), |leader, now_ms| {
+                        leader.set_meta(meta, &self.settings, now_ms);
                         leader.replicas.registry.load(records);
                     });
                 }

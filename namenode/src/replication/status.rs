@@ -55,6 +55,7 @@ pub(super) fn complete_answer(
             }
             status.datanodes.iter_mut().for_each(|datanode| complete_datanode(leader, datanode, now));
             status.repair = Some(repair(leader));
+            status.restore = leader.restore_info();
             status.copies = copies(&leader.replicas.in_flight);
             status.stripes = Some(leader.stripes.info());
             status.compaction = Some(Box::new(leader.compactor.info(&leader.replicas.settings)));

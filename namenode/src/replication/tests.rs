@@ -4,6 +4,7 @@ mod compaction;
 mod decommission;
 mod fake_datanode;
 mod relief;
+mod restore;
 mod short_chains;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -102,7 +102,11 @@ impl Check {
                 findings.garbage = Some(garbage);
                 findings.add(found);
             });
-            let (found, silent) = leaks::replicas(&self.client, &status.datanodes).await;
+            let (mut found, silent) = leaks::replicas(&self.client, &status.datanodes).await;
+            if status.restore.is_some() {
+                found.retain(|one| one.find != findings::Find::StrayReplica);
+                self.client.report.note("replicas without a record are kept until `cairn metadata accept`");
+            }
             self.change(|findings| {
                 findings.add(found);
                 findings.tally.unreadable += silent;

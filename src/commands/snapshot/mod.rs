@@ -15,6 +15,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::client::Client;
+use crate::commands::schedule::SnapshotSchedule;
 use crate::connection::WithConnection;
 use crate::exit::Usage;
 use crate::output::{self, Table};
@@ -36,6 +37,8 @@ pub enum Snapshot {
     Diff(WithConnection<Diff>),
     /// Restore files and directories from a snapshot
     Restore(WithConnection<Restore>),
+    /// Take snapshots of a directory at regular times, or list the schedules
+    Schedule(WithConnection<SnapshotSchedule>),
 }
 
 /// Arguments of `cairn snapshot create`.

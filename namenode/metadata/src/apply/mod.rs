@@ -20,7 +20,7 @@ use crate::sessions::{delegation, repeated_call};
 use crate::snapshot::{self, copy_on_write};
 use crate::store::{StoreError, Table, Txn};
 use crate::txn::batch::Batch;
-use crate::{events, key, trash};
+use crate::{backup_hold, events, key, restore, schedule, trash};
 
 /// Applies one entry of the log. Returns one outcome per command, in order.
 ///
@@ -102,7 +102,10 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
             chunk::mark_replica_for_deletion(batch, request)
         }
         Op::ReplicaDeleted(request) if session == 0 => chunk::replica_deleted(batch, request),
-        Op::PurgeChunk(request) if session == 0 => chunk::purge(batch, request),
+        Op::PurgeChunk(request) if session == 0 => {
+            backup_hold::before_purge(batch, request.chunk)?;
+            chunk::purge(batch, request)
+        }
         Op::SetChunkDigest(request) if session == 0 => chunk::set_digest(batch, request),
         Op::BeginCompaction(request) if session == 0 => compact::begin(batch, request),
         Op::SwapExtents(request) if session == 0 => compact::swap(batch, request),
@@ -111,6 +114,9 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
         Op::DissolveStripe(request) if session == 0 => stripe::dissolve(batch, request),
         Op::PurgeTrash(request) if session == 0 => trash::purge_due(batch, request.item),
         Op::PurgeSnapshot(request) if session == 0 => snapshot::purge::purge(batch, request.seq),
+        Op::RunSchedule(request) if session == 0 => schedule::run(batch, request),
+        Op::RecordBackup(request) if session == 0 => backup_hold::record(batch, request),
+        Op::SettleChunk(request) if session == 0 => restore::settle(batch, request),
         Op::RecordEvents(request) if session == 0 => events::observe(batch, request),
         Op::Close(request) if session == 0 => open::close(batch, session, &request.inodes),
         Op::RaiseFeatureLevel(request) if session == 0 => {

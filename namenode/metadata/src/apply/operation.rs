@@ -11,7 +11,7 @@ use crate::error::{ApplyResult, refusal, split_error};
 use crate::sessions::{delegated_tree, delegation, lock, session};
 use crate::store::StoreError;
 use crate::txn::batch::Batch;
-use crate::{namespace, settings, snapshot, trash};
+use crate::{namespace, restore, schedule, settings, snapshot, trash};
 
 /// Applies an operation completely or not at all.
 pub(crate) fn attempt(
@@ -46,6 +46,8 @@ pub(crate) fn operate(batch: &mut Batch, cred: &Cred, session: u64, op: &Op) -> 
         Op::SetQuota(request) => quota::set(batch, cred, request),
         Op::SetTrash(request) => trash::configure(batch, cred, request),
         Op::ChangeSetting(request) => settings::change(batch, cred, request),
+        Op::SetSchedule(request) => schedule::set(batch, cred, request),
+        Op::AcceptRestore(request) => restore::accept(batch, cred, request),
         Op::MoveToTrash(request) => trash::discard(batch, cred, request),
         Op::RestoreFromTrash(request) => trash::restore(batch, cred, request),
         Op::PurgeTrash(request) => trash::purge_own(batch, cred, request.item),

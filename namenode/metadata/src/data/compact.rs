@@ -18,7 +18,7 @@ use crate::data::{chunk, extents};
 use crate::error::ApplyResult;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
-use crate::{key, records};
+use crate::{backup_hold, key, records};
 
 /// Maximum number of extents that one command moves, as the log waits for it.
 const MAX_EXTENTS: usize = 1024;
@@ -61,6 +61,7 @@ pub(crate) fn swap(batch: &mut Batch, request: &SwapExtents) -> ApplyResult<outc
     let mut done = ExtentsSwapped::default();
     for piece in &request.pieces {
         check_piece(batch, piece, (request.into, &into))?;
+        backup_hold::note_compacted(batch, piece.chunk)?;
         let left = MAX_EXTENTS - done.extents as usize;
         let found = references(batch, piece, left + 1)?;
         for reference in found.iter().take(left) {

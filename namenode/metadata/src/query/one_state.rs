@@ -24,7 +24,7 @@ use crate::records::{self, InodeRef};
 use crate::sessions::{lock, repeated_call, session};
 use crate::snapshot::{lookup, mirror};
 use crate::store::{StoreError, Table, View};
-use crate::{events, key, settings, snapshot, trash};
+use crate::{events, key, schedule, settings, snapshot, trash};
 
 /// Maximum number of extents in the answer to an open.
 const OPENED_EXTENTS: u32 = 64;
@@ -87,7 +87,7 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
         Op::ListEvents(request) => events::list(view, request),
         Op::ListSessions(request) => session::list(view, request),
         Op::ListSettings(request) => settings::list(view, request),
-        Op::ListSchedules(_) => Err(ErrorCode::NotSupported.into()),
+        Op::ListSchedules(_) => schedule::list(view, cred),
     }
 }
 

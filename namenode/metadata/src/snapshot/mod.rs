@@ -15,7 +15,7 @@ pub(crate) mod coverage;
 pub(crate) mod index;
 pub(crate) mod lookup;
 pub(crate) mod mirror;
-mod name;
+pub(crate) mod name;
 pub mod purge;
 pub(crate) mod view;
 

@@ -1,7 +1,7 @@
 //! Default names of snapshots.
 
 /// Returns `s` and the time in UTC, as `s20261126-211500.123`.
-pub(super) fn of_time(time_ns: i64) -> String {
+pub(crate) fn of_time(time_ns: i64) -> String {
     let ms = time_ns.div_euclid(1_000_000);
     let (days, of_day) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000));
     let (year, month, day) = date(days);

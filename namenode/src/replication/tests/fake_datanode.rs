@@ -139,6 +139,9 @@ impl Node {
         if replica.length < length {
             return Err(ErrorCode::OutOfRange.into());
         }
+        if replica.sealed && replica.length != length {
+            return Err(ErrorCode::ChunkSealed.into());
+        }
         replica.length = length;
         replica.sealed = true;
         Ok((length, digest(chunk, length)))

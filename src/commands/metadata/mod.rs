@@ -1,5 +1,8 @@
-//! `cairn metadata`: writes a backup of all metadata, and starts a new
-//! group of namenodes from a backup.
+//! `cairn metadata`: writes backups of all metadata, and starts a new group of namenodes after a disaster.
+
+mod new_group;
+
+pub use new_group::{Accept, Recover, RestoreMetadata, accept, recover, restore};
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
@@ -7,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
-use cairn_namenode::backup::restore::{restore, verify};
+use cairn_namenode::backup::restore::verify;
 use clap::{Args, Subcommand};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::addresses::check_address;
 use crate::client::Client;
+use crate::commands::schedule::BackupSchedule;
 use crate::connection::WithConnection;
 use crate::exit;
 use crate::output;
@@ -29,6 +32,12 @@ pub enum Metadata {
     Backup(WithConnection<SnapshotMetadata>),
     /// Create a namenode directory from a backup, after the whole group was lost
     Restore(RestoreMetadata),
+    /// Make a new group from the directory of a namenode, after a majority was lost for good
+    Recover(Recover),
+    /// Accept a restore or a recovery: replicas that it does not know are deleted from then on
+    Accept(WithConnection<Accept>),
+    /// Have every namenode write backups at regular times, or show when they do
+    Schedule(WithConnection<BackupSchedule>),
 }
 
 /// Arguments of `cairn metadata backup`.
@@ -37,20 +46,6 @@ pub struct SnapshotMetadata {
     /// Output file; replaced when the backup is complete
     #[arg(value_name = "FILE")]
     file: PathBuf,
-}
-
-/// Arguments of `cairn metadata restore`.
-#[derive(Args)]
-pub struct RestoreMetadata {
-    /// Backup file written by `cairn metadata backup`
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
-    /// The namenode's directory to make; it must be empty or not there
-    #[arg(long, value_name = "DIR")]
-    dir: PathBuf,
-    /// The namenode's address for others, as `cairn namenode --advertise` will say it
-    #[arg(long, value_name = "HOST:PORT")]
-    advertise: String,
 }
 
 /// Writes a backup of all metadata. Its readers learn the names of all files, and the keys of the cluster.
@@ -114,29 +109,4 @@ fn sync_directory(file: &Path) -> Result<()> {
     let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let synced = File::open(parent).and_then(|directory| directory.sync_all());
     synced.with_context(|| parent.display().to_string())
-}
-
-/// Creates a namenode's directory from a backup.
-pub fn run_restore(args: &RestoreMetadata) -> Result<u8> {
-    check_address(&args.advertise)?;
-    let backup = File::open(&args.file).map_err(PathError::local(&args.file))?;
-    let restored = restore(&args.dir, &args.advertise, backup).map_err(|error| anyhow!("{error}"))?;
-    let mut out = output::stdout();
-    writeln!(
-        out,
-        "cluster {}: {} files and {} directories as of {}",
-        restored.cluster_id,
-        restored.files,
-        restored.directories,
-        output::local_time(restored.time_ns, false)
-    )?;
-    writeln!(out, "{} is namenode {} of a new group, so far its only one", args.dir.display(), restored.id)?;
-    writeln!(
-        out,
-        "next: give it to the user that runs namenodes (chown -R), unless you are that user, and start it; then the other \
-         namenodes with empty directories; then `cairn fsck /`"
-    )?;
-    writeln!(out, "stop all namenodes of the old group first")?;
-    out.flush()?;
-    Ok(0)
 }

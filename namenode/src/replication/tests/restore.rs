@@ -1,0 +1,163 @@
+//! Garbage that is held for backups, and a leader whose records are older than the replicas.
+
+use cairn_metadata::store::{Txn, View};
+use cairn_metadata::{records, restore};
+use cairn_proto::control::SetDatanodeRequest;
+use cairn_proto::fs::{AcceptRestore, AdminState, RaiseFeatureLevel, RecordBackup};
+use cairn_proto::limits::BACKUPS;
+use cairn_proto::store::Meta;
+
+use super::*;
+use crate::propose::own;
+
+const SEALED: Replica = Replica { length: LENGTH, sealed: true, good: true };
+const ALL: [u32; 4] = [1, 2, 3, 4];
+
+impl TestLeader {
+    fn meta(&self) -> Meta {
+        let view: Box<dyn View + Send> = self.store.snapshot().unwrap();
+        records::meta(&*view).unwrap().unwrap()
+    }
+
+    /// Removes the file of a chunk at a feature level that keeps files without names for the leader.
+    fn delete_file(&mut self, chunk: u64) {
+        let view = self.store.snapshot().unwrap();
+        let entry = records::dentry(&*view, ROOT_INODE, format!("f{chunk}").as_bytes()).unwrap().unwrap();
+        self.remove(chunk);
+        apply_one(&self.store, own(Op::Close(fs::CloseInodes { inodes: vec![entry.inode] })));
+    }
+
+    /// Ends the leadership and the streams, makes the records a restored state, and lets `change` move replicas.
+    async fn restore(
+        &mut self,
+        fakes: Vec<FakeDatanode>,
+        change: impl FnOnce(&TestLeader),
+    ) -> Vec<FakeDatanode> {
+        self.replication.follow().await;
+        drop(fakes);
+        let body = &mut |txn: &mut dyn Txn| {
+            restore::doubt_chunks(txn, 0)?;
+            restore::begin(txn, "a backup", 0, RealClock.now_ns())
+        };
+        self.store.write(Durability::Applied, body).unwrap();
+        change(self);
+        self.replication.lead(2).await;
+        let mut fakes = Vec::new();
+        for node in ALL {
+            fakes.push(self.start(node).await.unwrap());
+        }
+        self.until("all have reported", |cluster| cluster.restore_info().unreported == 0).await;
+        fakes
+    }
+
+    fn restore_info(&self) -> fs::RestoreInfo {
+        self.replication.0.with(None, |leader, _| leader.restore_info()).flatten().unwrap()
+    }
+
+    /// Waits until the leader has purged and deleted a new chunk, as it would any other that it does not keep.
+    async fn outlast_garbage(&mut self) {
+        let chunk = self.write();
+        self.delete_file(chunk);
+        self.until("new garbage is gone", |cluster| cluster.holders(chunk).is_empty()).await;
+    }
+}
+
+async fn upgraded() -> (TestLeader, Vec<FakeDatanode>) {
+    let (cluster, fakes) = TestLeader::with_nodes(4).await;
+    apply_one(&cluster.store, own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: BACKUPS })));
+    (cluster, fakes)
+}
+
+#[tokio::test]
+async fn garbage_that_a_backup_names_stays_and_leaves_a_decommissioned_datanode() {
+    let (mut cluster, fakes) = upgraded().await;
+    let chunk = cluster.write();
+    cluster.until("sealed", |cluster| cluster.is_tidy(chunk, &ALL)).await;
+    let Meta { time_ns, next_chunk, .. } = cluster.meta();
+    apply_one(&cluster.store, own(Op::RecordBackup(RecordBackup { time_ns, next_chunk, result: None })));
+    cluster.delete_file(chunk);
+    cluster.outlast_garbage().await;
+    assert!(cluster.is_tidy(chunk, &ALL));
+
+    let node = cluster.chunk(chunk).unwrap().replicas[0];
+    let leave = SetDatanodeRequest { node, state: AdminState::Decommissioning.into(), ..Default::default() };
+    cluster.replication.set_state(&leave).await.unwrap();
+    let others: Vec<u32> = ALL.into_iter().filter(|other| *other != node).collect();
+    cluster.until("moved", |cluster| cluster.is_tidy(chunk, &others)).await;
+
+    for fake in &fakes {
+        let mut space = fake.space.lock().unwrap();
+        (space.available, space.used) = (space.capacity / 10, space.capacity / 10 * 9);
+    }
+    cluster.until("it makes room", |cluster| cluster.holders(chunk).is_empty()).await;
+}
+
+#[tokio::test]
+async fn no_replica_from_before_a_restore_is_deleted_until_it_is_accepted() {
+    let (mut cluster, fakes) = upgraded().await;
+    // So that only the restore keeps garbage.
+    cluster.run(Op::ChangeSetting(fs::ChangeSetting {
+        name: "backup_hold_ms".into(),
+        value: Some(0),
+        uid: None,
+    }));
+    let (known, removed) = (cluster.write(), cluster.write());
+    cluster.until("sealed", |cluster| cluster.is_tidy(known, &ALL) && cluster.is_tidy(removed, &ALL)).await;
+    let unknown = cluster.meta().next_chunk + 5;
+    let _fakes = cluster
+        .restore(fakes, |cluster| {
+            for node in ALL {
+                cluster.disk(node).lock().unwrap().extend([(known, SEALED), (unknown, SEALED)]);
+            }
+        })
+        .await;
+    cluster.delete_file(removed);
+    cluster
+        .until("a replica is surplus", |cluster| !cluster.chunk(known).unwrap().pending_deletion.is_empty())
+        .await;
+    cluster.outlast_garbage().await;
+    assert_eq!([known, unknown, removed].map(|chunk| cluster.holders(chunk).len()), [4, 4, 3]);
+    let info = cluster.restore_info();
+    assert_eq!((info.unknown_replicas, info.unknown_bytes), (4, 4 * LENGTH));
+
+    cluster.run(Op::AcceptRestore(AcceptRestore { incarnation: info.incarnation, uid: None }));
+    let counts = |cluster: &TestLeader| [known, unknown, removed].map(|chunk| cluster.holders(chunk).len());
+    cluster.until("they are deleted", |cluster| counts(cluster) == [3, 0, 0]).await;
+}
+
+#[tokio::test]
+async fn a_restored_leader_finds_replicas_that_have_moved_or_grown() {
+    let (mut cluster, fakes) = upgraded().await;
+    let (moved, grown) = (cluster.write(), cluster.write_open());
+    cluster.until("sealed", |cluster| cluster.is_tidy(moved, &ALL)).await;
+    let longer = Replica { length: 3 * LENGTH, ..SEALED };
+    let session = cluster.session;
+    let _fakes = cluster
+        .restore(fakes, |cluster| {
+            apply_one(
+                &cluster.store,
+                own(Op::ExpireSession(fs::ExpireSession { session, ..Default::default() })),
+            );
+            // The one replica that is left is on the datanode that the record does not name.
+            let recorded = cluster.holders(moved);
+            for node in ALL {
+                let disk = cluster.disk(node);
+                let mut disk = disk.lock().unwrap();
+                if recorded.contains(&node) {
+                    disk.remove(&moved)
+                } else {
+                    disk.insert(moved, SEALED)
+                };
+                disk.entry(grown).and_modify(|replica| *replica = longer);
+            }
+        })
+        .await;
+    cluster.until("found, and copied", |cluster| cluster.holders(moved).len() >= 3).await;
+    cluster
+        .until("settled", |cluster| cluster.chunk(grown).unwrap().blake3 == digest(grown, longer.length))
+        .await;
+    cluster
+        .until("nothing lacks", |cluster| cluster.repair().missing + cluster.repair().under_replicated == 0)
+        .await;
+    assert_eq!(cluster.chunk(grown).unwrap().replicas.len(), 3);
+}

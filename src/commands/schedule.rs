@@ -1,0 +1,168 @@
+//! `cairn snapshot schedule` and `cairn metadata schedule`: snapshots and backups at regular times.
+
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
+use cairn_client::fs;
+use cairn_proto::limits::{BACKUPS, MAX_SCHEDULE_KEEP};
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::exit::Usage;
+use crate::output::{self, Table};
+use crate::path_error::PathError;
+use crate::paths::ClusterPath;
+use crate::timeouts::millis;
+
+/// Arguments of `cairn snapshot schedule`.
+#[derive(Args)]
+pub struct SnapshotSchedule {
+    /// The directory; it has a schedule for each interval (else all that one owns are listed; for root, all)
+    #[arg(value_name = "DIR")]
+    directory: Option<ClusterPath>,
+    #[command(flatten)]
+    change: Change,
+}
+
+/// Arguments of `cairn metadata schedule`.
+#[derive(Args)]
+pub struct BackupSchedule {
+    #[command(flatten)]
+    change: Change,
+}
+
+/// A change of a schedule; without any, schedules are listed.
+#[derive(Args)]
+struct Change {
+    /// Interval, as 15m, 1h or 1d; the first run is at once
+    #[arg(long, value_name = "TIME", value_parser = output::parse_span)]
+    every: Option<Duration>,
+    /// How many of the newest stay
+    #[arg(long, value_name = "N", requires = "every", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_SCHEDULE_KEEP)))]
+    keep: Option<u32>,
+    /// End the schedule (with --every: of that interval only); all that it has made stays
+    #[arg(long, conflicts_with = "keep")]
+    off: bool,
+    /// List as a JSON array
+    #[arg(long, conflicts_with_all = ["every", "off"])]
+    json: bool,
+}
+
+impl Change {
+    /// Returns the request without its directory; `None`: nothing is to be changed.
+    fn request(&self) -> Result<Option<fs::SetSchedule>, Usage> {
+        let every_ms = self.every.map_or(0, millis);
+        match (self.every, self.keep) {
+            (None, _) if !self.off => Ok(None),
+            (Some(_), None) if !self.off => Err(Usage("--every needs --keep N, or --off".into())),
+            // 0 would mean all intervals.
+            (Some(_), _) if every_ms == 0 => Err(Usage("--every: at least a second".into())),
+            (_, keep) => {
+                Ok(Some(fs::SetSchedule { every_ms, keep: keep.unwrap_or(0), ..Default::default() }))
+            }
+        }
+    }
+}
+
+/// Changes or lists schedules of snapshots.
+pub async fn snapshots(client: Arc<Client>, args: SnapshotSchedule) -> Result<()> {
+    let request = args.change.request()?;
+    require_level(&client).await?;
+    match (request, &args.directory) {
+        (Some(_), None) => bail!(Usage("name the directory".into())),
+        (Some(request), Some(directory)) => {
+            let op = fs::mutation::Op::SetSchedule(fs::SetSchedule { at: Some(directory.node()), ..request });
+            client.cluster.mutate(&client.cred, op).await.map_err(PathError::remote(directory))?;
+            Ok(())
+        }
+        (None, directory) => {
+            let only = match directory {
+                Some(directory) => Some(client.stat(directory, true).await?.inode),
+                None => None,
+            };
+            let mut found = fetch(&client).await?;
+            found.retain(|info| info.directory != 0 && only.is_none_or(|only| only == info.directory));
+            list(&client, &found, args.change.json, "cairn snapshot schedule DIR --every 1h --keep 24")
+        }
+    }
+}
+
+/// Changes or shows the schedule of the metadata's backups.
+pub async fn backups(client: Arc<Client>, args: BackupSchedule) -> Result<()> {
+    let request = args.change.request()?;
+    require_level(&client).await?;
+    if let Some(request) = request {
+        let changed = client.cluster.mutate(&client.cred, fs::mutation::Op::SetSchedule(request)).await;
+        return changed.map(drop).map_err(|error| anyhow!("{error}"));
+    }
+    let mut found = fetch(&client).await?;
+    found.retain(|info| info.directory == 0);
+    list(&client, &found, args.change.json, "cairn metadata schedule --every 1h --keep 24")
+}
+
+/// Refuses a cluster in which a namenode may not know schedules.
+async fn require_level(client: &Client) -> Result<()> {
+    let status = client.cluster.status().await.map_err(|error| anyhow!("{error}"))?;
+    if status.fs.is_none_or(|stats| stats.feature_level < BACKUPS) {
+        bail!(
+            "the cluster has no schedules yet: upgrade its namenodes, then run `cairn admin finalize-upgrade`"
+        );
+    }
+    Ok(())
+}
+
+async fn fetch(client: &Client) -> Result<Vec<fs::ScheduleInfo>> {
+    let answer = client.cluster.query(&client.cred, fs::query::Op::ListSchedules(fs::ListSchedules {})).await;
+    match answer.map_err(|error| anyhow!("{error}"))? {
+        fs::answer::Result::Schedules(list) => Ok(list.schedules),
+        _ => bail!("the leader has not answered with schedules"),
+    }
+}
+
+fn list(client: &Client, found: &[fs::ScheduleInfo], as_json: bool, example: &str) -> Result<()> {
+    if as_json {
+        return output::print_json(&found.iter().map(value).collect());
+    }
+    if found.is_empty() {
+        client.report.note(format!("there is no schedule (make one with `{example}`)"));
+        return Ok(());
+    }
+    let time = |ns: i64| if ns == 0 { "never".into() } else { output::local_time(ns, false) };
+    let mut table = Table::new(&[">Every", ">Keep", "Last", "Next", "Of"]);
+    for info in found {
+        let next = if info.overdue { "overdue".into() } else { time(info.next_ns) };
+        let of = if info.directory == 0 {
+            "the metadata".into()
+        } else {
+            output::path(&ClusterPath::new(&info.path))
+        };
+        table.row(vec![output::span(info.every_ms), info.keep.to_string(), time(info.done_ns), next, of]);
+    }
+    let mut out = output::stdout();
+    write!(out, "{}", table.render(0))?;
+    for last in found.iter().flat_map(|info| &info.backups) {
+        let result = if last.failure.is_empty() {
+            "written".into()
+        } else {
+            format!("failed: {}", last.failure.escape_debug())
+        };
+        writeln!(out, "namenode {}: backup due {} {result}", last.namenode, time(last.due_ns))?;
+    }
+    out.flush()?;
+    Ok(())
+}
+
+fn value(info: &fs::ScheduleInfo) -> Value {
+    let backup = |last: &fs::ScheduledBackup| {
+        let failure = Some(&last.failure).filter(|failure| !failure.is_empty());
+        json!({"namenode": last.namenode, "due_ns": last.due_ns, "failure": failure})
+    };
+    json!({
+        "directory": (info.directory != 0).then(|| String::from_utf8_lossy(&info.path)),
+        "every_ms": info.every_ms, "keep": info.keep, "last_ns": Some(info.done_ns).filter(|ns| *ns != 0),
+        "next_ns": info.next_ns, "overdue": info.overdue, "backups": info.backups.iter().map(backup).collect::<Vec<_>>(),
+    })
+}
