@@ -9,12 +9,13 @@ use cairn_proto::ErrorCode;
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{
     ChunkProblem, ChunkState, Cred, Extent, FileKind, FsckChunks, FsckChunksReply, FsckFile, FsckFileReply,
-    FsckNode, FsckNodeReply, PlacedPart, PlacedReplica, answer,
+    FsckNode, FsckNodeReply, PlacedReplica, answer,
 };
 use cairn_proto::limits::MAX_LAYOUT_PAGE;
 use cairn_proto::store::Chunk;
 
-use crate::data::{chunk, extents};
+use super::policies;
+use crate::data::{chunk, extents, stripe};
 use crate::error::ApplyResult;
 use crate::key;
 use crate::namespace::permission::{READ, require};
@@ -75,6 +76,14 @@ pub(crate) fn file(view: &dyn View, cred: &Cred, request: &FsckFile) -> ApplyRes
             };
             if let Some(extent) = found.iter().find(beyond) {
                 problems.push(format!("the bytes at {} lie past the end of chunk {id}", extent.file_offset));
+            }
+            // Outside of a stripe, a wrong coding has no effect: the leader looks at the files before it forms one.
+            let coding = if record.stripe.is_some() { record.coding } else { 0 };
+            let policy = Chunk { replication: record.replication, coding, ..Chunk::default() };
+            if !policies::serves(&policy, &inode) {
+                problems.push(format!(
+                    "chunk {id} has a weaker policy than the file; set that again with `cairn policy set`"
+                ));
             }
             chunks.push(chunk::info(view, id, &record)?);
         }
@@ -204,7 +213,13 @@ pub(crate) fn node(view: &dyn View, cred: &Cred, request: &FsckNode) -> ApplyRes
     for id in ids {
         // An index entry without a record shows by its state, which is unset.
         let record = records::chunk(view, id)?.unwrap_or_default();
-        let (restored_by, others) = other_parts(view, id, &record)?;
+        let coding = record.stripe.as_ref().and_then(|stripe| Coding::from_number(stripe.coding));
+        let (restored_by, others) = match (&record.stripe, coding) {
+            (Some(stripe), Some(coding)) => {
+                (coding.data() as u32, stripe::other_parts(stripe, &stripe::parts(view, stripe)?))
+            }
+            _ => (0, Vec::new()),
+        };
         page.replicas.push(PlacedReplica {
             restored_by,
             others,
@@ -217,21 +232,6 @@ pub(crate) fn node(view: &dyn View, cred: &Cred, request: &FsckNode) -> ApplyRes
         });
     }
     Ok(answer::Result::NodeCheck(page))
-}
-
-/// Returns how many of the other parts restore a chunk of a stripe, and where these are.
-fn other_parts(view: &dyn View, id: u64, record: &Chunk) -> ApplyResult<(u32, Vec<PlacedPart>)> {
-    let Some((stripe, coding)) =
-        record.stripe.as_ref().and_then(|stripe| Some((stripe, Coding::from_number(stripe.coding)?)))
-    else {
-        return Ok((0, Vec::new()));
-    };
-    let mut others = Vec::with_capacity(stripe.chunks.len());
-    for other in stripe.chunks.iter().filter(|other| **other != id) {
-        let holders = records::chunk(view, *other)?.unwrap_or_default().replicas;
-        others.push(PlacedPart { chunk: *other, holders });
-    }
-    Ok((coding.data() as u32, others))
 }
 
 fn root_only(cred: &Cred) -> ApplyResult<()> {

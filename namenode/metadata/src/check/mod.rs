@@ -3,6 +3,7 @@
 //! It reads the whole store, so it serves tests, simulation and an operator's check, not the hot path.
 
 pub(crate) mod fsck;
+mod policies;
 mod snapshots;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +14,7 @@ use cairn_proto::fs::{ChunkState, FileKind};
 use cairn_proto::store::{Chunk, Dentry, DirUsage, Inode};
 use prost::Message;
 
+pub use self::policies::policies;
 use crate::accounting::{dir_usage, limits, migrate};
 use crate::data::extents;
 use crate::namespace::acl;

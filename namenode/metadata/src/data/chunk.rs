@@ -4,8 +4,8 @@ use cairn_proto::fs::{
     AddReplica, AllocateChunk, ChunkAllocated, ChunkInfo, ChunkState, MarkReplicaForDeletion, PurgeChunk,
     ReplicaDeleted, ReplicaInfo, SealChunk, SetChunkDigest, outcome,
 };
-use cairn_proto::limits::{CHUNKS_WITHOUT_RECORDS, MAX_CHUNK_SIZE, MAX_REPLICATION};
-use cairn_proto::store::{Chunk, Inode};
+use cairn_proto::limits::{CHUNKS_WITHOUT_RECORDS, MAX_CHUNK_SIZE, MAX_REPLICATION, RECLAIMED_REPLICAS};
+use cairn_proto::store::Chunk;
 use cairn_proto::{ErrorCode, fs};
 
 use crate::data::stripe;
@@ -32,6 +32,13 @@ pub(crate) fn info(view: &dyn View, id: u64, chunk: &Chunk) -> Result<ChunkInfo,
             ..ReplicaInfo::default()
         });
     }
+    let (computed_by, others) = match &chunk.stripe {
+        Some(stripe) => {
+            let parts = stripe::parts(view, stripe)?;
+            (stripe::computed_by(view, stripe, &parts)?, stripe::other_parts(stripe, &parts))
+        }
+        None => (Vec::new(), Vec::new()),
+    };
     Ok(ChunkInfo {
         chunk: id,
         state: chunk.state,
@@ -43,11 +50,8 @@ pub(crate) fn info(view: &dyn View, id: u64, chunk: &Chunk) -> Result<ChunkInfo,
         replicas,
         blake3: chunk.blake3.clone(),
         coding: chunk.stripe.as_ref().map_or(0, |stripe| stripe.coding),
-        computed_by: match &chunk.stripe {
-            Some(stripe) => stripe::computed_by(view, stripe)?,
-            None => Vec::new(),
-        },
-        others: Vec::new(),
+        computed_by,
+        others,
     })
 }
 
@@ -180,22 +184,16 @@ pub(crate) fn count_kept(batch: &mut Batch, id: u64, change: i64) -> Result<(), 
     Ok(())
 }
 
-/// Notes what a file wants that gets bytes of a chunk: its replication is the highest of all files that share it, its
-/// coding that of the last one.
-pub(crate) fn note_wanted(batch: &mut Batch, id: u64, file: &Inode) -> ApplyResult<()> {
-    let mut chunk = batch.chunk(id)?;
-    if file.replication > chunk.replication || file.coding != chunk.coding {
-        chunk.replication = file.replication.max(chunk.replication);
-        chunk.coding = file.coding;
-        batch.set_chunk(id, &chunk);
-    }
-    Ok(())
-}
-
 pub(crate) fn add_replica(batch: &mut Batch, request: &AddReplica) -> ApplyResult<outcome::Result> {
     let mut chunk = batch.chunk(request.chunk)?;
     if chunk.state() != ChunkState::Sealed {
         return Err(ErrorCode::Invalid.because(format!("chunk {} is open", request.chunk)).into());
+    }
+    // A lost part may have no other place than a datanode that was to delete it, which waits for a good replica. Only a
+    // replica that was computed comes with a digest.
+    let is_restored = chunk.stripe.is_some() && !request.blake3.is_empty();
+    if is_restored && batch.meta.feature_level >= RECLAIMED_REPLICAS {
+        chunk.pending_deletion.retain(|node| *node != request.node);
     }
     if records::datanode(batch, request.node)?.is_none() || chunk.pending_deletion.contains(&request.node) {
         return Err(ErrorCode::Invalid

@@ -10,6 +10,7 @@ use cairn_proto::snapshot::is_inside;
 use cairn_proto::store::Inode;
 
 use crate::accounting::usage;
+use crate::data::policy::{self, Policy};
 use crate::data::{chunk, extents};
 use crate::error::{ApplyError, ApplyResult, split_error};
 use crate::namespace::create;
@@ -131,7 +132,7 @@ fn place(
     extent: &Extent,
 ) -> ApplyResult<u64> {
     chunk::accept_extent(batch, session, extent)?;
-    chunk::note_wanted(batch, extent.chunk, inode)?;
+    policy::raise(batch, extent.chunk, Policy::of_file(inode))?;
     let start = base.checked_add(extent.file_offset);
     let end = start.and_then(|start| start.checked_add(extent.length)).filter(|&end| end <= MAX_FILE_SIZE);
     let (Some(start), Some(end)) = (start, end) else {

@@ -14,7 +14,7 @@ use cairn_proto::fs::{
 use cairn_proto::limits::MAX_REPLICATION;
 use cairn_proto::store::Chunk;
 
-use crate::data::{chunk, extents};
+use crate::data::{chunk, extents, policy};
 use crate::error::ApplyResult;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -162,16 +162,15 @@ fn repoint_extent(
     }
     let skipped = reference.chunk_offset - piece.offset;
     let length = reference.length.min(piece.length - skipped);
+    policy::carry_over(batch, (piece.chunk, into), &inode)?;
     if batch.meta.snapshots > 0 && length == reference.length {
         // Snapshots that have the current extent read it from the new chunk, too.
-        chunk::note_wanted(batch, into, &inode)?;
         extents::relocate(batch, id, inode, &named, (into, piece.new_offset + skipped))?;
         return Ok(length);
     }
     extents::punch(batch, id, &mut inode, start, start + length)?;
     let moved = Extent { file_offset: start, chunk: into, chunk_offset: piece.new_offset + skipped, length };
     extents::insert(batch, id, &mut inode, moved)?;
-    chunk::note_wanted(batch, into, &inode)?;
     batch.set_inode(id, &inode);
     Ok(length)
 }

@@ -139,15 +139,6 @@ pub(crate) fn relocate(
     chunk::count_live(batch, extent.chunk, -(extent.length as i64))
 }
 
-/// Returns the chunks that the file has bytes in, ascending, with the number of bytes.
-pub(crate) fn chunks_of(view: &dyn View, id: u64, inode: &Inode) -> Result<Vec<(u64, u64)>, StoreError> {
-    let mut bytes = std::collections::BTreeMap::new();
-    for extent in touching(view, id, inode, (0, u64::MAX), usize::MAX)? {
-        *bytes.entry(extent.chunk).or_insert(0) += extent.length;
-    }
-    Ok(bytes.into_iter().collect())
-}
-
 fn ending_at(batch: &Batch, id: u64, inode: &Inode, end: u64) -> ApplyResult<Option<Extent>> {
     if end == 0 {
         return Ok(None);

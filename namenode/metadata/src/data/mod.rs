@@ -6,5 +6,6 @@ pub(crate) mod compact;
 pub(crate) mod datanode;
 pub(crate) mod extents;
 pub mod live_pieces;
+pub(crate) mod policy;
 pub(crate) mod ranges;
 pub mod stripe;

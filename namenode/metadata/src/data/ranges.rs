@@ -10,7 +10,8 @@ use cairn_proto::snapshot::parts;
 use cairn_proto::store::Inode;
 
 use crate::data::commit::{content_of, written};
-use crate::data::{chunk, extents};
+use crate::data::extents;
+use crate::data::policy::{self, Policy};
 use crate::error::ApplyResult;
 use crate::namespace::create;
 use crate::namespace::permission::{READ, WRITE};
@@ -84,7 +85,7 @@ pub(crate) fn clone(
     let allocated = inode.allocated;
     extents::punch(batch, id, &mut inode, request.offset, request.offset + length)?;
     for extent in shared {
-        chunk::note_wanted(batch, extent.chunk, &inode)?;
+        policy::raise(batch, extent.chunk, Policy::of_file(&inode))?;
         let file_offset = request.offset + extent.file_offset;
         extents::insert(batch, id, &mut inode, Extent { file_offset, ..extent })?;
     }

@@ -4,14 +4,15 @@
 //! A chunk keeps its content and its place in files when it becomes a part of a stripe. So no file changes, and readers
 //! notice nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{
-    BeginStripe, ChunkAllocated, ChunkState, DissolveStripe, FormStripe, ReplicaInfo, StripeInfo, StripePart,
-    outcome,
+    BeginStripe, ChunkAllocated, ChunkState, DissolveStripe, FormStripe, PlacedPart, ReplicaInfo, StripeInfo,
+    StripePart, outcome,
 };
-use cairn_proto::store::{Chunk, Stripe};
+use cairn_proto::limits::STRONGEST_POLICY;
+use cairn_proto::store::{Chunk, Datanode, Stripe};
 use cairn_proto::{Error, ErrorCode};
 
 use crate::data::chunk;
@@ -19,9 +20,6 @@ use crate::error::{ApplyResult, NOTHING};
 use crate::records;
 use crate::store::{StoreError, View};
 use crate::txn::batch::Batch;
-
-/// Maximum number of datanodes that are named to compute a chunk.
-const COMPUTERS: usize = 3;
 
 fn invalid(detail: String) -> Error {
     ErrorCode::Invalid.because(detail)
@@ -49,13 +47,19 @@ pub fn is_parity(stripe: &Stripe) -> bool {
     Coding::from_number(stripe.coding).is_some_and(|coding| stripe.index as usize >= coding.data())
 }
 
-/// Whether the chunk needs the others of its stripe: it has bytes of files, and not as many replicas as it would need
-/// without them.
+/// Whether the chunk needs the others of its stripe: it has bytes of files, which want the stripe or lack replicas.
 pub fn needs_stripe(chunk: &Chunk) -> bool {
-    let Some(stripe) = &chunk.stripe else { return false };
-    let is_used = chunk.live_bytes > 0 || chunk.kept_bytes > 0;
-    let is_replicated = chunk.replicas.len() >= chunk.replication.max(1) as usize;
-    !is_parity(stripe) && is_used && (relies_on(chunk, stripe) || !is_replicated)
+    chunk.stripe.as_ref().is_some_and(|stripe| is_used(chunk) && relies_on(chunk, stripe))
+        || lacks_replicas(chunk)
+}
+
+/// Whether the chunk is in a stripe, has bytes of files, and has fewer replicas than it would need without the stripe.
+pub fn lacks_replicas(chunk: &Chunk) -> bool {
+    chunk.stripe.is_some() && is_used(chunk) && chunk.replicas.len() < chunk.replication.max(1) as usize
+}
+
+fn is_used(chunk: &Chunk) -> bool {
+    chunk.live_bytes > 0 || chunk.kept_bytes > 0
 }
 
 /// Allocates the parity chunks of a stripe, with consecutive ids. They are garbage until the stripe is formed.
@@ -118,8 +122,10 @@ pub(crate) fn form(batch: &mut Batch, request: &FormStripe) -> ApplyResult<outco
 /// Separates the chunks of a stripe. Its parity becomes garbage, and so do chunks without bytes of files.
 pub(crate) fn dissolve(batch: &mut Batch, request: &DissolveStripe) -> ApplyResult<outcome::Result> {
     let Some(stripe) = batch.chunk(request.chunk)?.stripe else { return Ok(NOTHING) };
+    // A stripe that has lost too many parts is of no use to files that want it, either.
+    let objects = if batch.meta.feature_level >= STRONGEST_POLICY { lacks_replicas } else { needs_stripe };
     for &id in &stripe.chunks {
-        if needs_stripe(&batch.chunk(id)?) {
+        if objects(&batch.chunk(id)?) {
             return Err(invalid(format!("chunk {id} needs its stripe")).into());
         }
     }
@@ -132,29 +138,43 @@ pub(crate) fn dissolve(batch: &mut Batch, request: &DissolveStripe) -> ApplyResu
     Ok(NOTHING)
 }
 
-/// Returns the datanodes that can compute a chunk from the other parts of its stripe.
-pub(crate) fn computed_by(view: &dyn View, stripe: &Stripe) -> Result<Vec<ReplicaInfo>, StoreError> {
-    let mut parts = Vec::with_capacity(stripe.chunks.len());
-    let mut holders = Vec::new();
-    for &chunk in &stripe.chunks {
-        let record = records::chunk(view, chunk)?.unwrap_or_default();
-        let mut addresses = Vec::with_capacity(record.replicas.len());
-        for &node in &record.replicas {
+/// Returns the records of all parts of a stripe, in order.
+pub(crate) fn parts(view: &dyn View, stripe: &Stripe) -> Result<Vec<Chunk>, StoreError> {
+    stripe.chunks.iter().map(|id| Ok(records::chunk(view, *id)?.unwrap_or_default())).collect()
+}
+
+/// Returns where the other parts are of the chunk with this record of its stripe.
+pub(crate) fn other_parts(stripe: &Stripe, parts: &[Chunk]) -> Vec<PlacedPart> {
+    let all = stripe.chunks.iter().zip(parts).enumerate();
+    let others = all.filter(|(index, _)| *index != stripe.index as usize);
+    others.map(|(_, (&chunk, part))| PlacedPart { chunk, holders: part.replicas.clone() }).collect()
+}
+
+/// Returns datanodes that can compute a chunk from the other parts of its stripe: one more than the stripe may lose.
+pub(crate) fn computed_by(
+    view: &dyn View,
+    stripe: &Stripe,
+    parts: &[Chunk],
+) -> Result<Vec<ReplicaInfo>, StoreError> {
+    let mut datanodes = BTreeMap::new();
+    let mut info = StripeInfo { coding: stripe.coding, index: stripe.index, ..StripeInfo::default() };
+    for (&chunk, part) in stripe.chunks.iter().zip(parts) {
+        let mut addresses = Vec::with_capacity(part.replicas.len());
+        for &node in &part.replicas {
             let datanode = records::datanode(view, node)?.unwrap_or_default();
             addresses.push(datanode.address.clone());
-            holders.push(ReplicaInfo {
-                node,
-                address: datanode.address,
-                host: datanode.host,
-                rack: datanode.rack,
-                ..ReplicaInfo::default()
-            });
+            datanodes.insert(node, datanode);
         }
-        parts.push(StripePart { chunk, length: record.length, addresses });
+        info.parts.push(StripePart { chunk, length: part.length, addresses });
     }
-    let info = StripeInfo { coding: stripe.coding, index: stripe.index, parts, ..StripeInfo::default() };
-    let next = (stripe.index as usize + 1) % holders.len().max(1);
-    holders.rotate_left(next);
-    holders.truncate(COMPUTERS);
-    Ok(holders.into_iter().map(|holder| ReplicaInfo { stripe: Some(info.clone()), ..holder }).collect())
+    // Each chunk begins with another datanode. Those with its own replicas come last: they do not compute it.
+    let (before, after) = parts.split_at(parts.len().min(stripe.index as usize + 1));
+    let own = before.last().map_or(&[][..], |own| own.replicas.as_slice());
+    let mut nodes: Vec<u32> = after.iter().chain(before).flat_map(|part| part.replicas.clone()).collect();
+    nodes.sort_by_key(|node| own.contains(node));
+    let computers = nodes.into_iter().filter_map(|node| {
+        let Datanode { address, host, rack, .. } = datanodes.remove(&node)?;
+        Some(ReplicaInfo { node, address, host, rack, stripe: Some(info.clone()), ..ReplicaInfo::default() })
+    });
+    Ok(computers.take(Coding::from_number(stripe.coding).map_or(0, Coding::parity) + 1).collect())
 }

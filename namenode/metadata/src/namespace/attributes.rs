@@ -1,26 +1,19 @@
 //! Mode, owner, times, size and replication of an inode.
 
-use std::collections::BTreeSet;
-use std::ops::ControlFlow;
-
 use cairn_proto::ErrorCode;
 use cairn_proto::acl::Acl;
 use cairn_proto::coding::Coding;
-use cairn_proto::fs::{ChunkState, Cred, FileKind, SetAttr, SetReplication, outcome};
-use cairn_proto::limits::{CODINGS, MAX_FILE_SIZE, MAX_REPLICATION, SHARED_CHUNKS};
+use cairn_proto::fs::{Cred, FileKind, SetAttr, SetReplication, outcome};
+use cairn_proto::limits::{CODINGS, MAX_FILE_SIZE, MAX_REPLICATION};
 
 use crate::accounting::usage;
 use crate::data::extents;
+use crate::data::policy::{self, Policy};
 use crate::error::ApplyResult;
-use crate::key;
 use crate::namespace::permission::{SETGID, SETUID, WRITE, in_group, require, require_owner};
 use crate::namespace::resolve::resolve;
 use crate::records::{self, InodeRef};
-use crate::store::{Table, View};
 use crate::txn::batch::Batch;
-
-/// Maximum number of extents that are read to find out who shares a chunk.
-const MAX_REFERENCES: usize = 4096;
 
 pub(crate) fn set_attr(batch: &mut Batch, cred: &Cred, request: &SetAttr) -> ApplyResult<outcome::Result> {
     let mut found = resolve(batch, cred, &request.at, request.follow)?;
@@ -119,8 +112,6 @@ fn set_times(batch: &Batch, cred: &Cred, found: &mut InodeRef, request: &SetAttr
 }
 
 /// Sets the wanted replicas and the coding of a file and of the chunks it lies in, or of what is created in a directory.
-///
-/// The replication of a chunk that other files or snapshots share is never lowered.
 pub(crate) fn set_replication(
     batch: &mut Batch,
     cred: &Cred,
@@ -149,44 +140,6 @@ pub(crate) fn set_replication(
     if found.inode.kind() != FileKind::File {
         return Err(ErrorCode::Invalid.because("only regular files have replicas").into());
     }
-    for (id, bytes) in extents::chunks_of(batch, found.id, &found.inode)? {
-        let mut chunk = batch.chunk(id)?;
-        let may_fall = chunk.state() == ChunkState::Sealed && chunk.kept_bytes == 0;
-        let needed = match wanted < chunk.replication {
-            true if may_fall && chunk.live_bytes == bytes => wanted,
-            true if may_fall && batch.meta.feature_level >= SHARED_CHUNKS => {
-                let others = wanted_by_others(batch, id, found.id)?;
-                others.map_or(chunk.replication, |others| others.max(wanted))
-            }
-            true => chunk.replication,
-            false => wanted,
-        };
-        if needed != chunk.replication || coding != chunk.coding {
-            (chunk.replication, chunk.coding) = (needed, coding);
-            batch.set_chunk(id, &chunk);
-        }
-    }
-    (found.inode.replication, found.inode.coding) = (wanted, coding);
-    batch.touch(&mut found.inode);
-    batch.set_inode(found.id, &found.inode);
+    policy::change(batch, &mut found, Policy { replication: wanted, coding })?;
     Ok(outcome::Result::Attr(records::attr(found.id, &found.inode)))
-}
-
-/// Returns the most replicas that other files want of a chunk that they share with `file`; `None`: too many share it.
-fn wanted_by_others(batch: &Batch, chunk: u64, file: u64) -> ApplyResult<Option<u32>> {
-    let mut sharers = BTreeSet::new();
-    let mut references = 0;
-    batch.scan(Table::ChunkRef, &key::one(chunk), &key::after(chunk), &mut |at, _| {
-        references += 1;
-        sharers.extend(key::number(at, 2).filter(|inode| *inode != file));
-        if references < MAX_REFERENCES { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    if references == MAX_REFERENCES {
-        return Ok(None);
-    }
-    let mut most = 0;
-    for inode in sharers {
-        most = most.max(batch.inode(inode)?.replication);
-    }
-    Ok(Some(most))
 }

@@ -1,12 +1,16 @@
 //! Making files, directories, links and special files.
 
+use cairn_proto::coding::Coding;
 use cairn_proto::fs::{Attr, CreateFile, Created, Cred, FileKind, Mkdir, Mknod, NodeRef, Symlink, outcome};
-use cairn_proto::limits::{BLOCK_SIZES, MAX_PATH, MAX_REPLICATION, REPLACING_CREATES, WRITER_LOCKS};
+use cairn_proto::limits::{
+    BLOCK_SIZES, CREATE_POLICIES, MAX_PATH, MAX_REPLICATION, REPLACING_CREATES, WRITER_LOCKS,
+};
 use cairn_proto::store::Inode;
 use cairn_proto::{ErrorCode, path};
 
 use crate::accounting::usage;
 use crate::data::extents;
+use crate::data::policy::Policy;
 use crate::error::ApplyResult;
 use crate::namespace::entry::{add_entry, remove_entry};
 use crate::namespace::inode::child;
@@ -72,10 +76,7 @@ pub(crate) fn find_or_create(
     let (id, existed) = match found {
         Some(found) => (found_file(batch, cred, request, found)?, true),
         None => {
-            let (replication, coding) = match request.replication {
-                0 => policy(batch, &place.parent.inode),
-                replication => (replication, 0),
-            };
+            let Policy { replication, coding } = policy(batch, &place.parent.inode, request)?;
             // Namenodes of earlier versions do not know the field, and a group of both has to decide alike.
             let block_size = if batch.meta.feature_level >= BLOCK_SIZES { request.block_size } else { 0 };
             let kind = FileKind::File.into();
@@ -145,12 +146,19 @@ pub(crate) fn mkdir(
     Ok(outcome::Result::Attr(delegation::grant(batch, session, made.inode)?))
 }
 
-/// Returns the replication and the coding of files that are created in a directory.
-fn policy(batch: &Batch, directory: &Inode) -> (u32, u32) {
-    match directory.replication {
-        0 => (batch.meta.default_replication, 0),
-        replication => (replication, directory.coding),
+/// Returns the policy of a new file: the request's, else the directory's, else the cluster's default.
+fn policy(batch: &Batch, directory: &Inode, request: &CreateFile) -> ApplyResult<Policy> {
+    let is_known = batch.meta.feature_level >= CREATE_POLICIES;
+    let coding = if is_known { request.coding } else { 0 };
+    if coding != 0 && Coding::from_number(coding).is_none() {
+        return Err(ErrorCode::Invalid.because(format!("{coding} is no erasure coding")).into());
     }
+    let mut choices = [Policy { replication: request.replication, coding }, Policy::of_file(directory)];
+    if is_known && request.prefer_directory {
+        choices.reverse();
+    }
+    let default = Policy { replication: batch.meta.default_replication, coding: 0 };
+    Ok(choices.into_iter().find(|policy| policy.replication != 0).unwrap_or(default))
 }
 
 pub(crate) fn directory(mode: u32) -> Inode {
@@ -187,7 +195,7 @@ pub(crate) fn mknod(batch: &mut Batch, cred: &Cred, request: &Mknod) -> ApplyRes
         }
         _ => return Err(ErrorCode::Invalid.because("not a special file").into()),
     }
-    let (replication, coding) = policy(batch, &place.parent.inode);
+    let Policy { replication, coding } = policy(batch, &place.parent.inode, &CreateFile::default())?;
     let inode = Inode {
         kind: request.kind,
         mode: request.mode,

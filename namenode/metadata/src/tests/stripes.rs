@@ -1,10 +1,12 @@
+mod policies;
+
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
     AddReplica, BeginStripe, CloseInodes, DissolveStripe, FormStripe, MarkReplicaForDeletion, PurgeChunk,
     RaiseFeatureLevel, SealChunk, SetChunkDigest, SetReplication, StripeReplica, Unlink,
 };
-use cairn_proto::limits::CODINGS;
+use cairn_proto::limits::{CODINGS, FEATURE_LEVEL};
 
 use super::*;
 use crate::stripe::{needs_stripe, wanted_replicas};
@@ -156,4 +158,36 @@ fn a_stripe_is_refused_unless_each_part_is_whole_and_by_itself() {
     assert!(cluster.leader(Op::FormStripe(FormStripe { coding: CODING, parts: same.into() })).is_err());
     cluster.form([one, two, parity]).unwrap();
     cluster.assert_sound();
+}
+
+#[test]
+fn a_lost_part_is_restored_over_a_replica_that_was_to_be_deleted() {
+    let mut cluster = TestCluster::coded();
+    let (one, two) = (cluster.whole_file("d/one", 1000), cluster.whole_file("d/two", 1000));
+    let parity = cluster.parity(1000);
+    cluster.form([one, two, parity]).unwrap();
+    let add =
+        |blake3: &[u8]| Op::AddReplica(AddReplica { chunk: one, node: 2, blake3: blake3.to_vec().into() });
+    assert!(cluster.leader(add(&[7; 32])).is_err(), "version 0.1.0 refuses it");
+    cluster.upgrade(FEATURE_LEVEL);
+    assert!(cluster.leader(add(&[])).is_err(), "it was not computed");
+    assert!(cluster.leader(add(&[8; 32])).is_err(), "it has other content");
+    cluster.leader(add(&[7; 32])).unwrap();
+    let record = cluster.chunk(one).unwrap();
+    assert_eq!((record.replicas, record.pending_deletion), (vec![1, 2], vec![3]));
+    cluster.assert_sound();
+    assert!(cluster.dissolve(one).is_err(), "it has two replicas of three");
+}
+
+#[test]
+fn other_datanodes_than_its_own_compute_a_chunk() {
+    let mut cluster = TestCluster::coded();
+    let (one, two) = (cluster.whole_file("d/one", 1000), cluster.whole_file("d/two", 1000));
+    let parity = cluster.parity(1000);
+    cluster.form([one, two, parity]).unwrap();
+    let record = cluster.chunk(two).unwrap();
+    let info = cluster.view(|view| crate::data::chunk::info(view, two, &record).unwrap());
+    assert_eq!(info.computed_by.iter().map(|computer| computer.node).collect::<Vec<_>>(), [3, 1]);
+    let others: Vec<_> = info.others.into_iter().map(|part| (part.chunk, part.holders)).collect();
+    assert_eq!(others, [(one, vec![1]), (parity, vec![3])]);
 }
