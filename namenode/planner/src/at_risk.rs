@@ -2,38 +2,33 @@
 
 use std::collections::BTreeSet;
 
-use cairn_proto::coding::Coding;
-
 use super::chunk_health::ChunkView;
 use super::{Node, Nodes};
 
-/// Returns the datanodes on each of which it depends alone whether a chunk can be read. There are none if it cannot be read
-/// now. `others` has the datanodes with each other part of its stripe.
-pub fn needed_nodes(chunk: &ChunkView, others: &[Vec<u32>], nodes: &Nodes) -> BTreeSet<u32> {
-    let holders: BTreeSet<u32> = chunk.good(nodes, Node::is_present).collect();
-    if !chunk.live || holders.len() > 1 {
-        return BTreeSet::new();
-    }
-    let coding = chunk.stripe.as_ref().and_then(|stripe| Coding::from_number(stripe.coding));
-    let Some(coding) = coding else { return holders };
-    let is_present = |node: &u32| nodes.get(node).is_some_and(Node::is_present);
-    let parts_without = |failed: Option<u32>| {
-        let has_holder = |part: &&Vec<u32>| part.iter().any(|node| Some(*node) != failed && is_present(node));
-        others.iter().filter(has_holder).count()
+/// Returns the datanodes on each of which it depends alone whether files can read a chunk. There are none if it cannot be
+/// read now.
+pub fn needed_nodes(chunk: &ChunkView, nodes: &Nodes) -> BTreeSet<u32> {
+    let survives_without = |failed: Option<u32>| {
+        chunk
+            .redundancy(|node| Some(node) != failed && nodes.get(&node).is_some_and(Node::is_present))
+            .survives
     };
-    if holders.is_empty() && parts_without(None) < coding.data() {
+    let is_unknown = chunk.stripe.is_some() && chunk.others.is_empty();
+    if !chunk.live || chunk.only_for_stripe || is_unknown || survives_without(None) != Some(0) {
         return BTreeSet::new();
     }
-    let candidates = if holders.is_empty() { others.iter().flatten().copied().collect() } else { holders };
-    candidates.into_iter().filter(|node| parts_without(Some(*node)) < coding.data()).collect()
+    let holders = chunk.replicas.iter().chain(chunk.others.iter().flat_map(|part| &part.good));
+    holders.copied().filter(|node| survives_without(Some(*node)).is_none()).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use cairn_proto::coding::Coding;
     use cairn_proto::fs::Liveness;
     use cairn_proto::store::Stripe;
 
     use super::*;
+    use crate::chunk_health::OtherPart;
 
     fn nodes(dead: &[u32]) -> Nodes {
         let node = |id: u32| {
@@ -44,7 +39,8 @@ mod tests {
     }
 
     fn needed(chunk: &ChunkView, others: &[Vec<u32>], dead: &[u32]) -> Vec<u32> {
-        needed_nodes(chunk, others, &nodes(dead)).into_iter().collect()
+        let others = others.iter().map(|good| OtherPart { good: good.clone(), bad: Vec::new() }).collect();
+        needed_nodes(&ChunkView { others, ..chunk.clone() }, &nodes(dead)).into_iter().collect()
     }
 
     #[test]

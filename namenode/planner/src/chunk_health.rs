@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use cairn_metadata::stripe::wanted_replicas;
+use cairn_proto::coding::Coding;
 use cairn_proto::fs::{ChunkState, Liveness};
+use cairn_proto::redundancy::{OtherParts, Redundancy};
 use cairn_proto::store::{Chunk, Stripe};
 
 use super::placement::{crowding, takes_copy};
@@ -32,6 +34,21 @@ pub struct ChunkView {
     pub avoid: Vec<u32>,
     /// Those of them whose part comes before this one in the stripe. Of two parts on one datanode, the later one moves.
     pub earlier: Vec<u32>,
+    /// The other parts of the stripe; empty while the leader has not read them all.
+    pub others: Vec<OtherPart>,
+    /// Replicas that the chunk wants if its stripe fails it.
+    pub replication: usize,
+    /// Whether only its stripe needs the chunk: it is parity, or its files are gone.
+    pub only_for_stripe: bool,
+}
+
+/// The datanodes with replicas of another part of a chunk's stripe.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct OtherPart {
+    /// Those whose replica is not known to be bad.
+    pub good: Vec<u32>,
+    /// The others.
+    pub bad: Vec<u32>,
 }
 
 impl ChunkView {
@@ -54,7 +71,26 @@ impl ChunkView {
             stripe: chunk.stripe.clone(),
             avoid: Vec::new(),
             earlier: Vec::new(),
+            others: Vec::new(),
+            replication: chunk.replication.max(1) as usize,
+            only_for_stripe: chunk.stripe.is_some() && chunk.live_bytes == 0 && chunk.kept_bytes == 0,
         }
+    }
+
+    /// Returns the protection that the chunk has by good replicas on the datanodes that `counts` accepts.
+    pub fn redundancy(&self, counts: impl Fn(u32) -> bool) -> Redundancy {
+        let counted =
+            |nodes: &[u32]| -> Vec<u32> { nodes.iter().copied().filter(|node| counts(*node)).collect() };
+        let mut holders = counted(&self.replicas);
+        holders.retain(|node| !self.bad.contains(node));
+        let others: Vec<Vec<u32>> = self.others.iter().map(|part| counted(&part.good)).collect();
+        let stripe = self.coding().map(|coding| OtherParts { coding, holders: &others });
+        Redundancy::of(self.wanted, &holders, stripe)
+    }
+
+    /// Returns the coding of the chunk's stripe, if its other parts are known.
+    fn coding(&self) -> Option<Coding> {
+        Coding::from_number(self.stripe.as_ref()?.coding).filter(|_| !self.others.is_empty())
     }
 
     /// Returns the datanodes with a good replica that satisfy `of`.
@@ -137,12 +173,14 @@ pub struct ChunkActions {
     pub is_crowded: bool,
     /// Why none can be added now, if the chunk lacks any.
     pub obstacle: Option<Obstacle>,
-    /// No good replica is left, or only on dead datanodes.
+    /// Files have bytes in the chunk, and its stripe survives fewer failures than they ask for.
+    pub is_exposed: bool,
+    /// Files have bytes in the chunk, and datanodes that are not dead have neither a good replica nor enough other parts.
     pub missing: bool,
     /// The chunk is missing, but a datanode that is not dead has a replica that is bad or marked for
     /// deletion: a whole replica may be assembled from the good blocks of several.
     pub salvage: bool,
-    /// Whether the chunk has no good replica left and can be computed from the others of its stripe.
+    /// Whether the chunk has no good replica left, and the rest of its stripe may restore it, if only block by block.
     pub restore: bool,
     /// Replica to drop, when there are more than wanted.
     pub surplus: Option<u32>,
@@ -167,7 +205,7 @@ impl ChunkActions {
 /// datanode is dead, so that a reboot starts no repair storm; if only one is left, replicas on suspect
 /// datanodes do not count, unless the chunk is in a stripe. A replica on a decommissioning datanode is a source and a survivor, but does not
 /// count towards the wanted number. While the chunk has live bytes, no replica is dropped or deleted unless a
-/// good one is on a live datanode.
+/// good one is on a live datanode. A chunk whose stripe has lost more parts than it has parity gets replicas instead.
 pub fn evaluate(chunk: &ChunkView, nodes: &Nodes) -> ChunkActions {
     let survivors = chunk.good(nodes, Node::is_present).count();
     let present = chunk.good(nodes, |node| node.is_present() && !node.is_leaving()).count();
@@ -182,29 +220,70 @@ pub fn evaluate(chunk: &ChunkView, nodes: &Nodes) -> ChunkActions {
     if !chunk.live {
         return actions;
     }
+    let is_left = |node: u32| nodes.get(&node).is_some_and(|node| node.liveness != Liveness::Dead);
+    let is_lost = chunk.good(nodes, |node| node.liveness != Liveness::Dead).next().is_none();
+    let has_remains = chunk.bad.iter().chain(&chunk.dropping).any(|node| is_left(*node));
+    let stripe = StripeState::of(chunk, is_lost, &is_left);
+    actions.restore = is_lost && chunk.stripe.is_some() && (stripe.may_be_mended || has_remains);
+    actions.missing = is_lost && !chunk.only_for_stripe && (chunk.stripe.is_none() || stripe.is_broken);
+    actions.salvage = actions.missing && has_remains && !actions.restore;
+    let wanted = match (stripe.is_broken, chunk.only_for_stripe) {
+        (true, false) => chunk.replication.max(chunk.wanted),
+        // Nothing can bring it back, and no file needs it.
+        (true, true) if is_lost && !actions.restore => 0,
+        _ => chunk.wanted,
+    };
     // A coded chunk has one replica, and the other parts of its stripe until a suspect datanode is back.
     let counted = if survivors <= 1 && chunk.stripe.is_none() { present } else { present + suspect };
-    actions.lack = chunk.wanted.saturating_sub(counted);
+    actions.lack = wanted.saturating_sub(counted);
     if actions.lack > 0 {
         let leaving = chunk.good(nodes, |node| node.is_present() && node.is_leaving()).count();
-        actions.is_moving = counted + leaving >= chunk.wanted;
+        actions.is_moving = counted + leaving >= wanted;
         actions.obstacle = obstacle(chunk, nodes);
     }
     if actions.lack == 0 && survivors > 0 && is_crowded(chunk, nodes) {
         (actions.lack, actions.is_moving, actions.is_crowded) = (1, true, true);
     }
-    actions.missing = chunk.good(nodes, |node| node.liveness != Liveness::Dead).next().is_none();
-    actions.restore = actions.missing && chunk.stripe.is_some();
-    actions.missing &= !actions.restore;
-    let holds = |node: &u32| nodes.get(node).is_some_and(|node| node.liveness != Liveness::Dead);
-    actions.salvage = actions.missing && chunk.bad.iter().chain(&chunk.dropping).any(holds);
+    actions.is_exposed =
+        chunk.coding().is_some() && !chunk.only_for_stripe && !chunk.redundancy(is_left).is_enough;
+    if actions.is_exposed && actions.lack == 0 && stripe.is_complete {
+        // Parts share a datanode.
+        actions.obstacle = obstacle_among(nodes, chunk.length, |node| chunk.has_nothing_on(node));
+    }
     if live > 0 && (actions.lack == 0 || actions.obstacle.is_some()) {
         actions.drop_bad = next_bad_to_drop(chunk, nodes);
     }
     if actions.lack == 0 {
-        actions.surplus = surplus(chunk, nodes);
+        actions.surplus = surplus(chunk, wanted.max(1), nodes);
     }
     actions
+}
+
+/// What is left of a chunk's stripe.
+struct StripeState {
+    /// Each part has a good replica.
+    is_complete: bool,
+    /// More parts have none than the stripe has parity.
+    is_broken: bool,
+    /// Enough other parts have a replica, if bad ones count: these may be damaged in different blocks.
+    may_be_mended: bool,
+}
+
+impl StripeState {
+    /// `is_lost`: the chunk itself has no good replica. A stripe whose parts are not known gets the benefit of the doubt.
+    fn of(chunk: &ChunkView, is_lost: bool, is_left: &dyn Fn(u32) -> bool) -> StripeState {
+        let Some(coding) = chunk.coding() else {
+            return StripeState { is_complete: false, is_broken: false, may_be_mended: true };
+        };
+        let any_left = |nodes: &[u32]| nodes.iter().any(|node| is_left(*node));
+        let good = chunk.others.iter().filter(|part| any_left(&part.good)).count() + usize::from(!is_lost);
+        let readable = chunk.others.iter().filter(|part| any_left(&part.good) || any_left(&part.bad)).count();
+        StripeState {
+            is_complete: good == coding.parts(),
+            is_broken: good < coding.data(),
+            may_be_mended: readable >= coding.data(),
+        }
+    }
 }
 
 /// Returns whether the chunk has to move: all its good replicas share datanodes with earlier parts of its stripe, and a
@@ -220,13 +299,19 @@ fn is_crowded(chunk: &ChunkView, nodes: &Nodes) -> bool {
 /// Returns why one more replica can be placed neither on a datanode without one nor instead of a bad one; `None`
 /// if it can.
 fn obstacle(chunk: &ChunkView, nodes: &Nodes) -> Option<Obstacle> {
+    obstacle_among(nodes, chunk.length, |node| {
+        (!chunk.replicas.contains(&node) || chunk.bad.contains(&node)) && !chunk.dropping.contains(&node)
+    })
+}
+
+/// Returns why none of the datanodes that `may` accepts can take `length` bytes; `None` if one can.
+fn obstacle_among(nodes: &Nodes, length: u64, may: impl Fn(u32) -> bool) -> Option<Obstacle> {
     let mut obstacle = Obstacle::Datanodes;
     for (id, node) in nodes {
-        let taken = chunk.replicas.contains(id) && !chunk.bad.contains(id) || chunk.dropping.contains(id);
-        if taken || !takes_copy(node, u64::MAX, 0) {
+        if !may(*id) || !takes_copy(node, u64::MAX, 0) {
             continue;
         }
-        if takes_copy(node, node.for_writers(), chunk.length) {
+        if takes_copy(node, node.for_writers(), length) {
             return None;
         }
         obstacle = Obstacle::Space;
@@ -245,14 +330,14 @@ fn next_bad_to_drop(chunk: &ChunkView, nodes: &Nodes) -> Option<u32> {
 
 /// Returns the surplus replica to drop: one on a decommissioning datanode first, then one beside another part of its stripe,
 /// then one where the chunk is most crowded, then one on a datanode with the least free space.
-fn surplus(chunk: &ChunkView, nodes: &Nodes) -> Option<u32> {
+fn surplus(chunk: &ChunkView, wanted: usize, nodes: &Nodes) -> Option<u32> {
     let is_live = |node: &Node| node.liveness == Liveness::Live;
     let staying: Vec<u32> = chunk.good(nodes, |node| is_live(node) && !node.is_leaving()).collect();
     let leaving = chunk.good(nodes, |node| is_live(node) && node.is_leaving()).max();
-    if staying.len() >= chunk.wanted && leaving.is_some() {
+    if staying.len() >= wanted && leaving.is_some() {
         return leaving;
     }
-    if staying.len() <= chunk.wanted {
+    if staying.len() <= wanted {
         return None;
     }
     let weight = |id: u32| {
@@ -279,225 +364,4 @@ fn tie_break(chunk: &ChunkView, node: u32) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use cairn_proto::fs::AdminState;
-
-    use super::*;
-
-    fn nodes(states: &[Liveness]) -> Nodes {
-        let node = |liveness| Node {
-            liveness,
-            admin: AdminState::Normal,
-            host: String::new(),
-            rack: "r".into(),
-            available: 100 << 30,
-            kept: 0,
-            capacity: 200 << 30,
-            non_replica: 0,
-        };
-        (1..).zip(states.iter().map(|liveness| node(*liveness))).collect()
-    }
-
-    fn chunk(replicas: &[u32]) -> ChunkView {
-        ChunkView { length: 100, wanted: 3, live: true, replicas: replicas.to_vec(), ..ChunkView::default() }
-    }
-
-    use Liveness::{Dead, Live, Suspect, Unknown};
-
-    #[test]
-    fn three_live_replicas_are_fine() {
-        assert!(evaluate(&chunk(&[1, 2, 3]), &nodes(&[Live, Live, Live])).is_fine());
-        assert!(evaluate(&chunk(&[1, 2, 3]), &nodes(&[Live, Unknown, Unknown])).is_fine());
-    }
-
-    #[test]
-    fn two_live_wait_for_dead_and_one_live_does_not() {
-        let lack = |states: &[Liveness]| evaluate(&chunk(&[1, 2, 3]), &nodes(states)).lack;
-        assert_eq!(lack(&[Live, Live, Suspect]), 0);
-        assert_eq!(lack(&[Live, Live, Dead]), 1);
-        assert_eq!(lack(&[Live, Suspect, Suspect]), 2);
-        assert_eq!(lack(&[Live, Suspect, Dead]), 2);
-    }
-
-    #[test]
-    fn a_coded_chunk_is_restored_once_its_datanode_is_dead() {
-        let coded = ChunkView { wanted: 1, stripe: Some(Stripe::default()), ..chunk(&[1]) };
-        let actions = |state| evaluate(&coded, &nodes(&[state, Live]));
-        assert!(actions(Live).is_fine() && actions(Suspect).is_fine(), "a reboot starts no repair");
-        assert!(actions(Dead).restore && !actions(Dead).missing);
-    }
-
-    #[test]
-    fn a_chunk_nobody_holds_is_missing_and_suspects_are_not_nobody() {
-        let actions = evaluate(&chunk(&[1, 2]), &nodes(&[Dead, Dead]));
-        assert!(actions.missing);
-        assert!(!evaluate(&chunk(&[1, 2]), &nodes(&[Suspect, Dead])).missing);
-        assert!(evaluate(&ChunkView { bad: vec![1], ..chunk(&[1, 2]) }, &nodes(&[Live, Dead])).missing);
-    }
-
-    #[test]
-    fn a_dead_chunk_needs_nothing() {
-        let garbage = ChunkView { live: false, ..chunk(&[1]) };
-        assert!(evaluate(&garbage, &nodes(&[Dead])).is_fine());
-    }
-
-    #[test]
-    fn leaving_nodes_are_sources_but_not_counted_and_give_up_first() {
-        let mut five = nodes(&[Live; 5]);
-        five.get_mut(&1).unwrap().admin = AdminState::Decommissioning;
-        let actions = evaluate(&chunk(&[1, 2, 3]), &five);
-        assert_eq!((actions.lack, actions.survivors, actions.surplus), (1, 3, None));
-        assert!(actions.is_moving && actions.obstacle.is_none());
-        assert!(!evaluate(&chunk(&[1, 2]), &five).is_moving, "it lacks a replica in any case");
-        assert_eq!(chunk(&[1, 2, 3]).sources(&five), [1, 2, 3]);
-        assert_eq!(evaluate(&chunk(&[1, 2, 3, 4]), &five).surplus, Some(1));
-    }
-
-    #[test]
-    fn a_node_in_maintenance_is_counted_and_gets_nothing_new() {
-        let mut four = nodes(&[Live, Live, Suspect, Live]);
-        four.get_mut(&3).unwrap().admin = AdminState::Maintenance;
-        assert_eq!(evaluate(&chunk(&[1, 2, 3]), &four).lack, 0);
-        assert!(!four[&3].takes_replicas());
-        four.get_mut(&2).unwrap().liveness = Dead;
-        assert_eq!(evaluate(&chunk(&[1, 2, 3]), &four).lack, 2, "down to its last");
-        four.values_mut().for_each(|node| node.liveness = Live);
-        assert_eq!(evaluate(&chunk(&[1, 2, 3, 4]), &four).lack, 0);
-        assert!(evaluate(&chunk(&[1, 2, 3, 4]), &four).surplus.is_some());
-    }
-
-    #[test]
-    fn surplus_counts_only_nodes_heard_just_now() {
-        let four = |last| evaluate(&chunk(&[1, 2, 3, 4]), &nodes(&[Live, Live, Live, last])).surplus;
-        assert!(four(Live).is_some());
-        assert_eq!(four(Suspect), None);
-        assert_eq!(four(Unknown), None);
-        assert_eq!(four(Dead), None);
-    }
-
-    #[test]
-    fn surplus_goes_from_the_crowded_rack_and_there_from_the_fullest_node() {
-        let mut four = nodes(&[Live; 4]);
-        four.get_mut(&1).unwrap().rack = "other".into();
-        four.get_mut(&1).unwrap().available = 0;
-        four.get_mut(&3).unwrap().available = 1;
-        assert_eq!(evaluate(&chunk(&[1, 2, 3, 4]), &four).surplus, Some(3));
-    }
-
-    #[test]
-    fn surplus_of_many_chunks_goes_from_all_nodes_alike() {
-        let four = nodes(&[Live; 4]);
-        let mut given_up = [0; 5];
-        for n in 0..400_u64 {
-            let blake3 = Bytes::copy_from_slice(&n.wrapping_mul(0x0123_4567_89ab_cdef).to_be_bytes());
-            let surplus = evaluate(&ChunkView { blake3, ..chunk(&[1, 2, 3, 4]) }, &four).surplus;
-            given_up[surplus.unwrap() as usize] += 1;
-        }
-        assert!(given_up[1..].iter().all(|count| *count > 50), "{given_up:?}");
-    }
-
-    #[test]
-    fn parts_of_a_stripe_that_share_a_datanode_separate_when_another_one_is_free() {
-        let stripe = Some(Stripe::default());
-        let later = ChunkView { wanted: 1, stripe, avoid: vec![1, 2], earlier: vec![1], ..chunk(&[1]) };
-        let actions = evaluate(&later, &nodes(&[Live; 3]));
-        assert!(actions.is_crowded && actions.is_moving && actions.lack == 1 && actions.obstacle.is_none());
-        assert!(evaluate(&later, &nodes(&[Live; 2])).is_fine(), "there is no better place");
-        assert!(evaluate(&later, &nodes(&[Live, Live, Dead])).is_fine());
-        let earlier = ChunkView { earlier: vec![], ..later.clone() };
-        assert!(evaluate(&earlier, &nodes(&[Live; 3])).is_fine(), "the other one moves");
-        let copied = ChunkView { replicas: vec![1, 3], ..later };
-        let actions = evaluate(&copied, &nodes(&[Live; 3]));
-        assert_eq!((actions.lack, actions.surplus), (0, Some(1)));
-    }
-
-    #[test]
-    fn a_chunk_that_cannot_be_repaired_says_why() {
-        let mut four = nodes(&[Live, Live, Live, Dead]);
-        let obstacle = |nodes: &Nodes| evaluate(&chunk(&[1, 2]), nodes).obstacle;
-        assert_eq!(obstacle(&four), None);
-        four.get_mut(&3).unwrap().available = 0;
-        assert_eq!(obstacle(&four), Some(Obstacle::Space));
-        four.get_mut(&3).unwrap().admin = AdminState::Maintenance;
-        assert_eq!(obstacle(&four), Some(Obstacle::Datanodes));
-        let more = ChunkView { wanted: 5, ..chunk(&[1, 2, 3]) };
-        assert_eq!(evaluate(&more, &nodes(&[Live; 3])).obstacle, Some(Obstacle::Datanodes));
-    }
-
-    #[test]
-    fn a_bad_replica_goes_when_enough_good_ones_are_there() {
-        let bad = ChunkView { bad: vec![2], ..chunk(&[1, 2]) };
-        let lacking = evaluate(&bad, &nodes(&[Live, Live]));
-        assert_eq!((lacking.drop_bad, lacking.lack, lacking.survivors), (None, 2, 1));
-        let enough = ChunkView { wanted: 1, ..bad.clone() };
-        assert_eq!(evaluate(&enough, &nodes(&[Live, Live])).drop_bad, Some(2));
-        assert_eq!(evaluate(&enough, &nodes(&[Suspect, Live])).drop_bad, None);
-    }
-
-    #[test]
-    fn a_bad_replica_makes_room_where_there_is_no_other() {
-        let bad = ChunkView { bad: vec![2], ..chunk(&[1, 2]) };
-        let mut full = nodes(&[Live, Live]);
-        full.values_mut().for_each(|node| node.available = 1000);
-        assert_eq!(evaluate(&bad, &full).drop_bad, Some(2));
-        let mut reserved = nodes(&[Live, Live]);
-        reserved.values_mut().for_each(|node| node.kept = node.available);
-        assert_eq!(evaluate(&bad, &reserved).drop_bad, Some(2), "repair may not use the space of compaction");
-        let mut with_another = nodes(&[Live, Live, Live]);
-        with_another.get_mut(&2).unwrap().available = 0;
-        assert_eq!(evaluate(&bad, &with_another).drop_bad, None);
-        full.get_mut(&1).unwrap().liveness = Suspect;
-        assert_eq!(evaluate(&bad, &full).drop_bad, None, "nobody good was heard just now");
-    }
-
-    #[test]
-    fn bad_replicas_go_one_after_the_other() {
-        let all = nodes(&[Live, Live, Dead, Live, Live]);
-        let bad = ChunkView { wanted: 1, bad: vec![3, 1, 2], ..chunk(&[1, 2, 3, 4]) };
-        assert_eq!(evaluate(&bad, &all).drop_bad, Some(1));
-        let going = ChunkView { dropping: vec![5], ..bad.clone() };
-        assert_eq!(evaluate(&going, &all).drop_bad, None, "one is on its way out");
-        let waits_for_the_dead = ChunkView { dropping: vec![3], bad: vec![1, 2], ..bad };
-        assert_eq!(evaluate(&waits_for_the_dead, &all).drop_bad, Some(1));
-    }
-
-    #[test]
-    fn a_chunk_whose_replicas_are_all_bad_is_put_together_from_them() {
-        let bad = ChunkView { bad: vec![1, 2, 3], ..chunk(&[1, 2, 3]) };
-        let actions = evaluate(&bad, &nodes(&[Live, Live, Live]));
-        assert!(actions.missing && actions.salvage);
-        assert_eq!((actions.lack, actions.drop_bad, actions.survivors), (3, None, 0));
-        assert!(!evaluate(&bad, &nodes(&[Dead, Dead, Dead])).salvage);
-        let some = ChunkView { bad: vec![1, 3], ..chunk(&[1, 2, 3, 4]) };
-        assert_eq!(some.sources(&nodes(&[Live, Suspect, Dead, Live])), [4, 2, 1]);
-    }
-
-    #[test]
-    fn a_bad_or_dropped_replica_is_the_last_source() {
-        let given_up = ChunkView { bad: vec![1], dropping: vec![2], ..chunk(&[1]) };
-        let actions = evaluate(&given_up, &nodes(&[Live, Live, Live]));
-        assert!(actions.missing && actions.salvage);
-        assert!(actions.delete.is_empty(), "nobody has it good");
-        assert_eq!(given_up.sources(&nodes(&[Live, Live])), [1, 2]);
-        assert_eq!(ChunkView { bad: vec![], ..given_up.clone() }.sources(&nodes(&[Suspect, Live])), [1, 2]);
-        assert!(evaluate(&given_up, &nodes(&[Dead, Live])).salvage);
-        assert!(!evaluate(&given_up, &nodes(&[Dead, Dead])).salvage);
-    }
-
-    #[test]
-    fn only_good_replicas_that_somebody_vouches_for_back_a_loss() {
-        let some = ChunkView { bad: vec![3], ..chunk(&[1, 2, 3, 4, 5]) };
-        let all = nodes(&[Live, Live, Live, Suspect, Live]);
-        assert_eq!(some.confirmed_elsewhere(&all, 3, |_| true), 3);
-        assert_eq!(some.confirmed_elsewhere(&all, 1, |_| true), 2);
-        assert_eq!(some.confirmed_elsewhere(&all, 1, |node| node == 5), 1);
-    }
-
-    #[test]
-    fn dropped_replicas_are_deleted_only_while_a_good_one_is_live() {
-        let dropped = ChunkView { dropping: vec![4], ..chunk(&[1]) };
-        assert_eq!(evaluate(&dropped, &nodes(&[Live, Dead, Dead, Live])).delete, [4]);
-        assert!(evaluate(&dropped, &nodes(&[Dead, Dead, Dead, Live])).delete.is_empty());
-        assert!(evaluate(&dropped, &nodes(&[Live, Dead, Dead, Dead])).delete.is_empty(), "nobody to tell");
-    }
-}
+mod tests;

@@ -13,6 +13,7 @@ pub mod commit_recovery;
 pub mod compact;
 pub mod garbage;
 pub mod liveness;
+pub mod lost_part;
 pub mod placement;
 pub mod random;
 pub mod reconcile;

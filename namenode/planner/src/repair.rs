@@ -244,8 +244,11 @@ impl<'a> PlanBuilder<'a> {
         let choose = |may: &dyn Fn(u32) -> bool| {
             choose_target(self.nodes, &holders, chunk.length, self.seed ^ id, may)
         };
-        let elsewhere = choose(&|node| may(node) && !chunk.avoid.contains(&node))
-            .or_else(|| if actions.is_crowded { None } else { choose(&may) });
+        // Beside as few other parts of its stripe as possible.
+        let parts_on = |node: u32| chunk.avoid.iter().filter(|other| **other == node).count();
+        let most_parts = if actions.is_crowded { 0 } else { chunk.avoid.len() };
+        let elsewhere =
+            (0..=most_parts).find_map(|parts| choose(&|node| may(node) && parts_on(node) == parts));
         // A bad replica is not dropped before there are enough good ones, so it may be replaced in place.
         let target = elsewhere.or_else(|| {
             choose_target(self.nodes, &[], chunk.length, self.seed ^ id, |node| {

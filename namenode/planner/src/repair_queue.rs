@@ -20,7 +20,7 @@ pub struct Problem {
 /// Sums over all problems.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Chunks with fewer replicas than wanted.
+    /// Chunks with fewer replicas than wanted, or in a stripe that survives too few failures.
     pub under_replicated: u64,
     /// Chunks with all their replicas, some of them on datanodes that are being decommissioned.
     pub decommissioning: u64,
@@ -142,13 +142,17 @@ impl RepairQueue {
             *total = if add { total.saturating_add(by) } else { total.saturating_sub(by) };
         };
         let actions = &problem.actions;
-        change(&mut self.totals.under_replicated, u64::from(actions.lack > 0 && !actions.is_moving));
+        let is_weak = actions.is_exposed || (actions.lack > 0 && !actions.is_moving);
+        change(&mut self.totals.under_replicated, u64::from(is_weak));
         self.most_lacking = self.most_lacking.max(self.totals.under_replicated);
-        change(&mut self.totals.decommissioning, u64::from(actions.is_moving));
+        change(&mut self.totals.decommissioning, u64::from(actions.is_moving && !is_weak));
         change(&mut self.totals.lack_space, u64::from(actions.obstacle == Some(Obstacle::Space)));
         if actions.obstacle == Some(Obstacle::Datanodes) {
             change(&mut self.totals.lack_datanodes, 1);
-            let wanted = problem.chunk.wanted;
+            let wanted = match &problem.chunk.stripe {
+                Some(stripe) if actions.lack == 0 => stripe.chunks.len(),
+                _ => problem.chunk.wanted,
+            };
             change(self.lack_datanodes.entry(wanted).or_default(), 1);
             self.lack_datanodes.retain(|_, count| *count > 0);
         }

@@ -1,4 +1,4 @@
-//! Open chunks with fewer replicas than they want and could have.
+//! Open chunks with fewer replicas than they want.
 //!
 //! Repair has to wait until a chunk is sealed. Its writer sees to that within seconds, unless it is of an earlier version.
 //! So the leader counts these chunks, and in the end has the first datanode refuse further bytes: to the writer, that is
@@ -7,10 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_metadata::records;
-use cairn_proto::fs::ChunkState;
+use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::store::Chunk;
 
 use super::Nodes;
+use super::chunk_health::ChunkView;
 use super::placement::takes_copy;
 
 /// Time for which a writer avoids a datanode on which a chain has failed, in milliseconds, with a margin.
@@ -31,6 +32,10 @@ struct ShortChain {
     head: u32,
     /// Since when the chunk has data and a new chain would be longer, or the time of the last order to end it.
     since_ms: Option<u64>,
+    /// Whether files have bytes in the chunk.
+    is_used: bool,
+    /// Whether all its datanodes are dead.
+    is_missing: bool,
 }
 
 /// Lists the datanodes that can take a new chunk.
@@ -43,12 +48,15 @@ impl ShortChains {
     pub fn update(&mut self, id: u64, record: Option<&Chunk>, nodes: &Nodes, now_ms: u64) {
         let before = self.chains.remove(&id).and_then(|chain| chain.since_ms);
         let Some(chunk) = record.filter(|chunk| chunk.state() == ChunkState::Open) else { return };
-        let replicas = chunk.replicas.len();
-        let Some(&head) = chunk.replicas.first().filter(|_| replicas < chunk.replication as usize) else {
-            return;
-        };
-        let counts = !records::is_dead(chunk) && usable(nodes).count() > replicas;
-        self.chains.insert(id, ShortChain { head, since_ms: counts.then(|| before.unwrap_or(now_ms)) });
+        let is_left = |node: u32| nodes.get(&node).is_some_and(|node| node.liveness != Liveness::Dead);
+        let redundancy = ChunkView::of_any(chunk, |_| false).redundancy(is_left);
+        let Some(&head) = chunk.replicas.first().filter(|_| !redundancy.is_enough) else { return };
+        let (replicas, is_used) = (chunk.replicas.len(), !records::is_dead(chunk));
+        // A chain with a dead datanode fails by itself.
+        let may_grow = is_used && replicas < chunk.replication as usize && usable(nodes).count() > replicas;
+        let since_ms = may_grow.then(|| before.unwrap_or(now_ms));
+        self.chains
+            .insert(id, ShortChain { head, since_ms, is_used, is_missing: redundancy.survives.is_none() });
     }
 
     /// Lists the chunks to read again: they may get data, or the cluster datanodes.
@@ -56,12 +64,17 @@ impl ShortChains {
         self.chains.keys().copied()
     }
 
-    /// Returns the number of open chunks with data that have fewer replicas than they want and could have.
+    /// Returns the number of open chunks with data that have fewer replicas than they want.
     pub fn under_replicated(&self) -> u64 {
-        self.chains.values().filter(|chain| chain.since_ms.is_some()).count() as u64
+        self.chains.values().filter(|chain| chain.is_used).count() as u64
     }
 
-    /// Returns the chunks that have been so for `timeout_ms`, each with the datanode that is to end its chain. One that
+    /// Returns the number of those that have none.
+    pub fn missing(&self) -> u64 {
+        self.chains.values().filter(|chain| chain.is_used && chain.is_missing).count() as u64
+    }
+
+    /// Returns the chunks that could have had more for `timeout_ms`, each with the datanode that is to end its chain. One that
     /// stays open is returned again after the same time.
     pub fn take_overdue(&mut self, timeout_ms: u64, now_ms: u64) -> Vec<(u64, u32)> {
         let mut overdue = Vec::new();
@@ -97,22 +110,30 @@ mod tests {
     }
 
     #[test]
-    fn only_an_open_chunk_with_data_counts_that_could_have_more_replicas() {
+    fn an_open_chunk_with_data_counts_and_is_ended_only_if_it_could_have_more_replicas() {
         let mut chains = ShortChains::default();
         let mut full_disk = Node::live(3);
         full_disk.get_mut(&3).unwrap().available = 0;
-        for (record, nodes) in [
-            (Some(short()), Node::live(2)),
-            (Some(short()), full_disk),
-            (Some(Chunk { live_bytes: 0, ..short() }), Node::live(3)),
-            (Some(Chunk { replication: 2, ..short() }), Node::live(3)),
-            (Some(Chunk { state: ChunkState::Sealed.into(), ..short() }), Node::live(3)),
-            (None, Node::live(3)),
+        let without = |dead: &[u32]| {
+            let mut nodes = Node::live(3);
+            dead.iter().for_each(|node| nodes.get_mut(node).unwrap().liveness = Liveness::Dead);
+            nodes
+        };
+        let whole = Chunk { replication: 2, ..short() };
+        for (record, nodes, counts) in [
+            (Some(short()), Node::live(2), (1, 0)),
+            (Some(short()), full_disk, (1, 0)),
+            (Some(whole.clone()), without(&[1]), (1, 0)),
+            (Some(whole.clone()), without(&[1, 2]), (1, 1)),
+            (Some(whole), Node::live(3), (0, 0)),
+            (Some(Chunk { live_bytes: 0, ..short() }), Node::live(3), (0, 0)),
+            (Some(Chunk { state: ChunkState::Sealed.into(), ..short() }), Node::live(3), (0, 0)),
+            (None, Node::live(3), (0, 0)),
         ] {
             chains.update(7, Some(&short()), &Node::live(3), 0);
             assert_eq!(chains.under_replicated(), 1);
             chains.update(7, record.as_ref(), &nodes, 0);
-            assert_eq!(chains.under_replicated(), 0, "{record:?}");
+            assert_eq!((chains.under_replicated(), chains.missing()), counts, "{record:?}");
             assert_eq!(chains.take_overdue(10, 1000), []);
         }
     }

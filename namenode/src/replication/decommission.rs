@@ -57,7 +57,13 @@ async fn set_one(shared: &Arc<Shared>, change: SetDatanodeState) -> Result<(), E
     Ok(())
 }
 
-fn check(leader: &LeaderState, nodes: &BTreeSet<u32>, state: AdminState, force: bool) -> Result<(), Error> {
+/// Fails if the other datanodes could not take over.
+pub(super) fn check(
+    leader: &LeaderState,
+    nodes: &BTreeSet<u32>,
+    state: AdminState,
+    force: bool,
+) -> Result<(), Error> {
     let registry = &leader.replicas.registry;
     if let Some(unknown) = nodes.iter().find(|node| !registry.nodes.contains_key(node)) {
         let detail = format!("datanode {unknown}; `cairn status` lists them");
@@ -76,6 +82,14 @@ fn check(leader: &LeaderState, nodes: &BTreeSet<u32>, state: AdminState, force: 
     if count < wanted {
         let detail = format!(
             "{count} datanodes would be left for {wanted} replicas; add datanodes or lower the replication first, or \
+             use --force"
+        );
+        return Err(ErrorCode::NotPermitted.because(detail));
+    }
+    let parts = leader.stripes.most_parts();
+    if (count as usize) < parts {
+        let detail = format!(
+            "{count} datanodes would be left for stripes of {parts} parts; add datanodes or change the policy first, or \
              use --force"
         );
         return Err(ErrorCode::NotPermitted.because(detail));

@@ -19,7 +19,7 @@ pub struct HealthCounts {
     pub missing: u64,
     /// One good replica where more are wanted.
     pub last: u64,
-    /// More than one, but too few.
+    /// More than one, but too few; or in a stripe that survives too few failures.
     pub few: u64,
     /// As many as are wanted.
     pub whole: u64,
@@ -65,6 +65,7 @@ impl ChunkHealthMap {
             (ChunkState::Open, _) => counts.open += 1,
             _ if records::is_dead(chunk) => {}
             (_, Some(actions)) if actions.missing => counts.missing += 1,
+            (_, Some(actions)) if actions.is_exposed => counts.few += 1,
             (_, Some(actions)) if actions.is_moving => counts.whole += 1,
             (_, Some(actions)) if actions.lack > 0 && actions.survivors <= 1 => counts.last += 1,
             (_, Some(actions)) if actions.lack > 0 => counts.few += 1,

@@ -123,8 +123,9 @@ pub(super) fn end(
     if let Some((run, pieces)) = read.pieces {
         leader.compactor.set_pieces(run, pieces);
     }
+    let level = leader.meta.feature_level;
     if let Some((run, records)) = read.stripe {
-        leader.stripes.set_records(&leader.replicas, run, records.as_deref(), now_ms);
+        leader.stripes.set_records(&leader.replicas, run, records.as_deref(), level, now_ms);
     }
     time_out_orders(leader, now_ms);
     end_short_chains(leader, now_ms);
@@ -136,7 +137,7 @@ pub(super) fn end(
     leader.compactor.step(&mut leader.replicas, policy, scarcity, now_ms);
     let is_healthy = leader.is_healthy();
     leader.balancer.step(&mut leader.replicas, &leader.compactor, read.move_candidates, is_healthy, now_ms);
-    leader.stripes.step(&mut leader.replicas, &leader.repair, leader.reclaim.scarcity, now_ms);
+    leader.stripes.step(&mut leader.replicas, &leader.repair, leader.reclaim.scarcity, level, now_ms);
     leader.repair.rate.update(now_ms);
     leader.replicas.failures.prune(now_ms);
     leader.replicas.copy_failures.prune(now_ms);

@@ -46,6 +46,9 @@ impl Repair {
         self.removals_from =
             if found.len() < CHUNKS_PER_ROUND { 0 } else { found.last().map_or(0, |(id, _)| id + 1) };
         for (chunk, Problem { chunk: view, actions }) in found {
+            if replicas.restoring.contains(&chunk) {
+                continue;
+            }
             // A bad replica that is being replaced in place may be good soon.
             if let Some(node) = actions.drop_bad.filter(|node| !replicas.in_flight.has(chunk, *node))
                 && replicas.confirmed_elsewhere(chunk, &view, node, now_ms) > 0
@@ -55,12 +58,16 @@ impl Repair {
             let is_idle = replicas.in_flight.targets_of(chunk).next().is_none();
             if let Some(node) = actions.surplus.filter(|_| is_idle) {
                 let node = balancer.surplus(&replicas.registry.nodes, chunk, &view, node);
-                if replicas.confirmed_elsewhere(chunk, &view, node, now_ms) >= view.wanted {
+                if replicas.confirmed_elsewhere(chunk, &view, node, now_ms) >= view.wanted
+                    && replicas.stripe_spares(chunk, &view, node, now_ms)
+                {
                     replicas.propose(Proposal { chunk, node, change: Change::Drop { bad: false } }, now_ms);
                 }
             }
             for node in actions.delete {
-                if !view.live || replicas.confirmed_elsewhere(chunk, &view, node, now_ms) > 0 {
+                let is_spare = replicas.confirmed_elsewhere(chunk, &view, node, now_ms) > 0
+                    && replicas.stripe_spares(chunk, &view, node, now_ms);
+                if !view.live || is_spare {
                     replicas.delete(node, chunk, now_ms);
                 }
             }

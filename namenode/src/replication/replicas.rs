@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_planner::at_risk;
 use cairn_planner::backoff::Backoff;
-use cairn_planner::chunk_health::ChunkView;
+use cairn_planner::chunk_health::{ChunkView, OtherPart};
 use cairn_planner::repair::InFlightCopies;
+use cairn_proto::coding::Coding;
 use cairn_proto::control::{
     CopyReplica, DeleteReplica, ReadCommitRecords, ScrubReplicas, SealReplica, SendInventory, order::Kind,
 };
+use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::store::{Chunk, Stripe};
 
 use super::orders::{OrderKind, Orders, PendingOrder, message};
@@ -37,6 +39,14 @@ pub(super) enum BadReplicaCause {
     Unfit,
 }
 
+/// A chunk of a stripe, as it was last read.
+#[derive(Debug, PartialEq, Eq)]
+struct CodedPart {
+    holders: Vec<u32>,
+    /// Those of them that were not dead and had a good replica.
+    good: Vec<u32>,
+}
+
 /// The datanodes, the known faults of their replicas, and the pending operations on them.
 #[derive(Debug)]
 pub(super) struct Replicas {
@@ -45,7 +55,9 @@ pub(super) struct Replicas {
     /// Replicas known to be bad, by (chunk, node).
     pub bad: BTreeMap<(u64, u32), BadReplicaCause>,
     /// Datanodes with the chunks of stripes, by chunk.
-    coded: BTreeMap<u64, Vec<u32>>,
+    coded: BTreeMap<u64, CodedPart>,
+    /// Chunks that are being restored, perhaps over a replica that is to be removed.
+    pub restoring: BTreeSet<u64>,
     /// Chunks to read again.
     pub rechecks: BTreeSet<u64>,
     pub proposals: Proposals,
@@ -64,6 +76,7 @@ impl Replicas {
             settings,
             bad: BTreeMap::new(),
             coded: BTreeMap::new(),
+            restoring: BTreeSet::new(),
             rechecks: BTreeSet::new(),
             proposals: Proposals::default(),
             orders: Orders::new(term),
@@ -79,36 +92,78 @@ impl Replicas {
 
     /// Returns the planners' view of a chunk; `None` while the chunk is open.
     pub fn view(&self, id: u64, record: &Chunk) -> Option<ChunkView> {
-        let mut view = ChunkView::of(record, |node| self.is_bad(id, node))?;
-        let nodes_of = |parts: &[u64]| -> Vec<u32> {
-            parts.iter().filter_map(|part| self.coded.get(part)).flatten().copied().collect()
-        };
-        if let Some(Stripe { index, chunks, .. }) = &record.stripe {
-            let (earlier, rest) = chunks.split_at_checked(*index as usize).unwrap_or((chunks, &[]));
-            view.earlier = nodes_of(earlier);
-            view.avoid = [view.earlier.clone(), nodes_of(rest.get(1..).unwrap_or_default())].concat();
+        (record.state() == ChunkState::Sealed).then(|| self.view_of_any(id, record))
+    }
+
+    fn view_of_any(&self, id: u64, record: &Chunk) -> ChunkView {
+        let mut view = ChunkView::of_any(record, |node| self.is_bad(id, node));
+        let Some(Stripe { index, chunks, .. }) = &record.stripe else { return view };
+        for (at, &other) in chunks.iter().enumerate().filter(|(_, other)| **other != id) {
+            let Some(CodedPart { holders, .. }) = self.coded.get(&other) else { continue };
+            view.avoid.extend(holders);
+            if at < *index as usize {
+                view.earlier.extend(holders);
+            }
+            let (bad, good) = holders.iter().partition(|node| self.is_bad(other, **node));
+            view.others.push(OtherPart { good, bad });
         }
-        Some(view)
+        if view.others.len() + 1 < chunks.len() {
+            view.others.clear();
+        }
+        view
     }
 
     /// Returns the datanodes whose failure would make the chunk unreadable.
     pub fn needed_nodes(&self, id: u64, record: &Chunk) -> BTreeSet<u32> {
-        let view = ChunkView::of_any(record, |node| self.is_bad(id, node));
-        let stripe = record.stripe.iter().flat_map(|stripe| &stripe.chunks).filter(|other| **other != id);
-        let holders = |other: &u64| -> Vec<u32> {
-            let nodes = self.coded.get(other).into_iter().flatten().copied();
-            nodes.filter(|node| !self.is_bad(*other, *node)).collect()
-        };
-        let others: Vec<Vec<u32>> = stripe.map(holders).collect();
-        at_risk::needed_nodes(&view, &others, &self.registry.nodes)
+        at_risk::needed_nodes(&self.view_of_any(id, record), &self.registry.nodes)
     }
 
-    /// Notes which datanodes have a chunk of a stripe: the others of the stripe avoid them.
+    /// Notes where a chunk of a stripe is. The protection of the other parts depends on that, so they are read again if it
+    /// has changed.
     pub fn note_coded(&mut self, id: u64, record: Option<&Chunk>) {
-        match record.filter(|record| record.stripe.is_some()) {
-            Some(record) => drop(self.coded.insert(id, record.replicas.clone())),
-            None => drop(self.coded.remove(&id)),
+        let Some((record, stripe)) = record.and_then(|record| Some((record, record.stripe.as_ref()?))) else {
+            self.coded.remove(&id);
+            return;
+        };
+        let is_good = |node: &u32| !self.is_bad(id, *node) && self.registry.liveness(*node) != Liveness::Dead;
+        let good = record.replicas.iter().copied().filter(is_good).collect();
+        let part = CodedPart { holders: record.replicas.clone(), good };
+        if self.coded.get(&id) == Some(&part) {
+            return;
         }
+        let was_known = self.coded.insert(id, part).is_some();
+        // A new leader reads a stripe that is in order only once.
+        if was_known || !self.is_in_order(stripe) {
+            stripe.chunks.iter().filter(|other| **other != id).for_each(|other| self.recheck(*other));
+        }
+    }
+
+    /// Whether a stripe has lost more parts than it has parity.
+    pub fn is_broken(&self, stripe: &Stripe) -> bool {
+        let lost =
+            stripe.chunks.iter().filter_map(|part| self.coded.get(part)).filter(|part| part.good.is_empty());
+        Coding::from_number(stripe.coding).is_some_and(|coding| lost.count() > coding.parity())
+    }
+
+    /// Whether a chunk's stripe lets it give up its replica on `node`: all other parts are known to exist, or the chunk keeps
+    /// enough replicas to do without them.
+    pub fn stripe_spares(&self, chunk: u64, view: &ChunkView, node: u32, now_ms: u64) -> bool {
+        let Some(stripe) = view.stripe.as_ref().filter(|_| view.wanted == 1 && !view.only_for_stripe) else {
+            return true;
+        };
+        let exists = |other: &u64| {
+            let mut holders = self.coded.get(other).into_iter().flat_map(|part| &part.good);
+            *other == chunk || holders.any(|holder| self.is_confirmed(*other, *holder, now_ms))
+        };
+        stripe.chunks.iter().all(exists)
+            || self.confirmed_elsewhere(chunk, view, node, now_ms) >= view.replication
+    }
+
+    /// Whether each known part of a stripe has one good replica, on a datanode of its own.
+    fn is_in_order(&self, stripe: &Stripe) -> bool {
+        let mut homes = BTreeSet::new();
+        let mut known = stripe.chunks.iter().filter_map(|part| self.coded.get(part));
+        known.all(|part| matches!(part.good[..], [node] if homes.insert(node)))
     }
 
     /// Whether a proposal, a copy or an order for this replica is pending.

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use cairn_planner::chunk_health::preference;
 use cairn_planner::repair::InFlightCopies;
 use cairn_planner::space;
-use cairn_proto::fs::{self, ChunkInfo, CopyInfo, DatanodeInfo, FsStats, RepairInfo, answer};
+use cairn_proto::fs::{self, ChunkInfo, CopyInfo, DatanodeInfo, FsStats, Liveness, RepairInfo, answer};
 
 use super::leader_state::LeaderState;
+use super::replicas::Replicas;
 use super::settings::Settings;
 
 /// Time for which a refused duplicate datanode is reported, in milliseconds; it retries every second.
@@ -26,7 +27,10 @@ pub(super) fn complete_answer(
 ) {
     match &mut answer.result {
         Some(answer::Result::Layout(layout)) => {
-            layout.chunks.iter_mut().for_each(|chunk| complete_chunk(leader, chunk));
+            for chunk in &mut layout.chunks {
+                complete_chunk(leader, chunk);
+                chunk.others.clear();
+            }
         }
         Some(answer::Result::Chunk(chunk)) => complete_chunk(leader, chunk),
         Some(answer::Result::FileCheck(check)) => {
@@ -72,6 +76,26 @@ fn complete_chunk(leader: &LeaderState, chunk: &mut ChunkInfo) {
         replica.bad = leader.replicas.is_bad(id, replica.node);
     }
     chunk.replicas.sort_by_key(|replica| (replica.bad, preference(replica.liveness())));
+    complete_stripe(&leader.replicas, chunk);
+}
+
+/// Says which datanodes of a chunk's stripe are worth asking.
+fn complete_stripe(replicas: &Replicas, chunk: &mut ChunkInfo) {
+    let registry = &replicas.registry;
+    let is_dead = |node: u32| registry.liveness(node) == Liveness::Dead;
+    for computer in &mut chunk.computed_by {
+        computer.liveness = registry.liveness(computer.node).into();
+        for part in computer.stripe.iter_mut().flat_map(|stripe| &mut stripe.parts) {
+            let Some(other) = chunk.others.iter().find(|other| other.chunk == part.chunk) else { continue };
+            // Both lists are in the order of the record. Bad replicas stay for their good blocks.
+            let mut holders = other.holders.iter();
+            part.addresses.retain(|_| holders.next().is_none_or(|node| !is_dead(*node)));
+        }
+    }
+    chunk.computed_by.sort_by_key(|computer| preference(computer.liveness()));
+    for part in &mut chunk.others {
+        part.holders.retain(|node| !is_dead(*node) && !replicas.is_bad(part.chunk, *node));
+    }
 }
 
 fn complete_stats(leader: &LeaderState, stats: &mut FsStats) {
@@ -132,7 +156,7 @@ pub(super) fn repair(leader: &LeaderState) -> RepairInfo {
     let (totals, at_risk) = (leader.repair.queue.totals(), leader.at_risk.worst());
     RepairInfo {
         under_replicated: totals.under_replicated + leader.short_chains.under_replicated(),
-        missing: totals.missing,
+        missing: totals.missing + leader.short_chains.missing(),
         surplus: totals.surplus,
         in_flight: leader.replicas.in_flight.total() as u64,
         bytes_left: totals.bytes_left,

@@ -7,15 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use cairn_metadata::stripe::{is_parity, needs_stripe};
+use cairn_metadata::stripe::{is_parity, lacks_replicas, needs_stripe};
 use cairn_planner::backoff::Backoff;
-use cairn_planner::placement::choose_target;
+use cairn_planner::chunk_health::preference;
+use cairn_planner::lost_part::{LostPart, choose_home};
 use cairn_planner::space::Scarcity;
 use cairn_planner::striping::{Candidates, plan};
 use cairn_proto::Error;
 use cairn_proto::coding::Coding;
 use cairn_proto::control::{ComputeReplica, OrderResult, order};
 use cairn_proto::fs::{Liveness, Outcome, StripeInfo, StripePart, StripeReplica, StripesInfo, outcome};
+use cairn_proto::limits::{RECLAIMED_REPLICAS, STRONGEST_POLICY};
 use cairn_proto::store::{Chunk, Stripe};
 
 use super::compaction::{order_rate, rate};
@@ -50,6 +52,8 @@ struct Part {
     node: u32,
     /// Datanodes that have it.
     holders: Vec<u32>,
+    /// Datanodes that are to delete their replica.
+    dropping: Vec<u32>,
 }
 
 #[derive(Debug)]
@@ -70,12 +74,18 @@ struct Run {
 }
 
 /// The parts of a stripe as the leader last read them, a bit for each.
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default)]
 struct StripeState {
+    /// Number of parts.
+    parts: usize,
     known: u32,
     /// Parts with bytes of files that need the stripe, and parts without any.
     needing: u32,
     dead: u32,
+    /// Parts that have too few replicas to do without the stripe.
+    lacking: u32,
+    /// The stripe, while no part is lacking.
+    dispensable: Option<Box<Stripe>>,
 }
 
 /// The leader's stripes.
@@ -85,6 +95,8 @@ pub(super) struct Stripes {
     runs: BTreeMap<u64, Run>,
     next_run: u64,
     failures: Backoff,
+    /// By lost chunk: the datanodes that have failed to restore it. One may be of a version that cannot.
+    failed_homes: BTreeMap<u64, Vec<u32>>,
     budget: TokenBucket,
     planned_ms: u64,
     /// By the first chunk of each.
@@ -106,20 +118,26 @@ impl Run {
         }
     }
 
-    /// Returns the datanode for a lost part: one without another part, if there is one, and of these one that is not in
-    /// `busy`.
-    fn target(&self, index: usize, replicas: &Replicas, busy: &BTreeSet<u32>) -> Option<u32> {
-        let Part { chunk, length, ref holders, .. } = self.parts[index];
+    /// Returns the datanode for a lost part. `level` is the cluster's feature level.
+    fn target(
+        &self,
+        index: usize,
+        replicas: &Replicas,
+        level: u32,
+        failed: &[u32],
+        busy: &[u32],
+    ) -> Option<u32> {
+        let Part { chunk, length, ref holders, ref dropping, .. } = self.parts[index];
         let others = self.parts.iter().enumerate().filter(|(at, _)| *at != index);
         let others: Vec<u32> = others.flat_map(|(_, part)| part.holders.iter().copied()).collect();
         // A bad replica is replaced in place.
-        let may = |node: u32| !holders.contains(&node) || replicas.is_bad(chunk, node);
-        let (nodes, seed) = (&replicas.registry.nodes, rand::random());
-        let is_idle = |node: u32| may(node) && !busy.contains(&node);
-        [&others[..], &[]].into_iter().find_map(|others| {
-            choose_target(nodes, others, length, seed, is_idle)
-                .or_else(|| choose_target(nodes, others, length, seed, may))
-        })
+        let mut excluded: Vec<u32> =
+            holders.iter().copied().filter(|node| !replicas.is_bad(chunk, *node)).collect();
+        if level < RECLAIMED_REPLICAS {
+            excluded.extend(dropping);
+        }
+        let part = LostPart { length, excluded: &excluded, others: &others, failed, busy };
+        choose_home(&replicas.registry.nodes, part, rand::random())
     }
 
     /// Returns the parts to compute.
@@ -131,31 +149,31 @@ impl Run {
     }
 
     fn order(&self, index: usize, replicas: &Replicas) -> order::Kind {
-        let address = |node: &u32| Some(replicas.registry.datanodes.get(node)?.record.address.clone());
-        let is_readable = |chunk: u64, node: u32| {
-            replicas.registry.liveness(node) != Liveness::Dead && !replicas.is_bad(chunk, node)
+        let registry = &replicas.registry;
+        let on = |part: &Part, mut nodes: Vec<u32>| {
+            nodes.retain(|node| registry.liveness(*node) != Liveness::Dead);
+            nodes.sort_by_key(|node| preference(registry.liveness(*node)));
+            let datanodes = nodes.iter().filter_map(|node| registry.datanodes.get(node));
+            let addresses = datanodes.map(|entry| entry.record.address.clone()).collect();
+            StripePart { chunk: part.chunk, length: part.length, addresses }
         };
-        let parts = self.parts.iter().enumerate().map(|(at, part)| StripePart {
-            chunk: part.chunk,
-            length: part.length,
-            addresses: match at == index {
-                true => Vec::new(),
-                false => part
-                    .holders
-                    .iter()
-                    .filter(|node| is_readable(part.chunk, **node))
-                    .filter_map(address)
-                    .collect(),
-            },
-        });
-        let (coding, parts) = (self.coding.number(), parts.collect());
+        let (mut parts, mut last_resort) = (Vec::new(), Vec::new());
+        for (at, part) in self.parts.iter().enumerate() {
+            let (bad, good): (Vec<u32>, Vec<u32>) =
+                part.holders.iter().partition(|node| replicas.is_bad(part.chunk, **node));
+            parts.push(on(part, if at == index { Vec::new() } else { good }));
+            last_resort.push(on(part, [bad, part.dropping.clone()].concat()));
+        }
+        // Such a replica may have other content, which only the digest of a restored part would show.
+        last_resort.retain(|part| self.restored.is_some() && !part.addresses.is_empty());
+        let coding = self.coding.number();
         order::Kind::Compute(ComputeReplica {
-            last_resort: Vec::new(),
             chunk: self.parts[index].chunk,
             length: self.parts[index].length,
             blake3: self.blake3.clone(),
             stripe: Some(StripeInfo { coding, index: index as u32, parts, ..StripeInfo::default() }),
             bytes_per_second: self.bytes_per_second,
+            last_resort,
         })
     }
 }
@@ -176,20 +194,30 @@ impl Stripes {
     }
 
     /// Continues a run whose chunks were read; `None`: their files do not have the same coding.
-    pub fn set_records(&mut self, replicas: &Replicas, id: u64, records: Option<&[Chunk]>, now_ms: u64) {
+    pub fn set_records(
+        &mut self,
+        replicas: &Replicas,
+        id: u64,
+        records: Option<&[Chunk]>,
+        level: u32,
+        now_ms: u64,
+    ) {
         let restoring = self.runs.values().filter(|run| run.stage == Stage::Compute);
-        let busy = restoring.flat_map(|run| run.targets().map(|index| run.parts[index].node)).collect();
+        let busy: Vec<u32> =
+            restoring.flat_map(|run| run.targets().map(|index| run.parts[index].node)).collect();
         let Some(run) = self.runs.get_mut(&id).filter(|run| run.stage == Stage::Read) else { return };
         let Some(records) = records.filter(|records| records.len() == run.parts.len()) else {
             return self.abandon(id, "some files of its chunks do not want this coding", now_ms);
         };
         for (part, record) in run.parts.iter_mut().zip(records) {
             (part.length, part.holders) = (record.length, record.replicas.clone());
+            part.dropping = record.pending_deletion.clone();
         }
         run.stage = Stage::Begin;
         let Some(index) = run.restored else { return };
         run.blake3 = records[index].blake3.clone();
-        match run.target(index, replicas, &busy) {
+        let failed = self.failed_homes.get(&run.parts[index].chunk).map_or(&[][..], Vec::as_slice);
+        match run.target(index, replicas, level, failed, &busy) {
             Some(target) => (run.parts[index].node, run.stage) = (target, Stage::Compute),
             None => self.abandon(id, "no datanode has room for the lost part", now_ms),
         }
@@ -205,9 +233,12 @@ impl Stripes {
         let bit = 1u32.checked_shl(*index).unwrap_or(0);
         let state = self.states.entry(*first).or_default();
         let set = |mask: &mut u32, on: bool| if on { *mask |= bit } else { *mask &= !bit };
+        state.parts = chunks.len();
         set(&mut state.known, true);
         set(&mut state.needing, needs_stripe(record));
         set(&mut state.dead, record.live_bytes == 0 && record.kept_bytes == 0);
+        set(&mut state.lacking, lacks_replicas(record));
+        state.dispensable = record.stripe.as_ref().filter(|_| state.lacking == 0).cloned().map(Box::new);
     }
 
     /// Whether half of the data in this chunk's stripe is garbage. Then the rest is compacted, too, so that the stripe goes.
@@ -223,11 +254,20 @@ impl Stripes {
     }
 
     /// Starts new runs and advances the current ones.
-    pub fn step(&mut self, replicas: &mut Replicas, repair: &Repair, scarcity: Scarcity, now_ms: u64) {
-        self.dissolve(replicas, now_ms);
+    pub fn step(
+        &mut self,
+        replicas: &mut Replicas,
+        repair: &Repair,
+        scarcity: Scarcity,
+        level: u32,
+        now_ms: u64,
+    ) {
+        self.dissolve(replicas, repair, level, now_ms);
         if now_ms >= self.planned_ms + PLAN_EVERY_MS {
             self.planned_ms = now_ms;
             self.failures.prune(now_ms);
+            self.failed_homes
+                .retain(|chunk, _| repair.queue.get(*chunk).is_some_and(|lost| lost.actions.restore));
             self.begin_restoring(replicas, repair, now_ms);
             if replicas.settings.compaction && repair.is_idle() {
                 self.begin_forming(replicas, rate(&replicas.settings, scarcity), now_ms);
@@ -236,6 +276,13 @@ impl Stripes {
         for id in self.runs.keys().copied().collect::<Vec<_>>() {
             self.advance(replicas, id, now_ms);
         }
+        replicas.restoring =
+            self.runs.values().filter_map(|run| Some(run.parts[run.restored?].chunk)).collect();
+    }
+
+    /// Returns the number of parts of the widest stripe that files need; 0: there is none.
+    pub fn most_parts(&self) -> usize {
+        self.states.values().filter(|state| state.needing != 0).map(|state| state.parts).max().unwrap_or(0)
     }
 
     pub fn info(&self) -> StripesInfo {
@@ -290,7 +337,7 @@ impl Stripes {
         };
         tracing::debug!(coding = %group.coding, chunks = ?group.data, "forming a stripe");
         let data = group.data.iter();
-        let parts = data.map(|&(chunk, length, node)| Part { chunk, length, node, holders: Vec::new() });
+        let parts = data.map(|&(chunk, length, node)| Part { chunk, length, node, ..Part::default() });
         let (parts, coding) = (parts.collect(), group.coding);
         // For each byte of parity, a datanode reads as many as the stripe has parts with data.
         let traffic = coding.data() as u64 + 1;
@@ -376,6 +423,8 @@ impl Stripes {
             return replicas.registry.request_inventory(node, now_ms);
         };
         if error.is_none() && done.length == run.parts[index].length && done.blake3.len() == 32 {
+            // It may have replaced a bad replica. Faults of the new one are reported after this answer.
+            replicas.unmark(run.parts[index].chunk, node);
             run.computed.insert(index, Making::Made(done.blake3.clone()));
             return;
         }
@@ -408,7 +457,7 @@ impl Stripes {
             (Change::BeginStripe { length, .. }, Ok(Some(outcome::Result::Allocated(made)))) => {
                 let first = made.chunk.map_or(0, |info| info.chunk);
                 for (chunk, &node) in (first..).zip(&run.parity_nodes) {
-                    run.parts.push(Part { chunk, length: *length, node, holders: Vec::new() });
+                    run.parts.push(Part { chunk, length: *length, node, ..Part::default() });
                 }
                 run.stage = Stage::Compute;
             }
@@ -441,7 +490,16 @@ impl Stripes {
         let chunks: Vec<u64> = run.parts.iter().map(|part| part.chunk).collect();
         tracing::warn!(coding = %run.coding, ?chunks, restored = ?run.restored, why, "work on a stripe abandoned");
         match run.restored {
-            Some(index) => self.failures.fail(chunks[index], 0, now_ms),
+            Some(index) => {
+                self.failures.fail(chunks[index], 0, now_ms);
+                let (failed, node) =
+                    (self.failed_homes.entry(chunks[index]).or_default(), run.parts[index].node);
+                // A datanode is chosen again only after all others: the next round of attempts begins.
+                if failed.contains(&node) {
+                    failed.clear();
+                }
+                failed.push(node);
+            }
             None => chunks.iter().for_each(|chunk| self.failures.fail(*chunk, 0, now_ms)),
         }
     }
@@ -451,14 +509,18 @@ impl Stripes {
         self.abandon(id, "a datanode is gone", now_ms);
     }
 
-    /// Dissolves stripes that no file needs any more.
-    fn dissolve(&mut self, replicas: &mut Replicas, now_ms: u64) {
+    /// Dissolves stripes that no file needs any more, and broken ones whose other chunks have got replicas.
+    fn dissolve(&mut self, replicas: &mut Replicas, repair: &Repair, level: u32, now_ms: u64) {
         let mut gone = Vec::new();
         for (&first, state) in &self.states {
-            // All parts have been read, and there are at least three.
-            let is_known = state.known.count_ones() >= 3 && (state.known + 1).is_power_of_two();
-            if is_known && state.needing == 0 {
-                let change = Change::DissolveStripe { parts: state.known.count_ones() as usize };
+            let is_useless = state.dispensable.as_ref().is_some_and(|stripe| {
+                let mut problems = stripe.chunks.iter().filter_map(|chunk| repair.queue.get(*chunk));
+                level >= STRONGEST_POLICY
+                    && replicas.is_broken(stripe)
+                    && problems.all(|problem| !problem.actions.is_exposed)
+            });
+            if state.known.count_ones() as usize == state.parts && (state.needing == 0 || is_useless) {
+                let change = Change::DissolveStripe { parts: state.parts };
                 if replicas.propose(Proposal { chunk: first, node: 0, change }, now_ms) {
                     gone.push(first);
                 }
@@ -477,7 +539,7 @@ mod tests {
     #[test]
     fn a_stripe_does_not_wait_for_ever_for_a_datanode_that_has_lost_its_part() {
         let mut leader = LeaderState::new(1, 1, 0, Settings::default());
-        let part = |chunk| Part { chunk, length: 7, node: chunk as u32, holders: Vec::new() };
+        let part = |chunk| Part { chunk, length: 7, node: chunk as u32, ..Part::default() };
         let coding = Coding::new(2, 1).unwrap();
         let computed = [(2, Making::Recorded)].into();
         let parts = vec![part(1), part(2), part(3)];
