@@ -1,13 +1,17 @@
 //! Parts of a stripe that this datanode computes from the others: to keep them, or for a reader.
+//!
+//! A range is requested from as many parts as that takes, at the same time. A datanode that lets it wait is passed over
+//! for another part, and is asked last for a while. If replicas are damaged, the range is computed block by block.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use cairn_proto::coding::Coding;
 use cairn_proto::control::ComputeReplica;
 use cairn_proto::fs::{StripeInfo, StripePart};
-use cairn_proto::limits::{MAX_CHUNK_SIZE, MAX_PAYLOAD};
-use cairn_proto::{ErrorCode, Result};
+use cairn_proto::limits::{BLOCK_SIZE, COMPUTED_READ_MS, MAX_CHUNK_SIZE, MAX_PAYLOAD};
+use cairn_proto::{Error, ErrorCode, Result};
 
 use crate::erasure::{self, ALIGNMENT};
 use crate::limits::ConnectionLimits;
@@ -15,6 +19,9 @@ use crate::peer::Peer;
 use crate::peer_pool::PeerPool;
 use crate::rate_limit::RateLimiter;
 use crate::store::{ReadBuffers, Seal, Store, is_damage};
+
+/// Time for one range of a reader, who waits longer than that.
+const READ_LIMIT: Duration = Duration::from_millis(COMPUTED_READ_MS);
 
 /// Makes this datanode hold the chunk that the order describes. Blocks; `stop` is checked before each read.
 pub fn compute(
@@ -27,14 +34,19 @@ pub fn compute(
     if order.length > MAX_CHUNK_SIZE || !matches!(order.blake3.len(), 0 | 32) {
         return Err(ErrorCode::Malformed.because(format!("computing chunk {}", order.chunk)));
     }
-    // A replica that is here and whole is as good as a computed one; a bad one is replaced.
-    let mut incoming =
-        match store.incoming(order.chunk, order.length, &order.blake3, order.blake3.is_empty())? {
-            Ok(incoming) => incoming,
-            Err(seal) => return Ok(seal),
-        };
+    // A replica that is here and whole is as good as a computed one, unless the leader doubts it.
+    let replace = order.blake3.is_empty() || order.last_resort.iter().any(|part| part.chunk == order.chunk);
+    let mut incoming = match store.incoming(order.chunk, order.length, &order.blake3, replace)? {
+        Ok(incoming) => incoming,
+        Err(seal) => return Ok(seal),
+    };
     let peers = PeerPool::new(settings.clone());
-    let mut parts = StripeReader::new(store, &peers, stripe)?;
+    let mut parts = StripeReader {
+        last_resort: &order.last_resort,
+        waits: [settings.read_stall / 4, settings.read_stall],
+        limit: None,
+        ..StripeReader::new(store, &peers, stripe)?
+    };
     let mut limiter = RateLimiter::new(order.bytes_per_second);
     while incoming.missing() > 0 {
         if stop() {
@@ -54,17 +66,49 @@ pub struct StripeReader<'a> {
     store: &'a Store,
     peers: &'a PeerPool,
     stripe: &'a StripeInfo,
+    /// Replicas to read only if the others do not suffice.
+    last_resort: &'a [StripePart],
     coding: Coding,
     index: usize,
-    /// Replicas that failed, by part; own ones under an empty address.
-    failed: BTreeSet<(usize, &'a str)>,
+    /// How long a datanode is waited for: at first, and again if the others do not suffice.
+    waits: [Duration; 2],
+    /// Time for a whole range.
+    limit: Option<Duration>,
+    /// Replicas that have failed for another reason than damage; they are asked last.
+    failed: BTreeSet<Source<'a>>,
 }
 
-/// A range of another part that was requested.
-struct Requested<'a> {
+/// A replica of a part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Source<'a> {
     index: usize,
-    address: &'a str,
-    peer: Peer,
+    /// `None`: on this datanode.
+    address: Option<&'a str>,
+}
+
+/// The search for one range in enough parts.
+struct Search<'a> {
+    offset: u64,
+    size: usize,
+    deadline: Option<Instant>,
+    /// The range by part, without the zeros behind the part's end.
+    found: BTreeMap<usize, Vec<u8>>,
+    /// Replicas that have not answered in time.
+    late: Vec<Source<'a>>,
+    has_damage: bool,
+    error: Option<Error>,
+}
+
+impl Search<'_> {
+    /// Returns `wait`, or less if the deadline is nearer.
+    fn within(&self, wait: Duration) -> Duration {
+        self.deadline.map_or(wait, |deadline| wait.min(deadline.saturating_duration_since(Instant::now())))
+    }
+
+    /// Returns how many bytes of the range a part has.
+    fn length_in(&self, part: &StripePart) -> usize {
+        part.length.saturating_sub(self.offset).min(self.size as u64) as usize
+    }
 }
 
 impl<'a> StripeReader<'a> {
@@ -73,122 +117,176 @@ impl<'a> StripeReader<'a> {
         let (coding, index) = (Coding::from_number(stripe.coding), stripe.index as usize);
         let coding = coding.filter(|coding| stripe.parts.len() == coding.parts() && index < coding.parts());
         let coding = coding.ok_or_else(|| ErrorCode::Malformed.because("no description of a stripe"))?;
-        Ok(StripeReader { store, peers, stripe, coding, index, failed: BTreeSet::new() })
+        Ok(StripeReader {
+            store,
+            peers,
+            stripe,
+            last_resort: &[],
+            coding,
+            index,
+            waits: [READ_LIMIT / 16, READ_LIMIT / 2],
+            limit: Some(READ_LIMIT),
+            failed: BTreeSet::new(),
+        })
     }
 
     /// Returns a range of the part, computed from as many others as that takes.
     pub fn read(&mut self, offset: u64, length: usize) -> Result<Vec<u8>> {
+        self.read_until(offset, length, self.limit.map(|limit| Instant::now() + limit))
+    }
+
+    fn read_until(&mut self, offset: u64, length: usize, deadline: Option<Instant>) -> Result<Vec<u8>> {
         let (start, size) = aligned(offset, length);
-        let mut others = self.read_together(start, size);
-        let mut last_error = None;
-        let (own, stripe) = (self.index, self.stripe);
-        // Usually nothing is missing now.
-        for (index, part) in stripe.parts.iter().enumerate().filter(|(index, _)| *index != own) {
-            if others.len() == self.coding.data() {
-                break;
-            }
-            if others.contains_key(&index) {
-                continue;
-            }
-            match self.read_part(index, part, start, size) {
-                Ok(bytes) => drop(others.insert(index, bytes)),
-                Err(error) => last_error = Some(error),
+        let (found, late) = (BTreeMap::new(), Vec::new());
+        let mut search =
+            Search { offset: start, size, deadline, found, late, has_damage: false, error: None };
+        for (index, part) in self.stripe.parts.iter().enumerate() {
+            if index != self.index && search.length_in(part) == 0 {
+                search.found.insert(index, Vec::new());
             }
         }
-        if others.len() < self.coding.data() {
-            let cause = last_error.map_or_else(String::new, |error| format!(": {error}"));
-            let detail = format!("only {} of {} parts can be read{cause}", others.len(), self.coding.data());
+        self.ask(&mut search, self.sources(), self.waits[0]);
+        let end = offset + length as u64;
+        if self.lacking(&search) > 0 && search.has_damage && end > next_block(offset) {
+            let (mut whole, mut at) = (Vec::with_capacity(length), offset);
+            while at < end {
+                let next = next_block(at).min(end);
+                whole.extend(self.read_until(at, (next - at) as usize, deadline)?);
+                at = next;
+            }
+            return Ok(whole);
+        }
+        let late = std::mem::take(&mut search.late);
+        self.ask(&mut search, late, self.waits[1]);
+        if self.lacking(&search) > 0 {
+            let cause = search.error.map_or_else(String::new, |error| format!(": {error}"));
+            let detail =
+                format!("only {} of {} parts can be read{cause}", search.found.len(), self.coding.data());
             return Err(ErrorCode::Unavailable.because(detail));
         }
-        let mut bytes = erasure::compute(self.coding, self.index, &others)?;
+        search.found.values_mut().for_each(|bytes| bytes.resize(size, 0));
+        let mut bytes = match search.found.remove(&self.index) {
+            Some(bytes) => bytes,
+            None => erasure::compute(self.coding, self.index, &search.found)?,
+        };
         bytes.drain(..(offset - start) as usize);
         bytes.truncate(length);
         Ok(bytes)
     }
 
-    /// Returns a range of as many other parts as that takes, padded with zeros. It is requested from all their datanodes
-    /// at the same time. Parts that fail are missing.
-    fn read_together(&mut self, offset: u64, size: usize) -> BTreeMap<usize, Vec<u8>> {
-        let (mut found, mut own, mut requested) = (BTreeMap::new(), Vec::new(), Vec::new());
-        for (index, part) in self.stripe.parts.iter().enumerate().filter(|(index, _)| *index != self.index) {
-            if found.len() + own.len() + requested.len() == self.coding.data() {
-                break;
-            }
-            let length = length_within(part, offset, size);
-            if length == 0 {
-                found.insert(index, Vec::new());
-            } else if !self.failed.contains(&(index, "")) && self.store.get(part.chunk).is_ok() {
-                own.push(index);
-            } else if let Some(address) = self.first_address(index, part) {
-                match self.connect(address) {
-                    Ok(mut peer) => {
-                        if peer.request_range(part.chunk, offset, length as u64).is_ok() {
-                            requested.push(Requested { index, address, peer });
-                        }
-                    }
-                    Err(_) => drop(self.failed.insert((index, address))),
-                }
-            }
+    /// Returns the number of parts that are still needed.
+    fn lacking(&self, search: &Search<'_>) -> usize {
+        match search.found.contains_key(&self.index) {
+            true => 0,
+            false => self.coding.data().saturating_sub(search.found.len()),
         }
-        for index in own {
-            let (part, mut bytes) = (&self.stripe.parts[index], Vec::with_capacity(size));
-            if self.read_own(part.chunk, offset, length_within(part, offset, size), &mut bytes).is_ok() {
-                found.insert(index, bytes);
+    }
+
+    /// Lists all replicas in the order in which to ask them.
+    fn sources(&self) -> Vec<Source<'a>> {
+        let mut sources = Vec::new();
+        for (index, part) in self.stripe.parts.iter().enumerate() {
+            let on = |address: &'a String| Source { index, address: Some(address.as_str()) };
+            let (is_wanted, is_here) = (index == self.index, self.store.get(part.chunk).is_ok());
+            let doubtful = self.last_resort.iter().find(|other| other.chunk == part.chunk);
+            if is_here && (!is_wanted || doubtful.is_some()) {
+                sources.push((is_wanted, Source { index, address: None }));
             }
+            sources.extend(part.addresses.iter().filter(|_| !is_wanted).map(|address| (false, on(address))));
+            sources
+                .extend(doubtful.iter().flat_map(|part| &part.addresses).map(|address| (true, on(address))));
         }
-        for Requested { index, address, mut peer } in requested {
-            let (part, mut bytes) = (&self.stripe.parts[index], Vec::with_capacity(size));
-            let length = length_within(part, offset, size) as u64;
-            let received = peer.receive_range(part.chunk, offset, length, &mut |piece| {
-                bytes.extend_from_slice(piece);
-                Ok(())
+        sources.sort_by_cached_key(|(is_last_resort, source)| {
+            let is_slow = source.address.is_some_and(|address| self.peers.is_slow(address));
+            (*is_last_resort, is_slow || self.failed.contains(source), source.address.is_some())
+        });
+        sources.into_iter().map(|(_, source)| source).collect()
+    }
+
+    /// Reads `sources` in order, as many at a time as parts are lacking, until none is. Each is waited for `wait`.
+    fn ask(&mut self, search: &mut Search<'a>, mut sources: Vec<Source<'a>>, wait: Duration) {
+        loop {
+            let (lacking, mut next) = (self.lacking(search), Vec::<Source<'a>>::new());
+            sources.retain(|source| {
+                let is_needed = !search.found.contains_key(&source.index);
+                let is_next =
+                    is_needed && next.len() < lacking && next.iter().all(|other| other.index != source.index);
+                next.extend(is_next.then_some(*source));
+                is_needed && !is_next
             });
-            if received.is_ok() {
-                found.insert(index, bytes);
+            if next.is_empty() {
+                return;
             }
-            self.peers.keep(address, peer);
-        }
-        found.values_mut().for_each(|bytes| bytes.resize(size, 0));
-        found
-    }
-
-    fn first_address(&self, index: usize, part: &'a StripePart) -> Option<&'a str> {
-        part.addresses.iter().map(String::as_str).find(|address| !self.failed.contains(&(index, *address)))
-    }
-
-    fn connect(&self, address: &str) -> Result<Peer> {
-        self.peers.connect(address, &self.store.cluster_id().unwrap_or_default())
-    }
-
-    /// Returns a range of another part, with zeros behind its end.
-    fn read_part(&mut self, index: usize, part: &'a StripePart, offset: u64, size: usize) -> Result<Vec<u8>> {
-        let length = length_within(part, offset, size);
-        let mut bytes = Vec::with_capacity(size);
-        let mut failed = ErrorCode::Unavailable.because(format!("no replica of chunk {}", part.chunk));
-        for address in std::iter::once("").chain(part.addresses.iter().map(String::as_str)) {
-            if length > 0 && self.failed.contains(&(index, address)) {
-                continue;
-            }
-            bytes.clear();
-            let read = match address {
-                _ if length == 0 => Ok(()),
-                "" => self.read_own(part.chunk, offset, length, &mut bytes),
-                address => self.read_peer(address, part.chunk, offset, length, &mut bytes),
-            };
-            match read {
-                Ok(()) => {
-                    bytes.resize(size, 0);
-                    return Ok(bytes);
-                }
-                Err(error) => {
-                    self.failed.insert((index, address));
-                    if error.code != ErrorCode::ChunkNotFound {
-                        failed = error;
-                    }
-                }
+            let requests: Vec<_> =
+                next.into_iter().map(|source| (source, self.request(search, source))).collect();
+            for (source, request) in requests {
+                let read = request.and_then(|peer| self.receive(search, source, peer, wait));
+                self.note(search, source, read);
             }
         }
-        Err(failed)
+    }
+
+    /// Requests the range from another datanode; `None`: the replica is here.
+    fn request(&self, search: &Search<'_>, source: Source<'_>) -> Result<Option<Peer>> {
+        if search.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            return Err(ErrorCode::Interrupted.because("the time for the read is over"));
+        }
+        let Some(address) = source.address else { return Ok(None) };
+        let part = &self.stripe.parts[source.index];
+        let mut peer = self.peers.connect(address, &self.store.cluster_id().unwrap_or_default())?;
+        peer.request_range(part.chunk, search.offset, search.length_in(part) as u64)?;
+        Ok(Some(peer))
+    }
+
+    fn receive(
+        &self,
+        search: &Search<'_>,
+        source: Source<'_>,
+        peer: Option<Peer>,
+        wait: Duration,
+    ) -> Result<Vec<u8>> {
+        let part = &self.stripe.parts[source.index];
+        let (offset, length) = (search.offset, search.length_in(part));
+        let mut bytes = Vec::with_capacity(search.size);
+        let (Some(mut peer), Some(address)) = (peer, source.address) else {
+            return self.read_own(part.chunk, offset, length, &mut bytes).map(|()| bytes);
+        };
+        let range = (offset, length as u64);
+        let received = peer.receive_range_within(search.within(wait), part.chunk, range, &mut |piece| {
+            bytes.extend_from_slice(piece);
+            Ok(())
+        });
+        self.peers.keep(address, peer);
+        received.map(|()| bytes)
+    }
+
+    /// Records what a replica has yielded.
+    fn note(&mut self, search: &mut Search<'a>, source: Source<'a>, read: Result<Vec<u8>>) {
+        let error = match read {
+            Ok(bytes) => {
+                source.address.inspect(|address| self.peers.set_slow(address, false));
+                self.failed.remove(&source);
+                search.found.insert(source.index, bytes);
+                return;
+            }
+            Err(error) => error,
+        };
+        // A replica that is too short has good blocks, too.
+        if is_damage(error.code) || error.code == ErrorCode::OutOfRange {
+            search.has_damage = true;
+        } else {
+            self.failed.insert(source);
+        }
+        if let (Some(address), ErrorCode::Timeout | ErrorCode::Unavailable) = (source.address, error.code) {
+            // The second attempt is on a new connection: an idle one may have been closed.
+            self.peers.forget(address);
+            self.peers.set_slow(address, true);
+            search.late.push(source);
+        }
+        if search.error.is_none() || !matches!(error.code, ErrorCode::ChunkNotFound | ErrorCode::Interrupted)
+        {
+            search.error = Some(error);
+        }
     }
 
     fn read_own(&self, chunk: u64, offset: u64, length: usize, into: &mut Vec<u8>) -> Result<()> {
@@ -208,25 +306,6 @@ impl<'a> StripeReader<'a> {
         }
         Ok(())
     }
-
-    /// Reads from another datanode, on a new connection: an idle one may have been closed.
-    fn read_peer(
-        &self,
-        address: &str,
-        chunk: u64,
-        offset: u64,
-        length: usize,
-        into: &mut Vec<u8>,
-    ) -> Result<()> {
-        self.peers.forget(address);
-        let mut peer = self.connect(address)?;
-        peer.read(chunk, offset, length as u64, &mut |bytes| {
-            into.extend_from_slice(bytes);
-            Ok(())
-        })?;
-        self.peers.keep(address, peer);
-        Ok(())
-    }
 }
 
 /// Returns the offset and the size of the smallest range around this one that can be computed.
@@ -235,7 +314,7 @@ fn aligned(offset: u64, length: usize) -> (u64, usize) {
     (start, (offset - start + length as u64).next_multiple_of(ALIGNMENT) as usize)
 }
 
-/// Returns how many bytes of a range the part has; behind its end are zeros.
-fn length_within(part: &StripePart, offset: u64, size: usize) -> usize {
-    part.length.saturating_sub(offset).min(size as u64) as usize
+/// Returns the offset of the block after the one with this offset.
+fn next_block(offset: u64) -> u64 {
+    (offset / BLOCK_SIZE as u64 + 1) * BLOCK_SIZE as u64
 }

@@ -7,6 +7,7 @@ mod namenode_session;
 mod orders;
 mod reads;
 mod short_circuit;
+mod stripes;
 
 use std::net::TcpStream;
 use std::sync::Arc;
