@@ -16,7 +16,7 @@ use crate::metrics::Counters;
 use crate::open_files::OpenFiles;
 use crate::read::{Pool, Reader, ShortCircuitReader};
 use crate::registrations::{CLOSE_DELAY, Registrations};
-use crate::write::{LanePools, NamenodeAllocator, ReplicaSync, WriteConfig};
+use crate::write::{DirectoryPolicies, LanePools, NamenodeAllocator, ReplicaSync, WriteConfig};
 
 /// Interval between checks for writes that are due to be committed.
 const COMMIT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -36,6 +36,7 @@ pub(crate) struct Client {
     /// Approximate memory of known layouts, in bytes.
     pub(crate) layout_bytes: Arc<AtomicUsize>,
     pub(crate) durable: DurableChunks,
+    pub(crate) policies: DirectoryPolicies,
 }
 
 impl Client {
@@ -80,6 +81,7 @@ impl Client {
             dirty_limit: DirtyLimit::new(config.dirty_bytes),
             layout_bytes: Arc::default(),
             durable: DurableChunks::default(),
+            policies: DirectoryPolicies::default(),
             channel,
             counters,
             config,

@@ -113,12 +113,13 @@ impl Client {
             let detail = format!("{} bytes in one mutation; at most {MAX_SMALL}", content.len());
             return Err(ErrorCode::TooLarge.because(detail));
         }
-        let mut places = self.place(ask.replication, content.clone()).await?;
+        let class = if content.is_empty() { 0 } else { lane_class(&self.policy_for(&ask).await?) };
+        let mut places = self.place(class, content.clone()).await?;
         let mut extents = consecutive_extents(&places);
         if let Err(error) = self.persist(&extents).await {
             // The datanodes are gone, or a disk failed to sync these bytes: append them to another chunk.
             tracing::debug!(%error, "small file not committed; appending it again");
-            places = self.place(ask.replication, content).await?;
+            places = self.place(class, content).await?;
             extents = consecutive_extents(&places);
             self.persist(&extents).await?;
         }

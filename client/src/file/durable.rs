@@ -15,7 +15,7 @@ use super::inode::State;
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::credentials::root;
-use crate::write::counted;
+use crate::write::{counted, is_in_stripe};
 
 /// Maximum number of chunks that are synced at the same time.
 pub(super) const SYNCS_AT_ONCE: usize = 8;
@@ -96,7 +96,7 @@ impl Inode {
                 .filter(|chunk| match chunk.state() {
                     fs::ChunkState::Open => Some(chunk.session) == session,
                     // A digest shows that one replica is on disk, not that all are.
-                    _ => true,
+                    _ => !is_in_stripe(chunk),
                 })
                 .map(|chunk| chunk.chunk)
                 .collect();
@@ -143,6 +143,10 @@ impl Client {
             };
             if info.state() == fs::ChunkState::Sealed && info.live_bytes == 0 && info.kept_bytes == 0 {
                 return Ok(false);
+            }
+            if is_in_stripe(&info) {
+                self.durable.note(chunk);
+                return Ok(true);
             }
             let stats =
                 counted(&info.replicas).into_iter().map(|replica| self.reader.pool().stat(replica, chunk));

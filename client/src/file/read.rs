@@ -177,7 +177,7 @@ impl Client {
             None => {
                 let replicas = match self.lanes.replicas(span.chunk) {
                     Some(replicas) => replicas,
-                    None => self.channel.chunk(span.chunk).await?.replicas,
+                    None => crate::read::sources(self.channel.chunk(span.chunk).await?),
                 };
                 self.reader.read(span, &replicas, committed).await?
             }

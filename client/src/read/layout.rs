@@ -93,8 +93,8 @@ impl LayoutCache {
             let far = if start.abs_diff(first) > start.abs_diff(last) { first } else { last };
             self.remove(far);
         }
-        let readable = |info: fs::ChunkInfo| info.replicas.into_iter().chain(info.computed_by).collect();
-        let chunks = layout.chunks.into_iter().map(|info| (info.chunk, readable(info))).collect();
+        let chunks =
+            layout.chunks.into_iter().map(|info| (info.chunk, super::sources(info).into())).collect();
         self.remove(start);
         let window = Window { end: covered, extents: layout.extents, chunks };
         self.memory.fetch_add(window.bytes(), Ordering::Relaxed);

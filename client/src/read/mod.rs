@@ -10,3 +10,8 @@ pub(crate) use layout::{LayoutCache, WINDOW};
 pub(crate) use pool::Pool;
 pub(crate) use replicas::{ChunkSpan, Reader};
 pub(crate) use short_circuit::ShortCircuitReader;
+
+/// Returns the datanodes that can deliver a chunk: from a replica, or computed from the rest of its stripe.
+pub(crate) fn sources(chunk: cairn_proto::fs::ChunkInfo) -> Vec<cairn_proto::fs::ReplicaInfo> {
+    chunk.replicas.into_iter().chain(chunk.computed_by).collect()
+}

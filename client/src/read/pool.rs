@@ -10,6 +10,7 @@ use cairn_proto::checksum::piece_crcs;
 use cairn_proto::data::{
     ListReplicasReply, ListReplicasRequest, Read, StatReplicaReply, StatReplicaRequest, request, response,
 };
+use cairn_proto::limits::COMPUTED_READ_MS;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use tokio::time::{Instant, timeout};
 
@@ -147,10 +148,10 @@ impl Pool {
 
     async fn exchange(&self, connection: &mut Connection, ask: &request::Kind) -> Result<Answer> {
         connection.writer.send(ask.clone()).await?;
-        if let request::Kind::Read(Read { chunk, offset, length, .. }) = *ask {
-            return self.receive(connection, chunk, offset, length).await.map(Answer::Bytes);
+        if let request::Kind::Read(read) = ask {
+            return self.receive(connection, read).await.map(Answer::Bytes);
         }
-        match self.next(connection).await?.0 {
+        match next(connection, self.timeout).await?.0 {
             response::Kind::Stat(stat) => Ok(Answer::Stat(stat)),
             response::Kind::List(list) => Ok(Answer::List(list)),
             response::Kind::Failure(failure) => Err(data_connection::failure_of(failure).0),
@@ -158,19 +159,16 @@ impl Pool {
         }
     }
 
-    async fn receive(
-        &self,
-        connection: &mut Connection,
-        chunk: u64,
-        offset: u64,
-        length: u64,
-    ) -> Result<Bytes> {
+    async fn receive(&self, connection: &mut Connection, read: &Read) -> Result<Bytes> {
+        let Read { chunk, offset, length, .. } = *read;
+        // A datanode that computes the bytes waits for others first, and gives up before this client does.
+        let computing = Duration::from_millis(if read.stripe.is_some() { COMPUTED_READ_MS } else { 0 });
         let malformed =
             |what: &str| Err(ErrorCode::Malformed.because(format!("reading chunk {chunk}: {what}")));
         let mut whole: Option<BytesMut> = None;
         let mut received = 0;
         loop {
-            let (data, payload) = match self.next(connection).await? {
+            let (data, payload) = match next(connection, self.timeout + computing).await? {
                 (response::Kind::Data(data), payload) => (data, payload),
                 (response::Kind::Failure(failure), _) => return Err(data_connection::failure_of(failure).0),
                 _ => return malformed("an unexpected frame"),
@@ -201,13 +199,6 @@ impl Pool {
             if payload.is_empty() {
                 return malformed("an empty frame");
             }
-        }
-    }
-
-    async fn next(&self, connection: &mut Connection) -> Result<(response::Kind, Bytes)> {
-        match timeout(self.timeout, connection.reader.next()).await {
-            Ok(frame) => frame,
-            Err(_) => Err(ErrorCode::Timeout.because("a datanode does not answer a read")),
         }
     }
 
@@ -242,5 +233,13 @@ impl Pool {
         if connections.len() < MAX_IDLE {
             connections.push((connection, Instant::now()));
         }
+    }
+}
+
+/// Returns the next frame, unless it takes longer than `limit`.
+async fn next(connection: &mut Connection, limit: Duration) -> Result<(response::Kind, Bytes)> {
+    match timeout(limit, connection.reader.next()).await {
+        Ok(frame) => frame,
+        Err(_) => Err(ErrorCode::Timeout.because("a datanode does not answer a read")),
     }
 }

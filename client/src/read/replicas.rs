@@ -26,6 +26,8 @@ use crate::metrics::Counters;
 
 /// Maximum number of concurrent reads.
 const MAX_READS: usize = 64;
+/// Time after which silent datanodes no longer hold up a read of a coded chunk, however many reads were hedged before.
+const SILENCE: Duration = Duration::from_secs(1);
 /// Maximum number of reported replicas remembered; all are forgotten when there are more.
 const MAX_REPORTED: usize = 1024;
 
@@ -184,7 +186,8 @@ impl Reader {
         .boxed()
     }
 
-    /// Reads one replica after the other. If one is slow, a second one is read at the same time, once.
+    /// Reads one replica after the other. If one is slow, a second one is read at the same time; further ones only
+    /// while all are silent.
     async fn race(
         &self,
         span: ChunkSpan,
@@ -200,13 +203,16 @@ impl Reader {
                 let Some(replica) = others.next() else { return Err(failed) };
                 reads.push(self.read_replica(replica, span));
             }
-            let delay = self.hedge().delay();
+            let delay = if hedged { SILENCE } else { self.hedge().delay() };
             let (replica, took, result) = tokio::select! {
                 biased;
                 Some(answer) = reads.next() => answer,
-                () = tokio::time::sleep(delay), if !hedged && others.len() > 0 => {
-                    hedged = true;
-                    if self.hedge().start()
+                () = tokio::time::sleep(delay), if others.len() > 0 => {
+                    let is_silent = std::mem::replace(&mut hedged, true);
+                    // Replicas time out soon enough. A datanode that computes has longer.
+                    let is_computed = others.as_slice().iter().any(|replica| replica.stripe.is_some());
+                    let may_start = if is_silent { is_computed } else { self.hedge().start() };
+                    if may_start
                         && let Some(replica) = others.next()
                     {
                         Counters::add(&self.counters.hedged_reads, 1);
@@ -283,7 +289,8 @@ impl Reader {
         Ok(whole.freeze())
     }
 
-    /// Orders replicas: this host first, then live ones at random, then those that may be gone or were slow.
+    /// Orders replicas: this host first, then live ones at random, then datanodes that compute the bytes, then those that may
+    /// be gone or were slow.
     fn in_order<'a>(&self, replicas: &'a [fs::ReplicaInfo]) -> Vec<&'a fs::ReplicaInfo> {
         let mut rng = rand::rng();
         let (now, hedge) = (Instant::now(), self.hedge());
@@ -300,7 +307,7 @@ impl Reader {
                 let far = self.host.is_empty() || replica.host != self.host;
                 // To compute the bytes, a datanode reads several others.
                 let is_computed = replica.stripe.is_some();
-                ((doubtful.max(is_computed.into()), is_computed, far, rng.random::<u32>()), replica)
+                ((doubtful, is_computed, far, rng.random::<u32>()), replica)
             })
             .collect();
         ranked.sort_by_key(|(rank, _)| *rank);

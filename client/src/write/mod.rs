@@ -11,6 +11,7 @@ mod lane;
 mod lane_context;
 mod lane_pools;
 mod piece;
+mod policies;
 mod record;
 mod replica_sync;
 mod short_chain;
@@ -29,8 +30,9 @@ pub(crate) use chunk_allocator::NamenodeAllocator;
 pub(crate) use lane::Lane;
 pub(crate) use lane_pools::{LanePools, OwnLane, lane_class};
 pub(crate) use piece::Append;
+pub(crate) use policies::DirectoryPolicies;
 pub(crate) use record::UnplacedCommit;
-pub(crate) use replica_sync::{Durable, ReplicaSync, counted};
+pub(crate) use replica_sync::{Durable, ReplicaSync, counted, is_in_stripe};
 
 /// Range of a chunk that holds appended bytes, acknowledged by every replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

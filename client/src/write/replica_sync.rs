@@ -36,6 +36,9 @@ impl ReplicaSync {
             Err(error) if error.code == ErrorCode::ChunkNotFound => return Ok(Durable::UpTo(0)),
             info => info?,
         };
+        if is_in_stripe(&info) {
+            return Ok(if info.length >= end { Durable::All } else { Durable::UpTo(info.length) });
+        }
         let stats = counted(&info.replicas).into_iter().map(|replica| self.pool.sync(replica, chunk));
         Ok(match durable(&futures::future::join_all(stats).await, end) {
             // Committed bytes belong to the chunk, even if no replica has them any more.
@@ -43,6 +46,12 @@ impl ReplicaSync {
             all_or_unknown => all_or_unknown,
         })
     }
+}
+
+/// Whether the chunk is a part of a stripe. Then it is on disk, whichever datanodes answer: a stripe is formed of sealed
+/// replicas only, and later copies are on disk before they count.
+pub(crate) fn is_in_stripe(chunk: &fs::ChunkInfo) -> bool {
+    chunk.coding != 0
 }
 
 /// Returns the replicas that must be on disk: not those on dead datanodes, nor bad ones if any is good.
