@@ -1,6 +1,7 @@
 //! Copies on the server: they share the chunks of their source, and move no byte.
 
 use cairn_proto::fs::{Attr, FileKind};
+use cairn_proto::protection::Protection;
 use cairn_proto::{Error, ErrorCode};
 use s3s::dto::{
     CopyObjectInput, CopyObjectOutput, CopyObjectResult, CopySource, ETag, MetadataDirective,
@@ -20,7 +21,7 @@ use crate::object_record::ObjectRecord;
 use crate::place::{Condition, Rules, place};
 use crate::put::{description, reject_unsupported};
 use crate::read::{check_version, timestamp};
-use crate::receive::{Content, StagedFile, hidden_file};
+use crate::receive::{Content, StagedFile, hidden_file, policy_at};
 use crate::rights::Wanted;
 use crate::rights::canned::Private;
 
@@ -38,8 +39,13 @@ pub fn source_of(source: &CopySource) -> S3Result<(&str, &str)> {
 }
 
 /// Shares the whole content of a file with a new, hidden one.
-pub async fn share(gateway: &Gateway, caller: &Caller, source: &Attr) -> Result<StagedFile, Error> {
-    let (path, create) = hidden_file(caller);
+pub async fn share(
+    gateway: &Gateway,
+    caller: &Caller,
+    source: &Attr,
+    policy: Protection,
+) -> Result<StagedFile, Error> {
+    let (path, create) = hidden_file(caller, policy);
     match gateway.cluster.clone_file(&caller.cred, source.inode, create.clone(), None).await {
         Err(error) if error.code == ErrorCode::TooLarge => {}
         shared => return shared.map(|attr| StagedFile { path, inode: attr.inode }),
@@ -126,7 +132,7 @@ pub async fn copy(
     reject_same_file(gateway, &caller, (&from, &source.attr), &to).await?;
     let readers = gateway.readers((&from, &source.attr), &to).await.map_err(|error| of_cluster(&error))?;
     let wanted = Wanted { private, sources: readers.into_iter().collect() };
-    let rules = Rules { condition: &condition, wanted: &wanted, also: &[] };
+    let rules = Rules { condition: &condition, wanted: &wanted, also: &[], policy: Protection::Default };
     let record = copy_content(gateway, &caller, &source, record, &to, rules).await?;
     let modified_ns = record.mtime_ns;
     Ok(output(&record, modified_ns))
@@ -140,7 +146,8 @@ async fn copy_content(
     to: &ObjectPath,
     rules: Rules<'_>,
 ) -> S3Result<ObjectRecord> {
-    let staged = share(gateway, caller, &source.attr).await.map_err(|error| of_cluster(&error))?;
+    let policy = policy_at(gateway, to).await?;
+    let staged = share(gateway, caller, &source.attr, policy).await.map_err(|error| of_cluster(&error))?;
     // The source may have been written meanwhile; the record is of what it was.
     let record = ObjectRecord { size: source.attr.size, ..record };
     place(gateway, caller, Content::Staged(staged), record, to, rules).await

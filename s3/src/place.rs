@@ -7,6 +7,7 @@ use cairn_proto::fs::{
     Attr, CloneRange, CreateFile, Cred, ExpectedInode, FileKind, NodeRef, Rename, RenameMode, SetAttr,
     SetXattr, Unlink, clone_range, outcome,
 };
+use cairn_proto::protection::Protection;
 use cairn_proto::{Error, ErrorCode, acl};
 use http::{HeaderMap, HeaderName, header};
 use s3s::dto::ETagCondition;
@@ -76,6 +77,8 @@ pub struct Rules<'a> {
     pub wanted: &'a Wanted,
     /// Further changes of the same step.
     pub also: &'a [Op],
+    /// The policy of the file; by default, that of its directory.
+    pub policy: Protection,
 }
 
 /// Puts content under its key, where it replaces what is there. Returns the record as it was stored. Discards the content
@@ -101,7 +104,7 @@ async fn try_place(
     content: &Content,
     mut record: ObjectRecord,
     to: &ObjectPath,
-    Rules { condition, wanted, also }: Rules<'_>,
+    Rules { condition, wanted, also, policy }: Rules<'_>,
 ) -> S3Result<ObjectRecord> {
     let (cred, failed) = (&caller.cred, |error: Error| of_cluster(&error));
     record.mtime_ns = now_ns();
@@ -122,7 +125,7 @@ async fn try_place(
             rights = Some(Rights::inherited(cred, MODE, &directory, list));
         }
         let settable = rights.as_ref().map(|rights| rights.settable_by(cred));
-        let step = Step { record: &record, to, replaces: old.is_some(), rights: settable.as_ref() };
+        let step = Step { record: &record, to, replaces: old.is_some(), rights: settable.as_ref(), policy };
         let mut ops = match content {
             Content::Staged(file) if by_rename => step.renamed(file),
             content => step.copied(gateway, cred, content, temporary.as_ref()).await.map_err(failed)?,
@@ -207,6 +210,7 @@ struct Step<'a> {
     replaces: bool,
     /// `None`: those that the directory hands down, like every new file's.
     rights: Option<&'a Rights>,
+    policy: Protection,
 }
 
 impl Step<'_> {
@@ -219,6 +223,7 @@ impl Step<'_> {
         temporary: Option<&NodeRef>,
     ) -> Result<Vec<Op>, Error> {
         let new = temporary.cloned().unwrap_or_else(|| self.to.node());
+        let (replication, coding) = self.policy.numbers();
         let create = CreateFile {
             at: Some(new.clone()),
             mode: MODE,
@@ -227,6 +232,8 @@ impl Step<'_> {
             gid: cred.gid,
             exclusive: true,
             replace: self.replaces,
+            replication,
+            coding,
             ..CreateFile::default()
         };
         let mtime_ns = Some(self.record.mtime_ns);

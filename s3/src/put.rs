@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cairn_proto::protection::Protection;
 use s3s::dto::{ETag, PutObjectInput, PutObjectOutput, Timestamp, TimestampFormat};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
 
@@ -12,7 +13,7 @@ use crate::error::of_key;
 use crate::gateway::Gateway;
 use crate::object_record::{EMPTY_ETAG, ObjectRecord};
 use crate::place::{Condition, Rules, place};
-use crate::receive::{Body, Received, receive};
+use crate::receive::{Body, Received, policy_at, receive};
 use crate::rights::Wanted;
 use crate::rights::canned::Private;
 use crate::tags;
@@ -145,7 +146,7 @@ pub async fn put(
         headers: &request.headers,
         trailers: request.trailing_headers.take(),
     };
-    let received = receive(gateway, &caller, body, None).await?;
+    let received = receive(gateway, &caller, body, None, policy_at(gateway, &to).await?).await?;
     if to.is_directory {
         let size = received.size;
         received.content.discard(gateway, &caller).await;
@@ -160,7 +161,8 @@ pub async fn put(
         return Ok(S3Response::new(PutObjectOutput { e_tag, ..PutObjectOutput::default() }));
     }
     let record = record_of(description, &received);
-    let rules = Rules { condition: &condition, wanted: &Wanted { private, sources: Vec::new() }, also: &[] };
+    let wanted = Wanted { private, sources: Vec::new() };
+    let rules = Rules { condition: &condition, wanted: &wanted, also: &[], policy: Protection::Default };
     let record = place(gateway, &caller, received.content, record, &to, rules).await?;
     let mut output = PutObjectOutput { e_tag: Some(ETag::Strong(record.etag)), ..PutObjectOutput::default() };
     set_checksum!(output, Some(&received.checksum));

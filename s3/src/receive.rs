@@ -9,6 +9,7 @@ use cairn_client::File;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, CreateFile, Unlink};
+use cairn_proto::protection::Protection;
 use futures::StreamExt;
 use http::HeaderMap;
 use s3s::dto::StreamingBlob;
@@ -22,7 +23,7 @@ use crate::digests::{Digests, QUEUED_BLOCKS};
 use crate::error::of_cluster;
 use crate::gateway::Gateway;
 use crate::hidden::UPLOADS;
-use crate::key_path::{join, node};
+use crate::key_path::{ObjectPath, join, node};
 
 /// The body of a request with what its headers say about it.
 pub struct Body<'a> {
@@ -75,8 +76,15 @@ impl Content {
     }
 }
 
+/// Returns the policy of a new object. All files that hold its bytes on the way have that policy, too: their chunks get
+/// the strongest one of them.
+pub async fn policy_at(gateway: &Gateway, object: &ObjectPath) -> S3Result<Protection> {
+    gateway.cluster.policy_of_new_file(object.node()).await.map_err(|error| of_cluster(&error))
+}
+
 /// Returns a new path in the hidden directory, and the request to create a file there.
-pub fn hidden_file(caller: &Caller) -> (String, CreateFile) {
+pub fn hidden_file(caller: &Caller, policy: Protection) -> (String, CreateFile) {
+    let (replication, coding) = policy.numbers();
     let path = join(UPLOADS, &format!("{:032x}", rand::random::<u128>()));
     let create = CreateFile {
         at: Some(node(&path)),
@@ -84,6 +92,8 @@ pub fn hidden_file(caller: &Caller) -> (String, CreateFile) {
         uid: caller.cred.uid,
         gid: caller.cred.gid,
         exclusive: true,
+        replication,
+        coding,
         ..CreateFile::default()
     };
     (path, create)
@@ -91,8 +101,12 @@ pub fn hidden_file(caller: &Caller) -> (String, CreateFile) {
 
 impl StagedFile {
     /// Creates an empty file.
-    pub async fn create(gateway: &Gateway, caller: &Caller) -> S3Result<(StagedFile, File)> {
-        let (path, create) = hidden_file(caller);
+    pub async fn create(
+        gateway: &Gateway,
+        caller: &Caller,
+        policy: Protection,
+    ) -> S3Result<(StagedFile, File)> {
+        let (path, create) = hidden_file(caller, policy);
         let created =
             gateway.cluster.create(&caller.cred, create).await.map_err(|error| of_cluster(&error))?;
         let attr =
@@ -115,6 +129,7 @@ pub async fn receive(
     caller: &Caller,
     mut body: Body<'_>,
     default: Option<Algorithm>,
+    policy: Protection,
 ) -> S3Result<Received> {
     if let Some(name) = Algorithm::unknown_in(body.headers) {
         // Its client would believe that the content was verified.
@@ -131,7 +146,7 @@ pub async fn receive(
     let (content, size, digests) = if !rest.has_more().await? {
         (Content::Small(first.clone()), size, digests.add_block(first).await?)
     } else {
-        let (staged, file) = StagedFile::create(gateway, caller).await?;
+        let (staged, file) = StagedFile::create(gateway, caller, policy).await?;
         match write(&file, rest, first, digests).await {
             Ok((size, digests)) => (Content::Staged(staged), size, digests),
             Err(error) => {
@@ -159,9 +174,10 @@ pub async fn digested(
     source: &Attr,
     bytes: Range<u64>,
     algorithm: Algorithm,
+    policy: Protection,
 ) -> S3Result<Received> {
     let size = bytes.end - bytes.start;
-    let (staged, to) = StagedFile::create(gateway, caller).await?;
+    let (staged, to) = StagedFile::create(gateway, caller, policy).await?;
     let from = gateway.cluster.open(&caller.cred, *source);
     let read = async {
         let shared = from.clone_range(bytes.start, &to, 0, size).await?;

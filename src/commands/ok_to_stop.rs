@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow, bail};
 use cairn_client::fs::{AdminState, ClusterStatus, FsckNodeReply, Liveness};
+use cairn_proto::coding::Coding;
+use cairn_proto::redundancy::{OtherParts, Redundancy};
 use clap::Args;
 
 use super::node::find;
@@ -34,16 +36,16 @@ impl Risk {
     /// Adds the replicas of a datanode that is to stop; `live` are those that stay.
     fn add(&mut self, page: &FsckNodeReply, live: &BTreeSet<u32>) {
         for replica in page.replicas.iter().filter(|replica| !replica.dropping) {
-            let is_live = |holders: &[u32]| holders.iter().any(|node| live.contains(node));
-            let parts = replica.others.iter().filter(|part| is_live(&part.holders)).count();
-            // The other parts of a stripe are as good as a replica, and more of them as good as another.
-            let computed = match replica.restored_by as usize {
-                0 => 0,
-                needed => (parts + 1).saturating_sub(needed),
+            let staying = |holders: &[u32]| -> Vec<u32> {
+                holders.iter().copied().filter(|node| live.contains(node)).collect()
             };
-            match replica.holders.iter().filter(|node| live.contains(node)).count() + computed {
-                0 => _ = self.unavailable.insert(replica.chunk),
-                1 => _ = self.last.insert(replica.chunk),
+            let others: Vec<Vec<u32>> = replica.others.iter().map(|part| staying(&part.holders)).collect();
+            let parity = (others.len() as u32 + 1).saturating_sub(replica.restored_by);
+            let coding = Coding::new(replica.restored_by, parity);
+            let stripe = coding.map(|coding| OtherParts { coding, holders: &others });
+            match Redundancy::of(1, &staying(&replica.holders), stripe).survives {
+                None => _ = self.unavailable.insert(replica.chunk),
+                Some(0) => _ = self.last.insert(replica.chunk),
                 _ => {}
             }
         }
@@ -64,7 +66,10 @@ pub async fn run(client: Arc<Client>, args: OkToStop) -> Result<()> {
         loop {
             let page = client.cluster.check_node(&client.cred, node, from, 0).await;
             let page = page.map_err(|error| anyhow!("{error}"))?;
-            if page.replicas.iter().any(|replica| replica.holders.is_empty()) {
+            // A part of a stripe has no holder either while its only replica is bad.
+            let mut needed =
+                page.replicas.iter().filter(|replica| !replica.dropping && replica.restored_by == 0);
+            if needed.any(|replica| replica.holders.is_empty()) {
                 bail!("the leader is of an earlier version, which does not say where else the chunks are");
             }
             risk.add(&page, &live);

@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use bytes::{Bytes, BytesMut};
-use cairn_client::fs;
+use cairn_client::{ErrorCode, fs};
 use futures::{Stream, StreamExt};
 
 use super::replace::{existing, in_one_step, under_temporary_name};
@@ -30,7 +30,7 @@ pub struct NewFile {
     pub kept: Option<Rights>,
     /// What becomes of the inode of a file that it replaces.
     pub inode: Inode,
-    /// Number of replicas; 0: those of the file that it replaces, else the cluster's default.
+    /// Number of replicas; 0: the policy of the file that it replaces, else that of its directory.
     pub replication: u32,
     /// Replace an existing file of this name.
     pub overwrite: bool,
@@ -129,8 +129,18 @@ async fn store_small(
     temporaries: &Temporaries,
 ) -> Result<fs::Attr, PathError> {
     let old = if new.overwrite { client.stat_if_exists(&new.path, false).await? } else { None };
-    let make =
+    let put =
         |request| client.cluster.put_small(&client.cred, request, content.clone(), new.mtime_ns, new.sync);
+    let make = |request: fs::CreateFile| async move {
+        // Unless the create is exclusive, the library looks up the policy of a file that it might find.
+        if old.is_none() && !request.exclusive {
+            match put(fs::CreateFile { exclusive: true, ..request.clone() }).await {
+                Err(error) if error.code == ErrorCode::Exists => {}
+                made => return made,
+            }
+        }
+        put(request).await
+    };
     in_one_step(client, new, old, temporaries, make).await
 }
 

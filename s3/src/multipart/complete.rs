@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{CloneRange, clone_range};
+use cairn_proto::protection::Protection;
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart, ETag};
 use s3s::{S3Request, S3Response, S3Result, s3_error};
@@ -17,7 +18,7 @@ use crate::error::{of_cluster, of_key};
 use crate::gateway::Gateway;
 use crate::object_record::ObjectRecord;
 use crate::place::{Condition, Rules, place};
-use crate::receive::{Content, StagedFile};
+use crate::receive::{Content, StagedFile, policy_at};
 use crate::rights::Wanted;
 use crate::sweeper::remove_parts;
 
@@ -83,12 +84,13 @@ async fn join(
         ));
     }
     verify(headers, &record)?;
-    let content = Content::Staged(assemble(gateway, caller, &parts).await?);
+    let content = Content::Staged(assemble(gateway, caller, &parts, policy_at(gateway, &to).await?).await?);
     let completed = UploadRecord { completed: Some(record.etag.clone()), ..upload.record.clone() };
     let also = [store(&upload.directory, &completed)];
     let sources = parts.iter().filter_map(|part| part.record.readers.clone()).collect();
     let wanted = Wanted { private: upload.record.private, sources };
-    place(gateway, caller, content, record, &to, Rules { condition, wanted: &wanted, also: &also }).await
+    let rules = Rules { condition, wanted: &wanted, also: &also, policy: Protection::Default };
+    place(gateway, caller, content, record, &to, rules).await
 }
 
 /// Removes the parts later. If the gateway ends before, the sweeper does it.
@@ -196,8 +198,13 @@ fn verify(headers: &http::HeaderMap, record: &ObjectRecord) -> S3Result<()> {
 }
 
 /// Shares the chunks of all parts with one hidden file.
-async fn assemble(gateway: &Gateway, caller: &Caller, parts: &[&StoredPart]) -> S3Result<StagedFile> {
-    let (staged, file) = StagedFile::create(gateway, caller).await?;
+async fn assemble(
+    gateway: &Gateway,
+    caller: &Caller,
+    parts: &[&StoredPart],
+    policy: Protection,
+) -> S3Result<StagedFile> {
+    let (staged, file) = StagedFile::create(gateway, caller, policy).await?;
     let mut offset = 0;
     for step in parts.chunks(PARTS_PER_STEP) {
         let start = offset;

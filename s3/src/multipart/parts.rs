@@ -1,5 +1,6 @@
 //! The parts of an upload: from the client, or from another object.
 
+use cairn_proto::protection::Protection;
 use s3s::dto::{
     CopyPartResult, ETag, Range, UploadPartCopyInput, UploadPartCopyOutput, UploadPartInput, UploadPartOutput,
 };
@@ -18,7 +19,7 @@ use crate::object_record::ObjectRecord;
 use crate::place::{Condition, Rules, place};
 use crate::put::{Description, record_of};
 use crate::read::timestamp;
-use crate::receive::{Body, Received, digested, receive};
+use crate::receive::{Body, Received, digested, policy_at, receive};
 use crate::rights::{Rights, Wanted};
 
 /// Stores a part.
@@ -31,7 +32,7 @@ pub async fn upload(
     if input.sse_customer_algorithm.is_some() {
         return Err(s3_error!(NotImplemented, "Encryption by the server is not supported."));
     }
-    let (upload, _) = open(gateway, &caller, (&input.bucket, &input.key, &input.upload_id)).await?;
+    let (upload, object) = open(gateway, &caller, (&input.bucket, &input.key, &input.upload_id)).await?;
     let to = part_path(&upload.directory, input.part_number)?;
     let body = Body {
         stream: input.body.take(),
@@ -40,8 +41,9 @@ pub async fn upload(
         headers: &request.headers,
         trailers: request.trailing_headers.take(),
     };
-    let received = receive(gateway, &caller, body, upload.record.algorithm).await?;
-    let (record, checksum) = store(gateway, &caller, &to, received, None).await?;
+    let policy = policy_at(gateway, &object).await?;
+    let received = receive(gateway, &caller, body, upload.record.algorithm, policy).await?;
+    let (record, checksum) = store(gateway, &caller, &to, received, None, policy).await?;
     let mut output =
         UploadPartOutput { e_tag: Some(ETag::Strong(record.etag)), ..UploadPartOutput::default() };
     set_checksum!(output, Some(&checksum));
@@ -71,10 +73,11 @@ async fn store(
     to: &ObjectPath,
     received: Received,
     readers: Option<Rights>,
+    policy: Protection,
 ) -> S3Result<(ObjectRecord, StoredChecksum)> {
     let record = ObjectRecord { readers, ..record_of(Description::default(), &received) };
     let wanted = Wanted { private: true, sources: Vec::new() };
-    let rules = Rules { condition: &Condition::Any, wanted: &wanted, also: &[] };
+    let rules = Rules { condition: &Condition::Any, wanted: &wanted, also: &[], policy };
     match place(gateway, caller, received.content, record, to, rules).await {
         Ok(record) => Ok((record, received.checksum)),
         // The directory of the upload is missing, not a bucket.
@@ -102,8 +105,9 @@ pub async fn copy(
     let bytes = range(&source, input.copy_source_range.as_deref())?;
     // The entity tag of the whole is made of the parts' MD5, so the bytes are read once. They are not written again.
     let algorithm = upload.record.algorithm.unwrap_or(Algorithm::Crc64Nvme);
-    let received = digested(gateway, &caller, &source.attr, bytes, algorithm).await?;
-    let (record, checksum) = store(gateway, &caller, &to, received, readers).await?;
+    let policy = policy_at(gateway, &object).await?;
+    let received = digested(gateway, &caller, &source.attr, bytes, algorithm, policy).await?;
+    let (record, checksum) = store(gateway, &caller, &to, received, readers, policy).await?;
     let mut result = CopyPartResult {
         e_tag: Some(ETag::Strong(record.etag)),
         last_modified: Some(timestamp(record.mtime_ns)),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use cairn_client::fs::{ChunkInfo, ChunkState, Extent, Liveness};
+use cairn_proto::redundancy::Redundancy;
 
 /// State of a chunk that files refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -11,9 +12,9 @@ pub enum State {
     Fine,
     /// More than wanted.
     Over,
-    /// Fewer than wanted.
+    /// Fewer than wanted, or its stripe survives too few failures.
     Under,
-    /// No replica on a datanode that is not dead.
+    /// No replica on a datanode that is not dead, and too few other parts of its stripe.
     Missing,
     /// All replicas on datanodes that are not dead are damaged.
     Corrupt,
@@ -50,15 +51,17 @@ pub fn bad(chunk: &ChunkInfo) -> usize {
     chunk.replicas.iter().filter(|replica| replica.bad && replica.liveness() != Liveness::Dead).count()
 }
 
-/// Classifies a chunk that files refer to. While it is open, its writer maintains the number of its replicas.
+/// Classifies a chunk that files refer to.
 pub fn classify(chunk: &ChunkInfo) -> State {
-    let wanted = chunk.replication.max(1) as usize;
-    match (good(chunk), bad(chunk)) {
-        (0, 0) => State::Missing,
-        (0, _) => State::Corrupt,
-        _ if chunk.state() == ChunkState::Open => State::Fine,
-        (good, _) if good < wanted => State::Under,
-        (good, _) if good > wanted => State::Over,
+    let Redundancy { survives, is_enough } = Redundancy::of_chunk(chunk);
+    // Further replicas of a coded chunk make up for lost parts of its stripe.
+    let is_needed =
+        chunk.state() == ChunkState::Open || chunk.others.iter().any(|part| part.holders.is_empty());
+    match survives {
+        None if bad(chunk) == 0 => State::Missing,
+        None => State::Corrupt,
+        _ if !is_enough => State::Under,
+        _ if good(chunk) > chunk.replication.max(1) as usize && !is_needed => State::Over,
         _ => State::Fine,
     }
 }
@@ -149,7 +152,7 @@ impl Tally {
         self.open_chunks += u64::from(chunk.state() == ChunkState::Open);
         self.replicas += good(chunk) as u64;
         self.bad_replicas += bad(chunk) as u64;
-        self.minimally += u64::from(good(chunk) > 0);
+        self.minimally += u64::from(!classify(chunk).is_lost());
         match classify(chunk) {
             State::Fine => {}
             State::Over => self.over += 1,
@@ -190,7 +193,7 @@ impl CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_client::fs::ReplicaInfo;
+    use cairn_client::fs::{PlacedPart, ReplicaInfo};
 
     fn chunk(replicas: &[(Liveness, bool)]) -> ChunkInfo {
         let replicas = replicas.iter().zip(1..).map(|(&(liveness, bad), node)| ReplicaInfo {
@@ -219,9 +222,21 @@ mod tests {
         assert_eq!(state(&[(Live, true), (Dead, false)]), State::Corrupt);
         assert_eq!(state(&[]), State::Missing);
         let open = ChunkInfo { state: ChunkState::Open.into(), ..chunk(&[(Live, false)]) };
-        assert_eq!(classify(&open), State::Fine);
+        assert_eq!(classify(&open), State::Under);
         let lost = ChunkInfo { state: ChunkState::Open.into(), ..chunk(&[(Dead, false)]) };
         assert_eq!(classify(&lost), State::Missing);
+    }
+
+    #[test]
+    fn a_coded_chunk_is_as_good_as_its_stripe() {
+        let state = |own: Liveness, others: [&[u32]; 2]| {
+            let others = others.map(|holders| PlacedPart { chunk: 0, holders: holders.to_vec() }).to_vec();
+            classify(&ChunkInfo { replication: 1, coding: 0x201, others, ..chunk(&[(own, false)]) })
+        };
+        assert_eq!(state(Liveness::Live, [&[2], &[3]]), State::Fine);
+        assert_eq!(state(Liveness::Live, [&[2], &[]]), State::Under, "its parity is lost");
+        assert_eq!(state(Liveness::Dead, [&[2], &[3]]), State::Under, "it can be computed");
+        assert_eq!(state(Liveness::Dead, [&[2], &[]]), State::Missing);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use cairn_client::fs::{ChunkInfo, ChunkState};
+use cairn_proto::coding::Coding;
 
 use super::damage::{CheckResult, DamagedRanges, Seen, Tally};
 
@@ -38,19 +39,27 @@ pub struct Found {
 pub struct Garbage {
     /// Bytes in one replica of each sealed chunk.
     pub bytes: u64,
-    /// Chunks without a live byte.
+    /// Chunks without a live byte that no stripe needs.
     pub dead_chunks: u64,
 }
 
 impl Garbage {
     /// Adds the garbage in a chunk.
     pub fn add(&mut self, chunk: &ChunkInfo) {
-        if chunk.state() == ChunkState::Sealed {
+        if chunk.state() == ChunkState::Sealed && !is_parity(chunk) {
             let named = chunk.live_bytes.saturating_add(chunk.kept_bytes);
             self.bytes += chunk.length.saturating_sub(named);
-            self.dead_chunks += u64::from(named == 0);
+            self.dead_chunks += u64::from(named == 0 && chunk.coding == 0);
         }
     }
+}
+
+/// Whether the chunk was computed from the others of its stripe.
+fn is_parity(chunk: &ChunkInfo) -> bool {
+    let stripe = chunk.computed_by.first().and_then(|datanode| datanode.stripe.as_ref());
+    stripe
+        .zip(Coding::from_number(chunk.coding))
+        .is_some_and(|(stripe, coding)| stripe.index as usize >= coding.data())
 }
 
 /// All results of a check.

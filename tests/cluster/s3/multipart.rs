@@ -94,6 +94,24 @@ fn parts_become_one_object_in_one_step() {
 }
 
 #[test]
+fn objects_are_written_with_the_policy_of_their_bucket() {
+    let (cluster, s3) = S3::shared();
+    s3.put("/twice", b"");
+    cluster.ok(&["policy", "set", "2x", "/twice"]);
+    let content = content(&cluster, 2 << 20);
+    s3.put("/twice/small", b"small");
+    s3.put("/twice/new/large", &content);
+    let mut upload = Upload::begin(&s3, "/twice/parts");
+    upload.part(&s3, 1, &content);
+    upload.complete(&s3).ok();
+    s3.send("PUT", "/twice/copy", &[("x-amz-copy-source", "/twice/small")], b"").ok();
+    let shown = cluster.ok(&["chunks", "--json", "/twice/small", "/twice/new/large", "/twice/parts"]);
+    let files: Vec<serde_json::Value> = serde_json::from_str(&shown).unwrap();
+    let chunks: Vec<_> = files.iter().flat_map(|file| file["chunks"].as_array().unwrap()).collect();
+    assert!(chunks.len() >= 3 && chunks.iter().all(|chunk| chunk["replication"] == 2), "{shown}");
+}
+
+#[test]
 fn parts_can_be_ranges_of_other_objects() {
     let (cluster, s3) = cluster();
     let content = content(&cluster, 2 * PART);

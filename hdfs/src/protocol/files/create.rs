@@ -20,6 +20,8 @@ use crate::writers::lock_owner;
 
 /// Flag of `create`: an existing file is replaced.
 const OVERWRITE: u32 = 2;
+/// Flag of `create`: the file has replicas, whatever the policy of its directory.
+const SHOULD_REPLICATE: u32 = 0x80;
 /// Flag of `append`: the first bytes begin a new block.
 const NEW_BLOCK: u32 = 32;
 /// Smallest block size, in bytes, as in HDFS.
@@ -80,6 +82,8 @@ fn file_to_create(caller: &Caller, request: &CreateRequest, at: NodeRef) -> Crea
         exclusive: true,
         replace: request.create_flag & OVERWRITE != 0,
         replication: request.replication,
+        // Clients always send a number, also if their user has chosen none.
+        prefer_directory: request.create_flag & SHOULD_REPLICATE == 0,
         block_size: request.block_size,
         lock_owner: lock_owner(&request.client_name),
         ..CreateFile::default()
@@ -173,5 +177,16 @@ mod tests {
         assert_eq!((both.mode, both.umask, both.uid, both.gid), (0o666, 0o022, 7, 8));
         let old = ask(0o640, None);
         assert_eq!((old.mode, old.umask), (0o640, 0));
+    }
+
+    #[test]
+    fn the_policy_of_the_directory_counts_unless_the_client_insists_on_replicas() {
+        let caller =
+            Caller { user: "u".into(), cred: Cred::default(), address: [127, 0, 0, 1].into(), call: 0 };
+        let prefers_directory = |create_flag| {
+            let request = CreateRequest { create_flag, replication: 3, ..CreateRequest::default() };
+            file_to_create(&caller, &request, NodeRef::default()).prefer_directory
+        };
+        assert!(prefers_directory(OVERWRITE) && !prefers_directory(OVERWRITE | SHOULD_REPLICATE));
     }
 }

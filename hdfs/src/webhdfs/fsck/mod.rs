@@ -5,7 +5,7 @@ mod report;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_proto::fs::{ClusterStatus, Cred};
+use cairn_proto::fs::{ClusterStatus, Cred, Layout};
 use futures::{StreamExt, stream};
 use http::Response;
 use tokio::sync::mpsc;
@@ -144,10 +144,9 @@ impl Check<'_> {
             if is_whole && !self.options.files {
                 return (path, file, None);
             }
-            let at = paths::by_inode(file.file_id());
-            let layout = self.gateway.cluster.layout(&Cred::default(), at, false, 0, file.length).await;
             // A file that is gone has no problem.
-            let replicas = layout.ok().map(|layout| report::replicas(&file, &layout));
+            let layout = self.layout(&file).await.ok();
+            let replicas = layout.map(|layout| report::replicas(&file, &layout));
             (path, file, replicas)
         };
         let mut found = stream::iter(files).map(look_up).buffered(LOOKUPS);
@@ -158,6 +157,19 @@ impl Check<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the extents of a file, and its chunks with their stripes.
+    async fn layout(&self, file: &HdfsFileStatus) -> cairn_proto::Result<Layout> {
+        let (at, mut layout) = (paths::by_inode(file.file_id()), Layout::default());
+        while !layout.end {
+            let offset = layout.extents.last().map_or(0, |last| last.file_offset + last.length);
+            let page = self.gateway.cluster.check_file(&Cred::default(), at.clone(), offset).await?;
+            layout.end = page.end || page.extents.is_empty();
+            layout.extents.extend(page.extents);
+            layout.chunks.extend(page.chunks);
+        }
+        Ok(layout)
     }
 
     async fn file(&self, path: &str, file: &HdfsFileStatus, replicas: &[u64]) -> Result<String> {

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use cairn_proto::fs::{ClusterStatus, Layout, Liveness};
+use cairn_proto::redundancy::Redundancy;
 
 use crate::proto::{HdfsFileStatus, LocatedBlocks};
 
@@ -51,12 +52,16 @@ fn blocks_of(file: &HdfsFileStatus) -> u64 {
     file.length.div_ceil(file.blocksize().max(1))
 }
 
-/// Returns the number of good replicas of each block: that of the part which has fewest. Holes need none.
+/// Returns the number of good replicas of each block: that of the part which has fewest. Holes need none. A stripe
+/// counts for as many replicas as would survive the same failures.
 pub fn replicas(file: &HdfsFileStatus, layout: &Layout) -> Vec<u64> {
     let good = |chunk: u64| {
         let found = layout.chunks.iter().find(|info| info.chunk == chunk);
-        let replicas = found.into_iter().flat_map(|info| &info.replicas);
-        replicas.filter(|replica| !replica.bad && replica.liveness() != Liveness::Dead).count() as u64
+        match found.map(Redundancy::of_chunk) {
+            Some(Redundancy { is_enough: true, .. }) => u64::from(file.block_replication()),
+            Some(Redundancy { survives: Some(failures), .. }) => failures as u64 + 1,
+            _ => 0,
+        }
     };
     let mut blocks = vec![u64::from(file.block_replication()); blocks_of(file) as usize];
     let block_size = file.blocksize().max(1);
@@ -147,7 +152,7 @@ mod tests {
             liveness: liveness.into(),
             ..ReplicaInfo::default()
         };
-        let chunk = |chunk, replicas| ChunkInfo { chunk, replicas, ..ChunkInfo::default() };
+        let chunk = |chunk, replicas| ChunkInfo { chunk, replicas, replication: 2, ..ChunkInfo::default() };
         let extent = |file_offset, length, chunk| Extent { file_offset, length, chunk, chunk_offset: 0 };
         Layout {
             extents: vec![extent(0, 150, 1), extent(300, 50, 2)],
