@@ -167,7 +167,9 @@ impl Cluster {
         coding: u32,
     ) -> Result<fs::Attr> {
         let ask = fs::SetReplication { at: Some(at), replication, coding: Some(coding) };
-        attr_of(self.mutate(cred, Mutate::SetReplication(ask)).await?, "set policy")
+        let outcome = self.mutate(cred, Mutate::SetReplication(ask)).await;
+        self.client().policies.forget();
+        attr_of(outcome?, "set policy")
     }
 
     /// Returns the layout of the bytes `[offset, offset + length)` of a file, all pages joined. All are of one version:

@@ -77,10 +77,7 @@ pub async fn run(client: Arc<Client>, mut args: Put) -> Result<()> {
         preserve: args.preserve,
         force: args.force,
         sync: args.sync,
-        replication: match policy {
-            Some(Protection::Replicas(count)) => count,
-            _ => args.replication.unwrap_or(0),
-        },
+        replication: args.replication.unwrap_or(0),
         policy,
         room: Semaphore::new(transfer::DEFAULT_JOBS * LARGE as usize),
     });
@@ -295,7 +292,8 @@ impl Upload {
     }
 
     fn with_options(&self, new: NewFile) -> NewFile {
-        NewFile { replication: self.replication, overwrite: self.force, sync: self.sync, ..new }
+        let (replication, coding) = self.policy.map_or((self.replication, 0), Protection::numbers);
+        NewFile { replication, coding, overwrite: self.force, sync: self.sync, ..new }
     }
 
     async fn symlink(&self, job: &Job) -> Result<(), PathError> {

@@ -65,6 +65,7 @@ where
         exclusive: !new.overwrite,
         truncate: new.overwrite,
         replication: new.replication,
+        coding: new.coding,
         ..Default::default()
     };
     // An overwritten file keeps its rights unless they are to be the source's.
@@ -164,6 +165,10 @@ where
     F: Future<Output = Result<fs::Attr, PathError>> + Send,
 {
     let refused = |error: Error| PathError::Remote(new.path.clone(), error);
+    let (replication, coding) = match (new.replication, old) {
+        (0, Some(old)) => (old.replication, old.coding),
+        _ => (new.replication, new.coding),
+    };
     let request = fs::CreateFile {
         at: Some(temporary.node()),
         // Users who may not read the final file must not be able to read the temporary one.
@@ -171,10 +176,8 @@ where
         uid: new.uid,
         gid: new.gid,
         exclusive: true,
-        replication: match new.replication {
-            0 => old.map_or(0, |old| old.replication),
-            wanted => wanted,
-        },
+        replication,
+        coding,
         ..Default::default()
     };
     let mut attr = make(request).await?;

@@ -32,6 +32,8 @@ pub struct NewFile {
     pub inode: Inode,
     /// Number of replicas; 0: the policy of the file that it replaces, else that of its directory.
     pub replication: u32,
+    /// With `replication`: the number of its erasure coding; 0: none.
+    pub coding: u32,
     /// Replace an existing file of this name.
     pub overwrite: bool,
     /// Return only when the data is synced to the disks.
@@ -61,6 +63,7 @@ impl NewFile {
             kept: None,
             inode: Inode::Either,
             replication: 0,
+            coding: 0,
             overwrite: false,
             sync: false,
         }

@@ -77,6 +77,8 @@ fn a_copy_has_the_policy_that_it_was_put_with_and_status_names_what_is_at_risk()
     cluster.ok(&["put", "--policy", "ec-2+1", text(&tree), text(&file), "/"]);
     cluster.ok(&["put", "--policy", "1x", text(&file), "/once"]);
     cluster.ok(&["touch", "/tree/new", "/other"]);
+    // A file that is replaced keeps its policy.
+    cluster.ok(&["put", "-f", text(&file), "/file"]);
     for (path, policy) in
         [("/tree", "ec-2+1"), ("/tree/new", "ec-2+1"), ("/file", "ec-2+1"), ("/other", "3x")]
     {

@@ -32,6 +32,11 @@ pub(crate) struct DirectoryPolicies {
 }
 
 impl DirectoryPolicies {
+    /// Forgets all directories, because a policy has changed.
+    pub(crate) fn forget(&self) {
+        self.directories().clear();
+    }
+
     fn lookup(&self, directory: &fs::NodeRef) -> Lookup {
         let (mut directories, key) = (self.directories(), (directory.inode, directory.path.clone()));
         if let Some((_, lookup)) = directories.get(&key).filter(|(since, _)| since.elapsed() < POLICY_TTL) {

@@ -6,6 +6,7 @@ mod fake_datanode;
 mod relief;
 mod restore;
 mod short_chains;
+mod stripes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

@@ -30,4 +30,6 @@ async fn small_files_with_different_policies_share_no_chunk() {
     let of_new = |path| cluster.policy_of_new_file(at(ROOT_INODE, path));
     assert_eq!(of_new("d/not/there/yet").await.unwrap().to_string(), "1x");
     assert_eq!(of_new("new").await.unwrap().to_string(), "2x");
+    cluster.set_policy(&root(), at(directory, ""), 2, 0).await.unwrap();
+    assert_eq!(chunk_of(&cluster, new("d/i")).await.replication, 2, "its own change shows at once");
 }

@@ -10,6 +10,8 @@ pub(super) struct FakeDatanode {
     pub failing: Arc<Mutex<u32>>,
     /// The disk does not respond, and the datanode has noticed.
     pub hung: Arc<Mutex<bool>>,
+    /// Whether it knows orders to compute a part of a stripe.
+    pub computes: Arc<Mutex<bool>>,
     /// The space that heartbeats report.
     pub space: Arc<Mutex<DiskSpace>>,
 }
@@ -40,16 +42,17 @@ impl FakeDatanode {
             other => panic!("{other:?}"),
         }
         let (failing, hung) = (Arc::new(Mutex::new(0)), Arc::new(Mutex::new(false)));
-        let space = Arc::new(Mutex::new(space()));
+        let (space, computes) = (Arc::new(Mutex::new(space())), Arc::new(Mutex::new(true)));
         let node = Node {
             disk: cluster.disk(number),
             disks: cluster.disks.clone(),
             failing: failing.clone(),
             hung: hung.clone(),
+            computes: computes.clone(),
             space: space.clone(),
         };
         let task = tokio::spawn(node.live(up_sender.clone(), down));
-        Ok(FakeDatanode { up: up_sender, task, failing, hung, space })
+        Ok(FakeDatanode { up: up_sender, task, failing, hung, computes, space })
     }
 }
 
@@ -58,6 +61,7 @@ struct Node {
     disks: Arc<Mutex<BTreeMap<String, Disk>>>,
     failing: Arc<Mutex<u32>>,
     hung: Arc<Mutex<bool>>,
+    computes: Arc<Mutex<bool>>,
     space: Arc<Mutex<DiskSpace>>,
 }
 
@@ -123,7 +127,7 @@ impl Node {
             Some(order::Kind::Copy(copy)) => self.copy(&copy),
             Some(order::Kind::Gather(gather)) => self.gather(&gather),
             Some(order::Kind::Scrub(_) | order::Kind::ReadCommits(_)) => Ok((0, Bytes::new())),
-            // No test here erasure-codes files.
+            Some(order::Kind::Compute(compute)) if *self.computes.lock().unwrap() => self.compute(&compute),
             Some(order::Kind::Compute(_)) | None => Err(ErrorCode::Malformed.into()),
         };
         let done = match result {
@@ -166,6 +170,20 @@ impl Node {
 }
 
 impl Node {
+    fn compute(&self, order: &control::ComputeReplica) -> Result<(u64, Bytes), Error> {
+        let (stripe, disks) = (order.stripe.as_ref().unwrap(), self.disks.lock().unwrap().clone());
+        let is_readable = |part: &&fs::StripePart| {
+            let replica = |address: &String| disks[address].lock().unwrap().get(&part.chunk).copied();
+            part.addresses.iter().filter_map(replica).any(|replica| replica.good)
+        };
+        if stripe.parts.iter().filter(is_readable).count() < (stripe.coding >> 8) as usize {
+            return Err(ErrorCode::Unavailable.into());
+        }
+        let replica = Replica { length: order.length, sealed: true, good: true };
+        self.disk.lock().unwrap().insert(order.chunk, replica);
+        Ok((order.length, digest(order.chunk, order.length)))
+    }
+
     fn gather(&self, gather: &control::GatherReplica) -> Result<(u64, Bytes), Error> {
         let mut failing = self.failing.lock().unwrap();
         if *failing > 0 {
