@@ -8,6 +8,7 @@ use std::time::Duration;
 use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{ErrorCode, Result, fs, snapshot};
 use futures::{StreamExt, TryStreamExt, stream};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::steps::Copier;
@@ -19,6 +20,8 @@ use crate::read::WINDOW;
 
 /// Number of pieces of one file that are read at a time.
 const READS_IN_FLIGHT: usize = 4;
+/// Number of files of several pieces that are copied at a time, which bounds the memory for their reads.
+const LARGE_FILES_IN_FLIGHT: usize = 8;
 
 /// How bytes get from the source to the target.
 pub(super) enum Transport {
@@ -35,11 +38,17 @@ pub(super) struct Meter {
     /// When the bytes so far have passed at that rate.
     due: Mutex<Instant>,
     bytes: AtomicU64,
+    large_files: Semaphore,
 }
 
 impl Meter {
     pub fn new(bytes_per_second: u64) -> Meter {
-        Meter { bytes_per_second, due: Mutex::new(Instant::now()), bytes: AtomicU64::new(0) }
+        Meter {
+            bytes_per_second,
+            due: Mutex::new(Instant::now()),
+            bytes: AtomicU64::new(0),
+            large_files: Semaphore::new(LARGE_FILES_IN_FLIGHT),
+        }
     }
 
     pub fn bytes(&self) -> u64 {
@@ -111,7 +120,9 @@ async fn copy(from: &File, to: &File, ranges: Vec<Range<u64>>, meter: &Meter) ->
             false => Err(ErrorCode::Io.because(format!("the source has too few bytes at offset {offset}"))),
         }
     };
-    let mut pieces = stream::iter(pieces(ranges)).map(read).buffered(READS_IN_FLIGHT).boxed();
+    let pieces = pieces(ranges);
+    let _turn = if pieces.len() > 1 { meter.large_files.acquire().await.ok() } else { None };
+    let mut pieces = stream::iter(pieces).map(read).buffered(READS_IN_FLIGHT).boxed();
     while let Some((offset, bytes)) = pieces.try_next().await? {
         to.write_at(offset, bytes).await?;
     }

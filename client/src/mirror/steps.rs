@@ -13,8 +13,8 @@ use super::{End, context, tolerate};
 use crate::messages::{by_number, malformed};
 use crate::metadata::{FileType, Metadata};
 
-/// Number of steps that are in progress at a time.
-const STEPS_IN_FLIGHT: usize = 32;
+/// Number of steps that are in progress at a time: each mostly waits for one of the clusters.
+const STEPS_IN_FLIGHT: usize = 128;
 /// Number of names in one lookup, so that its path is never too long.
 const NAMES_PER_LOOKUP: usize = 15;
 
