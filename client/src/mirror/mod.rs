@@ -129,7 +129,9 @@ impl End {
     }
 
     fn blame(&self, role: &str, error: Error) -> Error {
-        context(format_args!("the {role} {}", path::shown(&self.path)), error)
+        let path = path::shown(&self.path);
+        let error = if error.detail == path { error.code.into() } else { error };
+        context(format_args!("the {role} {path}"), error)
     }
 
     /// Plans the way from one snapshot of a directory to another; 0: nothing.
