@@ -36,7 +36,7 @@ struct Client {
 
 impl Client {
     fn connect(address: &str) -> Outcome<Client> {
-        let stream = Arc::new(socket::connect(address, TIMEOUT, None, TIMEOUT, TIMEOUT)?);
+        let stream = Arc::new(cairn_datanode::tcp::connect(address, TIMEOUT, None, TIMEOUT, TIMEOUT)?);
         let mut client = Client { reader: FrameReader::new(stream.clone()), stream, payload: Vec::new() };
         client.send(request::Kind::Hello(Hello { version: 1, cluster_id: "bench".into() }), &[])?;
         client.receive()?;

@@ -7,7 +7,6 @@
 //! acknowledgement upstream; the rules are in [`chain_progress`](crate::chain_progress).
 
 use std::sync::Arc;
-use std::thread::{Builder, Scope, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
 use cairn_host::trace::{self as requests, RequestId};
@@ -20,6 +19,7 @@ use crate::chain_rules::ChainRequest;
 use crate::downlink::{self, Downlink};
 use crate::limits::HEARTBEAT_INTERVAL;
 use crate::peer::PeerError;
+use crate::platform::{Platform, ThreadEnd};
 use crate::server_state::ServerState;
 use crate::socket::{self, FrameReader, ReadPhase, ReadTimeout};
 use crate::store::{AppendDecision, Appender, Replica};
@@ -28,19 +28,15 @@ use crate::uplink::{self, CLOSE_TIMEOUT, Uplink};
 
 /// Unacknowledged bytes after which an acknowledgement is sent even if more appends wait.
 const ACK_EVERY: u64 = 256 << 10;
-/// Stack size of a chain's additional threads, in bytes.
-const STACK_BYTES: usize = 256 << 10;
 
 /// State that the threads of a chain share on this datanode.
-struct Chain<'a> {
-    shared: &'a ServerState,
+struct Chain {
+    shared: Arc<ServerState>,
     chunk: u64,
     uplink: Arc<Uplink>,
     replica: Arc<Replica>,
     syncs: SyncQueue,
 }
-
-type Thread<'scope> = ScopedJoinHandle<'scope, ()>;
 
 /// Serves a chain on a connection until the upstream peer closes it or an error ends it. Sends any error to
 /// the upstream peer before returning.
@@ -68,15 +64,15 @@ pub fn serve(reader: &mut FrameReader, shared: &Arc<ServerState>, open: OpenChai
         None => progress,
     };
     let uplink = Uplink::new(upstream, shared.settings.clone(), shared.node_handle().clone(), progress);
-    let chain = Chain {
-        shared,
+    let chain = Arc::new(Chain {
+        shared: shared.clone(),
         chunk: open.chunk,
         uplink: Arc::new(uplink),
         replica: appender.replica().clone(),
         syncs: SyncQueue::default(),
-    };
+    });
     shared.heartbeats.add(&chain.uplink);
-    std::thread::scope(|scope| chain.run(scope, reader, appender, downstream));
+    chain.run(reader, appender, downstream);
     if let Some(error) = chain.uplink.failure() {
         tracing::info!(chunk = open.chunk, %error, "write chain ended");
         socket::close_gently(chain.uplink.socket(), CLOSE_TIMEOUT);
@@ -84,27 +80,23 @@ pub fn serve(reader: &mut FrameReader, shared: &Arc<ServerState>, open: OpenChai
     Ok(())
 }
 
-impl<'a> Chain<'a> {
-    fn run<'scope, 'env>(
-        &'env self,
-        scope: &'scope Scope<'scope, 'env>,
-        reader: &mut FrameReader,
-        appender: Appender,
-        downstream: Option<Downstream>,
-    ) where
-        'a: 'env,
-    {
+impl Chain {
+    fn platform(&self) -> &dyn Platform {
+        &*self.shared.settings.platform
+    }
+
+    fn run(self: &Arc<Self>, reader: &mut FrameReader, appender: Appender, downstream: Option<Downstream>) {
         let (mut downlink, mut threads) = (None, Vec::new());
         if let Some(downstream) = downstream {
             let (down, listener) = downlink::split(downstream, &self.uplink, &self.shared.settings);
-            match self.spawn(scope, "acks", move || listener.run()) {
+            match self.spawn("acks", move || listener.run()) {
                 Ok(thread) => threads.push(thread),
                 Err(error) => return self.uplink.fail(error, self.shared.node()),
             }
             downlink = Some(down);
         }
         let mut receiver = Receiver { chain: self, appender, downlink, syncing: None, synced: 0 };
-        if let Err(error) = receiver.run(scope, reader) {
+        if let Err(error) = receiver.run(reader) {
             self.uplink.fail(error, self.shared.node());
         }
         let Receiver { appender, downlink, syncing, .. } = receiver;
@@ -117,28 +109,21 @@ impl<'a> Chain<'a> {
             downlink.close(failed);
         }
         for thread in threads.into_iter().chain(syncing) {
-            if thread.join().is_err() {
+            if self.platform().wait(thread, None) != Some(Ok(())) {
                 let error = ErrorCode::Io.because("the thread of a chain panicked");
                 self.uplink.fail(error, self.shared.node());
             }
         }
     }
 
-    fn spawn<'scope, 'env>(
-        &self,
-        scope: &'scope Scope<'scope, 'env>,
-        name: &str,
-        work: impl FnOnce() + Send + 'scope,
-    ) -> Result<Thread<'scope>> {
-        let thread = Builder::new().name(format!("{name} {}", self.chunk)).stack_size(STACK_BYTES);
-        thread
-            .spawn_scoped(scope, work)
-            .map_err(|error| ErrorCode::Unavailable.because(format!("no thread for a chain: {error}")))
+    fn spawn(&self, name: &str, work: impl FnOnce() + Send + 'static) -> Result<ThreadEnd> {
+        let thread = self.platform().spawn(format!("{name} {}", self.chunk), work);
+        thread.map_err(|error| ErrorCode::Unavailable.because(format!("no thread for a chain: {error}")))
     }
 
     /// Runs the queued syncs while appends go on.
     fn run_syncs(&self) {
-        while let Some(request) = self.syncs.next() {
+        while let Some(request) = self.syncs.next(self.platform()) {
             if let Err(error) = self.sync(request) {
                 return self.uplink.abort(error, self.shared.node());
             }
@@ -149,6 +134,7 @@ impl<'a> Chain<'a> {
     fn sync(&self, (request, arrived): SyncRequest) -> Result<()> {
         let since = Instant::now();
         let synced = self.replica.sync();
+        self.platform().delay_disk();
         let took = since.elapsed();
         requests::done(request, "sync", arrived.elapsed(), synced.is_err());
         let synced = synced?;
@@ -161,21 +147,22 @@ impl<'a> Chain<'a> {
 }
 
 /// The part of a chain that receives appends and syncs, in the connection's thread.
-struct Receiver<'scope, 'env, 'a> {
-    chain: &'env Chain<'a>,
+struct Receiver<'a> {
+    chain: &'a Arc<Chain>,
     appender: Appender,
-    downlink: Option<Downlink<'env>>,
+    downlink: Option<Downlink>,
     /// Thread that syncs while appends go on; started when a sync first needs it.
-    syncing: Option<Thread<'scope>>,
+    syncing: Option<ThreadEnd>,
     /// Length that the last requested sync covers, in bytes.
     synced: u64,
 }
 
-impl<'scope, 'env, 'a: 'env> Receiver<'scope, 'env, 'a> {
+impl Receiver<'_> {
     /// Reads appends and syncs until the upstream peer closes the connection.
-    fn run(&mut self, scope: &'scope Scope<'scope, 'env>, reader: &mut FrameReader) -> Result<()> {
-        let shared = self.chain.shared;
-        let (settings, uplink) = (&shared.settings, &*self.chain.uplink);
+    fn run(&mut self, reader: &mut FrameReader) -> Result<()> {
+        let chain = self.chain;
+        let shared = &chain.shared;
+        let (settings, uplink) = (&shared.settings, &*chain.uplink);
         let timeout = ReadTimeout { idle: settings.idle_chain, frame: settings.frame };
         let mut payload = Vec::new();
         let mut unacked = 0;
@@ -219,7 +206,7 @@ impl<'scope, 'env, 'a: 'env> Receiver<'scope, 'env, 'a> {
                     unacked += length as u64;
                 }
                 ChainRequest::Sync => {
-                    if !self.sync(scope, request, reader.is_empty())? {
+                    if !self.sync(request, reader.is_empty())? {
                         return Ok(());
                     }
                 }
@@ -242,6 +229,7 @@ impl<'scope, 'env, 'a: 'env> Receiver<'scope, 'env, 'a> {
         }
         if let AppendDecision::New { tail } = decision {
             uplink.state().progress.write(Instant::now());
+            self.chain.platform().delay_disk();
             self.appender.write(tail, &crcs, commits, data)?;
         }
         uplink.state().progress.written(self.appender.length(), Instant::now());
@@ -250,7 +238,7 @@ impl<'scope, 'env, 'a: 'env> Receiver<'scope, 'env, 'a> {
 
     /// Syncs all appends so far: in this thread if the sync should be quick and no request waits (`idle`),
     /// otherwise in the sync thread.
-    fn sync(&mut self, scope: &'scope Scope<'scope, 'env>, request: RequestId, idle: bool) -> Result<bool> {
+    fn sync(&mut self, request: RequestId, idle: bool) -> Result<bool> {
         let (chain, now) = (self.chain, Instant::now());
         chain.uplink.state().progress.sync(now);
         if let Some(downlink) = &mut self.downlink
@@ -265,7 +253,8 @@ impl<'scope, 'env, 'a: 'env> Receiver<'scope, 'env, 'a> {
             return Ok(true);
         }
         if self.syncing.is_none() {
-            self.syncing = Some(chain.spawn(scope, "syncs", move || chain.run_syncs())?);
+            let shared = chain.clone();
+            self.syncing = Some(chain.spawn("syncs", move || shared.run_syncs())?);
         }
         chain.syncs.push((request, now));
         Ok(true)

@@ -6,9 +6,9 @@
 
 use std::io;
 use std::sync::{Arc, Mutex, Weak};
-use std::thread::Builder;
 use std::time::Duration;
 
+use crate::platform::Platform;
 use crate::store::locked;
 use crate::uplink::Uplink;
 
@@ -21,10 +21,10 @@ pub struct Heartbeats(Mutex<Vec<Weak<Uplink>>>);
 
 impl Heartbeats {
     /// Starts the thread, which ends soon after the last owner is dropped.
-    pub fn start() -> io::Result<Arc<Heartbeats>> {
+    pub fn start(platform: &dyn Platform) -> io::Result<Arc<Heartbeats>> {
         let heartbeats = Arc::<Heartbeats>::default();
         let weak = Arc::downgrade(&heartbeats);
-        Builder::new().name("heartbeats".into()).stack_size(256 << 10).spawn(move || {
+        platform.spawn("heartbeats".into(), move || {
             while let Some(heartbeats) = weak.upgrade() {
                 heartbeats.check();
                 drop(heartbeats);

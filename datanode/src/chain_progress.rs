@@ -1,6 +1,6 @@
 //! Progress of a chain as one of its datanodes sees it: what may be acknowledged, and which part is overdue.
 //!
-//! Uses no clock, no socket and no disk, so that the real chain and the simulation's follow the same rules:
+//! Uses no clock, no socket and no disk. The rules are:
 //!
 //! - An offset is acknowledged when the own disk and all downstream datanodes have reached it.
 //! - A datanode answers for its own disk. While it owes an acknowledgement it sends heartbeats, so that the

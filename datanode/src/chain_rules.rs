@@ -1,7 +1,6 @@
 //! Rules of a write chain: which requests it carries, and which datanode an error blames.
 //!
-//! Uses no socket, like [`chain_progress`](crate::chain_progress), so that the simulation follows the same
-//! rules. An error comes with the number of the datanode at fault; 0: it names none.
+//! Uses no socket. An error comes with the number of the datanode at fault; 0: it names none.
 
 use cairn_proto::data::{Append, ChainLink, request};
 use cairn_proto::{Error, ErrorCode, Result};

@@ -173,6 +173,7 @@ fn serve_read(
         // Pieces end on multiples of the largest payload, so that all but the edges are whole blocks.
         let boundary = (at / MAX_PAYLOAD as u64 + 1) * MAX_PAYLOAD as u64;
         let length = (end.min(boundary) - at) as usize;
+        shared.settings.platform.delay_disk();
         let range = match replica.read(at, length, scratch) {
             Ok(range) => range,
             Err(error) => {

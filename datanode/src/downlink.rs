@@ -25,8 +25,8 @@ const COALESCE_BYTES: usize = 256 << 10;
 const ERROR_READ_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The half that is written to, by the thread that receives appends.
-pub struct Downlink<'a> {
-    uplink: &'a Uplink,
+pub struct Downlink {
+    uplink: Arc<Uplink>,
     node: u32,
     stream: Arc<Socket>,
     /// Time limit for a write: the downstream datanode may have to wait for its disk, and [`AckReceiver`]
@@ -36,31 +36,31 @@ pub struct Downlink<'a> {
 }
 
 /// The half that is read from, by a thread of its own.
-pub struct AckReceiver<'a> {
-    uplink: &'a Uplink,
-    settings: &'a ConnectionLimits,
+pub struct AckReceiver {
+    uplink: Arc<Uplink>,
+    settings: Arc<ConnectionLimits>,
     peer: Peer,
     link: ChainLink,
     limits: Limits,
 }
 
 /// Splits the connection to the downstream datanode into its two halves.
-pub fn split<'a>(
+pub fn split(
     downstream: Downstream,
-    uplink: &'a Uplink,
-    settings: &'a ConnectionLimits,
-) -> (Downlink<'a>, AckReceiver<'a>) {
+    uplink: &Arc<Uplink>,
+    settings: &Arc<ConnectionLimits>,
+) -> (Downlink, AckReceiver) {
     let Downstream { peer, link, after, .. } = downstream;
     let limits = settings.limits_before(after);
     let stream = peer.stream().clone();
     let limit = limits.append + limits.sync;
     // If this fails, writes time out earlier.
     let _ = stream.set_write_timeout(limit);
-    let downlink = Downlink { uplink, node: link.node, stream, limit, buffer: Vec::new() };
-    (downlink, AckReceiver { uplink, settings, peer, link, limits })
+    let downlink = Downlink { uplink: uplink.clone(), node: link.node, stream, limit, buffer: Vec::new() };
+    (downlink, AckReceiver { uplink: uplink.clone(), settings: settings.clone(), peer, link, limits })
 }
 
-impl Downlink<'_> {
+impl Downlink {
     /// Whether the buffer must be sent.
     pub fn is_full(&self) -> bool {
         self.buffer.len() >= COALESCE_BYTES
@@ -116,7 +116,7 @@ impl Downlink<'_> {
     }
 }
 
-impl AckReceiver<'_> {
+impl AckReceiver {
     /// Reads acknowledgements until the downstream datanode closes the connection, and wakes the thread that
     /// receives appends if it ends with an error.
     pub fn run(mut self) {

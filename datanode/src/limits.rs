@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::auth::Authorizer;
 use crate::chain_progress::Limits;
+use crate::platform::{Platform, RealPlatform};
 
 /// The version of the data plane that `Hello` names.
 pub const PROTOCOL_VERSION: u32 = 1;
@@ -35,6 +36,8 @@ pub struct ConnectionLimits {
     pub read_stall: Duration,
     /// Checks certificates and capabilities.
     pub trust: Arc<Authorizer>,
+    /// Makes connections and threads.
+    pub platform: Arc<dyn Platform>,
 }
 
 impl Default for ConnectionLimits {
@@ -50,6 +53,7 @@ impl Default for ConnectionLimits {
             sync_stall: Duration::from_secs(15),
             read_stall: Duration::from_secs(5),
             trust: Arc::default(),
+            platform: Arc::new(RealPlatform),
         }
     }
 }
@@ -64,13 +68,13 @@ impl ConnectionLimits {
     /// Returns how long to wait for the acknowledgement of a datanode that has `after` more datanodes behind
     /// it. The first datanode of a chain waits longest, so that the one next to a stalled datanode names it
     /// before those upstream name each other.
-    pub fn limits_before(&self, after: usize) -> Limits {
+    pub(crate) fn limits_before(&self, after: usize) -> Limits {
         let longer = |base: Duration| base + (base / 8 + self.tick()) * after as u32;
         Limits { append: longer(self.stall), sync: longer(self.sync_stall), silence: self.stall }
     }
 
     /// Returns how long the own disk may take.
-    pub fn disk_limits(&self) -> Limits {
+    pub(crate) fn disk_limits(&self) -> Limits {
         Limits { append: self.stall, sync: self.sync_stall, silence: self.stall }
     }
 }

@@ -58,8 +58,7 @@ impl From<(Error, u32)> for PeerError {
 impl Peer {
     /// Connects and sends `Hello`. The answer is read with the first reply, which saves a round trip.
     pub fn connect(address: &str, cluster_id: &str, settings: &Arc<ConnectionLimits>) -> Result<Peer> {
-        let (tls, tick) = (settings.trust.tls(), settings.tick());
-        let stream = Arc::new(socket::connect(address, settings.connect, tls, tick, settings.stall)?);
+        let stream = Arc::new(settings.platform.connect(address, settings)?);
         let hello = Hello { version: PROTOCOL_VERSION, cluster_id: cluster_id.to_owned() };
         let peer = Peer {
             reader: FrameReader::new(stream.clone()),

@@ -1,5 +1,6 @@
 //! The data plane's listener: accepts, counts and closes connections.
 
+use std::fmt::Display;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,9 +17,7 @@ use crate::limits::ConnectionLimits;
 use crate::server_state::ServerState;
 use crate::socket::{self, Socket};
 use crate::store::Store;
-
-/// Stack of a connection's thread: nothing in it recurses, and its buffers are on the heap.
-const STACK_BYTES: usize = 256 << 10;
+use crate::tcp;
 
 /// A running data plane. Dropping it cuts every connection.
 pub struct Server {
@@ -123,14 +122,19 @@ fn accept(listener: &TcpListener, shared: &Arc<ServerState>, stopping: &AtomicBo
 
 fn admit(stream: TcpStream, from: SocketAddr, shared: &Arc<ServerState>) {
     let settings = &shared.settings;
-    if let Err(error) = socket::tune(&stream, settings.tick(), settings.frame) {
+    if let Err(error) = tcp::tune(&stream, settings.tick(), settings.frame) {
         tracing::debug!(%from, %error, "connection closed before its first request");
         return;
     }
-    let stream = match Socket::accepted(stream, settings.trust.tls()) {
-        Ok(stream) => Arc::new(stream),
-        Err(error) => return tracing::warn!(%from, %error, "connection rejected: no TLS"),
-    };
+    match Socket::accepted(stream, settings.trust.tls()) {
+        Ok(stream) => serve(stream, from, shared),
+        Err(error) => tracing::warn!(%from, %error, "connection rejected: no TLS"),
+    }
+}
+
+/// Serves an accepted connection in a thread of its own, unless there are too many. `from` names its peer in the log.
+pub fn serve(stream: Socket, from: impl Display + Copy + Send + 'static, shared: &Arc<ServerState>) {
+    let (stream, settings) = (Arc::new(stream), &shared.settings);
     let Some(guard) = shared.limiter.admit(Connection::new(stream.clone())) else {
         static LINES: LogRateLimit = LogRateLimit::new();
         if let Some(left_out) = LINES.admit() {
@@ -151,7 +155,7 @@ fn admit(stream: TcpStream, from: SocketAddr, shared: &Arc<ServerState>) {
     };
     let with = shared.clone();
     let name = format!("data {from}");
-    let spawned = Builder::new().name(name).stack_size(STACK_BYTES).spawn(move || {
+    let spawned = settings.platform.spawn(name, move || {
         static LINES: LogRateLimit = LogRateLimit::new();
         if let Err(error) = connection::serve(guard.state(), &with)
             && let Some(left_out) = LINES.admit()

@@ -43,9 +43,9 @@ impl ServerState {
             store,
             limiter: Arc::new(ConnectionLimiter::new(settings.max_connections)),
             peers: PeerPool::new(settings.clone()),
+            heartbeats: Heartbeats::start(&*settings.platform)?,
             settings,
             counters: Arc::default(),
-            heartbeats: Heartbeats::start()?,
             node: Arc::default(),
             short_circuit_socket: OnceLock::new(),
         })

@@ -1,19 +1,18 @@
-//! Sockets of the data plane: how they are tuned, and frames over them with deadlines.
+//! Sockets of the data plane, and frames over them with deadlines.
 //!
 //! The data plane runs on blocking sockets and a thread a connection, because prototypes of it were measured
 //! to be both faster and simpler here than tasks (docs/formats/wire.md gives the figures): the thread that
 //! reads a frame verifies it, forwards it and writes it to disk, so a small append wakes one thread a hop,
 //! and a disk that stalls holds up its own chains only, never the runtime that sends the heartbeats.
 
-use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
-use std::os::fd::AsRawFd;
+use std::fmt::Debug;
+use std::io::{self, ErrorKind};
+use std::net::Shutdown;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_host::net::{PEER_LOST_TIMEOUT, set_peer_timeout};
 use cairn_host::tls::peer::PeerIdentity;
-use cairn_host::tls::{Session, Tls};
 use cairn_proto::frame::{self, FrameDecoder};
 use cairn_proto::{Error, ErrorCode, Result};
 use prost::Message;
@@ -23,155 +22,57 @@ use crate::store::Upstream;
 /// Number of bytes read at once. Small frames arrive in batches; of a large frame, at most this much is
 /// copied twice.
 const READ_AHEAD: usize = 64 << 10;
-/// Time for which a rejected connection is still read.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A socket of the data plane, plain or under TLS; one thread may read from it while others write.
-#[derive(Debug)]
-pub struct Socket {
-    tcp: TcpStream,
-    session: Option<Session>,
-}
-
-impl Socket {
-    /// Wraps a connection without TLS.
-    pub fn plain(tcp: TcpStream) -> Socket {
-        Socket { tcp, session: None }
-    }
-
-    /// Wraps an accepted connection; under TLS, if there is a certificate, once the
-    /// [handshake](Socket::handshake) is over.
-    pub fn accepted(tcp: TcpStream, tls: Option<&Tls>) -> io::Result<Socket> {
-        Ok(Socket { tcp, session: tls.map(Session::accept).transpose()? })
-    }
-
+/// The calls of a blocking connection; one thread may read from it while others write.
+pub trait Transport: Debug + Send + Sync {
     /// Performs the TLS handshake, if there is a certificate, and returns the identity of the peer.
-    pub fn handshake(&self, limit: Duration) -> io::Result<PeerIdentity> {
-        let Some(session) = &self.session else { return Ok(PeerIdentity::Unchecked) };
-        let verified = std::sync::OnceLock::new();
-        let identity = session.handshake(&self.tcp, limit).inspect_err(|_| self.linger())?;
-        if let Some(peer) = identity {
-            // Set once, here.
-            let _ = verified.set(peer);
-        }
-        Ok(PeerIdentity::Checked(Arc::new(verified)))
-    }
-
-    /// Reads from a rejected peer for a while: closing the connection with unread bytes would reset it, and
-    /// the rejection would be lost.
-    fn linger(&self) {
-        let until = Instant::now() + LINGER_TIMEOUT;
-        let _ = self.tcp.shutdown(Shutdown::Write);
-        let mut sink = [0; 4096];
-        while Instant::now() < until {
-            match (&self.tcp).read(&mut sink) {
-                Ok(0) => return,
-                Err(error) if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
-                    return;
-                }
-                _ => {}
-            }
-        }
-    }
+    fn handshake(&self, limit: Duration) -> io::Result<PeerIdentity>;
 
     /// Whether the connection uses TLS, so that nothing can be sent before its handshake.
-    pub fn is_secure(&self) -> bool {
-        self.session.is_some()
-    }
+    fn is_secure(&self) -> bool;
+
+    /// Receives some bytes; 0 at the end of the stream. Fails with `WouldBlock` if none arrive for a short time, so that
+    /// the reader can check its time limit.
+    fn read(&self, into: &mut [u8]) -> io::Result<usize>;
+
+    /// Sends both parts. Fails if the peer reads so slowly that this takes longer than `limit`.
+    fn write(&self, head: &[u8], payload: &[u8], limit: Duration) -> io::Result<()>;
 
     /// Closes one direction or both, even while other threads read or write.
-    pub fn shutdown(&self, how: Shutdown) -> io::Result<()> {
-        if let (Some(session), Shutdown::Write) = (&self.session, how) {
-            session.close(&self.tcp);
-        }
-        self.tcp.shutdown(how)
-    }
+    fn shutdown(&self, how: Shutdown) -> io::Result<()>;
 
     /// Whether a short message can be written without waiting.
-    pub fn is_writable(&self) -> bool {
-        polled(&self.tcp, libc::POLLOUT) & libc::POLLOUT != 0
-    }
+    fn is_writable(&self) -> bool;
 
     /// Sets the time for which the peer may accept no bytes.
-    pub fn set_write_timeout(&self, write_timeout: Duration) -> io::Result<()> {
-        self.tcp.set_write_timeout(Some(write_timeout))?;
-        set_peer_timeout(&self.tcp, PEER_LOST_TIMEOUT.max(write_timeout * 2))
-    }
+    fn set_write_timeout(&self, write_timeout: Duration) -> io::Result<()>;
 
     /// Whether the peer has closed its side or the connection is broken, without reading from it.
-    pub fn has_hung_up(&self) -> bool {
-        has_hung_up(&self.tcp)
+    fn has_hung_up(&self) -> bool;
+}
+
+/// A connection of the data plane: over [TCP](crate::tcp), or simulated.
+#[derive(Debug)]
+pub struct Socket(Box<dyn Transport>);
+
+impl Socket {
+    /// Wraps a connection.
+    pub fn new(transport: impl Transport + 'static) -> Socket {
+        Socket(Box::new(transport))
     }
 }
 
-impl Read for &Socket {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        match &self.session {
-            None => (&self.tcp).read(into),
-            Some(session) => session.read(&self.tcp, into),
-        }
+impl Deref for Socket {
+    type Target = dyn Transport;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.0
     }
 }
 
-/// Sets the options that all data-plane sockets have in common. `tick` is the interval at which a waiting
-/// reader checks its time limit; `write_timeout` is how long a write may make no progress.
-pub fn tune(stream: &TcpStream, tick: Duration, write_timeout: Duration) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(tick))?;
-    stream.set_write_timeout(Some(write_timeout))?;
-    // Buffer sizes are left to the kernel: a size that is set is cut to `rmem_max` (208 KiB by default) and
-    // never grows again, while the kernel's own tuning goes to several MiB.
-    set_peer_timeout(stream, PEER_LOST_TIMEOUT)
-}
-
-/// Connects to `host:port`, and sets TLS up if there is a certificate. `tick` and `write_timeout` as for
-/// [`tune`].
-pub fn connect(
-    address: &str,
-    timeout: Duration,
-    tls: Option<&Tls>,
-    tick: Duration,
-    write_timeout: Duration,
-) -> Result<Socket> {
-    let tcp = connect_tcp(address, timeout)?;
-    tune(&tcp, tick, write_timeout).map_err(|error| connection_error(&error))?;
-    let refuse = |error: io::Error| ErrorCode::Unavailable.because(format!("{address}: {error}"));
-    let session = tls.map(|tls| Session::connect(tls, address)).transpose().map_err(refuse)?;
-    let socket = Socket { tcp, session };
-    socket.handshake(timeout).map_err(refuse)?;
-    Ok(socket)
-}
-
-/// Connects to `host:port`, trying each of its addresses.
-fn connect_tcp(address: &str, timeout: Duration) -> Result<TcpStream> {
-    let refuse = |error: io::Error| ErrorCode::Unavailable.because(format!("{address}: {error}"));
-    let addresses: Vec<SocketAddr> = address.to_socket_addrs().map_err(refuse)?.take(4).collect();
-    let mut last = ErrorCode::Unavailable.because(format!("{address}: no such address"));
-    for one in addresses {
-        match TcpStream::connect_timeout(&one, timeout) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = refuse(error),
-        }
-    }
-    Err(last)
-}
-
-fn has_hung_up(stream: &TcpStream) -> bool {
-    let events = libc::POLLRDHUP | libc::POLLHUP | libc::POLLERR;
-    polled(stream, events) & events != 0
-}
-
-/// Returns which of `events`, and of those that `poll` always reports, hold now.
-fn polled(stream: &TcpStream, events: i16) -> i16 {
-    let mut poll = libc::pollfd { fd: stream.as_raw_fd(), events, revents: 0 };
-    // SAFETY: one valid descriptor, a count of one, and no waiting.
-    let ready = unsafe { libc::poll(&mut poll, 1, 0) };
-    if ready > 0 { poll.revents } else { 0 }
-}
-
-impl Upstream for TcpStream {
+impl Upstream for Socket {
     fn has_hung_up(&self) -> bool {
-        has_hung_up(self)
+        self.0.has_hung_up()
     }
 
     fn cut(&self) {
@@ -179,39 +80,10 @@ impl Upstream for TcpStream {
     }
 }
 
-impl Upstream for Socket {
-    fn has_hung_up(&self) -> bool {
-        self.has_hung_up()
-    }
-
-    fn cut(&self) {
-        let _ = self.tcp.shutdown(Shutdown::Both);
-    }
-}
-
 /// Writes a frame whose head was encoded by [`frame::encode_head`]. Fails if the peer reads so slowly that
 /// the frame takes longer than `limit`.
 pub fn write_frame(socket: &Socket, head: &[u8], payload: &[u8], limit: Duration) -> io::Result<()> {
-    let started = Instant::now();
-    let mut parts = [IoSlice::new(head), IoSlice::new(payload)];
-    if let Some(session) = &socket.session {
-        return session.write(&socket.tcp, &mut parts, limit);
-    }
-    let mut left = &mut parts[..];
-    IoSlice::advance_slices(&mut left, 0);
-    let mut stream = &socket.tcp;
-    while !left.is_empty() {
-        match stream.write_vectored(left) {
-            Ok(0) => return Err(ErrorKind::WriteZero.into()),
-            Ok(written) => IoSlice::advance_slices(&mut left, written),
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-        if !left.is_empty() && started.elapsed() > limit {
-            return Err(ErrorKind::TimedOut.into());
-        }
-    }
-    Ok(())
+    socket.write(head, payload, limit)
 }
 
 /// Writes a frame without payload.
@@ -266,7 +138,7 @@ pub struct FrameReader {
 }
 
 impl FrameReader {
-    /// Reads from `stream`, which must have been [tuned](tune).
+    /// Reads from `stream`.
     pub fn new(stream: Arc<Socket>) -> FrameReader {
         let phase = ReadPhase { started: false, since: Instant::now() };
         FrameReader { stream, decoder: FrameDecoder::new(READ_AHEAD), phase }
@@ -331,7 +203,7 @@ impl FrameReader {
 
 /// Receives some bytes; 0 at the end of the stream.
 fn receive(
-    mut stream: &Socket,
+    stream: &Socket,
     into: &mut [u8],
     phase: &mut ReadPhase,
     wait: &mut dyn FnMut(ReadPhase) -> Result<()>,
@@ -362,9 +234,8 @@ pub fn close_gently(stream: &Socket, limit: Duration) {
     let started = Instant::now();
     let _ = stream.shutdown(Shutdown::Write);
     let mut sink = vec![0; READ_AHEAD];
-    let mut from = stream;
     while started.elapsed() < limit {
-        match from.read(&mut sink) {
+        match stream.read(&mut sink) {
             Ok(0) => break,
             Ok(_) => {}
             Err(error) if matches!(error.kind(), ErrorKind::Interrupted | ErrorKind::WouldBlock) => {}

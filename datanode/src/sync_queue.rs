@@ -1,10 +1,12 @@
 //! Syncs of a chain that run while its appends go on.
 
-use std::sync::{Condvar, Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use cairn_host::trace::RequestId;
+use tokio::sync::Notify;
 
+use crate::platform::Platform;
 use crate::store::locked;
 
 /// Maximum number of bytes that the thread that receives appends syncs itself: waking another thread takes
@@ -20,7 +22,7 @@ pub type SyncRequest = (RequestId, Instant);
 #[derive(Default)]
 pub struct SyncQueue {
     state: Mutex<State>,
-    changed: Condvar,
+    changed: Notify,
 }
 
 #[derive(Default)]
@@ -50,18 +52,16 @@ impl SyncQueue {
     }
 
     /// Waits for the next sync; returns `None` once the queue is closed and empty.
-    pub fn next(&self) -> Option<SyncRequest> {
-        let mut state = locked(&self.state);
-        state.under_way = false;
+    pub fn next(&self, platform: &dyn Platform) -> Option<SyncRequest> {
         loop {
-            if let Some(request) = state.waiting.take() {
-                state.under_way = true;
-                return Some(request);
+            let mut state = locked(&self.state);
+            let request = state.waiting.take();
+            state.under_way = request.is_some();
+            if state.under_way || state.closed {
+                return request;
             }
-            if state.closed {
-                return None;
-            }
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            drop(state);
+            platform.wait(self.changed.notified(), None);
         }
     }
 
@@ -83,6 +83,7 @@ impl SyncQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::platform::RealPlatform;
 
     #[test]
     fn syncs_that_wait_become_one_and_the_last_is_done_at_a_clean_end() {
@@ -91,17 +92,17 @@ mod tests {
         assert!(syncs.is_quick(100) && !syncs.is_quick(1 << 20));
         syncs.push(request(1));
         assert!(!syncs.is_quick(100), "it would overtake another");
-        assert_eq!(syncs.next().map(|(request, _)| request), Some(RequestId(1)));
+        assert_eq!(syncs.next(&RealPlatform).map(|(request, _)| request), Some(RequestId(1)));
         assert!(!syncs.is_quick(100));
         syncs.push(request(2));
         syncs.push(request(3));
         syncs.close(false);
-        assert_eq!(syncs.next().map(|(request, _)| request), Some(RequestId(2)));
-        assert_eq!(syncs.next(), None);
+        assert_eq!(syncs.next(&RealPlatform).map(|(request, _)| request), Some(RequestId(2)));
+        assert_eq!(syncs.next(&RealPlatform), None);
         let failed = SyncQueue::default();
         failed.push(request(1));
         failed.close(true);
-        assert_eq!(failed.next(), None);
+        assert_eq!(failed.next(&RealPlatform), None);
     }
 
     #[test]

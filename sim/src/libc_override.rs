@@ -6,10 +6,15 @@
 //!
 //! The time of day is constant: HTTP servers put it into their responses, whose sizes would otherwise depend
 //! on the load of this machine. The cluster reads the time from its simulated clocks.
+//!
+//! On a [fiber](crate::nodes::fiber), `std::time::Instant` and `std::thread::sleep` follow the time of the run.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::nodes::fiber;
 
 static SEEDED: AtomicBool = AtomicBool::new(false);
 static STATE: AtomicU64 = AtomicU64::new(0);
@@ -64,7 +69,7 @@ const FIXED_TIME: libc::time_t = 1_767_225_600;
 /// `clock_gettime(2)` of the C library, once it was looked up.
 static REAL_CLOCK: AtomicPtr<libc::c_void> = AtomicPtr::new(std::ptr::null_mut());
 
-/// Reads a clock as `clock_gettime(2)` does, except for the time of day.
+/// Reads a clock as `clock_gettime(2)` does, except for the time of day, and on a fiber.
 ///
 /// # Safety
 /// `time` must be valid for a write.
@@ -73,6 +78,14 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
     if SEEDED.load(Ordering::Relaxed) && clock == libc::CLOCK_REALTIME {
         // SAFETY: the caller vouches for `time`.
         unsafe { time.write(libc::timespec { tv_sec: FIXED_TIME, tv_nsec: 0 }) };
+        return 0;
+    }
+    if let (libc::CLOCK_MONOTONIC, Some(now_ns)) = (clock, fiber::now_ns()) {
+        let now = Duration::from_nanos(now_ns);
+        // SAFETY: the caller vouches for `time`.
+        unsafe {
+            time.write(libc::timespec { tv_sec: now.as_secs() as _, tv_nsec: now.subsec_nanos() as _ })
+        };
         return 0;
     }
     let mut real = REAL_CLOCK.load(Ordering::Relaxed);
@@ -88,4 +101,39 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
     type Function = unsafe extern "C" fn(libc::clockid_t, *mut libc::timespec) -> libc::c_int;
     // SAFETY: this is the C library's function of that name and type, and the arguments are the caller's own.
     unsafe { std::mem::transmute::<*mut libc::c_void, Function>(real)(clock, time) }
+}
+
+/// Sleeps as `clock_nanosleep(2)` does; a fiber sleeps in the time of the run.
+///
+/// # Safety
+/// `time` must be valid for a read, and `left` null or valid for a write.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn clock_nanosleep(
+    clock: libc::clockid_t,
+    flags: libc::c_int,
+    time: *const libc::timespec,
+    left: *mut libc::timespec,
+) -> libc::c_int {
+    let Some(now_ns) = fiber::now_ns() else {
+        // SAFETY: the arguments are the caller's own.
+        return match unsafe { libc::syscall(libc::SYS_clock_nanosleep, clock, flags, time, left) } {
+            0 => 0,
+            _ => std::io::Error::last_os_error().raw_os_error().unwrap_or(libc::EINVAL),
+        };
+    };
+    // SAFETY: the caller vouches for `time`.
+    let time = unsafe { Duration::new((*time).tv_sec as u64, (*time).tv_nsec as u32) };
+    let from = if flags == libc::TIMER_ABSTIME { Duration::from_nanos(now_ns) } else { Duration::ZERO };
+    fiber::block_on(tokio::time::sleep(time.saturating_sub(from)));
+    0
+}
+
+/// Sleeps as `nanosleep(2)` does, which earlier versions of Rust call instead.
+///
+/// # Safety
+/// As for [`clock_nanosleep`].
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn nanosleep(time: *const libc::timespec, left: *mut libc::timespec) -> libc::c_int {
+    // SAFETY: the arguments are the caller's own. The system call has set `errno` if it failed.
+    if unsafe { clock_nanosleep(libc::CLOCK_MONOTONIC, 0, time, left) } == 0 { 0 } else { -1 }
 }

@@ -21,7 +21,7 @@ use cairn_proto::data::{
 use cairn_proto::frame;
 use tempfile::TempDir;
 
-use crate::limits::ConnectionLimits;
+use crate::limits::{ConnectionLimits, HEARTBEAT_INTERVAL};
 use crate::server::{Server, bind};
 use crate::socket::{self, FrameReader, Socket};
 use crate::store::{Store, StoreConfig};
@@ -93,7 +93,7 @@ struct Client {
 impl Client {
     fn raw(address: &str) -> Client {
         let stream = TcpStream::connect(address).unwrap();
-        socket::tune(&stream, LONG, LONG).unwrap();
+        crate::tcp::tune(&stream, LONG, LONG).unwrap();
         let stream = Arc::new(Socket::plain(stream));
         let reader = FrameReader::new(stream.clone());
         Client { stream, reader, payload: Vec::new(), tail: BlockCrc::default() }
@@ -147,7 +147,7 @@ impl Client {
     fn open(&mut self, chunk: u64, links: &[&Node]) {
         self.ask_open(chunk, 0, links);
         let opened =
-            ChainOpened { heartbeat_ms: crate::HEARTBEAT_INTERVAL.as_millis() as u32, commit_records: true };
+            ChainOpened { heartbeat_ms: HEARTBEAT_INTERVAL.as_millis() as u32, commit_records: true };
         assert_eq!(self.receive(), Some(response::Kind::Opened(opened)));
     }
 

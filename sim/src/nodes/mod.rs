@@ -1,7 +1,6 @@
 //! The processes of a cluster, as the simulation starts them.
 
-pub mod chain;
-pub mod copy;
 pub mod datanode;
-pub mod frames;
+pub mod fiber;
 pub mod namenode;
+pub mod platform;

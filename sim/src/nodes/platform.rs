@@ -1,0 +1,188 @@
+//! Connections and threads of a simulated datanode, on which the shipped data plane runs.
+
+use std::future::poll_fn;
+use std::io::{self, ErrorKind};
+use std::net::Shutdown;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use cairn_datanode::limits::{ConnectionLimits, HEARTBEAT_INTERVAL};
+use cairn_datanode::platform::Platform;
+use cairn_datanode::socket::{Socket, Transport};
+use cairn_host::net::{Network, Stream};
+use cairn_host::tls::peer::PeerIdentity;
+use cairn_proto::data::{ChainOpened, Response, response};
+use cairn_proto::{ErrorCode, Result, frame};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::SetOnce;
+use tokio::time::{sleep, timeout};
+
+use super::fiber::{self, block_on};
+
+/// Maximum number of bytes that arrive together: small, so that frames are interrupted.
+const PACKET_BYTES: usize = 16 << 10;
+/// Interval at which the reader of an accepted connection checks its time limits. They are long, and idle connections are many.
+const ACCEPTED_TICK: Duration = Duration::from_secs(2);
+
+/// The machine of a datanode.
+#[derive(Debug)]
+pub struct SimulatedPlatform {
+    /// Its network.
+    pub network: Arc<dyn Network>,
+    /// Current delay of its disk, in milliseconds.
+    pub slow_ms: Arc<AtomicU64>,
+}
+
+impl Platform for SimulatedPlatform {
+    fn connect(&self, address: &str, settings: &ConnectionLimits) -> Result<Socket> {
+        let connected = block_on(timeout(settings.connect, self.network.connect(address)));
+        let stream = connected.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
+        let stream = stream.map_err(|error| ErrorCode::Unavailable.because(format!("{address}: {error}")))?;
+        Ok(Socket::new(Connection::new(stream, End::Dialled, settings.tick())))
+    }
+
+    fn start_thread(&self, _: String, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        fiber::spawn(work);
+        Ok(())
+    }
+
+    fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>, limit: Option<Duration>) {
+        match limit {
+            None => block_on(future),
+            Some(limit) => block_on(timeout(limit, future)).unwrap_or_default(),
+        }
+    }
+
+    fn delay_disk(&self) {
+        if let ms @ 1.. = self.slow_ms.load(Ordering::Relaxed) {
+            block_on(sleep(Duration::from_millis(ms)));
+        }
+    }
+}
+
+/// Wraps a connection that a datanode has accepted. `is_old`: on a chain, the datanode promises neither heartbeats nor commit
+/// records, like one of an earlier version.
+pub fn accepted(stream: Stream, is_old: bool) -> Socket {
+    Socket::new(Connection::new(stream, End::Accepted { is_old }, ACCEPTED_TICK))
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum End {
+    Dialled,
+    Accepted { is_old: bool },
+}
+
+/// A simulated connection whose calls block a fiber.
+#[derive(Debug)]
+struct Connection {
+    stream: Mutex<Stream>,
+    end: End,
+    /// Time after which a read returns without bytes.
+    tick: Duration,
+    read_closed: SetOnce<()>,
+    write_closed: SetOnce<()>,
+}
+
+impl Connection {
+    fn new(stream: Stream, end: End, tick: Duration) -> Connection {
+        let (read_closed, write_closed) = (SetOnce::new(), SetOnce::new());
+        Connection { stream: Mutex::new(stream), end, tick, read_closed, write_closed }
+    }
+
+    fn with<T>(&self, call: impl FnOnce(Pin<&mut Stream>) -> T) -> T {
+        call(Pin::new(&mut *self.stream.lock().unwrap_or_else(PoisonError::into_inner)))
+    }
+
+    async fn send(&self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
+            let packet = &bytes[..bytes.len().min(PACKET_BYTES)];
+            bytes = &bytes[poll_fn(|cx| self.with(|stream| stream.poll_write(cx, packet))).await?..];
+        }
+        Ok(())
+    }
+}
+
+fn encode(opened: ChainOpened) -> bytes::Bytes {
+    frame::encode_head(&Response { kind: Some(response::Kind::Opened(opened)) }, 0).unwrap_or_default()
+}
+
+/// Whether a frame opens a chain with the promises of this version.
+fn opens_chain(head: &[u8]) -> bool {
+    encode(ChainOpened { heartbeat_ms: HEARTBEAT_INTERVAL.as_millis() as u32, commit_records: true }) == head
+}
+
+impl Transport for Connection {
+    fn handshake(&self, _: Duration) -> io::Result<PeerIdentity> {
+        Ok(PeerIdentity::Unchecked)
+    }
+
+    fn is_secure(&self) -> bool {
+        false
+    }
+
+    fn read(&self, into: &mut [u8]) -> io::Result<usize> {
+        let mut buffer = ReadBuf::new(into);
+        block_on(async {
+            tokio::select! {
+                biased;
+                read = poll_fn(|cx| self.with(|stream| stream.poll_read(cx, &mut buffer))) => read,
+                _ = self.read_closed.wait() => Ok(()),
+                () = sleep(self.tick) => Err(ErrorKind::WouldBlock.into()),
+            }
+        })?;
+        // Like a socket's buffer, this collects all that has arrived. An error comes again with the next read.
+        let mut before = 0;
+        while buffer.filled().len() > before && buffer.remaining() > 0 {
+            before = buffer.filled().len();
+            let _ =
+                self.with(|stream| stream.poll_read(&mut Context::from_waker(Waker::noop()), &mut buffer));
+        }
+        Ok(buffer.filled().len())
+    }
+
+    fn write(&self, head: &[u8], payload: &[u8], limit: Duration) -> io::Result<()> {
+        let frame = match self.end == (End::Accepted { is_old: true }) && opens_chain(head) {
+            true => encode(ChainOpened::default()).to_vec(),
+            false => [head, payload].concat(),
+        };
+        block_on(async {
+            tokio::select! {
+                biased;
+                sent = self.send(&frame) => sent,
+                _ = self.write_closed.wait() => Err(ErrorKind::BrokenPipe.into()),
+                () = sleep(limit) => Err(ErrorKind::TimedOut.into()),
+            }
+        })
+    }
+
+    fn shutdown(&self, how: Shutdown) -> io::Result<()> {
+        // A direction may be closed several times.
+        if how != Shutdown::Write {
+            let _ = self.read_closed.set(());
+        }
+        if how != Shutdown::Read && self.write_closed.set(()).is_ok() {
+            return block_on(poll_fn(|cx| self.with(|stream| stream.poll_shutdown(cx))));
+        }
+        Ok(())
+    }
+
+    /// Only acknowledgements ask, and those of a whole run do not fill a pipe.
+    fn is_writable(&self) -> bool {
+        true
+    }
+
+    /// The limit of each write suffices.
+    fn set_write_timeout(&self, _: Duration) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// A dialled connection is asked while it is idle, so that any news is its end. On an accepted one, a poll would take
+    /// the place of its reader.
+    fn has_hung_up(&self) -> bool {
+        let (mut cx, mut nothing) = (Context::from_waker(Waker::noop()), ReadBuf::new(&mut []));
+        self.end == End::Dialled && self.with(|stream| stream.poll_read(&mut cx, &mut nothing)).is_ready()
+    }
+}
