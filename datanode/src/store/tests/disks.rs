@@ -1,12 +1,15 @@
 //! Full, failing and missing disks.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use cairn_host::disk::simulated::SimulatedDisk;
+use cairn_host::disk::{self, SharedDisk};
 use cairn_proto::ErrorCode;
 use tempfile::TempDir;
 
-use super::super::ReplicaState;
+use super::super::{ReplicaState, Store, StoreConfig};
 use super::{append, bytes, open, stream, with_chunk};
 
 #[test]
@@ -197,4 +200,32 @@ fn no_identity_is_created_beside_a_directory_that_may_have_one() {
     assert_eq!(open(&[old.path(), new.path()], None).unwrap_err().code, ErrorCode::Malformed);
     std::fs::rename(&away, &version).unwrap();
     assert!(open(&[old.path(), new.path()], None).unwrap().failed_directories().is_empty());
+}
+
+#[test]
+fn a_datanode_whose_only_disk_is_in_fstab_and_not_mounted_creates_nothing() {
+    let disk: SharedDisk = Arc::new(SimulatedDisk::new(1).mount());
+    ["/etc", "/disk1"].iter().for_each(|dir| disk::create_dirs(&*disk, Path::new(dir)).unwrap());
+    let fstab = b"/dev/sda / ext4 defaults\n/dev/sdb /disk1 xfs nofail\n";
+    disk::replace(&*disk, Path::new("/etc/fstab"), fstab).unwrap();
+    let open = |dir: &str| {
+        Store::open(&StoreConfig { dirs: vec![dir.into()], disk: disk.clone(), ..StoreConfig::default() })
+    };
+    let refused = open("/disk1/cairn").unwrap_err();
+    assert!(refused.detail.contains("/disk1 is in /etc/fstab, and is not mounted"), "{refused}");
+    assert!(disk.list(Path::new("/disk1")).unwrap().is_empty());
+    open("/disk10/cairn").unwrap();
+}
+
+#[test]
+#[ignore = "long: `just verify-all` runs it"]
+fn a_disk_that_hangs_does_not_hold_up_the_start() {
+    let (hung, good) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    drop(with_chunk(good.path(), 5, b"abc", 3));
+    // Opening a pipe without a writer never returns.
+    let made = std::process::Command::new("mkfifo").arg(hung.path().join("VERSION")).status();
+    assert!(made.unwrap().success());
+    let store = open(&[hung.path(), good.path()], None).unwrap();
+    assert!(store.failed_directories()[0].cause.contains("does not answer"));
+    assert_eq!(store.replica_count(), 1);
 }
