@@ -61,6 +61,8 @@ pub struct History {
     pub disk_full: AtomicBool,
     /// Fewer than two datanodes worked at some time, so clients may have lost bytes that they had not synced.
     pub lone_datanode: AtomicBool,
+    /// A client was cut off for so long that it may have stopped waiting for the bytes of its closed files.
+    pub long_outage: AtomicBool,
     /// Clients start no new operations.
     pub stop: AtomicBool,
     /// Number of operations that were started.
@@ -92,7 +94,9 @@ impl History {
     /// Returns whether a client may have found no datanode for its bytes, or lost them with the datanodes. Then
     /// later changes go on without them.
     pub fn may_lack_datanodes(&self) -> bool {
-        self.disk_full.load(Ordering::Relaxed) || self.lone_datanode.load(Ordering::Relaxed)
+        [&self.disk_full, &self.lone_datanode, &self.long_outage]
+            .iter()
+            .any(|flag| flag.load(Ordering::Relaxed))
     }
 
     /// Returns whether clients should stop.
