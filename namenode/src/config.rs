@@ -13,7 +13,7 @@ use cairn_proto::limits::{
 use cairn_proto::protection::Protection;
 use cairn_proto::{Error, ErrorCode};
 
-use crate::replication;
+use crate::{Observer, replication};
 
 cairn_ops::settings! {
     /// Options of a namenode: `[namenode]` of the configuration file.
@@ -88,6 +88,8 @@ cairn_ops::settings! {
         host: Env = Env::default();
         /// The disk that `dir` is on: the machine's, or that of a test or a simulation.
         disk: SharedDisk = disk::real();
+        /// Sees the namespace after each entry of the log; for a simulation.
+        observer: Option<Observer> = None;
     }
 }
 

@@ -27,4 +27,5 @@ pub mod store;
 mod tests;
 
 pub use config::Config;
+pub use raft::observer::Observer;
 pub use run::{run, run_checked};

@@ -9,6 +9,7 @@ use cairn_host::Env;
 use cairn_host::disk::simulated::SimulatedDisk;
 
 use crate::history::History;
+use crate::invariants::silence::Silence;
 use crate::machine::now;
 use crate::{client, event, invariants};
 
@@ -25,45 +26,67 @@ pub struct Setup {
     pub history: Arc<History>,
     /// Addresses and disks of all datanodes.
     pub datanodes: Vec<(String, SimulatedDisk)>,
+    /// The datanodes that fall silent after the other checks.
+    pub silence: Silence,
+    /// Whether a backup may hold garbage.
+    pub has_backup: bool,
 }
 
-/// Checks everything that a client can see, and records violations in the history.
-pub async fn run(setup: Setup) {
-    let Setup { namenodes, env, history, datanodes } = setup;
+/// Connects the checker. `None`: that has failed, which is recorded as a violation.
+pub async fn connect(setup: &Setup) -> Option<Cluster> {
     let deadline = now() + RECOVERY_TIMEOUT.as_nanos() as u64;
-    let cluster = loop {
-        match Cluster::connect(client::config("checker", &namenodes, env.clone())).await {
-            Ok(cluster) => break cluster,
+    loop {
+        match Cluster::connect(client::config("checker", &setup.namenodes, setup.env.clone())).await {
+            Ok(cluster) => return Some(cluster),
             Err(error) if now() >= deadline => {
-                return history.violation(format!("no client can connect: {error}"));
+                setup.history.violation(format!("no client can connect: {error}"));
+                return None;
             }
             Err(_) => {}
         }
-    };
+    }
+}
+
+/// Waits until the cluster says that it is healthy, and its disks agree.
+pub async fn await_healing(cluster: &Cluster, setup: &Setup) {
+    let deadline = now() + RECOVERY_TIMEOUT.as_nanos() as u64;
     loop {
-        let mut problems = invariants::healing::check(&cluster).await;
+        let mut problems = invariants::healing::check(cluster).await;
         if problems.is_empty() {
-            problems = invariants::garbage::check(&cluster, &datanodes).await;
+            problems = invariants::garbage::check(cluster, &setup.datanodes, setup.has_backup).await;
         }
         if problems.is_empty() {
-            break;
+            problems = invariants::protection::check(cluster, &setup.datanodes).await;
+        }
+        if problems.is_empty() {
+            return event!("healed");
         }
         event!("not healthy yet: {}", problems.join("; "));
         if now() >= deadline {
             for problem in problems {
-                history.violation(format!("the cluster did not heal: {problem}"));
+                setup.history.violation(format!("the cluster did not heal: {problem}"));
             }
-            break;
+            return;
         }
         tokio::time::sleep(Duration::from_millis(1_000)).await;
     }
-    event!("healed");
+}
+
+/// Checks everything that a client can see, and records violations in the history.
+pub async fn run(setup: Setup) {
+    let Some(cluster) = connect(&setup).await else { return };
+    await_healing(&cluster, &setup).await;
+    let history = setup.history.clone();
     invariants::durability::check(&cluster, &history).await;
     invariants::exclusive_create::check(&cluster, &history).await;
     invariants::registers::check(&cluster, &history).await;
     invariants::exactly_once::check(&cluster, &history).await;
     invariants::turns::check(&cluster, &history).await;
     crate::delegation_workload::check(&cluster, &history).await;
+    if !setup.silence.datanodes.is_empty() && history.records().violations.is_empty() {
+        invariants::silence::check(&cluster, &history, &setup.silence).await;
+        await_healing(&cluster, &setup).await;
+    }
     if let Err(error) = cluster.close().await {
         history.violation(format!("a healthy cluster did not close a session: {error}"));
     }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
+use crate::archive::Archive;
 use crate::delegated_directory::DirectoryRecord;
 use crate::model::Model;
 
@@ -49,6 +50,8 @@ pub struct Records {
     pub written_in_turn: BTreeMap<u64, Bytes>,
     /// Delegated directories, by name.
     pub delegated_dirs: BTreeMap<String, DirectoryRecord>,
+    /// The backup of the metadata, once it is taken.
+    pub archive: Option<Archive>,
     /// Violations of invariants.
     pub violations: Vec<String>,
 }

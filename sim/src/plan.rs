@@ -93,6 +93,15 @@ impl Fault {
     ];
 }
 
+/// The loss of namenodes with their disks, at the end of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Disaster {
+    /// A new group begins with a backup that was taken under the faults.
+    AllLost,
+    /// A new group begins with the directory of one namenode.
+    OneSurvives,
+}
+
 /// The plan of a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -119,6 +128,12 @@ pub struct Plan {
     pub transfers_leadership: bool,
     /// Whether two more clients go through [outages](crate::outages).
     pub has_outages: bool,
+    /// Number of datanodes that fall [silent](crate::invariants::silence) after the cluster has healed.
+    pub silent_datanodes: u64,
+    /// How the run ends, after all other checks.
+    pub disaster: Option<Disaster>,
+    /// Number of log entries between two [audits](crate::invariants::protection::audit), each of which reads all files.
+    pub audit_interval: u64,
     /// Latency between namenodes during the whole run, in milliseconds. 0: the same as on other links.
     pub namenode_latency_ms: u64,
     /// The datanode (from 0) whose disk may be damaged or lost. Replication could not make up for a second
@@ -144,6 +159,8 @@ impl Plan {
         }
         let shortest = *random.pick(&[150, 400, 1_000]);
         let datanodes = random.between(3, 5);
+        let mut end_random = Random::new(seed, "end");
+        let disaster = *end_random.pick(&[Disaster::AllLost, Disaster::AllLost, Disaster::OneSurvives]);
         Plan {
             seed,
             clients: random.between(1, 4),
@@ -157,6 +174,9 @@ impl Plan {
             // Leaders that change for two reasons at once would hide that two of them answer.
             transfers_leadership: !has_late_answers && leader_random.chance(50),
             has_outages: Random::new(seed, "has outages").chance(50),
+            silent_datanodes: *end_random.pick(&[0, 1, 1, 2]),
+            disaster: end_random.chance(25).then_some(disaster),
+            audit_interval: if end_random.chance(10) { 1 } else { 32 },
             namenode_latency_ms,
             chunk_size: *random.pick(&[24 << 10, 24 << 10, 160 << 10]),
         }

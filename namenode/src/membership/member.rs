@@ -123,6 +123,7 @@ impl Member {
             leases: leases.clone(),
             required_level,
             incarnation: identity.incarnation,
+            observer: config.observer.clone(),
         };
         let cluster_id = identity.cluster_id.clone();
         let group =

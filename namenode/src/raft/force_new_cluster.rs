@@ -55,7 +55,7 @@ pub fn apply_whole_log(store: &RedbStore, log: &Log, dir: &Path) -> Result<(), S
             return Err(StoreError::Damaged(format!("neither it nor the log has entry {next}")));
         }
         let entries: Vec<_> = records.iter().map(to_entry).collect::<Result<_, _>>().map_err(unreadable)?;
-        state_machine::apply(store, &entries, &leases, &level)?;
+        state_machine::apply(store, &entries, &leases, &level, None)?;
         next += entries.len() as u64;
     }
     Ok(())

@@ -13,6 +13,7 @@ mod heartbeat;
 mod log_storage;
 mod members;
 mod network;
+pub(crate) mod observer;
 mod quorum;
 mod roll_call;
 mod runtime;
@@ -99,6 +100,8 @@ pub struct GroupSettings {
     pub required_level: RequiredLevel,
     /// Incarnation of the group: members exchange messages only with their own.
     pub incarnation: u64,
+    /// Sees the namespace after each entry.
+    pub observer: Option<observer::Observer>,
 }
 
 impl GroupSettings {
@@ -117,6 +120,7 @@ impl GroupSettings {
             disk,
             leases: InodeLeases::default(),
             incarnation: 0,
+            observer: None,
         }
     }
 

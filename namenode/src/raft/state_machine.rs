@@ -16,6 +16,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::GroupSettings;
+use super::observer::Observer;
 use super::snapshot::{self, APPLIED, Builder, Content, HIGHEST_ID, MEMBERSHIP, Snapshot, put};
 use super::snapshot_send::SnapshotTracker;
 use super::types::{Entry, LogId, Outcomes, SnapshotMeta, StoredMembership, Types};
@@ -36,6 +37,7 @@ pub struct StateMachine {
     sending: SnapshotTracker,
     leases: InodeLeases,
     required_level: RequiredLevel,
+    observer: Option<Observer>,
     checkpoints: Arc<Checkpoints>,
     alarm: FatalSignal,
 }
@@ -74,6 +76,7 @@ impl StateMachine {
             sending,
             leases,
             required_level,
+            observer: settings.observer.clone(),
             checkpoints: checkpoints.clone(),
             alarm,
         };
@@ -87,7 +90,8 @@ impl StateMachine {
         self.checkpoints.applied.fetch_add(1, Ordering::Relaxed);
         let store = self.store.clone();
         let (leases, required_level) = (self.leases.clone(), self.required_level.clone());
-        let work = move || apply(&store, &entries, &leases, &required_level);
+        let observer = self.observer.clone();
+        let work = move || apply(&store, &entries, &leases, &required_level, observer.as_ref());
         // Applying takes microseconds, but during a checkpoint it waits for the disk if the write buffer is full.
         let result = match self.checkpoints.running.load(Ordering::Relaxed) {
             true => run_blocking(self.store.disk(), work).await.map_err(io::Error::other)?,
@@ -135,12 +139,16 @@ pub(super) fn apply(
     entries: &[Entry],
     leases: &InodeLeases,
     required_level: &RequiredLevel,
+    observer: Option<&Observer>,
 ) -> Result<Vec<Outcomes>, StoreError> {
     let attempt = || {
         let mut outcomes = Vec::with_capacity(entries.len());
         store.write(Durability::Applied, &mut |txn| {
             for entry in entries {
                 outcomes.push(apply_entry(txn, entry, leases, required_level)?);
+                if let Some(Observer(observe)) = observer {
+                    observe(entry.log_id.index(), txn);
+                }
             }
             match entries.last() {
                 Some(last) => put(txn, APPLIED, &last.log_id),

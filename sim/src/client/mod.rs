@@ -29,7 +29,7 @@ use crate::random::Random;
 use open_files::OpenFile;
 
 /// Erasure coding of some clients' files: ec-2+1, which three datanodes are enough for.
-const CODING: u32 = 0x201;
+pub const CODING: u32 = 0x201;
 /// Number of names in a client's directory.
 const NAMES: u64 = 6;
 /// Maximum size of a file, in bytes: a few chunks.
@@ -267,7 +267,7 @@ impl Client {
     }
 
     async fn run_operation(&mut self) {
-        match self.random.below(138) {
+        match self.random.below(143) {
             0..16 => self.put().await,
             16..34 => self.write().await,
             34..40 => self.truncate().await,
@@ -287,6 +287,7 @@ impl Client {
             113..120 => self.update_leased_file().await,
             120..129 => self.follow_leased_file().await,
             129..135 => self.write_in_turn().await,
+            135..140 => self.change_policy().await,
             _ => {
                 delegation_workload::read_any_directory(&self.cluster, &self.history, &mut self.random).await
             }

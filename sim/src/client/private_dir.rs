@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_client::{ErrorCode, File, Result, fs};
 
-use super::{Client, MAX_SIZE, OpResult, at, difference, is_definite, observe, root};
+use super::{CODING, Client, MAX_SIZE, OpResult, at, difference, is_definite, observe, root};
 use crate::event;
 use crate::model::{Content, Edit};
 
@@ -194,6 +194,14 @@ impl Client {
         };
         let cloned = self.cluster.clone_file(&root(), source.inode(), create, None).await;
         self.update_model(&format!("clone {from} as {to}"), cloned, None, after).await;
+    }
+
+    /// Gives one file a policy of its own, so that the users of a chunk differ.
+    pub(super) async fn change_policy(&mut self) {
+        let name = self.existing_name(&self.state());
+        let (replication, coding) = *self.random.pick(&[(3, 0), (2, CODING)]);
+        let set = self.cluster.set_policy(&root(), at(&self.path(&name)), replication, coding).await;
+        self.record_result(&format!("policy of {name}: {replication} replicas, coding {coding:#x}"), set);
     }
 
     /// Reads a file, or the whole directory.

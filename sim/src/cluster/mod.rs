@@ -11,14 +11,16 @@ use tokio::sync::watch;
 
 use crate::clock::SimulatedClock;
 use crate::history::History;
-use crate::invariants::{namespace, one_leader};
+use crate::invariants::silence::Silence;
+use crate::invariants::{namespace, one_leader, protection};
 use crate::machine::{Id, Machines, now};
 use crate::network::Net;
 use crate::nodes::{datanode, namenode};
-use crate::plan::{Fault, Plan};
+use crate::plan::{Disaster, Fault, Plan};
 use crate::random::Random;
 use crate::{check, client, event, outages};
 
+mod disaster;
 mod faults;
 
 use faults::{Recovery, new_disk};
@@ -36,6 +38,8 @@ const WATCHER: Id = 32;
 /// concern them.
 const HOLDER: Id = 33;
 const OTHER: Id = 34;
+/// The machine of the client that takes a backup. Only the servers' faults concern it.
+const ARCHIVIST: Id = 35;
 /// Time that suffices for an election and for a new namenode to catch up, in milliseconds.
 const CATCH_UP_MS: u64 = 12_000;
 
@@ -72,6 +76,8 @@ pub struct Cluster {
     nodes: BTreeMap<Id, Node>,
     disks: BTreeMap<Id, SimulatedDisk>,
     history: Arc<History>,
+    /// The last log index whose state was audited.
+    audited: Arc<AtomicU64>,
     exits: Arc<Mutex<Vec<(Id, String)>>>,
     /// Pending recoveries with their times.
     recoveries: Vec<(u64, Recovery)>,
@@ -103,6 +109,7 @@ impl Cluster {
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
             history: History::new(),
+            audited: Arc::default(),
             exits: Arc::default(),
             recoveries: Vec::new(),
             next_fault: 2_500_000_000,
@@ -181,6 +188,9 @@ impl Cluster {
         if self.plan.has_outages {
             self.start_outages();
         }
+        if self.plan.disaster == Some(Disaster::AllLost) {
+            self.start_archivist();
+        }
         let faults_end = nanos(self.plan.workload_time);
         while now() < faults_end {
             self.step();
@@ -200,14 +210,9 @@ impl Cluster {
         self.net.disconnect(HOLDER);
         self.net.disconnect(OTHER);
         self.machines.crash(HOLDER);
-        self.start_checker();
-        let deadline = now() + nanos(check::RECOVERY_TIMEOUT) * 2;
-        while self.machines.is_up(CHECKER) && now() < deadline {
-            self.step();
-        }
-        if self.machines.is_up(CHECKER) {
-            self.history.violation("the checker did not end");
-        }
+        self.net.disconnect(ARCHIVIST);
+        self.machines.crash(ARCHIVIST);
+        self.run_checker(check::run);
         self.run_for(1_500);
         self.await_faulty_namenode();
         self.stop(self.namenodes().into_iter().chain(self.datanodes()).collect());
@@ -216,8 +221,12 @@ impl Cluster {
             |ids: Vec<Id>| ids.into_iter().map(|id| (self.nodes[&id].name.clone(), self.disks[&id].clone()));
         // A damaged store stays in place until the namenode reads the damage.
         let damaged = self.faulty_namenode.filter(|_| self.is_store_damaged);
-        let sound = self.namenodes().into_iter().filter(|id| Some(*id) != damaged).collect();
+        let sound: Vec<Id> = self.namenodes().into_iter().filter(|id| Some(*id) != damaged).collect();
+        let first = sound[0];
         check::offline(&self.history, disks(sound).collect(), disks(self.datanodes()).collect());
+        if let Some(disaster) = self.plan.disaster {
+            self.go_through(disaster, first);
+        }
         self.history
     }
 
@@ -271,11 +280,17 @@ impl Cluster {
         Env { network: self.net.of(id), clock: Arc::new(self.nodes[&id].clock.clone()), tls: None }
     }
 
+    /// Returns the environment of a machine whose clock never jumps.
+    fn steady_env(&self, id: Id) -> Env {
+        Env { network: self.net.of(id), clock: Arc::new(SimulatedClock::default()), tls: None }
+    }
+
     fn start(&mut self, id: Id) {
         let (peers, env) = (self.addresses(), self.env(id));
         let (seed, max_pause_ms, plan) = (self.plan.seed, self.plan.max_pause_ms, self.plan.clone());
         let check_after = self.random.millis(0, 400);
         let history = self.history.clone();
+        let observer = protection::audit(history.clone(), plan.audit_interval, self.audited.clone());
         let mount = self.disks.get(&id).map(|disk| Arc::new(disk.mount()) as Arc<dyn cairn_host::disk::Disk>);
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.restart_at = None;
@@ -289,7 +304,8 @@ impl Cluster {
         let process = async move {
             let reason = match (role, mount) {
                 (Role::Namenode, Some(disk)) => {
-                    let config = namenode::config(&address, &peers, disk, env, &plan);
+                    let mut config = namenode::config(&address, &peers, disk, env, &plan);
+                    config.observer = Some(observer);
                     namenode::run(config, stop)
                         .await
                         .map_or_else(|error| error.to_string(), |()| "stopped".into())
@@ -356,15 +372,23 @@ impl Cluster {
         self.machines.start(HOLDER, "out", outages::run(setup));
     }
 
-    fn start_checker(&mut self) {
+    /// Runs `checks` on the machine of the checker, to their end.
+    fn run_checker<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        checks: impl FnOnce(check::Setup) -> F,
+    ) {
         let datanodes: Vec<(String, SimulatedDisk)> = self
             .datanodes()
             .iter()
             .map(|id| (self.nodes[id].address.clone(), self.disks[id].clone()))
             .collect();
+        let silent = (self.plan.faulty_datanode..).take(self.plan.silent_datanodes as usize);
+        let silent = silent.map(|at| FIRST_DATANODE + (at % self.plan.datanodes) as Id).collect();
         let setup = check::Setup {
+            silence: Silence { net: self.net.clone(), datanodes: silent, all: FIRST_NAMENODE..CHECKER + 1 },
+            has_backup: self.plan.disaster == Some(Disaster::AllLost),
             namenodes: self.addresses(),
-            env: Env { network: self.net.of(CHECKER), clock: Arc::new(SimulatedClock::default()), tls: None },
+            env: self.steady_env(CHECKER),
             history: self.history.clone(),
             datanodes,
         };
@@ -381,10 +405,18 @@ impl Cluster {
             exit_reason: None,
         };
         self.nodes.insert(CHECKER, node);
+        let checks = checks(setup);
         self.machines.start(CHECKER, "chk", async move {
-            check::run(setup).await;
+            checks.await;
             exits.lock().unwrap_or_else(PoisonError::into_inner).push((CHECKER, "done".into()));
         });
+        let deadline = now() + nanos(check::RECOVERY_TIMEOUT) * 4;
+        while self.machines.is_up(CHECKER) && now() < deadline {
+            self.step();
+        }
+        if self.machines.is_up(CHECKER) {
+            self.history.violation("the checker did not end");
+        }
     }
 
     fn run_for(&mut self, millis: u64) {

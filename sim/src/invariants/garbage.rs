@@ -15,7 +15,7 @@ fn chunk_of(path: &Path) -> Option<u64> {
     if is_in_chunks { u64::from_str_radix(name, 16).ok() } else { None }
 }
 
-fn is_used(info: &ChunkInfo) -> bool {
+pub(super) fn is_used(info: &ChunkInfo) -> bool {
     info.live_bytes > 0 || info.kept_bytes > 0
 }
 
@@ -30,21 +30,27 @@ async fn restores_others(cluster: &Cluster, info: &ChunkInfo) -> bool {
     false
 }
 
-/// Compares the replicas on the datanodes' disks with those that the namenode counts.
-pub async fn check(cluster: &Cluster, datanodes: &[(String, SimulatedDisk)]) -> Vec<String> {
+/// Returns the addresses of the datanodes that have a file of each chunk.
+pub fn replicas_on(datanodes: &[(String, SimulatedDisk)]) -> BTreeMap<u64, BTreeSet<&str>> {
     let mut replicas: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
     for (address, disk) in datanodes {
         for chunk in disk.files("/data").iter().filter_map(|path| chunk_of(path)) {
             replicas.entry(chunk).or_default().insert(address);
         }
     }
+    replicas
+}
+
+/// Compares the replicas on the datanodes' disks with those that the namenode counts. `is_held`: a backup holds garbage.
+pub async fn check(cluster: &Cluster, datanodes: &[(String, SimulatedDisk)], is_held: bool) -> Vec<String> {
     let mut problems = Vec::new();
-    for (chunk, addresses) in replicas {
+    for (chunk, addresses) in replicas_on(datanodes) {
         match cluster.chunk(chunk).await {
             Err(error) if error.code == ErrorCode::ChunkNotFound => {
                 problems.push(format!("chunk {chunk} was purged, but has replicas on {addresses:?}"));
             }
             Err(error) => problems.push(format!("chunk {chunk}: {error}")),
+            Ok(info) if !is_used(&info) && is_held => {}
             Ok(info) if !is_used(&info) && !restores_others(cluster, &info).await => {
                 problems.push(format!("chunk {chunk} has no live bytes and was not purged"))
             }

@@ -7,8 +7,10 @@ pub mod garbage;
 pub mod healing;
 pub mod namespace;
 pub mod one_leader;
+pub mod protection;
 pub mod registers;
 pub mod replicas;
+pub mod silence;
 pub mod turns;
 
 /// Retries a request that a healthy cluster cannot serve at the moment: the leader may change at any time.
@@ -29,4 +31,4 @@ macro_rules! retry {
     }};
 }
 
-use retry;
+pub(crate) use retry;

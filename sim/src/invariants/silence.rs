@@ -1,0 +1,108 @@
+//! A file can be read and synced while as many datanodes are silent as its policy survives.
+//!
+//! They are in maintenance, so that no repair hides a reader that waits for them.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use cairn_client::fs::{AdminState, Attr, Liveness};
+use cairn_client::{Cluster, Result, control};
+use cairn_proto::coding::Coding;
+
+use super::retry;
+use crate::client::{at, directory, root};
+use crate::event;
+use crate::history::History;
+use crate::machine::Id;
+use crate::network::{Net, machine_at};
+
+/// Duration of the maintenance, in milliseconds: longer than any check.
+const MAINTENANCE_MS: u64 = 600_000;
+
+/// The datanodes that fall silent.
+#[derive(Clone)]
+pub struct Silence {
+    /// The network.
+    pub net: Net,
+    /// Their machines. The first is the one whose disk may have damage that nobody has noticed.
+    pub datanodes: Vec<Id>,
+    /// The machines that they do not answer.
+    pub all: Range<Id>,
+}
+
+/// Returns the number of failures that the policy of a file survives, whether or not it is coded yet.
+fn survives(file: &Attr) -> usize {
+    let replicas = file.replication as usize - 1;
+    Coding::from_number(file.coding).map_or(replicas, |coding| coding.parity().min(replicas))
+}
+
+/// Reads the files of all clients before and during the silence.
+pub async fn check(cluster: &Cluster, history: &History, silence: &Silence) {
+    if let Err(error) = run(cluster, history, silence).await {
+        history.violation(format!("a healthy cluster has failed around a maintenance: {error}"));
+    }
+}
+
+async fn run(cluster: &Cluster, history: &History, silence: &Silence) -> Result<()> {
+    let mut files = files(cluster, history).await?;
+    files.retain(|(_, attr, _)| survives(attr) >= silence.datanodes.len());
+    let mut nodes = retry!(cluster.status())?.datanodes;
+    let is_silent = |address| machine_at(address).is_some_and(|id| silence.datanodes.contains(&id));
+    nodes.retain(|info| info.liveness() == Liveness::Live);
+    let nodes: Vec<u32> =
+        nodes.iter().filter(|info| is_silent(&info.address)).map(|info| info.node).collect();
+    set_state(cluster, &nodes, AdminState::Maintenance).await?;
+    for &silent in &silence.datanodes {
+        for other in silence.all.clone().filter(|other| *other != silent) {
+            silence.net.cut(silent, other);
+            silence.net.cut(other, silent);
+        }
+    }
+    event!("datanodes {nodes:?} are silent for {} files", files.len());
+    for (path, attr, content) in files {
+        let file = cluster.open(&root(), attr);
+        // Without a retry: the library's own have to suffice.
+        let used = async { Ok((file.read_at(0, content.len()).await?, file.sync().await?)) };
+        match used.await as Result<_> {
+            Ok((read, _)) if read == content => {}
+            Ok(_) => history.violation(format!("{path} has other bytes without datanodes {nodes:?}")),
+            Err(error) => {
+                history.violation(format!("{path} is unusable without datanodes {nodes:?}: {error}"))
+            }
+        }
+    }
+    silence.net.heal_all();
+    set_state(cluster, &nodes, AdminState::Normal).await
+}
+
+async fn files(cluster: &Cluster, history: &History) -> Result<Vec<(String, Attr, Bytes)>> {
+    let directories: Vec<String> = {
+        let records = history.records();
+        records.models.iter().filter(|(_, model)| model.created).map(|(id, _)| directory(*id)).collect()
+    };
+    let mut files = Vec::new();
+    for directory in directories {
+        for entry in retry!(cluster.list(&root(), at(&directory), Bytes::new(), 1000))?.entries {
+            let path = format!("{directory}/{}", String::from_utf8_lossy(&entry.name));
+            let attr = retry!(cluster.stat(&root(), at(&path), false))?;
+            let content = retry!(cluster.open(&root(), attr).read_at(0, attr.size as usize))?;
+            files.push((path, attr, content));
+        }
+    }
+    Ok(files)
+}
+
+async fn set_state(cluster: &Cluster, nodes: &[u32], state: AdminState) -> Result<()> {
+    let maintenance_ms = if state == AdminState::Maintenance { MAINTENANCE_MS } else { 0 };
+    for &node in nodes {
+        let ask = control::SetDatanodeRequest {
+            node,
+            state: state.into(),
+            maintenance_ms,
+            force: true,
+            ..Default::default()
+        };
+        retry!(cluster.set_datanode(ask.clone()))?;
+    }
+    Ok(())
+}
