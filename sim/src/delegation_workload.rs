@@ -207,7 +207,7 @@ impl DelegationWorkload {
             return;
         }
         let Ok(found) = found else { return };
-        let exact_sizes = !history.disk_full.load(Ordering::Relaxed);
+        let exact_sizes = !history.may_lack_datanodes();
         let (is_allowed, expected) = self.record(history, |record| {
             let last = record.states.len().saturating_sub(1);
             (record.allows(&found, last, exact_sizes), record.states.last().cloned())
