@@ -126,3 +126,41 @@ impl Future for Fiber {
         Poll::Ready(ended.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Sender, channel};
+    use std::time::{Duration, Instant};
+
+    use super::*;
+    use crate::machine::Machines;
+
+    /// Reports when it is dropped.
+    struct Guard(Sender<(&'static str, u128)>);
+
+    impl Drop for Guard {
+        fn drop(&mut self) {
+            self.0.send(("dropped", 0)).unwrap();
+        }
+    }
+
+    #[test]
+    fn fibers_sleep_in_the_time_of_the_run_and_a_crash_runs_none_of_their_code() {
+        let (report, reports) = channel();
+        let mut machines = Machines::new(1);
+        machines.start(1, "machine", async move {
+            for (name, ms) in [("endless", 3_600_000), ("slow", 50), ("fast", 20)] {
+                let guard = Guard(report.clone());
+                spawn(Box::new(move || {
+                    let began = Instant::now();
+                    std::thread::sleep(Duration::from_millis(ms));
+                    guard.0.send((name, began.elapsed().as_millis())).unwrap();
+                }));
+            }
+        });
+        (0..10).for_each(|_| machines.step());
+        machines.crash(1);
+        let expected = [("fast", 20), ("dropped", 0), ("slow", 50), ("dropped", 0)];
+        assert_eq!(reports.try_iter().collect::<Vec<_>>(), expected);
+    }
+}
