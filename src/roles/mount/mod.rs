@@ -204,9 +204,13 @@ async fn until_unmounted(
         }
         () = stop_requested(stop) => {
             let mounted = mounted.clone();
-            tokio::task::spawn_blocking(move || unmount_or_detach(&mounted)).await.context("unmounting")??;
-            // Open files keep a detached mount alive; they must not keep the process for ever.
-            let _ = tokio::time::timeout(Duration::from_secs(20), &mut ended).await;
+            let unmounted = async {
+                tokio::task::spawn_blocking(move || unmount_or_detach(&mounted)).await.context("unmounting")??;
+                let _ = (&mut ended).await;
+                anyhow::Ok(())
+            };
+            // Open files and other mount namespaces keep a mount alive; they must not keep the process for ever.
+            tokio::time::timeout(Duration::from_secs(20), unmounted).await.unwrap_or(Ok(()))?;
         }
     }
     Ok(())

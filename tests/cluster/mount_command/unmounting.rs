@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -21,9 +21,10 @@ fn an_unmount_returns_when_everything_is_committed() {
         return;
     }
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
-    let parts: [fn(&Cluster, &Path); 6] = [
+    let parts: [fn(&Cluster, &Path); 7] = [
         nothing_is_lost_by_a_kill_just_after_it,
         a_mount_that_another_namespace_has_is_said,
+        a_signal_ends_a_mount_that_another_namespace_has,
         a_mount_with_uncommitted_data_stays_mounted,
         a_mount_in_use_goes_lazily,
         a_mount_without_a_process_is_taken_away_and_said,
@@ -83,10 +84,8 @@ fn is_copied(output: &Output) -> bool {
     String::from_utf8_lossy(&output.stderr).contains("still used in another mount namespace")
 }
 
-fn a_mount_that_another_namespace_has_is_said(cluster: &Cluster, point: &Path) {
-    mount(cluster, point, "rw");
-    write_files(point, "copied");
-    // `read` ends with the standard input.
+/// Starts a process with a mount namespace of its own. It ends with its standard input.
+fn copy_mounts() -> Child {
     let mut holder = Command::new("unshare")
         .args(["--mount", "sh", "-c", "echo; read line"])
         .stdin(Stdio::piped())
@@ -94,11 +93,29 @@ fn a_mount_that_another_namespace_has_is_said(cluster: &Cluster, point: &Path) {
         .spawn()
         .expect("unshare");
     holder.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    holder
+}
+
+fn a_mount_that_another_namespace_has_is_said(cluster: &Cluster, point: &Path) {
+    mount(cluster, point, "rw");
+    write_files(point, "copied");
+    let mut holder = copy_mounts();
     let output = retry_while_busy(|| cluster.run(&["umount", text(point)]));
     assert!(output.status.success() && is_copied(&output), "{output:?}");
     assert_eq!(mounted_with(point), None);
     kill(server_of(point).expect("it serves the copy"), Signal::SIGKILL).unwrap();
     assert_eq!(cluster.ok(&["ls", "/copied"]).lines().count(), 50);
+    drop(holder.stdin.take());
+    holder.wait().unwrap();
+}
+
+fn a_signal_ends_a_mount_that_another_namespace_has(cluster: &Cluster, point: &Path) {
+    mount(cluster, point, "rw");
+    write_files(point, "stopped");
+    let mut holder = copy_mounts();
+    kill(server_of(point).expect("somebody serves it"), Signal::SIGTERM).unwrap();
+    cluster.wait_for("the end of the mount's process", |_| server_of(point).is_none());
+    assert_eq!(cluster.ok(&["ls", "/stopped"]).lines().count(), 50);
     drop(holder.stdin.take());
     holder.wait().unwrap();
 }
