@@ -44,6 +44,8 @@ fn a_lost_group_of_namenodes_begins_anew_from_a_backup() {
     fs::write(&damaged, &bytes).expect("a file");
     let refused = restore(&damaged);
     assert!(!refused.status.success() && !home.exists(), "{refused:?}");
+    let why = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(why.contains("damaged is no complete backup") && !why.contains("repaired"), "{why}");
     let done = restore(&backup);
     assert!(done.status.success(), "{done:?}");
     let refused = restore(&backup);

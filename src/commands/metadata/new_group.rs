@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow, bail};
 use cairn_client::fs;
+use cairn_client::{Error, ErrorCode};
 use cairn_host::clock::{Clock, RealClock};
 use cairn_host::disk;
 use cairn_namenode::backup::old_group::newest_incarnation;
@@ -81,7 +82,16 @@ pub async fn restore(connection: &Connection, args: RestoreMetadata) -> Result<u
     }
     let backup = File::open(&args.file).map_err(PathError::local(&args.file))?;
     let group =
-        NewGroup::from_backup(&disk::real(), &args.dir, backup).map_err(|error| anyhow!("{error}"))?;
+        NewGroup::from_backup(&disk::real(), &args.dir, backup).map_err(|error| match error.code {
+            ErrorCode::Corrupt => {
+                let file = args.file.display();
+                anyhow!(
+                    "{file} is no complete backup: {}; nothing was changed, take another one",
+                    error.detail
+                )
+            }
+            _ => refused(error),
+        })?;
     create(connection, &args.survey, group, &args.dir, &args.advertise).await
 }
 
@@ -91,7 +101,7 @@ pub async fn recover(connection: &Connection, args: Recover) -> Result<u8> {
     if resumed(&args.dir)? {
         return Ok(0);
     }
-    let group = NewGroup::from_survivor(&disk::real(), &args.dir).map_err(|error| anyhow!("{error}"))?;
+    let group = NewGroup::from_survivor(&disk::real(), &args.dir).map_err(refused)?;
     let old = group.old_group();
     let known = old.survivor.and_then(|id| old.members.get(&id)).cloned();
     let Some(address) = args.advertise.or(known.clone()) else {
@@ -106,6 +116,14 @@ pub async fn recover(connection: &Connection, args: Recover) -> Result<u8> {
         return Ok(0);
     }
     create(connection, &args.survey, group, &args.dir, &address).await
+}
+
+/// Drops the advice of a code that is meant for a running cluster: here nothing is repaired, or passes by itself.
+fn refused(error: Error) -> anyhow::Error {
+    match error.code {
+        ErrorCode::Corrupt | ErrorCode::Unavailable => anyhow!("{}", error.detail),
+        _ => anyhow!("{error}"),
+    }
 }
 
 /// Completes an interrupted run, if there is one.
