@@ -110,7 +110,7 @@ fn a_directory_that_is_missing_is_named_and_one_of_another_datanode_refused() {
     let fourth = start([&one, &two]);
     cluster.wait_for("the log to name it", |_| {
         let printed = fs::read_to_string(&log).unwrap();
-        printed.contains(text(&two)) && printed.contains("held another directory")
+        printed.contains(&format!("{} is not used: it was in use at an earlier start", text(&two)))
     });
     cluster.wait_for("four live again", |status| live(status) == 4);
     drop(fourth);
