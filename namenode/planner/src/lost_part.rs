@@ -1,4 +1,4 @@
-//! Chooses the datanode on which a lost part of a stripe is restored.
+//! Chooses the datanode on which a lost part of a stripe is restored, and tells which ones the other parts occupy.
 
 use std::collections::BTreeSet;
 
@@ -35,10 +35,33 @@ pub fn choose_home(nodes: &Nodes, part: LostPart<'_>, seed: u64) -> Option<u32> 
     })
 }
 
+/// Returns, for each of the `others`, the datanodes that it keeps from a part whose replicas are on `own`. One with several
+/// replicas that `is_good` accepts needs only one of them to itself: else a few such parts would leave no datanode free.
+pub fn occupied(own: &[u32], others: &[&[u32]], is_good: impl Fn(usize, u32) -> bool) -> Vec<Vec<u32>> {
+    let good = |part: usize| others[part].iter().copied().filter(|node| is_good(part, *node)).collect();
+    let mut choices: Vec<(usize, Vec<u32>)> = (0..others.len()).map(|part| (part, good(part))).collect();
+    choices.sort_by_key(|(_, good)| good.len());
+    let (mut taken, mut occupied) = (own.to_vec(), vec![Vec::new(); others.len()]);
+    for (part, good) in choices {
+        let free = good.iter().find(|node| good.len() > 1 && !taken.contains(node));
+        occupied[part] = free.map_or_else(|| others[part].to_vec(), |node| vec![*node]);
+        taken.extend(&occupied[part]);
+    }
+    occupied
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::Node;
+
+    #[test]
+    fn a_part_with_replicas_leaves_datanodes_to_the_others() {
+        let others: [&[u32]; 3] = [&[1, 2, 3, 4], &[1], &[5, 6]];
+        assert_eq!(occupied(&[1], &others, |_, _| true), [[2], [1], [5]]);
+        assert_eq!(occupied(&[1], &others, |_, node| node != 2 && node != 5), [vec![3], vec![1], vec![5, 6]]);
+        assert_eq!(occupied(&[5, 6], &others, |_, _| true)[2], [5, 6], "it has no other place");
+    }
 
     #[test]
     fn a_lost_part_gets_the_best_place_that_there_is() {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_planner::at_risk;
 use cairn_planner::backoff::Backoff;
 use cairn_planner::chunk_health::{ChunkView, OtherPart};
+use cairn_planner::lost_part::occupied;
 use cairn_planner::repair::InFlightCopies;
 use cairn_proto::coding::Coding;
 use cairn_proto::control::{
@@ -98,15 +99,21 @@ impl Replicas {
     fn view_of_any(&self, id: u64, record: &Chunk) -> ChunkView {
         let mut view = ChunkView::of_any(record, |node| self.is_bad(id, node));
         let Some(Stripe { index, chunks, .. }) = &record.stripe else { return view };
+        let (mut all, mut earlier) = (Vec::new(), 0);
         for (at, &other) in chunks.iter().enumerate().filter(|(_, other)| **other != id) {
             let Some(CodedPart { holders, .. }) = self.coded.get(&other) else { continue };
-            view.avoid.extend(holders);
-            if at < *index as usize {
-                view.earlier.extend(holders);
-            }
+            all.push(&holders[..]);
+            earlier += usize::from(at < *index as usize);
             let (bad, good) = holders.iter().partition(|node| self.is_bad(other, **node));
             view.others.push(OtherPart { good, bad });
         }
+        let is_good = |part: usize, node: u32| {
+            let stays =
+                self.registry.nodes.get(&node).is_some_and(|node| node.is_present() && !node.is_leaving());
+            stays && view.others[part].good.contains(&node)
+        };
+        let occupied = occupied(&record.replicas, &all, is_good);
+        (view.avoid, view.earlier) = (occupied.concat(), occupied[..earlier].concat());
         if view.others.len() + 1 < chunks.len() {
             view.others.clear();
         }
