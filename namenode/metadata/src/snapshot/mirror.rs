@@ -207,8 +207,10 @@ fn check_claim(batch: &Batch, session: u64, mirror: &Mirror, claim: &ClaimMirror
         && (&own.cluster_id, own.directory) != (&wanted.cluster_id, wanted.directory)
     {
         let (path, cluster) = (path::shown(&own.path), &own.cluster_id);
+        let is_replaced = (&own.cluster_id, &own.path) == (&wanted.cluster_id, &wanted.path);
+        let which = if is_replaced { "an earlier" } else { "another" };
         let detail =
-            format!("it mirrors another directory, {path} of cluster {cluster}; name another target");
+            format!("it mirrors {which} directory, {path} of cluster {cluster}; name another target");
         return Err(ErrorCode::Invalid.because(detail).into());
     }
     if mirror.session != session
