@@ -37,10 +37,12 @@ impl Hold {
 
     /// Whether a chunk is garbage that a backup may name, and whose hold has not ended.
     pub fn covers(&self, id: u64, chunk: &Chunk, now_ns: i64) -> bool {
-        records::is_dead(chunk)
-            && id < self.next_chunk
-            && chunk.dead_since_ns >= self.first_ns
-            && self.lasts(chunk.dead_since_ns.min(self.last_ns), now_ns)
+        records::is_dead(chunk) && self.names(id, chunk.dead_since_ns, now_ns)
+    }
+
+    /// Whether a backup whose hold has not ended may name a chunk that files have used until `died_ns`.
+    pub fn names(&self, id: u64, died_ns: i64, now_ns: i64) -> bool {
+        id < self.next_chunk && died_ns >= self.first_ns && self.lasts(died_ns.min(self.last_ns), now_ns)
     }
 
     /// Whether the hold of a backup of the time `backup_ns` has not ended.

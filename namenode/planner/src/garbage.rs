@@ -135,12 +135,18 @@ pub fn must_make_room(chunk: &Chunk, nodes: &Nodes) -> bool {
         || (!chunk.compacted && Scarcity::on(nodes, &chunk.replicas) == Scarcity::greatest())
 }
 
-/// Whether garbage that is held for a backup is copied like a live chunk: it has a replica on a datanode that is dead or
-/// leaves, and one to copy from. Without any, it does not count as missing, since no file needs it.
+/// Whether garbage that is held for a backup is copied like a live chunk: it has a replica that is bad or on a datanode that
+/// is dead or leaves, and one to copy from. Without any, it does not count as missing, since no file needs it.
 pub fn needs_copy(chunk: &Chunk, nodes: &Nodes, is_bad: impl Fn(u32) -> bool) -> bool {
     let holders = || chunk.replicas.iter().filter_map(|id| Some((*id, nodes.get(id)?)));
-    holders().any(|(_, node)| node.is_leaving() || node.liveness == Liveness::Dead)
+    holders().any(|(id, node)| is_bad(id) || node.is_leaving() || node.liveness == Liveness::Dead)
         && holders().any(|(id, node)| node.is_present() && !is_bad(id))
+}
+
+/// Whether held garbage would keep a datanode from leaving: it cannot be copied, because all its replicas are bad.
+pub fn blocks_leaving(chunk: &Chunk, nodes: &Nodes, is_bad: impl Fn(u32) -> bool) -> bool {
+    chunk.replicas.iter().all(|id| is_bad(*id))
+        && chunk.replicas.iter().filter_map(|id| nodes.get(id)).any(Node::is_leaving)
 }
 
 /// Chunks whose time of death is in the future: a leader whose clock was ahead stamped the log's time, which
@@ -302,6 +308,8 @@ mod tests {
         let mut nodes = Node::live(2);
         let chunk = Chunk { replicas: vec![1, 2], ..Chunk::default() };
         assert!(!needs_copy(&chunk, &nodes, |_| false));
+        assert!(needs_copy(&chunk, &nodes, |node| node == 1));
+        assert!(!blocks_leaving(&chunk, &nodes, |_| true), "some blocks may be whole");
         nodes.entry(2).and_modify(|node| node.liveness = Liveness::Dead);
         assert!(needs_copy(&chunk, &nodes, |_| false));
         assert!(!needs_copy(&chunk, &nodes, |node| node == 1));

@@ -125,7 +125,7 @@ impl LeaderState {
     pub fn update(&mut self, id: u64, record: Option<&Chunk>, now_ms: u64, now_ns: i64) {
         let mut policy = self.compaction_policy(self.reclaim.scarcity);
         let chunk_size = self.chunk_size();
-        self.stripes.update(id, record, chunk_size, now_ms);
+        self.stripes.update(id, record, chunk_size, &self.replicas, (now_ms, now_ns));
         self.replicas.note_coded(id, record);
         if record.is_some_and(|record| self.stripes.is_mostly_garbage(record)) {
             policy.live_percent = 101;

@@ -50,7 +50,8 @@ impl Purges {
             grace = grace.of_released(Scarcity::on(&replicas.registry.nodes, &record.replicas));
         }
         let is_held = replicas.settings.hold.covers(id, record, now_ns)
-            && !garbage::must_make_room(record, &replicas.registry.nodes);
+            && !garbage::must_make_room(record, &replicas.registry.nodes)
+            && !garbage::blocks_leaving(record, &replicas.registry.nodes, |node| replicas.is_bad(id, node));
         let is_kept = is_wanted || is_held || id < replicas.settings.kept_below;
         if self.future_timestamps.is_purgeable(id, record, grace, now_ms) && !is_kept {
             let holders = record.replicas.iter().chain(&record.pending_deletion).copied().collect();

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use cairn_metadata::stripe::{is_parity, lacks_replicas, needs_stripe};
 use cairn_planner::backoff::Backoff;
 use cairn_planner::chunk_health::preference;
+use cairn_planner::garbage::must_make_room;
 use cairn_planner::lost_part::{LostPart, choose_home};
 use cairn_planner::space::Scarcity;
 use cairn_planner::striping::{Candidates, plan};
@@ -82,6 +83,10 @@ struct StripeState {
     /// Parts with bytes of files that need the stripe, and parts without any.
     needing: u32,
     dead: u32,
+    /// When this leader last saw a part lose the bytes of files. The records of a stripe have no such time.
+    died_ns: i64,
+    /// Dead parts that a backup holds. They have one replica, so their stripe has to stay.
+    held: u32,
     /// Parts that have too few replicas to do without the stripe.
     lacking: u32,
     /// The stripe, while no part is lacking.
@@ -224,7 +229,14 @@ impl Stripes {
     }
 
     /// Updates the candidates and the stripes from a chunk record that was just read.
-    pub fn update(&mut self, id: u64, record: Option<&Chunk>, chunk_size: u64, now_ms: u64) {
+    pub fn update(
+        &mut self,
+        id: u64,
+        record: Option<&Chunk>,
+        chunk_size: u64,
+        replicas: &Replicas,
+        (now_ms, now_ns): (u64, i64),
+    ) {
         let Some(record) = record else { return self.candidates.forget(id) };
         // Smaller chunks are compacted first.
         self.candidates.update(id, record, chunk_size / 4 + 1, now_ms);
@@ -236,7 +248,16 @@ impl Stripes {
         state.parts = chunks.len();
         set(&mut state.known, true);
         set(&mut state.needing, needs_stripe(record));
-        set(&mut state.dead, record.live_bytes == 0 && record.kept_bytes == 0);
+        let is_dead = record.live_bytes == 0 && record.kept_bytes == 0;
+        if is_dead && state.dead & bit == 0 {
+            state.died_ns = now_ns;
+        }
+        set(&mut state.dead, is_dead);
+        let is_held = is_dead
+            && !record.stripe.as_ref().is_some_and(is_parity)
+            && replicas.settings.hold.names(id, state.died_ns, now_ns)
+            && !must_make_room(record, &replicas.registry.nodes);
+        set(&mut state.held, is_held);
         set(&mut state.lacking, lacks_replicas(record));
         state.dispensable = record.stripe.as_ref().filter(|_| state.lacking == 0).cloned().map(Box::new);
     }
@@ -509,7 +530,7 @@ impl Stripes {
         self.abandon(id, "a datanode is gone", now_ms);
     }
 
-    /// Dissolves stripes that no file needs any more, and broken ones whose other chunks have got replicas.
+    /// Dissolves stripes that no file and no backup needs any more, and broken ones whose other chunks have got replicas.
     fn dissolve(&mut self, replicas: &mut Replicas, repair: &Repair, level: u32, now_ms: u64) {
         let mut gone = Vec::new();
         for (&first, state) in &self.states {
@@ -519,7 +540,9 @@ impl Stripes {
                     && replicas.is_broken(stripe)
                     && problems.all(|problem| !problem.actions.is_exposed)
             });
-            if state.known.count_ones() as usize == state.parts && (state.needing == 0 || is_useless) {
+            if state.known.count_ones() as usize == state.parts
+                && (state.needing | state.held == 0 || is_useless)
+            {
                 let change = Change::DissolveStripe { parts: state.parts };
                 if replicas.propose(Proposal { chunk: first, node: 0, change }, now_ms) {
                     gone.push(first);

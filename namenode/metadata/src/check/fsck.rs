@@ -12,16 +12,17 @@ use cairn_proto::fs::{
     FsckNode, FsckNodeReply, PlacedReplica, answer,
 };
 use cairn_proto::limits::MAX_LAYOUT_PAGE;
-use cairn_proto::store::Chunk;
+use cairn_proto::store::{Chunk, Meta};
 
 use super::policies;
+use crate::backup_hold::Hold;
 use crate::data::{chunk, extents, stripe};
 use crate::error::ApplyResult;
-use crate::key;
 use crate::namespace::permission::{READ, require};
 use crate::namespace::resolve::resolve;
 use crate::records::{self, InodeRef};
 use crate::store::{StoreError, Table, View};
+use crate::{key, restore};
 
 /// Maximum number of chunks in a page of chunks, and in a page of a datanode.
 const MAX_PAGE: usize = 256;
@@ -107,7 +108,7 @@ pub(crate) fn chunks(view: &dyn View, cred: &Cred, request: &FsckChunks) -> Appl
         raw.push((id, value.to_vec()));
         ControlFlow::Continue(())
     })?;
-    let now = records::meta(view)?.unwrap_or_default().time_ns;
+    let meta = records::meta(view)?.unwrap_or_default();
     let mut references = 0;
     for (id, value) in raw {
         if references >= PAGE_REFERENCES {
@@ -117,7 +118,7 @@ pub(crate) fn chunks(view: &dyn View, cred: &Cred, request: &FsckChunks) -> Appl
         let record: Chunk = records::decode(Table::Chunk, &value)?;
         let mut problems = Vec::new();
         references += check_references(view, id, &record, &mut problems)?;
-        check_record(view, id, &record, now, &mut problems)?;
+        check_record(view, id, &record, &meta, &mut problems)?;
         page.problems.extend(problems.into_iter().map(|what| ChunkProblem { chunk: id, what }));
         page.chunks.push(chunk::info(view, id, &record)?);
     }
@@ -164,7 +165,7 @@ fn check_record(
     view: &dyn View,
     id: u64,
     record: &Chunk,
-    now: i64,
+    meta: &Meta,
     problems: &mut Vec<String>,
 ) -> Result<(), StoreError> {
     let is_open = record.state() == ChunkState::Open;
@@ -180,11 +181,13 @@ fn check_record(
     if is_open && records::session(view, record.session)?.is_none() {
         problems.push("it is open, but its session is gone".into());
     }
-    let since = record.dead_since_ns;
+    let (since, now) = (record.dead_since_ns, meta.time_ns);
     if is_dead != (since != 0) {
         problems.push("it does not know since when it is dead".into());
     }
-    if !is_open && is_dead && since > 0 && now.saturating_sub(since) > LEAK_AGE_NS {
+    let is_kept = restore::unaccepted(meta).is_some()
+        || Hold::of(meta).covers(id, record, now.saturating_sub(LEAK_AGE_NS));
+    if !is_open && is_dead && !is_kept && since > 0 && now.saturating_sub(since) > LEAK_AGE_NS {
         let minutes = now.saturating_sub(since) / 60_000_000_000;
         problems.push(format!("no file has named a byte of it for {minutes} minutes, and it is still there"));
     }

@@ -14,13 +14,13 @@ const SEALED: Replica = Replica { length: LENGTH, sealed: true, good: true };
 const ALL: [u32; 4] = [1, 2, 3, 4];
 
 impl TestLeader {
-    fn meta(&self) -> Meta {
+    pub(super) fn meta(&self) -> Meta {
         let view: Box<dyn View + Send> = self.store.snapshot().unwrap();
         records::meta(&*view).unwrap().unwrap()
     }
 
     /// Removes the file of a chunk at a feature level that keeps files without names for the leader.
-    fn delete_file(&mut self, chunk: u64) {
+    pub(super) fn delete_file(&mut self, chunk: u64) {
         let view = self.store.snapshot().unwrap();
         let entry = records::dentry(&*view, ROOT_INODE, format!("f{chunk}").as_bytes()).unwrap().unwrap();
         self.remove(chunk);

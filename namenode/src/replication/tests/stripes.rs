@@ -1,7 +1,7 @@
 //! Stripes that lose parts.
 
 use cairn_proto::fs::{
-    AddReplica, BeginStripe, FormStripe, RaiseFeatureLevel, SetReplication, StripeReplica,
+    AddReplica, BeginStripe, FormStripe, RaiseFeatureLevel, RecordBackup, SetReplication, StripeReplica,
 };
 use cairn_proto::limits::{CODINGS, FEATURE_LEVEL};
 
@@ -96,6 +96,28 @@ async fn a_lost_part_reaches_a_datanode_that_cannot_compute() {
         .until("apart", |cluster| {
             chunks.iter().any(|chunk| cluster.counts_on(*chunk, 4)) && cluster.is_healthy()
         })
+        .await;
+}
+
+#[tokio::test]
+async fn a_stripe_protects_the_garbage_that_a_backup_holds_until_it_has_to_make_room() {
+    let (mut cluster, mut fakes, chunks) = TestLeader::with_parts(FEATURE_LEVEL).await;
+    cluster.form(chunks);
+    cluster.until_coded(chunks).await;
+    let meta = cluster.meta();
+    let backup = RecordBackup { time_ns: meta.time_ns, next_chunk: meta.next_chunk, result: None };
+    cluster.as_leader(Op::RecordBackup(backup));
+    chunks[..2].iter().for_each(|chunk| cluster.delete_file(*chunk));
+    fakes.push(cluster.start(4).await.unwrap());
+    let lost = cluster.chunk(chunks[0]).unwrap().replicas[0];
+    drop(fakes.remove(lost as usize - 1));
+    cluster.until("restored", |cluster| cluster.counts_on(chunks[0], 4)).await;
+    for fake in &fakes {
+        let mut space = fake.space.lock().unwrap();
+        (space.available, space.used) = (space.capacity / 10, space.capacity / 10 * 9);
+    }
+    cluster
+        .until("dissolved", |cluster| cluster.chunk(chunks[0]).is_none_or(|chunk| chunk.stripe.is_none()))
         .await;
 }
 
