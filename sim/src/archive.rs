@@ -32,11 +32,11 @@ pub struct Archive {
     files: BTreeMap<String, Bytes>,
 }
 
-/// Writes the files and takes the backup, in spite of the faults, and records both in the history.
+/// Writes the files and takes the backup, under the faults or else after them, and records both in the history.
 pub async fn make(seed: u64, namenodes: Vec<String>, env: Env, history: Arc<History>) {
     let mut random = Random::new(seed, "archive");
     tokio::time::sleep(random.millis(0, 4_000)).await;
-    for attempt in (0..).take_while(|_| !history.stopping()) {
+    for attempt in 0.. {
         let made = async {
             let cluster = Cluster::connect(config("archive", &namenodes, env.clone())).await?;
             write(&cluster, &format!("archive{attempt}"), &mut random).await

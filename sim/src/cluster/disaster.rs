@@ -8,10 +8,11 @@ use cairn_host::disk::SharedDisk;
 use cairn_namenode::backup::restore::NewGroup;
 
 use super::faults::new_disk;
-use super::{ARCHIVIST, Cluster};
+use super::{ARCHIVIST, Cluster, nanos};
+use crate::check::RECOVERY_TIMEOUT;
 use crate::clock::SimulatedClock;
-use crate::machine::Id;
-use crate::nodes::namenode;
+use crate::machine::{Id, now};
+use crate::nodes::namenode::{self, COMPACT_AFTER_MS, GRACE_MS, LEASE_MS};
 use crate::plan::Disaster;
 use crate::{archive, event};
 
@@ -20,6 +21,20 @@ impl Cluster {
         let env = self.steady_env(ARCHIVIST);
         let make = archive::make(self.plan.seed, self.addresses(), env, self.history.clone());
         self.machines.start(ARCHIVIST, "arc", make);
+    }
+
+    /// Waits for the backup, and then for long enough that what it names is compacted, and would be purged.
+    pub(super) fn await_archivist(&mut self) {
+        let deadline = now() + nanos(RECOVERY_TIMEOUT);
+        while self.history.records().archive.is_none() {
+            if now() >= deadline {
+                return self.history.violation("no backup was taken after the faults had ended");
+            }
+            self.step();
+        }
+        self.net.disconnect(ARCHIVIST);
+        self.machines.crash(ARCHIVIST);
+        self.run_for(LEASE_MS + COMPACT_AFTER_MS + 2 * GRACE_MS);
     }
 
     /// Makes a new group on the machine `first`, whose namenode has a sound disk, and checks it. All servers are stopped.

@@ -210,8 +210,9 @@ impl Cluster {
         self.net.disconnect(HOLDER);
         self.net.disconnect(OTHER);
         self.machines.crash(HOLDER);
-        self.net.disconnect(ARCHIVIST);
-        self.machines.crash(ARCHIVIST);
+        if self.plan.disaster == Some(Disaster::AllLost) {
+            self.await_archivist();
+        }
         self.run_checker(check::run);
         self.run_for(1_500);
         self.await_faulty_namenode();
