@@ -95,7 +95,10 @@ pub async fn end(client: Arc<Client>, End { session, force }: End) -> Result<()>
     let ask = async || client.cluster.end_session(request).await.map_err(|error| anyhow!("{error}"));
     let Some(mut wait) = ask().await? else { bail!("no session {session}; `cairn sessions` lists them") };
     if wait.reason() == Reason::Lease && wait.left_ms > 0 {
-        eprintln!("session {session} ends with its lease, in {}", output::span(wait.left_ms));
+        crate::exit::print_stderr(format_args!(
+            "session {session} ends with its lease, in {}",
+            output::span(wait.left_ms)
+        ));
     }
     loop {
         if wait.reason() == Reason::CommitRecords && !force {

@@ -123,7 +123,8 @@ impl Future for Fiber {
             libc::munmap(stack, STACK_BYTES);
             ended
         };
-        Poll::Ready(ended.unwrap_or_else(|panic| resume_unwind(panic)))
+        ended.unwrap_or_else(|panic| resume_unwind(panic));
+        Poll::Ready(())
     }
 }
 
