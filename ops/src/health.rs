@@ -221,9 +221,12 @@ pub fn replaced(status: &fs::ClusterStatus, node: &fs::DatanodeInfo) -> bool {
     node.liveness() == Liveness::Dead && status.datanodes.iter().any(is_successor)
 }
 
-/// Returns the number of failed data directories, except those of datanodes that were replaced.
+/// Returns the number of failed data directories, except those of datanodes that were replaced, or are decommissioned and dead.
 pub fn failed_directories(status: &fs::ClusterStatus) -> u64 {
-    let current = status.datanodes.iter().filter(|node| !replaced(status, node));
+    let has_left = |node: &fs::DatanodeInfo| {
+        node.admin() == fs::AdminState::Decommissioning && node.liveness() == Liveness::Dead
+    };
+    let current = status.datanodes.iter().filter(|node| !replaced(status, node) && !has_left(node));
     current.map(|node| u64::from(node.failed_dirs)).sum()
 }
 
@@ -386,5 +389,8 @@ mod tests {
         old.liveness = Liveness::Live as i32;
         status.datanodes[0] = old;
         assert_eq!(judge(&status).texts(), ["1 data directory failed"]);
+        status.datanodes[0].set_admin(fs::AdminState::Decommissioning);
+        status.datanodes[0].set_liveness(Liveness::Dead);
+        assert_eq!(failed_directories(&status), 0, "it has left");
     }
 }

@@ -93,7 +93,7 @@ fn upgrade_note(status: &fs::ClusterStatus) -> String {
 /// Formats in one line what the failure of one more datanode would cost.
 fn one_more_failure(status: &fs::ClusterStatus) -> String {
     let repair = status.repair.unwrap_or_default();
-    if repair.counting {
+    if repair.counting || (repair.missing > 0 && repair.at_risk_chunks == 0) {
         return String::new();
     }
     if repair.at_risk_chunks == 0 {
@@ -187,7 +187,7 @@ pub fn repair_line(repair: &fs::RepairInfo) -> String {
         repair.in_flight,
         output::size(repair.bytes_per_second)
     );
-    if let Some(seconds) = repair.seconds_left {
+    if let Some(seconds) = repair.seconds_left.filter(|_| repair.bytes_left > 0) {
         line.push_str(&format!(", about {} to go", output::span(seconds.saturating_mul(1000))));
     }
     line
@@ -412,6 +412,9 @@ mod tests {
         let text = render(&status);
         assert!(text.contains("repair waiting: 1 chunk wants 5 replicas, but only 3 datanodes"), "{text}");
         assert!(text.contains("one more failed datanode would cost no data"), "{text}");
+        status.repair = Some(fs::RepairInfo { missing: 9, seconds_left: Some(0), ..Default::default() });
+        let text = render(&status);
+        assert!(!text.contains("cost no data") && !text.contains("to go"), "{text}");
         status.repair = Some(fs::RepairInfo {
             needed_node: 1,
             at_risk_chunks: 2,
