@@ -13,6 +13,8 @@ use crate::directory::DirectoryStream;
 pub(crate) struct FileHandle {
     /// Its content, with the write-back errors that this handle has yet to report.
     pub file: Handle,
+    /// The file's version at the open, whose size the kernel has got.
+    pub opened_at: u64,
     /// Opened for reading, so that it can be mapped.
     pub readable: bool,
     /// Opened for writing.

@@ -381,12 +381,27 @@ fn a_failed_asynchronous_write_cuts_nothing_off(mounts: &TwoMounts) {
     let pair = Pair::new(mounts, &mounts.second, "quota");
     mounts.cluster.ok(&["quota", "set", "/quota", "--bytes", "1M"]);
     let (there, here) = pair.seen("shared", b"");
-    let direct = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(here).unwrap();
+    let direct = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(&here).unwrap();
     open(&there).write_all_at(&vec![1; 1 << 20], 0).unwrap();
     assert_eq!(write_asynchronously(&direct, 1 << 20), -i64::from(libc::EDQUOT));
     assert_eq!(fs::metadata(&there).unwrap().len(), 1 << 20);
     direct.set_len(0).unwrap();
     assert_eq!(fs::metadata(&there).unwrap().len(), 0, "the program's own truncation is done");
+
+    // The kernel undoes all parts of a write, also those that have succeeded behind another mount's bytes.
+    let write_and_fail = |file: &File| {
+        file.write_all_at(&[2; PAGE], PAGE as u64).unwrap();
+        let failed = file.write_all_at(&vec![2; 2 << 20], 2 * PAGE as u64);
+        assert_eq!(failed.unwrap_err().raw_os_error(), Some(libc::EDQUOT));
+    };
+    open(&there).write_all_at(&[1; PAGE], 0).unwrap();
+    write_and_fail(&direct);
+    assert_eq!(direct.set_len(0).unwrap_err().raw_os_error(), Some(libc::EBUSY));
+    assert_eq!(fs::read(&there).unwrap()[..PAGE], [1; PAGE]);
+    direct.set_len(0).unwrap();
+    let alone = OpenOptions::new().write(true).custom_flags(libc::O_DIRECT).open(&here).unwrap();
+    write_and_fail(&alone);
+    alone.set_len(0).expect("without another writer, nothing is refused");
 }
 
 /// Writes a page with `io_submit`, and returns the result.

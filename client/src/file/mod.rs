@@ -113,6 +113,11 @@ impl File {
         self.inode.state().confirmed
     }
 
+    /// Returns whether a change after `version` is known that no write of this client explains.
+    pub fn has_foreign_change_since(&self, version: u64) -> bool {
+        self.inode.state().entry.lock().foreign_version() > version
+    }
+
     /// Adds the layout of the file's beginning, as [`crate::Cluster::open_file`] returned it.
     pub fn learn_layout(&self, layout: fs::Layout) {
         if layout.end {

@@ -138,10 +138,15 @@ impl MountState {
     /// names the size that the kernel knew, and a failed write has changed nothing. So it is not needed, and is refused
     /// if it would cut off what other clients have written since; a program that meant it can repeat it.
     async fn undoes_failed_write(&self, handle: &FileHandle, change: Change) -> Result<bool> {
-        let known =
-            self.kernel_cache.least_size(handle.file.inode())..handle.failed_end.swap(0, Ordering::AcqRel);
-        let Some(size) = change.size.filter(|size| known.contains(size)) else { return Ok(false) };
+        let failed_end = handle.failed_end.swap(0, Ordering::AcqRel);
+        let Some(size) = change.size.filter(|size| *size < failed_end) else { return Ok(false) };
         self.refresh(&handle.file).await?;
+        // The least size counts the parts of the write that have succeeded, which the kernel does not.
+        if size < self.kernel_cache.least_size(handle.file.inode())
+            && !handle.file.has_foreign_change_since(handle.opened_at)
+        {
+            return Ok(false);
+        }
         match handle.file.attr().size {
             now if now > size => {
                 Err(ErrorCode::Busy.because("the file has grown since a write to it failed"))

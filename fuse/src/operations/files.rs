@@ -230,6 +230,7 @@ impl MountState {
 
     fn opened(&self, file: Handle, wanted: OpenFlags, pages_are_current: bool) -> Opened {
         let handle = FileHandle {
+            opened_at: file.attr().version,
             file,
             readable: wanted.readable,
             writable: wanted.writable,
