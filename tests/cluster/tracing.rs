@@ -1,9 +1,9 @@
 //! A trace follows a request through the mount, the namenodes and the datanodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -125,9 +125,10 @@ fn a_request_is_one_trace_through_all_processes() {
         &[("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.address)],
         &["--namenodes", "1", "--datanodes", "3", "--no-short-circuit", "--mount", text(&point)],
     );
-    let mut file = File::create(point.join("f")).unwrap();
-    file.write_all(&[7; 10_000]).unwrap();
-    file.sync_all().unwrap();
+    // In a process of its own: the child of another test would close a copy of the descriptor, which commits the bytes.
+    let mut write = Command::new("dd");
+    write.args(["if=/dev/urandom", "bs=10000", "count=1", "conv=fsync", "status=none"]);
+    assert!(write.arg(format!("of={}/f", text(&point))).status().unwrap().success());
     // All datanodes of the chain have to sync the file.
     let synced = collector.wait_until("fsync", |spans| {
         let from = |service| spans.iter().filter(move |span| span.service == service);
@@ -147,7 +148,6 @@ fn a_request_is_one_trace_through_all_processes() {
     cluster.ok(&["get", "/g", text(&cluster.scratch("back"))]);
     collector.wait_for("read_chunk", &["cli", "datanode"]);
     collector.wait_for("mutation", &["cli", "namenode"]);
-    drop(file);
     drop(cluster);
     std::fs::remove_dir(&point).expect("the mount point is free again");
 }
