@@ -144,7 +144,7 @@ pub enum Command {
     Demo(demo::Demo),
     /// Measure how fast the cluster is
     Bench(WithConnection<bench::Bench>),
-    /// Decommission and recommission datanodes, and put them into maintenance
+    /// Decommission, recommission and forget datanodes, and put them into maintenance
     #[command(subcommand)]
     Node(commands::node::Node),
     /// Print the completion script of a shell (see docs/cli.md)

@@ -184,6 +184,7 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::Node(Node::Decommission(on)) => {
             verb!("node decommission", on, node::decommission)
         }
+        Command::Node(Node::Forget(on)) => verb!("node forget", on, node::forget),
         Command::Node(Node::Maintenance(on)) => {
             verb!("node maintenance", on, node::maintenance)
         }

@@ -164,6 +164,12 @@ impl Admin {
         self.set_datanode(datanode, fs::AdminState::Normal, 0).await
     }
 
+    /// Removes a dead datanode from the records. Refused while a chunk has no replica on a live one.
+    pub async fn forget_datanode(&self, datanode: u32) -> Result<()> {
+        let ask = control::ForgetDatanodeRequest { node: datanode, uid: Some(self.user.uid) };
+        self.cluster.forget_datanode(ask, drop).await
+    }
+
     async fn set_datanode(&self, node: u32, state: fs::AdminState, maintenance_ms: u64) -> Result<()> {
         let (state, uid) = (state.into(), Some(self.user.uid));
         let ask = control::SetDatanodeRequest { node, state, maintenance_ms, uid, ..Default::default() };

@@ -213,6 +213,25 @@ impl Cluster {
         Ok(self.client.channel.call_leader(call, |reply| (&reply.error, &reply.leader_address)).await?.wait)
     }
 
+    /// Removes a dead datanode from the records, in as many steps as its replicas take. `progress` gets the number of each.
+    pub async fn forget_datanode(
+        &self,
+        ask: control::ForgetDatanodeRequest,
+        mut progress: impl FnMut(u64),
+    ) -> Result<()> {
+        let call = |mut stub: RpcClient| async move { stub.forget_datanode(ask).await };
+        loop {
+            let reply =
+                self.client.channel.call_leader(call, |reply| (&reply.error, &reply.leader_address)).await?;
+            let step =
+                reply.step.ok_or_else(|| ErrorCode::Malformed.because("an answer without a result"))?;
+            progress(step.replicas);
+            if step.end {
+                return Ok(());
+            }
+        }
+    }
+
     /// Has datanodes read and verify their replicas soon.
     pub async fn scrub(&self, ask: control::ScrubRequest) -> Result<control::ScrubReply> {
         let ask = &ask;

@@ -1,30 +1,28 @@
 //! A datanode's session with the leader: a stream that carries reports to the leader and orders back.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_host::blocking::run_blocking;
 use cairn_host::net::{Connector, Network};
 use cairn_proto::control::namenode_client::NamenodeClient;
 use cairn_proto::control::{
-    CorruptReplica, DatanodeMessage, DiskSpace, GetLeaderRequest, Heartbeat, NamenodeMessage, Order,
-    OrderResult, Register, Registered, datanode_message, namenode_message, order,
+    CorruptReplica, DatanodeMessage, GetLeaderRequest, Heartbeat, HeartbeatAck, Inventory, InventoryOutdated,
+    NamenodeMessage, Order, OrderResult, Register, Registered, SendInventory, datanode_message,
+    namenode_message, order,
 };
 use cairn_proto::error::RetryAction;
 use cairn_proto::limits::{HEARTBEAT_MS, MAX_MESSAGE};
 use cairn_proto::{Error, ErrorCode, Result};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::auth::Authorizer;
-use crate::metrics::Metrics;
-use crate::orders::Executor;
-use crate::store::Store;
+use crate::inventory;
+use crate::store::PendingReports;
 
 /// Delay between attempts to find the leader.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -32,8 +30,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const RETRY_REFUSED: Duration = Duration::from_secs(1);
 /// Time limit for a single request to a namenode.
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time limit for the disks to report their free space.
-const STATFS_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time by which the attempts of one datanode follow those of the last, in milliseconds: all at once would keep the namenodes
+/// from electing a leader.
+const STAGGER_MS: u64 = 2;
+/// Maximum number of datanodes that follow each other so.
+const MAX_STAGGERED: u32 = 2_000;
 /// Time limit for the leader to register a datanode, which has to be committed to the log.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time without a message from the leader, which acknowledges every heartbeat, after which the session ends.
@@ -42,36 +43,37 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(4);
 const MIN_SPACE_REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between full reports.
 const INVENTORY_INTERVAL: Duration = Duration::from_secs(600);
-/// Maximum number of replicas in a page of the inventory.
+/// Maximum number of replicas in a page that is sent unasked.
 const INVENTORY_PAGE: usize = 10_000;
 /// Maximum number of messages queued for the stream.
 const MAX_QUEUED_MESSAGES: usize = 64;
 
-/// A datanode's session with the leader, with what it needs from the rest of the datanode.
-#[derive(Clone)]
-pub struct NamenodeSession {
-    /// The replicas.
-    pub store: Arc<Store>,
-    /// This datanode's number, set at the registration; 0 until then.
-    pub node: Arc<AtomicU32>,
-    /// Counters, which also record whether the session is registered.
-    pub counters: Arc<Metrics>,
-    /// Executes orders.
-    pub executor: Executor,
-    /// Receives the keys of capabilities.
-    pub trust: Arc<Authorizer>,
-    /// Network on which the namenodes are reached.
-    pub network: Arc<dyn Network>,
+/// A datanode as its session sees it.
+pub trait LocalNode: Clone + Send + Sync + 'static {
+    /// Describes it for a registration.
+    fn describe(&self) -> impl Future<Output = Register> + Send;
+    /// Takes the leader's answer to the registration. Returns what is held for as long as the stream lasts.
+    fn join(&self, registered: &Registered) -> Result<impl Send>;
+    /// Returns its present state.
+    fn heartbeat(&self) -> impl Future<Output = Heartbeat> + Send;
+    /// Takes the answer to a heartbeat.
+    fn acknowledged(&self, cluster_id: &str, ack: &HeartbeatAck);
+    /// Carries out an order.
+    fn execute(self, order: Order) -> impl Future<Output = OrderResult> + Send;
+    /// Returns up to `limit` replicas from the chunk `first` on.
+    fn replicas(&self, first: u64, limit: usize) -> Inventory;
+    /// Returns the findings that wait to be reported.
+    fn reports(&self) -> &PendingReports;
+}
+
+/// Keeps a datanode registered with whichever namenode leads.
+pub struct LeaderLink<N> {
+    node: N,
+    network: Arc<dyn Network>,
     /// Addresses of all namenodes.
-    pub namenodes: Vec<String>,
-    /// Address of the data plane for clients and other datanodes.
-    pub advertise: String,
-    /// Failure domain.
-    pub rack: String,
-    /// Name of the machine.
-    pub host: String,
-    /// One permit, held by the task that measures the free space of the disks.
-    pub measuring: Arc<Semaphore>,
+    namenodes: Vec<String>,
+    /// Time that it adds to each delay before it looks for the leader, in milliseconds.
+    stagger_ms: AtomicU64,
 }
 
 /// How one session ended.
@@ -88,7 +90,12 @@ enum SessionEnd {
     Shutdown,
 }
 
-impl NamenodeSession {
+impl<N: LocalNode> LeaderLink<N> {
+    /// Creates a link that does nothing until it runs.
+    pub fn new(node: N, network: Arc<dyn Network>, namenodes: Vec<String>) -> LeaderLink<N> {
+        LeaderLink { node, network, namenodes, stagger_ms: AtomicU64::new(0) }
+    }
+
     /// Keeps a session with the current leader until `shutdown`. Returns only errors that no retry can fix.
     pub async fn run(&self, mut shutdown: watch::Receiver<bool>) -> Result<()> {
         let mut hint = String::new();
@@ -119,7 +126,7 @@ impl NamenodeSession {
                 }
             };
             tokio::select! {
-                _ = tokio::time::sleep(delay) => {}
+                _ = tokio::time::sleep(delay + Duration::from_millis(self.stagger_ms.load(Ordering::Relaxed))) => {}
                 _ = stopped(&mut shutdown) => return Ok(()),
             }
         }
@@ -136,21 +143,20 @@ impl NamenodeSession {
             Ok(opened) => opened,
             Err(error) => return SessionEnd::Lost(error),
         };
-        match self.register(&mut inbox).await {
-            Ok(registered) => {
-                let (node, cluster) = (registered.node, &registered.cluster_id);
-                tracing::info!(node, %cluster, %leader, "registered with the leader");
-                let stream = Stream {
-                    session: self,
-                    outbox,
-                    heartbeat_ms: registered.heartbeat_ms,
-                    cluster_id: registered.cluster_id,
-                };
-                let _registered = self.counters.set_registered();
-                stream.run(inbox, shutdown).await
-            }
-            Err(end) => end,
-        }
+        let registered = match registered(&mut inbox).await {
+            Ok(registered) => registered,
+            Err(end) => return end,
+        };
+        let _joined = match self.node.join(&registered) {
+            Ok(joined) => joined,
+            Err(error) if error.code == ErrorCode::WrongCluster => return SessionEnd::Final(error),
+            Err(error) => return SessionEnd::Refused(error),
+        };
+        let (node, cluster) = (registered.node, &registered.cluster_id);
+        tracing::info!(node, %cluster, %leader, "registered with the leader");
+        let place = node % registered.datanodes.clamp(1, MAX_STAGGERED);
+        self.stagger_ms.store(u64::from(place) * STAGGER_MS, Ordering::Relaxed);
+        Stream { node: &self.node, outbox, registered: &registered }.run(inbox, shutdown).await
     }
 
     /// Opens the stream and sends the registration.
@@ -163,17 +169,7 @@ impl NamenodeSession {
         };
         let mut client = connect(&self.network, leader).await?;
         let (outbox, queue) = mpsc::channel(MAX_QUEUED_MESSAGES);
-        let space = measure(self.store().clone(), &self.measuring, REGISTRATION_TIMEOUT).await;
-        let register = Register {
-            uuid: self.store().uuid(),
-            cluster_id: self.store().cluster_id().unwrap_or_default(),
-            address: self.advertise.clone(),
-            rack: self.rack.clone(),
-            host: self.host.clone(),
-            space: Some(space),
-            file_systems: self.store().file_systems(),
-            version: cairn_proto::version::VERSION.into(),
-        };
+        let register = Register { pages_inventory: true, ..self.node.describe().await };
         outbox
             .send(message(datanode_message::Kind::Register(register)))
             .await
@@ -184,40 +180,22 @@ impl NamenodeSession {
             .map_err(|status| lost(&status.message()))?;
         Ok((outbox, stream.into_inner()))
     }
+}
 
-    async fn register(&self, inbox: &mut Streaming<NamenodeMessage>) -> Result<Registered, SessionEnd> {
-        let lost = |detail: String| SessionEnd::Lost(ErrorCode::Unavailable.because(detail));
-        let first = timeout(REGISTRATION_TIMEOUT, inbox.message())
-            .await
-            .map_err(|_| lost("registration is not answered".into()))?
-            .map_err(|status| lost(status.message().to_owned()))?
-            .ok_or_else(|| lost("the namenode ended the stream".into()))?;
-        match first.kind {
-            Some(namenode_message::Kind::Registered(registered)) => {
-                let adopted = self.store().adopt_cluster(&registered.cluster_id);
-                match adopted.and_then(|()| self.store().adopt_incarnation(registered.incarnation)) {
-                    Ok(()) => {}
-                    Err(error) if error.code == ErrorCode::WrongCluster => {
-                        return Err(SessionEnd::Final(error));
-                    }
-                    Err(error) => return Err(SessionEnd::Refused(error)),
-                }
-                // Before the number: a registered datanode can receive requests for chunks.
-                if let Some(keys) = &registered.keys {
-                    self.trust.set_keys(&registered.cluster_id, keys);
-                }
-                self.node.store(registered.node, Ordering::Relaxed);
-                Ok(registered)
-            }
-            Some(namenode_message::Kind::Refused(refused)) => {
-                Err(rejection(refused.into(), first.leader_address))
-            }
-            _ => Err(lost("the namenode answered the registration with something else".into())),
+/// Waits for the answer to the registration.
+async fn registered(inbox: &mut Streaming<NamenodeMessage>) -> Result<Registered, SessionEnd> {
+    let lost = |detail: String| SessionEnd::Lost(ErrorCode::Unavailable.because(detail));
+    let first = timeout(REGISTRATION_TIMEOUT, inbox.message())
+        .await
+        .map_err(|_| lost("registration is not answered".into()))?
+        .map_err(|status| lost(status.message().to_owned()))?
+        .ok_or_else(|| lost("the namenode ended the stream".into()))?;
+    match first.kind {
+        Some(namenode_message::Kind::Registered(registered)) => Ok(registered),
+        Some(namenode_message::Kind::Refused(refused)) => {
+            Err(rejection(refused.into(), first.leader_address))
         }
-    }
-
-    fn store(&self) -> &Arc<Store> {
-        &self.store
+        _ => Err(lost("the namenode answered the registration with something else".into())),
     }
 }
 
@@ -237,22 +215,23 @@ fn rejection(error: Error, leader_address: String) -> SessionEnd {
 type Orders = JoinSet<(Option<u64>, OrderResult)>;
 
 /// One registered stream.
-struct Stream<'a> {
-    session: &'a NamenodeSession,
+struct Stream<'a, N> {
+    node: &'a N,
     outbox: mpsc::Sender<DatanodeMessage>,
-    heartbeat_ms: u32,
-    cluster_id: String,
+    registered: &'a Registered,
 }
 
-impl Stream<'_> {
+impl<N: LocalNode> Stream<'_, N> {
     async fn run(
         &self,
         mut inbox: Streaming<NamenodeMessage>,
         mut shutdown: watch::Receiver<bool>,
     ) -> SessionEnd {
-        let store = self.session.store();
-        let interval_ms =
-            if self.heartbeat_ms == 0 { HEARTBEAT_MS } else { u64::from(self.heartbeat_ms).max(50) };
+        let interval_ms = if self.registered.heartbeat_ms == 0 {
+            HEARTBEAT_MS
+        } else {
+            u64::from(self.registered.heartbeat_ms).max(50)
+        };
         let mut heartbeat = interval(Duration::from_millis(interval_ms));
         heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut inventory = interval(INVENTORY_INTERVAL);
@@ -277,23 +256,10 @@ impl Stream<'_> {
                         return SessionEnd::Lost(ErrorCode::Timeout.because("the namenode is silent"));
                     }
                     last_heartbeat = Instant::now();
-                    let space = Some(measure(store.clone(), &self.session.measuring, STATFS_TIMEOUT).await);
-                    let scrub = self.session.executor.scrub_info();
-                    let failed = store.failed_directories();
-                    let mut traffic = self.session.counters.traffic();
-                    traffic.bytes_written += store.bytes_copied();
-                    let heartbeat = Heartbeat {
-                        space,
-                        scrub,
-                        failed,
-                        draining: store.draining(),
-                        traffic: Some(traffic),
-                        file_systems: store.file_systems(),
-                    };
-                    self.send(datanode_message::Kind::Heartbeat(heartbeat)).await
+                    self.send(datanode_message::Kind::Heartbeat(self.node.heartbeat().await)).await
                 }
                 _ = inventory.tick() => self.send_full_report().await,
-                () = store.reports().wait() => self.send_changes().await,
+                () = self.node.reports().wait() => self.send_changes().await,
                 Some(done) = orders.join_next(), if !orders.is_empty() => match done {
                     Ok((chunk, result)) => {
                         if last_heartbeat.elapsed() >= MIN_SPACE_REPORT_INTERVAL {
@@ -320,10 +286,7 @@ impl Stream<'_> {
                 Err(rejection(refused.into(), message.leader_address))
             }
             Some(namenode_message::Kind::Ack(ack)) => {
-                self.session.store().set_leaving(ack.leaving);
-                if let Some(keys) = &ack.keys {
-                    self.session.trust.set_keys(&self.cluster_id, keys);
-                }
+                self.node.acknowledged(&self.registered.cluster_id, &ack);
                 Ok(())
             }
             Some(namenode_message::Kind::Registered(_)) | None => Ok(()),
@@ -331,12 +294,18 @@ impl Stream<'_> {
     }
 
     async fn order(&self, order: Order, orders: &mut Orders) -> Result<(), SessionEnd> {
-        if matches!(order.kind, Some(order::Kind::Inventory(_))) {
-            self.send_inventory().await?;
+        match order.kind {
+            Some(order::Kind::Inventory(SendInventory { page: Some(page) })) => {
+                let page = Some(inventory::page(page, |first, limit| self.node.replicas(first, limit)));
+                return self
+                    .send_result(None, OrderResult { order: order.id, page, ..OrderResult::default() })
+                    .await;
+            }
+            Some(order::Kind::Inventory(_)) => self.send_inventory().await?,
+            _ => {}
         }
-        let executor = self.session.executor.clone();
-        let copied = copied_chunk(&order);
-        orders.spawn(async move { (copied, executor.execute(order).await) });
+        let (node, copied) = (self.node.clone(), copied_chunk(&order));
+        orders.spawn(async move { (copied, node.execute(order).await) });
         Ok(())
     }
 
@@ -346,7 +315,7 @@ impl Stream<'_> {
         let copied = copied.filter(|_| result.error.is_none());
         self.send(datanode_message::Kind::OrderResult(result)).await?;
         if let Some(chunk) = copied {
-            self.session.store().reports().repeat_bad(chunk);
+            self.node.reports().repeat_bad(chunk);
         }
         Ok(())
     }
@@ -359,16 +328,16 @@ impl Stream<'_> {
         }
     }
 
-    /// Sends all bad replicas and a full report, also for a leader that has lost a part of them.
+    /// Sends all bad replicas and the inventory, unless the leader calls for that: it may have lost a part of them.
     async fn send_full_report(&self) -> Result<(), SessionEnd> {
-        self.send_bad(self.session.store().reports().all_bad()).await?;
-        self.send_inventory().await
+        self.send_bad(self.node.reports().all_bad()).await?;
+        if self.registered.calls_for_pages { Ok(()) } else { self.send_inventory().await }
     }
 
     async fn send_inventory(&self) -> Result<(), SessionEnd> {
         let mut first = 0;
         loop {
-            let page = self.session.store().inventory_page(first, INVENTORY_PAGE);
+            let page = self.node.replicas(first, INVENTORY_PAGE);
             first = page.next;
             self.send(datanode_message::Kind::Inventory(page)).await?;
             if first == 0 {
@@ -378,14 +347,17 @@ impl Stream<'_> {
     }
 
     async fn send_changes(&self) -> Result<(), SessionEnd> {
-        let store = self.session.store();
-        let report = store.reports().take();
+        let report = self.node.reports().take();
         self.send_bad(report.bad).await?;
         if report.full || report.changed.len() > 100 {
-            return self.send_inventory().await;
+            return match self.registered.calls_for_pages {
+                true => self.send(datanode_message::Kind::InventoryOutdated(InventoryOutdated {})).await,
+                false => self.send_inventory().await,
+            };
         }
         for chunk in report.changed {
-            self.send(datanode_message::Kind::Inventory(store.inventory_of(chunk))).await?;
+            let page = inventory::ending_at(self.node.replicas(chunk, 1), chunk.wrapping_add(1));
+            self.send(datanode_message::Kind::Inventory(page)).await?;
         }
         Ok(())
     }
@@ -415,23 +387,6 @@ fn message(kind: datanode_message::Kind) -> DatanodeMessage {
 pub(crate) async fn stopped(shutdown: &mut watch::Receiver<bool>) {
     // An error means that the sender is gone: that is a stop, too.
     let _ = shutdown.wait_for(|&stop| stop).await;
-}
-
-/// Returns the space of the disks, or the last known values if a disk does not answer in time: a disk that
-/// stalls must not make the whole datanode look dead, and one that hangs has no room for anything. At most
-/// one request waits for such a disk.
-async fn measure(store: Arc<Store>, measuring: &Arc<Semaphore>, timeout: Duration) -> DiskSpace {
-    let Ok(permit) = measuring.clone().try_acquire_owned() else { return store.last_space() };
-    let (disk, measured) = (store.disk().clone(), store.clone());
-    let space = run_blocking(&disk, move || {
-        let space = measured.space();
-        drop(permit);
-        space
-    });
-    match tokio::time::timeout(timeout, space).await {
-        Ok(Ok(space)) => space,
-        _ => store.last_space(),
-    }
 }
 
 async fn connect(network: &Arc<dyn Network>, address: &str) -> Result<NamenodeClient<Channel>> {
@@ -482,27 +437,4 @@ async fn find_leader(network: &Arc<dyn Network>, namenodes: &[String]) -> Result
         }
     }
     best.map(|(_, address)| address).ok_or(failure)
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::store::StoreConfig;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_slow_disk_keeps_its_last_free_space_and_a_hung_disk_has_none() {
-        let dir = tempfile::tempdir().unwrap();
-        let config = StoreConfig { dirs: vec![dir.path().to_owned()], ..StoreConfig::default() };
-        let store = Arc::new(Store::open(&config).unwrap());
-        let measuring = Arc::new(Semaphore::new(1));
-        let before = measure(store.clone(), &measuring, REGISTRATION_TIMEOUT).await;
-        assert!(before.available > 0);
-        let _permit = measuring.clone().try_acquire_owned().unwrap();
-        let again = measure(store.clone(), &measuring, STATFS_TIMEOUT).await;
-        assert_eq!((again.capacity, again.available), (before.capacity, before.available));
-        let _hung = store.hang(0);
-        let hung = measure(store.clone(), &measuring, STATFS_TIMEOUT).await;
-        assert_eq!((hung.capacity, hung.available, hung.failed_dirs), (0, 0, 1));
-    }
 }

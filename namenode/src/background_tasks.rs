@@ -1,5 +1,5 @@
-//! Background tasks of the leader, done in steps: purging items of the trash and removed trees, and releasing data that
-//! was kept for removed snapshots.
+//! Background tasks of the leader, done in steps: purging items of the trash and removed trees, releasing data that
+//! was kept for removed snapshots, and indexing the chunks of an upgraded cluster.
 //!
 //! A function of the metadata crate chooses a step, and the choice is checked again when the step is applied. So two
 //! leaders with different clocks, or a repeated step, do no harm, and a new leader continues where the last one ended.
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use cairn_host::clock::Clock;
 use cairn_metadata::store::{Store, StoreError, View};
-use cairn_metadata::{records, snapshot_purge, trash_expiry};
-use cairn_proto::fs::{PurgeSnapshot, PurgeTrash, mutation, outcome};
+use cairn_metadata::{chunk_index, records, snapshot_purge, trash_expiry};
+use cairn_proto::fs::{IndexChunks, PurgeSnapshot, PurgeTrash, mutation, outcome};
 use cairn_proto::limits::TREE_REMOVALS;
 use tokio::time::Instant;
 
@@ -141,5 +141,19 @@ impl PeriodicTask for ReleaseSnapshots {
 
     fn is_completed(&self, outcome: &outcome::Result) -> Option<bool> {
         matches!(outcome, outcome::Result::SnapshotPurged(_)).then_some(true)
+    }
+}
+
+/// Builds the index of the chunks that a cluster had before its feature level allowed one.
+pub struct BuildChunkIndex;
+
+impl PeriodicTask for BuildChunkIndex {
+    fn step(&mut self, view: &dyn View, _: u64) -> Result<Option<(u64, mutation::Op)>, StoreError> {
+        let is_due = records::meta(view)?.is_some_and(|meta| chunk_index::is_due(&meta));
+        Ok(is_due.then_some((0, mutation::Op::IndexChunks(IndexChunks {}))))
+    }
+
+    fn is_completed(&self, outcome: &outcome::Result) -> Option<bool> {
+        matches!(outcome, outcome::Result::Nothing(_)).then_some(true)
     }
 }

@@ -56,20 +56,22 @@ cairn_ops::settings! {
         session_lease_ms: u64 = SESSION_LEASE_MS, "ms";
         /// Time without a heartbeat after which a datanode gets no new chunks, in milliseconds.
         suspect_after_ms: u64 = replication::Settings::default().suspect_after.as_millis() as u64, "ms";
-        /// Time without a heartbeat after which a datanode is dead and its replicas are copied elsewhere, in milliseconds; at least `suspect_after_ms`.
+        /// Time without a heartbeat after which a datanode is dead, in milliseconds; at least `suspect_after_ms`.
         dead_after_ms: u64 = replication::Settings::default().dead_after.as_millis() as u64, "ms";
         /// Time for which a sealed chunk without live bytes is kept, in milliseconds. An operation that takes longer may fail, so it is three times the clients' operation timeout. At least `session_lease_ms`.
         garbage_grace_ms: u64 = replication::Settings::default().garbage_grace.as_millis() as u64, "ms";
-        /// Maximum number of repair copies that a datanode takes part in at the same time.
-        repair_copies_per_node: usize = replication::Settings::default().copies_per_node, "";
-        /// Maximum repair traffic for each live datanode, in bytes per second; 0: no limit.
-        repair_bytes_per_second: u64 = replication::Settings::default().copy_bytes_per_second, "bytes/s";
+        /// Longest wait for a dead datanode before chunks that are not in danger are copied, in milliseconds. Repair waits one second for each GiB on it, counted from its last heartbeat.
+        repair_wait_ms: u64 = replication::Settings::default().repair_wait.as_millis() as u64, "ms";
+        /// Maximum number of repair copies to a datanode at the same time, and from it; else 2 for each of its disks.
+        repair_copies_per_node: Option<usize> = None, "";
+        /// Maximum repair traffic to a datanode, and from it, in bytes per second; 0: no limit; else 50 MiB for each of its disks, and at least 200 MiB.
+        repair_bytes_per_second: Option<u64> = None, "bytes/s";
         /// Compact chunks that are mostly garbage, and small ones of which there are many.
         compaction: bool = replication::Settings::default().compaction, "";
         /// A sealed chunk counts as mostly garbage if less than this part of it is live, in percent; 1 to 90.
         compaction_live_percent: u32 = replication::Settings::default().compaction_live_percent, "percent";
-        /// Maximum traffic for each live datanode of compaction, and of the computation of parity, in bytes per second; 0: no limit.
-        compaction_bytes_per_second: u64 = replication::Settings::default().compaction_bytes_per_second, "bytes/s";
+        /// Maximum traffic to a datanode, and from it, of compaction and the computation of parity together, in bytes per second; 0: no limit; else 20 MiB for each of its disks.
+        compaction_bytes_per_second: Option<u64> = None, "bytes/s";
         /// Time without a change after which a chunk is compacted, in milliseconds.
         compaction_after_ms: u64 = replication::Settings::default().compaction_after.as_millis() as u64, "ms";
         /// Interval at which the store is synced, in milliseconds; the Raft log covers the changes since.
@@ -90,6 +92,8 @@ cairn_ops::settings! {
         disk: SharedDisk = disk::real();
         /// Sees the namespace after each entry of the log; for a simulation.
         observer: Option<Observer> = None;
+        /// Whether the leader reads all chunks now and then; a simulation turns that off to see that the index finds all work.
+        audits_chunks: bool = true;
     }
 }
 
@@ -160,7 +164,9 @@ impl Config {
                 self.compaction_live_percent
             ));
         }
-        if self.checkpoint_ms == 0 || self.snapshot_interval_entries == 0 || self.repair_copies_per_node == 0
+        if self.checkpoint_ms == 0
+            || self.snapshot_interval_entries == 0
+            || self.repair_copies_per_node == Some(0)
         {
             return bad(
                 "checkpoint_ms, snapshot_interval_entries, repair_copies_per_node: must be more than 0"
@@ -179,6 +185,8 @@ impl Config {
             suspect_after: Duration::from_millis(self.suspect_after_ms),
             dead_after: Duration::from_millis(self.dead_after_ms),
             garbage_grace: Duration::from_millis(self.garbage_grace_ms),
+            repair_wait: Duration::from_millis(self.repair_wait_ms),
+            audit: self.audits_chunks,
             copies_per_node: self.repair_copies_per_node,
             copy_bytes_per_second: self.repair_bytes_per_second,
             compaction: self.compaction,

@@ -21,6 +21,7 @@ pub fn kind_name(kind: EventKind) -> &'static str {
         EventKind::UpgradeFinalized => "upgrade_finalized",
         EventKind::Restored => "restored",
         EventKind::RestoreAccepted => "restore_accepted",
+        EventKind::DatanodeForgotten => "datanode_forgotten",
         EventKind::BackupHoldBroken => "backup_hold_broken",
         EventKind::ScheduleChanged => "schedule_changed",
     }
@@ -59,6 +60,7 @@ pub fn describe(event: &Event, user: impl FnOnce(u32) -> String) -> String {
         EventKind::Restored => {
             format!("metadata restored from {name}, whose last change was {} earlier", span(event.lasted_ns))
         }
+        EventKind::DatanodeForgotten => format!("datanode {} ({name}) forgotten{by}", event.node),
         EventKind::RestoreAccepted => format!("restore accepted{by}"),
         EventKind::BackupHoldBroken => {
             "datanodes short of space: chunks that backups name were purged".into()

@@ -170,6 +170,14 @@ pub fn repair_obstacle(status: &fs::ClusterStatus) -> Option<String> {
         let chunks = counted(repair.lack_space, "chunk");
         obstacles.push(format!("no datanode has space for another replica of {chunks}"));
     }
+    let awaited_ms = status.datanodes.iter().map(|node| node.awaited_ms).max().unwrap_or(0);
+    if repair.waiting > 0 && awaited_ms > 0 {
+        obstacles.push(format!(
+            "dead datanodes have {} more to return before {} not in danger are copied (`cairn node decommission` ends the wait)",
+            time_left(awaited_ms),
+            counted(repair.waiting, "chunk")
+        ));
+    }
     (!obstacles.is_empty()).then(|| obstacles.join("; "))
 }
 
@@ -183,12 +191,19 @@ pub fn describe_wait(wait: &fs::SessionWait) -> String {
             format!("its last synced writes may be on datanodes that do not answer ({})", nodes.join(", "))
         }
     };
-    let left = match wait.left_ms.div_ceil(1000) {
+    format!(
+        "session {} holds up other clients for up to {} more: {cause}",
+        wait.session,
+        time_left(wait.left_ms)
+    )
+}
+
+fn time_left(ms: u64) -> String {
+    match ms.div_ceil(1000) {
         seconds @ 0..120 => format!("{seconds} s"),
         seconds @ 120..7200 => format!("{} min", seconds.div_ceil(60)),
         seconds => format!("{} h", seconds.div_ceil(3600)),
-    };
-    format!("session {} holds up other clients for up to {left} more: {cause}", wait.session)
+    }
 }
 
 /// Describes how much space is left, and how much of it the trash and snapshots could release.

@@ -43,6 +43,7 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
                 "failed": node.failed.iter().map(|one| json!({"path": one.path, "cause": one.cause})).collect::<Vec<_>>(),
                 "traffic": node.traffic.map(|all| json!({"read": all.bytes_read, "written": all.bytes_written})),
                 "scrub": node.scrub.as_ref().map(scrub_json),
+                "awaited_ms": node.awaited_ms,
                 "rival": Some(&node.rival).filter(|rival| !rival.is_empty()),
                 "version": Some(&node.version).filter(|version| !version.is_empty()),
             })
@@ -57,16 +58,7 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
         "snapshots": fs.snapshots, "kept_bytes": fs.kept_bytes,
         "default_replication": fs.default_replication, "chunk_size": fs.chunk_size,
         "open_chunks": status.open_chunks, "sealed_chunks": status.sealed_chunks,
-        "repair": {
-            "under_replicated": repair.under_replicated, "missing": repair.missing, "surplus": repair.surplus,
-            "in_flight": repair.in_flight, "bytes_left": repair.bytes_left, "bytes_copied": repair.bytes_copied,
-            "bytes_per_second": repair.bytes_per_second, "chunks_repaired": repair.chunks_repaired,
-            "seconds_left": repair.seconds_left, "counting": repair.counting,
-            "decommissioning": repair.decommissioning, "lack_datanodes": repair.lack_datanodes,
-            "lack_space": repair.lack_space, "obstacle": repair_obstacle(status),
-            "needed_node": Some(repair.needed_node).filter(|node| *node != 0),
-            "at_risk_chunks": repair.at_risk_chunks, "at_risk_bytes": repair.at_risk_bytes,
-        },
+        "repair": repair_json(status),
         "copies": status.copies.iter().map(|copy| json!({
             "from": copy.from, "to": copy.to, "chunks": copy.chunks, "bytes": copy.bytes,
         })).collect::<Vec<_>>(),
@@ -86,6 +78,21 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
             "in_flight": compaction.in_flight, "bytes_copied": compaction.bytes_copied,
             "chunks_emptied": compaction.chunks_emptied,
         },
+    })
+}
+
+fn repair_json(status: &fs::ClusterStatus) -> Value {
+    let repair = status.repair.unwrap_or_default();
+    json!({
+        "under_replicated": repair.under_replicated, "missing": repair.missing, "surplus": repair.surplus,
+        "in_flight": repair.in_flight, "bytes_left": repair.bytes_left, "bytes_copied": repair.bytes_copied,
+        "bytes_per_second": repair.bytes_per_second, "chunks_repaired": repair.chunks_repaired,
+        "seconds_left": repair.seconds_left, "counting": repair.counting,
+        "decommissioning": repair.decommissioning, "lack_datanodes": repair.lack_datanodes,
+        "lack_space": repair.lack_space, "obstacle": repair_obstacle(status),
+        "needed_node": Some(repair.needed_node).filter(|node| *node != 0),
+        "at_risk_chunks": repair.at_risk_chunks, "at_risk_bytes": repair.at_risk_bytes,
+        "auditing": repair.auditing, "waiting": repair.waiting,
     })
 }
 

@@ -11,6 +11,7 @@ mod datanode_name;
 mod delegation_conflict;
 pub mod error;
 pub mod frame;
+pub mod inventory;
 pub mod limits;
 pub mod lock;
 pub mod path;

@@ -118,6 +118,13 @@ pub const KEPT_CALLS: u32 = 10;
 pub const EXPECTED_SIZES: u32 = 10;
 /// Feature level from which on a file can have a tail; see [`FEATURE_LEVEL`].
 pub const TAILS: u32 = 10;
+/// Feature level from which on chunks are listed by the work that they need, and summed up by datanode; see
+/// [`FEATURE_LEVEL`].
+pub const CHUNK_INDEX: u32 = 10;
+/// Feature level from which on a datanode can be forgotten; see [`FEATURE_LEVEL`].
+pub const FORGOTTEN_DATANODES: u32 = 10;
+/// Feature level from which on the wait of repair for a dead datanode is a setting; see [`FEATURE_LEVEL`].
+pub const REPAIR_WAITS: u32 = 10;
 /// Feature level from which on extended attributes can be changed by delegated operations; see
 /// [`FEATURE_LEVEL`].
 pub const XATTR_OPS: u32 = 1;

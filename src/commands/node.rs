@@ -1,5 +1,6 @@
 //! `cairn node`: taking datanodes out of service and back in.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -23,6 +24,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 pub enum Node {
     /// Copy the replicas of datanodes to others, so that the datanodes can be removed
     Decommission(WithConnection<Decommission>),
+    /// Remove datanodes that are gone for good from the records
+    Forget(WithConnection<Datanodes>),
     /// Pause the repair of datanodes' replicas for a planned downtime
     Maintenance(WithConnection<Maintenance>),
     /// Ask whether datanodes may be stopped now (exit code 0 yes, 1 no)
@@ -87,6 +90,24 @@ pub async fn maintenance(client: Client, args: Maintenance) -> Result<()> {
 pub async fn recommission(client: Client, nodes: Datanodes) -> Result<()> {
     let request = control::SetDatanodeRequest { state: AdminState::Normal.into(), ..Default::default() };
     set_all(&client, find(&client, &nodes).await?, request).await;
+    Ok(())
+}
+
+/// Removes dead datanodes from the records.
+pub async fn forget(client: Client, nodes: Datanodes) -> Result<()> {
+    for node in BTreeSet::from_iter(find(&client, &nodes).await?) {
+        let (bar, mut replicas) = (indicatif::ProgressBar::new_spinner(), 0);
+        let progress = |more| {
+            replicas += more;
+            bar.set_message(format!("datanode {node}: {} forgotten", counted(replicas, "replica")));
+        };
+        let request = control::ForgetDatanodeRequest { node, uid: Some(client.cred().uid) };
+        let done = client.cluster().forget_datanode(request, progress).await;
+        bar.finish_and_clear();
+        if let Err(error) = done {
+            client.report.failed(one_line(&format!("datanode {node}: {error}")));
+        }
+    }
     Ok(())
 }
 

@@ -96,7 +96,7 @@ fn upgrade_note(status: &fs::ClusterStatus) -> String {
 /// Formats in one line what the failure of one more datanode would cost.
 fn one_more_failure(status: &fs::ClusterStatus) -> String {
     let repair = status.repair.unwrap_or_default();
-    if repair.counting || (repair.missing > 0 && repair.at_risk_chunks == 0) {
+    if repair.counting || repair.auditing || (repair.missing > 0 && repair.at_risk_chunks == 0) {
         return String::new();
     }
     if repair.at_risk_chunks == 0 {
@@ -159,7 +159,10 @@ pub fn repair_status(status: &fs::ClusterStatus) -> String {
     let repair = status.repair.unwrap_or_default();
     let chunks = repair.under_replicated + repair.decommissioning;
     match repair_obstacle(status) {
-        Some(obstacle) if repair.in_flight == 0 && repair.lack_datanodes + repair.lack_space >= chunks => {
+        Some(obstacle)
+            if repair.in_flight == 0
+                && (repair.waiting > 0 || repair.lack_datanodes + repair.lack_space >= chunks) =>
+        {
             format!("waiting: {obstacle}")
         }
         _ => repair_line(&repair),

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::hint::black_box;
 
-use cairn_planner::backoff::Backoff;
 use cairn_planner::chunk_health::ChunkView;
 use cairn_planner::placement::{PlacementRequest, choose};
-use cairn_planner::repair::{InFlightCopies, Limits, plan};
+use cairn_planner::repair::{InFlightCopies, PlanContext, plan};
 use cairn_planner::repair_queue::RepairQueue;
+use cairn_planner::scheduler::{Budget, Scheduler};
 use cairn_planner::{Node, Nodes};
 use cairn_proto::fs::{AdminState, Liveness};
 use criterion::{Criterion, criterion_group, criterion_main};
@@ -25,8 +25,8 @@ fn cluster() -> Nodes {
         host: format!("host{id}"),
         rack: format!("rack{}", id % RACKS),
         available: u64::from(2 + id % 3) << 40,
-        kept: 0,
         capacity: 8 << 40,
+        ..Node::default()
     };
     (1..=NODES).map(|id| (id, node(id))).collect()
 }
@@ -66,11 +66,12 @@ fn repair(criterion: &mut Criterion) {
         });
     });
     let mut queue = RepairQueue::default();
-    (0..LOST).for_each(|chunk| queue.update(chunk, view(chunk), &nodes));
-    let limits = Limits { per_target: 2, per_source: 2, total: 256, bytes: u64::MAX, looks: 512 };
+    (0..LOST).for_each(|chunk| drop(queue.update(chunk, view(chunk), &nodes)));
+    let mut idle = Scheduler::default();
+    idle.begin_round(nodes.keys().map(|node| (*node, Budget { disks: 1, copies: 2, ..Budget::default() })), 0);
+    let context = PlanContext { nodes: &nodes, is_barred: &|_, _| false, looks: 512, from: None, seed: 1 };
     criterion.bench_function("plan a round of repair with 100,000 chunks to repair", |bench| {
-        let (copies, backoff) = (InFlightCopies::default(), Backoff::default());
-        bench.iter(|| black_box(plan(&queue, &nodes, &copies, &backoff, limits, (None, 1, 1))));
+        bench.iter(|| black_box(plan(&queue, &mut InFlightCopies::default(), &mut idle.clone(), context)));
     });
 }
 

@@ -176,6 +176,8 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         | Op::RunSchedule(_)
         | Op::RecordBackup(_)
         | Op::SettleChunk(_)
+        | Op::IndexChunks(_)
+        | Op::ForgetDatanode(_)
         | Op::DissolveStripe(_) => Effects::new(Other, []),
     }
 }

@@ -378,6 +378,13 @@ impl Namenode for Server {
         Err(Status::unimplemented("test"))
     }
 
+    async fn forget_datanode(
+        &self,
+        _: Request<cairn_proto::control::ForgetDatanodeRequest>,
+    ) -> Result<Response<cairn_proto::control::ForgetDatanodeReply>, Status> {
+        Err(Status::unimplemented("test"))
+    }
+
     async fn end_session(
         &self,
         _: Request<cairn_proto::control::EndSessionRequest>,

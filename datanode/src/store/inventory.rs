@@ -53,6 +53,7 @@ impl Store {
             space.available = space.available.min(self.usage.room());
             space.kept = space.available.saturating_sub(for_clients);
         }
+        space.disks = devices.len() as u32;
         space.replicas = self.replica_count();
         space
     }
@@ -94,7 +95,7 @@ impl Store {
     /// after it.
     pub fn inventory_page(&self, first: u64, limit: usize) -> Inventory {
         let index = self.replicas.read();
-        let mut page = Inventory { first, next: 0, replicas: Vec::new() };
+        let mut page = Inventory { first, ..Inventory::default() };
         for (&chunk, replica) in index.range(first..) {
             if page.replicas.len() == limit {
                 page.next = chunk;
@@ -103,12 +104,6 @@ impl Store {
             page.replicas.extend(report(replica));
         }
         page
-    }
-
-    /// Returns a page about one chunk alone.
-    pub fn inventory_of(&self, chunk: u64) -> Inventory {
-        let replicas = self.replicas.read().get(&chunk).and_then(|replica| report(replica));
-        Inventory { first: chunk, next: chunk.wrapping_add(1), replicas: replicas.into_iter().collect() }
     }
 }
 

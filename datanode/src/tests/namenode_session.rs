@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{CLUSTER, Client, LONG, Node, bytes, settings};
 use crate::copy::copy;
-use crate::namenode_session::NamenodeSession;
+use crate::local_node::NamenodeSession;
 use crate::orders::{Copier, Executor};
 use crate::{Config, run};
 
@@ -84,6 +84,13 @@ impl Namenode for Script {
         _: Request<ClientReplicaReport>,
     ) -> Result<Response<ClientReplicaReportReply>, Status> {
         Err(Status::unimplemented(""))
+    }
+
+    async fn forget_datanode(
+        &self,
+        _: Request<cairn_proto::control::ForgetDatanodeRequest>,
+    ) -> Result<Response<cairn_proto::control::ForgetDatanodeReply>, Status> {
+        Err(Status::unimplemented("test"))
     }
 
     async fn end_session(

@@ -104,6 +104,10 @@ fn advance(log: &mut EventLog, event: &mut Event) -> bool {
             true
         }
         (EventKind::DatanodeDead | EventKind::DatanodeLive, _) => false,
+        (EventKind::DatanodeForgotten, Ok(place)) => {
+            log.silent.remove(place);
+            true
+        }
         (kind @ (EventKind::ChunksWhole | EventKind::ChunksLacking | EventKind::ChunksMissing), _) => {
             if chunks(log) == kind {
                 return false;

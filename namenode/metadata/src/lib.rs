@@ -34,7 +34,7 @@ mod txn;
 
 pub use accounting::migrate::migrate;
 pub use apply::{apply, apply_and_report};
-pub use data::{live_pieces, stripe, tail};
+pub use data::{chunk_index, live_pieces, stripe, tail};
 pub use namespace::open::unlinked;
 pub use namespace::resolve::path_of;
 pub use query::{answer, answer_to, stats};

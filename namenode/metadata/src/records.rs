@@ -52,6 +52,44 @@ pub fn chunk(view: &dyn View, id: u64) -> Result<Option<Chunk>, StoreError> {
     record(view, Table::Chunk, &key::one(id))
 }
 
+/// Chunks with their ids, in the order of these.
+pub type Chunks = Vec<(u64, Chunk)>;
+
+/// Returns up to `limit` chunks from the id `from` on, and the id of the next one, if there is one.
+pub fn chunks_from(view: &dyn View, from: u64, limit: usize) -> Result<(Chunks, Option<u64>), StoreError> {
+    let (mut read, mut next) = (Vec::new(), None);
+    view.scan(Table::Chunk, &key::one(from), &[], &mut |at, value| {
+        let id = key::number(at, 0).unwrap_or(0);
+        if read.len() == limit {
+            next = Some(id);
+            return ControlFlow::Break(());
+        }
+        read.push(decode(Table::Chunk, value).map(|chunk| (id, chunk)));
+        ControlFlow::Continue(())
+    })?;
+    Ok((read.into_iter().collect::<Result<_, _>>()?, next))
+}
+
+/// Returns up to `limit` second numbers of the keys of `table` whose first number is `first`, from `from` on and below
+/// `next`; 0 is no end.
+pub fn seconds_between(
+    view: &dyn View,
+    (table, first): (Table, u64),
+    (from, next): (u64, u64),
+    limit: usize,
+) -> Result<Vec<u64>, StoreError> {
+    let end = if next == 0 { key::after(first) } else { key::two(first, next).to_vec() };
+    let mut found = Vec::new();
+    view.scan(table, &key::two(first, from), &end, &mut |at, _| {
+        if found.len() >= limit {
+            return ControlFlow::Break(());
+        }
+        found.extend(key::number(at, 1));
+        ControlFlow::Continue(())
+    })?;
+    Ok(found)
+}
+
 /// Whether nothing needs a chunk: no file or snapshot references a byte of it, and it is in no stripe.
 pub fn is_dead(chunk: &Chunk) -> bool {
     chunk.live_bytes == 0 && chunk.kept_bytes == 0 && chunk.stripe.is_none()
@@ -67,12 +105,19 @@ pub fn datanode(view: &dyn View, node: u32) -> Result<Option<Datanode>, StoreErr
     record(view, Table::Datanode, &key::node(node))
 }
 
+/// Returns a datanode by its uuid, with its number.
+pub fn datanode_by_uuid(view: &dyn View, uuid: &str) -> Result<Option<(u32, Datanode)>, StoreError> {
+    let number = view.get(Table::DatanodeUuid, uuid.as_bytes())?.and_then(|bytes| key::number(&bytes, 0));
+    let Some(node) = number.map(|number| number as u32) else { return Ok(None) };
+    Ok(datanode(view, node)?.map(|record| (node, record)))
+}
+
 /// Returns a session.
 pub fn session(view: &dyn View, id: u64) -> Result<Option<Session>, StoreError> {
     record(view, Table::Session, &key::one(id))
 }
 
-/// Returns every datanode ever registered, by number.
+/// Returns every datanode that is registered and not forgotten, by number.
 pub fn datanodes(view: &dyn View) -> Result<Vec<(u32, Datanode)>, StoreError> {
     let mut raw = Vec::new();
     view.scan(Table::Datanode, &[], &[], &mut |key, value| {

@@ -4,13 +4,12 @@
 //! and the datanodes have the result. So numbers are skipped, records of replicas are taken as hints, and no replica
 //! from before is deleted until an administrator accepts the restore.
 
-use std::ops::ControlFlow;
-
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{AcceptRestore, ChunkState, Cred, Event, EventKind, SettleChunk, outcome};
 use cairn_proto::limits::MAX_CHUNK_SIZE;
-use cairn_proto::store::{Chunk, Meta, Restore};
+use cairn_proto::store::{Meta, Restore};
 
+use crate::data::chunk_index;
 use crate::error::{ApplyResult, NOTHING};
 use crate::snapshot::copy_on_write;
 use crate::store::{StoreError, Table, Txn};
@@ -84,19 +83,9 @@ fn skip_ids(meta: &mut Meta, state_ns: i64, now_ns: i64) {
 /// An open chunk may have grown. A replica that was to be deleted may be the only one by now: without its mark, the
 /// inventories show whether it is needed.
 pub fn doubt_chunks(txn: &mut dyn Txn, from: u64) -> Result<Option<u64>, StoreError> {
-    let (mut read, mut next) = (Vec::new(), None);
-    txn.scan(Table::Chunk, &key::one(from), &[], &mut |at, value| {
-        let id = key::number(at, 0).unwrap_or(0);
-        if read.len() == CHUNKS_AT_ONCE {
-            next = Some(id);
-            return ControlFlow::Break(());
-        }
-        read.push((id, records::decode::<Chunk>(Table::Chunk, value)));
-        ControlFlow::Continue(())
-    })?;
+    let (read, next) = records::chunks_from(txn, from, CHUNKS_AT_ONCE)?;
     let mut batch = Batch::new(txn, 0, copy_on_write::before_write)?;
-    for (id, chunk) in read {
-        let mut chunk = chunk?;
+    for (id, mut chunk) in read {
         let is_open = chunk.state() == ChunkState::Open;
         if is_open || !chunk.pending_deletion.is_empty() {
             chunk.unsettled |= is_open;
@@ -106,8 +95,17 @@ pub fn doubt_chunks(txn: &mut dyn Txn, from: u64) -> Result<Option<u64>, StoreEr
             batch.set_chunk(id, &chunk);
         }
     }
+    chunk_index::extend(&mut batch, CHUNKS_AT_ONCE)?;
     batch.check_failure()?;
     batch.finish().map(|()| next)
+}
+
+/// Discards a part of the index of the chunks, which [`doubt_chunks`] builds anew: a restore trusts nothing that can be
+/// derived. Returns whether all of it is gone.
+pub fn discard_index(txn: &mut dyn Txn) -> Result<bool, StoreError> {
+    let mut batch = Batch::new(txn, 0, copy_on_write::before_write)?;
+    let is_gone = chunk_index::discard(&mut batch, CHUNKS_AT_ONCE)?;
+    batch.finish().map(|()| is_gone)
 }
 
 /// Gives a chunk that was open in the restored state the length of a replica. The first length counts.

@@ -3,7 +3,7 @@
 use cairn_proto::fs::{
     ChangeSetting, Cred, Event, EventKind, ListSettings, Setting, SettingInfo, SettingList, answer, outcome,
 };
-use cairn_proto::limits::BACKUPS;
+use cairn_proto::limits::{BACKUPS, REPAIR_WAITS};
 use cairn_proto::store::Meta;
 use cairn_proto::{Error, ErrorCode};
 
@@ -20,6 +20,8 @@ const DAY_MS: u64 = 24 * 3_600_000;
 pub const SAFE_MODE: &str = cairn_proto::safe_mode::SETTING;
 /// Name of the setting for the time for which the chunks of a backup are held.
 pub const BACKUP_HOLD_MS: &str = "backup_hold_ms";
+/// Name of the setting for the longest time for which repair waits for a dead datanode.
+pub const REPAIR_WAIT_MS: &str = "repair_wait_ms";
 const DEFAULT_REPLICATION: &str = "default_replication";
 /// Name of the setting for the trash, which has a command of its own, too.
 pub(crate) const TRASH_KEEP_MS: &str = "trash_keep_ms";
@@ -42,7 +44,7 @@ const fn define(
 }
 
 /// All settings. A new one needs a feature level of its own, because earlier versions reject it.
-const DEFINITIONS: [Definition; 8] = [
+const DEFINITIONS: [Definition; 9] = [
     define(
         BACKUP_HOLD_MS,
         "ms",
@@ -53,16 +55,22 @@ const DEFINITIONS: [Definition; 8] = [
         "compaction_bytes_per_second",
         "bytes/s",
         (0, u64::MAX),
-        "compaction for each datanode; 0: no limit",
+        "compaction for each datanode (default: for each disk); 0: no limit",
+    ),
+    define("dead_after_ms", "ms", (1000, 30 * DAY_MS), "silence after which a datanode is dead"),
+    define(DEFAULT_REPLICATION, "", (1, 16), "replicas of new files"),
+    define(
+        "repair_bytes_per_second",
+        "bytes/s",
+        (0, u64::MAX),
+        "repair for each datanode (default: more with over 4 disks); 0: no limit",
     ),
     define(
-        "dead_after_ms",
+        REPAIR_WAIT_MS,
         "ms",
-        (1000, 30 * DAY_MS),
-        "silence after which a datanode's replicas are replaced",
+        (0, 30 * DAY_MS),
+        "longest wait for a full datanode before chunks not in danger are copied",
     ),
-    define(DEFAULT_REPLICATION, "", (1, 16), "replicas of new files"),
-    define("repair_bytes_per_second", "bytes/s", (0, u64::MAX), "repair for each datanode; 0: no limit"),
     define(SAFE_MODE, "switch", (0, 1), "the cluster rejects changes"),
     define(
         "suspect_after_ms",
@@ -75,8 +83,12 @@ const DEFINITIONS: [Definition; 8] = [
 
 /// Returns the settings that a cluster has at its feature level.
 fn definitions(meta: &Meta) -> impl Iterator<Item = &'static Definition> + use<> {
-    let has_holds = meta.feature_level >= BACKUPS;
-    DEFINITIONS.iter().filter(move |definition| has_holds || definition.name != BACKUP_HOLD_MS)
+    let level = meta.feature_level;
+    DEFINITIONS.iter().filter(move |definition| match definition.name {
+        BACKUP_HOLD_MS => level >= BACKUPS,
+        REPAIR_WAIT_MS => level >= REPAIR_WAITS,
+        _ => true,
+    })
 }
 
 fn definition(meta: &Meta, name: &str) -> Result<&'static Definition, Error> {

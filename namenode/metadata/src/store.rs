@@ -60,11 +60,15 @@ pub enum Table {
     SnapshotName = 23,
     /// (table, key, snapshot) -> the record under the key before its first change after that snapshot.
     SnapshotHistory = 24,
+    /// (list, chunk) -> `""`: the chunks that may need work, by its kind.
+    ChunkList = 25,
+    /// (node, range of chunks) -> digest of its replicas there; (node) -> bytes of all its sealed replicas.
+    NodeSummary = 26,
 }
 
 impl Table {
     /// Every table, in order of number.
-    pub const ALL: [Table; 25] = [
+    pub const ALL: [Table; 27] = [
         Table::Meta,
         Table::Inode,
         Table::Dentry,
@@ -90,6 +94,8 @@ impl Table {
         Table::Snapshot,
         Table::SnapshotName,
         Table::SnapshotHistory,
+        Table::ChunkList,
+        Table::NodeSummary,
     ];
 
     /// Returns the table's name on disk.
@@ -120,6 +126,8 @@ impl Table {
             Table::Snapshot => "snapshot",
             Table::SnapshotName => "snapshot_name",
             Table::SnapshotHistory => "old",
+            Table::ChunkList => "chunk_list",
+            Table::NodeSummary => "node_summary",
         }
     }
 

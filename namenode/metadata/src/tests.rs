@@ -2,6 +2,7 @@
 
 mod acl;
 mod backups;
+mod chunk_index;
 mod chunks;
 mod commit_records;
 mod compact;

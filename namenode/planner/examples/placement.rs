@@ -10,12 +10,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_planner::backoff::Backoff;
 use cairn_planner::chunk_health::ChunkView;
 use cairn_planner::placement::{PlacementRequest, choose};
 use cairn_planner::random::Random;
-use cairn_planner::repair::{Copy, InFlightCopies, Limits, plan};
+use cairn_planner::repair::{Copy, InFlightCopies, PlanContext, plan};
 use cairn_planner::repair_queue::RepairQueue;
+use cairn_planner::scheduler::{Budget, Scheduler, TaskId};
 use cairn_planner::{Node, Nodes};
 use cairn_proto::fs::{AdminState, Liveness};
 
@@ -30,7 +30,6 @@ const BANDWIDTH: u64 = 100 << 20;
 const ROUND_MS: u64 = 200;
 /// The leader's limits (`namenode/src/replication/settings.rs`).
 const PER_NODE: usize = 2;
-const LEAST_IN_ALL: usize = 256;
 const LOOKS: usize = 512;
 /// Number of random failures that are simulated for each probability.
 const DRAWS: usize = 2_000;
@@ -68,11 +67,7 @@ fn main() {
         grouped.push((scatter, placed));
     }
 
-    let in_all = LEAST_IN_ALL.max(count as usize);
-    println!(
-        "\nrepair at {} MiB/s a datanode, {PER_NODE} copies a datanode and {in_all} in all at once",
-        BANDWIDTH >> 20
-    );
+    println!("\nrepair at {} MiB/s a datanode, {PER_NODE} copies a datanode at once", BANDWIDTH >> 20);
     println!("  lost                 replicas lost   seconds   copies of the busiest target");
     let one: BTreeSet<u32> = BTreeSet::from([1]);
     repair("one datanode", &filled, &placed, &one);
@@ -115,6 +110,7 @@ fn cluster(count: u64, racks: u64, chunks: u64) -> Nodes {
             kept: 0,
             capacity,
             non_replica: 0,
+            is_awaited: false,
         }
     };
     (1..=count).map(|id| (id as u32, node(id))).collect()
@@ -199,6 +195,8 @@ fn repair(what: &str, nodes: &Nodes, placed: &[Vec<u32>], lost: &BTreeSet<u32>) 
     let mut nodes = nodes.clone();
     lost.iter().for_each(|id| nodes.get_mut(id).expect("a datanode").liveness = Liveness::Dead);
     let mut problems = RepairQueue::default();
+    // No scan brings the chunks again here, so the queue needs room for all.
+    problems.begin_round(placed.len(), 0);
     let mut holders: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
     for (id, set) in (1..).zip(placed) {
         if set.iter().any(|node| lost.contains(node)) {
@@ -208,7 +206,9 @@ fn repair(what: &str, nodes: &Nodes, placed: &[Vec<u32>], lost: &BTreeSet<u32>) 
     }
     let replicas_lost = problems.totals().bytes_left / CHUNK;
     let (mut in_flight, mut in_progress) = (InFlightCopies::default(), Vec::<(u64, Copy)>::new());
-    let (mut now_ms, mut resume, backoff) = (0, None, Backoff::default());
+    let (mut now_ms, mut resume, mut scheduler) = (0, None, Scheduler::default());
+    let budget = Budget { disks: 1, copies: PER_NODE, copy_rate: 0, saving_rate: 0 };
+    scheduler.begin_round(nodes.keys().map(|node| (*node, budget)), 0);
     let mut taken: BTreeMap<u32, u64> = BTreeMap::new();
     let copy_ms = CHUNK * 1_000 / (BANDWIDTH / PER_NODE as u64);
     while problems.totals().under_replicated > 0 || !in_progress.is_empty() {
@@ -217,23 +217,18 @@ fn repair(what: &str, nodes: &Nodes, placed: &[Vec<u32>], lost: &BTreeSet<u32>) 
         let done: Vec<(u64, Copy)> = done;
         for (_, copy) in done {
             in_flight.end(copy.chunk, copy.target);
+            scheduler.end(TaskId::Replica(copy.chunk, copy.target));
             let set = holders.get_mut(&copy.chunk).expect("a chunk");
             set.push(copy.target);
             problems.update(copy.chunk, view(set), &nodes);
             *taken.entry(copy.target).or_default() += 1;
         }
-        let limits = Limits {
-            per_target: PER_NODE,
-            per_source: PER_NODE,
-            total: LEAST_IN_ALL.max(nodes.len()),
-            bytes: u64::MAX,
-            looks: LOOKS,
-        };
-        let planned = plan(&problems, &nodes, &in_flight, &backoff, limits, (resume, now_ms, now_ms));
+        let context =
+            PlanContext { nodes: &nodes, is_barred: &|_, _| false, looks: LOOKS, from: resume, seed: now_ms };
+        let planned = plan(&problems, &mut in_flight, &mut scheduler, context);
         resume = planned.resume;
         for copy in planned.copies {
             take(&mut nodes, &[copy.target]);
-            in_flight.start(copy.clone());
             in_progress.push((now_ms + copy_ms, copy));
         }
         now_ms += ROUND_MS;

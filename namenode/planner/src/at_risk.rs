@@ -39,7 +39,8 @@ mod tests {
     }
 
     fn needed(chunk: &ChunkView, others: &[Vec<u32>], dead: &[u32]) -> Vec<u32> {
-        let others = others.iter().map(|good| OtherPart { good: good.clone(), bad: Vec::new() }).collect();
+        let others =
+            others.iter().map(|good| OtherPart { good: good.clone(), ..OtherPart::default() }).collect();
         needed_nodes(&ChunkView { others, ..chunk.clone() }, &nodes(dead)).into_iter().collect()
     }
 

@@ -73,17 +73,22 @@ pub fn spread(nodes: &Nodes, threshold: u32) -> Option<FillLevels> {
     })
 }
 
-/// Returns the fullest datanode as source and the emptiest as target, if either is more than `threshold`
-/// percent off the mean.
-pub fn pair(nodes: &Nodes, threshold: u32) -> Option<(u32, u32)> {
-    let spread = spread(nodes, threshold)?;
-    let slack = u64::from(threshold) * (FULL_SCALE / 100);
-    if spread.highest <= spread.mean + slack && spread.lowest + slack >= spread.mean {
-        return None;
-    }
-    let fullest = participants(nodes).max_by_key(|(id, node)| (fullness(node), *id))?;
-    let emptiest = participants(nodes).min_by_key(|(id, node)| (fullness(node), *id))?;
-    (fullest.0 != emptiest.0).then_some((fullest.0, emptiest.0))
+/// Returns sources with their targets: the fullest datanode with the emptiest, the next with the next, and so on while
+/// [`is_worth`] holds.
+pub fn pairs(nodes: &Nodes, threshold: u32) -> Vec<(u32, u32)> {
+    let mean = spread(nodes, threshold).unwrap_or_default().mean;
+    let mut sorted: Vec<(u32, &Node)> = participants(nodes).collect();
+    sorted.sort_by_key(|(id, node)| (fullness(node), *id));
+    let all = sorted.iter().rev().zip(&sorted).take(sorted.len() / 2);
+    all.take_while(|(from, to)| is_worth(from.1, to.1, mean, threshold))
+        .map(|(from, to)| (from.0, to.0))
+        .collect()
+}
+
+/// Whether two datanodes are on different sides of the `mean`, and one of them by more than `threshold` percent.
+pub fn is_worth(source: &Node, target: &Node, mean: u64, threshold: u32) -> bool {
+    let (slack, from, to) = (u64::from(threshold) * (FULL_SCALE / 100), fullness(source), fullness(target));
+    from >= mean && to <= mean && (from > mean + slack || to + slack < mean)
 }
 
 /// Whether a chunk may be moved: it needs no other change, its replicas lie as far apart afterwards as
@@ -128,6 +133,15 @@ mod tests {
 
     fn chunk(replicas: &[u32], length: u64) -> ChunkView {
         ChunkView { length, wanted: 3, live: true, replicas: replicas.to_vec(), ..ChunkView::default() }
+    }
+
+    fn pair(nodes: &Nodes, threshold: u32) -> Option<(u32, u32)> {
+        pairs(nodes, threshold).first().copied()
+    }
+
+    #[test]
+    fn all_datanodes_that_are_far_off_work_at_once() {
+        assert_eq!(pairs(&nodes(&[900, 0, 520, 800, 100, 480]), 10), [(1, 2), (4, 5)]);
     }
 
     #[test]

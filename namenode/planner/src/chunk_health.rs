@@ -49,6 +49,10 @@ pub struct OtherPart {
     pub good: Vec<u32>,
     /// The others.
     pub bad: Vec<u32>,
+    /// Those whose replica is marked for deletion.
+    pub dropping: Vec<u32>,
+    /// Length of the part, in bytes.
+    pub length: u64,
 }
 
 impl ChunkView {
@@ -166,6 +170,10 @@ pub struct ChunkActions {
     pub survivors: usize,
     /// Number of replicas to add.
     pub lack: usize,
+    /// It lacks replicas, and the failure of one more datanode would make it unreadable, or it is so already.
+    pub is_endangered: bool,
+    /// It is not endangered, and lacks only replicas on datanodes that are awaited: nothing is copied yet.
+    pub waits: bool,
     /// The chunk has all its replicas, and lacks some only because datanodes are being decommissioned, or because it has to
     /// leave a datanode.
     pub is_moving: bool,
@@ -202,8 +210,9 @@ impl ChunkActions {
 /// Determines the changes that a sealed chunk needs.
 ///
 /// How long a silent datanode's replica still counts depends on the risk: if two replicas are live, until the
-/// datanode is dead, so that a reboot starts no repair storm; if only one is left, replicas on suspect
-/// datanodes do not count, unless the chunk is in a stripe. A replica on a decommissioning datanode is a source and a survivor, but does not
+/// datanode is dead, and the copy waits while it is awaited, so that a reboot starts no repair storm; if only one is
+/// left, replicas on suspect datanodes do not count, unless the chunk is in a stripe.
+/// A replica on a decommissioning datanode is a source and a survivor, but does not
 /// count towards the wanted number. While the chunk has live bytes, no replica is dropped or deleted unless a
 /// good one is on a live datanode. A chunk whose stripe has lost more parts than it has parity gets replicas instead.
 pub fn evaluate(chunk: &ChunkView, nodes: &Nodes) -> ChunkActions {
@@ -240,6 +249,10 @@ pub fn evaluate(chunk: &ChunkView, nodes: &Nodes) -> ChunkActions {
         let leaving = chunk.good(nodes, |node| node.is_present() && node.is_leaving()).count();
         actions.is_moving = counted + leaving >= wanted;
         actions.obstacle = obstacle(chunk, nodes);
+        let is_present = |node: u32| nodes.get(&node).is_some_and(Node::is_present);
+        actions.is_endangered = chunk.redundancy(is_present).survives.unwrap_or(0) == 0;
+        actions.waits =
+            !actions.is_endangered && chunk.good(nodes, |node| node.is_awaited).count() >= actions.lack;
     }
     if actions.lack == 0 && survivors > 0 && is_crowded(chunk, nodes) {
         (actions.lack, actions.is_moving, actions.is_crowded) = (1, true, true);

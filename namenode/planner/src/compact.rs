@@ -8,24 +8,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_metadata::stripe::{is_parity, wanted_replicas};
+use cairn_metadata::chunk_index::SMALL_PART;
+use cairn_metadata::stripe::wanted_replicas;
 use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::store::Chunk;
 
 use super::Nodes;
 use super::backoff::Backoff;
 use super::chunk_health::{ChunkView, evaluate};
-use super::placement::{FULL_BELOW, choose_for_compaction, choose_target, crowding};
+use super::placement::{FULL_BELOW, Filter, Target, choose_for_compaction, choose_target, crowding};
 use super::space::Scarcity;
 
-/// Maximum number of candidates that are remembered; the next scan of all chunks finds more.
-const MAX_CANDIDATES: usize = 16_384;
+/// Maximum number of candidates that are remembered; the scan brings more as these are done.
+const MAX_CANDIDATES: usize = 32_768;
 /// Maximum number of chunks that are compacted into one.
 const MAX_SOURCES: usize = 256;
 /// Minimum number of small chunks to compact, unless they fill half a chunk.
 const MIN_SMALL_CHUNKS: usize = 8;
-/// A chunk is small if its length is at most the chunk size divided by this.
-const SMALL_PART: u64 = 4;
 /// Factor by which chunks that keep changing are delayed longer than unchanged ones.
 const HOT_DELAY_FACTOR: u64 = 10;
 
@@ -133,15 +132,9 @@ impl Candidates {
         self.0.remove(&id);
     }
 
-    /// Removes every candidate in the range of ids `[from, to)` that is not in `kept`; `to` 0 is the end.
-    pub fn forget_others(&mut self, from: u64, to: u64, kept: &BTreeSet<u64>) {
-        let last = if to == 0 { u64::MAX } else { to - 1 };
-        if from > last {
-            return;
-        }
-        let gone: Vec<u64> =
-            self.0.range(from..=last).map(|(id, _)| *id).filter(|id| !kept.contains(id)).collect();
-        gone.into_iter().for_each(|id| self.forget(id));
+    /// Lists the candidates from the id `from` on.
+    pub fn ids(&self, from: u64) -> impl Iterator<Item = u64> {
+        self.0.range(from..).map(|(id, _)| *id)
     }
 
     /// Returns the length of a candidate, and the datanodes that hold its replicas.
@@ -160,7 +153,7 @@ impl Candidates {
 pub struct Group {
     /// Chunks that the new one replaces.
     pub sources: Vec<u64>,
-    /// Datanodes that hold their replicas, each once.
+    /// Datanodes that hold their replicas, each once, in ascending order.
     pub holders: Vec<u32>,
     /// Maximum number of bytes to copy.
     pub bytes: u64,
@@ -181,8 +174,6 @@ pub struct PlanContext<'a> {
     pub is_busy: &'a dyn Fn(u64) -> bool,
     /// Chunks whose compaction failed, recorded with node 0.
     pub failures: &'a Backoff,
-    /// Bytes that may be started now; the last group may exceed this.
-    pub budget: u64,
     /// Number of groups that may be started now.
     pub groups: usize,
     /// The leader's monotonic clock.
@@ -199,7 +190,6 @@ pub fn plan(candidates: &Candidates, policy: Policy, context: PlanContext<'_>) -
         }
     }
     let mut groups = Vec::new();
-    let mut budget = context.budget;
     for ((replication, _), chunks) in classes {
         // Nearly full disks are emptied in small steps.
         let max_bytes = room(context.nodes, replication).min(policy.chunk_size);
@@ -211,10 +201,10 @@ pub fn plan(candidates: &Candidates, policy: Policy, context: PlanContext<'_>) -
         for (sorted, enough) in
             [(sparse, fill as fn(&[(u64, &Candidate)], u64) -> usize), (small, doubling as _)]
         {
-            // Candidates are checked only while budget is left, not all of them in every round.
+            // Candidates are checked only while groups are wanted, not all of them in every round.
             let mut rest =
                 sorted.into_iter().filter(|(id, candidate)| is_fit(*id, candidate, context)).peekable();
-            while budget > 0 && groups.len() < context.groups && rest.peek().is_some() {
+            while groups.len() < context.groups && rest.peek().is_some() {
                 let mut taken: Vec<(u64, &Candidate)> = Vec::new();
                 let mut bytes = 0;
                 while taken.len() < MAX_SOURCES
@@ -234,9 +224,7 @@ pub fn plan(candidates: &Candidates, policy: Policy, context: PlanContext<'_>) -
                 if taken.is_empty() {
                     continue;
                 }
-                let group = group(&taken);
-                budget = budget.saturating_sub(group.bytes.max(1));
-                groups.push(group);
+                groups.push(group(&taken));
             }
         }
     }
@@ -319,34 +307,15 @@ pub fn choose_gatherer(
     holders: &[u32],
     length: u64,
     seed: u64,
-    may: impl Fn(u32) -> bool,
-) -> Option<u32> {
-    let best = choose_for_compaction(nodes, holders, length, seed, &may)?;
-    let is_near = |node| may(node) && group.holders.contains(&node);
-    let near = choose_for_compaction(nodes, holders, length, seed, is_near);
+    (may, is_free): (Filter<'_>, Filter<'_>),
+) -> Option<Target> {
+    let Target::Free(best) = choose_for_compaction(nodes, holders, length, seed, may, is_free)? else {
+        return Some(Target::Busy);
+    };
+    let is_near = |node| group.holders.binary_search(&node).is_ok() && may(node);
+    let near = choose_for_compaction(nodes, holders, length, seed, is_near, is_free).and_then(Target::free);
     let crowded = |node: u32| nodes.get(&node).map(|node| crowding(nodes, holders, node));
-    near.filter(|near| crowded(*near) <= crowded(best)).or(Some(best))
-}
-
-/// Garbage in sealed chunks, counted during every scan of all chunks.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Garbage {
-    /// Bytes that no file or snapshot references, counted in one replica of each chunk.
-    pub bytes: u64,
-    /// Chunks without a live or kept byte.
-    pub dead_chunks: u64,
-}
-
-impl Garbage {
-    /// Adds the garbage of a chunk.
-    pub fn count(&mut self, chunk: &Chunk) {
-        let is_parity = chunk.stripe.as_ref().is_some_and(is_parity);
-        if chunk.state() == ChunkState::Sealed && !is_parity {
-            let named = chunk.live_bytes.saturating_add(chunk.kept_bytes);
-            self.bytes = self.bytes.saturating_add(chunk.length.saturating_sub(named));
-            self.dead_chunks += u64::from(named == 0);
-        }
-    }
+    Some(Target::Free(near.filter(|near| crowded(*near) <= crowded(best)).unwrap_or(best)))
 }
 
 #[cfg(test)]
@@ -379,14 +348,13 @@ mod tests {
         candidates
     }
 
-    fn planned(candidates: &Candidates, nodes: &Nodes, budget: u64) -> Vec<Vec<u64>> {
+    fn planned(candidates: &Candidates, nodes: &Nodes) -> Vec<Vec<u64>> {
         let failures = Backoff::default();
         let context = PlanContext {
             nodes,
             is_bad: &|_, _| false,
             is_busy: &|_| false,
             failures: &failures,
-            budget,
             groups: 100,
             now_ms: 100,
         };
@@ -404,19 +372,19 @@ mod tests {
             (6, Chunk { blake3: Default::default(), ..sealed(1000, 1) }),
             (7, sealed(1000, 101)),
         ]);
-        assert_eq!(planned(&candidates, &nodes(4), u64::MAX), [vec![7, 3, 1]]);
-        assert_eq!(planned(&filed(&[(9, sealed(1000, 1))]), &nodes(4), u64::MAX), [vec![9]]);
+        assert_eq!(planned(&candidates, &nodes(4)), [vec![7, 3, 1]]);
+        assert_eq!(planned(&filed(&[(9, sealed(1000, 1))]), &nodes(4)), [vec![9]]);
     }
 
     #[test]
     fn small_chunks_wait_for_company_and_no_byte_is_copied_for_less_than_a_doubling() {
         let few: Vec<_> = (1..=7).map(|id| (id, sealed(10, 10))).collect();
-        assert!(planned(&filed(&few), &nodes(4), u64::MAX).is_empty());
+        assert!(planned(&filed(&few), &nodes(4)).is_empty());
         let mut more: Vec<_> = (1..=8).map(|id| (id, sealed(10, 10))).collect();
         more.push((20, sealed(240, 240)));
-        assert_eq!(planned(&filed(&more), &nodes(4), u64::MAX), [(1..=8).collect::<Vec<_>>()]);
+        assert_eq!(planned(&filed(&more), &nodes(4)), [(1..=8).collect::<Vec<_>>()]);
         let large: Vec<_> = (1..=3).map(|id| (id, sealed(200, 200))).collect();
-        assert_eq!(planned(&filed(&large), &nodes(4), u64::MAX), [vec![1, 2, 3]]);
+        assert_eq!(planned(&filed(&large), &nodes(4)), [vec![1, 2, 3]]);
     }
 
     #[test]
@@ -426,7 +394,7 @@ mod tests {
         let mut next = 10_000;
         for _ in 0..100 {
             let all: Vec<_> = chunks.clone().into_iter().collect();
-            let groups = planned(&filed(&all), &nodes(4), u64::MAX);
+            let groups = planned(&filed(&all), &nodes(4));
             if groups.is_empty() {
                 break;
             }
@@ -459,7 +427,6 @@ mod tests {
                 is_bad: &|_, _| false,
                 is_busy: &|_| false,
                 failures: &failures,
-                budget: 1,
                 groups: 1,
                 now_ms,
             };
@@ -475,8 +442,8 @@ mod tests {
     fn endangered_bad_and_busy_chunks_are_left_to_repair() {
         let short = Chunk { replicas: vec![1, 2], ..sealed(1000, 1) };
         let candidates = filed(&[(1, short.clone())]);
-        assert!(planned(&candidates, &nodes(4), u64::MAX).is_empty(), "repair can make a third replica");
-        assert_eq!(planned(&candidates, &nodes(2), u64::MAX), [vec![1]], "nobody can");
+        assert!(planned(&candidates, &nodes(4)).is_empty(), "repair can make a third replica");
+        assert_eq!(planned(&candidates, &nodes(2)), [vec![1]], "nobody can");
         let candidates = filed(&[(1, sealed(1000, 1)), (2, sealed(1000, 1)), (3, sealed(1000, 1))]);
         let (nodes, mut failures) = (nodes(4), Backoff::default());
         failures.fail(3, 0, 100);
@@ -485,7 +452,6 @@ mod tests {
             is_bad: &|chunk, node| (chunk, node) == (1, 2),
             is_busy: &|chunk| chunk == 2,
             failures: &failures,
-            budget: u64::MAX,
             groups: 9,
             now_ms: 100,
         };
@@ -493,12 +459,10 @@ mod tests {
     }
 
     #[test]
-    fn replications_do_not_mix_and_the_budget_holds() {
+    fn replications_do_not_mix() {
         let two = Chunk { replication: 2, replicas: vec![1, 2], ..sealed(1000, 100) };
         let candidates = filed(&[(1, sealed(1000, 100)), (2, two)]);
-        assert_eq!(planned(&candidates, &nodes(4), u64::MAX), [vec![2], vec![1]]);
-        assert_eq!(planned(&candidates, &nodes(4), 1).len(), 1);
-        assert!(planned(&candidates, &nodes(4), 0).is_empty());
+        assert_eq!(planned(&candidates, &nodes(4)), [vec![2], vec![1]]);
     }
 
     #[test]
@@ -508,19 +472,18 @@ mod tests {
         for node in [1, 2] {
             nodes.get_mut(&node).unwrap().available = FULL_BELOW + 250;
         }
-        assert_eq!(planned(&candidates, &nodes, u64::MAX), [vec![3], vec![2]]);
+        assert_eq!(planned(&candidates, &nodes), [vec![3], vec![2]]);
         nodes.values_mut().for_each(|node| node.available = FULL_BELOW);
-        assert!(planned(&candidates, &nodes, u64::MAX).is_empty());
+        assert!(planned(&candidates, &nodes).is_empty());
     }
 
     #[test]
     fn candidates_that_were_purged_are_removed() {
         let mut candidates = filed(&[(1, sealed(10, 1)), (5, sealed(10, 1)), (9, sealed(10, 1))]);
-        candidates.forget_others(0, 9, &BTreeSet::from([5]));
-        assert_eq!(candidates.count(), 2);
+        candidates.forget(1);
+        assert_eq!(candidates.ids(0).collect::<Vec<_>>(), [5, 9]);
         candidates.update(5, &sealed(10, 0), POLICY, 1);
-        candidates.forget_others(6, 0, &BTreeSet::new());
-        assert_eq!(candidates.count(), 0);
+        assert_eq!(candidates.count(), 1);
     }
 
     #[test]
@@ -529,10 +492,14 @@ mod tests {
         nodes.get_mut(&4).unwrap().rack = "other".into();
         let group = Group { holders: vec![1, 2], ..Group::default() };
         for seed in 0..20 {
-            let first = choose_gatherer(&nodes, &group, &[], 10, seed, |_| true).unwrap();
+            let choose = |holders: &[u32], may: Filter<'_>, is_free: Filter<'_>| {
+                choose_gatherer(&nodes, &group, holders, 10, seed, (may, is_free)).unwrap()
+            };
+            let first = choose(&[], &|_| true, &|_| true).free().unwrap();
             assert!(group.holders.contains(&first));
-            assert_eq!(choose_gatherer(&nodes, &group, &[first], 10, seed, |_| true), Some(4));
-            assert_eq!(choose_gatherer(&nodes, &group, &[], 10, seed, |node| node == 3), Some(3));
+            assert_eq!(choose(&[first], &|_| true, &|_| true), Target::Free(4));
+            assert_eq!(choose(&[first], &|_| true, &|node| node != 4), Target::Busy);
+            assert_eq!(choose(&[], &|node| node == 3, &|_| true), Target::Free(3));
         }
     }
 }

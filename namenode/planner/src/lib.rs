@@ -12,6 +12,7 @@ pub mod chunk_health;
 pub mod commit_recovery;
 pub mod compact;
 pub mod garbage;
+pub mod inventory_walk;
 pub mod liveness;
 pub mod lost_part;
 pub mod placement;
@@ -19,10 +20,12 @@ pub mod random;
 pub mod reconcile;
 pub mod repair;
 pub mod repair_queue;
+pub mod scheduler;
 pub mod short_chains;
 pub mod space;
 pub mod striping;
 pub mod tail_length;
+pub mod token_bucket;
 
 #[cfg(test)]
 mod model;
@@ -32,7 +35,7 @@ use std::collections::BTreeMap;
 use cairn_proto::fs::{AdminState, Liveness};
 
 /// A datanode as planners see it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Node {
     /// Liveness as determined by the leader.
     pub liveness: Liveness,
@@ -50,6 +53,8 @@ pub struct Node {
     pub capacity: u64,
     /// Of the used bytes, those that are not of replicas: no work of the cluster frees them.
     pub non_replica: u64,
+    /// It is dead, but has so much data that repair still waits for its return ([`liveness::repair_wait_ms`]).
+    pub is_awaited: bool,
 }
 
 impl Node {
@@ -93,6 +98,7 @@ impl Node {
             kept: 0,
             capacity: 1 << 41,
             non_replica: 0,
+            is_awaited: false,
         }
     }
 

@@ -38,6 +38,15 @@ pub fn evaluate(
     }
 }
 
+/// Bytes on a dead datanode for which repair waits one more second.
+const BYTES_PER_WAITED_SECOND: u64 = 1 << 30;
+
+/// Returns for how long after its last message a datanode with `bytes` of replicas is awaited. To copy a little in vain
+/// costs less than to lack it for minutes; a full datanode that reboots is back long before it could be replaced.
+pub fn repair_wait_ms(bytes: u64, longest_ms: u64) -> u64 {
+    (bytes / (BYTES_PER_WAITED_SECOND / 1000)).min(longest_ms)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

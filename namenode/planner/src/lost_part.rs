@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Nodes;
-use super::placement::choose_target;
+use super::placement::{Filter, Target, choose_free_target};
 
 /// A part of a stripe without a good replica.
 #[derive(Debug, Clone, Copy, Default)]
@@ -16,22 +16,19 @@ pub struct LostPart<'a> {
     pub others: &'a [u32],
     /// Datanodes that have failed to restore it.
     pub failed: &'a [u32],
-    /// Datanodes that are computing parts.
-    pub busy: &'a [u32],
 }
 
 /// Returns the datanode for the part; `None` only if none has room that is not excluded. One that has not failed comes first,
 /// even beside another part: repair moves the part on with a plain copy, which every datanode can make.
-pub fn choose_home(nodes: &Nodes, part: LostPart<'_>, seed: u64) -> Option<u32> {
-    let rank = |node: u32| {
-        let parts = part.others.iter().filter(|other| **other == node).count();
-        (part.failed.contains(&node), parts, part.busy.contains(&node))
-    };
-    let ranks: BTreeSet<_> = nodes.keys().map(|node| rank(*node)).collect();
-    ranks.into_iter().find_map(|best @ (_, parts, _)| {
+pub fn choose_home(nodes: &Nodes, part: LostPart<'_>, seed: u64, is_free: Filter<'_>) -> Option<Target> {
+    let rank =
+        |node: u32| (part.failed.contains(&node), part.others.iter().filter(|other| **other == node).count());
+    let ranked = part.failed.iter().chain(part.others).map(|node| rank(*node));
+    let ranks: BTreeSet<_> = ranked.chain([(false, 0)]).collect();
+    ranks.into_iter().find_map(|best @ (_, parts)| {
         let spread_from = if parts == 0 { part.others } else { &[] };
         let may = |node: u32| rank(node) == best && !part.excluded.contains(&node);
-        choose_target(nodes, spread_from, part.length, seed, may)
+        choose_free_target(nodes, spread_from, part.length, seed, may, is_free)
     })
 }
 
@@ -67,9 +64,10 @@ mod tests {
     fn a_lost_part_gets_the_best_place_that_there_is() {
         let part = LostPart { length: 7, others: &[1, 1, 2], ..LostPart::default() };
         for seed in 0..20 {
-            let home = |part| choose_home(&Node::live(4), part, seed);
-            assert_eq!(home(LostPart { busy: &[3], ..part }), Some(4));
-            assert_eq!(home(LostPart { busy: &[3], excluded: &[4], ..part }), Some(3));
+            let unless_busy = |part, busy| choose_home(&Node::live(4), part, seed, &|node| node != busy);
+            let home = |part| unless_busy(part, 0).and_then(Target::free);
+            assert_eq!(unless_busy(part, 3), Some(Target::Free(4)));
+            assert_eq!(unless_busy(LostPart { excluded: &[4], ..part }, 3), Some(Target::Busy));
             assert_eq!(home(LostPart { excluded: &[3, 4], ..part }), Some(2), "it has the fewest parts");
             assert_eq!(home(LostPart { excluded: &[3], failed: &[4], ..part }), Some(2), "4 cannot compute");
             assert_eq!(home(LostPart { excluded: &[3], failed: &[1, 2, 4], ..part }), Some(4));

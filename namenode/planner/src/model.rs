@@ -19,15 +19,15 @@ use super::backoff::Backoff;
 use super::chunk_health::ChunkView;
 use super::placement::{PlacementRequest, choose};
 use super::reconcile::{Action, InventorySlice, reconcile};
-use super::repair::{Copy, InFlightCopies, Limits, plan};
+use super::repair::{Copy, InFlightCopies, PlanContext, plan};
 use super::repair_queue::RepairQueue;
+use super::scheduler::{Scheduler, TaskId};
 use super::{Node, Nodes};
 use cairn_metadata::memory::Tables;
 use cairn_metadata::store::{Table, Txn, View};
 use cairn_metadata::{apply, key, records};
 
 const LENGTH: u64 = 1000;
-const LIMITS: Limits = Limits { per_target: 2, per_source: 2, total: 5, bytes: 4 * LENGTH, looks: 8 };
 
 /// Events of the simulation.
 #[derive(Debug, Clone)]
@@ -60,6 +60,7 @@ struct Cluster {
     known_bad: BTreeSet<(u64, u32)>,
     queue: RepairQueue,
     in_flight: InFlightCopies,
+    scheduler: Scheduler,
     backoff: Backoff,
     resume: Option<super::repair_queue::Priority>,
     now_ms: u64,
@@ -75,6 +76,7 @@ impl Cluster {
             known_bad: BTreeSet::new(),
             queue: RepairQueue::default(),
             in_flight: InFlightCopies::default(),
+            scheduler: Scheduler::default(),
             backoff: Backoff::default(),
             resume: None,
             now_ms: 0,
@@ -118,6 +120,7 @@ impl Cluster {
             kept: 0,
             capacity: 1 << 41,
             non_replica: 0,
+            is_awaited: false,
         };
         self.nodes.insert(registered.node, node);
         self.disks.insert(registered.node, Disk { replicas: BTreeMap::new() });
@@ -245,10 +248,12 @@ impl Cluster {
             }
         }
         self.remove_replicas();
-        let when = (self.resume, self.now_ms, self.now_ms);
-        let plan = plan(&self.queue, &self.nodes, &self.in_flight, &self.backoff, LIMITS, when);
+        self.scheduler.begin_round(self.nodes.keys().map(|node| (*node, Scheduler::ONE_DISK)), self.now_ms);
+        let is_barred = &|chunk, node| self.backoff.is_delayed(chunk, node, self.now_ms);
+        let context =
+            PlanContext { nodes: &self.nodes, is_barred, looks: 8, from: self.resume, seed: self.now_ms };
+        let plan = plan(&self.queue, &mut self.in_flight.clone(), &mut self.scheduler, context);
         self.resume = plan.resume;
-        assert!(plan.copies.len() + self.in_flight.total() <= LIMITS.total);
         for copy in plan.copies {
             assert!(
                 !self.chunk(copy.chunk).pending_deletion.contains(&copy.target),
@@ -268,7 +273,7 @@ impl Cluster {
                 *targets.entry(target).or_default() += 1;
             }
         }
-        assert!(targets.values().all(|count| *count <= LIMITS.per_target), "{targets:?}");
+        assert!(targets.values().all(|count| *count <= Scheduler::ONE_DISK.copies), "{targets:?}");
     }
 
     fn reconcile_all(&mut self) {
@@ -384,6 +389,7 @@ impl Cluster {
 
     fn finish_copy(&mut self, copy: Copy) {
         let Some(copy) = self.in_flight.end(copy.chunk, copy.target) else { return };
+        self.scheduler.end(TaskId::Replica(copy.chunk, copy.target));
         let live = copy.sources.iter().copied().filter(|source| self.is_live(*source));
         let blocks = live.fold(0, |blocks, source| blocks | self.good(source, copy.chunk));
         // A replica that could not be read whole is known to be bad from then on.

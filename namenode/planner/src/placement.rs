@@ -6,7 +6,7 @@
 //! few replicas as the number of racks allows, and one rule serves new chunks, repair and the choice of
 //! surplus replicas. The price is that a small rack gets as many replicas as a large one until it is full.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{AdminState, Liveness};
@@ -97,10 +97,38 @@ pub fn choose_target(
     seed: u64,
     may: impl Fn(u32) -> bool,
 ) -> Option<u32> {
-    choose_by(Node::for_writers, nodes, holders, length, (seed, &may))
+    choose_free_target(nodes, holders, length, seed, may, |_| true)?.free()
 }
 
-/// Like [`choose_target`], for a chunk that frees more space than it takes: it may use the space reserved for
+/// The best place for one more replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Target {
+    /// This datanode can take it now.
+    Free(u32),
+    /// All datanodes that spread the replicas best have other work. A worse place would stay for good.
+    Busy,
+}
+
+impl Target {
+    /// Returns the datanode that can take the replica now.
+    pub fn free(self) -> Option<u32> {
+        if let Target::Free(node) = self { Some(node) } else { None }
+    }
+}
+
+/// Like [`choose_target`], among those of the best datanodes that `is_free` accepts.
+pub fn choose_free_target(
+    nodes: &Nodes,
+    holders: &[u32],
+    length: u64,
+    seed: u64,
+    may: impl Fn(u32) -> bool,
+    is_free: impl Fn(u32) -> bool,
+) -> Option<Target> {
+    choose_by(Node::for_writers, nodes, holders, length, (seed, &may, &is_free))
+}
+
+/// Like [`choose_free_target`], for a chunk that frees more space than it takes: it may use the space reserved for
 /// that.
 pub(super) fn choose_for_compaction(
     nodes: &Nodes,
@@ -108,8 +136,9 @@ pub(super) fn choose_for_compaction(
     length: u64,
     seed: u64,
     may: impl Fn(u32) -> bool,
-) -> Option<u32> {
-    choose_by(|node| node.available, nodes, holders, length, (seed, &may))
+    is_free: impl Fn(u32) -> bool,
+) -> Option<Target> {
+    choose_by(|node| node.available, nodes, holders, length, (seed, &may, &is_free))
 }
 
 /// Whether a copy of `length` bytes can be ordered to the datanode, of whose free bytes it may use `room`.
@@ -119,13 +148,16 @@ pub(super) fn takes_copy(node: &Node, room: u64, length: u64) -> bool {
     is_open && room >= length.saturating_add(FULL_BELOW)
 }
 
+/// Accepts or rejects a datanode.
+pub type Filter<'a> = &'a dyn Fn(u32) -> bool;
+
 fn choose_by(
     room: impl Fn(&Node) -> u64,
     nodes: &Nodes,
     holders: &[u32],
     length: u64,
-    (seed, may): (u64, &dyn Fn(u32) -> bool),
-) -> Option<u32> {
+    (seed, may, is_free): (u64, Filter<'_>, Filter<'_>),
+) -> Option<Target> {
     let candidates: Vec<(u32, &Node)> = nodes
         .iter()
         .filter(|(_, node)| takes_copy(node, room(node), length))
@@ -138,7 +170,16 @@ fn choose_by(
             selection.count(node);
         }
     }
-    selection.pick(&candidates, &mut Random::new(seed))
+    let mut best = selection.least_crowded(&candidates);
+    best.first()?;
+    best.retain(|(id, _)| is_free(*id));
+    Some(draw(&best, &mut Random::new(seed)).map_or(Target::Busy, Target::Free))
+}
+
+/// Returns one of the datanodes, weighted by their free space.
+fn draw(equals: &[(u32, &Node)], random: &mut Random) -> Option<u32> {
+    let index = random.weighted(equals.iter().map(|(_, node)| node.available))?;
+    equals.get(index).map(|(id, _)| *id)
 }
 
 /// Returns how many replicas of one chunk the datanode's rack and host have. Less is better.
@@ -150,31 +191,40 @@ pub(super) fn crowding(nodes: &Nodes, holders: &[u32], node: &Node) -> (usize, u
     selection.crowding(node)
 }
 
-/// Datanodes chosen so far, and how many of a chunk's replicas each rack and host has.
+/// Datanodes chosen so far, and all that count as holders of the chunk.
 #[derive(Default)]
 struct Selection<'a> {
     chosen: Vec<(u32, &'a Node)>,
-    racks: BTreeMap<&'a str, usize>,
-    hosts: BTreeMap<(&'a str, &'a str), usize>,
+    holders: Vec<&'a Node>,
 }
 
 impl<'a> Selection<'a> {
     fn count(&mut self, node: &'a Node) {
-        *self.racks.entry(&node.rack).or_default() += 1;
-        *self.hosts.entry((&node.rack, &node.host)).or_default() += 1;
+        self.holders.push(node);
     }
 
     fn crowding(&self, node: &Node) -> (usize, usize) {
-        let rack = self.racks.get(node.rack.as_str()).copied().unwrap_or(0);
-        let host = self.hosts.get(&(node.rack.as_str(), node.host.as_str())).copied().unwrap_or(0);
-        (rack, host)
+        let in_rack = self.holders.iter().filter(|holder| holder.rack == node.rack);
+        in_rack.fold((0, 0), |(rack, host), holder| (rack + 1, host + usize::from(holder.host == node.host)))
+    }
+
+    fn least_crowded(&self, candidates: &[(u32, &'a Node)]) -> Vec<(u32, &'a Node)> {
+        let (mut least, mut equals) = ((usize::MAX, 0), Vec::new());
+        for &(id, node) in candidates {
+            let crowding = self.crowding(node);
+            if crowding < least {
+                least = crowding;
+                equals.clear();
+            }
+            if crowding == least {
+                equals.push((id, node));
+            }
+        }
+        equals
     }
 
     fn pick(&self, candidates: &[(u32, &'a Node)], random: &mut Random) -> Option<u32> {
-        let best = candidates.iter().map(|(_, node)| self.crowding(node)).min()?;
-        let equals: Vec<_> = candidates.iter().filter(|(_, node)| self.crowding(node) == best).collect();
-        let index = random.weighted(equals.iter().map(|(_, node)| node.available))?;
-        equals.get(index).map(|(id, _)| *id)
+        draw(&self.least_crowded(candidates), random)
     }
 
     fn fill(&mut self, mut candidates: Vec<(u32, &'a Node)>, wanted: usize, host: &str, random: &mut Random) {
@@ -221,6 +271,7 @@ mod tests {
             kept: 0,
             capacity: 20 * GIB,
             non_replica: 0,
+            is_awaited: false,
         }
     }
 
@@ -298,7 +349,10 @@ mod tests {
         (node.available, node.kept) = (64 << 20, 60 << 20);
         assert_eq!(choose(&nodes, &request(0, &none)), Err(ErrorCode::NoSpace));
         assert_eq!(choose_target(&nodes, &[], 1, 0, |_| true), None);
-        assert_eq!(choose_for_compaction(&nodes, &[], 50 << 20, 0, |_| true), Some(1));
+        assert_eq!(
+            choose_for_compaction(&nodes, &[], 50 << 20, 0, |_| true, |_| true),
+            Some(Target::Free(1))
+        );
     }
 
     #[test]

@@ -5,25 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::Nodes;
-use super::backoff::Backoff;
-use super::chunk_health::evaluate;
-use super::placement::choose_target;
+use super::chunk_health::{evaluate, preference};
+use super::placement::{Target, choose_free_target, choose_target};
 use super::repair_queue::{Priority, Problem, RepairQueue};
-
-/// Limits of the copies in progress.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
-    /// Maximum number of concurrent copies to one datanode.
-    pub per_target: usize,
-    /// Maximum number of concurrent copies from one datanode.
-    pub per_source: usize,
-    /// Maximum number of concurrent copies in the cluster.
-    pub total: usize,
-    /// Bytes that may be started now; the last copy may exceed this.
-    pub bytes: u64,
-    /// Maximum number of chunks examined in one plan.
-    pub looks: usize,
-}
+use super::scheduler::{Role, Scheduler, Task, TaskId, Work};
 
 /// One replica to make.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -47,23 +32,14 @@ pub struct Copy {
 #[derive(Debug, Clone, Default)]
 pub struct InFlightCopies {
     chunks: BTreeMap<u64, BTreeMap<u32, Copy>>,
-    targets: BTreeMap<u32, usize>,
-    sources: BTreeMap<u32, usize>,
     total: usize,
 }
 
 impl InFlightCopies {
     /// Adds a copy that was ordered.
     pub fn start(&mut self, copy: Copy) {
-        *self.targets.entry(copy.target).or_default() += 1;
-        if let Some(source) = copy.sources.first() {
-            *self.sources.entry(*source).or_default() += 1;
-        }
-        self.total += 1;
-        let (chunk, target) = (copy.chunk, copy.target);
-        if let Some(replaced) = self.chunks.entry(chunk).or_default().insert(target, copy) {
-            self.discount(&replaced);
-        }
+        let replaced = self.chunks.entry(copy.chunk).or_default().insert(copy.target, copy);
+        self.total += usize::from(replaced.is_none());
     }
 
     /// Removes and returns a copy that succeeded, failed or was cancelled.
@@ -73,16 +49,8 @@ impl InFlightCopies {
         if copies.is_empty() {
             self.chunks.remove(&chunk);
         }
-        self.discount(&copy);
-        Some(copy)
-    }
-
-    fn discount(&mut self, copy: &Copy) {
-        decrement(&mut self.targets, copy.target);
-        if let Some(source) = copy.sources.first() {
-            decrement(&mut self.sources, *source);
-        }
         self.total -= 1;
+        Some(copy)
     }
 
     /// Returns the number of copies in progress.
@@ -100,28 +68,9 @@ impl InFlightCopies {
         self.chunks.values().flat_map(BTreeMap::values)
     }
 
-    /// Returns the number of copies in progress to `target`.
-    pub fn count_to(&self, target: u32) -> usize {
-        self.targets.get(&target).copied().unwrap_or(0)
-    }
-
-    /// Whether any copy to `target` is in progress.
-    pub fn any_to(&self, target: u32) -> bool {
-        self.targets.contains_key(&target)
-    }
-
     /// Whether a copy of `chunk` to `target` is in progress.
     pub fn has(&self, chunk: u64, target: u32) -> bool {
         self.chunks.get(&chunk).is_some_and(|copies| copies.contains_key(&target))
-    }
-}
-
-fn decrement(counts: &mut BTreeMap<u32, usize>, node: u32) {
-    if let Some(count) = counts.get_mut(&node) {
-        *count -= 1;
-        if *count == 0 {
-            counts.remove(&node);
-        }
     }
 }
 
@@ -135,54 +84,63 @@ pub struct Plan {
     pub resume: Option<Priority>,
 }
 
-/// Plans copies within the limits: the most endangered chunk first, and one copy of every chunk before a
-/// second of any.
-///
-/// `from` is the last plan's `resume`; `None` starts at the front.
+/// Inputs of a plan besides the queue.
+#[derive(Clone, Copy)]
+pub struct PlanContext<'a> {
+    /// Every datanode.
+    pub nodes: &'a Nodes,
+    /// Whether a replica must not be made on a datanode now: an operation on it is pending, or has failed.
+    pub is_barred: &'a dyn Fn(u64, u32) -> bool,
+    /// Maximum number of chunks to examine.
+    pub looks: usize,
+    /// The last plan's `resume`; `None` starts at the front.
+    pub from: Option<Priority>,
+    /// Seed of the random choice among equals.
+    pub seed: u64,
+}
+
+/// Plans the copies that the scheduler admits, and starts them there and in `in_flight`: the most endangered chunk first,
+/// and one copy of every chunk before a second of any.
 pub fn plan(
     queue: &RepairQueue,
-    nodes: &Nodes,
-    in_flight: &InFlightCopies,
-    backoff: &Backoff,
-    limits: Limits,
-    (from, seed, now_ms): (Option<Priority>, u64, u64),
+    in_flight: &mut InFlightCopies,
+    scheduler: &mut Scheduler,
+    context: PlanContext<'_>,
 ) -> Plan {
+    if queue.repairs((0, 0)).next().is_none() {
+        return Plan::default();
+    }
     let mut builder = PlanBuilder {
-        nodes,
-        in_flight: in_flight.clone(),
-        backoff,
-        limits,
-        seed,
-        now_ms,
-        bytes: 0,
-        free_targets: free_targets(nodes, in_flight, limits.per_target),
+        free_targets: free_targets(context.nodes, scheduler, Work::Repair),
+        context,
+        in_flight,
+        scheduler,
         copies: Vec::new(),
         seconds: Vec::new(),
     };
-    let looks = limits.looks.div_ceil(2).max(1);
+    let looks = context.looks.div_ceil(2).max(1);
     // Half of the chunks are taken from the front, so that the most endangered are always examined, and half
     // from further back.
     let mut resume = builder.walk(queue, (0, 0), looks);
     if let Some(front) = resume {
-        resume = builder.walk(queue, from.map_or(front, |from| from.max(front)), looks);
+        resume = builder.walk(queue, context.from.map_or(front, |from| from.max(front)), looks);
     }
     builder.plan_second_copies();
     Plan { copies: builder.copies, resume }
 }
 
-fn free_targets(nodes: &Nodes, in_flight: &InFlightCopies, per_target: usize) -> usize {
-    let is_free = |id: &u32| in_flight.targets.get(id).copied().unwrap_or(0) < per_target;
-    nodes.iter().filter(|(id, node)| node.takes_replicas() && is_free(id)).count()
+/// Returns the number of datanodes that may begin to make one more replica.
+pub fn free_targets(nodes: &Nodes, scheduler: &Scheduler, work: Work) -> usize {
+    nodes
+        .iter()
+        .filter(|(id, node)| node.takes_replicas() && scheduler.admits(work, Role::Target, **id))
+        .count()
 }
 
 struct PlanBuilder<'a> {
-    nodes: &'a Nodes,
-    in_flight: InFlightCopies,
-    backoff: &'a Backoff,
-    limits: Limits,
-    seed: u64,
-    now_ms: u64,
-    bytes: u64,
+    context: PlanContext<'a>,
+    in_flight: &'a mut InFlightCopies,
+    scheduler: &'a mut Scheduler,
     free_targets: usize,
     copies: Vec<Copy>,
     /// Chunks that lack more replicas than the one that is being copied.
@@ -191,7 +149,7 @@ struct PlanBuilder<'a> {
 
 impl<'a> PlanBuilder<'a> {
     fn is_exhausted(&self) -> bool {
-        self.in_flight.total >= self.limits.total || self.bytes >= self.limits.bytes || self.free_targets == 0
+        self.free_targets == 0
     }
 
     /// Examines up to `looks` chunks from `from` on. Returns the next position if there are more.
@@ -224,37 +182,38 @@ impl<'a> PlanBuilder<'a> {
 
     /// Plans one copy of a chunk, if it still lacks a replica and both a source and a target are free.
     fn copy(&mut self, id: u64, problem: &Problem) -> Option<()> {
-        let chunk = &problem.chunk;
+        let (chunk, PlanContext { nodes, is_barred, seed, .. }) = (&problem.chunk, self.context);
+        let sources = self.sources(problem)?;
         // Liveness may have changed since the chunk was queued.
-        let actions = evaluate(chunk, self.nodes);
+        let actions = evaluate(chunk, nodes);
         let mut holders = chunk.replicas.clone();
         holders.extend(self.in_flight.targets_of(id));
-        if actions.lack <= holders.len() - chunk.replicas.len() {
+        if actions.waits || actions.lack <= holders.len() - chunk.replicas.len() {
             return None;
         }
-        let sources = self.sources(problem)?;
         // Only present datanodes count for the spread over racks; a dead one does not occupy its rack.
-        holders.retain(|node| self.nodes.get(node).is_some_and(|node| node.is_present()));
-        let is_free = |node: u32| {
-            !self.backoff.is_delayed(id, node, self.now_ms)
-                && self.in_flight.targets.get(&node).copied().unwrap_or(0) < self.limits.per_target
+        holders.retain(|node| nodes.get(node).is_some_and(|node| node.is_present()));
+        let is_free = |node: u32| self.scheduler.admits(Work::Repair, Role::Target, node);
+        // A chunk in danger does not wait for the best place.
+        let may = |node: u32| {
+            !is_barred(id, node) && !self.in_flight.has(id, node) && (!actions.is_endangered || is_free(node))
         };
-        let may =
-            |node: u32| !chunk.replicas.contains(&node) && !chunk.dropping.contains(&node) && is_free(node);
-        let choose = |may: &dyn Fn(u32) -> bool| {
-            choose_target(self.nodes, &holders, chunk.length, self.seed ^ id, may)
-        };
+        let is_new = |node: u32| !chunk.replicas.contains(&node) && !chunk.dropping.contains(&node);
         // Beside as few other parts of its stripe as possible.
         let parts_on = |node: u32| chunk.avoid.iter().filter(|other| **other == node).count();
         let most_parts = if actions.is_crowded { 0 } else { chunk.avoid.len() };
-        let elsewhere =
-            (0..=most_parts).find_map(|parts| choose(&|node| may(node) && parts_on(node) == parts));
+        let elsewhere = (0..=most_parts).find_map(|parts| {
+            let may = |node| is_new(node) && parts_on(node) == parts && may(node);
+            choose_free_target(nodes, &holders, chunk.length, seed ^ id, may, is_free)
+        });
         // A bad replica is not dropped before there are enough good ones, so it may be replaced in place.
-        let target = elsewhere.or_else(|| {
-            choose_target(self.nodes, &[], chunk.length, self.seed ^ id, |node| {
-                chunk.bad.contains(&node) && !self.in_flight.has(id, node) && is_free(node)
-            })
-        })?;
+        let in_place = |node| chunk.bad.contains(&node) && may(node) && is_free(node);
+        let target = match elsewhere {
+            Some(Target::Free(node)) => node,
+            _ if chunk.bad.is_empty() => return None,
+            _ => choose_target(nodes, &[], chunk.length, seed ^ id, in_place)?,
+        };
+        let task = Task::transfer(Work::Repair, sources[0], target, chunk.length);
         let copy = Copy {
             chunk: id,
             length: chunk.length,
@@ -263,9 +222,9 @@ impl<'a> PlanBuilder<'a> {
             blake3: chunk.blake3.clone(),
             replaces: chunk.replicas.contains(&target),
         };
-        self.bytes = self.bytes.saturating_add(copy.length.max(1));
+        self.scheduler.start(TaskId::Replica(id, target), task);
         self.in_flight.start(copy.clone());
-        if self.in_flight.targets.get(&target).copied().unwrap_or(0) >= self.limits.per_target {
+        if !self.scheduler.admits(Work::Repair, Role::Target, target) {
             self.free_targets = self.free_targets.saturating_sub(1);
         }
         self.copies.push(copy);
@@ -274,16 +233,14 @@ impl<'a> PlanBuilder<'a> {
 
     /// Returns the sources, ordered by liveness and then by load; `None` while the best one is at its limit.
     fn sources(&self, problem: &Problem) -> Option<Vec<u32>> {
-        let busy = |node: u32| self.in_flight.sources.get(&node).copied().unwrap_or(0);
-        let mut sources = problem.chunk.sources(self.nodes);
-        let liveness =
-            |node: &u32| self.nodes.get(node).map(|node| super::chunk_health::preference(node.liveness));
+        let is_free = |node: u32| self.scheduler.admits(Work::Repair, Role::Source, node);
+        let mut sources = problem.chunk.sources(self.context.nodes);
+        let liveness = |node: &u32| self.context.nodes.get(node).map(|node| preference(node.liveness));
         sources.sort_by_key(|node| {
-            let is_last = problem.chunk.is_last_resort(*node);
-            (is_last, busy(*node) >= self.limits.per_source, liveness(node), busy(*node))
+            let load = self.scheduler.load(Work::Repair, Role::Source, *node);
+            (problem.chunk.is_last_resort(*node), !is_free(*node), liveness(node), load)
         });
-        let first = *sources.first()?;
-        (busy(first) < self.limits.per_source).then_some(sources)
+        is_free(*sources.first()?).then_some(sources)
     }
 }
 
@@ -294,8 +251,11 @@ mod tests {
     use super::*;
     use crate::Node;
     use crate::chunk_health::ChunkView;
+    use crate::scheduler::Budget;
 
-    const LIMITS: Limits = Limits { per_target: 2, per_source: 2, total: 100, bytes: u64::MAX, looks: 1000 };
+    /// The budget of each datanode, and the chunks to examine.
+    type Limits = (Budget, usize);
+    const LIMITS: Limits = (Scheduler::ONE_DISK, 1000);
 
     fn nodes(count: u32) -> Nodes {
         Node::live(count)
@@ -307,7 +267,7 @@ mod tests {
 
     fn queue(nodes: &Nodes, chunks: &[(u64, ChunkView)]) -> RepairQueue {
         let mut queue = RepairQueue::default();
-        chunks.iter().for_each(|(id, chunk)| queue.update(*id, chunk.clone(), nodes));
+        chunks.iter().for_each(|(id, chunk)| drop(queue.update(*id, chunk.clone(), nodes)));
         queue
     }
 
@@ -318,7 +278,8 @@ mod tests {
         limits: Limits,
         from: Option<Priority>,
     ) -> Plan {
-        plan(queue, nodes, in_flight, &Backoff::default(), limits, (from, 1, 0))
+        let context = PlanContext { nodes, is_barred: &|_, _| false, looks: limits.1, from, seed: 1 };
+        plan(queue, &mut in_flight.clone(), &mut Scheduler::uniform(nodes, limits.0), context)
     }
 
     #[test]
@@ -350,12 +311,27 @@ mod tests {
         let nodes = nodes(5);
         let many: Vec<_> = (1..=50).map(|id| (id, chunk(&[1, 2]))).collect();
         let queue = queue(&nodes, &many);
-        let copies = |limits| run(&queue, &nodes, &InFlightCopies::default(), limits, None).copies;
-        assert_eq!(copies(LIMITS).len(), 4, "two sources of two each");
-        assert_eq!(copies(Limits { total: 3, ..LIMITS }).len(), 3);
-        assert_eq!(copies(Limits { bytes: 150, ..LIMITS }).len(), 2);
-        assert_eq!(copies(Limits { per_source: 100, per_target: 1, ..LIMITS }).len(), 3);
-        assert!(copies(Limits { bytes: 0, ..LIMITS }).is_empty());
+        let copies =
+            |budget| run(&queue, &nodes, &InFlightCopies::default(), (budget, 1000), None).copies.len();
+        assert_eq!(copies(Scheduler::ONE_DISK), 4, "two sources of two each");
+        assert_eq!(copies(Budget { copies: 12, ..Scheduler::ONE_DISK }), 24);
+        assert_eq!(copies(Budget { copies: 12, copy_rate: 250, ..Scheduler::ONE_DISK }), 6);
+    }
+
+    #[test]
+    fn only_a_chunk_in_danger_takes_a_worse_rack_rather_than_wait() {
+        let mut nodes = nodes(6);
+        nodes.get_mut(&6).unwrap().rack = "other".into();
+        let targets = |replicas: [&[u32]; 2]| {
+            let chunks = [1, 2].map(|id| {
+                (id, ChunkView { wanted: replicas[0].len() + 1, ..chunk(replicas[id as usize - 1]) })
+            });
+            let one = (Budget { copies: 1, ..Scheduler::ONE_DISK }, 1000);
+            let copies = run(&queue(&nodes, &chunks), &nodes, &InFlightCopies::default(), one, None).copies;
+            copies.iter().map(|copy| copy.target == 6).collect::<Vec<_>>()
+        };
+        assert_eq!(targets([&[1, 2], &[3, 4]]), [true]);
+        assert_eq!(targets([&[1], &[3]]), [true, false]);
     }
 
     #[test]
@@ -366,7 +342,7 @@ mod tests {
         nodes.values_mut().skip(2).for_each(|node| node.available = 200);
         queue.update(100, ChunkView { length: 0, ..chunk(&[1, 2]) }, &nodes);
         nodes.values_mut().skip(2).for_each(|node| node.available = super::super::placement::FULL_BELOW);
-        let limits = Limits { looks: 8, ..LIMITS };
+        let limits = (Scheduler::ONE_DISK, 8);
         let (mut from, mut found) = (None, Vec::new());
         for _ in 0..5 {
             let plan = run(&queue, &nodes, &InFlightCopies::default(), limits, from);
@@ -381,10 +357,11 @@ mod tests {
     fn a_failed_copy_goes_elsewhere_and_the_target_still_takes_others() {
         let nodes = nodes(4);
         let queue = queue(&nodes, &[(1, chunk(&[1, 2])), (2, chunk(&[1, 2]))]);
-        let mut backoff = Backoff::default();
-        backoff.fail(1, 3, 0);
         for seed in 0..20 {
-            let plan = plan(&queue, &nodes, &InFlightCopies::default(), &backoff, LIMITS, (None, seed, 1));
+            let is_barred = &|chunk, node| (chunk, node) == (1, 3);
+            let context = PlanContext { nodes: &nodes, is_barred, looks: 1000, from: None, seed };
+            let mut scheduler = Scheduler::uniform(&nodes, Scheduler::ONE_DISK);
+            let plan = plan(&queue, &mut InFlightCopies::default(), &mut scheduler, context);
             assert_eq!(plan.copies.iter().find(|copy| copy.chunk == 1).unwrap().target, 4);
             assert!(plan.copies.iter().any(|copy| copy.chunk == 2));
         }

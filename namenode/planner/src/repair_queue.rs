@@ -1,11 +1,19 @@
 //! Chunks that need a change, in order of urgency.
+//!
+//! The queue has room for about as many as the datanodes can work on. The others are only counted, and the scan brings them
+//! again. Each class of problem has its own room, so that none keeps a more urgent one out.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Nodes;
 use super::chunk_health::{ChunkActions, ChunkView, Obstacle, evaluate};
 
-/// Position in the repair queue: fewest survivors first, then by chunk id.
+/// Least number of chunks of each class that the queue has room for.
+const MIN_ROOM: usize = 4096;
+/// Time after which a chunk makes room for one that found none, in milliseconds: nothing may be able to help it.
+const TURN_MS: u64 = 60_000;
+
+/// Position in the repair queue: the most endangered first, then by chunk id.
 pub type Priority = (usize, u64);
 
 /// A chunk that needs a change.
@@ -34,25 +42,87 @@ pub struct Totals {
     pub surplus: u64,
     /// Bytes to copy until every chunk is repaired that can be repaired now.
     pub bytes_left: u64,
+    /// Chunks whose repair waits for the return of datanodes.
+    pub waiting: u64,
 }
 
 impl Totals {
+    fn of(Problem { chunk, actions }: &Problem) -> Totals {
+        let is_weak = actions.is_exposed || (actions.lack > 0 && !actions.is_moving);
+        let copies = if is_repairable(actions) && actions.obstacle.is_none() { actions.lack } else { 0 };
+        Totals {
+            under_replicated: u64::from(is_weak),
+            decommissioning: u64::from(actions.is_moving && !is_weak),
+            lack_datanodes: u64::from(actions.obstacle == Some(Obstacle::Datanodes)),
+            lack_space: u64::from(actions.obstacle == Some(Obstacle::Space)),
+            missing: u64::from(actions.missing),
+            surplus: u64::from(actions.surplus.is_some()),
+            bytes_left: chunk.length.saturating_mul(copies as u64),
+            waiting: u64::from(actions.waits),
+        }
+    }
+
+    /// Combines each sum with that of `other`.
+    fn with(self, other: Totals, combine: fn(u64, u64) -> u64) -> Totals {
+        Totals {
+            under_replicated: combine(self.under_replicated, other.under_replicated),
+            decommissioning: combine(self.decommissioning, other.decommissioning),
+            lack_datanodes: combine(self.lack_datanodes, other.lack_datanodes),
+            lack_space: combine(self.lack_space, other.lack_space),
+            missing: combine(self.missing, other.missing),
+            surplus: combine(self.surplus, other.surplus),
+            bytes_left: combine(self.bytes_left, other.bytes_left),
+            waiting: combine(self.waiting, other.waiting),
+        }
+    }
+
     /// Returns the number of chunks to copy.
     pub fn to_copy(&self) -> u64 {
         self.under_replicated + self.decommissioning
     }
 }
 
+/// Problems that share room in the queue.
+#[derive(Debug, Clone, Copy)]
+enum Class {
+    Endangered,
+    Lacking,
+    Removal,
+    /// Nothing can be done now.
+    Blocked,
+}
+
+impl Class {
+    fn of(actions: &ChunkActions) -> Class {
+        let can_act =
+            (is_repairable(actions) || actions.restore) && !actions.waits && actions.obstacle.is_none();
+        match can_act {
+            true if actions.is_endangered => Class::Endangered,
+            true => Class::Lacking,
+            false if has_removals(actions) => Class::Removal,
+            false => Class::Blocked,
+        }
+    }
+}
+
 /// The chunks with problems. Chunks that are fine take no memory.
 #[derive(Debug, Clone, Default)]
 pub struct RepairQueue {
-    chunks: BTreeMap<u64, Problem>,
+    /// Each with the time at which it got its place.
+    chunks: BTreeMap<u64, (Problem, u64)>,
     /// Chunks that lack replicas and have a source.
     queue: BTreeSet<Priority>,
     /// Chunks with replicas to drop or to delete.
     removals: BTreeSet<u64>,
     /// Chunks to compute from the others of their stripes.
-    restores: BTreeSet<u64>,
+    restores: BTreeSet<Priority>,
+    /// By class: the chunks that have a place, and when one last found none.
+    classes: [(usize, Option<u64>); 4],
+    room: usize,
+    now_ms: u64,
+    /// Sums over the problems without a place, by the last chunk of the range in which the scan has counted them.
+    unqueued: BTreeMap<u64, Totals>,
+    /// Sums over all problems, with a place or without.
     totals: Totals,
     /// The chunks of `lack_datanodes`, by their wanted number of replicas.
     lack_datanodes: BTreeMap<usize, u64>,
@@ -61,65 +131,106 @@ pub struct RepairQueue {
 }
 
 impl RepairQueue {
-    /// Evaluates a chunk and queues it, or removes it if it is fine.
-    pub fn update(&mut self, id: u64, chunk: ChunkView, nodes: &Nodes) {
-        self.forget(id);
+    /// Begins a round at `now_ms`, in a cluster that can make so many `copies` at a time.
+    pub fn begin_round(&mut self, copies: usize, now_ms: u64) {
+        (self.room, self.now_ms) = (copies.saturating_mul(2), now_ms);
+    }
+
+    /// Evaluates a chunk and queues it, or removes it if it is fine. Returns its problem if there is no room for it.
+    pub fn update(&mut self, id: u64, chunk: ChunkView, nodes: &Nodes) -> Option<Problem> {
+        let since_ms = self.remove(id).map_or(self.now_ms, |(_, since_ms)| since_ms);
         let actions = evaluate(&chunk, nodes);
         if actions.is_fine() {
-            return;
+            return None;
         }
-        if is_repairable(&actions) {
+        let (count, refused_ms) = &mut self.classes[Class::of(&actions) as usize];
+        if *count >= self.room.max(MIN_ROOM) {
+            *refused_ms = Some(self.now_ms);
+            return Some(Problem { chunk, actions });
+        }
+        *count += 1;
+        if is_repairable(&actions) && !actions.waits {
             self.queue.insert((actions.survivors, id));
         }
         if has_removals(&actions) {
             self.removals.insert(id);
         }
-        if actions.restore {
-            self.restores.insert(id);
+        if actions.restore && !actions.waits {
+            self.restores.insert((usize::from(!actions.is_endangered), id));
         }
         let problem = Problem { chunk, actions };
-        self.count(&problem, true);
-        self.chunks.insert(id, problem);
+        self.count(&problem, u64::saturating_add);
+        self.chunks.insert(id, (problem, since_ms));
+        None
     }
 
-    /// Removes a chunk that is open, purged or fine.
+    /// Removes a chunk that is open or purged.
     pub fn forget(&mut self, id: u64) {
-        let Some(problem) = self.chunks.remove(&id) else { return };
+        self.remove(id);
+    }
+
+    fn remove(&mut self, id: u64) -> Option<(Problem, u64)> {
+        let (problem, since_ms) = self.chunks.remove(&id)?;
+        self.classes[Class::of(&problem.actions) as usize].0 -= 1;
         self.queue.remove(&(problem.actions.survivors, id));
         self.removals.remove(&id);
-        self.restores.remove(&id);
-        self.count(&problem, false);
+        self.restores.remove(&(usize::from(!problem.actions.is_endangered), id));
+        self.count(&problem, u64::saturating_sub);
+        Some((problem, since_ms))
     }
 
-    /// Removes every chunk in the range of ids `[from, to)` that is not in `kept`; `to` 0 is the end.
-    pub fn forget_others(&mut self, from: u64, to: u64, kept: &BTreeSet<u64>) {
-        let last = if to == 0 { u64::MAX } else { to - 1 };
-        if from > last {
-            return;
+    /// Notes that the scan has passed the ids in `[from, next)`, where `next` 0 is the end, and has found no room for the
+    /// problems `unqueued`. Chunks there that have had their turn join those.
+    pub fn scanned(&mut self, from: u64, next: u64, mut unqueued: Vec<Problem>) {
+        let ids = from..=next.wrapping_sub(1);
+        let has_had_turn = |(problem, since_ms): &(Problem, u64)| {
+            let refused_ms = self.classes[Class::of(&problem.actions) as usize].1;
+            refused_ms.is_some_and(|refused_ms| refused_ms >= since_ms + TURN_MS)
+        };
+        let old: Vec<u64> = self
+            .chunks
+            .range(ids.clone())
+            .filter(|(_, held)| has_had_turn(held))
+            .map(|(id, _)| *id)
+            .collect();
+        unqueued.extend(old.into_iter().filter_map(|id| Some(self.remove(id)?.0)));
+        for (_, earlier) in self.unqueued.extract_if(ids.clone(), |_, _| true) {
+            self.totals = self.totals.with(earlier, u64::saturating_sub);
         }
-        let gone: Vec<u64> =
-            self.chunks.range(from..=last).map(|(id, _)| *id).filter(|id| !kept.contains(id)).collect();
-        gone.into_iter().for_each(|id| self.forget(id));
+        if let Some(sums) =
+            unqueued.iter().map(Totals::of).reduce(|sums, one| sums.with(one, u64::saturating_add))
+        {
+            self.unqueued.insert(*ids.end(), sums);
+            self.totals = self.totals.with(sums, u64::saturating_add);
+            self.most_lacking = self.most_lacking.max(self.totals.under_replicated);
+        }
+    }
+
+    /// Lists the queued chunks from the id `from` on.
+    pub fn ids(&self, from: u64) -> impl Iterator<Item = u64> {
+        self.chunks.range(from..).map(|(id, _)| *id)
     }
 
     /// Returns the problem of a chunk, if it has one.
     pub fn get(&self, id: u64) -> Option<&Problem> {
-        self.chunks.get(&id)
+        self.chunks.get(&id).map(|(problem, _)| problem)
     }
 
     /// Returns the chunks that lack replicas, the most endangered first, from `from` on.
     pub fn repairs(&self, from: Priority) -> impl Iterator<Item = (Priority, &Problem)> {
-        self.queue.range(from..).filter_map(|rank| Some((*rank, self.chunks.get(&rank.1)?)))
+        self.queue.range(from..).filter_map(|rank| Some((*rank, self.get(rank.1)?)))
     }
 
     /// Returns the chunks with replicas to drop or delete, by id, from `from` on.
     pub fn removals(&self, from: u64) -> impl Iterator<Item = (u64, &Problem)> {
-        self.removals.range(from..).filter_map(|id| Some((*id, self.chunks.get(id)?)))
+        self.removals.range(from..).filter_map(|id| Some((*id, self.get(*id)?)))
     }
 
-    /// Returns the chunks to compute from the others of their stripes.
-    pub fn restores(&self) -> impl Iterator<Item = (u64, &Problem)> {
-        self.restores.iter().filter_map(|id| Some((*id, self.chunks.get(id)?)))
+    /// Returns the chunks to compute from the others of their stripes, the endangered ones or the others, from the id
+    /// `from` on.
+    pub fn restores(&self, endangered: bool, from: u64) -> impl Iterator<Item = (u64, &Problem)> {
+        let rank = usize::from(!endangered);
+        self.restores.range((rank, from)..=(rank, u64::MAX)).filter_map(|(_, id)| Some((*id, self.get(*id)?)))
     }
 
     /// Returns the sums over all problems.
@@ -137,29 +248,17 @@ impl RepairQueue {
         std::mem::replace(&mut self.most_lacking, self.totals.under_replicated)
     }
 
-    fn count(&mut self, problem: &Problem, add: bool) {
-        let change = |total: &mut u64, by: u64| {
-            *total = if add { total.saturating_add(by) } else { total.saturating_sub(by) };
-        };
-        let actions = &problem.actions;
-        let is_weak = actions.is_exposed || (actions.lack > 0 && !actions.is_moving);
-        change(&mut self.totals.under_replicated, u64::from(is_weak));
+    fn count(&mut self, problem: &Problem, combine: fn(u64, u64) -> u64) {
+        self.totals = self.totals.with(Totals::of(problem), combine);
         self.most_lacking = self.most_lacking.max(self.totals.under_replicated);
-        change(&mut self.totals.decommissioning, u64::from(actions.is_moving && !is_weak));
-        change(&mut self.totals.lack_space, u64::from(actions.obstacle == Some(Obstacle::Space)));
-        if actions.obstacle == Some(Obstacle::Datanodes) {
-            change(&mut self.totals.lack_datanodes, 1);
+        if problem.actions.obstacle == Some(Obstacle::Datanodes) {
             let wanted = match &problem.chunk.stripe {
-                Some(stripe) if actions.lack == 0 => stripe.chunks.len(),
+                Some(stripe) if problem.actions.lack == 0 => stripe.chunks.len(),
                 _ => problem.chunk.wanted,
             };
-            change(self.lack_datanodes.entry(wanted).or_default(), 1);
+            let count = self.lack_datanodes.entry(wanted).or_default();
+            *count = combine(*count, 1);
             self.lack_datanodes.retain(|_, count| *count > 0);
-        }
-        change(&mut self.totals.missing, u64::from(actions.missing));
-        change(&mut self.totals.surplus, u64::from(actions.surplus.is_some()));
-        if is_repairable(actions) && actions.obstacle.is_none() {
-            change(&mut self.totals.bytes_left, problem.chunk.length.saturating_mul(actions.lack as u64));
         }
     }
 }
@@ -204,10 +303,54 @@ mod tests {
         assert_eq!(queue.totals(), totals);
         queue.update(3, chunk(&[1, 2, 3]), &nodes());
         assert!(queue.get(3).is_none());
-        queue.forget_others(0, 5, &BTreeSet::from([1]));
-        assert!(queue.get(1).is_some() && queue.get(5).is_some());
-        queue.forget_others(0, 0, &BTreeSet::new());
+        [1, 4, 5].into_iter().for_each(|id| queue.forget(id));
         assert_eq!(queue.totals(), Totals::default());
+    }
+
+    /// Scans the chunks 1 to `count`, which have these replicas, a thousand at a time.
+    fn pass(queue: &mut RepairQueue, count: u64, replicas: impl Fn(u64) -> &'static [u32]) {
+        let nodes = nodes();
+        for from in (0..=count).step_by(1000) {
+            let ids = from.max(1)..(from + 1000).min(count + 1);
+            let unqueued = ids.filter_map(|id| queue.update(id, chunk(replicas(id)), &nodes)).collect();
+            queue.scanned(from, if from + 1000 > count { 0 } else { from + 1000 }, unqueued);
+        }
+    }
+
+    #[test]
+    fn more_problems_than_fit_are_counted_and_keep_no_urgent_one_out() {
+        let mut queue = RepairQueue::default();
+        for _ in 0..2 {
+            pass(&mut queue, 10_000, |id| if id < 10_000 { &[1, 2] } else { &[1] });
+            assert_eq!((queue.totals().under_replicated, queue.ids(0).count()), (10_000, MIN_ROOM + 1));
+            assert_eq!(queue.repairs((0, 0)).next().unwrap().0, (1, 10_000));
+        }
+        pass(&mut queue, 10_000, |_| &[1, 2, 3]);
+        assert_eq!(queue.totals(), Totals::default());
+    }
+
+    #[test]
+    fn chunks_that_stay_as_they_are_take_turns() {
+        let (mut queue, mut seen) = (RepairQueue::default(), BTreeSet::new());
+        for turn in 0..8 {
+            queue.begin_round(0, turn * TURN_MS);
+            pass(&mut queue, 10_000, |_| &[1, 2]);
+            assert_eq!(queue.totals().under_replicated, 10_000);
+            seen.extend(queue.ids(0));
+        }
+        assert_eq!(seen.len(), 10_000);
+    }
+
+    #[test]
+    fn only_chunks_in_danger_are_copied_while_a_datanode_is_awaited() {
+        let (mut queue, mut nodes) = (RepairQueue::default(), nodes());
+        nodes.get_mut(&5).unwrap().is_awaited = true;
+        queue.update(1, chunk(&[1, 2, 5]), &nodes);
+        queue.update(2, ChunkView { wanted: 2, ..chunk(&[1, 5]) }, &nodes);
+        queue.update(3, ChunkView { bad: vec![2], ..chunk(&[1, 2, 5]) }, &nodes);
+        queue.update(4, ChunkView { wanted: 4, ..chunk(&[1, 2, 5]) }, &nodes);
+        assert_eq!(queue.repairs((0, 0)).map(|((_, id), _)| id).collect::<Vec<_>>(), [2, 3, 4]);
+        assert_eq!((queue.totals().under_replicated, queue.totals().waiting), (4, 1));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use cairn_proto::store::Chunk;
 use super::placement::FULL_BELOW;
 use super::{Node, Nodes};
 use cairn_metadata::records;
+use cairn_metadata::stripe::is_parity;
 
 /// Scale of shares: thousandths.
 const FULL_SCALE: u64 = 1_000;
@@ -63,44 +64,52 @@ impl Scarcity {
     }
 }
 
-/// Garbage on each datanode that is removed when its space is needed, counted during every scan of all
-/// chunks.
+/// Garbage on each datanode that is removed when its space is needed, counted during every pass of a scan.
 #[derive(Debug, Default)]
 pub struct Reclaimable {
-    counting: BTreeMap<u32, u64>,
-    /// Result of the last complete scan.
-    counted: BTreeMap<u32, u64>,
+    /// For each of the two kinds.
+    counting: [BTreeMap<u32, u64>; 2],
+    /// Results of the last complete passes.
+    counted: [BTreeMap<u32, u64>; 2],
+}
+
+/// The two kinds of garbage, which are counted in passes of their own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GarbageKind {
+    /// Chunks that nothing needs.
+    Dead,
+    /// Parts of chunks that compaction frees.
+    Sparse,
 }
 
 impl Reclaimable {
-    /// Begins a scan.
-    pub fn begin(&mut self) {
-        self.counting.clear();
-    }
-
     /// Counts the next chunk. `is_released`: no more bytes of it will be committed. `live_percent`: a chunk
     /// with a smaller live share is compacted.
-    pub fn count(&mut self, chunk: &Chunk, is_released: bool, live_percent: u64) {
+    pub fn count(&mut self, kind: GarbageKind, chunk: &Chunk, is_released: bool, live_percent: u64) {
         let is_compacted = chunk.kept_bytes == 0
+            && !chunk.stripe.as_ref().is_some_and(is_parity)
             && u128::from(chunk.live_bytes) * 100 < u128::from(chunk.length) * u128::from(live_percent);
-        let is_reclaimable = if records::is_dead(chunk) { is_released } else { is_compacted };
+        let is_reclaimable = match kind {
+            GarbageKind::Dead => records::is_dead(chunk) && is_released,
+            GarbageKind::Sparse => !records::is_dead(chunk) && is_compacted,
+        };
         if chunk.state() == ChunkState::Sealed && is_reclaimable {
             let garbage = chunk.length.saturating_sub(chunk.live_bytes);
             for node in &chunk.replicas {
-                let bytes = self.counting.entry(*node).or_default();
+                let bytes = self.counting[kind as usize].entry(*node).or_default();
                 *bytes = bytes.saturating_add(garbage);
             }
         }
     }
 
-    /// Ends the scan.
-    pub fn end(&mut self) {
-        self.counted = std::mem::take(&mut self.counting);
+    /// Ends a pass.
+    pub fn end(&mut self, kind: GarbageKind) {
+        self.counted[kind as usize] = std::mem::take(&mut self.counting[kind as usize]);
     }
 
     /// Returns the free bytes of a datanode once its garbage is gone.
     fn available(&self, id: u32, node: &Node) -> u64 {
-        let garbage = self.counted.get(&id).copied().unwrap_or(0);
+        let garbage = self.counted.iter().filter_map(|bytes| bytes.get(&id)).sum();
         node.available.saturating_add(garbage).min(node.capacity)
     }
 
@@ -282,16 +291,20 @@ mod tests {
             ..Chunk::default()
         };
         let mut garbage = Reclaimable::default();
-        garbage.begin();
-        garbage.count(&chunk(0, 0, ChunkState::Sealed), true, 80);
-        garbage.count(&chunk(0, 0, ChunkState::Sealed), false, 80);
-        garbage.count(&chunk(0, 0, ChunkState::Open), true, 80);
-        garbage.count(&chunk(70, 0, ChunkState::Sealed), false, 80);
-        garbage.count(&chunk(80, 0, ChunkState::Sealed), true, 80);
-        garbage.count(&chunk(0, 1, ChunkState::Sealed), true, 80);
+        let kinds = [GarbageKind::Dead, GarbageKind::Sparse];
+        for kind in kinds {
+            garbage.count(kind, &chunk(0, 0, ChunkState::Sealed), true, 80);
+            garbage.count(kind, &chunk(0, 0, ChunkState::Sealed), false, 80);
+            garbage.count(kind, &chunk(0, 0, ChunkState::Open), true, 80);
+            garbage.count(kind, &chunk(70, 0, ChunkState::Sealed), false, 80);
+            garbage.count(kind, &chunk(80, 0, ChunkState::Sealed), true, 80);
+            garbage.count(kind, &chunk(0, 1, ChunkState::Sealed), true, 80);
+            let stripe = Some(cairn_proto::store::Stripe { coding: 0x201, index: 2, chunks: vec![1, 2, 3] });
+            garbage.count(kind, &Chunk { stripe, ..chunk(0, 0, ChunkState::Sealed) }, true, 80);
+        }
         let before = nodes(&[(10, 1000), (950, 1000), (5, 1000)]);
         assert_eq!(garbage.without(&before), before, "the pass goes on");
-        garbage.end();
+        kinds.into_iter().for_each(|kind| garbage.end(kind));
         assert_eq!(garbage.without(&before), nodes(&[(140, 1000), (1000, 1000), (5, 1000)]));
     }
 

@@ -11,10 +11,13 @@ use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::store::Chunk;
 
 use super::Nodes;
-use super::placement::{choose_target, crowding};
+use super::placement::{Target, choose_free_target, crowding};
+use super::scheduler::{Role, Scheduler, Task, TaskId, Work};
 
-/// Maximum number of candidates that are remembered; the next scan of all chunks finds more.
-const MAX_CANDIDATES: usize = 16_384;
+/// Maximum number of candidates that are remembered; the scan brings more as these are done.
+const MAX_CANDIDATES: usize = 32_768;
+/// Maximum number of groups of one coding for whose parity a plan finds no place before it gives up.
+const MAX_MISSES: usize = 16;
 
 /// A chunk whose files are to be erasure-coded.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +48,22 @@ impl Group {
     /// Returns the length of the parity, in bytes.
     pub fn length(&self) -> u64 {
         self.data.iter().map(|(_, length, _)| *length).max().unwrap_or(0)
+    }
+
+    /// Returns the name of its task in the scheduler.
+    pub fn task_id(&self) -> TaskId {
+        TaskId::Stripe(self.data.first().map_or(0, |(chunk, ..)| *chunk))
+    }
+
+    /// Each datanode that computes parity reads all the data.
+    fn task(&self) -> Task {
+        let all: u64 = self.data.iter().map(|(_, length, _)| length).sum();
+        let sources = self
+            .data
+            .iter()
+            .map(|&(_, length, node)| (node, Role::Source, length * self.parity.len() as u64));
+        let targets = self.parity.iter().map(|&node| (node, Role::Target, all));
+        Task { work: Work::Coding, shares: sources.chain(targets).collect() }
     }
 }
 
@@ -81,66 +100,78 @@ impl Candidates {
         self.0.remove(&id);
     }
 
-    /// Returns the number of candidates.
-    pub fn count(&self) -> usize {
-        self.0.len()
+    /// Lists the candidates from the id `from` on.
+    pub fn ids(&self, from: u64) -> impl Iterator<Item = u64> {
+        self.0.range(from..).map(|(id, _)| *id)
     }
 }
 
-/// Returns a group of chunks that have been unchanged for `quiet_ms`, or `None`. `is_usable` excludes replicas that are bad or
-/// busy.
+/// Returns the groups that the scheduler admits, of chunks that have been unchanged for `quiet_ms`, and starts their tasks.
+/// `is_usable` excludes replicas that are bad or busy.
 pub fn plan(
     candidates: &Candidates,
     nodes: &Nodes,
-    quiet_ms: u64,
-    (seed, now_ms): (u64, u64),
+    scheduler: &mut Scheduler,
+    (quiet_ms, seed, now_ms): (u64, u64, u64),
     is_usable: &dyn Fn(u64, u32) -> bool,
-) -> Option<Group> {
+) -> Vec<Group> {
     let mut classes: BTreeMap<Coding, Vec<(u64, &Candidate)>> = BTreeMap::new();
     for (id, candidate) in &candidates.0 {
         if now_ms.saturating_sub(candidate.changed_ms) >= quiet_ms {
             classes.entry(candidate.coding).or_default().push((*id, candidate));
         }
     }
-    let is_live = |node: &u32| {
-        nodes.get(node).is_some_and(|node| node.liveness == Liveness::Live && !node.is_leaving())
-    };
+    let stays = nodes.iter().filter(|(_, node)| node.liveness == Liveness::Live && !node.is_leaving());
+    let mut sources: BTreeSet<u32> =
+        stays.map(|(id, _)| *id).filter(|node| scheduler.admits(Work::Coding, Role::Source, *node)).collect();
+    let mut groups = Vec::new();
     for (coding, mut chunks) in classes {
         // Parity is as long as the longest chunk: those of similar length waste least.
         chunks.sort_by_key(|(id, candidate)| (std::cmp::Reverse(candidate.length), *id));
-        let mut homes = Homes::default();
+        let (mut homes, mut misses) = (Homes::default(), 0);
         for (id, candidate) in chunks {
-            let mut holders: Vec<u32> = candidate
-                .replicas
-                .iter()
-                .copied()
-                .filter(|node| is_live(node) && is_usable(id, *node))
-                .collect();
+            if sources.len() < coding.data() || misses >= MAX_MISSES {
+                break;
+            }
+            let holders = candidate.replicas.iter().copied();
+            let mut holders: Vec<u32> =
+                holders.filter(|node| sources.contains(node) && is_usable(id, *node)).collect();
             let taken: Vec<u32> = homes.by_node.keys().copied().collect();
             holders.sort_by_key(|node| nodes.get(node).map(|node| crowding(nodes, &taken, node)));
             homes.add(id, candidate.length, holders);
-            if homes.chunks.len() == coding.data() {
-                break;
+            if homes.chunks.len() < coding.data() {
+                continue;
             }
-        }
-        if homes.chunks.len() < coding.data() {
-            continue;
-        }
-        let data = homes.assigned();
-        let length = data.iter().map(|(_, length, _)| *length).max().unwrap_or(0);
-        let mut taken: Vec<u32> = data.iter().map(|(.., node)| *node).collect();
-        let mut parity = Vec::with_capacity(coding.parity());
-        while parity.len() < coding.parity()
-            && let Some(node) = choose_target(nodes, &taken, length, seed ^ parity.len() as u64, |_| true)
-        {
-            taken.push(node);
-            parity.push(node);
-        }
-        if parity.len() == coding.parity() {
-            return Some(Group { coding, data, parity });
+            let data = std::mem::take(&mut homes).assigned();
+            let Some(group) =
+                with_parity(Group { coding, data, parity: Vec::new() }, nodes, scheduler, seed ^ id)
+            else {
+                misses += 1;
+                continue;
+            };
+            scheduler.start(group.task_id(), group.task());
+            for (.., node) in
+                group.data.iter().filter(|(.., node)| !scheduler.admits(Work::Coding, Role::Source, *node))
+            {
+                sources.remove(node);
+            }
+            groups.push(group);
         }
     }
-    None
+    groups
+}
+
+/// Completes a group with the datanodes for its parity, if enough are free.
+fn with_parity(mut group: Group, nodes: &Nodes, scheduler: &Scheduler, seed: u64) -> Option<Group> {
+    let mut taken: Vec<u32> = group.data.iter().map(|(.., node)| *node).collect();
+    let is_free = |node| scheduler.admits(Work::Coding, Role::Target, node);
+    for index in 0..group.coding.parity() as u64 {
+        let target = choose_free_target(nodes, &taken, group.length(), seed ^ index, |_| true, is_free);
+        let node = target.and_then(Target::free)?;
+        taken.push(node);
+        group.parity.push(node);
+    }
+    Some(group)
 }
 
 /// An assignment of chunks to datanodes that hold them, each to another one.
@@ -208,9 +239,34 @@ mod tests {
     }
 
     fn run(chunks: &[&[u32]], nodes: &Nodes, now_ms: u64) -> Option<Group> {
+        run_all(chunks, nodes, now_ms).pop()
+    }
+
+    #[test]
+    fn ten_times_the_datanodes_form_ten_times_the_stripes() {
+        let formed = |count: u32| {
+            let holders: Vec<[u32; 3]> =
+                (0..1000).map(|at| [0, 1, 3].map(|step| (at * 7 + step) % count + 1)).collect();
+            let chunks: Vec<&[u32]> = holders.iter().map(|holders| &holders[..]).collect();
+            let groups = run_all(&chunks, &Node::live(count), QUIET_MS);
+            let data: BTreeSet<u64> =
+                groups.iter().flat_map(|group| &group.data).map(|(id, ..)| *id).collect();
+            assert_eq!(data.len(), 4 * groups.len(), "no chunk is in two");
+            groups.len()
+        };
+        assert_eq!((formed(8), formed(80)), (2, 20));
+    }
+
+    fn run_all(chunks: &[&[u32]], nodes: &Nodes, now_ms: u64) -> Vec<Group> {
         let mut candidates = Candidates::default();
         (1..).zip(chunks).for_each(|(id, replicas)| candidates.update(id, &chunk(replicas), 500, 0));
-        plan(&candidates, nodes, QUIET_MS, (1, now_ms), &|_, _| true)
+        plan(
+            &candidates,
+            nodes,
+            &mut Scheduler::uniform(nodes, Scheduler::ONE_DISK),
+            (QUIET_MS, 1, now_ms),
+            &|_, _| true,
+        )
     }
 
     #[test]
@@ -253,9 +309,9 @@ mod tests {
         ];
         for other in others {
             candidates.update(1, &good, 500, 0);
-            assert_eq!(candidates.count(), 1);
+            assert_eq!(candidates.ids(0).count(), 1);
             candidates.update(1, &other, 500, 0);
-            assert_eq!(candidates.count(), 0, "{other:?}");
+            assert_eq!(candidates.ids(0).count(), 0, "{other:?}");
         }
     }
 }

@@ -14,9 +14,10 @@ use cairn_proto::control::membership_request::Action;
 use cairn_proto::control::namenode_server::Namenode;
 use cairn_proto::control::{
     BalanceReply, BalanceRequest, CallBatch, ClientReplicaReport, ClientReplicaReportReply, DashboardQuery,
-    DashboardReply, DatanodeMessage, EndSessionReply, EndSessionRequest, GetLeaderReply, GetLeaderRequest,
-    MembershipReply, MembershipRequest, MetadataPart, NamenodeMessage, ReplyBatch, ScrubReply, ScrubRequest,
-    SetDatanodeReply, SetDatanodeRequest, SnapshotMetadataRequest, namenode_message,
+    DashboardReply, DatanodeMessage, EndSessionReply, EndSessionRequest, ForgetDatanodeReply,
+    ForgetDatanodeRequest, GetLeaderReply, GetLeaderRequest, MembershipReply, MembershipRequest,
+    MetadataPart, NamenodeMessage, ReplyBatch, ScrubReply, ScrubRequest, SetDatanodeReply,
+    SetDatanodeRequest, SnapshotMetadataRequest, namenode_message,
 };
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::{Error, ErrorCode};
@@ -262,6 +263,24 @@ impl Namenode for NamenodeService {
             Err(error) => {
                 let leader_address = self.node_state.leader_info().leader_address;
                 EndSessionReply { error: Some(error.into()), leader_address, wait: None }
+            }
+        }))
+    }
+
+    async fn forget_datanode(
+        &self,
+        request: Request<ForgetDatanodeRequest>,
+    ) -> Result<Response<ForgetDatanodeReply>, Status> {
+        let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
+        let done = match self.leader_for(&caller, request.get_ref().uid) {
+            Ok(member) => member.replication.forget(request.get_ref()).await,
+            Err(error) => Err(error),
+        };
+        Ok(Response::new(match done {
+            Ok(step) => ForgetDatanodeReply { step: Some(step), ..ForgetDatanodeReply::default() },
+            Err(error) => {
+                let leader_address = self.node_state.leader_info().leader_address;
+                ForgetDatanodeReply { error: Some(error.into()), leader_address, step: None }
             }
         }))
     }

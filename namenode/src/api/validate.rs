@@ -148,6 +148,8 @@ fn check(op: &mutation::Op) -> Result<()> {
         | Op::RunSchedule(_)
         | Op::RecordBackup(_)
         | Op::SettleChunk(_)
+        | Op::IndexChunks(_)
+        | Op::ForgetDatanode(_)
         | Op::DissolveStripe(_)
         | Op::PurgeSnapshot(_)
         | Op::FreeTrash(_)

@@ -245,6 +245,10 @@ fn rewrite(
 ) -> Result<(), StoreError> {
     // A namenode of an earlier version would delete the replicas that the new group keeps.
     apply(store, vec![own(mutation::Op::RaiseFeatureLevel(RaiseFeatureLevel { level: BACKUPS }))])?;
+    let mut is_gone = false;
+    while !is_gone {
+        store.write(Durability::Durable, &mut |txn| restore::discard_index(txn).map(|all| is_gone = all))?;
+    }
     let mut next = Some(0);
     while let Some(from) = next {
         store.write(Durability::Durable, &mut |txn| {

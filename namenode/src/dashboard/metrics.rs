@@ -199,6 +199,11 @@ fn repair(status: &fs::ClusterStatus, page: &mut MetricsWriter<'_>) {
         "Chunks that lack replicas, and that no datanode can take one of now",
         repair.lack_datanodes + repair.lack_space,
     );
+    gauge(
+        "cairn_chunks_waiting",
+        "Chunks not in danger whose repair waits for the return of datanodes",
+        repair.waiting,
+    );
     gauge("cairn_chunks_missing", "Chunks without any good replica in reach", repair.missing);
     gauge("cairn_chunks_over_replicated", "Chunks with too many replicas", repair.surplus);
     gauge(

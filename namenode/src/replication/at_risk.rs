@@ -1,4 +1,4 @@
-//! Counts what the failure of one more datanode would cost, as the scan passes all chunks.
+//! Counts what the failure of one more datanode would cost, as the audit passes all chunks.
 
 use std::collections::{BTreeMap, BTreeSet};
 

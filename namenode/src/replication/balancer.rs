@@ -6,23 +6,27 @@
 use std::collections::BTreeMap;
 
 use cairn_planner::Nodes;
-use cairn_planner::balance::{may_move, pair, spread};
+use cairn_planner::balance::{is_worth, may_move, pairs, spread};
 use cairn_planner::chunk_health::ChunkView;
 use cairn_planner::repair::Copy;
+use cairn_planner::scheduler::{Role, Task, TaskId, Work};
+use cairn_planner::token_bucket::TokenBucket;
 use cairn_proto::control::{BalanceReply, BalanceRequest};
 use cairn_proto::fs::Liveness;
 use cairn_proto::store::Chunk;
 
 use super::compaction::Compactor;
 use super::orders::OrderKind;
-use super::repair_rate::TokenBucket;
+use super::reading::{Records, ScannedRange};
 use super::replicas::Replicas;
-use super::scan::MoveCandidates;
 
 /// Time for which one request is valid, in milliseconds.
 const LEASE_MS: u64 = 10_000;
 /// Time after which an unfinished move is forgotten, in milliseconds.
 const MOVE_TIMEOUT_MS: u64 = 600_000;
+
+/// Maximum number of sources whose chunks one round reads, and of chunks of each.
+const READS_PER_ROUND: (usize, usize) = (16, 128);
 
 /// The current request, and the moves in flight.
 #[derive(Debug, Default)]
@@ -34,11 +38,21 @@ pub(super) struct Balancer {
     moves: BTreeMap<u64, Move>,
     moved_chunks: u64,
     moved_bytes: u64,
-    /// The source node, and the chunk id to continue from.
-    cursor: (u32, u64),
-    /// All chunks of the source node were considered, and none could be moved.
-    stuck: bool,
+    /// By source.
+    searches: BTreeMap<u32, Search>,
+    /// The pair with which the next round begins.
+    turn: usize,
+}
+
+/// The search for chunks to move among those of one datanode.
+#[derive(Debug, Default)]
+struct Search {
+    target: u32,
+    /// The chunk id to continue from.
+    from: u64,
     found_one: bool,
+    /// All its chunks were considered, and none could be moved.
+    is_stuck: bool,
 }
 
 #[derive(Debug)]
@@ -87,60 +101,73 @@ impl Balancer {
         nodes
     }
 
-    /// Returns the source node whose chunks are to be read in this round, and the chunk id to continue from.
-    pub fn next_source(&mut self, nodes: &Nodes, is_healthy: bool, now_ms: u64) -> Option<(u32, u64)> {
-        if !is_healthy || !self.is_active(now_ms) {
-            return None;
+    /// Returns the sources whose chunks are to be read in this round, each with the chunk id to continue from and the number.
+    pub fn next_sources(&mut self, replicas: &Replicas, now_ms: u64) -> Vec<(u32, u64, usize)> {
+        if !self.is_active(now_ms) {
+            return Vec::new();
         }
-        let (from, _) = pair(&self.expected(nodes), self.threshold)?;
-        if self.cursor.0 != from {
-            self.cursor = (from, 0);
-            self.found_one = false;
-        }
-        Some(self.cursor)
+        let mut pairs = pairs(&self.expected(&replicas.registry.nodes), self.threshold);
+        let mut before = std::mem::take(&mut self.searches);
+        let search = |&(from, target): &(u32, u32)| {
+            (from, Search { target, ..before.remove(&from).unwrap_or_default() })
+        };
+        self.searches = pairs.iter().map(search).collect();
+        pairs.retain(|pair| self.admits(replicas, *pair, now_ms));
+        self.turn = (self.turn + READS_PER_ROUND.0) % pairs.len().max(1);
+        pairs.rotate_left(self.turn);
+        pairs
+            .iter()
+            .take(READS_PER_ROUND.0)
+            .map(|(from, _)| (*from, self.searches[from].from, READS_PER_ROUND.1))
+            .collect()
     }
 
-    /// Orders moves.
+    fn admits(&self, replicas: &Replicas, (from, to): (u32, u32), now_ms: u64) -> bool {
+        self.budget.has_room(self.bytes_per_second, now_ms)
+            && replicas.scheduler.admits(Work::Balance, Role::Source, from)
+            && replicas.scheduler.admits(Work::Balance, Role::Target, to)
+    }
+
+    /// Orders moves of the chunks that were read for each source.
     pub fn step(
         &mut self,
         replicas: &mut Replicas,
         compactor: &Compactor,
-        candidates: Option<MoveCandidates>,
-        is_healthy: bool,
+        (candidates, read): (&[(u32, ScannedRange)], &Records),
         now_ms: u64,
     ) {
         self.forget_failed(replicas, now_ms);
-        let Some(candidates) = candidates else { return };
-        let (threshold, per_second) = (self.threshold, self.bytes_per_second);
-        let mut budget = self.budget.refill(per_second, now_ms);
-        let mut nodes = self.expected(&replicas.registry.nodes);
-        let mut between = if is_healthy && self.is_active(now_ms) { pair(&nodes, threshold) } else { None };
-        for (chunk, record) in &candidates.chunks {
-            if budget == 0 {
-                // The next round begins with the chunks that were not considered.
-                self.cursor.1 = *chunk;
-                return;
-            }
-            let Some((from, to)) = between.filter(|(from, _)| *from == candidates.node) else { return };
-            if replicas.in_flight.count_to(to) >= replicas.settings.copies_per_node {
-                self.cursor.1 = *chunk;
-                return;
-            }
-            if let Some(length) =
-                self.order(replicas, compactor, &nodes, (*chunk, record), (from, to), now_ms)
-            {
-                empty(&mut nodes, from, length);
-                fill(&mut nodes, to, length);
-                between = pair(&nodes, threshold);
-                budget = budget.saturating_sub(length);
-                self.found_one = true;
-                self.stuck = false;
-            }
+        if candidates.is_empty() || !self.is_active(now_ms) {
+            return;
         }
-        self.cursor.1 = candidates.next;
-        if candidates.next == 0 {
-            self.stuck = !self.found_one && self.moves.is_empty();
-            self.found_one = false;
+        let mut nodes = self.expected(&replicas.registry.nodes);
+        let mean = spread(&nodes, self.threshold).unwrap_or_default().mean;
+        for (from, range) in candidates {
+            let Some(mut search) = self.searches.remove(from) else { continue };
+            let pair = (*from, search.target);
+            let is_off = |nodes: &Nodes, threshold| {
+                nodes
+                    .get(&pair.0)
+                    .zip(nodes.get(&pair.1))
+                    .is_some_and(|(source, target)| is_worth(source, target, mean, threshold))
+            };
+            let stop = range.ids.iter().copied().find(|&chunk| {
+                if !self.admits(replicas, pair, now_ms) || !is_off(&nodes, self.threshold) {
+                    return true;
+                }
+                if let Some(length) = self.order(replicas, compactor, &nodes, (chunk, read), pair, now_ms) {
+                    empty(&mut nodes, pair.0, length);
+                    fill(&mut nodes, pair.1, length);
+                    (search.found_one, search.is_stuck) = (true, false);
+                }
+                false
+            });
+            // The next round begins with the chunks that were not considered.
+            search.from = stop.unwrap_or(range.next);
+            if search.from == 0 {
+                search.is_stuck = !std::mem::take(&mut search.found_one) && self.moves.is_empty();
+            }
+            self.searches.insert(*from, search);
         }
     }
 
@@ -150,11 +177,11 @@ impl Balancer {
         replicas: &mut Replicas,
         compactor: &Compactor,
         nodes: &Nodes,
-        (chunk, record): (u64, &Chunk),
+        (chunk, read): (u64, &Records),
         (from, to): (u32, u32),
         now_ms: u64,
     ) -> Option<u64> {
-        let view = replicas.view(chunk, record)?;
+        let view = replicas.view(chunk, read.get(chunk)?, read)?;
         let is_busy = self.moves.contains_key(&chunk)
             || replicas.in_flight.targets_of(chunk).next().is_some()
             || compactor.is_new_chunk(chunk)
@@ -164,11 +191,13 @@ impl Balancer {
         if is_busy || !may_move(&view, nodes, from, to) {
             return None;
         }
+        let mut sources = view.sources(&replicas.registry.nodes);
+        sources.sort_by_key(|node| *node != from);
         let copy = Copy {
             chunk,
             length: view.length,
             target: to,
-            sources: view.sources(&replicas.registry.nodes),
+            sources,
             blake3: view.blake3.clone(),
             replaces: false,
         };
@@ -181,23 +210,18 @@ impl Balancer {
         replicas.in_flight.start(copy);
         // At once, not with the next heartbeat, because the next choice depends on it.
         fill(&mut replicas.registry.nodes, to, length);
-        self.budget.spend(length);
+        self.budget.spend(length, self.bytes_per_second, now_ms);
+        replicas.scheduler.start(TaskId::Replica(chunk, to), Task::transfer(Work::Balance, from, to, length));
         self.moves.insert(chunk, Move { from, to, length, since_ms: now_ms, arrived: false });
         Some(length)
     }
 
     /// Forgets moves that failed or take too long; their chunks stay as they were.
     fn forget_failed(&mut self, replicas: &Replicas, now_ms: u64) {
-        let lost: Vec<u64> = self
-            .moves
-            .iter()
-            .filter(|(chunk, moving)| {
-                let is_pending = moving.arrived || replicas.is_busy(**chunk, moving.to);
-                !is_pending || now_ms.saturating_sub(moving.since_ms) > MOVE_TIMEOUT_MS
-            })
-            .map(|(chunk, _)| *chunk)
-            .collect();
-        self.moves.retain(|chunk, _| !lost.contains(chunk));
+        self.moves.retain(|chunk, moving| {
+            let is_pending = moving.arrived || replicas.is_busy(*chunk, moving.to);
+            is_pending && now_ms.saturating_sub(moving.since_ms) <= MOVE_TIMEOUT_MS
+        });
     }
 
     /// Returns which surplus replica of a chunk to drop: after a move the one on its source, else `usual`.
@@ -212,7 +236,8 @@ impl Balancer {
     /// Takes the operator's request.
     pub fn request(&mut self, request: &BalanceRequest, now_ms: u64) {
         if !self.is_active(now_ms) {
-            (self.moved_chunks, self.moved_bytes, self.stuck) = (0, 0, false);
+            (self.moved_chunks, self.moved_bytes) = (0, 0);
+            self.searches.clear();
         }
         self.threshold = request.threshold_percent;
         self.bytes_per_second = request.bytes_per_second;
@@ -233,8 +258,11 @@ impl Balancer {
             moving: self.moves.len() as u64,
             moved_chunks: self.moved_chunks,
             moved_bytes: self.moved_bytes,
-            balanced: is_up_to_date && self.moves.is_empty() && pair(&nodes, threshold).is_none(),
-            stuck: self.stuck,
+            balanced: is_up_to_date && self.moves.is_empty() && pairs(&nodes, threshold).is_empty(),
+            // Chunks that lack replicas are not moved until they have them.
+            stuck: waiting == 0
+                && !self.searches.is_empty()
+                && self.searches.values().all(|search| search.is_stuck),
             waiting,
             ..BalanceReply::default()
         }

@@ -9,7 +9,8 @@ use cairn_proto::{Error, ErrorCode};
 
 use super::orders::{OrderKind, PendingOrder, SEALS_PER_NODE, is_gone};
 use super::proposal::{Change, Proposal};
-use super::registry::{MAX_QUEUED_CHECKS, ReportProgress};
+use super::reading::Records;
+use super::registry::MAX_QUEUED_CHECKS;
 use super::replicas::{BadReplicaCause, CHUNKS_PER_ROUND, Replicas};
 
 impl Replicas {
@@ -44,7 +45,7 @@ impl Replicas {
         if has_room {
             entry.checks.insert(chunk, length);
         } else {
-            entry.report = ReportProgress::default();
+            entry.inventory.distrust();
             self.registry.request_inventory(node, now_ms);
         }
         has_room
@@ -106,16 +107,17 @@ impl Replicas {
         self.registry.datanodes.entry(node).or_default().scrubs = queued;
     }
 
-    /// Processes the answer to a check. `record` is the chunk's current record.
+    /// Processes the answer to a check. `read` has the chunk's current record.
     pub fn check_done(
         &mut self,
         order: &PendingOrder,
         done: &OrderResult,
         error: Option<Error>,
-        record: Option<&Chunk>,
+        read: &Records,
         now_ms: u64,
     ) {
         let (chunk, node) = (order.chunk, order.node);
+        let record = read.get(chunk);
         let Some(record) = record.filter(|record| record.state() == ChunkState::Sealed) else {
             self.end_check(chunk, node);
             // The purge may not have known of the replica. It is deleted also if it is bad, or cannot be
@@ -160,7 +162,7 @@ impl Replicas {
         }
         // A stray replica: added to the record if it is needed, otherwise dropped and then deleted.
         let is_gone = error.is_some_and(|error| is_gone(error.code));
-        let view = self.view(chunk, record);
+        let view = self.view(chunk, record, read);
         let lacks =
             view.as_ref().is_some_and(|view| chunk_health::evaluate(view, &self.registry.nodes).lack > 0);
         let is_unneeded = !is_good

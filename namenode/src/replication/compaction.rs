@@ -10,29 +10,32 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use cairn_planner::backoff::Backoff;
-use cairn_planner::compact::{Candidates, Garbage, Group, PlanContext, Policy, choose_gatherer, plan};
+use cairn_planner::compact::{Candidates, Group, PlanContext, Policy, choose_gatherer, plan};
+use cairn_planner::placement::Target;
+use cairn_planner::repair::free_targets;
+use cairn_planner::scheduler::{Role, Task, TaskId, Work};
 use cairn_planner::space::Scarcity;
 use cairn_proto::Error;
 use cairn_proto::control::{GatherPiece, GatherReplica, GatherSource, OrderResult, order};
 use cairn_proto::fs::{ChunkPiece, CompactionInfo, Liveness, Outcome, outcome};
-use cairn_proto::store::Chunk;
+use cairn_proto::store::{Chunk, ChunkIndex};
 
 use super::orders::{Making, OrderKind, doubts_sources};
 use super::proposal::{Change, Proposal};
 use super::registry::DatanodeRegistry;
-use super::repair_rate::TokenBucket;
 use super::replicas::Replicas;
-use super::scan::ScannedRange;
 use super::settings::{Settings, millis};
 
-/// Maximum number of concurrent runs.
-const MAX_RUNS: usize = 4;
+/// Number of concurrent runs in a small cluster; a larger one has one for two disks.
+const MIN_RUNS: usize = 4;
+/// Maximum number of runs whose pieces one round reads.
+const READS_PER_ROUND: usize = 8;
+/// Maximum number of runs that find no free datanode in one round before the others are not tried.
+const MAX_WAITS: usize = 32;
 /// Maximum number of datanodes that may fail in one run.
 const FAILED_TARGETS: usize = 3;
 /// Maximum number of pieces in one `SwapExtents` command.
 const PIECES_PER_COMMAND: usize = 512;
-/// Maximum factor by which the rate of compaction rises when space is scarce.
-const FULL_CLUSTER_SPEEDUP: u64 = 8;
 /// Minimum interval between two plans, in milliseconds.
 const PLAN_EVERY_MS: u64 = 500;
 
@@ -64,13 +67,11 @@ struct Run {
 #[derive(Debug, Default)]
 pub(super) struct Compactor {
     candidates: Candidates,
-    /// Garbage counted so far in the current pass over all chunks, and in the last complete one.
-    counting: Garbage,
-    garbage: Garbage,
     runs: BTreeMap<u64, Run>,
+    /// The run of each new chunk.
+    new_chunks: BTreeMap<u64, u64>,
     next_run: u64,
     failures: Backoff,
-    budget: TokenBucket,
     planned_ms: u64,
     bytes_copied: u64,
     chunks_emptied: u64,
@@ -78,7 +79,12 @@ pub(super) struct Compactor {
 
 impl Run {
     /// Builds the order to gather the chunk.
-    fn order(&self, registry: &DatanodeRegistry, bytes_per_second: u64) -> order::Kind {
+    fn order(
+        &self,
+        candidates: &Candidates,
+        registry: &DatanodeRegistry,
+        bytes_per_second: u64,
+    ) -> order::Kind {
         let mut numbers: BTreeMap<u64, u32> = BTreeMap::new();
         let mut order =
             GatherReplica { chunk: self.chunk, length: self.length, bytes_per_second, ..Default::default() };
@@ -86,9 +92,10 @@ impl Run {
             let next = numbers.len() as u32;
             let source = *numbers.entry(piece.chunk).or_insert(next);
             if source == next {
-                // Replicas may have moved since the group was formed. Its datanodes are few, so list all.
-                let alive =
-                    self.group.holders.iter().filter(|node| registry.liveness(**node) != Liveness::Dead);
+                // Of a chunk that is no candidate any more, the replicas are probably where they were.
+                let holders =
+                    candidates.replicas(piece.chunk).map_or(&self.group.holders[..], |(_, holders)| holders);
+                let alive = holders.iter().filter(|node| registry.liveness(**node) != Liveness::Dead);
                 let addresses = alive.filter_map(|node| registry.datanodes.get(node));
                 let addresses = addresses.map(|entry| entry.record.address.clone()).collect();
                 order.sources.push(GatherSource { chunk: piece.chunk, addresses });
@@ -107,19 +114,24 @@ impl Run {
 impl Compactor {
     /// Whether the chunk is the new chunk of a run, which moves extents into it later.
     pub fn is_new_chunk(&self, chunk: u64) -> bool {
-        self.runs.values().any(|run| run.chunk == chunk)
+        self.new_chunks.contains_key(&chunk)
     }
 
     /// Whether the chunk is the new chunk of a run, and the log does not record its replica on `node` yet.
     pub fn is_unrecorded(&self, chunk: u64, node: u32) -> bool {
-        let mut runs = self.runs.values().filter(|run| run.chunk == chunk);
-        runs.any(|run| run.targets.get(&node) != Some(&Making::Recorded))
+        let run = self.new_chunks.get(&chunk).and_then(|run| self.runs.get(run));
+        run.is_some_and(|run| run.targets.get(&node) != Some(&Making::Recorded))
     }
 
-    /// Returns a run whose pieces are still to be read, and its chunks.
-    pub fn pieces_to_read(&self) -> Option<(u64, Vec<u64>)> {
-        let (id, run) = self.runs.iter().find(|(_, run)| run.stage == Stage::Read)?;
-        Some((*id, run.group.sources.clone()))
+    /// Lists some runs whose pieces are still to be read, each with its chunks.
+    pub fn pieces_to_read(&self) -> impl Iterator<Item = (u64, Vec<u64>)> {
+        let unread = self.runs.iter().filter(|(_, run)| run.stage == Stage::Read);
+        unread.take(READS_PER_ROUND).map(|(id, run)| (*id, run.group.sources.clone()))
+    }
+
+    /// Lists the candidates from the id `from` on.
+    pub fn candidates(&self, from: u64) -> impl Iterator<Item = u64> {
+        self.candidates.ids(from)
     }
 
     /// Stores the pieces that were read for a run.
@@ -142,24 +154,12 @@ impl Compactor {
         }
     }
 
-    /// Updates the candidates and the garbage count from a range of the chunk table.
-    pub fn update_range(&mut self, range: &ScannedRange, known: &BTreeSet<u64>) {
-        self.candidates.forget_others(range.from, range.next, known);
-        if range.from == 0 {
-            self.counting = Garbage::default();
-        }
-        range.chunks.iter().for_each(|(_, chunk)| self.counting.count(chunk));
-        if range.next == 0 {
-            self.garbage = self.counting;
-        }
-    }
-
     /// Returns the state for `cairn status`.
-    pub fn info(&self, settings: &Settings) -> CompactionInfo {
+    pub fn info(&self, settings: &Settings, sums: &ChunkIndex) -> CompactionInfo {
         CompactionInfo {
             enabled: settings.compaction,
-            garbage_bytes: self.garbage.bytes,
-            dead_chunks: self.garbage.dead_chunks,
+            garbage_bytes: sums.garbage_bytes,
+            dead_chunks: sums.dead_chunks,
             candidates: self.candidates.count() as u64,
             in_flight: self.runs.len() as u64,
             bytes_copied: self.bytes_copied,
@@ -169,12 +169,13 @@ impl Compactor {
 
     /// Starts new runs and advances the current ones.
     pub fn step(&mut self, replicas: &mut Replicas, policy: Policy, scarcity: Scarcity, now_ms: u64) {
-        let rate = rate(&replicas.settings, scarcity);
-        self.begin(replicas, policy, rate, now_ms);
+        self.begin(replicas, policy, now_ms);
+        let (pace, mut waits) = (replicas.settings.saving_pace(scarcity, 1), 0);
         let ids: Vec<u64> = self.runs.keys().copied().collect();
         for id in ids {
             if self.runs.get(&id).is_some_and(|run| run.stage == Stage::Gather) {
-                self.gather(replicas, rate, id, now_ms);
+                self.record(replicas, id, now_ms);
+                waits += usize::from(waits < MAX_WAITS && self.gather(replicas, pace, id, now_ms));
             }
             let Some(run) = self.runs.get(&id) else { continue };
             match run.stage {
@@ -197,14 +198,15 @@ impl Compactor {
         }
     }
 
-    /// Plans new runs, unless replicas are being copied: repair has priority.
-    fn begin(&mut self, replicas: &Replicas, policy: Policy, rate: u64, now_ms: u64) {
-        let settings = &replicas.settings;
-        let per_second = rate.saturating_mul(replicas.registry.live());
-        let budget = self.budget.refill(per_second, now_ms);
-        let room = MAX_RUNS.saturating_sub(self.runs.len());
-        let is_due = now_ms >= self.planned_ms + PLAN_EVERY_MS;
-        if !settings.compaction || !is_due || room == 0 || replicas.in_flight.total() > 0 {
+    /// Plans new runs, while datanodes are free.
+    fn begin(&mut self, replicas: &Replicas, policy: Policy, now_ms: u64) {
+        if !replicas.settings.compaction || now_ms < self.planned_ms + PLAN_EVERY_MS {
+            return;
+        }
+        let most = MIN_RUNS.max(replicas.scheduler.capacity(Work::Compaction) / 2);
+        let free = free_targets(&replicas.registry.nodes, &replicas.scheduler, Work::Compaction);
+        let room = most.saturating_sub(self.runs.len()).min(free * MIN_RUNS);
+        if room == 0 {
             return;
         }
         self.planned_ms = now_ms;
@@ -217,15 +219,11 @@ impl Compactor {
             is_bad: &|chunk, node| replicas.is_bad(chunk, node),
             is_busy: &|chunk| busy.contains(&chunk),
             failures: &self.failures,
-            budget,
             groups: room,
             now_ms,
         };
         for group in plan(&self.candidates, policy, context) {
             tracing::debug!(sources = ?group.sources, bytes = group.bytes, "compaction started");
-            // The allowance counts bytes written, and the number of replicas to gather is known from the
-            // start.
-            self.budget.spend(group.bytes.saturating_mul(group.needed as u64).max(1));
             let run = Run {
                 group,
                 stage: Stage::Read,
@@ -240,11 +238,11 @@ impl Compactor {
         }
     }
 
-    /// Orders replicas, proposes the gathered ones to the log, and continues once enough are recorded.
-    fn gather(&mut self, replicas: &mut Replicas, rate: u64, id: u64, now_ms: u64) {
+    /// Proposes the gathered replicas to the log, and continues once enough are recorded.
+    fn record(&mut self, replicas: &mut Replicas, id: u64, now_ms: u64) {
         self.drop_lost_targets(replicas, id, now_ms);
         let Some(run) = self.runs.get(&id) else { return };
-        let (chunk, length, needed) = (run.chunk, run.length, run.group.needed);
+        let (chunk, needed) = (run.chunk, run.group.needed);
         let recorded = run.recorded().filter(|node| replicas.is_confirmed(chunk, *node, now_ms)).count();
         if recorded >= needed {
             if let Some(run) = self.runs.get_mut(&id) {
@@ -260,30 +258,59 @@ impl Compactor {
                 _ => None,
             })
             .collect();
-        let mut missing = needed.saturating_sub(run.targets.len());
         for (node, blake3) in made {
             replicas.propose(Proposal { chunk, node, change: Change::Gathered { run: id, blake3 } }, now_ms);
         }
-        while missing > 0 {
-            missing -= 1;
-            let Some(run) = self.runs.get(&id) else { return };
+    }
+
+    /// Orders the replicas that a run still lacks. Returns whether it has to wait for a datanode.
+    fn gather(&mut self, replicas: &mut Replicas, pace: u64, id: u64, now_ms: u64) -> bool {
+        while let Some(run) = self.runs.get_mut(&id).filter(|run| run.targets.len() < run.group.needed) {
+            let (chunk, length, scheduler) = (run.chunk, run.length, &replicas.scheduler);
             let holders: Vec<u32> = run.targets.keys().copied().collect();
+            // A datanode that has none of the sources reads from one that does.
+            let source = run
+                .group
+                .holders
+                .iter()
+                .copied()
+                .find(|node| scheduler.admits(Work::Compaction, Role::Source, *node));
+            let is_near = |node: u32| run.group.holders.binary_search(&node).is_ok();
             let may = |node: u32| !run.failed.contains(&node) && !replicas.is_busy(chunk, node);
-            let seed = rand::random();
-            let target = choose_gatherer(&replicas.registry.nodes, &run.group, &holders, length, seed, may);
-            let Some(target) = target.filter(|_| run.failed.len() <= FAILED_TARGETS) else {
-                return self.abandon(replicas, id, "no datanode can gather it", now_ms);
+            let is_free = |node| {
+                scheduler.admits(Work::Compaction, Role::Target, node) && (source.is_some() || is_near(node))
             };
-            let request = run.order(&replicas.registry, order_rate(&replicas.settings, rate));
-            let kind = OrderKind::Gather { run: id, length };
-            let is_sent = replicas.send_request(target, chunk, kind, request, length, now_ms);
-            let Some(run) = self.runs.get_mut(&id) else { return };
-            if is_sent {
+            let nodes = &replicas.registry.nodes;
+            let target =
+                choose_gatherer(nodes, &run.group, &holders, length, rand::random(), (&may, &is_free));
+            let target = match target.filter(|_| run.failed.len() <= FAILED_TARGETS) {
+                Some(Target::Free(node)) => node,
+                Some(Target::Busy) => return true,
+                None => {
+                    self.abandon(replicas, id, "no datanode can gather it", now_ms);
+                    break;
+                }
+            };
+            let far_source = source.filter(|_| !is_near(target)).map(|source| (source, Role::Source, length));
+            let shares = far_source.into_iter().chain([(target, Role::Target, length)]).collect();
+            let request = run.order(&self.candidates, &replicas.registry, pace);
+            if replicas.send_request(
+                target,
+                chunk,
+                OrderKind::Gather { run: id, length },
+                request,
+                length,
+                now_ms,
+            ) {
+                replicas
+                    .scheduler
+                    .start(TaskId::Replica(chunk, target), Task { work: Work::Compaction, shares });
                 run.targets.insert(target, Making::Ordered);
             } else {
                 run.failed.insert(target);
             }
         }
+        false
     }
 
     /// Gives up recorded replicas that turned out bad, or whose datanode is gone, before the extents are
@@ -353,9 +380,9 @@ impl Compactor {
         match (&proposal.change, result) {
             (Change::Begin { run, .. }, Ok(Some(outcome::Result::Allocated(made)))) => {
                 let chunk = made.chunk.map_or(0, |info| info.chunk);
-                if let Some(run) = self.runs.get_mut(run) {
-                    run.chunk = chunk;
-                    run.stage = Stage::Gather;
+                if let Some(begun) = self.runs.get_mut(run) {
+                    (begun.chunk, begun.stage) = (chunk, Stage::Gather);
+                    self.new_chunks.insert(chunk, *run);
                 }
             }
             (Change::Gathered { run, .. }, Ok(_)) => {
@@ -382,6 +409,7 @@ impl Compactor {
             return;
         }
         let Some(run) = self.runs.remove(&id) else { return };
+        self.new_chunks.remove(&run.chunk);
         tracing::info!(
             chunk = run.chunk,
             length = run.length,
@@ -397,6 +425,7 @@ impl Compactor {
     /// Ends a run. Completed steps remain; the usual garbage collection and inventories clean up the rest.
     fn abandon(&mut self, replicas: &mut Replicas, id: u64, why: &str, now_ms: u64) {
         let Some(run) = self.runs.remove(&id) else { return };
+        self.new_chunks.remove(&run.chunk);
         tracing::warn!(chunk = run.chunk, sources = ?run.group.sources, why, "compaction abandoned");
         for source in &run.group.sources {
             self.failures.fail(*source, 0, now_ms);
@@ -440,19 +469,6 @@ pub(super) fn policy(settings: &Settings, chunk_size: u64, scarcity: Scarcity) -
     policy.for_scarcity(scarcity)
 }
 
-/// Returns the limit per datanode of the work that saves space, in bytes per second; 0: none. It rises when writers wait
-/// for space.
-pub(super) fn rate(settings: &Settings, scarcity: Scarcity) -> u64 {
-    let rate = settings.compaction_bytes_per_second;
-    scarcity.between(rate, rate.saturating_mul(FULL_CLUSTER_SPEEDUP))
-}
-
-/// Returns the limit of one order: fast enough that the order does not time out.
-pub(super) fn order_rate(settings: &Settings, rate: u64) -> u64 {
-    let slowest = settings.copy_slowest_bytes_per_second.saturating_mul(2);
-    if rate == 0 { 0 } else { rate.max(slowest) }
-}
-
 #[cfg(test)]
 mod tests {
     use cairn_proto::fs::AdminState;
@@ -487,8 +503,12 @@ mod tests {
         let dead_after_ms = millis(leader.replicas.settings.dead_after);
         for (now_ms, is_lost) in [(dead_after_ms - 1, false), (dead_after_ms, true)] {
             leader.replicas.registry.datanodes.entry(5).or_default().last_message_ms = Some(now_ms);
-            let timeouts = leader.replicas.settings.liveness_timeouts();
-            leader.replicas.registry.evaluate_liveness(0, (now_ms, 0), timeouts, &BTreeMap::new());
+            leader.replicas.registry.evaluate_liveness(
+                0,
+                (now_ms, 0),
+                &Settings::default(),
+                &BTreeMap::new(),
+            );
             assert_eq!(leader.replicas.registry.liveness(4), Liveness::Suspect);
             leader.compactor.drop_lost_targets(&mut leader.replicas, 0, now_ms);
             let run = &leader.compactor.runs[&0];

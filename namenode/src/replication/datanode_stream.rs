@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_metadata::records;
 use cairn_planner::Node;
 use cairn_proto::control::{
-    CorruptReplica, DatanodeMessage, HeartbeatAck, Inventory, NamenodeMessage, OrderResult, Register,
-    Registered, datanode_message, namenode_message,
+    CorruptReplica, DatanodeMessage, HeartbeatAck, Inventory, InventoryPage, NamenodeMessage, OrderResult,
+    Register, Registered, datanode_message, namenode_message,
 };
 use cairn_proto::fs::{Liveness, RegisterDatanode, mutation, outcome};
+use cairn_proto::inventory::range_of;
 use cairn_proto::limits::HEARTBEAT_MS;
 use cairn_proto::store::Datanode;
 use cairn_proto::{Error, ErrorCode};
@@ -18,15 +20,20 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::leader_state::LeaderState;
-use super::reconcile_loop::read_datanodes;
+use super::orders::OrderKind;
+use super::reading::Records;
 use super::registry::{self, Outgoing};
 use super::replicas::BadReplicaCause;
-use super::shared::{Shared, not_leading};
+use super::settings::millis;
+use super::shared::{Shared, not_leading, unreadable};
 use super::{inventory, order_results};
 use crate::propose::own;
 
 /// Time limit for a datanode's registration, and for sending it an answer or a refusal.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of slices in which an ordered page is compared. The records may place many more replicas in its range than
+/// it has; the rest is ordered again, so that heartbeats get through.
+const SLICES_PER_PAGE: usize = 8;
 
 /// A registered datanode's stream in the leader's state.
 struct Registration {
@@ -99,8 +106,10 @@ where
     let Some(Ok(DatanodeMessage { kind: Some(datanode_message::Kind::Register(request)) })) = first else {
         return Err(ErrorCode::Malformed.because("the first message is not a registration"));
     };
-    let (generation, incarnation) = shared
-        .with(None, |leader, _| (leader.generation, leader.meta.incarnation))
+    let (generation, incarnation, datanodes) = shared
+        .with(None, |leader, _| {
+            (leader.generation, leader.meta.incarnation, leader.replicas.registry.nodes.len())
+        })
         .ok_or_else(not_leading)?;
     let (node, record, cluster_id) = register(shared, generation, &request).await?;
     let (heartbeat_ms, keys) = (HEARTBEAT_MS as u32, shared.capabilities.keys());
@@ -110,6 +119,8 @@ where
         heartbeat_ms,
         keys,
         incarnation,
+        calls_for_pages: request.pages_inventory,
+        datanodes: datanodes as u32,
     }));
     let message = NamenodeMessage { kind, ..NamenodeMessage::default() };
     let registration = shared
@@ -131,8 +142,9 @@ async fn register(
     generation: u64,
     request: &Register,
 ) -> Result<(u32, Datanode, String), Error> {
-    let (meta, records) =
-        read_datanodes(shared.store.as_ref()).map_err(|error| ErrorCode::Io.because(error.to_string()))?;
+    let (meta, known) = shared.read(|view| {
+        Ok((records::meta(view)?.unwrap_or_default(), records::datanode_by_uuid(view, &request.uuid)?))
+    })?;
     if meta.cluster_id.is_empty() {
         return Err(ErrorCode::Unavailable.because("the cluster is not formed yet"));
     }
@@ -141,7 +153,6 @@ async fn register(
             format!("the datanode is of cluster {}, this is {}", request.cluster_id, meta.cluster_id);
         return Err(ErrorCode::WrongCluster.because(detail));
     }
-    let known = records.into_iter().find(|(_, record)| record.uuid == request.uuid);
     if let Some((node, record)) = &known {
         reject_duplicate(shared, generation, *node, record, request)?;
     }
@@ -221,16 +232,13 @@ fn add_stream(
     outgoing: &Outgoing,
     now_ms: u64,
 ) -> Registration {
-    let had_copies = leader.replicas.in_flight.any_to(node);
+    let had_copies = leader.replicas.in_flight.all().any(|copy| copy.target == node);
     leader.disconnect(node, now_ms);
     leader.replicas.failures.clear_node(node);
     leader.replicas.copy_failures.clear_node(node);
     let (alive, replaced) = oneshot::channel();
     let stream = leader.next_stream;
     leader.next_stream += 1;
-    if had_copies {
-        leader.replicas.registry.request_inventory(node, now_ms);
-    }
     let entry = leader.replicas.registry.datanodes.entry(node).or_default();
     entry.record = record;
     entry.version = cairn_proto::version::of_node(&request.version);
@@ -239,6 +247,9 @@ fn add_stream(
     entry.file_systems = registry::truncate_file_systems(request.file_systems.clone());
     entry.stream = Some(registry::Stream { id: stream, outgoing: outgoing.clone(), _alive: alive });
     entry.lost_ms = None;
+    // A copy that was ordered on the last stream may end after the first inventory.
+    let again_ms = had_copies.then_some(now_ms + millis(leader.replicas.settings.inventory_delay));
+    entry.inventory.connect(request.pages_inventory, again_ms);
     Registration { node, stream, generation: leader.generation, replaced }
 }
 
@@ -267,15 +278,26 @@ async fn handle_message(
             leader.replicas.registry.nodes.get(&registration.node).is_some_and(Node::is_leaving)
         })
         .ok_or_else(not_leading)?;
+    let acknowledge = || {
+        let kind =
+            Some(namenode_message::Kind::Ack(HeartbeatAck { leaving, keys: shared.capabilities.keys() }));
+        // If the stream is full, its messages show that the leader is alive.
+        let _ = outgoing.try_send(Ok(NamenodeMessage { kind, ..NamenodeMessage::default() }));
+    };
     match kind {
-        datanode_message::Kind::Heartbeat(_) => {
-            let keys = shared.capabilities.keys();
-            let kind = Some(namenode_message::Kind::Ack(HeartbeatAck { leaving, keys }));
-            // If the stream is full, its messages show that the leader is alive.
-            let _ = outgoing.try_send(Ok(NamenodeMessage { kind, ..NamenodeMessage::default() }));
+        datanode_message::Kind::Heartbeat(_) => acknowledge(),
+        datanode_message::Kind::Inventory(page) => {
+            let ids = (page.first, page.next);
+            reconcile(shared, registration, page, usize::MAX).await?;
+            with_entry(shared, registration, |entry| entry.inventory.received(ids.0, ids.1));
+            // A datanode of version 0.1.0 sends no heartbeat between its pages, and gives up a leader that is silent.
+            acknowledge();
         }
-        datanode_message::Kind::Inventory(page) => reconcile(shared, registration, page).await?,
-        datanode_message::Kind::OrderResult(done) => order_done(shared, registration, done)?,
+        datanode_message::Kind::InventoryOutdated(_) => {
+            with_entry(shared, registration, |entry| entry.inventory.outdated());
+            shared.wake.notify_one();
+        }
+        datanode_message::Kind::OrderResult(done) => order_done(shared, registration, done).await?,
         datanode_message::Kind::CorruptReplica(bad) => replica_bad(shared, registration, &bad),
         datanode_message::Kind::Register(_) => {
             return Err(ErrorCode::Malformed.because("a datanode registers once on a stream"));
@@ -284,19 +306,35 @@ async fn handle_message(
     Ok(())
 }
 
+/// Changes the datanode's entry, unless the stream is no longer its own.
+fn with_entry(
+    shared: &Arc<Shared>,
+    registration: &Registration,
+    change: impl FnOnce(&mut registry::DatanodeEntry),
+) {
+    shared.with(Some(registration.generation), |leader, _| {
+        if is_current(leader, registration) {
+            leader.replicas.registry.datanodes.get_mut(&registration.node).map(change);
+        }
+    });
+}
+
+/// Compares a page of replicas with the records, in at most `slices` slices. Returns the chunk id at which it stopped; 0 is
+/// the end.
 async fn reconcile(
     shared: &Arc<Shared>,
     registration: &Registration,
     mut page: Inventory,
-) -> Result<(), Error> {
+    mut slices: usize,
+) -> Result<u64, Error> {
     if page.next != 0 && page.next <= page.first {
         return Err(ErrorCode::Malformed.because("an inventory page that speaks for nothing"));
     }
     page.replicas.sort_by_key(|report| report.chunk);
     let (mut from, mut is_queued) = (page.first, true);
     loop {
-        let part = inventory::read(shared.store.as_ref(), registration.node, &page, from)
-            .map_err(|error| ErrorCode::Io.because(error.to_string()))?;
+        let part =
+            inventory::read(shared.store.as_ref(), registration.node, &page, from).map_err(unreadable)?;
         is_queued &= shared
             .with(Some(registration.generation), |leader, now_ms| {
                 leader.unknown.count(registration.node, &part);
@@ -306,41 +344,76 @@ async fn reconcile(
             })
             .ok_or_else(not_leading)?;
         shared.wake.notify_one();
-        if part.next == page.next || part.next == 0 {
+        (from, slices) = (part.next, slices - 1);
+        if from == page.next || from == 0 || slices == 0 {
             break;
         }
-        from = part.next;
         tokio::task::yield_now().await;
     }
-    shared.with(Some(registration.generation), |leader, _| {
-        if is_current(leader, registration)
-            && let Some(entry) = leader.replicas.registry.datanodes.get_mut(&registration.node)
-        {
-            match is_queued {
-                true => entry.report.extend(page.first, page.next),
-                false => entry.report = registry::ReportProgress::default(),
-            }
-        }
-    });
+    if !is_queued {
+        with_entry(shared, registration, |entry| entry.inventory.distrust());
+    }
+    Ok(from)
+}
+
+/// Compares the page that a datanode has sent on order.
+async fn page_done(
+    shared: &Arc<Shared>,
+    registration: &Registration,
+    called: InventoryPage,
+    done: OrderResult,
+) -> Result<(), Error> {
+    let Some(page) = done.page.filter(|page| inventory::answers(page, called)) else {
+        return Err(ErrorCode::Malformed.because("not the page of the inventory that was ordered"));
+    };
+    let (node, mut differing) = (registration.node, Vec::new());
+    let next = if called.digests {
+        differing = inventory::differing(shared.store.as_ref(), node, &page).map_err(unreadable)?;
+        shared.with(Some(registration.generation), |leader, _| {
+            inventory::add_unfit(&leader.replicas, node, &page, &mut differing);
+            let is_same = |chunk| differing.binary_search(&range_of(chunk)).is_err();
+            leader.unknown.forget(node, (page.first, page.next), is_same);
+        });
+        page.next
+    } else {
+        reconcile(shared, registration, page, SLICES_PER_PAGE).await?
+    };
+    let is_awaited = |leader: &mut LeaderState, _| leader.replicas.orders.take(done.order, node).is_some();
+    if shared.with(Some(registration.generation), is_awaited) == Some(true) {
+        with_entry(shared, registration, |entry| entry.inventory.compared(called, next, &differing));
+    }
+    shared.wake.notify_one();
     Ok(())
 }
 
-fn order_done(shared: &Arc<Shared>, registration: &Registration, done: OrderResult) -> Result<(), Error> {
-    let chunk = shared
+async fn order_done(
+    shared: &Arc<Shared>,
+    registration: &Registration,
+    done: OrderResult,
+) -> Result<(), Error> {
+    let order = shared
         .with(Some(registration.generation), |leader, now_ms| {
-            let chunk = leader.replicas.orders.chunk_of(done.order, registration.node);
-            if chunk.is_none() {
+            let order =
+                leader.replicas.orders.get(done.order, registration.node).map(|order| match order.kind {
+                    OrderKind::Inventory(page) => (order.chunk, page),
+                    _ => (order.chunk, None),
+                });
+            if order.is_none() && done.page.is_none() {
                 // The order timed out but was carried out: the inventory shows its result.
                 leader.replicas.registry.request_inventory(registration.node, now_ms);
             }
-            chunk
+            order
         })
         .ok_or_else(not_leading)?;
-    let Some(chunk) = chunk else { return Ok(()) };
-    let record = shared.read_chunk(chunk)?;
+    let Some((chunk, page)) = order else { return Ok(()) };
+    if let Some(called) = page {
+        return page_done(shared, registration, called, done).await;
+    }
+    let mut read = Records::default();
+    shared.read(|view| read.load(view, chunk))?;
     shared.with(Some(registration.generation), |leader, now_ms| {
         if let Some(order) = leader.replicas.orders.take(done.order, registration.node) {
-            order_results::order_done(leader, order, done, record.as_ref(), now_ms);
+            order_results::order_done(leader, order, done, &read, now_ms);
         }
     });
     shared.wake.notify_one();

@@ -1,11 +1,14 @@
-//! Sets the administrative state of datanodes on an operator's request.
+//! Sets the administrative state of datanodes on an operator's request, and forgets those that are gone.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cairn_planner::space;
-use cairn_proto::control::SetDatanodeRequest;
-use cairn_proto::fs::{AdminState, Liveness, SetDatanodeState, mutation, outcome};
+use cairn_proto::control::{ForgetDatanodeRequest, SetDatanodeRequest};
+use cairn_proto::fs::{
+    AdminState, DatanodeForgotten, ForgetDatanode, Liveness, SetDatanodeState, mutation, outcome,
+};
+use cairn_proto::limits::FORGOTTEN_DATANODES;
 use cairn_proto::{Error, ErrorCode};
 
 use super::leader_state::LeaderState;
@@ -51,10 +54,51 @@ async fn set_one(shared: &Arc<Shared>, change: SetDatanodeState) -> Result<(), E
     // At once, so that new chunks are not placed on a datanode that is leaving.
     shared.with(None, |leader, _| {
         leader.replicas.registry.set_admin_state(node, state, until_ns);
-        leader.scan.queue_planned(node);
+        leader.scans.node_changed(false);
     });
     shared.wake.notify_one();
     Ok(())
+}
+
+/// Takes one step to forget a dead datanode.
+pub(super) async fn forget(
+    shared: &Arc<Shared>,
+    request: &ForgetDatanodeRequest,
+) -> Result<DatanodeForgotten, Error> {
+    let ForgetDatanodeRequest { node, uid } = *request;
+    let dead = shared.with(None, |leader, _| dead_with(leader, node)).ok_or_else(not_leading)??;
+    let op = mutation::Op::ForgetDatanode(ForgetDatanode { node, dead, uid });
+    match (shared.propose)(own(op)).await?.result {
+        Some(outcome::Result::DatanodeForgotten(step)) => Ok(step),
+        Some(outcome::Result::Error(error)) => Err(error.into()),
+        _ => Err(ErrorCode::Io.because("unexpected outcome of forgetting a datanode")),
+    }
+}
+
+/// Returns the datanodes whose replicas may be gone, if `node` may be forgotten.
+fn dead_with(leader: &LeaderState, node: u32) -> Result<Vec<u32>, Error> {
+    // A namenode of an earlier version does not know the command.
+    if leader.meta.feature_level < FORGOTTEN_DATANODES {
+        let detail = "this needs a finalized upgrade; run `cairn admin finalize-upgrade`";
+        return Err(ErrorCode::NotSupported.because(detail));
+    }
+    let registry = &leader.replicas.registry;
+    let Some(state) = registry.nodes.get(&node) else {
+        return Err(ErrorCode::NotFound.because(format!("datanode {node}; `cairn status` lists them")));
+    };
+    let next_step = match state.admin {
+        _ if state.liveness == Liveness::Dead => {
+            return Ok(registry
+                .nodes
+                .iter()
+                .filter(|(_, node)| node.liveness != Liveness::Live)
+                .map(|(id, _)| *id)
+                .collect());
+        }
+        AdminState::Maintenance => "end its maintenance with `cairn node recommission`",
+        _ => "decommission it, stop it, and wait until `cairn status` shows it as dead",
+    };
+    Err(ErrorCode::NotPermitted.because(format!("it is not dead; {next_step}")))
 }
 
 /// Fails if the other datanodes could not take over.
@@ -86,7 +130,7 @@ pub(super) fn check(
         );
         return Err(ErrorCode::NotPermitted.because(detail));
     }
-    let parts = leader.stripes.states.most_parts();
+    let parts = leader.sums().coded_chunks.len().saturating_sub(1);
     if (count as usize) < parts {
         let detail = format!(
             "{count} datanodes would be left for stripes of {parts} parts; add datanodes or change the policy first, or \

@@ -1,8 +1,8 @@
 //! A map of all chunks by their number of good replicas, coarse enough to be drawn.
 //!
 //! The chunk ids allocated so far are divided into at most [`MAX_SEGMENTS`] ranges of equal width, a power of
-//! two. Each is counted again as the scan of all chunks passes it, so the map needs no reads of its own and
-//! takes the same memory for ten chunks as for a hundred million; it is as old as the scan's last pass.
+//! two. Each is counted again as the audit passes it, so the map needs no reads of its own and
+//! takes the same memory for ten chunks as for a hundred million; it is as old as the audit's last pass.
 
 use cairn_metadata::records;
 use cairn_planner::repair_queue::Problem;
@@ -29,7 +29,7 @@ pub struct HealthCounts {
     pub open: u64,
 }
 
-/// Chunk counts per range, kept up to date by the scan.
+/// Chunk counts per range, kept up to date by the audit.
 #[derive(Debug, Default)]
 pub(super) struct ChunkHealthMap {
     /// Number of ids in a range, as a power of two.

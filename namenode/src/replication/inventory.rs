@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use cairn_metadata::store::{Store, StoreError};
-use cairn_metadata::{records, restore};
+use cairn_metadata::store::{Store, StoreError, Table};
+use cairn_metadata::{chunk_index, records, restore};
+use cairn_planner::inventory_walk;
 use cairn_planner::reconcile::{Action, InventoryDiff, InventorySlice, reconcile};
-use cairn_proto::control::{Inventory, ReplicaReport};
+use cairn_proto::control::{Inventory, InventoryPage, ReplicaReport};
+use cairn_proto::inventory::{first_of, range_of};
 use cairn_proto::store::Chunk;
 
 use super::compaction::Compactor;
 use super::proposal::{Change, Proposal};
-use super::replicas::Replicas;
-use super::scan::chunks_of;
+use super::replicas::{BadReplicaCause, Replicas};
 use super::stripes::Stripes;
 
 /// Maximum number of replicas compared at once.
@@ -59,12 +60,7 @@ pub(super) struct UnknownReplicas {
 impl UnknownReplicas {
     /// Counts a part of the inventory of `node`, in place of what earlier inventories had in its range.
     pub fn count(&mut self, node: u32, part: &InventoryPart) {
-        let last = part.next.wrapping_sub(1).max(part.first);
-        let outdated: Vec<_> =
-            self.counted.range((node, part.first)..=(node, last)).map(|(at, _)| *at).collect();
-        for at in outdated {
-            self.counted.remove(&at);
-        }
+        self.forget(node, (part.first, part.next), |_| true);
         let is_unknown = |report: &&ReplicaReport| {
             report.chunk < part.kept_below && !part.records.contains_key(&report.chunk)
         };
@@ -75,11 +71,47 @@ impl UnknownReplicas {
         }
     }
 
+    /// Forgets what was counted on `node` from the chunk id `first` on and below `next`, where `is_outdated` says so.
+    pub fn forget(&mut self, node: u32, (first, next): (u64, u64), is_outdated: impl Fn(u64) -> bool) {
+        let ids = (node, first)..=(node, next.wrapping_sub(1).max(first));
+        self.counted.extract_if(ids, |(_, chunk), _| is_outdated(*chunk)).for_each(drop);
+    }
+
     /// Returns the number of replicas, and their bytes.
     pub fn total(&self) -> (u64, u64) {
         let add = |sum: (u64, u64), one: &(u64, u64)| (sum.0 + one.0, sum.1.saturating_add(one.1));
         self.counted.values().fold((0, 0), add)
     }
+}
+
+/// Returns the ranges in which a page of digests differs from the records, in ascending order.
+pub(super) fn differing(store: &dyn Store, node: u32, page: &Inventory) -> Result<Vec<u64>, StoreError> {
+    let mut recorded = BTreeMap::new();
+    store.read(&mut |view| {
+        chunk_index::digests(view, node, page.first, page.next).map(|found| recorded = found)
+    })?;
+    Ok(inventory_walk::differing(&page.digests, recorded))
+}
+
+/// Adds the ranges of a page in which `node` has unfit replicas: equal digests say that these may be in order again.
+pub(super) fn add_unfit(replicas: &Replicas, node: u32, page: &Inventory, ranges: &mut Vec<u64>) {
+    if replicas.registry.datanodes.get(&node).is_some_and(|entry| entry.had_bad_replicas) {
+        let marks = replicas.bad.range((page.first, 0)..=(page.next.wrapping_sub(1), u32::MAX));
+        let unfit = marks.filter(|((_, holder), cause)| *holder == node && **cause == BadReplicaCause::Unfit);
+        ranges.extend(unfit.map(|((chunk, _), _)| range_of(*chunk)));
+        ranges.sort_unstable();
+        ranges.dedup();
+    }
+}
+
+/// Whether a page answers the order for `called`. One that ends too early is fine, but it has to make progress.
+pub(super) fn answers(page: &Inventory, called: InventoryPage) -> bool {
+    let is_inside = |id: u64| id >= page.first && (page.next == 0 || id < page.next);
+    page.first == called.first
+        && (called.next == 0 || (page.next != 0 && page.next <= called.next))
+        && is_inside(page.first)
+        && (!called.digests || page.next == first_of(range_of(page.next)))
+        && page.digests.iter().all(|one| one.range <= range_of(u64::MAX) && is_inside(first_of(one.range)))
 }
 
 /// Reads the records for the next slice of `page`, from chunk id `from` on. `page.replicas` is sorted.
@@ -100,7 +132,12 @@ pub(super) fn read(
     }
     store.read(&mut |view| {
         part.records.clear();
-        let listed = chunks_of(view, node, from, part.next, SLICE_REPLICAS)?;
+        let listed = records::seconds_between(
+            view,
+            (Table::NodeChunk, node.into()),
+            (from, part.next),
+            SLICE_REPLICAS,
+        )?;
         if listed.len() == SLICE_REPLICAS {
             let after = listed.last().map_or(0, |last| last.saturating_add(1));
             part.next = if part.next == 0 { after } else { part.next.min(after) };
@@ -184,7 +221,7 @@ pub(super) fn act(
 mod tests {
     use cairn_metadata::key;
     use cairn_metadata::memory::MemoryStore;
-    use cairn_metadata::store::{Durability, Table, Txn};
+    use cairn_metadata::store::{Durability, Txn};
     use prost::Message;
 
     use super::*;
@@ -217,7 +254,12 @@ mod tests {
         };
         store.write(Durability::Applied, fill).unwrap();
         for (first, next) in [(0, 0), (10, 4000), (4000, 0)] {
-            let page = Inventory { first, next, replicas: (0..5000).step_by(3).map(report).collect() };
+            let page = Inventory {
+                first,
+                next,
+                replicas: (0..5000).step_by(3).map(report).collect(),
+                ..Inventory::default()
+            };
             let parts = parts(&store, &page);
             assert_eq!(parts[0].first, first);
             assert!(parts.windows(2).all(|pair| pair[0].next == pair[1].first));

@@ -4,24 +4,27 @@
 use cairn_metadata::{records, restore};
 use cairn_planner::compact::Policy;
 use cairn_planner::garbage;
+use cairn_planner::repair_queue::Problem;
 use cairn_planner::short_chains::ShortChains;
 use cairn_planner::space::Scarcity;
 use cairn_proto::fs::{Liveness, RestoreInfo};
 use cairn_proto::limits::CHUNK_SIZE;
-use cairn_proto::store::{Chunk, Meta};
+use cairn_proto::store::{ChunkIndex, Datanode, Meta};
 
-use super::at_risk::AtRisk;
+use super::audit::Audit;
 use super::balancer::Balancer;
 use super::commit_recovery::CommitRecovery;
 use super::compaction::{self, Compactor};
-use super::health_map::ChunkHealthMap;
+use super::dissolution::{Dissolution, is_mostly_garbage};
 use super::inventory::UnknownReplicas;
+use super::inventory_calls::InventoryCalls;
 use super::orders::OrderKind;
 use super::purges::Purges;
-use super::registry::{DatanodeEntry, ReportProgress};
+use super::reading::Records;
+use super::registry::DatanodeEntry;
 use super::repair::Repair;
 use super::replicas::Replicas;
-use super::scan::Scan;
+use super::scan::Scans;
 use super::settings::Settings;
 use super::space_reclaim::SpaceReclaim;
 use super::stripes::Stripes;
@@ -36,7 +39,7 @@ pub(super) struct LeaderState {
     pub since_ms: u64,
     pub next_stream: u64,
     pub meta: Meta,
-    pub scan: Scan,
+    pub scans: Scans,
     pub replicas: Replicas,
     pub repair: Repair,
     pub short_chains: ShortChains,
@@ -45,8 +48,9 @@ pub(super) struct LeaderState {
     pub reclaim: SpaceReclaim,
     pub compactor: Compactor,
     pub balancer: Balancer,
-    pub health_map: ChunkHealthMap,
-    pub at_risk: AtRisk,
+    pub audit: Audit,
+    pub inventory_calls: InventoryCalls,
+    pub dissolution: Dissolution,
     pub commit_recovery: CommitRecovery,
     pub tails: Tails,
     pub stripes: Stripes,
@@ -61,7 +65,7 @@ impl LeaderState {
             since_ms: now_ms,
             next_stream: 1,
             meta: Meta::default(),
-            scan: Scan::default(),
+            scans: Scans::default(),
             replicas: Replicas::new(term, settings),
             repair: Repair::default(),
             short_chains: ShortChains::default(),
@@ -69,8 +73,9 @@ impl LeaderState {
             reclaim: SpaceReclaim::default(),
             compactor: Compactor::default(),
             balancer: Balancer::default(),
-            health_map: ChunkHealthMap::default(),
-            at_risk: AtRisk::default(),
+            audit: Audit::default(),
+            inventory_calls: InventoryCalls::default(),
+            dissolution: Dissolution::default(),
             commit_recovery: CommitRecovery::default(),
             tails: Tails::default(),
             stripes: Stripes::default(),
@@ -88,9 +93,23 @@ impl LeaderState {
         compaction::policy(&self.replicas.settings, self.chunk_size(), scarcity)
     }
 
-    /// Whether no repair is needed as far as is known. Balancing waits for that.
-    pub fn is_healthy(&self) -> bool {
-        self.repair.is_idle() && self.scan.is_up_to_date()
+    /// Returns the sums over all chunks.
+    pub fn sums(&self) -> &ChunkIndex {
+        self.audit.sums(&self.meta)
+    }
+
+    /// Follows the records of all datanodes, which were read when the next one was to get the number `next_node`.
+    pub fn set_datanodes(&mut self, records: Vec<(u32, Datanode)>, next_node: u32, now_ms: u64) {
+        let known = self.replicas.registry.datanodes.range(..next_node).map(|(node, _)| *node);
+        let is_gone = |node: &u32| records.binary_search_by_key(node, |(node, _)| *node).is_err();
+        for node in known.filter(is_gone).collect::<Vec<_>>() {
+            self.disconnect(node, now_ms);
+            self.replicas.registry.forget(node);
+            self.replicas.scheduler.forget(node);
+            self.replicas.bad.retain(|(_, holder), _| *holder != node);
+            self.unknown.forget(node, (0, 0), |_| true);
+        }
+        self.replicas.registry.load(records);
     }
 
     /// Follows the cluster's record that was just read. `configured`: the settings of this namenode.
@@ -112,7 +131,7 @@ impl LeaderState {
         let (unknown_replicas, unknown_bytes) = self.unknown.total();
         let registry = &self.replicas.registry;
         let is_unreported = |(node, entry): &(&u32, &DatanodeEntry)| {
-            entry.report != ReportProgress::Whole && registry.liveness(**node) != Liveness::Dead
+            !entry.inventory.is_whole() && registry.liveness(**node) != Liveness::Dead
         };
         Some(RestoreInfo {
             incarnation: self.meta.incarnation,
@@ -124,32 +143,32 @@ impl LeaderState {
         })
     }
 
-    /// Updates the state from a chunk record that was just read.
-    pub fn update(&mut self, id: u64, record: Option<&Chunk>, now_ms: u64, now_ns: i64) {
-        let mut policy = self.compaction_policy(self.reclaim.scarcity);
-        let chunk_size = self.chunk_size();
-        self.stripes.update(id, record, chunk_size, &self.replicas, (now_ms, now_ns));
-        self.replicas.note_coded(id, record);
-        if record.is_some_and(|record| self.stripes.states.is_mostly_garbage(record)) {
+    /// Updates the state from a chunk record that was just read. Returns the chunk's problem if the queue of repair has no
+    /// room for it.
+    pub fn update(&mut self, id: u64, read: &Records, now_ms: u64, now_ns: i64) -> Option<Problem> {
+        let (record, mut policy) = (read.get(id), self.compaction_policy(self.reclaim.scarcity));
+        self.stripes.update(id, record, self.chunk_size(), now_ms);
+        self.dissolution.update(&mut self.replicas, (id, read), self.meta.feature_level, (now_ms, now_ns));
+        if record.is_some_and(|record| is_mostly_garbage(record, read)) {
             policy.live_percent = 101;
         }
         self.compactor.update(id, record, policy, now_ms);
         self.balancer.update(id, record);
         self.short_chains.update(id, record, &self.replicas.registry.nodes, now_ms);
-        let view = record.and_then(|record| self.replicas.view(id, record));
+        let view = record.and_then(|record| self.replicas.view(id, record, read));
         let (Some(record), Some(mut view)) = (record, view) else {
             self.repair.queue.forget(id);
             if record.is_none() {
                 self.replicas.forget(id);
                 self.purges.chunk_gone(&mut self.replicas.registry, id, now_ms);
             }
-            return;
+            return None;
         };
         view.live |= self.replicas.settings.hold.covers(id, record, now_ns)
             && garbage::needs_copy(record, &self.replicas.registry.nodes, |node| {
                 self.replicas.is_bad(id, node)
             });
-        self.repair.queue.update(id, view, &self.replicas.registry.nodes);
+        let unqueued = self.repair.queue.update(id, view, &self.replicas.registry.nodes);
         if record.unsettled {
             // The inventories have its length.
             for &node in &record.replicas {
@@ -164,18 +183,20 @@ impl LeaderState {
             || self.compactor.is_new_chunk(id)
             || self.stripes.is_computing(id);
         self.purges.update(&mut self.replicas, id, record, is_wanted, (now_ms, now_ns));
+        unqueued
     }
 
     /// Drops the orders of a stream that ended. Copies among them are planned again at once, and scrubs wait for the next
     /// stream; an inventory finds any replicas that they leave behind.
     pub fn disconnect(&mut self, node: u32, now_ms: u64) {
         for order in self.replicas.orders.take_node(node) {
+            order.task().into_iter().for_each(|task| self.replicas.scheduler.end(task));
             match order.kind {
                 OrderKind::Copy(copy) => drop(self.replicas.in_flight.end(copy.chunk, node)),
                 OrderKind::Gather { run, .. } => {
                     self.compactor.target_failed(&mut self.replicas.registry, run, node, now_ms);
                 }
-                OrderKind::Compute { run, .. } => self.stripes.target_failed(run, now_ms),
+                OrderKind::Compute { run, .. } => self.stripes.target_failed(&mut self.replicas, run, now_ms),
                 OrderKind::Scrub { chunks } => {
                     self.replicas.registry.datanodes.entry(node).or_default().queue_scrub(chunks);
                 }

@@ -1,17 +1,18 @@
 //! The leader's management of datanodes and replicas.
 //!
 //! The planners of `cairn_planner` are pure; this module executes their plans. The reconcile loop
-//! ([`reconcile_loop`]) reads some chunk records ([`scan`]), evaluates them, and has each job order what
+//! ([`reconcile_loop`]) reads some chunk records ([`scan`], [`reading`]), evaluates them, and has each job order what
 //! follows (seal, copy, delete) or propose it to the log. Answers ([`order_results`]) lead to the next
 //! proposal, and every proposal to a new reading of its chunk. No operation is assumed to have succeeded.
 //! `docs/decisions/0003-planner-and-executor.md` says why.
 //!
 //! Each job keeps its own state ([`leader_state`]): [`repair`], [`purges`], [`compaction`], [`balancer`] and
-//! [`space_reclaim`]. All act on the datanodes through [`replicas`], which knows every pending operation. To
+//! [`space_reclaim`]. All act on the datanodes through [`replicas`], which knows every pending operation and has the scheduler. To
 //! follow the repair of one chunk, read [`scan`], [`reconcile_loop`], [`repair`], [`replicas`] and
 //! [`order_results`].
 
 mod at_risk;
+mod audit;
 mod balancer;
 mod checks;
 mod commit_recovery;
@@ -19,14 +20,17 @@ mod compaction;
 mod datanode_stream;
 mod decommission;
 mod deletes;
+mod dissolution;
 mod health_map;
 mod inventory;
+mod inventory_calls;
 mod leader_state;
 mod order_results;
 mod orders;
 mod pending_deletes;
 mod proposal;
 mod purges;
+mod reading;
 mod reconcile_loop;
 mod registry;
 mod repair;
@@ -37,7 +41,7 @@ mod settings;
 mod shared;
 mod space_reclaim;
 mod status;
-mod stripe_states;
+mod stripe_run;
 mod stripes;
 mod tails;
 #[cfg(test)]
@@ -51,8 +55,8 @@ use cairn_host::clock::Clock;
 use cairn_metadata::store::Store;
 use cairn_planner::placement::PlacementRequest;
 use cairn_proto::control::{
-    BalanceReply, BalanceRequest, ClientReplicaReport, DatanodeMessage, NamenodeMessage, ScrubRequest,
-    SetDatanodeRequest,
+    BalanceReply, BalanceRequest, ClientReplicaReport, DatanodeMessage, ForgetDatanodeRequest,
+    NamenodeMessage, ScrubRequest, SetDatanodeRequest,
 };
 use cairn_proto::fs::{self, ChunkState, Liveness};
 use cairn_proto::limits::MAX_REPLICATION;
@@ -66,6 +70,7 @@ pub use self::commit_recovery::Recovery;
 pub use self::health_map::HealthCounts;
 use self::leader_state::LeaderState;
 use self::registry::DatanodeEntry;
+use self::scan::Purpose;
 pub use self::settings::Settings;
 use self::shared::{Propose, Shared, not_leading, watch};
 use crate::fatal::FatalSignal;
@@ -129,6 +134,7 @@ impl ReplicationManager {
             generation
         };
         // The first round runs here, because queries may arrive as soon as this returns.
+        self.0.recall_datanodes(generation);
         self.0.round(generation, true);
         self.0.alarm.spawn("the reconcile loop", watch(self.0.clone(), generation));
     }
@@ -160,7 +166,7 @@ impl ReplicationManager {
                     avoid: &avoid,
                     seed: rand::random(),
                 };
-                let passes = leader.scan.passes;
+                let passes = leader.scans.passes(Purpose::Purge);
                 let chosen = leader.reclaim.choose(&leader.replicas, passes, &request, &stats, now_ms);
                 if chosen.as_ref().is_err_and(|error| error.code == cairn_proto::ErrorCode::Unavailable) {
                     leader.purges.writer_waited_ms = Some(now_ms);
@@ -180,7 +186,7 @@ impl ReplicationManager {
     }
 
     /// Queues a chunk that was just sealed, so that its replicas are sealed soon: a client may wait for that.
-    /// The scan of all chunks would reach it later.
+    /// The scan would reach it later.
     pub fn recheck_chunk(&self, chunk: u64) {
         self.0.with(None, |leader, _| leader.replicas.recheck(chunk));
         self.0.wake.notify_one();
@@ -239,7 +245,7 @@ impl ReplicationManager {
     /// Returns the number of chunks in each state per range of ids, and the number of ids in a range; `None`
     /// if this namenode does not lead.
     pub fn health_map(&self) -> Option<(Vec<HealthCounts>, u64)> {
-        self.0.with(None, |leader, _| leader.health_map.read())
+        self.0.with(None, |leader, _| leader.audit.health_map.read())
     }
 
     /// Serves a datanode's stream until it ends.
@@ -283,7 +289,7 @@ impl ReplicationManager {
             leader.balancer.request(request, now_ms);
             let totals = leader.repair.queue.totals();
             let waiting = totals.to_copy() + totals.missing;
-            leader.balancer.report(&leader.replicas.registry.nodes, waiting, leader.scan.is_up_to_date())
+            leader.balancer.report(&leader.replicas.registry.nodes, waiting, leader.scans.is_up_to_date())
         });
         reply.ok_or_else(not_leading)
     }
@@ -292,6 +298,11 @@ impl ReplicationManager {
     /// datanodes could not hold their replicas, unless `force` is set.
     pub async fn set_state(&self, request: &SetDatanodeRequest) -> Result<Vec<u32>, Error> {
         decommission::set_state(&self.0, request).await
+    }
+
+    /// Removes a dead datanode from the records of some chunks, and after the last of them its own record.
+    pub async fn forget(&self, request: &ForgetDatanodeRequest) -> Result<fs::DatanodeForgotten, Error> {
+        decommission::forget(&self.0, request).await
     }
 }
 

@@ -3,29 +3,31 @@
 use cairn_planner::garbage::ClockStability;
 use cairn_proto::control::OrderResult;
 use cairn_proto::fs::{Outcome, outcome};
-use cairn_proto::store::Chunk;
 use cairn_proto::{Error, ErrorCode};
 
 use super::leader_state::LeaderState;
 use super::orders::{OrderKind, PendingOrder};
 use super::proposal::{Change, Proposal};
+use super::reading::Records;
 use super::replicas::BadReplicaCause;
 
-/// Processes an answer. `record` is the chunk's current record.
+/// Processes an answer. `read` has the chunk's current record.
 pub(super) fn order_done(
     leader: &mut LeaderState,
     order: PendingOrder,
     done: OrderResult,
-    record: Option<&Chunk>,
+    read: &Records,
     now_ms: u64,
 ) {
+    let record = read.get(order.chunk);
+    order.task().into_iter().for_each(|task| leader.replicas.scheduler.end(task));
     let error = done.error.clone().map(Error::from);
     if let Some(error) = &error {
         let (node, chunk, kind) = (order.node, order.chunk, &order.kind);
         tracing::debug!(node, chunk, order = ?kind, %error, "order failed");
     }
     match order.kind.clone() {
-        OrderKind::Seal { .. } => leader.replicas.check_done(&order, &done, error, record, now_ms),
+        OrderKind::Seal { .. } => leader.replicas.check_done(&order, &done, error, read, now_ms),
         OrderKind::Delete => {
             leader.reclaim.deleted_on(order.node, now_ms);
             leader.replicas.delete_done(&order, error, record, now_ms);
@@ -44,7 +46,7 @@ pub(super) fn order_done(
             leader.tails.order_done(&mut leader.replicas, (&order, &done, error.as_ref()), record, now_ms);
             leader.commit_recovery.order_done(&order, done, error.as_ref());
         }
-        OrderKind::Inventory | OrderKind::Scrub { .. } => {}
+        OrderKind::Inventory(_) | OrderKind::Scrub { .. } => {}
     }
 }
 
@@ -111,7 +113,6 @@ fn accepted(leader: &mut LeaderState, proposal: &Proposal, now_ms: u64) {
         Change::Add { .. } => {}
         Change::Drop { .. } | Change::Forget => replicas.unmark(chunk, node),
         Change::Purge { holders } => leader.purges.purged(replicas, chunk, holders, now_ms),
-        Change::DissolveStripe { .. } => {}
         _ => {}
     }
 }
@@ -124,6 +125,7 @@ mod tests {
     use cairn_planner::chunk_health::ChunkView;
     use cairn_planner::repair::Copy;
     use cairn_proto::fs::ChunkState;
+    use cairn_proto::store::Chunk;
     use tokio::sync::{mpsc, oneshot};
 
     use super::*;
@@ -155,7 +157,7 @@ mod tests {
 
     fn checked(leader: &mut LeaderState, node: u32, done: OrderResult, record: &Chunk) {
         let order = PendingOrder { node, chunk: 9, kind: OrderKind::Seal { length: 7 }, deadline_ms: 0 };
-        order_done(leader, order, done, Some(record), 0);
+        order_done(leader, order, done, &Records::one(9, Some(record)), 0);
     }
 
     fn is_checked(leader: &LeaderState, node: u32) -> bool {
@@ -212,7 +214,7 @@ mod tests {
             let copy = Copy { chunk: 9, length: 7, target: 4, sources: vec![5], ..Copy::default() };
             leader.replicas.in_flight.start(copy.clone());
             let order = PendingOrder { node: 4, chunk: 9, kind: OrderKind::Copy(copy), deadline_ms: 0 };
-            order_done(&mut leader, order, failed(code), Some(&sealed(&[5])), 0);
+            order_done(&mut leader, order, failed(code), &Records::one(9, Some(&sealed(&[5]))), 0);
             assert!(is_checked(&leader, 4), "{code:?}");
             assert_eq!(is_checked(&leader, 5), is_doubted, "{code:?}");
             // The datanode had no replica.
@@ -234,9 +236,9 @@ mod tests {
         for (then, deleted) in [(&dead, BTreeSet::from([4, 5])), (&alive, BTreeSet::new())] {
             let (mut leader, _guards) = attended_by(&[4, 5]);
             purge(&mut leader, &[4, 5], ErrorCode::Unavailable);
-            leader.update(9, Some(then), 0, 0);
+            leader.update(9, &Records::one(9, Some(then)), 0, 0);
             assert!(!is_deleted(&leader, 4) && !is_deleted(&leader, 5), "it is still there");
-            leader.update(9, None, 0, 0);
+            leader.update(9, &Records::one(9, None), 0, 0);
             let found = [4, 5].into_iter().filter(|node| is_deleted(&leader, *node));
             assert_eq!(found.collect::<BTreeSet<_>>(), deleted);
         }
@@ -250,7 +252,7 @@ mod tests {
         assert!(is_deleted(&leader, 4) && is_deleted(&leader, 5));
         let (mut leader, _guards) = attended_by(&[4]);
         purge(&mut leader, &[4], ErrorCode::Invalid);
-        leader.update(9, None, 0, 0);
+        leader.update(9, &Records::one(9, None), 0, 0);
         assert!(!is_deleted(&leader, 4), "it was refused, and whoever purged it then knows who has it");
     }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use cairn_planner::repair::Copy;
+use cairn_planner::scheduler::TaskId;
 use cairn_proto::ErrorCode;
-use cairn_proto::control::{self, order};
+use cairn_proto::control::{self, InventoryPage, order};
 
 /// Maximum number of unanswered `SealReplica` orders per datanode.
 pub(super) const SEALS_PER_NODE: usize = 32;
@@ -25,7 +26,8 @@ pub(super) enum OrderKind {
         run: u64,
         length: u64,
     },
-    Inventory,
+    /// One page, or all.
+    Inventory(Option<InventoryPage>),
     /// An empty list stands for all chunks.
     Scrub {
         chunks: Vec<u64>,
@@ -59,6 +61,15 @@ pub(super) struct PendingOrder {
     pub deadline_ms: u64,
 }
 
+impl PendingOrder {
+    /// Returns the task of the scheduler that may end with the order.
+    pub fn task(&self) -> Option<TaskId> {
+        let makes =
+            matches!(self.kind, OrderKind::Copy(_) | OrderKind::Gather { .. } | OrderKind::Compute { .. });
+        makes.then_some(TaskId::Replica(self.chunk, self.node))
+    }
+}
+
 #[derive(Debug, Default, Clone, Copy)]
 struct Counts {
     seals: usize,
@@ -72,6 +83,7 @@ pub(super) struct Orders {
     pending: BTreeMap<u64, PendingOrder>,
     replicas: BTreeMap<(u32, u64), u64>,
     counts: BTreeMap<u32, Counts>,
+    pages: usize,
 }
 
 impl Orders {
@@ -81,6 +93,7 @@ impl Orders {
             pending: BTreeMap::new(),
             replicas: BTreeMap::new(),
             counts: BTreeMap::new(),
+            pages: 0,
         }
     }
 
@@ -91,27 +104,19 @@ impl Orders {
 
     /// Records an order that was sent under `next_id`.
     pub fn record(&mut self, order: PendingOrder) {
-        let counts = self.counts.entry(order.node).or_default();
-        match order.kind {
-            OrderKind::Seal { .. } => counts.seals += 1,
-            OrderKind::Delete => counts.deletes += 1,
-            OrderKind::Copy(_)
-            | OrderKind::Gather { .. }
-            | OrderKind::Inventory
-            | OrderKind::Scrub { .. }
-            | OrderKind::ReadCommits
-            | OrderKind::Compute { .. } => {}
+        if let Some(count) = self.count(&order) {
+            *count += 1;
         }
-        if !matches!(order.kind, OrderKind::Inventory | OrderKind::Scrub { .. }) {
+        if !matches!(order.kind, OrderKind::Inventory(_) | OrderKind::Scrub { .. }) {
             self.replicas.insert((order.node, order.chunk), self.next);
         }
         self.pending.insert(self.next, order);
         self.next += 1;
     }
 
-    /// Returns the chunk of the order `id` to `node`, while the order is pending.
-    pub fn chunk_of(&self, id: u64, node: u32) -> Option<u64> {
-        self.pending.get(&id).filter(|order| order.node == node).map(|order| order.chunk)
+    /// Returns the order `id` to `node`, while it is pending.
+    pub fn get(&self, id: u64, node: u32) -> Option<&PendingOrder> {
+        self.pending.get(&id).filter(|order| order.node == node)
     }
 
     /// Removes the order `id` after `node` has answered it, or after it timed out.
@@ -123,19 +128,20 @@ impl Orders {
         if self.replicas.get(&(node, order.chunk)) == Some(&id) {
             self.replicas.remove(&(node, order.chunk));
         }
-        if let Some(counts) = self.counts.get_mut(&node) {
-            match order.kind {
-                OrderKind::Seal { .. } => counts.seals = counts.seals.saturating_sub(1),
-                OrderKind::Delete => counts.deletes = counts.deletes.saturating_sub(1),
-                OrderKind::Copy(_)
-                | OrderKind::Gather { .. }
-                | OrderKind::Inventory
-                | OrderKind::Scrub { .. }
-                | OrderKind::ReadCommits
-                | OrderKind::Compute { .. } => {}
-            }
+        if let Some(count) = self.count(&order) {
+            *count = count.saturating_sub(1);
         }
         Some(order)
+    }
+
+    /// Returns the number of pending orders like this one, where that has a limit.
+    fn count(&mut self, order: &PendingOrder) -> Option<&mut usize> {
+        match order.kind {
+            OrderKind::Seal { .. } => Some(&mut self.counts.entry(order.node).or_default().seals),
+            OrderKind::Delete => Some(&mut self.counts.entry(order.node).or_default().deletes),
+            OrderKind::Inventory(Some(_)) => Some(&mut self.pages),
+            _ => None,
+        }
     }
 
     /// Removes overdue orders; they may be sent again while still queued at their datanode. Deletions are
@@ -171,6 +177,11 @@ impl Orders {
 
     pub fn deletes(&self, node: u32) -> usize {
         self.counts.get(&node).map_or(0, |counts| counts.deletes)
+    }
+
+    /// Returns the number of pages of inventories that all datanodes together are to send.
+    pub fn pages(&self) -> usize {
+        self.pages
     }
 
     /// Returns the target and the bytes of each pending copy or gather order.
@@ -231,7 +242,7 @@ mod tests {
         let mut orders = Orders::new(1);
         orders.record(order(1, 1, OrderKind::Seal { length: 1 }, 10));
         orders.record(order(1, 2, OrderKind::Seal { length: 1 }, 20));
-        orders.record(order(2, 1, OrderKind::Inventory, 30));
+        orders.record(order(2, 1, OrderKind::Inventory(None), 30));
         assert_eq!(orders.take_overdue(10).len(), 1);
         assert_eq!(orders.seals(1), 1);
         assert_eq!(orders.take_node(1).len(), 1);

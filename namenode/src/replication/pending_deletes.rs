@@ -24,13 +24,9 @@ impl PendingDeletes {
         self.0.remove(&chunk).unwrap_or_default()
     }
 
-    /// Returns noted chunks that no longer exist: `known` are all in `[from, to)`; `to` 0 is the end.
-    pub fn missing(&self, from: u64, to: u64, known: &BTreeSet<u64>) -> Vec<u64> {
-        let last = if to == 0 { u64::MAX } else { to - 1 };
-        if from > last {
-            return Vec::new();
-        }
-        self.0.range(from..=last).map(|(chunk, _)| *chunk).filter(|chunk| !known.contains(chunk)).collect()
+    /// Lists the noted chunks from the id `from` on.
+    pub fn ids(&self, from: u64) -> impl Iterator<Item = u64> {
+        self.0.range(from..).map(|(chunk, _)| *chunk)
     }
 }
 
@@ -46,18 +42,5 @@ mod tests {
         assert_eq!(purges.remove(7), BTreeSet::new());
         assert!((0..MAX_PENDING as u64).all(|chunk| purges.insert(chunk, &[1])));
         assert!(purges.insert(7, &[2]) && !purges.insert(MAX_PENDING as u64, &[1]));
-    }
-
-    #[test]
-    fn missing_chunks_are_found_within_the_scanned_range() {
-        let mut purges = PendingDeletes::default();
-        for chunk in [3, 5, 8, 9] {
-            purges.insert(chunk, &[1]);
-        }
-        let known = [5, 6].into();
-        assert_eq!(purges.missing(4, 9, &known), [8]);
-        assert_eq!(purges.missing(4, 0, &known), [8, 9]);
-        assert_eq!(purges.missing(0, 4, &known), [3]);
-        assert!(purges.missing(4, 4, &known).is_empty());
     }
 }

@@ -72,9 +72,7 @@ pub(super) enum Change {
         coding: u32,
         parts: Vec<StripeReplica>,
     },
-    DissolveStripe {
-        parts: usize,
-    },
+    DissolveStripe,
 }
 
 impl Proposal {
@@ -110,7 +108,7 @@ impl Proposal {
             Change::FormStripe { coding, parts, .. } => {
                 mutation::Op::FormStripe(FormStripe { coding: *coding, parts: parts.clone() })
             }
-            Change::DissolveStripe { .. } => mutation::Op::DissolveStripe(DissolveStripe { chunk }),
+            Change::DissolveStripe => mutation::Op::DissolveStripe(DissolveStripe { chunk }),
         }
     }
 }
@@ -134,7 +132,16 @@ impl Proposals {
 
     /// Adds a proposal. Returns false if one about the same replica is pending, or if too many are.
     pub fn add(&mut self, proposal: Proposal) -> bool {
-        if self.pending.len() >= MAX_PROPOSALS || !self.pending.insert((proposal.chunk, proposal.node)) {
+        // The scheduler limits these, and a copy that is not recorded was made in vain.
+        let is_scheduled = match proposal.change {
+            Change::Add { copied } => copied > 0,
+            Change::Begin { .. } | Change::Gathered { .. } | Change::Swap { .. } => true,
+            Change::BeginStripe { .. } | Change::Computed { .. } | Change::FormStripe { .. } => true,
+            _ => false,
+        };
+        if (self.pending.len() >= MAX_PROPOSALS && !is_scheduled)
+            || !self.pending.insert((proposal.chunk, proposal.node))
+        {
             return false;
         }
         self.outbox.push(proposal);

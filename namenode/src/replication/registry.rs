@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_planner::commit_recovery::Connected;
-use cairn_planner::liveness::{self, LivenessTimeouts};
-use cairn_planner::{Node, Nodes, space};
+use cairn_planner::{Node, Nodes, liveness, space};
 use cairn_proto::control::{DiskSpace, FileSystem, NamenodeMessage};
 use cairn_proto::fs::{AdminState, DrainingDirectory, FailedDirectory, IoCounters, Liveness, ScrubInfo};
 use cairn_proto::store::Datanode;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
+
+use super::inventory_calls::InventoryState;
+use super::settings::{Settings, millis};
 
 /// Maximum number of scrubs queued for one datanode.
 const MAX_QUEUED_SCRUBS: usize = 16;
@@ -63,35 +65,22 @@ pub(super) struct DatanodeEntry {
     pub deletes: BTreeSet<u64>,
     /// Chunk id from which the next round sends them.
     pub deletes_from: u64,
-    /// When to request the full inventory again.
-    pub inventory_due_ms: Option<u64>,
-    /// How much of its inventory was compared with the records since its stream opened.
-    pub report: ReportProgress,
+    pub inventory: InventoryState,
+    /// Whether one of its replicas was marked as bad under this leader.
+    pub had_bad_replicas: bool,
+    /// What earlier leaders have known of it.
+    pub past: Past,
+    /// Time until repair no longer waits for it, as of the last round, in milliseconds.
+    pub awaited_ms: u64,
 }
 
-/// Progress of a datanode's full report. Before its end, a replica that the log places there may be missing.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum ReportProgress {
-    /// Reported for chunks below this id.
-    Below(u64),
-    /// Reported for all chunks.
-    Whole,
-}
-
-impl Default for ReportProgress {
-    fn default() -> ReportProgress {
-        ReportProgress::Below(0)
-    }
-}
-
-impl ReportProgress {
-    /// Adds a page that covers chunks from `first` on and below `next`; 0 is the end.
-    pub fn extend(&mut self, first: u64, next: u64) {
-        let ReportProgress::Below(known) = *self else { return };
-        if first <= known {
-            *self = if next == 0 { ReportProgress::Whole } else { ReportProgress::Below(known.max(next)) };
-        }
-    }
+/// What the records say of a datanode when a leader begins.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Past {
+    /// Bytes of its replicas.
+    pub bytes: u64,
+    /// For how long it has been silent, if it is recorded as dead, in milliseconds.
+    pub silent_ms: u64,
 }
 
 impl DatanodeEntry {
@@ -107,8 +96,7 @@ impl DatanodeEntry {
         self.checks.clear();
         self.rechecked.clear();
         self.deletes.clear();
-        self.inventory_due_ms = None;
-        self.report = ReportProgress::default();
+        self.inventory.disconnect();
     }
 
     /// Queues the order to scrub these chunks, or all if there are none. It stays queued while the datanode is away.
@@ -121,9 +109,14 @@ impl DatanodeEntry {
         }
     }
 
-    /// Requests the inventory at `at_ms`, or earlier if that was planned already.
-    pub fn schedule_inventory(&mut self, at_ms: u64) {
-        self.inventory_due_ms = Some(self.inventory_due_ms.map_or(at_ms, |already| already.min(at_ms)));
+    /// Returns for how much longer repair waits for it, if it is dead.
+    fn wait_left_ms(&self, since_ms: u64, now_ms: u64, longest_ms: u64) -> u64 {
+        let silent_ms = match self.last_message_ms {
+            Some(at_ms) => now_ms.saturating_sub(at_ms),
+            None => now_ms.saturating_sub(since_ms) + self.past.silent_ms,
+        };
+        let bytes = self.space.map_or(self.past.bytes, |space| space.used);
+        liveness::repair_wait_ms(bytes, longest_ms).saturating_sub(silent_ms)
     }
 }
 
@@ -157,15 +150,15 @@ pub(super) fn truncate_file_systems(mut file_systems: Vec<FileSystem>) -> Vec<Fi
 }
 
 /// Maximum number of checks, and of deletions, queued for one datanode; its next inventory finds the rest.
-pub(super) const MAX_QUEUED_CHECKS: usize = 100_000;
+pub(super) const MAX_QUEUED_CHECKS: usize = 20_000;
 
 /// Why the replicas of a datanode count differently.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum DatanodeChange {
     /// Replicas may be lost, or back.
     Liveness,
-    /// Only the administrative state changed, which loses no replica.
-    AdminState,
+    /// Only the administrative state changed, or the wait for it has ended, which loses no replica.
+    Plans,
 }
 
 /// All registered datanodes, and the planners' view of them.
@@ -174,7 +167,7 @@ pub(super) struct DatanodeRegistry {
     pub datanodes: BTreeMap<u32, DatanodeEntry>,
     pub nodes: Nodes,
     /// Delay before a datanode's inventory is requested again to settle a doubt.
-    inventory_delay_ms: u64,
+    pub inventory_delay_ms: u64,
 }
 
 impl DatanodeRegistry {
@@ -186,7 +179,7 @@ impl DatanodeRegistry {
     pub fn request_inventory(&mut self, node: u32, now_ms: u64) {
         let at_ms = now_ms + self.inventory_delay_ms;
         if let Some(entry) = self.datanodes.get_mut(&node) {
-            entry.schedule_inventory(at_ms);
+            entry.inventory.schedule(at_ms);
         }
     }
 
@@ -203,11 +196,17 @@ impl DatanodeRegistry {
         }
     }
 
-    /// Updates the datanodes from their records. A record is never removed.
+    /// Updates the datanodes from their records.
     pub fn load(&mut self, records: Vec<(u32, Datanode)>) {
         for (node, record) in records {
             self.datanodes.entry(node).or_default().record = record;
         }
+    }
+
+    /// Removes a datanode whose record is gone.
+    pub fn forget(&mut self, node: u32) {
+        self.datanodes.remove(&node);
+        self.nodes.remove(&node);
     }
 
     /// Takes over a committed administrative state before the records are read again. `until_ns` ends a maintenance.
@@ -226,23 +225,14 @@ impl DatanodeRegistry {
         &mut self,
         since_ms: u64,
         (now_ms, now_ns): (u64, i64),
-        timeouts: LivenessTimeouts,
+        settings: &Settings,
         reserved: &BTreeMap<u32, u64>,
     ) -> Vec<(u32, DatanodeChange)> {
-        let mut changed = Vec::new();
-        // When the last message came from each address.
-        let mut latest: BTreeMap<&str, u64> = BTreeMap::new();
-        for entry in self.datanodes.values() {
-            if let Some(at_ms) = entry.last_message_ms {
-                let last = latest.entry(&entry.record.address).or_default();
-                *last = at_ms.max(*last);
-            }
-        }
-        for (&id, entry) in &self.datanodes {
-            let mut liveness = liveness::evaluate(entry.last_message_ms, since_ms, now_ms, timeouts);
-            let later = latest.get(entry.record.address.as_str()).copied();
-            if entry.stream.is_none() && later > entry.last_message_ms {
-                // A datanode that lost its disk returns under a new id, so the old id never returns.
+        let (mut changed, replaced) = (Vec::new(), self.replaced());
+        for (&id, entry) in &mut self.datanodes {
+            let mut liveness =
+                liveness::evaluate(entry.last_message_ms, since_ms, now_ms, settings.liveness_timeouts());
+            if replaced.contains(&id) {
                 liveness = Liveness::Dead;
             }
             if liveness == Liveness::Live && entry.is_lost(now_ms) {
@@ -253,28 +243,36 @@ impl DatanodeRegistry {
                 // The datanode is expected back: a chunk is repaired only if it is down to its last replica.
                 liveness = Liveness::Suspect;
             }
-            let free = entry.space.as_ref().map_or(entry.record.capacity, |space| space.available);
-            let now = Node {
-                liveness,
-                admin,
-                host: entry.record.host.clone(),
-                rack: entry.record.rack.clone(),
-                available: free.saturating_sub(reserved.get(&id).copied().unwrap_or(0)),
-                kept: entry.space.as_ref().map_or(0, |space| space.kept),
-                capacity: entry.space.as_ref().map_or(entry.record.capacity, |space| space.capacity),
-                non_replica: entry.space.as_ref().map_or(0, |space| {
-                    space.capacity.saturating_sub(space.available).saturating_sub(space.used)
-                }),
+            let may_return =
+                liveness == Liveness::Dead && admin == AdminState::Normal && !replaced.contains(&id);
+            entry.awaited_ms = if may_return {
+                entry.wait_left_ms(since_ms, now_ms, millis(settings.repair_wait))
+            } else {
+                0
             };
-            // The scan of all chunks covers the replicas of a node that is new here.
-            let Some(before) = self.nodes.insert(id, now) else { continue };
-            if counts_differently(before.liveness, liveness) {
+            let node =
+                self.nodes.entry(id).or_insert(Node { liveness: Liveness::Unknown, ..Node::default() });
+            if counts_differently(node.liveness, liveness) {
                 changed.push((id, DatanodeChange::Liveness));
-            } else if before.admin != admin {
-                changed.push((id, DatanodeChange::AdminState));
+            } else if node.admin != admin || node.is_awaited != (entry.awaited_ms > 0) {
+                changed.push((id, DatanodeChange::Plans));
             }
+            (node.liveness, node.admin, node.is_awaited) = (liveness, admin, entry.awaited_ms > 0);
+            node.host.clone_from(&entry.record.host);
+            node.rack.clone_from(&entry.record.rack);
+            let capacity = entry.record.capacity;
+            let space =
+                entry.space.unwrap_or(DiskSpace { capacity, available: capacity, ..DiskSpace::default() });
+            node.available = space.available.saturating_sub(reserved.get(&id).copied().unwrap_or(0));
+            (node.kept, node.capacity) = (space.kept, space.capacity);
+            node.non_replica = space.capacity.saturating_sub(space.available).saturating_sub(space.used);
         }
         changed
+    }
+
+    /// Lists the datanodes whose chunks may need repair although their records look in order.
+    pub fn troubled(&self) -> impl Iterator<Item = u32> {
+        self.nodes.iter().filter(|(_, node)| !node.is_present() || node.is_leaving()).map(|(id, _)| *id)
     }
 
     /// Returns the datanodes with their parts of the space that several of them share.
@@ -296,12 +294,13 @@ impl DatanodeRegistry {
     }
 
     /// Whether most datanodes are connected, so that the others are probably not just starting. Those that are
-    /// gone for good do not count: their records stay, and would be the majority one day.
+    /// gone for good do not count: their records stay until they are forgotten, and may be the majority.
     pub fn is_mostly_connected(&self) -> bool {
+        let replaced = self.replaced();
         let is_expected = |&(&node, entry): &(&u32, &DatanodeEntry)| {
             entry.stream.is_none()
                 && entry.record.admin() != AdminState::Decommissioning
-                && !self.is_replaced(node)
+                && !replaced.contains(&node)
         };
         self.connected().count() >= self.datanodes.iter().filter(is_expected).count().max(1)
     }
@@ -317,13 +316,21 @@ impl DatanodeRegistry {
 
     /// Whether another datanode has taken the address of this one, which lost its disk and never returns.
     pub fn is_replaced(&self, node: u32) -> bool {
-        let Some(entry) = self.datanodes.get(&node).filter(|entry| entry.stream.is_none()) else {
-            return false;
-        };
-        let is_successor = |other: &DatanodeEntry| {
-            other.record.address == entry.record.address && other.last_message_ms > entry.last_message_ms
-        };
-        self.datanodes.values().any(is_successor)
+        self.datanodes.get(&node).is_some_and(|entry| entry.stream.is_none())
+            && self.replaced().contains(&node)
+    }
+
+    /// Returns all such datanodes.
+    fn replaced(&self) -> BTreeSet<u32> {
+        let mut away: BTreeMap<&str, Vec<(u32, Option<u64>)>> = BTreeMap::new();
+        for (&node, entry) in self.datanodes.iter().filter(|(_, entry)| entry.stream.is_none()) {
+            away.entry(&entry.record.address).or_default().push((node, entry.last_message_ms));
+        }
+        let predecessors = self.datanodes.values().flat_map(|entry| {
+            let same_address = away.get(entry.record.address.as_str()).into_iter().flatten();
+            same_address.filter(|(_, last_ms)| *last_ms < entry.last_message_ms).map(|(node, _)| *node)
+        });
+        predecessors.collect()
     }
 
     /// Returns the liveness as of the last round; `Unknown` for a datanode that registered since.
@@ -338,6 +345,7 @@ impl DatanodeRegistry {
         lost_ms.is_some_and(|lost| now_ms >= lost.saturating_add(duration_ms))
     }
 
+    #[cfg(test)]
     pub fn live(&self) -> u64 {
         self.nodes.values().filter(|node| node.liveness == Liveness::Live).count() as u64
     }
@@ -351,8 +359,7 @@ fn admin_state(record: &Datanode, now_ns: i64) -> AdminState {
     }
 }
 
-/// Whether a node's replicas count differently. A new leader's first scan covers the change from unknown to
-/// live.
+/// Whether a node's replicas count differently. Those of one that is unknown count as there.
 fn counts_differently(before: Liveness, now: Liveness) -> bool {
     before != now && !(before == Liveness::Unknown && now == Liveness::Live)
 }
@@ -381,19 +388,26 @@ mod tests {
     }
 
     #[test]
-    fn an_account_is_whole_when_its_pages_tile_all_ids() {
-        let mut account = ReportProgress::default();
-        account.extend(5, 6);
-        assert_eq!(account, ReportProgress::Below(0), "news of one chunk");
-        account.extend(10_000, 0);
-        assert_eq!(account, ReportProgress::Below(0), "a page is missing");
-        account.extend(0, 10_000);
-        account.extend(10_000, 10_001);
-        account.extend(10_000, 20_000);
-        account.extend(7, 8);
-        assert_eq!(account, ReportProgress::Below(20_000));
-        account.extend(20_000, 0);
-        account.extend(0, 10_000);
-        assert_eq!(account, ReportProgress::Whole);
+    fn the_wait_for_a_dead_datanode_grows_with_its_data_and_goes_on_under_the_next_leader() {
+        let (mut registry, settings) = (DatanodeRegistry::default(), Settings::default());
+        let entry = |node: u32, bytes: u64, silent_ms, admin: AdminState| {
+            let record = Datanode { address: node.to_string(), admin: admin.into(), ..Datanode::default() };
+            (node, DatanodeEntry { record, past: Past { bytes, silent_ms }, ..DatanodeEntry::default() })
+        };
+        registry.datanodes.extend([
+            entry(1, 1 << 30, 0, AdminState::Normal),
+            entry(2, 100 << 30, 0, AdminState::Normal),
+            entry(3, 240 << 40, 0, AdminState::Normal),
+            entry(4, 240 << 40, 850_000, AdminState::Normal),
+            entry(5, 240 << 40, 0, AdminState::Decommissioning),
+        ]);
+        for (second, awaited) in [(10, &[2, 3, 4][..]), (60, &[2, 3]), (101, &[3]), (900, &[])] {
+            let changed = registry.evaluate_liveness(0, (second * 1000, 0), &settings, &BTreeMap::new());
+            assert!(
+                !changed.is_empty() && registry.nodes.values().all(|node| node.liveness == Liveness::Dead)
+            );
+            let found = registry.nodes.iter().filter(|(_, node)| node.is_awaited).map(|(id, _)| *id);
+            assert_eq!(found.collect::<Vec<_>>(), awaited, "after {second} s");
+        }
     }
 }

@@ -1,11 +1,12 @@
 //! Repair of chunks: copies for lost replicas, and the removal of bad and surplus ones.
 //!
-//! The scan reads the chunk's record, the planner evaluates it into the queue, and this job orders what the
+//! A scan reads the chunk's record, the planner evaluates it into the queue, and this job orders what the
 //! planner chooses. The log's answer to the proposal that follows a copy leads to the next reading of the
 //! chunk.
 
-use cairn_planner::repair::{Copy, Limits, plan};
+use cairn_planner::repair::{Copy, PlanContext, plan};
 use cairn_planner::repair_queue::{Priority, Problem, RepairQueue};
+use cairn_planner::scheduler::TaskId;
 use cairn_proto::Error;
 use cairn_proto::control::OrderResult;
 use cairn_proto::store::Chunk;
@@ -13,7 +14,7 @@ use cairn_proto::store::Chunk;
 use super::balancer::Balancer;
 use super::orders::{OrderKind, doubts_sources};
 use super::proposal::{Change, Proposal};
-use super::repair_rate::{RepairRate, TokenBucket};
+use super::repair_rate::RepairRate;
 use super::replicas::{CHUNKS_PER_ROUND, Replicas};
 
 /// Chunks to repair, and the pace of their repair.
@@ -21,7 +22,6 @@ use super::replicas::{CHUNKS_PER_ROUND, Replicas};
 pub(super) struct Repair {
     pub queue: RepairQueue,
     pub rate: RepairRate,
-    budget: TokenBucket,
     /// Place in the queue from which the next round plans copies.
     resume: Option<Priority>,
     /// Chunk id from which the next round looks for surplus and dropped replicas.
@@ -29,12 +29,6 @@ pub(super) struct Repair {
 }
 
 impl Repair {
-    /// Whether no chunk needs a copy. Other jobs wait for that.
-    pub fn is_idle(&self) -> bool {
-        let totals = self.queue.totals();
-        totals.to_copy() == 0 && totals.missing == 0
-    }
-
     /// Drops bad and surplus replicas, and orders the deletion of dropped ones.
     pub fn remove_replicas(&mut self, replicas: &mut Replicas, balancer: &Balancer, now_ms: u64) {
         let found: Vec<_> = self
@@ -76,32 +70,22 @@ impl Repair {
 
     /// Plans copies and orders them.
     pub fn copy(&mut self, replicas: &mut Replicas, now_ms: u64) {
-        let settings = &replicas.settings;
-        let live = replicas.registry.live();
-        let per_second = settings.copy_bytes_per_second.saturating_mul(live);
-        // Without live nodes the rate is 0, which means no limit; that is harmless, because there is no
-        // target.
-        let limits = Limits {
-            per_target: settings.copies_per_node,
-            per_source: settings.copies_per_node,
-            total: settings.copies_total.max(live as usize),
-            bytes: self.budget.refill(per_second, now_ms),
-            looks: CHUNKS_PER_ROUND,
+        let Replicas { registry, proposals, orders, copy_failures, in_flight, scheduler, .. } = replicas;
+        let is_barred = &|chunk, node| {
+            copy_failures.is_delayed(chunk, node, now_ms)
+                || proposals.is_pending(chunk, node)
+                || orders.is_pending(chunk, node)
         };
-        let when = (self.resume, rand::random(), now_ms);
-        let failures = &replicas.copy_failures;
-        let plan = plan(&self.queue, &replicas.registry.nodes, &replicas.in_flight, failures, limits, when);
+        let (nodes, seed) = (&registry.nodes, rand::random());
+        let context = PlanContext { nodes, is_barred, looks: CHUNKS_PER_ROUND, from: self.resume, seed };
+        let plan = plan(&self.queue, in_flight, scheduler, context);
         self.resume = plan.resume;
         for copy in plan.copies {
-            if replicas.is_busy(copy.chunk, copy.target) {
-                continue;
-            }
             let (chunk, target, length) = (copy.chunk, copy.target, copy.length);
             tracing::debug!(chunk, target, sources = ?copy.sources, length, "copy ordered");
-            if replicas.send(target, chunk, OrderKind::Copy(copy.clone()), length, now_ms) {
-                replicas.in_flight.start(copy);
-                self.budget.spend(length);
-            } else {
+            if !replicas.send(target, chunk, OrderKind::Copy(copy), length, now_ms) {
+                replicas.in_flight.end(chunk, target);
+                replicas.scheduler.end(TaskId::Replica(chunk, target));
                 replicas.copy_failures.fail(chunk, target, now_ms);
             }
         }

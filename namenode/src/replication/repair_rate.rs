@@ -1,4 +1,4 @@
-//! The rate of repair, and its limit.
+//! The rate of repair.
 
 /// Time constant of the moving average, in milliseconds.
 const MEMORY_MS: f64 = 5_000.0;
@@ -48,32 +48,6 @@ impl RepairRate {
     }
 }
 
-/// Number of bytes that may be copied, refilled over time; the last copy may overdraw it.
-#[derive(Debug, Default)]
-pub(super) struct TokenBucket {
-    bytes: i64,
-    updated_ms: u64,
-}
-
-impl TokenBucket {
-    /// Refills for the time since the last call, at most one second, and returns the budget; 0 is no limit.
-    pub fn refill(&mut self, per_second: u64, now_ms: u64) -> u64 {
-        let passed = now_ms.saturating_sub(self.updated_ms).min(1_000);
-        self.updated_ms = now_ms;
-        if per_second == 0 {
-            return u64::MAX;
-        }
-        let second = i64::try_from(per_second).unwrap_or(i64::MAX);
-        let gained = i64::try_from(u128::from(per_second) * u128::from(passed) / 1000).unwrap_or(i64::MAX);
-        self.bytes = self.bytes.saturating_add(gained).min(second);
-        u64::try_from(self.bytes).unwrap_or(0)
-    }
-
-    pub fn spend(&mut self, bytes: u64) {
-        self.bytes = self.bytes.saturating_sub(i64::try_from(bytes).unwrap_or(i64::MAX));
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -91,16 +65,5 @@ mod tests {
         (61..=200).for_each(|second| progress.update(second * 1000));
         assert_eq!(progress.bytes_per_second(), 0);
         assert_eq!((progress.seconds_for(1), progress.seconds_for(0)), (None, Some(0)));
-    }
-
-    #[test]
-    fn an_allowance_may_be_overdrawn_once_and_fills_up_to_a_second() {
-        let mut allowance = TokenBucket::default();
-        assert_eq!(allowance.refill(1000, 500), 500);
-        allowance.spend(2000);
-        assert_eq!(allowance.refill(1000, 1500), 0);
-        assert_eq!(allowance.refill(1000, 2500), 500);
-        assert_eq!(allowance.refill(1000, 1_000_000), 1000);
-        assert_eq!(allowance.refill(0, 1_000_001), u64::MAX);
     }
 }

@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cairn_planner::at_risk;
 use cairn_planner::backoff::Backoff;
 use cairn_planner::chunk_health::{ChunkView, OtherPart};
 use cairn_planner::lost_part::occupied;
 use cairn_planner::repair::InFlightCopies;
-use cairn_proto::coding::Coding;
+use cairn_planner::scheduler::Scheduler;
 use cairn_proto::control::{
     CopyReplica, DeleteReplica, ReadCommitRecords, ScrubReplicas, SealReplica, SendInventory, order::Kind,
 };
@@ -19,12 +18,13 @@ use cairn_proto::store::{Chunk, Stripe};
 
 use super::orders::{OrderKind, Orders, PendingOrder, message};
 use super::proposal::{Proposal, Proposals};
-use super::registry::{DatanodeEntry, DatanodeRegistry, ReportProgress};
+use super::reading::Records;
+use super::registry::{DatanodeEntry, DatanodeRegistry};
 use super::settings::{Settings, millis};
 
-/// Maximum number of chunks queued to be read again; the scan of all chunks reaches the rest.
+/// Maximum number of chunks queued to be read again; the scans reach the rest.
 const MAX_RECHECKS: usize = 100_000;
-/// Maximum number of replicas remembered as bad; the rest are found again when they are read.
+/// Maximum number of replicas remembered as bad; the rest are found again by inventories, or when they are read.
 const MAX_BAD_REPLICAS: usize = 1_000_000;
 
 /// Maximum number of chunks that one round considers for each kind of order.
@@ -40,14 +40,6 @@ pub(super) enum BadReplicaCause {
     Unfit,
 }
 
-/// A chunk of a stripe, as it was last read.
-#[derive(Debug, PartialEq, Eq)]
-struct CodedPart {
-    holders: Vec<u32>,
-    /// Those of them that were not dead and had a good replica.
-    good: Vec<u32>,
-}
-
 /// The datanodes, the known faults of their replicas, and the pending operations on them.
 #[derive(Debug)]
 pub(super) struct Replicas {
@@ -55,8 +47,6 @@ pub(super) struct Replicas {
     pub registry: DatanodeRegistry,
     /// Replicas known to be bad, by (chunk, node).
     pub bad: BTreeMap<(u64, u32), BadReplicaCause>,
-    /// Datanodes with the chunks of stripes, by chunk.
-    coded: BTreeMap<u64, CodedPart>,
     /// Chunks that are being restored, perhaps over a replica that is to be removed.
     pub restoring: BTreeSet<u64>,
     /// Chunks to read again.
@@ -64,6 +54,7 @@ pub(super) struct Replicas {
     pub proposals: Proposals,
     pub orders: Orders,
     pub in_flight: InFlightCopies,
+    pub scheduler: Scheduler,
     /// Failed copies, by (chunk, target).
     pub copy_failures: Backoff,
     /// Other failures, by (chunk, node).
@@ -76,12 +67,12 @@ impl Replicas {
             registry: DatanodeRegistry::new(millis(settings.inventory_delay)),
             settings,
             bad: BTreeMap::new(),
-            coded: BTreeMap::new(),
             restoring: BTreeSet::new(),
             rechecks: BTreeSet::new(),
             proposals: Proposals::default(),
             orders: Orders::new(term),
             in_flight: InFlightCopies::default(),
+            scheduler: Scheduler::default(),
             copy_failures: Backoff::default(),
             failures: Backoff::default(),
         }
@@ -91,21 +82,27 @@ impl Replicas {
         self.bad.contains_key(&(chunk, node))
     }
 
-    /// Returns the planners' view of a chunk; `None` while the chunk is open.
-    pub fn view(&self, id: u64, record: &Chunk) -> Option<ChunkView> {
-        (record.state() == ChunkState::Sealed).then(|| self.view_of_any(id, record))
+    /// Returns the planners' view of a chunk; `None` while the chunk is open. `read` has the other parts of its stripe.
+    pub fn view(&self, id: u64, record: &Chunk, read: &Records) -> Option<ChunkView> {
+        (record.state() == ChunkState::Sealed).then(|| self.view_of_any(id, record, read))
     }
 
-    fn view_of_any(&self, id: u64, record: &Chunk) -> ChunkView {
+    /// As [`Replicas::view`], also for an open chunk.
+    pub fn view_of_any(&self, id: u64, record: &Chunk, read: &Records) -> ChunkView {
         let mut view = ChunkView::of_any(record, |node| self.is_bad(id, node));
         let Some(Stripe { index, chunks, .. }) = &record.stripe else { return view };
         let (mut all, mut earlier) = (Vec::new(), 0);
         for (at, &other) in chunks.iter().enumerate().filter(|(_, other)| **other != id) {
-            let Some(CodedPart { holders, .. }) = self.coded.get(&other) else { continue };
-            all.push(&holders[..]);
+            let Some(part) = read.get(other) else { continue };
+            all.push(&part.replicas[..]);
             earlier += usize::from(at < *index as usize);
-            let (bad, good) = holders.iter().partition(|node| self.is_bad(other, **node));
-            view.others.push(OtherPart { good, bad });
+            let (bad, good) = part.replicas.iter().partition(|node| self.is_bad(other, **node));
+            view.others.push(OtherPart {
+                good,
+                bad,
+                dropping: part.pending_deletion.clone(),
+                length: part.length,
+            });
         }
         let is_good = |part: usize, node: u32| {
             let stays =
@@ -120,57 +117,19 @@ impl Replicas {
         view
     }
 
-    /// Returns the datanodes whose failure would make the chunk unreadable.
-    pub fn needed_nodes(&self, id: u64, record: &Chunk) -> BTreeSet<u32> {
-        at_risk::needed_nodes(&self.view_of_any(id, record), &self.registry.nodes)
-    }
-
-    /// Notes where a chunk of a stripe is. The protection of the other parts depends on that, so they are read again if it
-    /// has changed.
-    pub fn note_coded(&mut self, id: u64, record: Option<&Chunk>) {
-        let Some((record, stripe)) = record.and_then(|record| Some((record, record.stripe.as_ref()?))) else {
-            self.coded.remove(&id);
-            return;
-        };
-        let is_good = |node: &u32| !self.is_bad(id, *node) && self.registry.liveness(*node) != Liveness::Dead;
-        let good = record.replicas.iter().copied().filter(is_good).collect();
-        let part = CodedPart { holders: record.replicas.clone(), good };
-        if self.coded.get(&id) == Some(&part) {
-            return;
-        }
-        let was_known = self.coded.insert(id, part).is_some();
-        // A new leader reads a stripe that is in order only once.
-        if was_known || !self.is_in_order(stripe) {
-            stripe.chunks.iter().filter(|other| **other != id).for_each(|other| self.recheck(*other));
-        }
-    }
-
-    /// Whether a stripe has lost more parts than it has parity.
-    pub fn is_broken(&self, stripe: &Stripe) -> bool {
-        let lost =
-            stripe.chunks.iter().filter_map(|part| self.coded.get(part)).filter(|part| part.good.is_empty());
-        Coding::from_number(stripe.coding).is_some_and(|coding| lost.count() > coding.parity())
-    }
-
     /// Whether a chunk's stripe lets it give up its replica on `node`: all other parts are known to exist, or the chunk keeps
     /// enough replicas to do without them.
     pub fn stripe_spares(&self, chunk: u64, view: &ChunkView, node: u32, now_ms: u64) -> bool {
         let Some(stripe) = view.stripe.as_ref().filter(|_| view.wanted == 1 && !view.only_for_stripe) else {
             return true;
         };
-        let exists = |other: &u64| {
-            let mut holders = self.coded.get(other).into_iter().flat_map(|part| &part.good);
-            *other == chunk || holders.any(|holder| self.is_confirmed(*other, *holder, now_ms))
+        let exists = |(other, part): (&u64, &OtherPart)| {
+            let is_left = |holder: &&u32| self.registry.liveness(**holder) != Liveness::Dead;
+            part.good.iter().filter(is_left).any(|holder| self.is_confirmed(*other, *holder, now_ms))
         };
-        stripe.chunks.iter().all(exists)
+        let mut others = stripe.chunks.iter().filter(|other| **other != chunk).zip(&view.others);
+        (!view.others.is_empty() && others.all(exists))
             || self.confirmed_elsewhere(chunk, view, node, now_ms) >= view.replication
-    }
-
-    /// Whether each known part of a stripe has one good replica, on a datanode of its own.
-    fn is_in_order(&self, stripe: &Stripe) -> bool {
-        let mut homes = BTreeSet::new();
-        let mut known = stripe.chunks.iter().filter_map(|part| self.coded.get(part));
-        known.all(|part| matches!(part.good[..], [node] if homes.insert(node)))
     }
 
     /// Whether a proposal, a copy or an order for this replica is pending.
@@ -183,9 +142,8 @@ impl Replicas {
     /// Whether a replica in the chunk's record is known to exist: the full report of its datanode was
     /// compared, and no operation on the replica is pending and no doubt about it open.
     pub fn is_confirmed(&self, chunk: u64, node: u32, now_ms: u64) -> bool {
-        let is_reported = |entry: &DatanodeEntry| {
-            entry.report == ReportProgress::Whole && !entry.checks.contains_key(&chunk)
-        };
+        let is_reported =
+            |entry: &DatanodeEntry| entry.inventory.is_whole() && !entry.checks.contains_key(&chunk);
         self.registry.datanodes.get(&node).is_some_and(is_reported)
             && !self.is_bad(chunk, node)
             && !self.is_busy(chunk, node)
@@ -199,7 +157,7 @@ impl Replicas {
         })
     }
 
-    /// Queues a chunk to be read again soon; if the queue is full, the scan of all chunks reaches it.
+    /// Queues a chunk to be read again soon; if the queue is full, a scan reaches it.
     pub fn recheck(&mut self, chunk: u64) {
         if self.rechecks.len() < MAX_RECHECKS {
             self.rechecks.insert(chunk);
@@ -211,15 +169,27 @@ impl Replicas {
         if self.bad.len() >= MAX_BAD_REPLICAS {
             // The mark is not stored, so no replica on this datanode may justify the removal of another.
             if let Some(entry) = self.registry.datanodes.get_mut(&node) {
-                entry.report = ReportProgress::default();
+                entry.inventory.distrust();
             }
             return;
+        }
+        if let Some(entry) = self.registry.datanodes.get_mut(&node) {
+            entry.had_bad_replicas = true;
         }
         let marked = self.bad.entry((chunk, node)).or_insert(cause);
         if cause == BadReplicaCause::Corrupt {
             *marked = cause;
         }
         self.rechecks.insert(chunk);
+    }
+
+    /// Lists the chunks with a bad replica from the id `from` on.
+    pub fn bad_chunks(&self, from: u64) -> impl Iterator<Item = u64> {
+        let mut last = None;
+        self.bad
+            .range((from, 0)..)
+            .map(|((chunk, _), _)| *chunk)
+            .filter(move |chunk| last.replace(*chunk) != Some(*chunk))
     }
 
     /// Clears the mark of a replica that proved good or is no longer counted.
@@ -283,7 +253,7 @@ impl Replicas {
         Some(match kind {
             OrderKind::Seal { length } => Kind::Seal(SealReplica { chunk, length: *length }),
             OrderKind::Delete => Kind::Delete(DeleteReplica { chunk }),
-            OrderKind::Inventory => Kind::Inventory(SendInventory {}),
+            OrderKind::Inventory(page) => Kind::Inventory(SendInventory { page: *page }),
             OrderKind::ReadCommits => Kind::ReadCommits(ReadCommitRecords { chunk }),
             // Only the job that orders it knows where it comes from.
             OrderKind::Gather { .. } | OrderKind::Compute { .. } => return None,
@@ -299,7 +269,7 @@ impl Replicas {
                     length: copy.length,
                     blake3: copy.blake3.clone(),
                     sources,
-                    bytes_per_second: self.settings.copy_bytes_per_second,
+                    bytes_per_second: self.settings.copy_pace(),
                     replace: copy.replaces,
                 })
             }

@@ -5,7 +5,20 @@ use std::time::Duration;
 use cairn_metadata::backup_hold::{DEFAULT_HOLD_MS, Hold};
 use cairn_metadata::{restore, settings};
 use cairn_planner::liveness::LivenessTimeouts;
+use cairn_planner::scheduler::Budget;
+use cairn_planner::space::Scarcity;
 use cairn_proto::store::Meta;
+
+/// Concurrent copies for each disk of a datanode.
+const COPIES_PER_DISK: usize = 2;
+/// Bytes a second of repair for each disk, a quarter of what a hard disk gives, and the least for a datanode.
+const REPAIR_RATES: (u64, u64) = (50 << 20, 200 << 20);
+/// Bytes a second of compaction and coding for each disk.
+const SAVING_RATE: u64 = 20 << 20;
+/// Maximum factor by which that rises when space is scarce.
+const FULL_CLUSTER_SPEEDUP: u64 = 8;
+/// Maximum number of disks that count for one datanode.
+const MAX_DISKS: u32 = 256;
 
 /// Settings of the replication manager; the defaults suit a cluster of any size.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,12 +30,12 @@ pub struct Settings {
     /// Time for which a sealed chunk is kept after it became garbage. A writer whose operation takes longer,
     /// because datanodes or namenodes do not answer, may find its data deleted and fail.
     pub garbage_grace: Duration,
-    /// Maximum number of concurrent copies to one datanode, and from one datanode.
-    pub copies_per_node: usize,
-    /// Maximum number of concurrent copies in the cluster; the number of live datanodes, if that is larger.
-    pub copies_total: usize,
-    /// Bytes a second that repair may copy for each live datanode; 0: no limit.
-    pub copy_bytes_per_second: u64,
+    /// Longest time after its last message for which repair waits for a dead datanode with much data.
+    pub repair_wait: Duration,
+    /// Maximum number of concurrent copies to one datanode, and from one datanode; `None`: by its disks.
+    pub copies_per_node: Option<usize>,
+    /// Bytes a second that a datanode may send for repair, and receive; 0: no limit; `None`: by its disks.
+    pub copy_bytes_per_second: Option<u64>,
     /// Minimum rate of a copy in bytes per second; a slower copy times out.
     pub copy_slowest_bytes_per_second: u64,
     /// Time after which an order times out, besides the time its bytes need.
@@ -34,15 +47,17 @@ pub struct Settings {
     pub compaction: bool,
     /// Percentage of live bytes below which a sealed chunk is mostly garbage.
     pub compaction_live_percent: u32,
-    /// Bytes a second that compaction may write for each live datanode; 0: no limit.
-    pub compaction_bytes_per_second: u64,
+    /// Bytes a second that a datanode may send for compaction and coding, and receive; 0: no limit; `None`: by its disks.
+    pub compaction_bytes_per_second: Option<u64>,
     /// Time without a change after which a chunk is compacted.
     pub compaction_after: Duration,
     /// Interval of the reconcile loop.
     pub round: Duration,
-    /// Minimum interval between the starts of two scans of the chunk table.
+    /// Minimum interval between the starts of two passes of a scan.
     pub scan_interval: Duration,
-    /// Chunk records read in one round.
+    /// Whether all chunks are audited. Without that, work that the index does not list is never done.
+    pub audit: bool,
+    /// Chunk records that the most urgent scans read in one round.
     pub scan_slice: usize,
     /// Delay before a datanode's inventory is requested again to settle a doubt.
     pub inventory_delay: Duration,
@@ -60,19 +75,20 @@ impl Default for Settings {
             suspect_after: Duration::from_secs(3),
             dead_after: Duration::from_secs(10),
             garbage_grace: Duration::from_secs(180),
-            copies_per_node: 2,
-            copies_total: 256,
-            copy_bytes_per_second: 200 << 20,
+            repair_wait: Duration::from_secs(900),
+            copies_per_node: None,
+            copy_bytes_per_second: None,
             copy_slowest_bytes_per_second: 2 << 20,
             order_timeout: Duration::from_secs(20),
             short_chain_timeout: Duration::from_secs(40),
             compaction: true,
             compaction_live_percent: 50,
-            compaction_bytes_per_second: 20 << 20,
+            compaction_bytes_per_second: None,
             compaction_after: Duration::from_secs(60),
             round: Duration::from_millis(200),
             scan_interval: Duration::from_secs(1),
-            scan_slice: 4096,
+            audit: true,
+            scan_slice: 2048,
             inventory_delay: Duration::from_secs(15),
             capabilities: false,
             hold: Hold::default(),
@@ -97,8 +113,9 @@ impl Settings {
             // Set one by one, they may contradict each other for a while.
             dead_after: span(DEAD_AFTER, self.dead_after).max(suspect_after),
             suspect_after,
-            copy_bytes_per_second: value(REPAIR_RATE).unwrap_or(self.copy_bytes_per_second),
-            compaction_bytes_per_second: value(COMPACTION_RATE).unwrap_or(self.compaction_bytes_per_second),
+            repair_wait: span(settings::REPAIR_WAIT_MS, self.repair_wait),
+            copy_bytes_per_second: value(REPAIR_RATE).or(self.copy_bytes_per_second),
+            compaction_bytes_per_second: value(COMPACTION_RATE).or(self.compaction_bytes_per_second),
             hold: Hold::of(meta),
             kept_below: restore::unaccepted(meta).map_or(0, |restore| restore.first_chunk),
             ..self.clone()
@@ -111,9 +128,38 @@ impl Settings {
             settings::BACKUP_HOLD_MS => Some(DEFAULT_HOLD_MS),
             DEAD_AFTER => Some(millis(self.dead_after)),
             SUSPECT_AFTER => Some(millis(self.suspect_after)),
-            REPAIR_RATE => Some(self.copy_bytes_per_second),
-            COMPACTION_RATE => Some(self.compaction_bytes_per_second),
+            settings::REPAIR_WAIT_MS => Some(millis(self.repair_wait)),
+            REPAIR_RATE => Some(self.copy_pace()),
+            COMPACTION_RATE => Some(self.budget(1, Scarcity::default()).saving_rate),
             _ => None,
+        }
+    }
+
+    /// Returns what a datanode with so many disks may do in the background. Compaction speeds up when writers wait for space.
+    pub(super) fn budget(&self, disks: u32, scarcity: Scarcity) -> Budget {
+        let disks = disks.clamp(1, MAX_DISKS);
+        let saving_rate = self.compaction_bytes_per_second.unwrap_or(SAVING_RATE * u64::from(disks));
+        Budget {
+            disks: disks as usize,
+            copies: self.copies_per_node.unwrap_or(COPIES_PER_DISK * disks as usize),
+            copy_rate: self
+                .copy_bytes_per_second
+                .unwrap_or((REPAIR_RATES.0 * u64::from(disks)).max(REPAIR_RATES.1)),
+            saving_rate: scarcity.between(saving_rate, saving_rate.saturating_mul(FULL_CLUSTER_SPEEDUP)),
+        }
+    }
+
+    /// Returns the limit of one copy, in bytes a second; 0: none.
+    pub(super) fn copy_pace(&self) -> u64 {
+        self.budget(1, Scarcity::default()).copy_rate
+    }
+
+    /// Returns the limit of one of `orders` orders that save space and read from the same disks, in bytes a second; 0: none.
+    /// It is fast enough that the order does not time out.
+    pub(super) fn saving_pace(&self, scarcity: Scarcity, orders: usize) -> u64 {
+        match self.budget(1, scarcity).saving_rate {
+            0 => 0,
+            rate => (rate / orders as u64).max(self.copy_slowest_bytes_per_second.saturating_mul(2)),
         }
     }
 
@@ -141,7 +187,14 @@ mod tests {
         let set = |name: &str, value| Setting { name: name.into(), value };
         let settings = vec![set(REPAIR_RATE, 7), set(SUSPECT_AFTER, 60_000)];
         let now = configured.under(&Meta { settings, ..Meta::default() });
-        assert_eq!((now.copy_bytes_per_second, now.suspect_after), (7, Duration::from_secs(60)));
+        assert_eq!((now.copy_bytes_per_second, now.suspect_after), (Some(7), Duration::from_secs(60)));
+        let rates =
+            |settings: &Settings| [1, 12].map(|disks| settings.budget(disks, Scarcity::default()).copy_rate);
+        assert_eq!(
+            (rates(&now), rates(&configured)),
+            ([7, 7], [200 << 20, 600 << 20]),
+            "a limit that is set holds"
+        );
         assert_eq!(now.dead_after, Duration::from_secs(60), "never before it is suspect");
         let hold = Hold::of(&Meta::default());
         assert_eq!(configured.under(&Meta::default()), Settings { hold, ..configured.clone() });

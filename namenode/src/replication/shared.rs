@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cairn_host::clock::Clock;
-use cairn_metadata::store::Store;
-use cairn_metadata::{records, settings};
+use cairn_metadata::store::{Store, StoreError, View};
+use cairn_metadata::{chunk_index, events, records, settings};
 use cairn_proto::fs::{Command, FsStats, Outcome};
 use cairn_proto::store::Chunk;
 use cairn_proto::{Error, ErrorCode};
@@ -17,8 +17,9 @@ use tokio::time::Instant;
 
 use super::leader_state::LeaderState;
 use super::proposal::Proposal;
+use super::registry::Past;
 use super::settings::{Settings, millis};
-use super::{order_results, reconcile_loop, scan};
+use super::{order_results, reading, reconcile_loop};
 use crate::fatal::FatalSignal;
 use crate::leader::capabilities::Capabilities;
 use crate::propose::own;
@@ -85,26 +86,42 @@ impl Shared {
         Some(result)
     }
 
+    /// Runs `body` over a view of the store.
+    pub fn read<R>(&self, mut body: impl FnMut(&dyn View) -> Result<R, StoreError>) -> Result<R, Error> {
+        let mut result = None;
+        self.store.read(&mut |view| body(view).map(|found| result = Some(found))).map_err(unreadable)?;
+        result.ok_or_else(|| ErrorCode::Io.because("the store has not run a read"))
+    }
+
     pub fn read_stats(&self) -> Result<FsStats, Error> {
-        let mut stats = FsStats::default();
-        self.store
-            .read(&mut |view| {
-                stats = cairn_metadata::stats(view)?;
-                Ok(())
-            })
-            .map_err(|error| ErrorCode::Io.because(error.to_string()))?;
-        Ok(stats)
+        self.read(cairn_metadata::stats)
     }
 
     pub fn read_chunk(&self, chunk: u64) -> Result<Option<Chunk>, Error> {
-        let mut record = None;
-        self.store
-            .read(&mut |view| {
-                record = records::chunk(view, chunk)?;
-                Ok(())
-            })
-            .map_err(|error| ErrorCode::Io.because(error.to_string()))?;
-        Ok(record)
+        self.read(|view| records::chunk(view, chunk))
+    }
+
+    /// Tells a new leader what earlier ones knew of each datanode, so that the wait for a dead one goes on.
+    pub fn recall_datanodes(self: &Arc<Self>, generation: u64) {
+        let now_ns = self.clock.now_ns();
+        let read = self.read(|view| {
+            let log = events::log(view)?;
+            let past = |(node, _)| {
+                let silent_ns =
+                    events::silent_since(&log, node).map_or(0, |since_ns| now_ns.saturating_sub(since_ns));
+                let silent_ms = u64::try_from(silent_ns / 1_000_000).unwrap_or(0);
+                Ok((node, Past { bytes: chunk_index::bytes_on(view, node)?, silent_ms }))
+            };
+            records::datanodes(view)?.into_iter().map(past).collect::<Result<Vec<_>, _>>()
+        });
+        match read {
+            Ok(all) => drop(self.with(Some(generation), |leader, _| {
+                for (node, past) in all {
+                    leader.replicas.registry.datanodes.entry(node).or_default().past = past;
+                }
+            })),
+            Err(error) => self.alarm.raise(format!("reading the datanodes' records: {error}")),
+        }
     }
 
     /// Reads whether the cluster is in safe mode.
@@ -125,12 +142,13 @@ impl Shared {
     /// Runs one round. Returns false if the leadership is over.
     pub fn round(self: &Arc<Self>, generation: u64, due: bool) -> bool {
         if due {
-            match reconcile_loop::read_datanodes(self.store.as_ref()) {
+            match self.read(|view| Ok((records::meta(view)?.unwrap_or_default(), records::datanodes(view)?)))
+            {
                 Ok((meta, records)) => {
                     self.refresh_safe_mode();
                     self.with(Some(generation), |leader, now_ms| {
+                        leader.set_datanodes(records, meta.next_node, now_ms);
                         leader.set_meta(meta, &self.settings, now_ms);
-                        leader.replicas.registry.load(records);
                     });
                 }
                 Err(error) => self.alarm.raise(format!("reading the datanodes' records: {error}")),
@@ -140,11 +158,13 @@ impl Shared {
             reconcile_loop::begin(leader, due, now_ms, self.clock.now_ns())
         });
         let Some((request, answered)) = begun else { return false };
-        match scan::read(self.store.as_ref(), &request, self.settings.scan_slice) {
+        match reading::read(self.store.as_ref(), &request) {
             Ok(mut read) => self.with(Some(generation), |leader, now_ms| {
                 // Also between the due rounds: by an older record, garbage that a backup holds would be given up.
                 leader.set_meta(std::mem::take(&mut read.meta), &self.settings, now_ms);
-                reconcile_loop::end(leader, read, answered, now_ms, self.clock.now_ns());
+                if reconcile_loop::end(leader, read, answered, now_ms, self.clock.now_ns()) {
+                    self.wake.notify_one();
+                }
             }),
             Err(error) => {
                 // A leader that cannot read what to repair is worse than none.
@@ -171,24 +191,33 @@ async fn propose(shared: Arc<Shared>, generation: u64, proposal: Proposal) {
 /// Runs the reconcile loop until the leadership ends.
 pub(super) async fn watch(shared: Arc<Shared>, generation: u64) {
     let mut next = Instant::now() + shared.settings.round;
+    // Rounds take at most half of the time: each costs something for every datanode, and answers need the lock.
+    let mut took = Duration::ZERO;
     loop {
         let due = tokio::select! {
             () = tokio::time::sleep_until(next) => true,
             () = shared.wake.notified() => {
-                tokio::time::sleep(BATCH_DELAY).await;
+                tokio::time::sleep(BATCH_DELAY.max(took).min(shared.settings.round)).await;
                 false
             }
         };
         if due {
             next = Instant::now() + shared.settings.round;
         }
+        let begun = Instant::now();
         if !shared.round(generation, due) {
             return;
         }
+        took = begun.elapsed();
     }
 }
 
 /// The error for requests that only the leader serves.
 pub(super) fn not_leading() -> Error {
     ErrorCode::NotLeader.because("datanodes register with the leader")
+}
+
+/// The error for a store that cannot be read.
+pub(super) fn unreadable(error: StoreError) -> Error {
+    ErrorCode::Io.because(error.to_string())
 }

@@ -9,14 +9,14 @@ use std::collections::BTreeMap;
 
 use cairn_planner::garbage::ReleasedChunks;
 use cairn_planner::placement::{self, PlacementRequest};
-use cairn_planner::space::{Reclaimable, Scarcity};
+use cairn_planner::space::{GarbageKind, Reclaimable, Scarcity};
 use cairn_planner::{Node, Nodes};
 use cairn_proto::fs::FsStats;
 use cairn_proto::store::Meta;
 use cairn_proto::{Error, ErrorCode};
 
+use super::reading::{Records, ScannedRange};
 use super::replicas::Replicas;
-use super::scan::ScannedRange;
 
 /// Time for which writers wait while no space is freed, in milliseconds: a compaction may take so long.
 pub(super) const RECLAIM_TIMEOUT_MS: u64 = 15_000;
@@ -79,18 +79,17 @@ fn named(live_bytes: u64, kept_bytes: u64) -> u64 {
 }
 
 impl SpaceReclaim {
-    /// Counts the garbage in a range of the chunk table. Chunks with a smaller share of live bytes than
+    /// Counts the garbage of one kind in a range that its scan has passed. Chunks with a smaller share of live bytes than
     /// `live_percent` are garbage in part.
     pub fn count_range(
         &mut self,
-        range: &ScannedRange,
+        (kind, range, records): (GarbageKind, &ScannedRange, &Records),
         meta: &Meta,
         live_percent: u64,
         released: &ReleasedChunks,
         (now_ms, now_ns): (u64, i64),
     ) {
-        if range.from == 0 {
-            self.garbage.begin();
+        if range.from == 0 && kind == GarbageKind::Dead {
             let named = named(meta.live_bytes, meta.kept_bytes);
             if named < self.named.0 {
                 // Also if no writer has requested a chunk since.
@@ -98,18 +97,20 @@ impl SpaceReclaim {
             }
             self.named.0 = named;
         }
-        for (id, chunk) in &range.chunks {
+        for (id, chunk) in range.chunks(records) {
             let is_fresh = now_ns.saturating_sub(chunk.dead_since_ns) < RELEASE_NS;
-            self.garbage.count(chunk, is_fresh || released.contains(*id, chunk), live_percent);
+            self.garbage.count(kind, chunk, is_fresh || released.contains(id, chunk), live_percent);
         }
         if range.next == 0 {
-            self.garbage.end();
+            self.garbage.end(kind);
+        }
+        if range.next == 0 && kind == GarbageKind::Dead {
             self.named.1 = self.named.0;
         }
     }
 
     /// Chooses datanodes for a new chunk. `stats` are the current statistics from the log, and `passes`
-    /// counts the complete scans of the chunk table.
+    /// counts the complete passes over the dead chunks.
     pub fn choose(
         &mut self,
         replicas: &Replicas,

@@ -9,6 +9,7 @@ use cairn_proto::fs::{self, ChunkInfo, CopyInfo, DatanodeInfo, FsStats, Liveness
 
 use super::leader_state::LeaderState;
 use super::replicas::Replicas;
+use super::scan::Purpose;
 use super::settings::Settings;
 
 /// Time for which a refused duplicate datanode is reported, in milliseconds; it retries every second.
@@ -61,8 +62,9 @@ pub(super) fn complete_answer(
             status.repair = Some(repair(leader));
             status.restore = leader.restore_info();
             status.copies = copies(&leader.replicas.in_flight);
-            status.stripes = Some(leader.stripes.info());
-            status.compaction = Some(Box::new(leader.compactor.info(&leader.replicas.settings)));
+            status.stripes = Some(leader.stripes.info(leader.sums()));
+            status.compaction =
+                Some(Box::new(leader.compactor.info(&leader.replicas.settings, leader.sums())));
         }
         _ => {}
     }
@@ -134,6 +136,7 @@ fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, (now_ms, now
         info.failed_dirs = space.failed_dirs;
     }
     info.version = entry.version.clone();
+    info.awaited_ms = entry.awaited_ms;
     info.scrub = entry.scrub;
     info.traffic = entry.traffic;
     info.failed = entry.failed.clone();
@@ -153,7 +156,7 @@ fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, (now_ms, now
 }
 
 pub(super) fn repair(leader: &LeaderState) -> RepairInfo {
-    let (totals, at_risk) = (leader.repair.queue.totals(), leader.at_risk.worst());
+    let (totals, at_risk) = (leader.repair.queue.totals(), leader.audit.at_risk.worst());
     RepairInfo {
         under_replicated: totals.under_replicated + leader.short_chains.under_replicated(),
         missing: totals.missing + leader.short_chains.missing(),
@@ -164,7 +167,7 @@ pub(super) fn repair(leader: &LeaderState) -> RepairInfo {
         bytes_per_second: leader.repair.rate.bytes_per_second(),
         chunks_repaired: leader.repair.rate.chunks_repaired,
         seconds_left: leader.repair.rate.seconds_for(totals.bytes_left),
-        counting: leader.scan.may_find_losses(),
+        counting: leader.scans.may_find_losses(),
         decommissioning: totals.decommissioning,
         lack_datanodes: totals.lack_datanodes,
         lack_space: totals.lack_space,
@@ -172,5 +175,7 @@ pub(super) fn repair(leader: &LeaderState) -> RepairInfo {
         needed_node: at_risk.node,
         at_risk_chunks: at_risk.chunks,
         at_risk_bytes: at_risk.bytes,
+        auditing: !leader.scans.has_caught_up(Purpose::Audit),
+        waiting: totals.waiting,
     }
 }

@@ -6,308 +6,195 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
+use cairn_metadata::chunk_index::SMALL_PART;
 use cairn_planner::backoff::Backoff;
-use cairn_planner::chunk_health::preference;
-use cairn_planner::lost_part::{LostPart, choose_home};
+use cairn_planner::placement::Target;
+use cairn_planner::repair::free_targets;
+use cairn_planner::repair_queue::RepairQueue;
+use cairn_planner::scheduler::{Role, Work};
 use cairn_planner::space::Scarcity;
 use cairn_planner::striping::{Candidates, plan};
 use cairn_proto::Error;
-use cairn_proto::coding::Coding;
-use cairn_proto::control::{ComputeReplica, OrderResult, order};
-use cairn_proto::fs::{Liveness, Outcome, StripeInfo, StripePart, StripeReplica, StripesInfo, outcome};
-use cairn_proto::limits::RECLAIMED_REPLICAS;
-use cairn_proto::store::Chunk;
+use cairn_proto::control::OrderResult;
+use cairn_proto::fs::{Outcome, StripeReplica, StripesInfo, outcome};
+use cairn_proto::store::{Chunk, ChunkIndex};
 
-use super::compaction::{order_rate, rate};
 use super::orders::{Making, OrderKind};
 use super::proposal::{Change, Proposal};
-use super::repair::Repair;
-use super::repair_rate::TokenBucket;
-use super::replicas::Replicas;
+use super::reading::Records;
+use super::replicas::{CHUNKS_PER_ROUND, Replicas};
 use super::settings::millis;
-use super::stripe_states::StripeStates;
+use super::stripe_run::{Part, Run, Stage};
 
-/// Maximum number of parts that are restored at the same time.
-const MAX_RESTORING: usize = 8;
-/// Minimum interval between two plans, in milliseconds.
+/// Minimum interval between two plans of new stripes, in milliseconds.
 const PLAN_EVERY_MS: u64 = 500;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    /// Read the records of the chunks.
-    Read,
-    /// Allocate the parity chunks.
-    Begin,
-    Compute,
-    Form,
-}
-
-/// A part of a stripe.
-#[derive(Debug, Clone, Default)]
-struct Part {
-    chunk: u64,
-    length: u64,
-    /// The datanode that keeps it, or is to compute it.
-    node: u32,
-    /// Datanodes that have it.
-    holders: Vec<u32>,
-    /// Datanodes that are to delete their replica.
-    dropping: Vec<u32>,
-}
-
-#[derive(Debug)]
-struct Run {
-    coding: Coding,
-    stage: Stage,
-    parts: Vec<Part>,
-    /// Index of the lost part; `None`: the stripe is being formed.
-    restored: Option<usize>,
-    blake3: Bytes,
-    /// The datanodes that are to compute the parity of a new stripe.
-    parity_nodes: Vec<u32>,
-    /// Limit of the rate at which each computes its part; 0: none.
-    bytes_per_second: u64,
-    computed: BTreeMap<usize, Making>,
-    /// Time at which all parity was recorded, in milliseconds.
-    recorded_ms: Option<u64>,
-}
+/// Maximum number of runs whose chunks one round reads.
+const READS_PER_ROUND: usize = 16;
 
 /// The leader's stripes.
 #[derive(Debug, Default)]
 pub(super) struct Stripes {
     candidates: Candidates,
     runs: BTreeMap<u64, Run>,
+    /// The chunks that runs compute.
+    computing: BTreeSet<u64>,
     next_run: u64,
     failures: Backoff,
     /// By lost chunk: the datanodes that have failed to restore it. One may be of a version that cannot.
     failed_homes: BTreeMap<u64, Vec<u32>>,
-    budget: TokenBucket,
+    /// Chunk ids from which the next round looks for lost parts: for those that are not in danger, and for the others.
+    restores_from: [u64; 2],
     planned_ms: u64,
-    pub states: StripeStates,
-}
-
-impl Run {
-    fn new(coding: Coding, parts: Vec<Part>, restored: Option<usize>, bytes_per_second: u64) -> Run {
-        Run {
-            coding,
-            stage: Stage::Read,
-            parts,
-            restored,
-            blake3: Bytes::new(),
-            parity_nodes: Vec::new(),
-            bytes_per_second,
-            computed: BTreeMap::new(),
-            recorded_ms: None,
-        }
-    }
-
-    /// Returns the datanode for a lost part. `level` is the cluster's feature level.
-    fn target(
-        &self,
-        index: usize,
-        replicas: &Replicas,
-        level: u32,
-        failed: &[u32],
-        busy: &[u32],
-    ) -> Option<u32> {
-        let Part { chunk, length, ref holders, ref dropping, .. } = self.parts[index];
-        let others = self.parts.iter().enumerate().filter(|(at, _)| *at != index);
-        let others: Vec<u32> = others.flat_map(|(_, part)| part.holders.iter().copied()).collect();
-        // A bad replica is replaced in place.
-        let mut excluded: Vec<u32> =
-            holders.iter().copied().filter(|node| !replicas.is_bad(chunk, *node)).collect();
-        if level < RECLAIMED_REPLICAS {
-            excluded.extend(dropping);
-        }
-        let part = LostPart { length, excluded: &excluded, others: &others, failed, busy };
-        choose_home(&replicas.registry.nodes, part, rand::random())
-    }
-
-    /// Returns the parts to compute.
-    fn targets(&self) -> std::ops::Range<usize> {
-        match self.restored {
-            Some(index) => index..index + 1,
-            None => self.coding.data()..self.coding.parts(),
-        }
-    }
-
-    fn order(&self, index: usize, replicas: &Replicas) -> order::Kind {
-        let registry = &replicas.registry;
-        let on = |part: &Part, mut nodes: Vec<u32>| {
-            nodes.retain(|node| registry.liveness(*node) != Liveness::Dead);
-            nodes.sort_by_key(|node| preference(registry.liveness(*node)));
-            let datanodes = nodes.iter().filter_map(|node| registry.datanodes.get(node));
-            let addresses = datanodes.map(|entry| entry.record.address.clone()).collect();
-            StripePart { chunk: part.chunk, length: part.length, addresses }
-        };
-        let (mut parts, mut last_resort) = (Vec::new(), Vec::new());
-        for (at, part) in self.parts.iter().enumerate() {
-            let (bad, good): (Vec<u32>, Vec<u32>) =
-                part.holders.iter().partition(|node| replicas.is_bad(part.chunk, **node));
-            parts.push(on(part, if at == index { Vec::new() } else { good }));
-            last_resort.push(on(part, [bad, part.dropping.clone()].concat()));
-        }
-        // Such a replica may have other content, which only the digest of a restored part would show.
-        last_resort.retain(|part| self.restored.is_some() && !part.addresses.is_empty());
-        let coding = self.coding.number();
-        order::Kind::Compute(ComputeReplica {
-            chunk: self.parts[index].chunk,
-            length: self.parts[index].length,
-            blake3: self.blake3.clone(),
-            stripe: Some(StripeInfo { coding, index: index as u32, parts, ..StripeInfo::default() }),
-            bytes_per_second: self.bytes_per_second,
-            last_resort,
-        })
-    }
 }
 
 impl Stripes {
     /// Whether a run computes this chunk, so that it must not be purged.
     pub fn is_computing(&self, chunk: u64) -> bool {
-        self.runs.values().any(|run| {
-            run.targets().any(|index| run.parts.get(index).is_some_and(|part| part.chunk == chunk))
-        })
+        self.computing.contains(&chunk)
     }
 
-    /// Returns the next run whose chunks are to be read, with these, and the coding that all their files must have.
-    pub fn to_read(&self) -> Option<(u64, Vec<u64>, u32)> {
-        let (id, run) = self.runs.iter().find(|(_, run)| run.stage == Stage::Read)?;
-        let coding = if run.restored.is_some() { 0 } else { run.coding.number() };
-        Some((*id, run.parts.iter().map(|part| part.chunk).collect(), coding))
+    /// Lists some runs whose chunks are to be read, with these, and the coding that all their files must have.
+    pub fn to_read(&self) -> impl Iterator<Item = (u64, Vec<u64>, u32)> {
+        let unread = self.runs.iter().filter(|(_, run)| run.stage == Stage::Read).take(READS_PER_ROUND);
+        unread.map(|(id, run)| (*id, run.parts.iter().map(|part| part.chunk).collect(), run.coding.number()))
     }
 
-    /// Continues a run whose chunks were read; `None`: their files do not have the same coding.
+    /// Continues a run whose chunks were read. `agree`: all their files have its coding.
     pub fn set_records(
         &mut self,
-        replicas: &Replicas,
-        id: u64,
-        records: Option<&[Chunk]>,
-        level: u32,
+        replicas: &mut Replicas,
+        (id, agree): (u64, bool),
+        read: &Records,
         now_ms: u64,
     ) {
-        let restoring = self.runs.values().filter(|run| run.stage == Stage::Compute);
-        let busy: Vec<u32> =
-            restoring.flat_map(|run| run.targets().map(|index| run.parts[index].node)).collect();
         let Some(run) = self.runs.get_mut(&id).filter(|run| run.stage == Stage::Read) else { return };
-        let Some(records) = records.filter(|records| records.len() == run.parts.len()) else {
-            return self.abandon(id, "some files of its chunks do not want this coding", now_ms);
-        };
-        for (part, record) in run.parts.iter_mut().zip(records) {
+        run.stage = Stage::Begin;
+        for part in &mut run.parts {
+            let Some(record) = read.get(part.chunk).filter(|_| agree) else {
+                return self.abandon(
+                    replicas,
+                    id,
+                    "some files of its chunks do not want this coding",
+                    now_ms,
+                );
+            };
             (part.length, part.holders) = (record.length, record.replicas.clone());
             part.dropping = record.pending_deletion.clone();
         }
-        run.stage = Stage::Begin;
-        let Some(index) = run.restored else { return };
-        run.blake3 = records[index].blake3.clone();
-        let failed = self.failed_homes.get(&run.parts[index].chunk).map_or(&[][..], Vec::as_slice);
-        match run.target(index, replicas, level, failed, &busy) {
-            Some(target) => (run.parts[index].node, run.stage) = (target, Stage::Compute),
-            None => self.abandon(id, "no datanode has room for the lost part", now_ms),
-        }
     }
 
-    /// Updates the candidates and the stripes from a chunk record that was just read.
-    pub fn update(
-        &mut self,
-        id: u64,
-        record: Option<&Chunk>,
-        chunk_size: u64,
-        replicas: &Replicas,
-        (now_ms, now_ns): (u64, i64),
-    ) {
+    /// Updates the candidates from a chunk record that was just read.
+    pub fn update(&mut self, id: u64, record: Option<&Chunk>, chunk_size: u64, now_ms: u64) {
         let Some(record) = record else { return self.candidates.forget(id) };
         // Smaller chunks are compacted first.
-        self.candidates.update(id, record, chunk_size / 4 + 1, now_ms);
-        self.states.update(id, record, replicas, now_ns);
+        self.candidates.update(id, record, chunk_size / SMALL_PART + 1, now_ms);
     }
 
-    /// Starts new runs and advances the current ones.
-    pub fn step(
-        &mut self,
-        replicas: &mut Replicas,
-        repair: &Repair,
-        scarcity: Scarcity,
-        level: u32,
-        now_ms: u64,
-    ) {
-        self.states.dissolve(replicas, repair, level, now_ms);
+    /// Lists the candidates from the id `from` on.
+    pub fn candidates(&self, from: u64) -> impl Iterator<Item = u64> {
+        self.candidates.ids(from)
+    }
+
+    /// Starts to form stripes, and advances all runs.
+    pub fn step(&mut self, replicas: &mut Replicas, queue: &RepairQueue, scarcity: Scarcity, now_ms: u64) {
         if now_ms >= self.planned_ms + PLAN_EVERY_MS {
             self.planned_ms = now_ms;
             self.failures.prune(now_ms);
-            self.failed_homes
-                .retain(|chunk, _| repair.queue.get(*chunk).is_some_and(|lost| lost.actions.restore));
-            self.begin_restoring(replicas, repair, now_ms);
-            if replicas.settings.compaction && repair.is_idle() {
-                self.begin_forming(replicas, rate(&replicas.settings, scarcity), now_ms);
+            self.failed_homes.retain(|chunk, _| queue.get(*chunk).is_some_and(|lost| lost.actions.restore));
+            if replicas.settings.compaction {
+                self.begin_forming(replicas, scarcity, now_ms);
             }
         }
         for id in self.runs.keys().copied().collect::<Vec<_>>() {
             self.advance(replicas, id, now_ms);
         }
-        replicas.restoring =
-            self.runs.values().filter_map(|run| Some(run.parts[run.restored?].chunk)).collect();
     }
 
-    pub fn info(&self) -> StripesInfo {
+    pub fn info(&self, sums: &ChunkIndex) -> StripesInfo {
+        let restoring = self.runs.values().filter(|run| run.restored.is_some()).count() as u64;
         StripesInfo {
-            stripes: self.states.count() as u64,
-            candidates: self.candidates.count() as u64,
-            forming: self.count(false) as u64,
-            restoring: self.count(true) as u64,
+            stripes: sums.stripes,
+            candidates: sums.uncoded_chunks,
+            forming: self.runs.len() as u64 - restoring,
+            restoring,
         }
     }
 
-    fn count(&self, is_restoring: bool) -> usize {
-        self.runs.values().filter(|run| run.restored.is_some() == is_restoring).count()
-    }
-
-    fn begin_restoring(&mut self, replicas: &Replicas, repair: &Repair, now_ms: u64) {
-        for (chunk, problem) in repair.queue.restores() {
-            if self.count(true) >= MAX_RESTORING {
+    /// Starts to restore lost parts, as far as the scheduler admits: the `endangered` ones, or the others.
+    pub fn restore(
+        &mut self,
+        replicas: &mut Replicas,
+        queue: &RepairQueue,
+        (endangered, level): (bool, u32),
+        now_ms: u64,
+    ) {
+        let from = std::mem::take(&mut self.restores_from[usize::from(endangered)]);
+        let mut free = None;
+        for (looked, (chunk, problem)) in queue.restores(endangered, from).enumerate() {
+            let free = free.get_or_insert_with(|| {
+                free_targets(&replicas.registry.nodes, &replicas.scheduler, Work::Repair)
+            });
+            if looked >= CHUNKS_PER_ROUND {
+                self.restores_from[usize::from(endangered)] = chunk;
+            }
+            if looked >= CHUNKS_PER_ROUND || *free == 0 {
                 return;
             }
-            let Some(stripe) = &problem.chunk.stripe else { continue };
-            if self.is_computing(chunk) || self.failures.is_delayed(chunk, 0, now_ms) {
+            // Until it is read again, the queue does not know that a chunk was just restored.
+            if self.is_computing(chunk)
+                || replicas.rechecks.contains(&chunk)
+                || self.failures.is_delayed(chunk, 0, now_ms)
+            {
                 continue;
             }
-            let Some(coding) = Coding::from_number(stripe.coding) else { continue };
-            let parts = stripe.chunks.iter().map(|&chunk| Part { chunk, ..Part::default() }).collect();
-            tracing::info!(chunk, "restoring a lost chunk from its stripe");
-            let rate = replicas.settings.copy_bytes_per_second;
-            self.start(Run::new(coding, parts, Some(stripe.index as usize), rate));
+            let Some(mut run) = Run::restoring(&problem.chunk, replicas.settings.copy_pace()) else {
+                continue;
+            };
+            let Some((index, mut task)) =
+                run.restored.and_then(|index| Some((index, run.sources(index, replicas)?)))
+            else {
+                continue;
+            };
+            let failed = self.failed_homes.get(&chunk).map_or(&[][..], Vec::as_slice);
+            let node = match run.target(index, replicas, level, failed) {
+                Some(Target::Free(node)) => node,
+                Some(Target::Busy) => continue,
+                None => {
+                    tracing::warn!(chunk, "lost chunk not restored: no datanode has room for it; add one");
+                    self.failures.fail(chunk, 0, now_ms);
+                    continue;
+                }
+            };
+            tracing::debug!(chunk, node, "restoring a lost chunk from its stripe");
+            run.parts[index].node = node;
+            task.shares.push((node, Role::Target, task.shares.iter().map(|(.., bytes)| bytes).sum()));
+            replicas.scheduler.start(run.task_id(), task);
+            *free -= usize::from(!replicas.scheduler.admits(Work::Repair, Role::Target, node));
+            replicas.restoring.insert(chunk);
+            self.computing.insert(chunk);
+            self.start(run);
         }
     }
 
-    /// Plans the next stripe. `rate` limits the bytes that each datanode reads and writes for stripes in a second: the
-    /// parity can wait, and clients cannot.
-    fn begin_forming(&mut self, replicas: &Replicas, rate: u64, now_ms: u64) {
-        let live = replicas.registry.live();
-        let budget = self.budget.refill(rate.saturating_mul(live), now_ms);
-        if budget == 0 || self.count(false) as u64 >= (live / 2).max(2) {
-            return;
-        }
+    /// Plans the next stripes.
+    fn begin_forming(&mut self, replicas: &mut Replicas, scarcity: Scarcity, now_ms: u64) {
         let busy: BTreeSet<u64> =
             self.runs.values().flat_map(|run| run.parts.iter().map(|part| part.chunk)).collect();
+        let mut scheduler = std::mem::take(&mut replicas.scheduler);
         let is_usable = |chunk: u64, node: u32| {
             !busy.contains(&chunk)
+                && !replicas.rechecks.contains(&chunk)
                 && !self.failures.is_delayed(chunk, 0, now_ms)
                 && replicas.is_confirmed(chunk, node, now_ms)
         };
-        let quiet_ms = millis(replicas.settings.compaction_after);
-        let when = (rand::random(), now_ms);
-        let Some(group) = plan(&self.candidates, &replicas.registry.nodes, quiet_ms, when, &is_usable) else {
-            return;
-        };
-        tracing::debug!(coding = %group.coding, chunks = ?group.data, "forming a stripe");
-        let data = group.data.iter();
-        let parts = data.map(|&(chunk, length, node)| Part { chunk, length, node, ..Part::default() });
-        let (parts, coding) = (parts.collect(), group.coding);
-        // For each byte of parity, a datanode reads as many as the stripe has parts with data.
-        let traffic = coding.data() as u64 + 1;
-        self.budget.spend(group.length() * coding.parity() as u64 * traffic);
-        let rate = order_rate(&replicas.settings, rate.div_ceil(traffic));
-        self.start(Run { parity_nodes: group.parity, ..Run::new(coding, parts, None, rate) });
+        let when = (millis(replicas.settings.compaction_after), rand::random(), now_ms);
+        let groups = plan(&self.candidates, &replicas.registry.nodes, &mut scheduler, when, &is_usable);
+        replicas.scheduler = scheduler;
+        for group in groups {
+            tracing::debug!(coding = %group.coding, chunks = ?group.data, "forming a stripe");
+            let pace = replicas.settings.saving_pace(scarcity, group.parity.len());
+            self.start(Run::forming(group, pace));
+        }
     }
 
     fn start(&mut self, run: Run) {
@@ -347,7 +234,7 @@ impl Stripes {
                     let (request, kind) =
                         (run.order(index, replicas), OrderKind::Compute { run: id, index, length });
                     if !replicas.send_request(node, chunk, kind, request, length, now_ms) {
-                        return self.abandon(id, "a datanode takes no orders", now_ms);
+                        return self.abandon(replicas, id, "a datanode takes no orders", now_ms);
                     }
                     run.computed.insert(index, Making::Ordered);
                 }
@@ -369,7 +256,7 @@ impl Stripes {
         if run.parts.iter().all(is_there) {
             run.stage = Stage::Form;
         } else if now_ms - *run.recorded_ms.get_or_insert(now_ms) >= millis(replicas.settings.order_timeout) {
-            self.abandon(id, "a datanode does not have its part any more", now_ms);
+            self.abandon(replicas, id, "a datanode does not have its part any more", now_ms);
         }
     }
 
@@ -394,7 +281,7 @@ impl Stripes {
         }
         tracing::warn!(chunk = run.parts[index].chunk, node, ?error, "computing a part of a stripe failed");
         replicas.registry.request_inventory(node, now_ms);
-        self.abandon(id, "a datanode has not computed its part", now_ms);
+        self.abandon(replicas, id, "a datanode has not computed its part", now_ms);
     }
 
     /// Processes the log's answer to a proposal of a run.
@@ -422,6 +309,7 @@ impl Stripes {
                 let first = made.chunk.map_or(0, |info| info.chunk);
                 for (chunk, &node) in (first..).zip(&run.parity_nodes) {
                     run.parts.push(Part { chunk, length: *length, node, ..Part::default() });
+                    self.computing.insert(chunk);
                 }
                 run.stage = Stage::Compute;
             }
@@ -431,13 +319,24 @@ impl Stripes {
             (Change::FormStripe { .. }, Ok(_)) => self.finish(replicas, id),
             (_, result) => {
                 let why = result.err().map_or_else(|| "odd outcome".to_owned(), |error| error.to_string());
-                self.abandon(id, &why, now_ms);
+                self.abandon(replicas, id, &why, now_ms);
             }
         }
     }
 
+    /// Removes a run, and frees its chunks and its datanodes.
+    fn end(&mut self, replicas: &mut Replicas, id: u64) -> Option<Run> {
+        let run = self.runs.remove(&id)?;
+        replicas.scheduler.end(run.task_id());
+        for part in run.targets().filter_map(|index| run.parts.get(index)) {
+            self.computing.remove(&part.chunk);
+            replicas.restoring.remove(&part.chunk);
+        }
+        Some(run)
+    }
+
     fn finish(&mut self, replicas: &mut Replicas, id: u64) {
-        let Some(run) = self.runs.remove(&id) else { return };
+        let Some(run) = self.end(replicas, id) else { return };
         let chunks: Vec<u64> = run.parts.iter().map(|part| part.chunk).collect();
         match run.restored {
             Some(index) => {
@@ -449,8 +348,8 @@ impl Stripes {
     }
 
     /// Ends a run. Parity without a stripe is garbage.
-    fn abandon(&mut self, id: u64, why: &str, now_ms: u64) {
-        let Some(run) = self.runs.remove(&id) else { return };
+    fn abandon(&mut self, replicas: &mut Replicas, id: u64, why: &str, now_ms: u64) {
+        let Some(run) = self.end(replicas, id) else { return };
         let chunks: Vec<u64> = run.parts.iter().map(|part| part.chunk).collect();
         tracing::warn!(coding = %run.coding, ?chunks, restored = ?run.restored, why, "work on a stripe abandoned");
         match run.restored {
@@ -469,13 +368,15 @@ impl Stripes {
     }
 
     /// Ends the runs that had a part computed by a datanode whose stream has ended.
-    pub fn target_failed(&mut self, id: u64, now_ms: u64) {
-        self.abandon(id, "a datanode is gone", now_ms);
+    pub fn target_failed(&mut self, replicas: &mut Replicas, id: u64, now_ms: u64) {
+        self.abandon(replicas, id, "a datanode is gone", now_ms);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use cairn_proto::coding::Coding;
+
     use super::*;
     use crate::replication::leader_state::LeaderState;
     use crate::replication::settings::Settings;
@@ -487,7 +388,9 @@ mod tests {
         let coding = Coding::new(2, 1).unwrap();
         let computed = [(2, Making::Recorded)].into();
         let parts = vec![part(1), part(2), part(3)];
-        let run = Run { stage: Stage::Compute, computed, ..Run::new(coding, parts, None, 0) };
+        let mut run = Run::new(coding, parts, 0);
+        (run.stage, run.computed) = (Stage::Compute, computed);
+        leader.stripes.computing.insert(3);
         leader.stripes.runs.insert(0, run);
         let limit_ms = millis(leader.replicas.settings.order_timeout);
         for (now_ms, is_given_up) in [(1_000, false), (999 + limit_ms, false), (1_000 + limit_ms, true)] {

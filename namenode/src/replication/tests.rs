@@ -5,6 +5,7 @@ mod decommission;
 mod fake_datanode;
 mod relief;
 mod restore;
+mod scale;
 mod short_chains;
 mod stripes;
 
@@ -68,6 +69,8 @@ fn settings() -> Settings {
         scan_slice: 3,
         inventory_delay: Duration::from_millis(100),
         compaction: false,
+        // It would hide work that the other scans miss.
+        audit: false,
         ..Settings::default()
     }
 }
@@ -253,6 +256,8 @@ fn register(number: u32) -> Register {
         rack: "r".into(),
         host: format!("h{number}"),
         space: Some(space()),
+        // The others are of version 0.1.0.
+        pages_inventory: number != 3,
         ..Register::default()
     }
 }
@@ -465,7 +470,7 @@ async fn repair_status_is_incomplete_until_changed_nodes_are_scanned() {
     cluster.until("sealed", |cluster| cluster.is_whole(chunk, &[1, 2, 3])).await;
     cluster.until("counted", |cluster| !cluster.repair().counting).await;
     let counting = cluster.replication.0.with(None, |leader, _| {
-        leader.scan.queue_node(2);
+        leader.scans.node_changed(true);
         super::status::repair(leader).counting
     });
     assert_eq!(counting, Some(true));

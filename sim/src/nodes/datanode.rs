@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use cairn_datanode::limits::ConnectionLimits;
-use cairn_datanode::namenode_session::NamenodeSession;
+use cairn_datanode::local_node::NamenodeSession;
 use cairn_datanode::orders::{Copier, Executor, NetworkCopier};
 use cairn_datanode::server_state::ServerState;
 use cairn_datanode::store::{Seal, Store, StoreConfig};

@@ -49,6 +49,7 @@ pub fn config(address: &str, peers: &[String], disk: SharedDisk, env: Env, plan:
         log_retain_entries: log_entries,
         log_segment_bytes: 256 << 10,
         log_cache_bytes: 16 << 10,
+        audits_chunks: false,
         disk,
         host: env,
         ..Config::default()

@@ -60,7 +60,7 @@ fn damaged_checksum_files_are_reported_and_can_be_deleted() {
     drop(store);
     flip(&sums, HEADER as u64 + SEAL as u64);
     let store = open(&[dir.path()], None).unwrap();
-    let page = store.inventory_of(5);
+    let page = store.inventory_page(5, 1);
     let report = &page.replicas[0];
     assert_eq!((report.length, report.sealed, report.unchecked), (0, false, false));
     assert_eq!(read(&store.get(5).unwrap(), 0, 1).unwrap_err().code, ErrorCode::Corrupt);

@@ -29,7 +29,7 @@ fn a_clean_stop_is_believed_and_an_unclean_one_is_checked() {
     assert_eq!(read(&store.get(5).unwrap(), 0, 1).unwrap_err().code, ErrorCode::Unverified);
     let (ours, _theirs) = stream();
     assert_eq!(store.open_appender(5, data.len() as u64, &ours).unwrap_err().code, ErrorCode::Unverified);
-    assert!(store.inventory_of(5).replicas[0].unchecked);
+    assert!(store.inventory_page(5, 1).replicas[0].unchecked);
     store.check_all(|| false);
     assert_eq!(store.reports().take().changed.into_iter().collect::<Vec<_>>(), vec![5]);
     let mut appender = store.open_appender(5, data.len() as u64, &ours).unwrap();
@@ -48,7 +48,7 @@ fn an_unchecked_replica_on_a_full_disk_is_verified_later() {
         faults.store(errno, Ordering::Relaxed);
         assert!(!store.check_all(|| false), "there is something left to check");
         assert_eq!(store.get(5).unwrap().phase(), ReplicaState::Unchecked);
-        assert!(store.inventory_of(5).replicas[0].unchecked && !store.reports().is_bad(5));
+        assert!(store.inventory_page(5, 1).replicas[0].unchecked && !store.reports().is_bad(5));
     }
     faults.store(0, Ordering::Relaxed);
     assert!(store.check_all(|| false));

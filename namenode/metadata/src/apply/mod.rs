@@ -12,7 +12,7 @@ use cairn_proto::{ErrorCode, ROOT_INODE};
 
 use crate::accounting::dir_usage;
 use crate::accounting::migrate::migrate;
-use crate::data::{chunk, compact, datanode, stripe};
+use crate::data::{chunk, chunk_index, compact, datanode, stripe};
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::open;
 use crate::sessions::session::{self, DedupResult};
@@ -125,8 +125,11 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
         Op::Close(request) if session == 0 => open::close(batch, session, &request.inodes),
         Op::RaiseFeatureLevel(request) if session == 0 => {
             batch.meta.feature_level = batch.meta.feature_level.max(request.level);
-            Ok(NOTHING)
+            // For a new cluster that is the whole index.
+            chunk_index::step(batch)
         }
+        Op::IndexChunks(_) if session == 0 => chunk_index::step(batch),
+        Op::ForgetDatanode(request) if session == 0 => datanode::forget(batch, request),
         _ if session == 0 => Err(ErrorCode::SessionExpired.because("this needs a session").into()),
         Op::ApplyDelegatedOps(request) => delegated_ops::series(batch, cred, session, request),
         _ => operation::operate(batch, cred, session, op),

@@ -16,8 +16,7 @@ use prost::Message;
 
 pub use self::policies::policies;
 use crate::accounting::{dir_usage, limits, migrate};
-use crate::data::extents;
-use crate::data::tail;
+use crate::data::{chunk_index, extents, tail};
 use crate::namespace::acl;
 use crate::sessions::lock;
 use crate::store::{StoreError, Table, View};
@@ -54,6 +53,7 @@ pub fn check(view: &dyn View) -> Result<Vec<String>, StoreError> {
     check_tree(view, &inodes, &mut problems)?;
     check_extents(view, &inodes, &chunks, &mut problems)?;
     check_chunks(view, &chunks, &mut problems)?;
+    chunk_index::check(view, &chunks, &mut problems)?;
     snapshots::check(view, &chunks, &mut problems)?;
     check_totals(view, &inodes, &chunks, &mut problems)?;
     check_usage(view, &inodes, &mut problems)?;

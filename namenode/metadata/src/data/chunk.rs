@@ -278,7 +278,7 @@ pub(crate) fn purge(batch: &mut Batch, request: &PurgeChunk) -> ApplyResult<outc
     for node in chunk.replicas.iter().chain(&chunk.pending_deletion) {
         batch.remove(Table::NodeChunk, &key::node_chunk(*node, request.chunk));
     }
-    batch.remove(Table::Chunk, &key::one(request.chunk));
+    batch.remove_chunk(request.chunk);
     batch.meta.sealed_chunks -= 1;
     Ok(NOTHING)
 }

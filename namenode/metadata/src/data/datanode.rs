@@ -3,9 +3,11 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{
-    AdminState, DatanodeRegistered, Event, EventKind, RegisterDatanode, SetDatanodeState, outcome,
+    AdminState, ChunkState, DatanodeForgotten, DatanodeRegistered, Event, EventKind, ForgetDatanode,
+    RegisterDatanode, SetDatanodeState, outcome,
 };
-use cairn_proto::store::{Datanode, EventLog};
+use cairn_proto::limits::FORGOTTEN_DATANODES;
+use cairn_proto::store::{Chunk, Datanode, EventLog};
 use cairn_proto::{ErrorCode, datanode_name, fs};
 
 use crate::error::{ApplyResult, NOTHING};
@@ -15,6 +17,8 @@ use crate::{events, key, records};
 
 /// Maximum length of a uuid, address, host or rack, in bytes.
 const MAX_LABEL: usize = 255;
+/// Maximum number of chunks out of whose records one command takes a datanode.
+const FORGOTTEN_AT_ONCE: usize = 1024;
 
 pub(crate) fn register(batch: &mut Batch, request: &RegisterDatanode) -> ApplyResult<outcome::Result> {
     let labels = [&request.uuid, &request.address, &request.host, &request.rack];
@@ -77,6 +81,59 @@ pub(crate) fn set_state(batch: &mut Batch, request: &SetDatanodeState) -> ApplyR
     record.until_ns = if request.state() == AdminState::Maintenance { request.until_ns } else { 0 };
     batch.set_record(Table::Datanode, &key::node(request.node), &record);
     Ok(NOTHING)
+}
+
+/// Takes a datanode out of the records of some chunks, and removes its own after the last. If it ever returns, it is a new
+/// datanode whose replicas are adopted where they are needed.
+pub(crate) fn forget(batch: &mut Batch, request: &ForgetDatanode) -> ApplyResult<outcome::Result> {
+    if batch.meta.feature_level < FORGOTTEN_DATANODES {
+        let detail = "this needs a finalized upgrade; run `cairn admin finalize-upgrade`";
+        return Err(ErrorCode::NotSupported.because(detail).into());
+    }
+    let node = request.node;
+    let Some(record) = records::datanode(batch, node)? else {
+        return Err(ErrorCode::NotFound.because(format!("datanode {node}")).into());
+    };
+    let ids = records::seconds_between(batch, (Table::NodeChunk, node.into()), (0, 0), FORGOTTEN_AT_ONCE)?;
+    for &id in &ids {
+        let mut chunk = batch.chunk(id)?;
+        if let Some(detail) = objection(id, &chunk, request) {
+            return Err(ErrorCode::NotPermitted.because(detail).into());
+        }
+        chunk.replicas.retain(|holder| *holder != node);
+        chunk.pending_deletion.retain(|holder| *holder != node);
+        batch.remove(Table::NodeChunk, &key::node_chunk(node, id));
+        batch.set_chunk(id, &chunk);
+    }
+    let end = ids.len() < FORGOTTEN_AT_ONCE;
+    if end {
+        batch.remove(Table::Datanode, &key::node(node));
+        batch.remove(Table::DatanodeUuid, record.uuid.as_bytes());
+        let event = Event {
+            kind: EventKind::DatanodeForgotten.into(),
+            node: node.into(),
+            name: datanode_name(&record.host, &record.address).to_owned(),
+            uid: request.uid,
+            ..Event::default()
+        };
+        events::record(batch, event)?;
+    }
+    Ok(outcome::Result::DatanodeForgotten(DatanodeForgotten { replicas: ids.len() as u64, end }))
+}
+
+/// Returns why a chunk has to keep a dead datanode in its record, if it has to.
+fn objection(id: u64, chunk: &Chunk, request: &ForgetDatanode) -> Option<String> {
+    if chunk.state() == ChunkState::Open {
+        return Some(format!("chunk {id} is still being written to it; try again in a minute"));
+    }
+    let is_gone = |node: &u32| *node == request.node || request.dead.binary_search(node).is_ok();
+    (!records::is_dead(chunk) && chunk.replicas.iter().all(is_gone)).then(|| match chunk.stripe {
+        Some(_) => format!("chunk {id} is not restored from its stripe yet; `cairn status` shows the repair"),
+        None => format!(
+            "chunk {id} has replicas on dead datanodes only; start one of them, or remove the files and snapshots \
+             that `cairn fsck` names"
+        ),
+    })
 }
 
 fn state_name(state: AdminState) -> &'static str {

@@ -1,6 +1,7 @@
 //! File data: the extents of files, the chunks that hold their bytes, and the datanodes that hold replicas.
 
 pub(crate) mod chunk;
+pub mod chunk_index;
 pub(crate) mod commit;
 pub(crate) mod compact;
 pub(crate) mod datanode;

@@ -12,6 +12,7 @@ use cairn_proto::ErrorCode;
 use cairn_proto::store::{Chunk, Inode, Meta, Session};
 use prost::Message;
 
+use crate::data::chunk_index;
 use crate::error::ApplyResult;
 use crate::key::Key;
 use crate::store::{Found, StoreError, Table, Txn, View, Visit, scan_changed};
@@ -176,7 +177,19 @@ impl<'a> Batch<'a> {
     }
 
     pub fn set_chunk(&mut self, id: u64, chunk: &Chunk) {
-        self.set_record(Table::Chunk, &key::one(id), chunk);
+        self.change_chunk(id, Some(chunk));
+    }
+
+    pub fn remove_chunk(&mut self, id: u64) {
+        self.change_chunk(id, None);
+    }
+
+    fn change_chunk(&mut self, id: u64, chunk: Option<&Chunk>) {
+        let before = if self.meta.chunk_index.is_some() { records::chunk(self, id) } else { Ok(None) };
+        self.change(Table::Chunk, &key::one(id), chunk.map(Message::encode_to_vec));
+        if let Err(error) = before.and_then(|before| chunk_index::follow(self, id, before.as_ref(), chunk)) {
+            self.failure.get_or_insert(error);
+        }
     }
 
     /// Returns the inode, or `Stale`: a client may still know the number of a deleted one.

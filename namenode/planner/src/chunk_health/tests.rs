@@ -12,6 +12,7 @@ fn nodes(states: &[Liveness]) -> Nodes {
         kept: 0,
         capacity: 200 << 30,
         non_replica: 0,
+        is_awaited: false,
     };
     (1..).zip(states.iter().map(|liveness| node(*liveness))).collect()
 }
@@ -227,7 +228,7 @@ fn part(index: usize, homes: [u32; 3]) -> ChunkView {
         replication: 2,
         stripe: Some(Stripe { coding: 0x201, index: index as u32, chunks: vec![1, 2, 3] }),
         earlier: homes[..index].to_vec(),
-        others: others.iter().map(|node| OtherPart { good: vec![*node], bad: vec![] }).collect(),
+        others: others.iter().map(|node| OtherPart { good: vec![*node], ..OtherPart::default() }).collect(),
         avoid: others,
         only_for_stripe: index == 2,
         ..chunk(&[homes[index]])
@@ -249,7 +250,7 @@ fn more_losses_than_parity_are_missing_and_the_rest_gets_replicas() {
 #[test]
 fn a_stripe_with_damage_in_too_many_parts_is_still_restored() {
     let mut damaged = ChunkView { bad: vec![1], ..part(0, [1, 2, 3]) };
-    damaged.others[0] = OtherPart { good: vec![], bad: vec![2] };
+    damaged.others[0] = OtherPart { bad: vec![2], ..OtherPart::default() };
     let actions = evaluate(&damaged, &nodes(&[Live; 3]));
     assert!(actions.missing && actions.restore);
     assert!(evaluate(&damaged, &nodes(&[Dead, Live, Live])).restore);
@@ -272,14 +273,16 @@ fn whatever_a_stripe_lacks_is_counted_and_under_repair() {
         let nodes = nodes(&[state(0), state(1), state(2), Live, Live]);
         let is_left = |node: u32| nodes[&node].liveness != Dead;
         let mut queue = crate::repair_queue::RepairQueue::default();
-        (0..3).for_each(|index| queue.update(index as u64, part(index, homes), &nodes));
+        (0..3).for_each(|index| drop(queue.update(index as u64, part(index, homes), &nodes)));
         let data = [0, 1].map(|index| part(index, homes).redundancy(is_left));
         let unreadable = data.iter().filter(|chunk| chunk.survives.is_none()).count();
         let weak = data.iter().filter(|chunk| !chunk.is_enough).count();
         assert_eq!(queue.totals().missing, unreadable as u64, "{case}");
         assert!(queue.totals().under_replicated >= weak as u64, "{case}");
         assert_eq!(queue.totals().under_replicated == 0, weak == 0, "{case}");
-        let is_at_work = queue.restores().count() + queue.repairs((0, 0)).count() > 0;
+        let is_at_work = [true, false].map(|danger| queue.restores(danger, 0).count()).iter().sum::<usize>()
+            + queue.repairs((0, 0)).count()
+            > 0;
         assert_eq!(is_at_work, weak > unreadable, "{case}");
     }
 }

@@ -95,7 +95,7 @@ function drawRepair(repair) {
   const progress = at("repair-progress");
   const atRisk = repair.at_risk_chunks > 0;
   set("at-risk", atRisk ? `If datanode ${repair.needed_node} failed now, ${counted(repair.at_risk_chunks, "chunk")} (${bytes(repair.at_risk_bytes)}) could not be read.` : "");
-  at("at-risk").hidden = !atRisk || repair.counting;
+  at("at-risk").hidden = !atRisk || repair.counting || repair.auditing;
   const chunks = repair.under_replicated + (repair.decommissioning || 0);
   const busy = chunks > 0 || repair.in_flight > 0;
   if (!busy) {

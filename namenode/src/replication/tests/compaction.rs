@@ -73,7 +73,10 @@ impl TestLeader {
     }
 
     fn info(&self) -> fs::CompactionInfo {
-        self.replication.0.with(None, |leader, _| leader.compactor.info(&leader.replicas.settings)).unwrap()
+        self.replication
+            .0
+            .with(None, |leader, _| leader.compactor.info(&leader.replicas.settings, leader.sums()))
+            .unwrap()
     }
 }
 

@@ -8,6 +8,7 @@ use cairn_proto::fs::AdminState::{Decommissioning, Maintenance, Normal};
 use cairn_proto::fs::AllocateChunk;
 
 use super::{FakeDatanode, TestLeader, settings};
+use crate::replication::scan::Source;
 use crate::replication::{Settings, reconcile_loop, status};
 
 /// Starts four datanodes under a leader whose timers never fire, so that the test decides what a round sees.
@@ -28,9 +29,10 @@ async fn a_round_that_finds_a_new_state_in_the_records_suspects_no_loss() {
             let record = &mut leader.replicas.registry.datanodes.get_mut(&2).unwrap().record;
             (record.admin, record.until_ns) = (state.into(), until_ns);
             let (request, _) = reconcile_loop::begin(leader, false, now_ms, RealClock.now_ns());
-            (request.nodes_from, status::repair(leader).counting)
+            let is_read = request.slices.iter().any(|slice| slice.sources.contains(&Source::Node(2)));
+            (is_read, leader.scans.is_up_to_date(), status::repair(leader).counting)
         });
-        assert_eq!(seen, Some((vec![(2, 0)], false)), "{state:?} until {until_ns}");
+        assert_eq!(seen, Some((state == Decommissioning, false, false)), "{state:?} until {until_ns}");
     }
 }
 

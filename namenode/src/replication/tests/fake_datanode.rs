@@ -1,5 +1,7 @@
 //! A datanode that keeps its replicas in a map.
 
+use cairn_proto::inventory::{range_of, reported};
+
 use super::*;
 
 /// A datanode's stream; it ends when dropped.
@@ -14,6 +16,8 @@ pub(super) struct FakeDatanode {
     pub computes: Arc<Mutex<bool>>,
     /// The space that heartbeats report.
     pub space: Arc<Mutex<DiskSpace>>,
+    /// Number of replicas that it has listed in pages that were ordered.
+    pub listed: Arc<Mutex<usize>>,
 }
 
 impl Drop for FakeDatanode {
@@ -28,6 +32,7 @@ pub(super) fn up(kind: datanode_message::Kind) -> Result<DatanodeMessage, Status
 
 impl FakeDatanode {
     pub async fn start(cluster: &TestLeader, number: u32, register: Register) -> Result<FakeDatanode, Error> {
+        let (is_paged, listed) = (register.pages_inventory, Arc::new(Mutex::new(0)));
         let (up_sender, up_receiver) = mpsc::channel(64);
         let (down_sender, mut down) = mpsc::channel(256);
         let shared = cluster.replication.0.clone();
@@ -50,9 +55,11 @@ impl FakeDatanode {
             hung: hung.clone(),
             computes: computes.clone(),
             space: space.clone(),
+            is_paged,
+            listed: listed.clone(),
         };
         let task = tokio::spawn(node.live(up_sender.clone(), down));
-        Ok(FakeDatanode { up: up_sender, task, failing, hung, computes, space })
+        Ok(FakeDatanode { up: up_sender, task, failing, hung, computes, space, listed })
     }
 }
 
@@ -63,6 +70,8 @@ struct Node {
     hung: Arc<Mutex<bool>>,
     computes: Arc<Mutex<bool>>,
     space: Arc<Mutex<DiskSpace>>,
+    is_paged: bool,
+    listed: Arc<Mutex<usize>>,
 }
 
 impl Node {
@@ -73,7 +82,9 @@ impl Node {
     ) -> Option<Error> {
         let mut heartbeats = tokio::time::interval(Duration::from_millis(50));
         let mut was_hung = false;
-        up_sender.send(up(self.inventory())).await.ok()?;
+        if !self.is_paged {
+            up_sender.send(up(self.inventory())).await.ok()?;
+        }
         loop {
             let answer = tokio::select! {
                 _ = heartbeats.tick() => Some(self.report(&mut was_hung)),
@@ -93,7 +104,8 @@ impl Node {
     fn report(&self, was_hung: &mut bool) -> datanode_message::Kind {
         let is_hung = *self.hung.lock();
         if std::mem::replace(was_hung, is_hung) != is_hung {
-            return self.inventory();
+            let outdated = datanode_message::Kind::InventoryOutdated(control::InventoryOutdated {});
+            return if self.is_paged { outdated } else { self.inventory() };
         }
         datanode_message::Kind::Heartbeat(Heartbeat {
             space: Some(*self.space.lock()),
@@ -101,22 +113,52 @@ impl Node {
         })
     }
 
-    fn inventory(&self) -> datanode_message::Kind {
+    fn replicas(&self) -> Vec<ReplicaReport> {
         let report = |(chunk, replica): (&u64, &Replica)| ReplicaReport {
             chunk: *chunk,
             length: replica.length,
             sealed: replica.sealed,
+            blake3: if replica.sealed { digest(*chunk, replica.length) } else { Bytes::new() },
             ..ReplicaReport::default()
         };
         let is_hung = *self.hung.lock();
-        let replicas = self.disk.lock().iter().filter(|_| !is_hung).map(report).collect();
-        datanode_message::Kind::Inventory(Inventory { first: 0, next: 0, replicas })
+        self.disk.lock().iter().filter(|_| !is_hung).map(report).collect()
+    }
+
+    fn inventory(&self) -> datanode_message::Kind {
+        datanode_message::Kind::Inventory(Inventory { replicas: self.replicas(), ..Inventory::default() })
+    }
+
+    /// Returns a page of all digests, or of four replicas.
+    fn page(&self, control::InventoryPage { first, next, digests }: control::InventoryPage) -> Inventory {
+        let mut replicas = self.replicas();
+        replicas.retain(|report| report.chunk >= first && (next == 0 || report.chunk < next));
+        if digests {
+            let digest = |report: &ReplicaReport| control::RangeDigest {
+                range: range_of(report.chunk),
+                digest: reported(report),
+            };
+            return Inventory {
+                first,
+                next,
+                replicas: Vec::new(),
+                digests: replicas.iter().map(digest).collect(),
+            };
+        }
+        let next = replicas.get(4).map_or(next, |report| report.chunk);
+        replicas.truncate(4);
+        *self.listed.lock() += replicas.len();
+        Inventory { first, next, replicas, digests: Vec::new() }
     }
 
     fn execute(&self, order: control::Order) -> datanode_message::Kind {
         let id = order.id;
         let is_hung = *self.hung.lock();
         let result: Result<(u64, Bytes), Error> = match order.kind {
+            Some(order::Kind::Inventory(control::SendInventory { page: Some(page) })) => {
+                let done = OrderResult { order: id, page: Some(self.page(page)), ..OrderResult::default() };
+                return datanode_message::Kind::OrderResult(done);
+            }
             Some(order::Kind::Inventory(_)) => return self.inventory(),
             Some(_) if is_hung => Err(ErrorCode::DiskFailed.into()),
             Some(order::Kind::Seal(seal)) => self.seal(seal.chunk, seal.length),

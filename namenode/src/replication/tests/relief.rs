@@ -2,11 +2,13 @@
 
 use cairn_planner::garbage::ReleasedChunks;
 use cairn_planner::placement::{FULL_BELOW, PlacementRequest};
+use cairn_planner::space::GarbageKind;
 use cairn_proto::fs::FsStats;
 use cairn_proto::store::Meta;
 
 use super::*;
-use crate::replication::scan::ScannedRange;
+use crate::replication::reading::{Records, ScannedRange};
+use crate::replication::scan::Purpose;
 use crate::replication::space_reclaim::SpaceReclaim;
 
 /// Settings that keep garbage for an hour, unless its space is needed.
@@ -98,7 +100,7 @@ async fn each_shortage_of_replicas_waits_its_own_time() {
             leader.reclaim.deleted_on(1, now_ms + later_ms);
             let chosen = leader.reclaim.choose(
                 &leader.replicas,
-                leader.scan.passes,
+                leader.scans.passes(Purpose::Purge),
                 &request,
                 &stats,
                 now_ms + later_ms,
@@ -126,9 +128,10 @@ async fn a_writer_waits_for_what_was_removed_before_it_asked() {
         let mut passes = 0;
         let mut outcome = |live_bytes: u64, chunks: &[(u64, Chunk)], now_ms: u64| {
             let meta = Meta { live_bytes, ..Meta::default() };
-            let range = ScannedRange { from: 0, next: 0, chunks: chunks.to_vec() };
+            let range = ScannedRange { from: 0, next: 0, ids: chunks.iter().map(|(id, _)| *id).collect() };
+            let read = Records(chunks.iter().map(|(id, chunk)| (*id, Some(chunk.clone()))).collect());
             reclaim.count_range(
-                &range,
+                (GarbageKind::Dead, &range, &read),
                 &meta,
                 0,
                 &ReleasedChunks::default(),

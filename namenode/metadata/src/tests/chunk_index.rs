@@ -1,0 +1,77 @@
+//! The index of the chunks of an upgraded cluster, and datanodes that are forgotten.
+
+use cairn_proto::fs::{AddReplica, BeginStripe, ForgetDatanode, IndexChunks, PurgeChunk};
+use cairn_proto::limits::FEATURE_LEVEL;
+use cairn_proto::store::Meta;
+
+use super::*;
+use crate::store::Table;
+use crate::{chunk_index, records};
+
+/// More than two commands take.
+const CHUNKS: u64 = 5_000;
+
+impl TestCluster {
+    /// Returns a cluster without the index, whose chunks are dead and have 7 bytes on the first datanode.
+    fn with_many_chunks() -> TestCluster {
+        let mut cluster = TestCluster::new();
+        for chunk in 1..=CHUNKS {
+            cluster.leader(Op::BeginStripe(BeginStripe { coding: 0x201, length: 7 })).unwrap();
+            cluster
+                .leader(Op::AddReplica(AddReplica { chunk, node: 1, blake3: vec![1; 32].into() }))
+                .unwrap();
+        }
+        cluster
+    }
+
+    /// Checks the state, and returns its record and the bytes on the first two datanodes.
+    fn indexed(&self) -> (Meta, [u64; 2]) {
+        let view = self.store.snapshot().unwrap();
+        assert_eq!(crate::check::check(&*view).unwrap(), [""; 0]);
+        (
+            records::meta(&*view).unwrap().unwrap(),
+            [1, 2].map(|node| chunk_index::bytes_on(&*view, node).unwrap()),
+        )
+    }
+}
+
+#[test]
+fn the_index_is_built_in_steps_while_chunks_change_on_both_sides_of_its_end() {
+    let mut cluster = TestCluster::with_many_chunks();
+    cluster.leader(Op::IndexChunks(IndexChunks {})).unwrap();
+    assert_eq!((cluster.indexed().0.chunk_index, cluster.indexed().1), (None, [0, 0]), "not below its level");
+    cluster.upgrade(FEATURE_LEVEL);
+    let mut steps = 0;
+    while chunk_index::is_due(&cluster.indexed().0) {
+        steps += 1;
+        for chunk in [steps, CHUNKS - steps] {
+            cluster.leader(Op::PurgeChunk(PurgeChunk { chunk })).unwrap();
+        }
+        for chunk in [100 + steps, CHUNKS - 100 - steps] {
+            cluster.leader(Op::AddReplica(AddReplica { chunk, node: 2, ..AddReplica::default() })).unwrap();
+        }
+        cluster.leader(Op::IndexChunks(IndexChunks {})).unwrap();
+    }
+    let (meta, bytes) = cluster.indexed();
+    assert_eq!((steps, bytes), (2, [7 * (CHUNKS - 4), 7 * 4]));
+    assert_eq!(chunk_index::complete(&meta).unwrap().dead_chunks, CHUNKS - 4);
+}
+
+#[test]
+fn a_datanode_is_forgotten_in_steps() {
+    let mut cluster = TestCluster::with_many_chunks();
+    let forget = Op::ForgetDatanode(ForgetDatanode { node: 1, dead: vec![1], uid: None });
+    assert!(cluster.leader(forget.clone()).is_err(), "not below its level");
+    cluster.upgrade(FEATURE_LEVEL);
+    let mut steps = Vec::new();
+    while let Ok(outcome::Result::DatanodeForgotten(step)) = cluster.leader(forget.clone()) {
+        steps.push((step.replicas, step.end));
+    }
+    assert_eq!(steps, [(1024, false), (1024, false), (1024, false), (1024, false), (904, true)]);
+    assert_eq!(cluster.indexed().1, [0, 0]);
+    let view = cluster.store.snapshot().unwrap();
+    assert_eq!(
+        (records::datanode(&*view, 1).unwrap(), view.get(Table::DatanodeUuid, b"uuid1").unwrap()),
+        (None, None)
+    );
+}
