@@ -28,6 +28,7 @@ fn main() {
     tonic_prost_build::configure()
         .bytes(".")
         // Rarely queried, and part of an enum whose other variants are moved often.
+        .boxed(".cairn.store.v1.Inode.backlog")
         .boxed(".cairn.fs.v1.ClusterStatus.work")
         .boxed(".cairn.fs.v1.ClusterStatus.compaction")
         .compile_fds(descriptors)

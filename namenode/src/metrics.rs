@@ -102,7 +102,7 @@ named!(MUTATIONS, mutation_number, mutation::Op,
     ChangeSetting => "change_setting", Transaction => "transaction",
     SetSchedule => "set_schedule", RunSchedule => "run_schedule", RecordBackup => "record_backup",
     AcceptRestore => "accept_restore", SettleChunk => "settle_chunk",
-    IndexChunks => "index_chunks", ForgetDatanode => "forget_datanode",
+    IndexChunks => "index_chunks", ForgetDatanode => "forget_datanode", ReduceBacklogs => "reduce_backlogs",
 );
 
 named!(QUERIES, query_number, query::Op,

@@ -125,6 +125,12 @@ pub const CHUNK_INDEX: u32 = 10;
 pub const FORGOTTEN_DATANODES: u32 = 10;
 /// Feature level from which on the wait of repair for a dead datanode is a setting; see [`FEATURE_LEVEL`].
 pub const REPAIR_WAITS: u32 = 10;
+/// Feature level from which on a command leaves work on many extents to the leader; see [`FEATURE_LEVEL`].
+pub const BACKLOGS: u32 = 10;
+/// Feature level from which on kept records are indexed by snapshot; see [`FEATURE_LEVEL`].
+pub const SNAPSHOT_INDEX: u32 = 10;
+/// Feature level from which on new snapshots reuse the slots of removed ones; see [`FEATURE_LEVEL`].
+pub const REUSED_SLOTS: u32 = 10;
 /// Feature level from which on extended attributes can be changed by delegated operations; see
 /// [`FEATURE_LEVEL`].
 pub const XATTR_OPS: u32 = 1;

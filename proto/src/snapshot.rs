@@ -1,12 +1,13 @@
 //! Inode numbers inside snapshots.
 //!
 //! Inodes in a snapshot have numbers of their own, so that they are not confused with the present inodes: the
-//! highest bit is set, 20 bits are the snapshot's number, and the rest is the inode's. The virtual directory
-//! `.snapshot` itself has 0 in the place of the snapshot.
+//! highest bit is set, 20 bits are the snapshot's *slot*, and the rest is the inode's. The slot is the lower bits
+//! of the snapshot's number; no two existing snapshots have the same. The virtual directory `.snapshot` itself
+//! has slot 0.
 
 /// The name under which a directory shows its snapshots.
 pub const SNAPSHOT_DIR_NAME: &[u8] = b".snapshot";
-/// Upper limit of the numbers of snapshots, which are smaller.
+/// Upper limit of the slots of snapshots, which are smaller.
 pub const MAX_SNAPSHOTS: u64 = 1 << SEQ_BITS;
 /// Upper limit of the numbers of inodes that can be in a snapshot, which are smaller.
 pub const MAX_INODE: u64 = 1 << INODE_BITS;
@@ -20,7 +21,8 @@ pub fn number(seq: u64, inode: u64) -> u64 {
     SNAPSHOT_INODE_TAG | ((seq % MAX_SNAPSHOTS) << INODE_BITS) | (inode % MAX_INODE)
 }
 
-/// Returns the snapshot and the inode of a number inside a snapshot, or `None` for any other number.
+/// Returns the snapshot's slot and the inode of a number inside a snapshot, or `None` for any other number. Slots
+/// tell nothing about the order of snapshots.
 pub fn parts(number: u64) -> Option<(u64, u64)> {
     is_inside(number).then_some(((number & !SNAPSHOT_INODE_TAG) >> INODE_BITS, number % MAX_INODE))
 }

@@ -168,6 +168,7 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         | Op::BeginCompaction(_)
         | Op::SwapExtents(_)
         | Op::PurgeSnapshot(_)
+        | Op::ReduceBacklogs(_)
         | Op::FreeTrash(_)
         | Op::RaiseFeatureLevel(_)
         | Op::RecordEvents(_)

@@ -152,6 +152,7 @@ fn check(op: &mutation::Op) -> Result<()> {
         | Op::ForgetDatanode(_)
         | Op::DissolveStripe(_)
         | Op::PurgeSnapshot(_)
+        | Op::ReduceBacklogs(_)
         | Op::FreeTrash(_)
         | Op::RecordEvents(_)
         | Op::RaiseFeatureLevel(_) => {
