@@ -57,11 +57,11 @@ cairn_ops::settings! {
         idle_timeout_s: u64 = 300, "s";
         /// Let clients on this host that run as this user or as root read the replicas' files directly.
         short_circuit: bool = true, "";
-        /// Maximum number of copies at the same time.
-        max_concurrent_copies | "copies": usize = 4, "";
+        /// Maximum number of copies at the same time, for each disk.
+        max_concurrent_copies | "copies": usize = 6, "";
         /// Interval between the starts of two scrub passes, in hours; 0: scrub only when ordered.
         scrub_period_hours: u64 = 14 * 24, "hours";
-        /// Maximum rate of scrubbing, in MiB per second; a quarter of it on a disk in use by clients. 0: no limit.
+        /// Maximum rate of scrubbing for each disk, in MiB per second; a quarter of it on a disk in use by clients. 0: no limit.
         scrub_mib_per_second: u64 = 32, "MiB/s";
     }
     and {

@@ -188,7 +188,7 @@ async fn with_close_timeout(part: impl Future) {
 
 /// Verifies the replicas that an unclean stop left unchecked, and removes duplicate replicas, at regular
 /// intervals.
-fn check_replicas(store: &Store, stop: &dyn Fn() -> bool) {
+fn check_replicas(store: &Store, stop: &(dyn Fn() -> bool + Sync)) {
     let mut is_checked = store.check_further(false, stop);
     while wait_for_next_check(stop) {
         is_checked = store.check_further(is_checked, stop);

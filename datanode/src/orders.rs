@@ -1,5 +1,6 @@
 //! Execution of the leader's orders.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use cairn_proto::control::{ComputeReplica, CopyReplica, GatherReplica, Order, Or
 use cairn_proto::fs::ScrubInfo;
 use cairn_proto::{ErrorCode, Result};
 use futures::future::BoxFuture;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot, watch};
 use tokio::time::timeout;
 
 use crate::copy;
@@ -20,12 +21,14 @@ use crate::scrub::Scrubber;
 use crate::store::{Seal, Store};
 use crate::stripe;
 
-/// Maximum number of waiting orders; more are refused, and the leader plans them again.
+/// Maximum number of orders in a queue; more are refused, and the leader plans them again.
 const MAX_QUEUED_ORDERS: usize = 4096;
 /// Maximum number of copies that wait for disks that hang, besides those that hold slots: each keeps a
 /// thread.
 const HUNG_SLOTS: usize = 32;
-/// Number of seals and deletions that run at once: a seal reads the whole chunk.
+/// Maximum number of copies that run at once, however many disks there are: each takes one of the runtime's 512 threads.
+const MAX_COPIES: usize = 256;
+/// Number of seals and deletions that run at once in each directory: a seal reads the whole chunk.
 const FAST_SLOTS: usize = 2;
 /// Time after which a seal or deletion releases its slot. If it takes longer, its disk hangs, or nearly so.
 const SLOT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -104,7 +107,7 @@ fn stopping_error<E>(_: E) -> cairn_proto::Error {
     ErrorCode::Unavailable.because("the datanode stops")
 }
 
-/// Executes orders, a few at a time.
+/// Executes orders, a few at a time for each disk.
 #[derive(Clone)]
 pub struct Executor {
     inner: Arc<ExecutorState>,
@@ -115,22 +118,39 @@ struct ExecutorState {
     copier: Arc<dyn Copier>,
     copies: Arc<Semaphore>,
     hung_slots: Arc<Semaphore>,
-    fast_slots: Semaphore,
-    queue_slots: Semaphore,
+    copy_queue: Semaphore,
+    /// One for each directory, and a last one for chunks that are in none.
+    fast_queues: Vec<FastQueue>,
     stopping: Arc<AtomicBool>,
     scrubber: OnceLock<Arc<Scrubber>>,
 }
 
+/// The seals and deletions of one directory.
+struct FastQueue {
+    places: Semaphore,
+    slots: Semaphore,
+}
+
+/// Takes a place in a queue. It is released at the end of the order, also when a broken stream drops it half way.
+fn enqueue(places: &Semaphore) -> Result<SemaphorePermit<'_>> {
+    places.try_acquire().map_err(|_| ErrorCode::Unavailable.because("too many orders wait"))
+}
+
 impl Executor {
-    /// An executor that runs up to `copies` copies at once.
+    /// An executor that runs up to `copies` copies at once for each disk. The store gives each to a directory that has
+    /// the fewest.
     pub fn new(store: Arc<Store>, copier: Arc<dyn Copier>, copies: usize) -> Executor {
+        let targets = store.dirs().iter().filter(|dir| !dir.is_draining());
+        let disks = targets.map(|dir| dir.device()).collect::<BTreeSet<_>>().len().max(1);
+        let fast_queue =
+            |_| FastQueue { places: Semaphore::new(MAX_QUEUED_ORDERS), slots: Semaphore::new(FAST_SLOTS) };
         let inner = ExecutorState {
+            fast_queues: (0..=store.dirs().len()).map(fast_queue).collect(),
             store,
             copier,
-            copies: Arc::new(Semaphore::new(copies)),
+            copies: Arc::new(Semaphore::new(copies.saturating_mul(disks).min(MAX_COPIES))),
             hung_slots: Arc::new(Semaphore::new(HUNG_SLOTS)),
-            fast_slots: Semaphore::new(FAST_SLOTS),
-            queue_slots: Semaphore::new(MAX_QUEUED_ORDERS),
+            copy_queue: Semaphore::new(MAX_QUEUED_ORDERS),
             stopping: Arc::default(),
             scrubber: OnceLock::new(),
         };
@@ -157,12 +177,7 @@ impl Executor {
     /// Executes one order and returns its result.
     pub async fn execute(&self, order: Order) -> OrderResult {
         let id = order.id;
-        // The permit is released at the end, also when a broken stream drops this future half way.
-        let result = match self.inner.queue_slots.try_acquire() {
-            Ok(_slot) => self.inner.clone().run(order).await,
-            Err(_) => Err(ErrorCode::Unavailable.because("too many orders wait")),
-        };
-        match result {
+        match self.inner.clone().run(order).await {
             Ok(done) => OrderResult { order: id, ..done },
             Err(error) => {
                 tracing::warn!(order = id, %error, "order failed");
@@ -222,6 +237,7 @@ impl ExecutorState {
         chunk: u64,
         work: impl FnOnce() -> BoxFuture<'static, Result<Seal>>,
     ) -> Result<Option<Seal>> {
+        let _place = enqueue(&self.copy_queue)?;
         let slot = self.copies.clone().acquire_owned().await.map_err(stopping_error)?;
         let (hangs, hung_slots) = (self.store.hangs(), self.hung_slots.clone());
         let work = work();
@@ -229,16 +245,24 @@ impl ExecutorState {
             .await
     }
 
-    /// Runs a seal or deletion. If it is not done in time, or if a disk begins to hang, it goes on in the
-    /// background, and its replica is reported when it is done. The orders behind it probably concern
-    /// replicas on the same disk, and can be answered at once from then on.
+    /// Runs a seal or deletion. If it is not done in time, or if its disk begins to hang, it goes on in the
+    /// background, and its replica is reported when it is done. The orders behind it concern replicas on the same
+    /// disk, and can be answered at once from then on.
     async fn run_fast<T: Send + 'static>(
         &self,
         chunk: u64,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let _slot = self.fast_slots.acquire().await.map_err(stopping_error)?;
+        let number = self.store.directory_of(chunk);
+        let queue = &self.fast_queues[number.unwrap_or(self.store.dirs().len())];
+        let _place = enqueue(&queue.places)?;
+        let _slot = queue.slots.acquire().await.map_err(stopping_error)?;
         let mut hangs = self.store.hangs();
+        let is_hung = || number.is_some_and(|number| self.store.dirs()[number].is_hung());
+        let hung = async {
+            // The sender lives as long as the store.
+            while hangs.changed().await.is_ok() && !is_hung() {}
+        };
         let disk = self.store.disk().clone();
         let running =
             self.run_detached(chunk, async move { run_blocking(&disk, work).await.map_err(panicked)? });
@@ -247,7 +271,7 @@ impl ExecutorState {
         tokio::select! {
             biased;
             done = timeout(SLOT_TIMEOUT, running) => done.unwrap_or_else(|_| Err(timed_out())),
-            Ok(()) = hangs.changed() => Err(timed_out()),
+            () = hung => Err(timed_out()),
         }
     }
 

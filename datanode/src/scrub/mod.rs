@@ -1,9 +1,11 @@
 //! Scrubbing: all replicas are read and verified in the background, so that damage is found and repaired
 //! while other replicas are good, even if clients never read the chunk.
 //!
-//! One thread reads the sealed replicas in order of their chunks, at a limited rate, and at a quarter of it
-//! while clients use the same disk. Bad replicas are reported like those that a client's read finds. The
-//! progress is saved in a small file, at most once a minute besides the beginning and the end of a pass.
+//! A thread for each directory reads its sealed replicas in order of their chunks, at a limited rate, and at a quarter
+//! of it while clients use the same disk. Bad replicas are reported like those that a client's read finds. The
+//! progress is saved in a small file in the directory, at most once a minute besides the beginning and the end of a pass.
+//!
+//! After a start, the same thread compares the replicas that only the index has described with their files, a few a second.
 
 mod progress;
 
@@ -12,14 +14,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use cairn_host::disk;
 use cairn_proto::fs::ScrubInfo;
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::{Condvar, Mutex};
 
 use crate::rate_limit::RateLimiter;
-use crate::store::{Replica, ReplicaState, Store, is_damage};
+use crate::store::{Directory, ReplicaState, Store, is_damage};
 use progress::Progress;
 
+/// Name of the file that keeps the progress of a directory.
+const FILE: &str = "SCRUB";
+/// Number of replicas that are compared with the index in each interval: a fifth of a hard disk's seeks.
+const CONFIRMED_AT_ONCE: usize = 10;
 /// Interval at which the scrubber checks whether a pass is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between writes of the progress file.
@@ -32,18 +39,23 @@ const BUSY_COST: usize = 4;
 pub struct ScrubConfig {
     /// Time from the beginning of one pass to that of the next; zero: replicas are scrubbed only by request.
     pub period: Duration,
-    /// Maximum number of bytes read per second; 0: no limit.
+    /// Maximum number of bytes read per second from each disk; 0: no limit.
     pub bytes_per_second: u64,
 }
 
 /// The scrubber of one datanode.
 pub struct Scrubber {
-    shared: Arc<Shared>,
-    thread: Mutex<Option<JoinHandle<()>>>,
+    store: Arc<Store>,
+    period: Duration,
+    /// In the order of the store's directories.
+    workers: Vec<Arc<Worker>>,
+    threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-struct Shared {
+/// Scrubs one directory.
+struct Worker {
     store: Arc<Store>,
+    dir: Arc<Directory>,
     config: ScrubConfig,
     progress: Mutex<Progress>,
     wake: Condvar,
@@ -53,63 +65,85 @@ struct Shared {
 impl Scrubber {
     /// Starts the scrubber, which continues where the last run stopped.
     pub fn start(store: Arc<Store>, config: ScrubConfig) -> Result<Scrubber> {
-        let progress = store.load_scrub().and_then(|text| Progress::decode(&text)).unwrap_or_default();
-        store
-            .reports()
-            .restore(progress.found, progress.mended, &progress.bad, |chunk| store.get(chunk).is_ok());
-        let shared = Arc::new(Shared {
-            store,
-            config,
-            progress: Mutex::new(progress),
-            wake: Condvar::new(),
-            stopping: AtomicBool::new(false),
-        });
-        let worker = shared.clone();
-        let thread = Builder::new()
-            .name("scrub".into())
-            .spawn(move || worker.run())
-            .map_err(|error| ErrorCode::Unavailable.because(format!("scrubbing: {error}")))?;
-        Ok(Scrubber { shared, thread: Mutex::new(Some(thread)) })
+        let saved: Vec<_> = store.dirs().iter().map(|dir| load(dir)).collect();
+        // The counts only grow, so the highest belong to the newest findings.
+        if let Some(newest) = saved.iter().flatten().max_by_key(|one| (one.found, one.mended)) {
+            store
+                .reports()
+                .restore(newest.found, newest.mended, &newest.bad, |chunk| store.find(chunk).is_ok());
+        }
+        // Earlier versions keep one file, with a position that holds for all directories.
+        let common = Progress::inherited(saved.iter().flatten().next());
+        let worker = |(dir, saved): (&Arc<Directory>, Option<Progress>)| {
+            let mut progress = saved.unwrap_or_else(|| common.clone());
+            progress.next.into_iter().for_each(|next| progress.resume(dir.count_from(next)));
+            let sharing = store.dirs().iter().filter(|other| other.device() == dir.device()).count();
+            Arc::new(Worker {
+                store: store.clone(),
+                dir: dir.clone(),
+                config: ScrubConfig {
+                    bytes_per_second: config.bytes_per_second.div_ceil(sharing as u64),
+                    ..config
+                },
+                progress: Mutex::new(progress),
+                wake: Condvar::new(),
+                stopping: AtomicBool::new(false),
+            })
+        };
+        let workers = store.dirs().iter().zip(saved).map(worker).collect();
+        let scrubber = Scrubber { store, period: config.period, workers, threads: Mutex::default() };
+        for worker in scrubber.workers.iter().cloned() {
+            let thread = Builder::new().name("scrub".into()).spawn(move || worker.run());
+            let thread =
+                thread.map_err(|error| ErrorCode::Unavailable.because(format!("scrubbing: {error}")))?;
+            scrubber.threads.lock().push(thread);
+        }
+        Ok(scrubber)
     }
 
     /// Queues these replicas for scrubbing, or starts a pass over all replicas when none is named.
     pub fn request(&self, chunks: &[u64]) {
-        let total = self.shared.store.replica_count();
-        let mut progress = self.shared.progress.lock();
-        if chunks.is_empty() {
-            progress.begin(total, now_ns());
-            tracing::info!(replicas = progress.total, "scrub of all replicas started by request");
+        for &chunk in chunks {
+            if let Some(number) = self.store.directory_of(chunk) {
+                self.workers[number].progress.lock().request(&[chunk]);
+            }
         }
-        progress.request(chunks);
-        self.shared.wake.notify_all();
+        if chunks.is_empty() {
+            let now = now_ns();
+            self.workers
+                .iter()
+                .for_each(|worker| worker.progress.lock().begin(worker.dir.replica_count(), now));
+            tracing::info!(replicas = self.store.replica_count(), "scrub of all replicas started by request");
+        }
+        for worker in &self.workers {
+            worker.wake.notify_all();
+        }
     }
 
-    /// Returns the progress of scrubbing.
+    /// Returns the progress of scrubbing on the disks that work.
     pub fn info(&self) -> ScrubInfo {
-        let (found, mended) = self.shared.store.reports().counts();
-        let progress = self.shared.progress.lock();
-        let period = self.shared.config.period;
-        let next = if period.is_zero() { None } else { progress.due_ns(period) };
-        ScrubInfo {
-            enabled: !period.is_zero(),
-            verified: progress.verified,
-            left: progress.left(),
-            pass_began_ns: progress.began_ns,
-            full_pass_ns: progress.full_ns,
-            next_pass_ns: next.unwrap_or(0),
-            found,
-            mended,
-        }
+        let (found, mended) = self.store.reports().counts();
+        let working = self.workers.iter().filter(|worker| worker.dir.is_usable());
+        let locked: Vec<_> = working.map(|worker| worker.progress.lock()).collect();
+        let all: Vec<&Progress> = locked.iter().map(|progress| &**progress).collect();
+        ScrubInfo { found, mended, ..progress::summary(&all, self.period) }
     }
 
     /// Stops the scrubber and saves its progress.
     pub fn stop(&self) {
-        self.shared.stopping.store(true, Ordering::Release);
-        self.shared.wake.notify_all();
-        if let Some(thread) = self.thread.lock().take() {
+        for worker in &self.workers {
+            worker.stopping.store(true, Ordering::Release);
+            worker.wake.notify_all();
+        }
+        for thread in self.threads.lock().drain(..) {
             let _ = thread.join();
         }
     }
+}
+
+fn load(dir: &Directory) -> Option<Progress> {
+    dir.check_usable().ok()?;
+    Progress::decode(&disk::read(dir.disk(), &dir.path().join(FILE)).ok()?)
 }
 
 impl Drop for Scrubber {
@@ -118,12 +152,19 @@ impl Drop for Scrubber {
     }
 }
 
-impl Shared {
+impl Worker {
     fn run(&self) {
         let mut saved_at = Instant::now();
         let mut saved = self.progress.lock().clone();
         let mut limiter = RateLimiter::new(self.config.bytes_per_second);
+        let (mut unconfirmed, mut confirmed_at) = (Some(0), Instant::now());
         while !self.stopping.load(Ordering::Acquire) {
+            if confirmed_at.elapsed() >= CHECK_INTERVAL && self.dir.is_usable() {
+                for _ in 0..CONFIRMED_AT_ONCE {
+                    unconfirmed = unconfirmed.and_then(|first| self.store.confirm_next(&self.dir, first));
+                }
+                confirmed_at = Instant::now();
+            }
             let (worked, pass_changed) = self.step(&mut limiter);
             if pass_changed || saved_at.elapsed() >= SAVE_INTERVAL {
                 self.save(&mut saved);
@@ -138,40 +179,43 @@ impl Shared {
 
     /// Reads one replica, if one is due. Returns whether there was work, and whether a pass began or ended.
     fn step(&self, limiter: &mut RateLimiter) -> (bool, bool) {
+        if !self.dir.is_usable() {
+            return (false, false);
+        }
+        let directory = self.dir.path().display();
         let mut progress = self.progress.lock();
         if let Some(chunk) = progress.take_requested() {
             drop(progress);
-            if let Ok(replica) = self.store.get(chunk) {
-                self.verify(&replica, limiter);
-            }
+            self.verify(chunk, limiter);
             return (true, false);
         }
         let Some(next) = progress.next else {
             let due = !self.config.period.is_zero() && progress.is_due(self.config.period, now_ns());
             if due {
-                progress.begin(self.store.replica_count(), now_ns());
-                tracing::info!(replicas = progress.total, "scrub of all replicas started");
+                progress.begin(self.dir.replica_count(), now_ns());
+                tracing::info!(%directory, replicas = progress.total, "scrub of all replicas started");
             }
             return (due, due);
         };
-        let Some(replica) = self.store.sealed_from(next) else {
+        let Some(chunk) = self.store.next_sealed(&self.dir, next) else {
             progress.finish(now_ns());
-            tracing::info!(replicas = progress.verified, "scrub of all replicas finished");
+            tracing::info!(%directory, replicas = progress.verified, "scrub of all replicas finished");
             return (true, true);
         };
         let began = progress.began_ns;
         drop(progress);
-        let done = self.verify(&replica, limiter);
+        let done = self.verify(chunk, limiter);
         let mut progress = self.progress.lock();
         // Another pass may have been requested meanwhile.
         if done && progress.began_ns == began && progress.next == Some(next) {
-            progress.passed(replica.chunk());
+            progress.passed(chunk);
         }
         (true, false)
     }
 
     /// Verifies a replica; `false` when the datanode stops before the replica's end.
-    fn verify(&self, replica: &Arc<Replica>, limiter: &mut RateLimiter) -> bool {
+    fn verify(&self, chunk: u64, limiter: &mut RateLimiter) -> bool {
+        let Ok(replica) = &self.store.get(chunk) else { return true };
         let mut last_activity = replica.dir().activity();
         let result = replica.verify(&mut |bytes| {
             let activity = replica.dir().activity();
@@ -203,11 +247,11 @@ impl Shared {
             progress.bad = reports.all_bad();
             progress.clone()
         };
-        if progress == *saved {
+        if progress == *saved || !self.dir.is_usable() {
             return;
         }
-        match self.store.save_scrub(&progress.encode()) {
-            Ok(()) => *saved = progress,
+        match self.dir.replace(&self.dir.path().join(FILE), &progress.encode()) {
+            Ok(_) => *saved = progress,
             Err(error) => {
                 tracing::warn!(%error, "cannot save scrub progress; after a restart scrubbing starts over")
             }

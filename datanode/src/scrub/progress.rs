@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cairn_proto::fs::ScrubInfo;
 use serde::{Deserialize, Serialize};
 
 /// The only version of the file that this program reads and writes.
@@ -12,7 +13,7 @@ const MAX_REQUESTED: usize = 100_000;
 /// Maximum number of bad replicas that are kept over a restart; others are found again.
 const MAX_BAD: usize = 10_000;
 
-/// State that is kept over restarts.
+/// State of one directory's scrubbing that is kept over restarts.
 ///
 /// A pass reads the replicas in order of their chunks' ids, so a single number tells which of them it has
 /// read, and the times of two passes tell since when the others have not been read: no time is kept for each
@@ -30,7 +31,7 @@ pub struct Progress {
     pub verified: u64,
     /// Number of replicas when the pass began.
     pub total: u64,
-    /// Bad replicas found so far.
+    /// Bad replicas found so far. This and the next two are the whole datanode's.
     pub found: u64,
     /// Bad replicas that were replaced or deleted.
     pub mended: u64,
@@ -44,6 +45,11 @@ impl Progress {
     /// Reads the output of [`Progress::encode`]. Returns `None` for anything else: then a new pass begins.
     pub fn decode(text: &[u8]) -> Option<Progress> {
         serde_json::from_slice(text).ok().filter(|progress: &Progress| progress.format == FORMAT)
+    }
+
+    /// Returns the progress of a directory without a file, which joins the pass of `other`.
+    pub fn inherited(other: Option<&Progress>) -> Progress {
+        other.map_or_else(Progress::default, |other| Progress { verified: 0, total: 0, ..other.clone() })
     }
 
     /// Encodes the state for the file.
@@ -69,6 +75,11 @@ impl Progress {
         self.began_ns = now_ns;
         self.next = Some(0);
         (self.verified, self.total) = (0, total);
+    }
+
+    /// Corrects the size of the current pass: `left` replicas are still ahead.
+    pub fn resume(&mut self, left: u64) {
+        self.total = self.verified.saturating_add(left);
     }
 
     /// Records that the current pass has read a replica.
@@ -104,6 +115,22 @@ impl Progress {
     }
 }
 
+/// Returns the progress of a datanode from that of its directories, without the findings. A pass is complete when it is
+/// so in all of them.
+pub fn summary(all: &[&Progress], period: Duration) -> ScrubInfo {
+    let running = all.iter().filter(|one| one.next.is_some()).map(|one| one.began_ns).min();
+    let due = all.iter().map(|one| one.due_ns(period)).min().flatten();
+    ScrubInfo {
+        enabled: !period.is_zero(),
+        verified: all.iter().map(|one| one.verified).fold(0, u64::saturating_add),
+        left: all.iter().map(|one| one.left()).fold(0, u64::saturating_add),
+        pass_began_ns: running.or(all.iter().map(|one| one.began_ns).max()).unwrap_or(0),
+        full_pass_ns: all.iter().map(|one| one.full_ns).min().unwrap_or(0),
+        next_pass_ns: due.filter(|_| !period.is_zero()).unwrap_or(0),
+        ..ScrubInfo::default()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,6 +152,21 @@ mod tests {
         assert!(!progress.is_due(HOUR, HOUR_NS));
         assert!(progress.is_due(HOUR, 10 + HOUR_NS));
         assert!(progress.is_due(HOUR, 9), "the clock was set back");
+    }
+
+    #[test]
+    fn a_pass_of_the_datanode_ends_with_that_of_its_last_directory() {
+        let (mut one, mut other) = (Progress::default(), Progress::default());
+        one.begin(1, 10);
+        other.begin(3, 11);
+        one.passed(1);
+        other.passed(2);
+        one.finish(20);
+        let info = summary(&[&one, &other], HOUR);
+        assert_eq!((info.verified, info.left, info.full_pass_ns, info.next_pass_ns), (2, 2, 0, 0));
+        other.finish(30);
+        let info = summary(&[&one, &other], HOUR);
+        assert_eq!((info.left, info.full_pass_ns, info.next_pass_ns), (0, 20, 10 + HOUR_NS));
     }
 
     #[test]

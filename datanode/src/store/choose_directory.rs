@@ -1,8 +1,14 @@
 //! Choice of the data directory for the next replica, and the space in it that clients leave free.
 
-/// Differences in free space are ignored up to the largest free space divided by this number: directories of
-/// one file system are measured one after another while others write to it.
-const IGNORED_DIFFERENCE: u64 = 64;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use cairn_proto::{ErrorCode, Result};
+
+use super::{Directory, Store};
+
+/// Room in bytes with which a directory takes new chunks however much the others have: they will not find it full.
+const AMPLE_ROOM: u64 = 4 << 30;
 
 /// Returns how many of `total` bytes clients leave free. Compaction removes garbage by copying the live bytes
 /// around it, which takes room: a disk that is full to its last byte would stay full.
@@ -17,50 +23,170 @@ pub(super) fn kept(total: u64) -> u64 {
 /// Size in bytes below which a disk has nothing to spare.
 const MIN_RESERVED_DISK: u64 = 128 << 20;
 
-/// Returns the directory with the most available bytes. Of those that have about as much, and room for
-/// `bytes`, returns the one that holds the least.
-pub(super) fn most_room<T: Copy>(
-    measured: &[(u64, T)],
-    bytes: u64,
-    used: impl Fn(T) -> u64,
-) -> Option<(u64, T)> {
-    let most = measured.iter().map(|(room, _)| *room).max()?;
-    let about = measured
-        .iter()
-        .filter(|(room, _)| most - room <= most / IGNORED_DIFFERENCE && *room >= bytes.min(most));
-    about.copied().min_by_key(|(room, dir)| (used(*dir), std::cmp::Reverse(*room)))
+/// What writes a new replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Chain,
+    Copy,
+}
+
+/// Number of chains and of copies that write to a directory, by [`Purpose`].
+#[derive(Debug, Default)]
+pub(super) struct Writers([AtomicU32; 2]);
+
+/// Counts as a writer of a directory until it is dropped.
+#[derive(Debug)]
+pub(super) struct Writing(Arc<Writers>, Purpose);
+
+impl Writing {
+    pub fn begin(dir: &Directory, purpose: Purpose) -> Writing {
+        dir.writers.0[purpose as usize].fetch_add(1, Ordering::Relaxed);
+        Writing(dir.writers.clone(), purpose)
+    }
+}
+
+impl Drop for Writing {
+    fn drop(&mut self) {
+        self.0.0[self.1 as usize].fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// A directory that may take a replica.
+#[derive(Debug, Clone, Copy, Default)]
+struct Candidate {
+    /// Its place among the datanode's directories.
+    number: usize,
+    available: u64,
+    /// The part of `available` that clients may fill.
+    room: u64,
+    chains: u32,
+    copies: u32,
+}
+
+/// A weighted round robin: for each directory, how many replicas it is owed.
+#[derive(Debug, Default)]
+pub(super) struct Turns(Vec<f64>);
+
+impl Turns {
+    /// Returns the directory for a replica of at least `bytes`. Each gets a share by its room, so that all become full at
+    /// the same time, and a smaller one for each writer that it has. A copy goes where the fewest are under way: a slow
+    /// disk cannot collect the slots of the others.
+    fn next(&mut self, all: &[Candidate], bytes: u64, purpose: Purpose) -> Option<usize> {
+        let most = all.iter().map(|one| one.room).max()?;
+        let needed = bytes.max((most / 2).min(AMPLE_ROOM)).max(1);
+        let mut fitting: Vec<_> = all.iter().filter(|one| one.room >= needed).collect();
+        let Some(fewest) = fitting.iter().map(|one| one.copies).min() else {
+            return all
+                .iter()
+                .max_by_key(|one| (one.available >= bytes, one.room, one.available))
+                .map(|one| one.number);
+        };
+        fitting.retain(|one| purpose == Purpose::Chain || one.copies == fewest);
+        let weight = |one: &Candidate| one.room as f64 / f64::from(1 + one.chains + one.copies);
+        let total: f64 = fitting.iter().map(|one| weight(one)).sum();
+        let owed = &mut self.0;
+        for one in &fitting {
+            owed.resize(owed.len().max(one.number + 1), 0.0);
+            owed[one.number] += weight(one) / total;
+        }
+        let numbers = fitting.iter().rev().map(|one| one.number);
+        let chosen = numbers.max_by(|&one, &other| owed[one].total_cmp(&owed[other]))?;
+        owed[chosen] -= 1.0;
+        Some(chosen)
+    }
+}
+
+impl Store {
+    /// Returns a working directory with room for `bytes`.
+    pub(super) fn choose_directory(&self, bytes: u64, purpose: Purpose) -> Result<(Arc<Directory>, Writing)> {
+        if self.usage.room() < bytes {
+            return Err(
+                ErrorCode::DiskFull.because(format!("capacity limit, {} bytes used", self.usage.used()))
+            );
+        }
+        // Each heartbeat measures all disks. As long as there is room, a new chunk waits for no disk but its own.
+        let (dir, writing) = self.take_turn(bytes, purpose)?;
+        let space = dir.measure();
+        if space.available >= bytes.saturating_add(kept(space.total)).max(1) {
+            return Ok((dir, writing));
+        }
+        drop(writing);
+        self.space();
+        let (dir, writing) = self.take_turn(bytes, purpose)?;
+        if dir.last_space().available < bytes {
+            return Err(ErrorCode::DiskFull.because(dir.path().display().to_string()));
+        }
+        Ok((dir, writing))
+    }
+
+    /// Chooses by the last measurements.
+    fn take_turn(&self, bytes: u64, purpose: Purpose) -> Result<(Arc<Directory>, Writing)> {
+        let mut turns = self.turns.lock();
+        let working = self.dirs.iter().enumerate().filter(|(_, dir)| dir.is_usable() && !dir.is_draining());
+        let describe = |(number, dir): (usize, &Arc<Directory>)| {
+            let space = dir.last_space();
+            let [chains, copies] = dir.writers.0.each_ref().map(|count| count.load(Ordering::Relaxed));
+            let room = space.available.saturating_sub(kept(space.total));
+            Candidate { number, available: space.available, room, chains, copies }
+        };
+        let Some(number) = turns.next(&working.map(describe).collect::<Vec<_>>(), bytes, purpose) else {
+            return Err(ErrorCode::DiskFailed.because("all data directories failed or are being drained"));
+        };
+        Ok((self.dirs[number].clone(), Writing::begin(&self.dirs[number], purpose)))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const TIB: u64 = 1 << 40;
+
+    fn with_room<const N: usize>(rooms: [u64; N]) -> [Candidate; N] {
+        std::array::from_fn(|number| Candidate {
+            number,
+            available: rooms[number],
+            room: rooms[number],
+            ..Candidate::default()
+        })
+    }
+
+    /// Returns how many of `count` replicas of `bytes` each directory gets.
+    fn shares<const N: usize>(all: [Candidate; N], count: u32, bytes: u64, purpose: Purpose) -> [u32; N] {
+        let (mut turns, mut got) = (Turns::default(), [0; N]);
+        (0..count).for_each(|_| got[turns.next(&all, bytes, purpose).unwrap()] += 1);
+        got
+    }
+
     #[test]
-    fn a_directory_with_more_room_takes_the_chunk() {
-        assert_eq!(most_room(&[(10, 'a'), (1_000, 'b')], 1, |_| 5), Some((1_000, 'b')));
-        assert_eq!(most_room::<char>(&[], 1, |_| 0), None);
-        assert_eq!(most_room(&[(0, 'a')], 1, |_| 0), Some((0, 'a')));
+    fn directories_get_chunks_by_their_room() {
+        assert_eq!(shares(with_room([TIB, 3 * TIB, TIB]), 50, 1, Purpose::Chain), [10, 30, 10]);
+        assert_eq!(shares(with_room([TIB + TIB / 10, TIB, TIB]), 3, 1, Purpose::Chain), [1, 1, 1]);
+        // The same file system, which lost a few blocks between the two measurements.
+        assert_eq!(shares(with_room([1 << 30, (1 << 30) - 4096]), 10, 1, Purpose::Chain), [5, 5]);
+        assert_eq!(Turns::default().next(&[], 1, Purpose::Chain), None);
+    }
+
+    #[test]
+    fn a_busy_directory_gets_fewer_chains_and_no_copy() {
+        let mut all = with_room([TIB, TIB]);
+        (all[0].chains, all[0].copies) = (2, 1);
+        assert_eq!(shares(all, 50, 1, Purpose::Chain), [10, 40]);
+        assert_eq!(shares(all, 50, 1, Purpose::Copy), [0, 50]);
+    }
+
+    #[test]
+    fn a_directory_that_is_nearly_full_is_the_last_resort() {
+        assert_eq!(shares(with_room([400, 1_000]), 10, 1, Purpose::Chain), [0, 10]);
+        assert_eq!(shares(with_room([1_000, 999]), 10, 1_000, Purpose::Copy), [10, 0]);
+        // Only the space that clients leave free is left.
+        let kept = with_room([5, 9]).map(|one| Candidate { room: 0, ..one });
+        assert_eq!(shares(kept, 10, 7, Purpose::Copy), [0, 10]);
     }
 
     #[test]
     fn large_disks_keep_a_chunk_and_small_ones_less() {
         let mib = |count: u64| count << 20;
         assert_eq!([mib(100), mib(200), mib(1024), mib(1 << 20)].map(kept), [0, mib(16), mib(32), mib(64)]);
-    }
-
-    #[test]
-    fn directories_that_have_about_the_same_fill_evenly() {
-        // The same file system, which lost a few blocks between the two measurements.
-        let used = |dir| if dir == 'a' { 70 } else { 50 };
-        assert_eq!(
-            most_room(&[(1 << 30, 'a'), ((1 << 30) - 4096, 'b')], 1, used),
-            Some(((1 << 30) - 4096, 'b'))
-        );
-        assert_eq!(
-            most_room(&[((1 << 30) - 4096, 'b'), (1 << 30, 'a')], 1, used),
-            Some(((1 << 30) - 4096, 'b'))
-        );
-        // A replica that fits into only one of them goes there.
-        assert_eq!(most_room(&[(1_000, 'a'), (999, 'b')], 1_000, used), Some((1_000, 'a')));
     }
 }

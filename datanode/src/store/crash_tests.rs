@@ -12,6 +12,7 @@ use cairn_proto::data::Append;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 
+use super::tests::copy_in;
 use super::*;
 
 const DIR: &str = "/data";
@@ -123,16 +124,13 @@ fn read_all(replica: &Arc<Replica>) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-fn copy_in(store: &Store, chunk: u64, bytes: &[u8]) -> Result<Seal> {
-    match store.incoming(chunk, bytes.len() as u64, &[], false)? {
-        Err(seal) => Ok(seal),
-        Ok(mut incoming) => {
-            for part in bytes.chunks(60_000) {
-                incoming.write(part)?;
-            }
-            incoming.finish(store, &[])
-        }
+/// Checks that the files of each replica are what the index has said at the start.
+fn assert_index_is_right(store: &Store, context: &str) {
+    let before = store.inventory_page(0, usize::MAX);
+    for report in &before.replicas {
+        store.get(report.chunk).unwrap_or_else(|error| panic!("{context}: {error}"));
     }
+    assert_eq!(store.inventory_page(0, usize::MAX), before, "{context}");
 }
 
 impl Model {
@@ -254,6 +252,7 @@ fn synced_bytes_survive_every_crash_and_unwritten_bytes_are_never_served() {
             }
             drop(store);
             store = machine.start(&mut random, &context);
+            assert_index_is_right(&store, &context);
             for (chunk, model) in models.iter_mut().enumerate() {
                 model.verify(&store, chunk as u64, &context);
             }
@@ -482,4 +481,82 @@ fn a_failed_create_or_copy_leaves_no_files() {
     drop(store);
     let store = machine.open().unwrap();
     assert_eq!(read_all(&store.get(5).unwrap()).unwrap(), b"abc");
+}
+
+#[test]
+fn a_start_reads_only_the_replicas_that_were_open_or_changing() {
+    let mut lost = 0;
+    for seed in 0..20 {
+        let mut machine = Machine::new(seed);
+        let store = machine.open().unwrap();
+        for chunk in 1..=20 {
+            if chunk == 11 {
+                // As the kernel does after half a minute.
+                store.dirs()[0].index.sync(&store.dirs()[0]);
+            }
+            append(&mut machine.appender(&store, chunk, 0).unwrap(), &[], b"abc").unwrap();
+            store.seal(chunk, 3).unwrap();
+        }
+        let before = store.inventory_page(0, 100);
+        for (chunk, suffix) in (1..=10).flat_map(|chunk| [(chunk, "crc"), (chunk, "data")]) {
+            let path = format!("{DIR}/chunks/{chunk:02x}/{chunk:016x}.{suffix}");
+            machine.disk.fail(path, Operation::Read, libc::EIO, None);
+        }
+        machine.disk.crash();
+        drop(store);
+        let store = machine.open().unwrap();
+        assert_eq!(store.inventory_page(0, 100), before, "seed {seed}");
+        lost += (11..=20).filter(|&chunk| store.find(chunk).unwrap().is_confirmed()).count();
+        // The first use finds what the start has not looked for.
+        assert!(read_all(&store.get(1).unwrap()).is_err() && store.reports().is_bad(1), "seed {seed}");
+    }
+    assert!(lost > 0, "no entry was lost: the test shows nothing");
+}
+
+#[test]
+fn no_crash_and_no_error_leaves_an_entry_for_other_files() {
+    const INDEX: &str = "/data/tmp/INDEX";
+    let mut indexed = 0;
+    for seed in 0..SEEDS {
+        let mut random = Random::new(seed);
+        let mut machine = Machine::new(seed);
+        let mut store = machine.open().unwrap();
+        for life in 0..6 {
+            machine.disk.cut_after(random.below(200));
+            // The same few chunks again and again, with other bytes each time.
+            for _ in 0..random.below(30) {
+                let (chunk, length) = (random.below(3), 1 + random.below(300));
+                let data = random.bytes(length);
+                // Whether it succeeds or not, the index has to stay right.
+                let _ = match random.below(21) {
+                    0..5 => store.delete(chunk),
+                    5..10 => copy_in(&store, chunk, &data).map(drop),
+                    10..15 => machine.appender(&store, chunk, 0).and_then(|mut appender| {
+                        append(&mut appender, &[], &data)?;
+                        appender.sync().map(drop)
+                    }),
+                    15..20 => store.get(chunk).and_then(|open| store.seal(chunk, open.length())).map(drop),
+                    _ => {
+                        let operation = [Operation::Write, Operation::Sync][random.below(2) as usize];
+                        machine.disk.mend(INDEX);
+                        machine.disk.fail(INDEX, operation, libc::ENOSPC, Some(1));
+                        Ok(())
+                    }
+                };
+                assert!(machine.mount.is_dead() || !store.dirs()[0].is_fenced(), "seed {seed}");
+            }
+            machine.disk.mend(INDEX);
+            if random.below(3) == 0 {
+                machine.disk.kill()
+            } else {
+                machine.disk.crash()
+            }
+            drop(store);
+            machine.disk.cut_after(u64::MAX / 2);
+            store = machine.open().unwrap();
+            indexed += (0..3).filter(|&chunk| store.find(chunk).is_ok_and(|one| !one.is_confirmed())).count();
+            assert_index_is_right(&store, &format!("seed {seed}, life {life}"));
+        }
+    }
+    assert!(indexed > 0, "no start used the index: the test shows nothing");
 }

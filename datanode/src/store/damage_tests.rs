@@ -9,7 +9,7 @@ use cairn_proto::limits::BLOCK_SIZE;
 use tempfile::TempDir;
 
 use super::format::{HEADER, RECORD, SEAL};
-use super::tests::{bytes, flip, open, read, with_chunk};
+use super::tests::{bytes, copy_in, flip, open, read, with_chunk};
 use super::*;
 use crate::scrub::{ScrubConfig, Scrubber};
 
@@ -173,6 +173,48 @@ fn scrubbing_goes_on_where_it_stopped_and_remembers_what_it_found() {
     let store = Arc::new(open(&[dir.path()], None).unwrap());
     let scrubber = Scrubber::start(store, config).unwrap();
     assert_eq!((scrubber.info().found, scrubber.info().mended), (1, 1));
+}
+
+#[test]
+fn damage_that_a_start_has_not_looked_for_is_found_without_a_scrub_or_a_reader() {
+    let dir = TempDir::new().unwrap();
+    let data = sealed(dir.path()).0.dirs()[0].data_path(5);
+    cut(&data, 10);
+    let store = Arc::new(open(&[dir.path()], None).unwrap());
+    assert!(!store.reports().is_bad(5));
+    let _scrubber =
+        Scrubber::start(store.clone(), ScrubConfig { period: Duration::ZERO, bytes_per_second: 0 });
+    wait("the damage found", || store.reports().is_bad(5));
+}
+
+#[test]
+fn each_directory_is_scrubbed_by_itself_and_continues_the_pass_of_an_earlier_version() {
+    let (one, two) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let store = Arc::new(open(&[one.path(), two.path()], None).unwrap());
+    for chunk in 1..=8 {
+        copy_in(&store, chunk, b"abc").unwrap();
+        flip(&store.get(chunk).unwrap().dir().data_path(chunk), 0);
+    }
+    let earlier = r#"{"format": 1, "began_ns": 7, "full_ns": 0, "next": 5, "verified": 4, "total": 8, "found": 0,
+        "mended": 0, "bad": {}}"#;
+    std::fs::write(one.path().join("SCRUB"), earlier).unwrap();
+    let in_directory = |number| (5..=8).filter(|&chunk| store.directory_of(chunk) == Some(number)).collect();
+    let (first, second): (Vec<u64>, Vec<u64>) = (in_directory(0), in_directory(1));
+    assert_eq!((first.len(), second.len()), (2, 2));
+    let slow = store.get(first[0]).unwrap();
+    let config = ScrubConfig { period: Duration::ZERO, bytes_per_second: 0 };
+    let held = slow.hold_appends();
+    let scrubber = Scrubber::start(store.clone(), config.clone()).unwrap();
+    wait("the second directory", || scrubber.info().verified == 6);
+    assert_eq!(Vec::from_iter(store.reports().all_bad().into_keys()), second);
+    assert_eq!((scrubber.info().left, scrubber.info().full_pass_ns), (2, 0));
+    drop(held);
+    wait("the end of the pass", || scrubber.info().full_pass_ns > 0);
+    assert_eq!((scrubber.info().verified, scrubber.info().found), (8, 4));
+    drop((scrubber, slow, store));
+    let store = Arc::new(open(&[one.path(), two.path()], None).unwrap());
+    let info = Scrubber::start(store.clone(), config).unwrap().info();
+    assert_eq!((info.left, info.found, store.reports().all_bad().len()), (0, 4, 4));
 }
 
 #[test]

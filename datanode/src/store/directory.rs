@@ -2,7 +2,8 @@
 //!
 //! Every write and sync of the store goes through here, so that one place decides which errors fence a disk.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -10,10 +11,11 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use cairn_host::disk::{Access, Disk, DiskFile, DiskLock, Handle, SharedDisk, Space};
 use cairn_proto::{Error, ErrorCode, Result};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
-use super::choose_directory;
+use super::choose_directory::{self, Writers};
 use super::hang_detector::HangDetector;
+use super::index::Index;
 use super::pending_reports::PendingReports;
 use super::replica::Replica;
 use super::start_tasks::TrackedDisk;
@@ -70,6 +72,10 @@ pub struct Directory {
     room: AtomicI64,
     /// Bytes that an ordinary user can fill on its file system at the last measurement, less the reserve.
     total: AtomicU64,
+    pub(super) index: Index,
+    /// Chunks whose replicas count and are here.
+    pub(super) chunks: RwLock<BTreeSet<u64>>,
+    pub(super) writers: Arc<Writers>,
     /// Tracks the requests that its disk has not answered yet.
     pub(super) hang_detector: Arc<HangDetector>,
     /// Why its disk is fenced, if it is.
@@ -117,6 +123,9 @@ impl Directory {
             used: AtomicU64::new(0),
             room: AtomicI64::new(0),
             total: AtomicU64::new(0),
+            index: Index::default(),
+            chunks: RwLock::default(),
+            writers: Arc::default(),
             hang_detector,
             fenced: OnceLock::new(),
             hung: Mutex::default(),
@@ -276,6 +285,16 @@ impl Directory {
         self.activity.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of its replicas.
+    pub fn replica_count(&self) -> u64 {
+        self.chunks.read().len() as u64
+    }
+
+    /// Counts its replicas from chunk `first` on.
+    pub fn count_from(&self, first: u64) -> u64 {
+        self.chunks.read().range(first..).count() as u64
+    }
+
     /// Returns the number of bytes of its replicas.
     pub fn used(&self) -> u64 {
         self.used.load(Ordering::Relaxed)
@@ -416,10 +435,9 @@ impl Directory {
         self.check_io(self.disk.open(path, Access::Write), "open")
     }
 
-    /// Returns the paths of all entries of a directory.
-    pub fn list(&self, path: &Path) -> Result<Vec<PathBuf>> {
-        let names = self.check_io(self.disk.list(path), "list")?;
-        Ok(names.into_iter().map(|name| path.join(name)).collect())
+    /// Returns the names in a directory.
+    pub fn list(&self, path: &Path) -> Result<Vec<OsString>> {
+        self.check_io(self.disk.list(path), "list")
     }
 
     /// Truncates a file.
@@ -442,6 +460,7 @@ impl Directory {
 
     /// Removes the files of a chunk, the checksum file first: without it the data file does not count.
     pub fn remove_files(&self, chunk: u64) -> Result<()> {
+        self.index.erase(self, [chunk]);
         self.remove(&self.sums_path(chunk))?;
         self.remove(&self.data_path(chunk))
     }
@@ -560,7 +579,7 @@ mod tests {
         for _ in 0..3 {
             assert_eq!(dir.probe().unwrap_err().code, ErrorCode::DiskFull);
         }
-        assert_eq!(std::fs::read_dir(root.path().join("tmp")).unwrap().count(), 0);
+        assert_eq!(dir.list(&root.path().join("tmp")).unwrap(), [super::super::index::FILE]);
         dir.faults.sync.store(0, Ordering::Relaxed);
         dir.probe().unwrap();
     }

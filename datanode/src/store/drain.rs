@@ -7,7 +7,7 @@ use cairn_proto::fs::DrainingDirectory;
 use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{Error, ErrorCode, Result};
 
-use super::{Incoming, ReadBuffers, Replica, ReplicaState, Seal, Store, is_damage};
+use super::{Incoming, Purpose, ReadBuffers, Replica, ReplicaState, Seal, Store, is_damage};
 
 /// Maximum number of draining directories that are reported.
 const MAX_REPORTED_DIRS: usize = 64;
@@ -23,29 +23,21 @@ impl Store {
 
     /// Returns the sealed replica with the lowest chunk from `first` on that is to be moved.
     pub fn next_to_drain(&self, first: u64) -> Option<Arc<Replica>> {
-        if !self.dirs.iter().any(|dir| dir.is_draining()) {
-            return None;
-        }
-        let is_wanted = |replica: &&Arc<Replica>| {
-            let dir = replica.dir();
-            dir.is_draining()
-                && dir.is_usable()
-                && replica.phase() == ReplicaState::Sealed
-                && !self.reports.is_bad(replica.chunk())
+        let is_wanted = |replica: &Replica| {
+            replica.phase() == ReplicaState::Sealed && !self.reports.is_bad(replica.chunk())
         };
-        self.replicas.read().range(first..).map(|(_, replica)| replica).find(is_wanted).cloned()
+        let dirs = self.dirs.iter().filter(|dir| dir.is_draining() && dir.is_usable());
+        dirs.filter_map(|dir| self.next_in(dir, first, is_wanted)).min_by_key(|replica| replica.chunk())
     }
 
     /// Returns what is left in the directories that are being drained.
     pub fn draining(&self) -> Vec<DrainingDirectory> {
         let dirs =
             self.dirs.iter().filter(|dir| dir.is_draining() && !dir.is_fenced()).take(MAX_REPORTED_DIRS);
-        let replicas = self.replicas.read();
-        dirs.map(|dir| {
-            let held = replicas.values().filter(|replica| Arc::ptr_eq(replica.dir(), dir));
-            let (count, bytes) =
-                held.fold((0, 0), |(count, bytes), replica| (count + 1, bytes + replica.length()));
-            DrainingDirectory { path: dir.path().display().to_string(), replicas: count, bytes }
+        dirs.map(|dir| DrainingDirectory {
+            path: dir.path().display().to_string(),
+            replicas: dir.replica_count(),
+            bytes: dir.used(),
         })
         .collect()
     }
@@ -59,10 +51,12 @@ impl Store {
         go_on: &mut dyn FnMut(usize) -> bool,
     ) -> Result<Option<Seal>> {
         let chunk = replica.chunk();
+        // If its files contradict the index, it is gone from now on, and the next round finds its successor.
+        self.get(chunk)?;
         let seal = replica
             .seal_record()
             .ok_or_else(|| ErrorCode::ChunkNotFound.because(format!("chunk {chunk}")))?;
-        let target = self.choose_directory(seal.length)?;
+        let target = self.choose_directory(seal.length, Purpose::Copy)?;
         let mut incoming = Incoming::new(chunk, seal.length, target)?.replacing(replica.clone());
         let mut scratch = ReadBuffers::default();
         while incoming.missing() > 0 {

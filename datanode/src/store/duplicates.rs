@@ -88,8 +88,8 @@ impl Store {
             if duplicate.dir().is_hung() || both_damaged {
                 continue;
             }
-            let Ok(_lock) = self.lock_chunk(chunk) else { continue };
-            let Ok(counted) = self.get(chunk) else { continue };
+            let Ok(lock) = self.lock_chunk(chunk) else { continue };
+            let Ok(counted) = self.get_locked(&lock) else { continue };
             let Some(seal) = counted.seal_record() else { continue };
             if duplicate.phase() == ReplicaState::Sealed && duplicate.seal_record() != Some(seal) {
                 // Only the namenodes' log knows which of them is right.

@@ -9,6 +9,7 @@ use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::{ErrorCode, Result};
 
 use super::Store;
+use super::choose_directory::Writing;
 use super::directory::Directory;
 use super::format::{Seal, encode_file};
 use super::replica::{Replica, Sealed, State};
@@ -30,10 +31,15 @@ pub struct Incoming {
     hasher: blake3::Hasher,
     /// The replica that is copied and then replaced by the copy.
     original: Option<Arc<Replica>>,
+    _writing: Writing,
 }
 
 impl Incoming {
-    pub(super) fn new(chunk: u64, length: u64, dir: Arc<Directory>) -> Result<Incoming> {
+    pub(super) fn new(
+        chunk: u64,
+        length: u64,
+        (dir, writing): (Arc<Directory>, Writing),
+    ) -> Result<Incoming> {
         let path = dir.tmp_path(&format!("{chunk:016x}.data"));
         let data = dir.create(&path)?;
         dir.preallocate(&*data, 0, length);
@@ -47,6 +53,7 @@ impl Incoming {
             crcs: Vec::new(),
             hasher: blake3::Hasher::new(),
             original: None,
+            _writing: writing,
         })
     }
 
@@ -109,10 +116,11 @@ impl Incoming {
         // error.
         dir.check_not_fenced()?;
         if let Some(original) = &self.original
-            && !store.get(chunk).is_ok_and(|held| Arc::ptr_eq(&held, original))
+            && !store.find(chunk).is_ok_and(|held| Arc::ptr_eq(&held, original))
         {
             return Err(ErrorCode::ChunkNotFound.because(format!("chunk {chunk}: it was removed meanwhile")));
         }
+        dir.index.revoke(&dir, chunk)?;
         // Existing files are replaced, not removed first: their good blocks are good in the new files, too,
         // so a stop between the two renames loses none. Data first: a start removes a data file without
         // checksums, but would take a checksum file without data for damage.
@@ -124,13 +132,14 @@ impl Incoming {
         dir.replace(&dir.sums_path(chunk), &content).inspect_err(|_| {
             // On a disk that failed, the state of the files is unknown.
             if !was_known && !dir.is_fenced() {
-                // These files are in no index, so no order would remove them before the next start.
+                // These files are in no inventory, so no order would remove them before the next start.
                 let _ = dir.remove_files(chunk);
             }
         })?;
         // The replica to be replaced may be good, and its files are about to be removed.
         dir.check_not_fenced()?;
         dir.gained(self.length);
+        dir.index.add(&dir, chunk, &seal);
         let state = State::Sealed(Sealed::whole(seal));
         store.supersede(Arc::new(Replica::new(chunk, dir, state, seal.length)))?;
         Ok(seal)

@@ -87,8 +87,7 @@ impl Store {
 
     /// Returns the number of replicas on disks that work.
     pub fn replica_count(&self) -> u64 {
-        let replicas = self.replicas.read();
-        replicas.values().filter(|replica| replica.dir().is_usable()).count() as u64
+        self.dirs.iter().filter(|dir| dir.is_usable()).map(|dir| dir.replica_count()).sum()
     }
 
     /// Returns the page of the inventory that starts at chunk `first`; its `next` is the start of the page

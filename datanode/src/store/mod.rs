@@ -17,7 +17,9 @@ mod hang_detector;
 mod identity;
 mod incarnation;
 mod incoming;
+mod index;
 mod inventory;
+mod lookup;
 mod open;
 mod open_shared;
 mod pending_reports;
@@ -31,7 +33,7 @@ mod start_tasks;
 mod tests;
 mod verify;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -54,13 +56,13 @@ pub use read::ReadBuffers;
 pub(crate) use replica::is_damage;
 pub use replica::{AppendDecision, Appender, Replica, ReplicaState, Upstream};
 
+use choose_directory::{Purpose, Turns};
 use directory::SpaceUsage;
 use duplicates::DuplicateReplicas;
 use identity::Identity;
+use lookup::Replicas;
 use replica::{OpenLog, State};
 
-/// Name of the file that keeps the progress of scrubbing.
-const SCRUB_FILE: &str = "SCRUB";
 /// Time for which an operation waits for another one on the same chunk.
 const CHUNK_LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for which a new chain waits for the old one to release the replica.
@@ -95,7 +97,8 @@ pub struct Store {
     usage: Arc<SpaceUsage>,
     reports: Arc<PendingReports>,
     identity: Mutex<Vec<Identity>>,
-    replicas: RwLock<BTreeMap<u64, Arc<Replica>>>,
+    replicas: RwLock<Replicas>,
+    turns: Mutex<Turns>,
     duplicates: DuplicateReplicas,
     /// Number of times that a disk has begun to hang.
     hangs: Sender<u64>,
@@ -106,12 +109,13 @@ pub struct Store {
 }
 
 /// Creates the files of an open replica.
-fn create_files(dir: &Directory, chunk: u64) -> Result<OpenLog> {
+fn create_files(dir: &Directory, chunk: u64) -> Result<Box<OpenLog>> {
+    dir.index.revoke(dir, chunk)?;
     let data = dir.create(&dir.data_path(chunk))?;
     let sums = dir.create(&dir.sums_path(chunk))?;
     let header = format::Header { chunk, kind: format::Kind::Open };
     dir.write_at(&*sums, &header.encode(), 0)?;
-    Ok(OpenLog::empty(data, sums))
+    Ok(Box::new(OpenLog::empty(data, sums)))
 }
 
 /// The exclusive right to create, seal, replace or delete the files of one chunk.
@@ -161,14 +165,6 @@ impl Store {
         &self.reports
     }
 
-    /// Returns the replica of a chunk.
-    pub fn get(&self, chunk: u64) -> Result<Arc<Replica>> {
-        let found = self.replicas.read().get(&chunk).cloned();
-        let replica = found.ok_or_else(|| ErrorCode::ChunkNotFound.because(format!("chunk {chunk}")))?;
-        replica.dir().check_usable()?;
-        Ok(replica)
-    }
-
     /// Sets whether the datanode is being decommissioned.
     pub fn set_leaving(&self, leaving: bool) {
         if self.leaving.swap(leaving, Ordering::Relaxed) != leaving {
@@ -195,8 +191,8 @@ impl Store {
     ) -> Result<Appender> {
         self.check_accepts_appends()?;
         self.check_responding(chunk)?;
-        let _lock = self.lock_chunk(chunk)?;
-        let replica = match self.get(chunk) {
+        let lock = self.lock_chunk(chunk)?;
+        let replica = match self.get_locked(&lock) {
             Ok(replica) => replica,
             Err(error) if error.code == ErrorCode::ChunkNotFound && length == 0 => {
                 self.create_replica(chunk)?
@@ -217,9 +213,9 @@ impl Store {
     }
 
     fn create_replica(&self, chunk: u64) -> Result<Arc<Replica>> {
-        let dir = self.choose_directory(1)?;
+        let (dir, _writing) = self.choose_directory(1, Purpose::Chain)?;
         let log = create_files(&dir, chunk).inspect_err(|_| {
-            // These files are in no index, so no order would remove them before the next start.
+            // These files are in no inventory, so no order would remove them before the next start.
             let _ = dir.remove_files(chunk);
         })?;
         let replica = Arc::new(Replica::new(chunk, dir, State::Open(log), 0));
@@ -229,47 +225,30 @@ impl Store {
         Ok(replica)
     }
 
-    /// Returns the working directory with the most free space, which must be at least `bytes`.
-    fn choose_directory(&self, bytes: u64) -> Result<Arc<Directory>> {
-        if self.usage.room() < bytes {
-            return Err(
-                ErrorCode::DiskFull.because(format!("capacity limit, {} bytes used", self.usage.used()))
-            );
-        }
-        let alive = self.dirs.iter().filter(|dir| dir.is_usable() && !dir.is_draining());
-        let measured: Vec<_> = alive.map(|dir| (dir.measure().available, dir)).collect();
-        let best = choose_directory::most_room(&measured, bytes, |dir| dir.used());
-        let Some((room, dir)) = best else {
-            return Err(ErrorCode::DiskFailed.because("all data directories failed or are being drained"));
-        };
-        if room < bytes {
-            return Err(ErrorCode::DiskFull.because(dir.path().display().to_string()));
-        }
-        Ok(dir.clone())
-    }
-
     /// Seals a replica at `length`.
     pub fn seal(&self, chunk: u64, length: u64) -> Result<Seal> {
         self.check_reachable(chunk)?;
-        let _lock = self.lock_chunk(chunk)?;
-        let replica = self.get(chunk)?;
+        let lock = self.lock_chunk(chunk)?;
+        let replica = self.get_locked(&lock)?;
         self.verify_unchecked(&replica)?;
         // An earlier seal proves nothing against damage found since.
         if replica.phase() == ReplicaState::Sealed && self.reports.is_bad(chunk) {
             return Err(ErrorCode::Corrupt.because(format!("chunk {chunk}: found bad since it was sealed")));
         }
-        replica.seal(length).inspect_err(|error| {
+        let seal = replica.seal(length).inspect_err(|error| {
             if is_damage(error.code) {
                 self.reports.bad(chunk, &error.to_string());
             }
-        })
+        })?;
+        replica.dir().index.add(replica.dir(), chunk, &seal);
+        Ok(seal)
     }
 
     /// Syncs a chunk, whichever chain wrote it, and returns the synced length.
     pub fn sync(&self, chunk: u64) -> Result<u64> {
         self.check_responding(chunk)?;
-        let _lock = self.lock_chunk(chunk)?;
-        let replica = self.get(chunk)?;
+        let lock = self.lock_chunk(chunk)?;
+        let replica = self.get_locked(&lock)?;
         self.verify_unchecked(&replica)?;
         replica.sync()
     }
@@ -278,8 +257,8 @@ impl Store {
     /// to the leader's order.
     pub fn end_writes(&self, chunk: u64) -> Result<OrderResult> {
         self.check_reachable(chunk)?;
-        let _lock = self.lock_chunk(chunk)?;
-        let replica = self.get(chunk).map_err(|error| match self.failed_directories().first() {
+        let lock = self.lock_chunk(chunk)?;
+        let replica = self.get_locked(&lock).map_err(|error| match self.failed_directories().first() {
             Some(failed) if error.code == ErrorCode::ChunkNotFound => {
                 ErrorCode::DiskFailed.because(format!("chunk {chunk} may be in {}", failed.path))
             }
@@ -342,10 +321,10 @@ impl Store {
         {
             return Ok(Err(seal));
         }
-        Incoming::new(chunk, length, self.choose_directory(length)?).map(Ok)
+        Incoming::new(chunk, length, self.choose_directory(length, Purpose::Copy)?).map(Ok)
     }
 
-    /// Removes a replica from the index and its files from the disk.
+    /// Removes a replica from the inventory and its files from the disk.
     pub(crate) fn remove_replica(&self, chunk: u64) -> Result<()> {
         let held = self.replicas.read().get(&chunk).cloned();
         let duplicates = self.duplicates.remove(chunk, None);
@@ -359,13 +338,13 @@ impl Store {
         if !dir.is_fenced()
             && let Err(error) = dir.remove_files(chunk)
         {
-            // The replica stays in the index; otherwise the next order would find nothing and report it as
+            // The replica stays in the inventory; otherwise the next order would find nothing and report it as
             // gone.
             let reason = format!("it could not be deleted: {error}");
             replica.set_state(&mut replica.lock(), State::Damaged(reason));
             return Err(error);
         }
-        self.replicas.write().remove(&chunk);
+        self.replicas.write().remove(chunk);
         self.reports.forget(chunk);
         duplicates
     }
@@ -386,7 +365,7 @@ impl Store {
             || self.duplicates.all().iter().any(|duplicate| duplicate.chunk() == chunk && is_there(duplicate))
     }
 
-    /// Adds a replica whose files are in place to the index. Files of an older replica in the same directory
+    /// Adds a replica whose files are in place to the inventory. Files of an older replica in the same directory
     /// were replaced; those in another directory are removed, or stay until its disk answers again.
     pub(crate) fn supersede(&self, replica: Arc<Replica>) -> Result<()> {
         let (chunk, dir) = (replica.chunk(), replica.dir().clone());
@@ -405,7 +384,7 @@ impl Store {
         {
             let mut replicas = self.replicas.write();
             self.reports.forget(chunk);
-            replicas.insert(chunk, replica);
+            replicas.insert(replica);
         }
         self.duplicates.remove(chunk, Some(&dir))?;
         out_of_reach.into_iter().for_each(|old| self.duplicates.add(old));
@@ -414,10 +393,6 @@ impl Store {
             return Ok(());
         }
         old_dir.remove_files(chunk)
-    }
-
-    pub(crate) fn insert(&self, replica: Arc<Replica>) {
-        self.replicas.write().insert(replica.chunk(), replica);
     }
 
     /// Waits for the exclusive right to a chunk's files.
@@ -458,24 +433,25 @@ impl Store {
     /// Verifies all replicas that an unclean stop left unchecked, and removes duplicate replicas. Meant for a
     /// thread of its own; `stop` is checked between replicas. Returns `false` if some replicas could not be
     /// verified now, although nothing speaks against them.
-    pub fn check_all(&self, stop: impl Fn() -> bool) -> bool {
-        let all: Vec<_> = self.replicas.read().values().cloned().collect();
-        for replica in all.iter().filter(|replica| replica.phase() == ReplicaState::Unchecked) {
-            if stop() {
-                return true;
+    pub fn check_all(&self, stop: impl Fn() -> bool + Sync) -> bool {
+        let is_unchecked = |replica: &&Arc<Replica>| replica.phase() == ReplicaState::Unchecked;
+        let unchecked: Vec<_> = self.replicas.read().values().filter(is_unchecked).cloned().collect();
+        self.on_each_directory(|dir| {
+            let here = unchecked.iter().filter(|replica| Arc::ptr_eq(replica.dir(), dir));
+            for replica in here.take_while(|_| !stop()) {
+                let Ok(_lock) = self.lock_chunk(replica.chunk()) else { continue };
+                if let Err(error) = self.verify_unchecked(replica) {
+                    tracing::error!(chunk = replica.chunk(), %error, "cannot verify the replica");
+                }
             }
-            let Ok(_lock) = self.lock_chunk(replica.chunk()) else { continue };
-            if let Err(error) = self.verify_unchecked(replica) {
-                tracing::error!(chunk = replica.chunk(), %error, "cannot verify the replica");
-            }
-        }
+        });
         self.remove_duplicates(&stop);
-        !all.iter().any(|replica| replica.phase() == ReplicaState::Unchecked && !replica.dir().is_fenced())
+        stop() || unchecked.iter().filter(is_unchecked).all(|replica| replica.dir().is_fenced())
     }
 
     /// Continues the work of [`Store::check_all`]: `is_checked` is its last result, and the new result is
     /// returned. Duplicate replicas also appear later, when a disk hangs for a while.
-    pub fn check_further(&self, is_checked: bool, stop: &dyn Fn() -> bool) -> bool {
+    pub fn check_further(&self, is_checked: bool, stop: &(dyn Fn() -> bool + Sync)) -> bool {
         if !is_checked {
             return self.check_all(stop);
         }
@@ -483,50 +459,33 @@ impl Store {
         true
     }
 
-    /// Returns the sealed replica with the lowest chunk from `first` on, on disks that work.
-    pub fn sealed_from(&self, first: u64) -> Option<Arc<Replica>> {
-        let replicas = self.replicas.read();
-        let sealed =
-            |replica: &&Arc<Replica>| replica.phase() == ReplicaState::Sealed && replica.dir().is_usable();
-        replicas.range(first..).map(|(_, replica)| replica).find(sealed).cloned()
-    }
-
     /// Returns the first directory that works.
     pub fn first_directory(&self) -> Option<&Arc<Directory>> {
         self.dirs.iter().find(|dir| dir.is_usable())
     }
 
-    /// Returns what [`Store::save_scrub`] saved, if it can be read.
-    pub fn load_scrub(&self) -> Option<Vec<u8>> {
-        let dir = self.first_directory()?;
-        disk::read(dir.disk(), &dir.path().join(SCRUB_FILE)).ok()
-    }
-
-    /// Saves the progress of scrubbing, in the first directory that works.
-    pub fn save_scrub(&self, text: &[u8]) -> Result<()> {
-        let Some(dir) = self.first_directory() else {
-            return Err(ErrorCode::DiskFailed.because("all data directories failed"));
-        };
-        dir.replace(&dir.path().join(SCRUB_FILE), text).map(drop)
-    }
-
     /// Syncs the open replicas and leaves the marks of a clean stop. Appends are rejected from then on. The
     /// directories do not wait for each other: one may be on a disk that hangs.
     pub fn close(&self) {
-        let mut all: Vec<_> = self.replicas.read().values().cloned().collect();
+        let is_unsealed = |replica: &&Arc<Replica>| replica.phase() != ReplicaState::Sealed;
+        let mut all: Vec<_> = self.replicas.read().values().filter(is_unsealed).cloned().collect();
         all.extend(self.duplicates.all());
-        let all = &all;
+        self.on_each_directory(|dir| close_directory(dir, &all));
+    }
+
+    /// Runs `work` for all directories at the same time, or in turn if the disk does not block.
+    fn on_each_directory(&self, work: impl Fn(&Arc<Directory>) + Sync) {
         if !self.disk.blocks() {
-            return self.dirs.iter().for_each(|dir| close_directory(dir, all));
+            return self.dirs.iter().for_each(work);
         }
         std::thread::scope(|scope| {
             for dir in &self.dirs {
-                scope.spawn(move || close_directory(dir, all));
+                scope.spawn(|| work(dir));
             }
         });
     }
 
-    #[cfg(test)]
+    /// Returns the directories that were opened at the start.
     pub(crate) fn dirs(&self) -> &[Arc<Directory>] {
         &self.dirs
     }
@@ -576,6 +535,9 @@ fn close_directory(dir: &Arc<Directory>, replicas: &[Arc<Replica>]) {
             );
             is_clean = false;
         }
+    }
+    if dir.is_usable() {
+        dir.index.sync(dir);
     }
     if is_clean
         && dir.is_usable()

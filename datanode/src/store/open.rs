@@ -16,6 +16,7 @@ use super::absent_disks::{mount_point, why_absent};
 use super::directory::{Directory, SpaceUsage};
 use super::duplicates::DuplicateReplicas;
 use super::identity::{self, Identity};
+use super::lookup::Replicas;
 use super::pending_reports::PendingReports;
 use super::replica::{Replica, ReplicaState};
 use super::start_tasks::{StartTask, TrackedDisk};
@@ -32,6 +33,7 @@ struct OpenedDirectory {
 /// A directory with its replicas.
 struct LoadedDirectory {
     dir: Arc<Directory>,
+    tracked: TrackedDisk,
     identity: Identity,
     mount_point: Option<PathBuf>,
     replicas: Vec<Arc<Replica>>,
@@ -80,18 +82,15 @@ impl Store {
             let (ids, shared) = (ids.clone(), (config.reserve_bytes, usage.clone(), reports.clone()));
             (opened.path.clone(), opened.tracked.clone().begin(move |_| load(opened, &ids, shared)))
         });
-        let mut loaded = skipped.finish(tasks.collect())?;
+        let loaded = skipped.finish(tasks.collect())?;
+        let mut loaded = confirm_duplicates(loaded, &mut skipped)?;
         if loaded.is_empty()
             && let Some((_, error)) = skipped.0.pop()
         {
             return Err(error);
         }
-        let (mut replicas, duplicates) = (BTreeMap::new(), DuplicateReplicas::default());
-        for replica in loaded.iter_mut().flat_map(|one| std::mem::take(&mut one.replicas)) {
-            replica.dir().gained(replica.length());
-            keep_better(&mut replicas, &duplicates, replica);
-        }
-        for replica in replicas.values() {
+        let (replicas, duplicates) = keep_better(&mut loaded);
+        for (_, replica) in &replicas {
             if let Some(damage) = replica.damage() {
                 reports.bad(replica.chunk(), &damage);
             }
@@ -102,15 +101,16 @@ impl Store {
         });
         let lost = lost.collect();
         record_siblings(&mut loaded, &skipped);
-        let (dirs, identities) = loaded.into_iter().map(|one| (one.dir, one.identity)).unzip();
+        let (dirs, identities): (Vec<_>, _) = loaded.into_iter().map(|one| (one.dir, one.identity)).unzip();
         Ok(Store {
             disk: config.disk.clone(),
+            replicas: RwLock::new(Replicas::new(replicas, &dirs)),
+            turns: Mutex::default(),
             dirs,
             lost,
             usage,
             reports,
             identity: Mutex::new(identities),
-            replicas: RwLock::new(replicas),
             duplicates,
             hangs: watch::Sender::new(0),
             locked_chunks: Mutex::new(HashSet::new()),
@@ -159,15 +159,40 @@ fn load(
 ) -> Result<LoadedDirectory> {
     let (identity, clean) = prepare(&*tracked.disk, &path, identity, cluster_id, datanode)?;
     let mount_point = mount_point(&*tracked.disk, &path);
-    let dir = Arc::new(Directory::new(tracked, path, lock, reserve_bytes, usage, reports));
-    let replicas = match recover::load(&dir, clean) {
+    let dir = Arc::new(Directory::new(tracked.clone(), path, lock, reserve_bytes, usage, reports));
+    let replicas = match recover::load(&dir, &identity.directory, clean) {
         Err(error) if dir.is_fenced() => {
             log_load_error(&dir, &error);
             Vec::new()
         }
         loaded => loaded?,
     };
-    Ok(LoadedDirectory { dir, identity, mount_point, replicas })
+    dir.measure();
+    Ok(LoadedDirectory { dir, tracked, identity, mount_point, replicas })
+}
+
+/// Compares the replicas of chunks that several directories hold with their files: the index must not decide which of
+/// them counts.
+fn confirm_duplicates(loaded: Vec<LoadedDirectory>, skipped: &mut Skipped) -> Result<Vec<LoadedDirectory>> {
+    let mut chunks: Vec<_> = loaded.iter().flat_map(|one| &one.replicas).map(|one| one.chunk()).collect();
+    chunks.sort_unstable();
+    let twice: Arc<[u64]> = chunks.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect();
+    if twice.is_empty() {
+        return Ok(loaded);
+    }
+    let tasks = loaded.into_iter().map(|mut one| {
+        let (path, tracked, twice) = (one.dir.path().to_owned(), one.tracked.clone(), twice.clone());
+        let confirm = move |_| {
+            for replica in &mut one.replicas {
+                if twice.binary_search(&replica.chunk()).is_ok() && !recover::confirm(replica) {
+                    *replica = recover::reload(replica)?;
+                }
+            }
+            Ok(one)
+        };
+        (path, tracked.begin(confirm))
+    });
+    skipped.finish(tasks.collect())
 }
 
 /// Logs the directories that were this datanode's at its last start and are missing now, and records the
@@ -292,13 +317,9 @@ fn prepare(
     Ok((identity, clean))
 }
 
-/// Keeps the better of two replicas of a chunk, which two directories may hold after a disk came back: the
-/// sealed or longer one counts.
-fn keep_better(
-    replicas: &mut BTreeMap<u64, Arc<Replica>>,
-    duplicates: &DuplicateReplicas,
-    replica: Arc<Replica>,
-) {
+/// Takes the replicas out of the directories, and returns those that count, in order, and the others. Two directories may
+/// hold a chunk after a disk came back: the sealed or longer replica counts.
+fn keep_better(loaded: &mut [LoadedDirectory]) -> (Vec<(u64, Arc<Replica>)>, DuplicateReplicas) {
     let rank = |replica: &Replica| {
         let phase = match replica.phase() {
             ReplicaState::Sealed if replica.damage().is_none() => 4,
@@ -309,9 +330,12 @@ fn keep_better(
         };
         (phase, replica.length())
     };
-    let worse = match replicas.get(&replica.chunk()) {
-        Some(other) if rank(other) >= rank(&replica) => Some(replica),
-        _ => replicas.insert(replica.chunk(), replica),
-    };
-    worse.into_iter().for_each(|worse| duplicates.add(worse));
+    let found = loaded.iter_mut().flat_map(|one| std::mem::take(&mut one.replicas));
+    let found = found.inspect(|replica| replica.dir().gained(replica.length()));
+    let mut replicas: Vec<_> = found.map(|replica| (replica.chunk(), replica)).collect();
+    replicas.sort_by(|one, other| one.0.cmp(&other.0).then_with(|| rank(&other.1).cmp(&rank(&one.1))));
+    let duplicates = DuplicateReplicas::default();
+    replicas
+        .dedup_by(|worse, better| (worse.0 == better.0).then(|| duplicates.add(worse.1.clone())).is_some());
+    (replicas, duplicates)
 }

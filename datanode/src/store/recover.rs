@@ -2,7 +2,7 @@
 //!
 //! A replica exists if its checksum file does: a data file without one holds nothing that was ever
 //! acknowledged as durable, and is removed. Sealed chunks are trusted (they were synced before they were
-//! sealed). Open chunks are trusted after a clean stop; after any other they are *unchecked* until the
+//! sealed), and their files are not read if the index has their seal. Open chunks are trusted after a clean stop; after any other they are *unchecked* until the
 //! longest prefix that matches their records has been found.
 
 use std::collections::BTreeMap;
@@ -17,65 +17,131 @@ use cairn_proto::{ErrorCode, Result};
 use super::commits::{self, Commits};
 use super::directory::Directory;
 use super::format::{HEADER, Header, Kind, RECORD, Record, Refused, SEAL, Seal};
-use super::replica::{OpenLog, Replica, Sealed, State, short_log};
+use super::index;
+use super::replica::{OpenLog, Replica, ReplicaState, Sealed, State, short_log};
 
 const BLOCK: u64 = BLOCK_SIZE as u64;
 /// Maximum size of a log, in bytes. A log is rewritten long before it is this long; a longer file is not this
 /// store's.
 const MAX_LOG: u64 = 16 << 20;
+/// Number of replicas whose files take a hard disk long enough to explain the wait in the log.
+const MANY_FILES: usize = 1000;
 
-/// Loads every replica in a directory. `clean`: the last stop was clean.
-pub(super) fn load(dir: &Arc<Directory>, clean: bool) -> Result<Vec<Arc<Replica>>> {
-    clear(&dir.path().join("tmp"), dir)?;
-    let mut found = Vec::new();
+/// Loads every replica in the directory with the id `directory`. `clean`: the last stop was clean.
+pub(super) fn load(dir: &Arc<Directory>, directory: &str, clean: bool) -> Result<Vec<Arc<Replica>>> {
+    let tmp = dir.path().join("tmp");
+    for name in dir.list(&tmp)?.iter().filter(|name| *name != index::FILE) {
+        dir.remove(&tmp.join(name))?;
+    }
+    let mut seals = dir.index.load(dir, directory)?;
+    let (mut found, mut unknown) = (Vec::with_capacity(seals.len()), Vec::new());
     for number in 0..=255u64 {
-        let subdirectory = dir.subdirectory(number);
-        let mut data = Vec::new();
-        let mut sums = Vec::new();
         if !clean {
             // The last process may have ended before the names that it created were synced.
-            dir.sync_names(&subdirectory)?;
+            dir.sync_names(&dir.subdirectory(number))?;
         }
-        for path in dir.list(&subdirectory)? {
-            let name = path.file_name().unwrap_or_default();
-            match parse_name(&name.to_string_lossy()) {
-                Some((chunk, "data")) => data.push(chunk),
-                Some((chunk, "crc")) => sums.push(chunk),
-                _ => {
-                    tracing::warn!(
-                        directory = %subdirectory.display(),
-                        ?name,
-                        "unknown file in the data directory; ignored"
-                    )
-                }
-            }
-        }
-        sums.sort_unstable();
+        let (data, sums) = list_chunks(dir, number)?;
         for &chunk in data.iter().filter(|chunk| sums.binary_search(chunk).is_err()) {
             tracing::info!(chunk, "data file without checksums removed");
             dir.remove(&dir.data_path(chunk))?;
         }
         for chunk in sums {
-            found.extend(load_replica(dir, chunk, clean)?.map(Arc::new));
+            match data.binary_search(&chunk).ok().and_then(|_| seals.remove(&chunk)) {
+                Some(seal) => found.push(Arc::new(Replica::indexed(chunk, dir.clone(), seal))),
+                None => unknown.push(chunk),
+            }
         }
     }
+    // These have lost a file, or both.
+    dir.index.erase(dir, seals.into_keys());
+    if unknown.len() >= MANY_FILES {
+        let (directory, replicas) = (dir.path().display(), unknown.len());
+        tracing::info!(%directory, replicas, "replicas are missing from the index; reading their files");
+    }
+    for chunk in unknown {
+        found.push(load_and_index(dir, chunk, clean)?);
+    }
+    dir.index.sync(dir);
     Ok(found)
 }
 
-fn clear(tmp: &Path, dir: &Directory) -> Result<()> {
-    dir.list(tmp)?.iter().try_for_each(|path| dir.remove(path))
+/// Returns the chunks that have a data file in a subdirectory, and those that have a checksum file, in order.
+fn list_chunks(dir: &Directory, number: u64) -> Result<(Vec<u64>, Vec<u64>)> {
+    let subdirectory = dir.subdirectory(number);
+    let (mut data, mut sums) = (Vec::new(), Vec::new());
+    for name in dir.list(&subdirectory)? {
+        match name.to_str().and_then(parse_name).filter(|(chunk, _)| chunk & 0xff == number) {
+            Some((chunk, "data")) => data.push(chunk),
+            Some((chunk, "crc")) => sums.push(chunk),
+            _ => {
+                let directory = subdirectory.display();
+                tracing::warn!(%directory, ?name, "unknown file in the data directory; ignored")
+            }
+        }
+    }
+    data.sort_unstable();
+    sums.sort_unstable();
+    Ok((data, sums))
 }
 
 /// The chunk and the suffix in a file's name.
 fn parse_name(name: &str) -> Option<(u64, &str)> {
-    let (stem, suffix) = name.split_once('.')?;
-    (stem.len() == 16).then_some(())?;
-    Some((u64::from_str_radix(stem, 16).ok()?, suffix))
+    let (stem, suffix) = name.split_at_checked(16)?;
+    stem.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')).then_some(())?;
+    Some((u64::from_str_radix(stem, 16).ok()?, suffix.strip_prefix('.')?))
+}
+
+/// Returns whether the replica's files are known to be what it says. Looks at them if only the index has described it.
+pub(super) fn confirm(replica: &Replica) -> bool {
+    let (chunk, dir) = (replica.chunk(), replica.dir());
+    let compare = || {
+        let (seal, head) = (replica.seal_record()?, Head::read(dir, chunk).ok()?);
+        let is_same = Header::decode(head.bytes.first_chunk()?, chunk).ok()?.kind == Kind::Sealed
+            && seal_in(&head.bytes, head.head_length, chunk)? == seal
+            && head.size == sealed_size(&seal)
+            && dir.disk().look(&dir.data_path(chunk)).ok()?? == FileType::File { length: seal.length };
+        is_same.then(|| replica.set_confirmed())
+    };
+    replica.is_confirmed() || compare().is_some()
+}
+
+/// Returns the replica that the files describe, in place of one from the index that they contradict. If they describe
+/// none, it is `indexed` itself, with its damage: blocks that match their records are still served.
+pub(super) fn reload(indexed: &Arc<Replica>) -> Result<Arc<Replica>> {
+    let (chunk, dir) = (indexed.chunk(), indexed.dir());
+    if indexed.phase() != ReplicaState::Sealed {
+        return Ok(indexed.clone());
+    }
+    dir.index.revoke(dir, chunk)?;
+    let damage = match load_and_index(dir, chunk, false) {
+        Ok(loaded) => match &*loaded.lock() {
+            State::Damaged(reason) => reason.clone(),
+            _ => return Ok(loaded.clone()),
+        },
+        Err(error) if error.code == ErrorCode::Io => error.detail,
+        Err(error) => return Err(error),
+    };
+    indexed.record_damage(damage);
+    indexed.set_confirmed();
+    Ok(indexed.clone())
+}
+
+fn load_and_index(dir: &Arc<Directory>, chunk: u64, clean: bool) -> Result<Arc<Replica>> {
+    let replica = load_replica(dir, chunk, clean)?;
+    if let Some(seal) = replica.seal_record().filter(|_| replica.damage().is_none()) {
+        dir.index.add(dir, chunk, &seal);
+    }
+    Ok(Arc::new(replica))
+}
+
+/// Returns the size of a sealed replica's checksum file, in bytes.
+fn sealed_size(seal: &Seal) -> u64 {
+    (HEADER + SEAL) as u64 + seal.blocks() * RECORD as u64
 }
 
 /// Loads one replica from its files.
-fn load_replica(dir: &Arc<Directory>, chunk: u64, clean: bool) -> Result<Option<Replica>> {
-    let replica = |state, claimed| Ok(Some(Replica::new(chunk, dir.clone(), state, claimed)));
+fn load_replica(dir: &Arc<Directory>, chunk: u64, clean: bool) -> Result<Replica> {
+    let replica = |state, claimed| Ok(Replica::new(chunk, dir.clone(), state, claimed));
     let damaged = |reason: String| {
         tracing::error!(chunk, reason, "damaged replica");
         replica(State::Damaged(reason), 0)
@@ -122,7 +188,7 @@ fn load_replica(dir: &Arc<Directory>, chunk: u64, clean: bool) -> Result<Option<
                 None => return damaged("checksum file: neither a seal nor records hold".into()),
             },
         };
-        if size != (HEADER + SEAL) as u64 + seal.blocks() * RECORD as u64 {
+        if size != sealed_size(&seal) {
             damage = damage.or(Some("checksum file: another size than its seal says"));
         }
         if data_size < seal.length {

@@ -1,6 +1,6 @@
 //! One replica: its state, and appending to it.
 
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use cairn_host::disk::Handle;
@@ -12,6 +12,7 @@ use cairn_proto::limits::{BLOCK_SIZE, MAX_CHUNK_SIZE};
 use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::{Mutex, MutexGuard};
 
+use super::choose_directory::{Purpose, Writing};
 use super::commits::{self, Commits};
 use super::directory::Directory;
 use super::format::{HEADER, RECORD, Record, Seal, encode_file};
@@ -55,7 +56,8 @@ impl ReplicaState {
 /// The state behind a replica's lock.
 #[derive(Debug)]
 pub(super) enum State {
-    Open(OpenLog),
+    /// In a box, so that the many sealed replicas do not take its size.
+    Open(Box<OpenLog>),
     Unchecked,
     Sealed(Sealed),
     Damaged(String),
@@ -124,6 +126,8 @@ pub struct Replica {
     length: AtomicU64,
     phase: AtomicU8,
     digest: OnceLock<[u8; 32]>,
+    /// False while only the index of its directory has described it.
+    is_confirmed: AtomicBool,
     writer: Mutex<Option<Arc<Writer>>>,
 }
 
@@ -153,10 +157,26 @@ impl Replica {
             length: AtomicU64::new(claimed),
             phase: AtomicU8::new(ReplicaState::Gone as u8),
             digest: OnceLock::new(),
+            is_confirmed: AtomicBool::new(true),
             writer: Mutex::new(None),
         };
         replica.set_state(&mut replica.lock(), state);
         replica
+    }
+
+    /// Creates a sealed replica from its entry in the index.
+    pub(super) fn indexed(chunk: u64, dir: Arc<Directory>, seal: Seal) -> Replica {
+        let replica = Replica::new(chunk, dir, State::Sealed(Sealed::whole(seal)), seal.length);
+        Replica { is_confirmed: AtomicBool::new(false), ..replica }
+    }
+
+    /// Whether this process has written its files or compared it with them.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.is_confirmed.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_confirmed(&self) {
+        self.is_confirmed.store(true, Ordering::Release);
     }
 
     /// Returns the id of the chunk.
@@ -274,7 +294,12 @@ impl Replica {
         let writer = Arc::new(Writer { upstream });
         *slot = Some(writer.clone());
         drop(slot);
-        Ok(Appender { replica: self.clone(), tail, writer })
+        Ok(Appender {
+            replica: self.clone(),
+            tail,
+            writer,
+            _writing: Writing::begin(&self.dir, Purpose::Chain),
+        })
     }
 }
 
@@ -413,9 +438,9 @@ impl OpenLog {
         crcs: Vec<u32>,
         commits: Commits,
         records: u64,
-    ) -> OpenLog {
+    ) -> Box<OpenLog> {
         let tail = BlockCrc::at(length, crcs.last().copied().unwrap_or(0));
-        OpenLog {
+        Box::new(OpenLog {
             tail,
             crcs,
             commits,
@@ -425,7 +450,7 @@ impl OpenLog {
             is_original: false,
             allocated: length,
             ..OpenLog::empty(data, sums)
-        }
+        })
     }
 }
 
@@ -447,6 +472,7 @@ pub struct Appender {
     replica: Arc<Replica>,
     tail: BlockCrc,
     writer: Arc<Writer>,
+    _writing: Writing,
 }
 
 impl Appender {

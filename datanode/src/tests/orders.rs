@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cairn_proto::control::{
-    ComputeReplica, CopyReplica, GatherReplica, Order, OrderResult, datanode_message, order,
+    ComputeReplica, CopyReplica, DeleteReplica, GatherReplica, Order, OrderResult, datanode_message, order,
 };
 use cairn_proto::{ErrorCode, Result};
 use futures::future::BoxFuture;
@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use super::namenode_session::TestDatanode;
 use super::{CLUSTER, Node};
 use crate::orders::{Copier, Executor};
-use crate::store::{Seal, Store};
+use crate::store::{Seal, Store, StoreConfig};
 
 /// Signals when a copy has begun, and makes it when the test allows it.
 struct Gated(Mutex<Vec<(oneshot::Sender<()>, oneshot::Receiver<()>)>>);
@@ -212,4 +212,32 @@ async fn a_copy_that_a_disk_may_keep_waiting_makes_room_for_the_next() {
     go_first.send(()).unwrap();
     assert_eq!(first.await.unwrap().error, None, "it went on");
     assert!(node.store().get(8).is_ok() && node.store().get(9).is_ok());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn orders_that_wait_for_one_disk_hold_up_none_for_another() {
+    let root = tempfile::tempdir().unwrap();
+    let dirs = vec![root.path().join("one"), root.path().join("two")];
+    let store = Arc::new(Store::open(&StoreConfig { dirs, ..StoreConfig::default() }).unwrap());
+    assert!((1..=8).all(|chunk| make(&store, chunk).is_ok()));
+    let (slow, quick): (Vec<u64>, Vec<u64>) =
+        (1..=8).partition(|&chunk| store.directory_of(chunk) == Some(0));
+    assert_eq!((slow.len(), quick.len()), (4, 4));
+    let executor = Executor::new(store.clone(), Arc::new(Rotting), 1);
+    let delete = |chunk| {
+        let kind = order::Kind::Delete(DeleteReplica { chunk });
+        Box::pin(executor.execute(Order { id: chunk, kind: Some(kind) }))
+    };
+    let locks: Vec<_> = slow.iter().map(|&chunk| store.lock_chunk(chunk).unwrap()).collect();
+    let mut waiting: Vec<_> = slow.iter().copied().map(delete).collect();
+    for order in &mut waiting {
+        assert!(futures::poll!(order).is_pending());
+    }
+    for chunk in quick {
+        assert_eq!(delete(chunk).await.error, None);
+    }
+    assert_eq!(store.replica_count(), 4);
+    drop(locks);
+    assert!(futures::future::join_all(waiting).await.iter().all(|result| result.error.is_none()));
+    assert_eq!(store.replica_count(), 0);
 }

@@ -63,7 +63,7 @@ fn data_directory(out: &Path) {
     }
     drop(store);
     fs::remove_file(dir.join("LOCK")).expect("the lock");
-    fs::remove_dir(dir.join("tmp")).expect("nothing is left over");
+    fs::remove_dir_all(dir.join("tmp")).expect("it has only the index, which a start builds");
     for shelf in fs::read_dir(dir.join("chunks")).expect("shelves") {
         // Only empty directories are removed.
         let _ = fs::remove_dir(shelf.expect("a shelf").path());

@@ -5,6 +5,7 @@ mod commit_records;
 mod disks;
 mod duplicates;
 mod identity;
+mod index;
 mod model;
 mod reads;
 mod reports;
@@ -20,7 +21,7 @@ use cairn_proto::checksum::BlockCrc;
 use cairn_proto::data::Append;
 use cairn_proto::limits::BLOCK_SIZE;
 
-use super::{AppendDecision, Appender, ReadBuffers, Replica, Store, StoreConfig};
+use super::{AppendDecision, Appender, ReadBuffers, Replica, Seal, Store, StoreConfig};
 
 pub(super) fn open(dirs: &[&Path], limit: Option<u64>) -> Result<Store> {
     let dirs = dirs.iter().map(|dir| dir.to_path_buf()).collect();
@@ -74,6 +75,18 @@ pub(super) fn read(replica: &Arc<Replica>, offset: u64, length: usize) -> Result
     let out = scratch.bytes(range).to_vec();
     assert_eq!(cairn_proto::checksum::piece_crcs(offset, &out), scratch.crcs);
     Ok(out)
+}
+
+pub(super) fn copy_in(store: &Store, chunk: u64, bytes: &[u8]) -> Result<Seal> {
+    match store.incoming(chunk, bytes.len() as u64, &[], false)? {
+        Err(seal) => Ok(seal),
+        Ok(mut incoming) => {
+            for part in bytes.chunks(60_000) {
+                incoming.write(part)?;
+            }
+            incoming.finish(store, &[])
+        }
+    }
 }
 
 /// A store in `dir` with one open chunk of `data`, appended in steps.
