@@ -39,6 +39,8 @@ use crate::membership::{peer_client, upgrade};
 
 /// Maximum number of messages queued between a stream's handler and the network.
 const MAX_QUEUED_MESSAGES: usize = 64;
+/// The same for a datanode, which one round may send orders for all its disks.
+const MAX_QUEUED_ORDERS: usize = 1024;
 /// Time limit for the answer of a namenode that wants to join.
 const JOINER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -175,7 +177,7 @@ impl Namenode for NamenodeService {
         request: Request<Streaming<DatanodeMessage>>,
     ) -> Result<Response<Self::DatanodeStreamStream>, Status> {
         NamenodeService::authorize(&request, PeerIdentity::may_be_datanode)?;
-        let (outgoing, receiver) = mpsc::channel(MAX_QUEUED_MESSAGES);
+        let (outgoing, receiver) = mpsc::channel(MAX_QUEUED_ORDERS);
         match self.leader() {
             Ok(member) => {
                 let incoming = request.into_inner();

@@ -77,7 +77,7 @@ impl Replicas {
 
     /// Sends queued checks. A replica in doubt stays queued until its datanode has answered.
     pub fn send_checks(&mut self, node: u32, now_ms: u64) {
-        if self.orders.seals(node) >= SEALS_PER_NODE {
+        if self.orders.seals(node) >= self.registry.order_limit(node, SEALS_PER_NODE) {
             return;
         }
         let Some(entry) = self.registry.datanodes.get_mut(&node) else { return };
@@ -89,7 +89,7 @@ impl Replicas {
             if self.is_busy(chunk, node) || self.failures.is_delayed(chunk, node, now_ms) {
                 continue;
             }
-            if self.orders.seals(node) >= SEALS_PER_NODE
+            if self.orders.seals(node) >= self.registry.order_limit(node, SEALS_PER_NODE)
                 || !self.send(node, chunk, OrderKind::Seal { length }, length, now_ms)
             {
                 from = chunk;

@@ -12,7 +12,7 @@ impl Replicas {
     /// from before a restore that is not accepted yet.
     pub fn delete(&mut self, node: u32, chunk: u64, now_ms: u64) -> bool {
         chunk >= self.settings.kept_below
-            && self.orders.deletes(node) < DELETES_PER_NODE
+            && self.orders.deletes(node) < self.registry.order_limit(node, DELETES_PER_NODE)
             && !self.is_busy(chunk, node)
             && !self.failures.is_delayed(chunk, node, now_ms)
             && self.send(node, chunk, OrderKind::Delete, 0, now_ms)

@@ -8,9 +8,9 @@ use cairn_planner::scheduler::TaskId;
 use cairn_proto::ErrorCode;
 use cairn_proto::control::{self, InventoryPage, order};
 
-/// Maximum number of unanswered `SealReplica` orders per datanode.
+/// Maximum number of unanswered `SealReplica` orders for four disks of a datanode, or for fewer.
 pub(super) const SEALS_PER_NODE: usize = 32;
-/// Maximum number of unanswered `DeleteReplica` orders per datanode.
+/// The same for `DeleteReplica`.
 pub(super) const DELETES_PER_NODE: usize = 64;
 
 /// Operation that a datanode was ordered to do.

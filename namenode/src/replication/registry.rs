@@ -288,6 +288,12 @@ impl DatanodeRegistry {
         present.map(|(id, _)| self.datanodes.get(id)?.space.map(|space| space.used)).sum()
     }
 
+    /// Returns how many orders a datanode may have unanswered, if one with up to four disks may have `limit`.
+    pub fn order_limit(&self, node: u32, limit: usize) -> usize {
+        let disks = self.datanodes.get(&node).and_then(|entry| entry.space).map_or(0, |space| space.disks);
+        limit * disks.clamp(4, 16) as usize / 4
+    }
+
     /// Returns the datanodes with a stream.
     pub fn connected(&self) -> impl Iterator<Item = u32> + '_ {
         self.datanodes.iter().filter(|(_, entry)| entry.stream.is_some()).map(|(node, _)| *node)

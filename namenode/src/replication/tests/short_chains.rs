@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test]
 async fn a_short_chain_counts_as_under_replicated_and_is_ended_if_its_writer_does_not() {
-    let impatient = Settings { short_chain_timeout: Duration::from_millis(100), ..settings() };
+    let impatient = Settings { short_chain_timeout: Duration::from_millis(100), audit: true, ..settings() };
     let (mut cluster, mut fakes) = TestLeader::with_settings(1, impatient).await;
     let chunk = cluster.write_open();
     fakes.push(cluster.start(2).await.unwrap());
