@@ -1,5 +1,5 @@
 //! Background tasks of the leader, done in steps: purging items of the trash and removed trees, releasing data that
-//! was kept for removed snapshots, and indexing the chunks of an upgraded cluster.
+//! was kept for removed snapshots, reducing the backlogs of files, and indexing the chunks of an upgraded cluster.
 //!
 //! A function of the metadata crate chooses a step, and the choice is checked again when the step is applied. So two
 //! leaders with different clocks, or a repeated step, do no harm, and a new leader continues where the last one ended.
@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use cairn_host::clock::Clock;
 use cairn_metadata::store::{Store, StoreError, View};
-use cairn_metadata::{chunk_index, records, snapshot_purge, trash_expiry};
-use cairn_proto::fs::{IndexChunks, PurgeSnapshot, PurgeTrash, mutation, outcome};
+use cairn_metadata::{backlog, chunk_index, records, snapshot_purge, trash_expiry};
+use cairn_proto::fs::{IndexChunks, PurgeSnapshot, PurgeTrash, ReduceBacklogs, mutation, outcome};
 use cairn_proto::limits::TREE_REMOVALS;
 use tokio::time::Instant;
 
@@ -141,6 +141,26 @@ impl PeriodicTask for ReleaseSnapshots {
 
     fn is_completed(&self, outcome: &outcome::Result) -> Option<bool> {
         matches!(outcome, outcome::Result::SnapshotPurged(_)).then_some(true)
+    }
+}
+
+/// Frees and relabels the extents that commands have left in the backlogs of files.
+#[derive(Default)]
+pub struct WorkOffBacklogs {
+    /// The file with which the last step began. The next one begins behind it, so that a large file delays no other.
+    first: u64,
+}
+
+impl PeriodicTask for WorkOffBacklogs {
+    fn step(&mut self, view: &dyn View, _: u64) -> Result<Option<(u64, mutation::Op)>, StoreError> {
+        let inodes = backlog::next(view, self.first)?;
+        let Some(&first) = inodes.first() else { return Ok(None) };
+        self.first = first;
+        Ok(Some((first, mutation::Op::ReduceBacklogs(ReduceBacklogs { inodes }))))
+    }
+
+    fn is_completed(&self, outcome: &outcome::Result) -> Option<bool> {
+        matches!(outcome, outcome::Result::Nothing(_)).then_some(true)
     }
 }
 

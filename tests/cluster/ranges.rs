@@ -24,6 +24,7 @@ fn ranges_are_punched_zeroed_and_copied() {
     a_range_is_copied(&point);
     set_id_bits_go(&point);
     a_copy_moves_no_bytes(&cluster, &point);
+    many_extents_are_freed_in_steps(&cluster, &point);
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");
 }
@@ -178,4 +179,23 @@ fn a_copy_moves_no_bytes(cluster: &Cluster, point: &Path) {
     assert_eq!(places("/gathered"), places("/scattered"));
     assert!(places("/gathered").len() > 4096);
     assert!(fs::read(point.join("gathered")).unwrap() == expected);
+}
+
+fn many_extents_are_freed_in_steps(cluster: &Cluster, point: &Path) {
+    // More extents stay, and more go, than one command deals with.
+    const KEPT: u64 = 4200;
+    let path = point.join("fragmented");
+    let file = File::create(&path).unwrap();
+    (0..2 * KEPT).for_each(|piece| file.write_all_at(&[1], 2 * piece).unwrap());
+    file.sync_all().unwrap();
+    file.set_len(2 * KEPT).unwrap();
+    file.write_all_at(&[2], 3 * KEPT).unwrap();
+    file.sync_all().unwrap();
+    let expected = [[1, 0].repeat(KEPT as usize), vec![0; KEPT as usize], vec![2]].concat();
+    assert!(cluster.run(&["cat", "/fragmented"]).stdout == expected);
+    // The holes count until the leader has taken the last step.
+    cluster.wait_for("the exact allocation", |_| {
+        cluster.ok(&["stat", "--format", "%b", "/fragmented"]).trim() == (KEPT + 1).to_string()
+    });
+    assert!(cluster.run(&["cat", "/fragmented"]).stdout == expected);
 }

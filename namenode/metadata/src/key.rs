@@ -54,6 +54,28 @@ pub fn chunk_ref(chunk: u64, chunk_offset: u64, inode: u64, file_offset: u64) ->
     key
 }
 
+/// As [`chunk_ref`], followed by the extent's layer unless that is 0.
+pub fn layered_ref(reference: [u8; 32], layer: u64) -> Key {
+    let mut key = Key::from_slice(&reference);
+    if layer != 0 {
+        key.extend_from_slice(&one(layer));
+    }
+    key
+}
+
+/// Marks a layer in the key of an extent. No offset in a file has this bit.
+pub const LAYER_TAG: u64 = 1 << 63;
+
+/// (inode, end of the extent) in layer 0, else (inode, tagged layer, end of the extent).
+pub fn extent(inode: u64, layer: u64, end: u64) -> Key {
+    if layer == 0 {
+        return Key::from_slice(&two(inode, end));
+    }
+    let mut key = Key::from_slice(&two(inode, LAYER_TAG | layer));
+    key.extend_from_slice(&one(end));
+    key
+}
+
 /// (inode, session, owner, kind).
 pub fn lock(inode: u64, session: u64, owner: u64, kind: u64) -> [u8; 32] {
     let mut key = [0; 32];
@@ -67,6 +89,9 @@ pub fn lock(inode: u64, session: u64, owner: u64, kind: u64) -> [u8; 32] {
 pub fn descending(seq: u64) -> [u8; 8] {
     one(!seq)
 }
+
+/// Upper limit of the numbers of snapshots, which are smaller. JSON has them exactly.
+pub const SEQ_END: u64 = 1 << 53;
 
 /// (table, key, snapshot). Names have no NUL, and a snapshot's number begins with one, so that the order is
 /// that of keys.

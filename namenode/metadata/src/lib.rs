@@ -1,7 +1,7 @@
 //! The pure core of a namenode: the namespace and its chunks as a deterministic state machine.
 //!
 //! [`apply`] takes commands and a store and returns outcomes; [`answer`] takes a view and returns answers;
-//! [`trash_expiry`], [`snapshot_purge`] and [`live_pieces`] take views and return what the leader purges or
+//! [`trash_expiry`], [`snapshot_purge`], [`backlog`] and [`live_pieces`] take views and return what the leader purges or
 //! compacts next. The crate uses no clock, socket, file or random
 //! number that is not passed in, and never iterates over an unordered map.
 //!
@@ -34,7 +34,7 @@ mod txn;
 
 pub use accounting::migrate::migrate;
 pub use apply::{apply, apply_and_report};
-pub use data::{chunk_index, live_pieces, stripe, tail};
+pub use data::{backlog, chunk_index, live_pieces, stripe, tail};
 pub use namespace::open::unlinked;
 pub use namespace::resolve::path_of;
 pub use query::{answer, answer_to, stats};

@@ -34,7 +34,17 @@ pub fn meta(view: &dyn View) -> Result<Option<Meta>, StoreError> {
 
 /// Returns an inode.
 pub fn inode(view: &dyn View, id: u64) -> Result<Option<Inode>, StoreError> {
+    Ok(stored_inode(view, id)?.filter(|inode| !is_deleted(inode)))
+}
+
+/// Returns the record of an inode, also that of a deleted file whose extents are not freed yet.
+pub(crate) fn stored_inode(view: &dyn View, id: u64) -> Result<Option<Inode>, StoreError> {
     record(view, Table::Inode, &key::one(id))
+}
+
+/// Whether a record is that of a deleted file.
+pub(crate) fn is_deleted(inode: &Inode) -> bool {
+    inode.backlog.as_ref().is_some_and(|backlog| backlog.deleted)
 }
 
 /// Returns the entry under a name in a directory.

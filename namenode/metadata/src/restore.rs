@@ -27,7 +27,7 @@ const INODES_PER_SECOND: u64 = 1 << 12;
 const ORIGIN_S: i64 = 1_767_225_600;
 /// Maximum number of seconds since then, so that a wrong clock leaves ids.
 const MAX_SECONDS: i64 = 1 << 30;
-/// Minimum and maximum number of snapshot ids to skip, of which there are only a million: one for each minute.
+/// Minimum and maximum number of snapshot ids to skip, which share a million slots: one for each minute.
 const SKIPPED_SNAPSHOT_IDS: (u64, u64) = (1_000, 20_000);
 /// Number of datanode ids to skip.
 const SKIPPED_NODE_IDS: u32 = 1_000;

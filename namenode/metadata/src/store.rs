@@ -64,11 +64,17 @@ pub enum Table {
     ChunkList = 25,
     /// (node, range of chunks) -> digest of its replicas there; (node) -> bytes of all its sealed replicas.
     NodeSummary = 26,
+    /// inode -> `""`: files with a backlog.
+    Backlog = 27,
+    /// (snapshot, table, key) -> the first byte of the kept value; (0, snapshot, descending) -> `""`: removed snapshots.
+    SnapshotIndex = 28,
+    /// slot -> snapshot, if the two differ, or the slot is to stay free for another round.
+    SnapshotSlot = 29,
 }
 
 impl Table {
     /// Every table, in order of number.
-    pub const ALL: [Table; 27] = [
+    pub const ALL: [Table; 30] = [
         Table::Meta,
         Table::Inode,
         Table::Dentry,
@@ -96,6 +102,9 @@ impl Table {
         Table::SnapshotHistory,
         Table::ChunkList,
         Table::NodeSummary,
+        Table::Backlog,
+        Table::SnapshotIndex,
+        Table::SnapshotSlot,
     ];
 
     /// Returns the table's name on disk.
@@ -128,6 +137,9 @@ impl Table {
             Table::SnapshotHistory => "old",
             Table::ChunkList => "chunk_list",
             Table::NodeSummary => "node_summary",
+            Table::Backlog => "backlog",
+            Table::SnapshotIndex => "snapshot_index",
+            Table::SnapshotSlot => "snapshot_slot",
         }
     }
 

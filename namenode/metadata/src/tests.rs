@@ -1,6 +1,7 @@
 //! Tests of the state machine as a whole; the model tests are in their own file.
 
 mod acl;
+mod backlogs;
 mod backups;
 mod chunk_index;
 mod chunks;
@@ -25,6 +26,8 @@ mod transactions;
 mod trash;
 mod writers;
 
+use std::cell::Cell;
+
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
     AllocateChunk, Attr, Command, CommandBatch, CommitExtents, CreateFile, Cred, Extent, FileCommit,
@@ -34,7 +37,7 @@ use cairn_proto::fs::{
 use cairn_proto::{Error, ROOT_INODE};
 
 use crate::memory::MemoryStore;
-use crate::store::{Durability, Store, View};
+use crate::store::{Durability, Found, Store, StoreError, Table, Txn, View, Visit};
 
 /// A formed cluster with three datanodes and one session.
 struct TestCluster {
@@ -43,6 +46,37 @@ struct TestCluster {
     session: u64,
     seq: u64,
     cred: Cred,
+    /// Number of records that the last command has read and written.
+    cost: u64,
+}
+
+/// Counts the records that are read and written.
+struct Counting<T>(T, Cell<u64>);
+
+impl<T: std::ops::Deref<Target: View>> View for Counting<T> {
+    fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {
+        self.1.set(self.1.get() + 1);
+        self.0.get_with(table, key, found)
+    }
+
+    fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
+        self.0.scan(table, start, end, &mut |key, value| {
+            self.1.set(self.1.get() + 1);
+            visit(key, value)
+        })
+    }
+}
+
+impl<T: std::ops::DerefMut<Target: Txn>> Txn for Counting<T> {
+    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        *self.1.get_mut() += 1;
+        self.0.put(table, key, value)
+    }
+
+    fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
+        *self.1.get_mut() += 1;
+        self.0.delete(table, key)
+    }
 }
 
 fn root() -> Cred {
@@ -60,7 +94,7 @@ fn at(path: &str) -> Option<NodeRef> {
 impl TestCluster {
     fn new() -> TestCluster {
         let store = MemoryStore::default();
-        let mut cluster = TestCluster { store, time_ns: 1_000, session: 0, seq: 0, cred: root() };
+        let mut cluster = TestCluster { store, time_ns: 1_000, session: 0, seq: 0, cred: root(), cost: 0 };
         let form = InitializeCluster {
             cluster_id: "c".into(),
             default_replication: 3,
@@ -103,7 +137,9 @@ impl TestCluster {
         let mut outcomes = Vec::new();
         self.store
             .write(Durability::Applied, &mut |txn| {
-                outcomes = crate::apply(txn, &batch)?;
+                let mut txn = Counting(txn, Cell::new(0));
+                outcomes = crate::apply(&mut txn, &batch)?;
+                self.cost = txn.1.get();
                 Ok(())
             })
             .unwrap();

@@ -8,6 +8,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 use cairn_client::{Change, Metadata, TreeEntry, TreeState};
+use cairn_proto::fs::Cred;
 use cairn_proto::{ROOT_INODE, snapshot};
 
 use super::path_in;
@@ -73,12 +74,15 @@ impl Hdfs<'_> {
         let parts: Vec<&str> = paths::components(path).collect();
         for depth in (0..=parts.len()).rev() {
             let snapshot = path_in(&format!("/{}", parts[..depth].join("/")), name);
-            if self.find(&snapshot).await?.is_none() {
-                continue;
-            }
+            let Some(root) = self.find(&snapshot).await? else { continue };
+            // An inode number has only the snapshot's slot.
+            let directory = snapshot::parts(root.inode).map_or(root.inode, |(_, directory)| directory);
+            let all =
+                self.cluster.snapshots(&Cred::default(), Some(paths::by_inode(directory))).await.at(path)?;
+            let Some(found) = all.iter().find(|found| found.inode == root.inode) else { continue };
             let then = self.find(&paths::join(&snapshot, &parts[depth..].join("/"))).await?;
             return match then.and_then(|then| snapshot::parts(then.inode)) {
-                Some((seq, inode)) if inode == top.inode => Ok(seq),
+                Some((_, inode)) if inode == top.inode => Ok(found.seq),
                 _ => Err(Exception::snapshot(format!(
                     "{snapshot} does not have the directory {path} at this path"
                 ))),

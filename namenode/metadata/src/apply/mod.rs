@@ -12,7 +12,7 @@ use cairn_proto::{ErrorCode, ROOT_INODE};
 
 use crate::accounting::dir_usage;
 use crate::accounting::migrate::migrate;
-use crate::data::{chunk, chunk_index, compact, datanode, stripe};
+use crate::data::{backlog, chunk, chunk_index, compact, datanode, stripe};
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::open;
 use crate::sessions::session::{self, DedupResult};
@@ -118,6 +118,7 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
         Op::PurgeTrash(request) if session == 0 => trash::purge_due(batch, &[request.item], false),
         Op::FreeTrash(request) if session == 0 => trash::free(batch, request),
         Op::PurgeSnapshot(request) if session == 0 => snapshot::purge::purge(batch, request.seq),
+        Op::ReduceBacklogs(request) if session == 0 => backlog::reduce(batch, &request.inodes),
         Op::RunSchedule(request) if session == 0 => schedule::run(batch, request),
         Op::RecordBackup(request) if session == 0 => backup_hold::record(batch, request),
         Op::SettleChunk(request) if session == 0 => restore::settle(batch, request),
@@ -125,7 +126,8 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
         Op::Close(request) if session == 0 => open::close(batch, session, &request.inodes),
         Op::RaiseFeatureLevel(request) if session == 0 => {
             batch.meta.feature_level = batch.meta.feature_level.max(request.level);
-            // For a new cluster that is the whole index.
+            // For a new cluster these are the whole indexes.
+            snapshot::history_index::extend(batch)?;
             chunk_index::step(batch)
         }
         Op::IndexChunks(_) if session == 0 => chunk_index::step(batch),

@@ -16,7 +16,8 @@ use cairn_proto::store::{Chunk, Meta};
 
 use super::policies;
 use crate::backup_hold::Hold;
-use crate::data::{chunk, extents, stripe};
+use crate::data::policy::Policy;
+use crate::data::{chunk, extents, spans, stripe};
 use crate::error::ApplyResult;
 use crate::namespace::permission::{READ, require};
 use crate::namespace::resolve::resolve;
@@ -60,7 +61,7 @@ pub(crate) fn file(view: &dyn View, cred: &Cred, request: &FsckFile) -> ApplyRes
         }
         last = until;
         ids.insert(extent.chunk);
-        let at = key::chunk_ref(extent.chunk, extent.chunk_offset, id, extent.file_offset);
+        let at = extents::reference(id, spans::layer_at(&inode, extent.file_offset), extent);
         let indexed_length = || -> Result<Option<u64>, StoreError> {
             Ok(view.get(Table::ChunkRef, &at)?.and_then(|value| key::number(&value, 0)))
         };
@@ -81,7 +82,7 @@ pub(crate) fn file(view: &dyn View, cred: &Cred, request: &FsckFile) -> ApplyRes
             // Outside of a stripe, a wrong coding has no effect: the leader looks at the files before it forms one.
             let coding = if record.stripe.is_some() { record.coding } else { 0 };
             let policy = Chunk { replication: record.replication, coding, ..Chunk::default() };
-            if !policies::serves(&policy, &inode) {
+            if !policies::serves(&policy, &inode) && Policy::pending(&inode).is_none() {
                 problems.push(format!(
                     "chunk {id} has a weaker policy than the file; set that again with `cairn policy set`"
                 ));
@@ -133,12 +134,12 @@ fn check_references(
     record: &Chunk,
     problems: &mut Vec<String>,
 ) -> Result<usize, StoreError> {
-    let mut found: Vec<(u64, Extent)> = Vec::new();
+    let mut found: Vec<((u64, u64), Extent)> = Vec::new();
     view.scan(Table::ChunkRef, &key::one(id), &key::after(id), &mut |at, value| {
         let number = |index| key::number(at, index).unwrap_or(0);
         let length = key::number(value, 0).unwrap_or(0);
         let extent = Extent { file_offset: number(3), chunk: id, chunk_offset: number(1), length };
-        found.push((number(2), extent));
+        found.push(((number(2), number(4)), extent));
         if found.len() > MAX_REFERENCES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     })?;
     if found.len() > MAX_REFERENCES {
@@ -148,10 +149,10 @@ fn check_references(
     if live != record.live_bytes {
         problems.push(format!("{live} bytes are named by files, but {} are counted", record.live_bytes));
     }
-    for (inode, extent) in &found {
+    for ((inode, layer), extent) in &found {
         let at = (extent.file_offset, extent.file_offset.saturating_add(1));
-        let named = match records::inode(view, *inode)? {
-            Some(file) => extents::touching(view, *inode, &file, at, 1)?,
+        let named = match records::stored_inode(view, *inode)? {
+            Some(file) => extents::in_layer(view, (*inode, &file), *layer, at, 1)?,
             None => Vec::new(),
         };
         if named != [*extent] {

@@ -16,7 +16,7 @@ use prost::Message;
 
 pub use self::policies::policies;
 use crate::accounting::{dir_usage, limits, migrate};
-use crate::data::{chunk_index, extents, tail};
+use crate::data::{chunk_index, extents, spans, tail};
 use crate::namespace::acl;
 use crate::sessions::lock;
 use crate::store::{StoreError, Table, View};
@@ -47,11 +47,12 @@ fn by_id<M: Message + Default>(view: &dyn View, of: Table) -> Result<BTreeMap<u6
 
 /// Returns a description of everything that is wrong. Empty: the namespace is sound.
 pub fn check(view: &dyn View) -> Result<Vec<String>, StoreError> {
-    let inodes: BTreeMap<u64, Inode> = by_id(view, Table::Inode)?;
+    let mut inodes: BTreeMap<u64, Inode> = by_id(view, Table::Inode)?;
     let chunks: BTreeMap<u64, Chunk> = by_id(view, Table::Chunk)?;
     let mut problems = Vec::new();
-    check_tree(view, &inodes, &mut problems)?;
     check_extents(view, &inodes, &chunks, &mut problems)?;
+    inodes.retain(|_, inode| !records::is_deleted(inode));
+    check_tree(view, &inodes, &mut problems)?;
     check_chunks(view, &chunks, &mut problems)?;
     chunk_index::check(view, &chunks, &mut problems)?;
     snapshots::check(view, &chunks, &mut problems)?;
@@ -120,28 +121,44 @@ fn check_extents(
     problems: &mut Vec<String>,
 ) -> Result<(), StoreError> {
     let mut live: BTreeMap<u64, u64> = BTreeMap::new();
-    let mut references = BTreeSet::new();
+    let (mut references, mut spilled, mut backlogs) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (&id, inode) in inodes {
-        let mut allocated = 0;
-        let mut at = 0;
+        let (mut at, mut own) = (0, 0);
+        let mut all = extents::stale(view, id, inode, usize::MAX)?;
         for extent in extents::touching(view, id, inode, (0, u64::MAX), usize::MAX)? {
-            let end = extent.file_offset + extent.length;
-            if extent.file_offset < at || extent.length == 0 || end > inode.size {
+            let range = (extent.file_offset, extents::end_of(&extent));
+            let is_in_one_span = spans::parts(spans::of(inode), range).count() == 1;
+            if range.0 < at || range.1 > inode.size || !is_in_one_span || records::is_deleted(inode) {
                 problems.push(format!("inode {id}: extent at {} is out of place", extent.file_offset));
             }
-            at = end;
-            allocated += extent.length;
+            (at, own) = (range.1, own + extent.length);
+            all.push((spans::layer_at(inode, extent.file_offset), extent));
+        }
+        for (layer, extent) in &all {
             *live.entry(extent.chunk).or_default() += extent.length;
             let held = chunks.get(&extent.chunk).map_or(0, |chunk| chunk.length);
             if extent.chunk_offset + extent.length > held {
                 problems.push(format!("inode {id}: extent past the end of chunk {}", extent.chunk));
             }
-            let reference = key::chunk_ref(extent.chunk, extent.chunk_offset, id, extent.file_offset);
-            references.insert(reference.to_vec());
+            references.insert(extents::reference(id, *layer, extent).to_vec());
+            spilled.extend(inode.spilled.then(|| key::extent(id, *layer, extents::end_of(extent)).to_vec()));
         }
-        if allocated != inode.allocated {
-            problems.push(format!("inode {id} has {allocated} allocated bytes but says {}", inode.allocated));
+        let uncounted = inode.backlog.as_ref().map_or(0, |backlog| backlog.uncounted_bytes);
+        let allocated = all.iter().map(|(_, extent)| extent.length).sum::<u64>().saturating_sub(uncounted);
+        if allocated != inode.allocated || allocated < own {
+            problems.push(format!(
+                "inode {id} has {} allocated bytes but says {}",
+                allocated.max(own),
+                inode.allocated
+            ));
         }
+        backlogs.extend(inode.backlog.is_some().then(|| key::one(id).to_vec()));
+    }
+    if keys(view, Table::Extent)? != spilled {
+        problems.push("table extent has extents of no file".into());
+    }
+    if keys(view, Table::Backlog)? != backlogs {
+        problems.push("the index of backlogs does not match the files".into());
     }
     for (&id, chunk) in chunks {
         let counted = live.get(&id).copied().unwrap_or(0);

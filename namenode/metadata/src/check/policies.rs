@@ -9,20 +9,21 @@ use cairn_proto::fs::FileKind;
 use cairn_proto::store::{Chunk, Dentry, Inode, Snapshot};
 
 use crate::data::extents;
+use crate::data::policy::Policy;
 use crate::snapshot::view::SnapshotView;
 use crate::store::{StoreError, Table, View};
 use crate::{key, records};
 
 /// Describes each chunk whose policy is weaker than that of a file or a snapshot with bytes in it. There is none in a
-/// cluster that has always had the feature level `STRONGEST_POLICY`.
+/// cluster that has always had the feature level `STRONGEST_POLICY`. Files whose chunks are being relabeled are left out.
 pub fn policies(view: &dyn View) -> Result<Vec<String>, StoreError> {
     let mut problems = Vec::new();
     for (id, inode) in super::by_id::<Inode>(view, Table::Inode)? {
-        check_file(view, id, &inode, &mut problems)?;
+        check_file((view, view), id, &inode, &mut problems)?;
     }
     for (descending, snapshot) in super::by_id::<Snapshot>(view, Table::Snapshot)? {
         if !snapshot.deleting {
-            check_tree(&SnapshotView::new(view, !descending), snapshot.directory, &mut problems)?;
+            check_tree(view, &SnapshotView::new(view, !descending), snapshot.directory, &mut problems)?;
         }
     }
     Ok(problems)
@@ -33,12 +34,17 @@ pub(super) fn serves(chunk: &Chunk, file: &Inode) -> bool {
     chunk.replication >= file.replication && (chunk.coding == 0 || chunk.coding == file.coding)
 }
 
-fn check_tree(view: &dyn View, top: u64, problems: &mut Vec<String>) -> Result<(), StoreError> {
+fn check_tree(
+    present: &dyn View,
+    view: &dyn View,
+    top: u64,
+    problems: &mut Vec<String>,
+) -> Result<(), StoreError> {
     let mut left = vec![top];
     while let Some(id) = left.pop() {
         let Some(inode) = records::inode(view, id)? else { continue };
         if inode.kind() != FileKind::Directory {
-            check_file(view, id, &inode, problems)?;
+            check_file((present, view), id, &inode, problems)?;
             continue;
         }
         let mut entries = Vec::new();
@@ -53,7 +59,15 @@ fn check_tree(view: &dyn View, top: u64, problems: &mut Vec<String>) -> Result<(
     Ok(())
 }
 
-fn check_file(view: &dyn View, id: u64, file: &Inode, problems: &mut Vec<String>) -> Result<(), StoreError> {
+fn check_file(
+    (present, view): (&dyn View, &dyn View),
+    id: u64,
+    file: &Inode,
+    problems: &mut Vec<String>,
+) -> Result<(), StoreError> {
+    if records::stored_inode(present, id)?.is_some_and(|now| Policy::pending(&now).is_some()) {
+        return Ok(());
+    }
     let extents = extents::touching(view, id, file, (0, u64::MAX), usize::MAX)?;
     for number in extents.iter().map(|extent| extent.chunk).collect::<BTreeSet<u64>>() {
         let Some(chunk) = records::chunk(view, number)?.filter(|chunk| !serves(chunk, file)) else {

@@ -1,11 +1,12 @@
 //! Invariants of snapshots, for the state checker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use cairn_proto::snapshot::MAX_SNAPSHOTS;
 use cairn_proto::store::{Chunk, DirUsage, Snapshot};
 
-use crate::snapshot::copy_on_write;
+use crate::snapshot::{copy_on_write, history_index, slots};
 use crate::store::{StoreError, Table, View};
 use crate::{key, records};
 
@@ -34,6 +35,7 @@ pub(crate) fn check(
     }
     check_kept(view, chunks, &snapshots, problems)?;
     check_names(view, &snapshots, problems)?;
+    check_indexes(view, &snapshots, problems)?;
     let meta = records::meta(view)?.unwrap_or_default();
     let going = snapshots.values().filter(|snapshot| snapshot.deleting).count() as u64;
     let kept: u64 = chunks.values().map(|chunk| chunk.kept_bytes).sum();
@@ -88,6 +90,32 @@ fn check_kept(
         }
     }
     problems.extend(sums.keys().map(|seq| format!("something is kept for snapshot {seq}, which is gone")));
+    Ok(())
+}
+
+fn check_indexes(
+    view: &dyn View,
+    snapshots: &BTreeMap<u64, Snapshot>,
+    problems: &mut Vec<String>,
+) -> Result<(), StoreError> {
+    let meta = records::meta(view)?.unwrap_or_default();
+    let mut indexed: BTreeSet<Vec<u8>> = super::keys(view, Table::SnapshotIndex)?;
+    for (&seq, snapshot) in snapshots {
+        if snapshot.deleting {
+            indexed.remove(&history_index::removed(seq)[..]);
+        }
+        if slots::seq_of(view, seq % MAX_SNAPSHOTS)? != seq {
+            problems.push(format!("the slot of snapshot {seq} leads to another one"));
+        }
+    }
+    for old in super::keys(view, Table::SnapshotHistory)? {
+        let is_due = meta.history_indexed || old[..] < meta.history_cursor[..];
+        if !indexed.remove(&history_index::key_of(&old)) && is_due {
+            problems.push(format!("the index of snapshots lacks the record under {old:?}"));
+        }
+    }
+    problems
+        .extend(indexed.iter().map(|at| format!("the index of snapshots has {at:?}, which is not there")));
     Ok(())
 }
 

@@ -14,11 +14,13 @@ use cairn_proto::fs::{
 use cairn_proto::limits::MAX_REPLICATION;
 use cairn_proto::store::Chunk;
 
-use crate::data::{chunk, extents, policy};
+use crate::accounting::usage;
+use crate::data::{chunk, extents, policy, spans};
 use crate::error::ApplyResult;
+use crate::records::{self, InodeRef};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
-use crate::{backup_hold, key, records};
+use crate::{backup_hold, key};
 
 /// Maximum number of extents that one command moves, as the log waits for it.
 const MAX_EXTENTS: usize = 1024;
@@ -116,6 +118,7 @@ struct Reference {
     chunk_offset: u64,
     inode: u64,
     file_offset: u64,
+    layer: u64,
     length: u64,
 }
 
@@ -133,6 +136,7 @@ fn references(view: &dyn View, piece: &ChunkPiece, limit: usize) -> Result<Vec<R
             chunk_offset: number(1),
             inode: number(2),
             file_offset: number(3),
+            layer: number(4),
             length: key::number(value, 0).unwrap_or(0),
         });
         ControlFlow::Continue(())
@@ -150,15 +154,25 @@ fn repoint_extent(
     let id = reference.inode;
     let start = reference.file_offset;
     let damaged = || StoreError::Damaged(format!("chunk {} is not where inode {id} has it", piece.chunk));
-    let mut inode = records::inode(batch, id)?.ok_or_else(damaged)?;
+    let mut inode = records::stored_inode(batch, id)?.ok_or_else(damaged)?;
     let named = Extent {
         file_offset: start,
         chunk: piece.chunk,
         chunk_offset: reference.chunk_offset,
         length: reference.length,
     };
-    if extents::touching(batch, id, &inode, (start, start.saturating_add(1)), 1)? != [named] {
+    if extents::in_layer(batch, (id, &inode), reference.layer, (start, start.saturating_add(1)), 1)?
+        != [named]
+    {
         return Err(damaged().into());
+    }
+    if reference.layer != spans::layer_at(&inode, start) {
+        // It is stale, and would be freed in the new chunk.
+        let allocated = inode.allocated;
+        extents::free(batch, id, &mut inode, (reference.layer, named))?;
+        batch.set_inode(id, &inode);
+        usage::resized(batch, &InodeRef { id, inode }, allocated);
+        return Ok(0);
     }
     let skipped = reference.chunk_offset - piece.offset;
     let length = reference.length.min(piece.length - skipped);

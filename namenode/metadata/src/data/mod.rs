@@ -1,5 +1,6 @@
 //! File data: the extents of files, the chunks that hold their bytes, and the datanodes that hold replicas.
 
+pub mod backlog;
 pub(crate) mod chunk;
 pub mod chunk_index;
 pub(crate) mod commit;
@@ -9,5 +10,6 @@ pub(crate) mod extents;
 pub mod live_pieces;
 pub(crate) mod policy;
 pub(crate) mod ranges;
+pub(crate) mod spans;
 pub mod stripe;
 pub mod tail;

@@ -1,17 +1,16 @@
 //! The policy of a chunk: the strongest of those of the files and snapshots with bytes in it.
 //!
 //! It rises whenever a file gets bytes of the chunk. It falls only when the policy of a file is set, and only if all who
-//! use the chunk are known.
+//! use the chunk are known. The chunks of a file with many extents follow it in steps ([`relabel`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
-use cairn_proto::fs::ChunkState;
+use cairn_proto::fs::{ChunkState, Extent};
 use cairn_proto::limits::{SHARED_CHUNKS, STRONGEST_POLICY};
-use cairn_proto::snapshot::MAX_SNAPSHOTS;
-use cairn_proto::store::{Chunk, Inode};
+use cairn_proto::store::{Chunk, ChunkShare, Inode, Relabeling};
 
-use crate::data::extents;
+use crate::data::{backlog, extents};
 use crate::error::ApplyResult;
 use crate::key;
 use crate::records::{self, InodeRef};
@@ -20,11 +19,15 @@ use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 
 /// Maximum number of extents that are read to find out who uses a chunk: enough for files of 2 KiB.
-const MAX_REFERENCES: usize = 32_768;
+pub(crate) const MAX_REFERENCES: usize = if cfg!(test) { 512 } else { 32_768 };
 /// The same below [`STRONGEST_POLICY`].
 const RELEASED_MAX_REFERENCES: usize = 4096;
 /// Number of extents that are read for a quick answer.
 const SAMPLE: usize = 128;
+/// Number of references that cost as much to read as one extent costs to change.
+const REFERENCES_PER_EXTENT: usize = 8;
+/// Number of chunks of which a relabeling remembers the file's share.
+const MAX_SHARES: usize = 64;
 
 /// What a file or a chunk asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +45,12 @@ impl Policy {
 
     pub fn of_chunk(chunk: &Chunk) -> Policy {
         Policy { replication: chunk.replication, coding: chunk.coding }
+    }
+
+    /// Returns the strongest policy that a file has had while its chunks were being relabeled, if they still are.
+    pub fn pending(file: &Inode) -> Option<Policy> {
+        let pass = file.backlog.as_ref()?.relabeling.as_ref()?;
+        Some(Policy { replication: pass.replication, coding: pass.coding })
     }
 
     /// Returns the weakest policy that serves both: a stripe only if both want the same one.
@@ -80,12 +89,26 @@ pub(crate) fn carry_over(batch: &mut Batch, (from, into): (u64, u64), file: &Ino
     let mut wanted = Policy::of_file(file);
     if batch.meta.snapshots > 0 && batch.meta.feature_level >= STRONGEST_POLICY {
         // A snapshot may share the extent, with a policy that the file had before.
-        wanted = wanted.join(Policy::of_chunk(&batch.chunk(from)?));
+        wanted = Policy::pending(file).unwrap_or(wanted).join(Policy::of_chunk(&batch.chunk(from)?));
     }
     raise(batch, into, wanted)
 }
 
-/// Stores a file with another policy, and adapts its chunks.
+/// Notes that an extent of a file is about to leave a chunk.
+pub(crate) fn before_removal(batch: &mut Batch, file: &mut Inode, chunk: u64) -> ApplyResult<()> {
+    let Some(pending) = Policy::pending(file) else { return Ok(()) };
+    if let Some(pass) = relabeling(file) {
+        pass.shares.retain(|share| share.chunk != chunk);
+    }
+    // A snapshot may keep the extent, with a policy that would now never reach the chunk.
+    if batch.meta.snapshots > 0 { raise(batch, chunk, pending) } else { Ok(()) }
+}
+
+fn relabeling(file: &mut Inode) -> Option<&mut Relabeling> {
+    file.backlog.as_mut()?.relabeling.as_mut()
+}
+
+/// Stores a file with another policy, and adapts its chunks, or the first ones of many.
 pub(crate) fn change(batch: &mut Batch, file: &mut InodeRef, wanted: Policy) -> ApplyResult<()> {
     let is_released_rule = batch.meta.feature_level < STRONGEST_POLICY;
     if is_released_rule {
@@ -98,18 +121,61 @@ pub(crate) fn change(batch: &mut Batch, file: &mut InodeRef, wanted: Policy) -> 
     if is_released_rule {
         return Ok(());
     }
-    for (id, share) in shares(batch, file)? {
-        let chunk = batch.chunk(id)?;
-        let ceiling = Policy::of_chunk(&chunk).join(wanted);
-        let users = Users { chunk: id, ceiling, policy: wanted, kept_bytes: 0, seen: BTreeSet::new() };
-        let mut policy = users.strongest(batch, &chunk, file.id, share)?.unwrap_or(ceiling);
-        if chunk.state() == ChunkState::Open {
-            // Its chain has that many datanodes, and its writer appends for other files.
-            policy.replication = ceiling.replication;
-        }
-        store(batch, id, chunk, policy);
-    }
+    let Policy { replication, coding } = Policy::pending(&file.inode).unwrap_or(wanted).join(wanted);
+    backlog::begin(batch, file.id, &mut file.inode).relabeling =
+        Some(Relabeling { replication, coding, ..Relabeling::default() });
+    relabel(batch, file)?;
+    backlog::store(batch, file);
     Ok(())
+}
+
+/// Adapts the chunks of the next extents of a file to its policy, if that has changed. The caller stores the file.
+pub(crate) fn relabel(batch: &mut Batch, file: &mut InodeRef) -> ApplyResult<()> {
+    let Some(mut pass) = relabeling(&mut file.inode).cloned() else { return Ok(()) };
+    let most = batch.extents_allowed();
+    let mut page = extents::touching(batch, file.id, &file.inode, (pass.from, u64::MAX), most + 1)?;
+    pass.from = page.get(most).map_or(u64::MAX, |left_out| left_out.file_offset);
+    page.truncate(most);
+    let mut passed: BTreeMap<u64, u64> = BTreeMap::new();
+    let (shares, mut references) = (shares(&page), 0);
+    for extent in &page {
+        if !passed.contains_key(&extent.chunk) {
+            if references / REFERENCES_PER_EXTENT > most {
+                pass.from = extent.file_offset;
+                break;
+            }
+            let known = pass.shares.iter().position(|share| share.chunk == extent.chunk);
+            let earlier = known.map(|at| pass.shares.remove(at).bytes);
+            passed.insert(extent.chunk, earlier.unwrap_or(0));
+            let mut share = shares[&extent.chunk];
+            share.bytes += earlier.unwrap_or(0);
+            // A chunk that was judged can only fall further if it turns out to be all the file's.
+            if earlier.is_none() || batch.chunk(extent.chunk)?.live_bytes == share.bytes {
+                references += judge(batch, file, extent.chunk, share)?;
+            }
+        }
+        *passed.entry(extent.chunk).or_default() += extent.length;
+    }
+    batch.spend(page.len() + references / REFERENCES_PER_EXTENT);
+    pass.shares.extend(passed.into_iter().map(|(chunk, bytes)| ChunkShare { chunk, bytes }));
+    pass.shares.drain(..pass.shares.len().saturating_sub(MAX_SHARES));
+    file.inode.backlog.get_or_insert_default().relabeling = Some(pass);
+    Ok(())
+}
+
+/// Gives a chunk of a file the policy of its users. Returns the number of references that it has read.
+fn judge(batch: &mut Batch, file: &InodeRef, id: u64, share: Share) -> ApplyResult<usize> {
+    let (chunk, wanted) = (batch.chunk(id)?, Policy::of_file(&file.inode));
+    let ceiling = Policy::of_chunk(&chunk).join(Policy::pending(&file.inode).unwrap_or(wanted));
+    let mut users =
+        Users { chunk: id, ceiling, policy: wanted, kept_bytes: 0, seen: BTreeSet::new(), read: 0 };
+    let mut policy = users.strongest(batch, &chunk, file.id, share)?.unwrap_or(ceiling);
+    if chunk.state() == ChunkState::Open {
+        // Its chain has that many datanodes, and its writer appends for other files.
+        policy.replication = ceiling.replication;
+    }
+    store(batch, id, chunk, policy);
+    Ok(users.read)
 }
 
 /// What a file has of a chunk.
@@ -120,13 +186,13 @@ struct Share {
     bytes: u64,
 }
 
-fn shares(view: &dyn View, file: &InodeRef) -> Result<BTreeMap<u64, Share>, StoreError> {
+fn shares(extents: &[Extent]) -> BTreeMap<u64, Share> {
     let mut shares = BTreeMap::new();
-    for extent in extents::touching(view, file.id, &file.inode, (0, u64::MAX), usize::MAX)? {
+    for extent in extents {
         shares.entry(extent.chunk).or_insert(Share { offset: extent.chunk_offset, bytes: 0 }).bytes +=
             extent.length;
     }
-    Ok(shares)
+    shares
 }
 
 /// The users of a chunk that were looked at so far.
@@ -138,12 +204,14 @@ struct Users {
     /// Bytes of the chunk that snapshots keep for these files.
     kept_bytes: u64,
     seen: BTreeSet<u64>,
+    /// Number of references that were read.
+    read: usize,
 }
 
 impl Users {
     /// Returns the strongest policy of all users; `None`: the ceiling is needed, or not all users are known.
     fn strongest(
-        mut self,
+        &mut self,
         view: &dyn View,
         chunk: &Chunk,
         file: u64,
@@ -156,8 +224,9 @@ impl Users {
             // The files of a chunk are changed one by one, and all but the last find one that was not. Usually it is the next
             // one or the first, so that all are read only once.
             for (from, limit) in [(share.offset, SAMPLE), (0, SAMPLE), (0, MAX_REFERENCES)] {
-                let (files, is_complete) = sharers(view, self.chunk, from, limit)?;
-                if !self.add(view, files)? || (limit == MAX_REFERENCES && !is_complete) {
+                let (files, read) = sharers(view, self.chunk, from, limit)?;
+                self.read += read;
+                if !self.add(view, files)? || read == MAX_REFERENCES {
                     return Ok(None);
                 }
             }
@@ -192,27 +261,27 @@ impl Users {
     }
 }
 
-/// Returns the files of fewer than `limit` extents of a chunk from an offset on, and whether there are no more.
+/// Returns the files of at most `limit` extents of a chunk from an offset on, and the number of these extents.
 fn sharers(
     view: &dyn View,
     chunk: u64,
     from: u64,
     limit: usize,
-) -> Result<(BTreeSet<u64>, bool), StoreError> {
+) -> Result<(BTreeSet<u64>, usize), StoreError> {
     let (mut files, mut references) = (BTreeSet::new(), 0);
     view.scan(Table::ChunkRef, &key::two(chunk, from), &key::after(chunk), &mut |at, _| {
         references += 1;
         files.extend(key::number(at, 2));
         if references < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    Ok((files, references < limit))
+    Ok((files, references))
 }
 
 /// Returns the earlier records of a file that are kept for snapshots.
 fn kept_inodes(view: &dyn View, id: u64) -> Result<Vec<Inode>, StoreError> {
     let at = |seq| key::old(Table::Inode as u8, &key::one(id), seq);
     let mut kept = Vec::new();
-    view.scan(Table::SnapshotHistory, &at(0), &at(MAX_SNAPSHOTS), &mut |_, value| {
+    view.scan(Table::SnapshotHistory, &at(0), &at(key::SEQ_END), &mut |_, value| {
         kept.extend(copy_on_write::record(value).map(|record| records::decode(Table::Inode, record)));
         ControlFlow::Continue(())
     })?;
@@ -221,21 +290,21 @@ fn kept_inodes(view: &dyn View, id: u64) -> Result<Vec<Inode>, StoreError> {
 
 /// Adapts the chunks of a file as version 0.1.0 does, with which a group has to decide alike during an upgrade.
 fn change_as_released(batch: &mut Batch, file: &InodeRef, wanted: Policy) -> ApplyResult<()> {
-    for (id, share) in shares(batch, file)? {
+    for (id, share) in shares(&extents::touching(batch, file.id, &file.inode, (0, u64::MAX), usize::MAX)?) {
         let chunk = batch.chunk(id)?;
         let may_fall = chunk.state() == ChunkState::Sealed && chunk.kept_bytes == 0;
         let replication = match wanted.replication < chunk.replication {
             true if may_fall && chunk.live_bytes == share.bytes => wanted.replication,
             true if may_fall && batch.meta.feature_level >= SHARED_CHUNKS => {
                 match sharers(batch, id, 0, RELEASED_MAX_REFERENCES)? {
-                    (files, true) => {
+                    (files, ..RELEASED_MAX_REFERENCES) => {
                         let mut most = wanted.replication;
                         for other in files.into_iter().filter(|other| *other != file.id) {
                             most = most.max(batch.inode(other)?.replication);
                         }
                         most
                     }
-                    (_, false) => chunk.replication,
+                    _ => chunk.replication,
                 }
             }
             true => chunk.replication,

@@ -16,8 +16,8 @@ use crate::error::ApplyResult;
 use crate::namespace::create;
 use crate::namespace::permission::{READ, WRITE};
 use crate::records::{self, InodeRef};
-use crate::snapshot::lookup;
 use crate::snapshot::view::SnapshotView;
+use crate::snapshot::{lookup, slots};
 use crate::store::View;
 use crate::txn::batch::Batch;
 
@@ -52,7 +52,8 @@ pub(crate) fn clone(
     let whole = request.whole || creates;
     // Resolved first, because truncating the target may remove the bytes to clone.
     let (id, mut inode) = target(batch, cred, session, request)?;
-    let (seq, from) = parts(request.source).unwrap_or((0, request.source));
+    let (slot, from) = parts(request.source).unwrap_or((0, request.source));
+    let seq = slots::seq_of(batch, slot)?;
     let source = match seq {
         0 => content_of(batch, cred, request.source, READ)?,
         _ => lookup::content_of(batch, cred, request.source)?,

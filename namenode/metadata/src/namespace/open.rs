@@ -11,8 +11,7 @@ use cairn_proto::fs::{self, outcome};
 use cairn_proto::limits::{MAX_CLOSED_INODES, OPEN_BY_QUERY};
 use cairn_proto::snapshot::is_inside;
 
-use crate::data::extents;
-use crate::data::tail;
+use crate::data::{backlog, extents, tail};
 use crate::error::{ApplyResult, NOTHING};
 use crate::key;
 use crate::records::{self, InodeRef};
@@ -121,7 +120,7 @@ pub(crate) fn is_open(view: &dyn View, id: u64) -> Result<bool, StoreError> {
     Ok(found)
 }
 
-/// Deletes a file: its bytes become garbage in their chunks.
+/// Deletes a file: its bytes become garbage in their chunks, at once or with the steps of its backlog.
 pub(crate) fn destroy(batch: &mut Batch, file: InodeRef) -> ApplyResult<()> {
     let InodeRef { id, mut inode } = file;
     if inode.kind() == fs::FileKind::File {
@@ -129,7 +128,13 @@ pub(crate) fn destroy(batch: &mut Batch, file: InodeRef) -> ApplyResult<()> {
     }
     remove_xattrs(batch, id)?;
     lock::release_all_on(batch, id)?;
-    batch.remove(Table::Inode, &key::one(id));
+    match &mut inode.backlog {
+        None => batch.remove(Table::Inode, &key::one(id)),
+        Some(left) => {
+            left.deleted = true;
+            backlog::store(batch, &mut InodeRef { id, inode });
+        }
+    }
     batch.meta.files -= 1;
     Ok(())
 }

@@ -16,8 +16,8 @@ use cairn_proto::{ErrorCode, ROOT_INODE};
 use crate::error::ApplyResult;
 use crate::namespace::permission::{READ, SEARCH, require};
 use crate::namespace::resolve::resolve_with_mirror;
-use crate::snapshot::copy_on_write;
 use crate::snapshot::view::SnapshotView;
+use crate::snapshot::{copy_on_write, history_index};
 use crate::store::{StoreError, Table, View};
 use crate::{key, records};
 
@@ -25,6 +25,8 @@ use crate::{key, records};
 /// between two inodes, so that its end reveals no name. A directory that exceeds a limit by itself is listed whole.
 const MAX_FOLLOWED: usize = if cfg!(test) { 8 } else { 1024 };
 const MAX_EXAMINED: usize = 65_536;
+/// First byte of a position in the index. One in the table of kept records begins with the number of a table.
+const IN_INDEX: u8 = 0xff;
 
 /// What a kept record says.
 enum Kept {
@@ -32,8 +34,8 @@ enum Kept {
     Inode(u64),
     /// This name in a directory has changed between the snapshots.
     Name(u64, Vec<u8>),
-    /// A directory had a name of an inode until after the snapshots. No other record has the former names of a file.
-    FormerName(u64, u64),
+    /// This name in a directory was kept for this snapshot, after those two. No other record has the former names of a file.
+    FormerName(u64, Vec<u8>, u64),
     /// Too many names of the directory have changed.
     Directory(u64),
 }
@@ -73,50 +75,114 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &ListChanged) -> Apply
 
 /// Returns a page of the kept inodes and names, and where the next one begins. A change of extents or extended
 /// attributes changes the inode, too.
-fn read_kept(
-    view: &dyn View,
-    [from, to]: [u64; 2],
-    after: &[u8],
-) -> Result<(Vec<Kept>, Vec<u8>), StoreError> {
-    let start = after.max(&[Table::Inode as u8]);
-    let end = [Table::Dentry as u8 + 1];
-    let (mut found, mut next, mut examined) = (Vec::new(), Vec::new(), 0);
-    if start >= &end[..] {
-        return Ok((found, next));
+fn read_kept(view: &dyn View, seqs: [u64; 2], after: &[u8]) -> Result<(Vec<Kept>, Vec<u8>), StoreError> {
+    let mut page = Page { seqs, found: Vec::new(), examined: 0 };
+    let next = match after {
+        [IN_INDEX, at @ ..] => {
+            page.read_indexed(view, key::number(at, 0), at.get(8..).unwrap_or_default())?
+        }
+        [] if records::meta(view)?.is_some_and(|meta| meta.history_indexed) => {
+            page.read_indexed(view, None, &[])?
+        }
+        _ => page.read(view, None, after)?,
+    };
+    Ok((page.found, next.unwrap_or_default()))
+}
+
+/// The kept records of a page, as far as they are read.
+struct Page {
+    seqs: [u64; 2],
+    found: Vec<Kept>,
+    examined: usize,
+}
+
+impl Page {
+    /// Reads the records of the snapshots from the older one on. Each of the two parts begins with its newest snapshot, since
+    /// a purge passes records to older ones. Former names come last: they have to include those lost during the first part.
+    fn read_indexed(
+        &mut self,
+        view: &dyn View,
+        reached: Option<u64>,
+        after: &[u8],
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        let [from, to] = self.seqs;
+        let first = reached.unwrap_or(to - 1);
+        let newest_later = if first < to { key::SEQ_END } else { first };
+        for (mut most, least) in [(if first < to { first } else { 0 }, from), (newest_later, to)] {
+            while let Some(seq) = newest_up_to(view, most)?.filter(|seq| *seq >= least) {
+                let table = [if seq < to { Table::Inode } else { Table::Dentry } as u8];
+                let start = if reached == Some(seq) { after } else { &table };
+                if let Some(next) = self.read(view, Some(seq), start)? {
+                    return Ok(Some([&[IN_INDEX][..], &key::one(seq), &next].concat()));
+                }
+                most = seq - 1;
+            }
+        }
+        Ok(None)
     }
-    // The table and inode of the last record, and the two counts before its first one.
-    let (mut current, mut before) = (None, (0, 0));
-    view.scan(Table::SnapshotHistory, start, &end, &mut |at, value| {
-        let Some((table, key, seq)) = key::parts_of_old(at) else { return ControlFlow::Continue(()) };
-        let Some(owner) = key::number(key, 0) else { return ControlFlow::Continue(()) };
-        let is_name = table == Table::Dentry as u8;
-        if current != Some((table, owner)) {
-            if found.len() >= MAX_FOLLOWED || examined >= MAX_EXAMINED {
-                next = [&[table][..], &key::one(owner)].concat();
+
+    /// Reads the records of one snapshot from the index, or those of all. If the page is full, returns where to go on.
+    fn read(
+        &mut self,
+        view: &dyn View,
+        of: Option<u64>,
+        after: &[u8],
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        let Page { seqs: [from, to], found, examined } = self;
+        let source = if of.is_some() { Table::SnapshotIndex } else { Table::SnapshotHistory };
+        let prefix = of.map_or_else(Vec::new, |seq| key::one(seq).to_vec());
+        let start = [&prefix, after.max(&[Table::Inode as u8])].concat();
+        let end = [&prefix[..], &[Table::Dentry as u8 + 1]].concat();
+        if start >= end {
+            return Ok(None);
+        }
+        // The table and inode of the last record, and the two counts before its first one.
+        let (mut next, mut current, mut before) = (None, None, (0, 0));
+        view.scan(source, &start, &end, &mut |at, value| {
+            let parts = match of {
+                Some(seq) => history_index::parts(at).map(|(table, key)| (table as u8, key, seq)),
+                None => key::parts_of_old(at),
+            };
+            let Some((table, key, seq)) = parts else { return ControlFlow::Continue(()) };
+            let Some(owner) = key::number(key, 0) else { return ControlFlow::Continue(()) };
+            let is_name = table == Table::Dentry as u8;
+            if current != Some((table, owner)) {
+                if found.len() >= MAX_FOLLOWED || *examined >= MAX_EXAMINED {
+                    next = Some([&[table][..], &key::one(owner)].concat());
+                    return ControlFlow::Break(());
+                }
+                (current, before) = (Some((table, owner)), (found.len(), *examined));
+            } else if is_name
+                && (found.len() - before.0 >= MAX_FOLLOWED || *examined - before.1 >= MAX_EXAMINED)
+            {
+                found.truncate(before.0);
+                found.push(Kept::Directory(owner));
+                next = Some([&[table][..], &key::one(owner + 1)].concat());
                 return ControlFlow::Break(());
             }
-            (current, before) = (Some((table, owner)), (found.len(), examined));
-        } else if is_name && (found.len() - before.0 >= MAX_FOLLOWED || examined - before.1 >= MAX_EXAMINED) {
-            found.truncate(before.0);
-            found.push(Kept::Directory(owner));
-            next = [&[table][..], &key::one(owner + 1)].concat();
-            return ControlFlow::Break(());
-        }
-        examined += 1;
-        match (is_name, seq < to) {
-            _ if seq < from => {}
-            (false, true) if found.len() == before.0 => found.push(Kept::Inode(owner)),
-            (false, _) => {}
-            (true, true) => found.push(Kept::Name(owner, key[8..].to_vec())),
-            (true, false) => {
-                let dentry =
-                    copy_on_write::record(value).map(|old| records::decode::<Dentry>(Table::Dentry, old));
-                found.extend(dentry.and_then(Result::ok).map(|dentry| Kept::FormerName(owner, dentry.inode)));
+            *examined += 1;
+            match (is_name, seq < *to) {
+                _ if seq < *from => {}
+                (false, true) if found.len() == before.0 => found.push(Kept::Inode(owner)),
+                (false, _) => {}
+                (true, true) => found.push(Kept::Name(owner, key[8..].to_vec())),
+                (true, false) if copy_on_write::record(value).is_none() => {}
+                (true, false) => found.push(Kept::FormerName(owner, key[8..].to_vec(), seq)),
             }
-        }
-        ControlFlow::Continue(())
+            ControlFlow::Continue(())
+        })?;
+        Ok(next)
+    }
+}
+
+/// Returns the newest snapshot that is not newer than `most`, also a removed one that is not purged yet.
+fn newest_up_to(view: &dyn View, most: u64) -> Result<Option<u64>, StoreError> {
+    let mut found = None;
+    view.scan(Table::Snapshot, &key::descending(most), &[], &mut |at, _| {
+        found = key::number(at, 0).map(|number| !number);
+        ControlFlow::Break(())
     })?;
-    Ok((found, next))
+    Ok(found)
 }
 
 /// The hints of one page.
@@ -148,7 +214,11 @@ impl Hints<'_> {
                     }
                 }
             }
-            Kept::FormerName(directory, id) => {
+            Kept::FormerName(directory, name, seq) => {
+                let kept =
+                    copy_on_write::first(self.present, Table::Dentry, &key::named(directory, &name), seq)?;
+                let Some(dentry) = kept.as_deref().and_then(copy_on_write::record) else { return Ok(()) };
+                let id = records::decode::<Dentry>(Table::Dentry, dentry)?.inode;
                 let inode = records::inode(&self.snapshots[1], id)?;
                 if inode.is_some_and(|inode| inode.kind() != FileKind::Directory && inode.nlink > 1) {
                     self.add(directory, id)?;

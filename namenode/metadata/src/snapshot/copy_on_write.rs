@@ -8,12 +8,11 @@ use std::ops::ControlFlow;
 
 use cairn_proto::fs::Extent;
 use cairn_proto::limits::KEPT_LINK_COUNTS;
-use cairn_proto::snapshot::MAX_SNAPSHOTS;
 use cairn_proto::store::{ExtentTail, Inode};
 use prost::Message;
 
 use crate::data::chunk;
-use crate::snapshot::coverage;
+use crate::snapshot::{coverage, history_index};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};
@@ -60,7 +59,7 @@ pub(crate) fn before_write(
                 _ => newest,
             }
         }
-        _ => match records::inode(batch, owner)? {
+        _ => match records::stored_inode(batch, owner)? {
             Some(inode) => coverage::of_inode(batch, owner, &inode, 0)?,
             None => 0,
         },
@@ -83,7 +82,7 @@ pub(crate) fn first(
 ) -> Result<Option<Vec<u8>>, StoreError> {
     let mut found = None;
     // Longer names that begin with this one come after it.
-    let (start, end) = (key::old(table as u8, key, seq), key::old(table as u8, key, MAX_SNAPSHOTS));
+    let (start, end) = (key::old(table as u8, key, seq), key::old(table as u8, key, key::SEQ_END));
     view.scan(Table::SnapshotHistory, &start, &end, &mut |_, value| {
         found = Some(value.to_vec());
         ControlFlow::Break(())
@@ -109,7 +108,9 @@ pub(crate) fn put(
         chunk::count_kept(batch, extent.chunk, extent.length as i64)?;
         bytes += extent.length;
     }
-    batch.set(Table::SnapshotHistory, &key::old(table as u8, key, seq), kept);
+    let at = key::old(table as u8, key, seq);
+    history_index::add(batch, &history_index::key_of(&at), &kept);
+    batch.set(Table::SnapshotHistory, &at, kept);
     count(batch, seq, 1, bytes as i64)
 }
 
@@ -126,7 +127,9 @@ pub(crate) fn release(
         chunk::count_kept(batch, extent.chunk, -(extent.length as i64))?;
         bytes += extent.length;
     }
-    batch.remove(Table::SnapshotHistory, &key::old(table as u8, key, seq));
+    let at = key::old(table as u8, key, seq);
+    batch.remove(Table::SnapshotHistory, &at);
+    history_index::remove(batch, &history_index::key_of(&at));
     count(batch, seq, -1, -(bytes as i64))
 }
 

@@ -18,8 +18,8 @@ use crate::namespace::inode;
 use crate::namespace::permission::{READ, require_content};
 use crate::records::{self, InodeRef};
 use crate::snapshot::index::named;
-use crate::snapshot::mirror;
 use crate::snapshot::view::SnapshotView;
+use crate::snapshot::{mirror, slots};
 use crate::store::View;
 
 /// State of the namespace in which an inode was found.
@@ -50,7 +50,8 @@ pub(crate) fn start(view: &dyn View, known: u64) -> ApplyResult<ScopedInode> {
             let stale = || ErrorCode::Stale.because(format!("inode {id} has no snapshots"));
             Ok(snapshot_dir(view, id)?.ok_or_else(stale)?)
         }
-        Some((seq, id)) => {
+        Some((slot, id)) => {
+            let seq = slots::seq_of(view, slot)?;
             let stale = || ErrorCode::Stale.because(format!("inode {id} in snapshot {seq}"));
             Ok(in_snapshot(view, seq, id)?.ok_or_else(stale)?)
         }

@@ -2,9 +2,9 @@
 //!
 //! Creating a snapshot writes its record and nothing else. From then on, records below the directory are kept
 //! before they change ([`copy_on_write`], [`coverage`]), and a [`view`] of the snapshot has the kept records
-//! in place of the current ones. Inodes in a snapshot have numbers of their own ([`cairn_proto::snapshot`])
+//! in place of the current ones. Inodes in a snapshot have numbers of their own ([`slots`])
 //! and are found below `DIRECTORY/.snapshot/NAME` ([`lookup`], [`index`]). A removed snapshot disappears at
-//! once; the records kept for it are purged in steps ([`purge`]). The kept records also tell where two snapshots
+//! once; the records kept for it are purged in steps ([`purge`], [`history_index`]). The kept records also tell where two snapshots
 //! differ ([`changed`]). A [`mirror`] is a directory that shows one of its snapshots.
 //!
 //! `docs/decisions/0020-snapshots.md` gives the reasons.
@@ -12,18 +12,20 @@
 pub(crate) mod changed;
 pub(crate) mod copy_on_write;
 pub(crate) mod coverage;
+pub(crate) mod history_index;
 pub(crate) mod index;
 pub(crate) mod lookup;
 pub(crate) mod mirror;
 pub(crate) mod name;
 pub mod purge;
+pub(crate) mod slots;
 pub(crate) mod view;
 
 use cairn_proto::fs::{
     CreateSnapshot, Cred, FileKind, ListSnapshots, NodeRef, RemoveSnapshot, RenameSnapshot, SnapshotInfo,
     SnapshotList, answer, outcome,
 };
-use cairn_proto::snapshot::{MAX_INODE, MAX_SNAPSHOTS, SNAPSHOT_DIR_NAME, number};
+use cairn_proto::snapshot::{MAX_INODE, SNAPSHOT_DIR_NAME, number};
 use cairn_proto::store::Snapshot;
 use cairn_proto::{ErrorCode, path};
 use prost::Message;
@@ -70,14 +72,10 @@ fn take(batch: &mut Batch, directory: u64, name: Vec<u8>) -> ApplyResult<Snapsho
     if batch.get(Table::SnapshotName, &at)?.is_some() {
         return Err(ErrorCode::Exists.because(path::shown(&name)).into());
     }
-    let seq = batch.meta.next_snapshot.max(1);
-    if seq >= MAX_SNAPSHOTS
-        || batch.meta.snapshots >= MAX_LIVE_SNAPSHOTS
-        || batch.meta.next_inode >= MAX_INODE
-    {
+    let has_room = batch.meta.snapshots < MAX_LIVE_SNAPSHOTS && batch.meta.next_inode < MAX_INODE;
+    let Some(seq) = (if has_room { slots::take(batch)? } else { None }) else {
         return Err(ErrorCode::NoSpace.because("there are, or were, too many snapshots").into());
-    }
-    batch.meta.next_snapshot = seq + 1;
+    };
     batch.meta.snapshots += 1;
     batch.meta.snapshot_changes += 1;
     let snapshot = Snapshot {
@@ -158,6 +156,9 @@ pub(crate) fn remove_all_of(batch: &mut Batch, directory: u64, most: usize) -> A
 fn remove_snapshot(batch: &mut Batch, seq: u64, snapshot: Snapshot) -> ApplyResult<()> {
     let directory = snapshot.directory;
     mark_for_purging(batch, seq, snapshot);
+    if dir_usage::tree(batch, directory)?.snapshot != seq {
+        return Ok(());
+    }
     let newest = newest_of(batch, directory)?;
     set_newest(batch, directory, newest)
 }
@@ -169,6 +170,7 @@ fn mark_for_purging(batch: &mut Batch, seq: u64, snapshot: Snapshot) {
     batch.set(Table::Snapshot, &key::descending(seq), count.encode_to_vec());
     batch.meta.snapshots = batch.meta.snapshots.saturating_sub(1);
     batch.meta.snapshots_deleting += 1;
+    history_index::add(batch, &history_index::removed(seq), &[]);
     batch.meta.snapshot_changes += 1;
     batch.coverage.forget();
 }
@@ -212,7 +214,7 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &ListSnapshots) -> App
 
 fn list_all(view: &dyn View, cred: &Cred, before: u64) -> ApplyResult<answer::Result> {
     let mut page = SnapshotList { end: true, ..SnapshotList::default() };
-    let mut most = if before == 0 { MAX_SNAPSHOTS } else { before.saturating_sub(1) };
+    let mut most = if before == 0 { key::SEQ_END } else { before.saturating_sub(1) };
     for _ in 0..PAGE {
         let Some((seq, snapshot)) = coverage::newest_existing(view, most)? else {
             return Ok(answer::Result::Snapshots(page));

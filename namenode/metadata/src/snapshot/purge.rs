@@ -13,12 +13,12 @@ use prost::Message;
 
 use crate::error::ApplyResult;
 use crate::snapshot::view::SnapshotView;
-use crate::snapshot::{copy_on_write, coverage};
+use crate::snapshot::{copy_on_write, coverage, history_index, slots};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};
 
-/// Maximum number of kept records that one command examines, and that it moves or deletes, as the log waits
+/// Maximum number of kept records that one command examines without an index, and that it moves or deletes, as the log waits
 /// for it.
 const MAX_SEEN: usize = 8192;
 const MAX_DONE: usize = 1024;
@@ -33,14 +33,33 @@ struct SavedValue {
     table: Table,
     key: Vec<u8>,
     value: Vec<u8>,
-    /// The newest older snapshot that has a record of its own for the key; 0: none.
-    before: u64,
+    /// The newest older snapshot that has a record of its own for the key, or 0; `None`: not known.
+    before: Option<u64>,
 }
 
-/// Returns the removed snapshot to purge next: the newest, if there is any.
+impl SavedValue {
+    /// Whether the older snapshot `at` reads this record of snapshot `seq`: there is none between them.
+    fn serves(&self, view: &dyn View, at: u64, seq: u64) -> Result<bool, StoreError> {
+        if let Some(before) = self.before {
+            return Ok(at > before);
+        }
+        let [from, to] = [at, seq].map(|seq| key::old(self.table as u8, &self.key, seq));
+        let mut serves = true;
+        view.scan(Table::SnapshotHistory, &from, &to, &mut |_, _| {
+            serves = false;
+            ControlFlow::Break(())
+        })?;
+        Ok(serves)
+    }
+}
+
+/// Returns the removed snapshot to purge next: the newest, if there is any. Those from before the index come last.
 pub fn next(view: &dyn View) -> Result<Option<u64>, StoreError> {
     if records::meta(view)?.is_none_or(|meta| meta.snapshots_deleting == 0) {
         return Ok(None);
+    }
+    if let Some(marked) = history_index::keys(view, 0, 1)?.first() {
+        return Ok(key::number(marked, 1).map(|number| !number));
     }
     let mut found = Ok(None);
     view.scan(Table::Snapshot, &[], &[], &mut |at, value| {
@@ -61,7 +80,13 @@ pub(crate) fn purge(batch: &mut Batch, seq: u64) -> ApplyResult<outcome::Result>
     let Some(record) = record else {
         return Ok(outcome::Result::SnapshotPurged(SnapshotPurged { records: 0, end: true }));
     };
-    let (found, reached) = read_saved(batch, seq, &record.delete_cursor)?;
+    if history_index::extend(batch)? {
+        return Ok(outcome::Result::SnapshotPurged(SnapshotPurged { records: 0, end: false }));
+    }
+    let (found, reached) = match batch.meta.history_indexed {
+        true => read_indexed(batch, seq)?,
+        false => read_saved(batch, seq, &record.delete_cursor)?,
+    };
     let done = found.len() as u64;
     let mut inheritors = Inheritors::default();
     for kept in found {
@@ -80,11 +105,27 @@ pub(crate) fn purge(batch: &mut Batch, seq: u64) -> ApplyResult<outcome::Result>
         }
         None => {
             batch.remove(Table::Snapshot, &key::descending(seq));
+            history_index::remove(batch, &history_index::removed(seq));
+            slots::release(batch, seq);
             batch.meta.snapshots_deleting = batch.meta.snapshots_deleting.saturating_sub(1);
         }
     }
     batch.coverage.forget();
     Ok(outcome::Result::SnapshotPurged(SnapshotPurged { records: done, end }))
+}
+
+/// As [`read_saved`], from the index, which needs no key to go on from: it loses those of purged records.
+fn read_indexed(view: &dyn View, seq: u64) -> Result<(Vec<SavedValue>, Option<Vec<u8>>), StoreError> {
+    let mut found = Vec::new();
+    for at in history_index::keys(view, seq, MAX_DONE)? {
+        let damaged = || StoreError::Damaged(format!("table snapshot_index: key {at:?}"));
+        let (table, key) = history_index::parts(&at).ok_or_else(damaged)?;
+        let value =
+            view.get(Table::SnapshotHistory, &key::old(table as u8, key, seq))?.ok_or_else(damaged)?;
+        found.push(SavedValue { table, key: key.to_vec(), value, before: None });
+    }
+    let reached = (found.len() == MAX_DONE).then(Vec::new);
+    Ok((found, reached))
 }
 
 /// Returns records kept for a snapshot from a key of the table on, and the key up to which there are no
@@ -116,7 +157,7 @@ fn read_saved(
             let before = key::parts_of_old(&last)
                 .filter(|(other, own, _)| *other == table as u8 && *own == key)
                 .map_or(0, |(_, _, before)| before);
-            found.push(SavedValue { table, key: key.to_vec(), value: value.to_vec(), before });
+            found.push(SavedValue { table, key: key.to_vec(), value: value.to_vec(), before: Some(before) });
         }
         last = at.to_vec();
         ControlFlow::Continue(())
@@ -138,10 +179,10 @@ impl Inheritors {
     fn of(&mut self, batch: &Batch, seq: u64, kept: &SavedValue) -> Result<u64, StoreError> {
         let mut most = seq.saturating_sub(1);
         for examined in 0..=MAX_EXAMINED {
-            let Some((at, snapshot)) = self.newest_existing(batch, most)?.filter(|(at, _)| *at > kept.before)
-            else {
+            let Some((at, snapshot)) = self.newest_existing(batch, most)? else { return Ok(0) };
+            if !kept.serves(batch, at, seq)? {
                 return Ok(0);
-            };
+            }
             if examined == MAX_EXAMINED || has(batch, &mut self.contains, (at, &snapshot), kept)? {
                 return Ok(at);
             }

@@ -33,19 +33,26 @@ impl SnapshotView<'_> {
     fn window(&self, table: Table, start: &[u8], end: &[u8]) -> Result<Window, StoreError> {
         let from = [&[table as u8][..], start].concat();
         let to = if end.is_empty() { vec![table as u8 + 1] } else { [&[table as u8][..], end].concat() };
-        let mut window = Window::default();
+        let (mut window, mut keys, mut last) = (Window::default(), 0, Vec::new());
         self.base.scan(Table::SnapshotHistory, &from, &to, &mut |at, value| {
             let Some((_, key, seq)) = key::parts_of_old(at) else { return ControlFlow::Continue(()) };
             // A key that is a prefix of `start` is not in the range, although its kept values are.
             let is_inside = key >= start && (end.is_empty() || key < end);
-            if seq < self.seq || !is_inside || window.kept.contains_key(key) {
+            if !is_inside {
                 return ControlFlow::Continue(());
             }
-            if window.kept.len() >= KEYS_PER_READ {
-                window.next = Some(key.to_vec());
-                return ControlFlow::Break(());
+            // Keys that only older snapshots have kept count, too: there may be millions in a row.
+            if key != last {
+                if keys >= KEYS_PER_READ {
+                    window.next = Some(key.to_vec());
+                    return ControlFlow::Break(());
+                }
+                keys += 1;
+                key.clone_into(&mut last);
             }
-            window.kept.insert(key.to_vec(), copy_on_write::record(value).map(<[u8]>::to_vec));
+            if seq >= self.seq && !window.kept.contains_key(key) {
+                window.kept.insert(key.to_vec(), copy_on_write::record(value).map(<[u8]>::to_vec));
+            }
             ControlFlow::Continue(())
         })?;
         Ok(window)

@@ -5,6 +5,7 @@ mod mirror;
 mod paths;
 mod purge;
 mod rules;
+mod slots;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{
@@ -30,11 +31,14 @@ impl TestCluster {
         self.run(Op::RemoveSnapshot(request)).map(drop)
     }
 
-    /// Purges all records kept for removed snapshots.
-    pub(super) fn purge_snapshots(&mut self) {
+    /// Purges all records kept for removed snapshots. Returns the cost of all steps.
+    pub(super) fn purge_snapshots(&mut self) -> u64 {
+        let mut cost = 0;
         while let Some(seq) = self.view(|view| crate::snapshot_purge::next(view).unwrap()) {
             self.leader(Op::PurgeSnapshot(PurgeSnapshot { seq })).unwrap();
+            cost += self.cost;
         }
+        cost
     }
 
     pub(super) fn list_at(&self, at: Option<NodeRef>, after: &[u8], limit: u32) -> Result<Listing, Error> {

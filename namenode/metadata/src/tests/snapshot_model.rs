@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use cairn_proto::fs::{
     AddReplica, BeginCompaction, ChunkState, ClearRange, CloneRange, CloseInodes, FileKind, GetXattr, Link,
     ListXattr, MoveToTrash, OpenInode, PurgeChunk, PurgeSnapshot, PurgeTrash, RemoveXattr, Rename,
-    RenameMode, RestoreFromTrash, Rmdir, SealChunk, SetAttr, SetTrash, SetXattr, SwapExtents, Symlink,
-    Unlink, clone_range,
+    RenameMode, RestoreFromTrash, Rmdir, SealChunk, SetAttr, SetReplication, SetTrash, SetXattr, SwapExtents,
+    Symlink, Unlink, clone_range,
 };
-use cairn_proto::snapshot::{number, parts};
+use cairn_proto::snapshot::{MAX_SNAPSHOTS, number, parts};
 use proptest::prelude::*;
 
 use super::*;
@@ -79,6 +79,11 @@ enum Step {
     Purge,
     /// Clones a file back from a snapshot.
     PutBack(usize, usize),
+    Replicate(String, u32),
+    /// One step of the leader on the backlogs.
+    Reduce,
+    /// The leader deletes the files without names.
+    CloseUnlinked,
 }
 
 fn path() -> impl Strategy<Value = String> {
@@ -113,6 +118,33 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (0usize..6).prop_map(Step::Remove),
         2 => Just(Step::Purge),
         1 => (0usize..6, 0usize..10).prop_map(|(which, file)| Step::PutBack(which, file)),
+        2 => Just(Step::Reduce),
+        1 => Just(Step::CloseUnlinked),
+    ]
+}
+
+/// Steps on two files, which get more extents than one command deals with.
+fn fragmenting_step() -> impl Strategy<Value = Step> {
+    let file = || prop::sample::select(vec!["a/c".to_owned(), "b/c".to_owned()]);
+    prop_oneof![
+        8 => (file(), 0u64..100, 1u64..6).prop_map(|(path, offset, length)| Step::Write(path, offset, length, true)),
+        3 => (file(), 0u64..100, 1u64..80).prop_map(|(path, offset, length)| Step::Write(path, offset, length, false)),
+        3 => (file(), 0u64..130).prop_map(|(path, size)| Step::Truncate(path, size)),
+        2 => (file(), 0u64..100, 1u64..80).prop_map(|(path, at, length)| Step::Clear(path, at, length)),
+        2 => (file(), 0u64..100, 1u64..80, file(), 0u64..100)
+            .prop_map(|(from, offset, length, to, at)| Step::Clone(from, offset, length, to, at)),
+        2 => (file(), 1u32..6).prop_map(|(path, replication)| Step::Replicate(path, replication)),
+        1 => file().prop_map(Step::Unlink),
+        2 => file().prop_map(Step::Create),
+        1 => (file(), file()).prop_map(|(from, to)| Step::Rename(from, to, false)),
+        2 => Just(Step::CloseUnlinked),
+        6 => Just(Step::Reduce),
+        2 => (any::<u64>(), 1usize..30).prop_map(|(which, count)| Step::Compact(which, count)),
+        1 => Just(Step::PurgeChunks),
+        2 => prop::sample::select(vec!["", "a", "b"]).prop_map(|path| Step::Snapshot(path.into())),
+        2 => (0usize..3).prop_map(Step::Remove),
+        2 => Just(Step::Purge),
+        1 => (0usize..3, 0usize..4).prop_map(|(which, file)| Step::PutBack(which, file)),
     ]
 }
 
@@ -142,6 +174,13 @@ impl State {
             }
         }
         bytes
+    }
+
+    /// As [`State::bytes`], with chunks counted among the written ones: those do not depend on what was gathered.
+    fn written(&self, cluster: &TestCluster, attr: &Attr) -> Vec<Byte> {
+        let counted =
+            |(chunk, offset): (u64, u64)| (chunk - self.gathered.range(..chunk).count() as u64, offset);
+        self.bytes(cluster, attr).into_iter().map(|byte| byte.map(counted)).collect()
     }
 
     /// Returns the state of an inode, current or in a snapshot.
@@ -358,6 +397,15 @@ impl State {
                 }
             }
             Step::PutBack(which, file) => self.put_back(cluster, *which, *file),
+            Step::Replicate(path, replication) => {
+                let request = SetReplication { at: at(path), replication: *replication, coding: None };
+                _ = cluster.run(Op::SetReplication(request));
+            }
+            Step::Reduce => _ = cluster.reduce_backlogs(),
+            Step::CloseUnlinked => {
+                let inodes = cluster.view(|view| crate::unlinked(view, 0, 100).unwrap());
+                cluster.leader(Op::Close(CloseInodes { inodes })).unwrap();
+            }
         }
     }
 
@@ -448,5 +496,36 @@ proptest! {
             format!("{:?}", cluster.store)
         };
         prop_assert_eq!(run(), run());
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    /// The model of the present is a cluster at the level before backlogs.
+    #[test]
+    fn backlogs_change_nothing_that_is_read(steps in prop::collection::vec(fragmenting_step(), 1..50)) {
+        let (mut cluster, mut plain) = (latest_cluster(), TestCluster::new());
+        plain.upgrade(cairn_proto::limits::BACKLOGS - 1);
+        cluster.skip_snapshots(MAX_SNAPSHOTS - 2);
+        let [mut state, mut model] =
+            [&mut cluster, &mut plain].map(|cluster| State { tail: (cluster.allocate(), 0), ..State::default() });
+        let files = |state: &State, cluster: &TestCluster| {
+            let attrs = ["a/c", "b/c"].map(|path| cluster.stat(path).ok());
+            attrs.map(|attr| attr.map(|attr| (attr.allocated, state.written(cluster, &attr))))
+        };
+        for step in furnish().iter().chain(&steps) {
+            state.take(&mut cluster, step);
+            model.take(&mut plain, step);
+            state.check(&cluster);
+            cluster.assert_fsck_passes("a/c");
+            prop_assert_eq!(cluster.view(|view| crate::check::policies(view).unwrap()), Vec::<String>::new());
+            let bytes = |files: [Option<(u64, Vec<Byte>)>; 2]| files.map(|file| file.map(|(_, bytes)| bytes));
+            prop_assert_eq!(bytes(files(&state, &cluster)), bytes(files(&model, &plain)));
+        }
+        cluster.end_backlogs();
+        state.check(&cluster);
+        prop_assert_eq!(cluster.view(|view| crate::check::policies(view).unwrap()), Vec::<String>::new());
+        prop_assert_eq!(files(&state, &cluster), files(&model, &plain));
     }
 }

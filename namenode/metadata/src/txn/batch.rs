@@ -31,6 +31,11 @@ type Undo = (Table, Key, Option<Option<Vec<u8>>>);
 /// exist.
 pub(crate) type BeforeWrite = fn(&mut Batch, Table, &[u8], Option<&[u8]>) -> Result<(), StoreError>;
 
+/// Number of extents that one command removes or relabels, as the log waits for it. It leaves the others in backlogs.
+pub(crate) const EXTENTS_PER_COMMAND: usize = if cfg!(test) { 4 } else { 4096 };
+/// Number of extents that each operation of a command may deal with, whatever the others have done.
+const EXTENTS_PER_OPERATION: usize = if cfg!(test) { 1 } else { 16 };
+
 /// State of one batch of commands.
 pub(crate) struct Batch<'a> {
     base: &'a mut dyn Txn,
@@ -53,6 +58,8 @@ pub(crate) struct Batch<'a> {
     without_copy_on_write: bool,
     /// Inodes that the running command has changed, other than [`Batch::without_copy_on_write`].
     pub changed_inodes: Vec<u64>,
+    /// What the running command has left of [`EXTENTS_PER_COMMAND`].
+    pub extents_left: usize,
     /// A store error from a function that cannot return one.
     failure: Option<StoreError>,
 }
@@ -85,6 +92,7 @@ impl<'a> Batch<'a> {
             coverage: CoverageCache::default(),
             without_copy_on_write: false,
             changed_inodes: Vec::new(),
+            extents_left: EXTENTS_PER_COMMAND,
             failure: None,
         })
     }
@@ -110,10 +118,21 @@ impl<'a> Batch<'a> {
     /// Ends a command, which can no longer be rolled back. Returns the inodes that it has changed.
     pub fn end_command(&mut self) -> Vec<u64> {
         self.undo.clear();
+        self.extents_left = EXTENTS_PER_COMMAND;
         let mut inodes = std::mem::take(&mut self.changed_inodes);
         inodes.sort_unstable();
         inodes.dedup();
         inodes
+    }
+
+    /// Returns the number of extents that the running operation may deal with.
+    pub fn extents_allowed(&self) -> usize {
+        self.extents_left.max(EXTENTS_PER_OPERATION)
+    }
+
+    /// Counts work on so many extents.
+    pub fn spend(&mut self, extents: usize) {
+        self.extents_left = self.extents_left.saturating_sub(extents);
     }
 
     /// Returns the store error of a function that could not return it. Must be called after every command.

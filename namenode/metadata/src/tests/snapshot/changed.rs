@@ -1,29 +1,10 @@
 //! The hints at the differences between snapshots. The client's tests of mirrors compare them with whole listings.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use cairn_proto::fs::{DirectoryInodes, ListChanged, ListInodes};
 
 use super::*;
-use crate::store::{Found, StoreError, Table, Visit};
-
-/// Counts the records that are read.
-struct Counting<'a>(&'a dyn View, Cell<u64>);
-
-impl View for Counting<'_> {
-    fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {
-        self.1.set(self.1.get() + 1);
-        self.0.get_with(table, key, found)
-    }
-
-    fn scan(&self, table: Table, start: &[u8], end: &[u8], visit: Visit<'_>) -> Result<(), StoreError> {
-        self.0.scan(table, start, end, &mut |key, value| {
-            self.1.set(self.1.get() + 1);
-            visit(key, value)
-        })
-    }
-}
 
 /// Returns the hints of all pages between two snapshots of `/t`, and the number of records read for them.
 fn hints(cluster: &TestCluster, from: u64, to: u64) -> (Vec<DirectoryInodes>, u64) {
@@ -97,4 +78,41 @@ fn a_listing_by_inodes_needs_the_permission_to_list() {
     assert_eq!(listing.entries.iter().map(|entry| &entry.name[..]).collect::<Vec<_>>(), [b"b"]);
     cluster.cred = user(5);
     assert_eq!(code(cluster.query(ask)), ErrorCode::PermissionDenied);
+}
+
+#[test]
+fn a_comparison_reads_nothing_of_earlier_snapshots_and_misses_nothing_that_a_purge_passes_on() {
+    let [few, many] = [2, 20].map(|earlier| {
+        let mut cluster = TestCluster::new();
+        cluster.upgrade(cairn_proto::limits::FEATURE_LEVEL);
+        cluster.mkdir("/t").unwrap();
+        let paths = Vec::from_iter((0..20).map(|file| format!("/t/{file}")));
+        let files: BTreeSet<u64> = paths.iter().map(|path| cluster.create(path).unwrap().inode).collect();
+        for round in 0..earlier {
+            cluster.snapshot("/t", &format!("earlier{round}")).unwrap();
+            paths.iter().for_each(|path| cluster.truncate(path, round).unwrap());
+        }
+        let from = cluster.snapshot("/t", "from").unwrap().seq;
+        cluster.snapshot("/t", "between").unwrap();
+        paths.iter().for_each(|path| cluster.truncate(path, 99).unwrap());
+        let to = cluster.snapshot("/t", "to").unwrap().seq;
+        let reads = hints(&cluster, from, to).1;
+        let mut request = ListChanged { at: at("/t"), from, to, ..Default::default() };
+        let mut hinted = BTreeSet::new();
+        while hinted.is_empty() || !request.after.is_empty() {
+            let Ok(answer::Result::Changed(page)) = cluster.query(query::Op::ListChanged(request.clone()))
+            else {
+                panic!("no page")
+            };
+            if hinted.is_empty() {
+                cluster.remove_snapshot("/t", "between").unwrap();
+                cluster.purge_snapshots();
+            }
+            hinted.extend(page.directories.into_iter().flat_map(|hint| hint.inodes));
+            request.after = page.next;
+        }
+        assert_eq!(hinted, files);
+        reads
+    });
+    assert_eq!(few, many);
 }

@@ -100,3 +100,54 @@ fn older_snapshots_inherit_what_they_need_and_others_do_not() {
     cluster.assert_sound();
     assert_eq!(cluster.view(|view| rows(view, crate::store::Table::SnapshotHistory)), 0);
 }
+
+/// Returns a cluster with so many snapshots of `d`, of which the one named `n` has 10 files of `n` bytes.
+fn history(level: u32, snapshots: u64) -> TestCluster {
+    let mut cluster = TestCluster::new();
+    cluster.upgrade(level);
+    cluster.mkdir("d").unwrap();
+    (0..10).for_each(|file| _ = cluster.create(&format!("d/{file}")).unwrap());
+    for size in 0..snapshots {
+        cluster.snapshot("d", &size.to_string()).unwrap();
+        (0..10).for_each(|file| cluster.truncate(&format!("d/{file}"), size + 1).unwrap());
+    }
+    cluster
+}
+
+#[test]
+fn a_removal_costs_the_same_among_ten_times_the_snapshots() {
+    let [few, many] = [4, 40].map(|snapshots| {
+        let mut cluster = history(cairn_proto::limits::FEATURE_LEVEL, snapshots);
+        [0, snapshots - 2].map(|name| {
+            cluster.remove_snapshot("d", &name.to_string()).unwrap();
+            let cost = cluster.cost + cluster.purge_snapshots();
+            cluster.assert_sound();
+            cost
+        })
+    });
+    assert_eq!(few, many);
+}
+
+#[test]
+fn an_upgraded_state_gets_its_index_while_snapshots_come_and_go() {
+    let mut cluster = history(cairn_proto::limits::SNAPSHOT_INDEX - 1, 6);
+    let seq = parts(cluster.stat("d/.snapshot/2").unwrap().inode).unwrap().0;
+    cluster.remove_snapshot("d", "2").unwrap();
+    assert_eq!(cluster.view(|view| rows(view, Table::SnapshotIndex)), 0);
+    cluster.upgrade(cairn_proto::limits::SNAPSHOT_INDEX);
+    cluster.snapshot("d", "6").unwrap();
+    for file in 0..4 {
+        cluster.leader(Op::PurgeSnapshot(PurgeSnapshot { seq })).unwrap();
+        [file, 9 - file].iter().for_each(|file| cluster.truncate(&format!("d/{file}"), 7).unwrap());
+        cluster.assert_sound();
+    }
+    cluster.remove_snapshot("d", "4").unwrap();
+    cluster.purge_snapshots();
+    cluster.assert_sound();
+    for size in [0, 1, 3, 5, 6] {
+        assert!(
+            (0..10).all(|file| cluster.stat(&format!("d/.snapshot/{size}/{file}")).unwrap().size == size)
+        );
+    }
+    assert_eq!(cluster.view(|view| rows(view, Table::SnapshotIndex)), 4 * 10 + 8);
+}

@@ -17,6 +17,7 @@ impl TestCluster {
 
     fn protect(&mut self, path: &str, (replication, coding): (u32, u32)) {
         self.set_policy(path, replication, coding).unwrap();
+        self.end_backlogs();
     }
 
     fn policy_of(&self, chunk: u64) -> (u32, u32) {
@@ -170,10 +171,12 @@ proptest! {
         cluster.shared_chunk(&paths[..2], 6);
         cluster.shared_chunk(&paths[2..], 2);
         let (open, mut length) = (cluster.allocate(), 0);
+        let policies = [REPLICAS, CODED, (1, 0), (3, 0x402)];
         for (kind, one, other) in steps {
             let inode = cluster.stat(paths[one]).unwrap().inode;
             match kind {
-                0..=2 => cluster.protect(paths[one], [REPLICAS, CODED, (1, 0), (3, 0x402)][other]),
+                0 | 1 => cluster.protect(paths[one], policies[other]),
+                2 => _ = cluster.set_policy(paths[one], policies[other].0, policies[other].1).unwrap(),
                 3 if one != other => cluster.copy_file(paths[other], paths[one]),
                 4 => {
                     cluster.commit(inode, vec![extent(other as u64 * 20, open, length, 10)]).unwrap();
@@ -192,6 +195,8 @@ proptest! {
             }
             prop_assert_eq!(cluster.weak_chunks(), Vec::<String>::new());
         }
+        cluster.end_backlogs();
+        prop_assert_eq!(cluster.weak_chunks(), Vec::<String>::new());
         cluster.assert_sound();
     }
 }
