@@ -22,7 +22,7 @@ use prost::Message;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::background_tasks::{BuildChunkIndex, EmptyTrash, ReleaseSnapshots, run_task};
+use crate::background_tasks::{BuildChunkIndex, EmptyTrash, ReleaseSnapshots, WorkOffBacklogs, run_task};
 use crate::backup::schedules;
 use crate::config::Config;
 use crate::fatal::FatalSignal;
@@ -176,6 +176,8 @@ impl Member {
             run_task(ReleaseSnapshots, sessions.clone(), store.clone(), proposer.clone(), alarm.clone());
         let indexing =
             run_task(BuildChunkIndex, sessions.clone(), store.clone(), proposer.clone(), alarm.clone());
+        let reducing = WorkOffBacklogs::default();
+        let reducing = run_task(reducing, sessions.clone(), store.clone(), proposer.clone(), alarm.clone());
         let comparing = clock.clone().keep(group.clone(), config.host.network.clone());
         let deleting = open_files.clone().delete_unlinked(
             leases.clone(),
@@ -191,6 +193,7 @@ impl Member {
             alarm.spawn("the task that empties the trash", emptying),
             alarm.spawn("the task that releases snapshots", releasing),
             alarm.spawn("the task that indexes the chunks", indexing),
+            alarm.spawn("the task that reduces backlogs", reducing),
         ];
         if is_new {
             // The namenode that forms the group is campaigning, and several candidates would split the votes.

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use cairn_client::{Change, Metadata, TreeEntry, TreeState};
+use cairn_client::{Change, TreeEntry, TreeState};
+use cairn_proto::ErrorCode;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -32,12 +33,12 @@ pub struct Diff {
 
 /// Shows the changes.
 pub async fn diff(client: Client, args: Diff) -> Result<()> {
-    let (_, from) = top(&client, &args.directory, &args.from).await?;
+    let from = state(&client, &args.directory, &args.from).await?;
     let to = match &args.to {
-        Some(name) => state(&top(&client, &args.directory, name).await?.1),
+        Some(name) => state(&client, &args.directory, name).await?,
         None => TreeState::Present,
     };
-    let changes = client.files.changes(&args.directory, [state(&from), to], |_| true).await;
+    let changes = client.files.changes(&args.directory, [from, to], |_| true).await;
     let changes = lines(changes.at(&args.directory)?);
     if args.json {
         return output::print_json(&changes.iter().map(value).collect());
@@ -54,9 +55,12 @@ enum Line {
     Renamed(Vec<u8>, Vec<u8>),
 }
 
-/// Returns the state that the top of a tree is in.
-fn state(top: &Metadata) -> TreeState {
-    cairn_proto::snapshot::parts(top.number).map_or(TreeState::Present, |(seq, _)| TreeState::Snapshot(seq))
+/// Returns the state that a snapshot has of a directory. An inode number would only tell its slot.
+async fn state(client: &Client, directory: &ClusterPath, name: &str) -> Result<TreeState> {
+    let (path, _) = top(client, directory, name).await?;
+    let all = client.files.snapshots(directory).await.at(directory)?;
+    let found = all.iter().find(|snapshot| snapshot.name == name);
+    Ok(found.ok_or_else(|| path.fails(ErrorCode::NotFound))?.into())
 }
 
 /// Returns the lines by path. A file that was replaced by another, as editors and `cairn put -f` do it, is modified, and its
