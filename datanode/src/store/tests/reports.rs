@@ -26,5 +26,5 @@ fn pages_of_inventory_tile_the_ids() {
     let pages: Vec<_> = [0, 300].iter().map(|&first| store.inventory_page(first, 2)).collect();
     assert_eq!((pages[0].first, pages[0].next, pages[0].replicas.len()), (0, 300, 2));
     assert_eq!((pages[1].first, pages[1].next, pages[1].replicas.len()), (300, 0, 2));
-    assert_eq!(store.inventory_page(5, 1).replicas, vec![]);
+    assert_eq!(store.inventory_page(5, 1).replicas[0].chunk, 9);
 }
