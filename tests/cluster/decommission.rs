@@ -92,7 +92,7 @@ fn a_decommission_that_would_lose_replicas_is_rejected() {
 }
 
 #[test]
-fn replicas_of_a_datanode_in_maintenance_are_not_replaced() {
+fn replicas_are_replaced_only_after_a_maintenance_and_then_the_datanode_can_be_forgotten() {
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "4", "--dead-after", "2"]);
     let tree = cluster.scratch("tree");
     make_tree(&tree, 40, 1 << 18, 72);
@@ -112,9 +112,23 @@ fn replicas_of_a_datanode_in_maintenance_are_not_replaced() {
     let back = cluster.scratch("back");
     cluster.ok(&["get", "/tree", text(&back)]);
     assert_eq!(digests(&tree), digests(&back));
+    assert!(cluster.fails(&["node", "forget", &victim]).contains("end its maintenance"));
     // The maintenance ends.
     cluster.ok(&["node", "recommission", &victim]);
     cluster.wait_for("it is given up", |status| datanode(status, &victim)["liveness"] == "dead");
     let status = cluster.wait_healed();
     assert!(status["repair"]["chunks_repaired"].as_u64() > before["repair"]["chunks_repaired"].as_u64());
+    // It is forgotten, and returns as a new datanode.
+    let number = datanode(&status, &victim)["node"].clone();
+    cluster.ok(&["node", "forget", &victim]);
+    cluster.wait_for("it is forgotten", |status| {
+        datanode(status, &victim).is_null() && status["health"] == "healthy"
+    });
+    assert!(cluster.ok(&["events"]).contains(&format!("datanode {number} ({victim}) forgotten")));
+    cluster.start(&victim);
+    let status = cluster.wait_for("its replicas are deleted", |status| {
+        datanode(status, &victim)["liveness"] == "live" && datanode(status, &victim)["replicas"] == 0
+    });
+    assert_ne!(datanode(&status, &victim)["node"], number);
+    cluster.ok(&["fsck", "/"]);
 }

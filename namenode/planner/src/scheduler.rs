@@ -10,6 +10,8 @@ use super::token_bucket::TokenBucket;
 
 /// Time after a datanode's last repair in which it begins no other work, in milliseconds: the next one is being planned.
 const REPAIR_GAP_MS: u64 = 1_000;
+/// Rates at which no task begins: the first one would use up those of days.
+const PAUSED: std::ops::Range<u64> = 1..100;
 
 /// Kinds of background work, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +108,7 @@ impl Account {
             || self.loads.iter().any(|load| load.tasks[Work::Repair as usize] > 0);
         (work == Work::Repair || !is_repairing)
             && load.tasks[work as usize] < tasks
+            && !PAUSED.contains(&rate)
             && load.buckets[bucket].has_room(rate, now_ms)
     }
 }
@@ -211,6 +214,13 @@ mod tests {
         assert_eq!(free(&scheduler), [true, false, false, true], "the next copy is being planned");
         scheduler.begin_round([], REPAIR_GAP_MS);
         assert_eq!(free(&scheduler), [true; 4]);
+    }
+
+    #[test]
+    fn a_rate_of_one_byte_pauses_the_work() {
+        let scheduler = Scheduler::uniform(&Node::live(1), Budget { saving_rate: 1, ..Scheduler::ONE_DISK });
+        let works = [Work::Repair, Work::Compaction, Work::Coding];
+        assert_eq!(works.map(|work| scheduler.admits(work, Role::Target, 1)), [true, false, false]);
     }
 
     #[test]
