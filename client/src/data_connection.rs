@@ -64,7 +64,7 @@ async fn greet(network: &dyn Network, address: &str, cluster_id: &str) -> Result
         node: 0,
         short_circuit_socket: String::new(),
     };
-    let hello = Hello { version: PROTOCOL_VERSION, cluster_id: cluster_id.to_owned() };
+    let hello = Hello { version: PROTOCOL_VERSION, cluster_id: cluster_id.to_owned(), is_datanode: false };
     connection.writer.send(request::Kind::Hello(hello)).await?;
     match connection.reader.next().await?.0 {
         response::Kind::Hello(reply) if reply.version == PROTOCOL_VERSION => {

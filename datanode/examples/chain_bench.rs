@@ -38,7 +38,10 @@ impl Client {
     fn connect(address: &str) -> Outcome<Client> {
         let stream = Arc::new(cairn_datanode::tcp::connect(address, TIMEOUT, None, TIMEOUT, TIMEOUT)?);
         let mut client = Client { reader: FrameReader::new(stream.clone()), stream, payload: Vec::new() };
-        client.send(request::Kind::Hello(Hello { version: 1, cluster_id: "bench".into() }), &[])?;
+        client.send(
+            request::Kind::Hello(Hello { version: 1, cluster_id: "bench".into(), is_datanode: false }),
+            &[],
+        )?;
         client.receive()?;
         Ok(client)
     }

@@ -59,7 +59,7 @@ impl Peer {
     /// Connects and sends `Hello`. The answer is read with the first reply, which saves a round trip.
     pub fn connect(address: &str, cluster_id: &str, settings: &Arc<ConnectionLimits>) -> Result<Peer> {
         let stream = Arc::new(settings.platform.connect(address, settings)?);
-        let hello = Hello { version: PROTOCOL_VERSION, cluster_id: cluster_id.to_owned() };
+        let hello = Hello { version: PROTOCOL_VERSION, cluster_id: cluster_id.to_owned(), is_datanode: true };
         let peer = Peer {
             reader: FrameReader::new(stream.clone()),
             stream,

@@ -237,7 +237,7 @@ fn the_certificate_says_who_somebody_is() {
 /// Sends Hello and a request to a datanode, and returns the response.
 fn request_from(address: &str, tls: &Path, cluster_id: &str, kind: request::Kind) -> response::Kind {
     let mut wire = Wire::with(address, tls).unwrap();
-    let hello = request::Kind::Hello(Hello { version: 1, cluster_id: cluster_id.into() });
+    let hello = request::Kind::Hello(Hello { version: 1, cluster_id: cluster_id.into(), is_datanode: false });
     for kind in [hello, kind] {
         let header = Request { kind: Some(kind), trace_id: 0 }.encode_to_vec();
         let lengths = [(header.len() as u32).to_le_bytes(), 0u32.to_le_bytes()].concat();

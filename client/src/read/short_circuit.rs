@@ -227,7 +227,7 @@ impl ShortCircuitReader {
 /// Connects, and checks that the expected datanode answers.
 fn dial(path: &Path, cluster_id: String, node: u32, timeout: Duration) -> Result<UnixStream> {
     let stream = fd_passing::connect(path, timeout).map_err(broken)?;
-    let hello = Hello { version: PROTOCOL_VERSION, cluster_id };
+    let hello = Hello { version: PROTOCOL_VERSION, cluster_id, is_datanode: false };
     match exchange(&stream, request::Kind::Hello(hello))? {
         (response::Kind::Hello(reply), _) if reply.node == node => Ok(stream),
         (response::Kind::Failure(failure), _) => Err(data_connection::failure_of(failure).0),

@@ -110,7 +110,10 @@ impl Client {
     }
 
     fn hello(&self, version: u32, cluster_id: &str) {
-        self.send(request::Kind::Hello(Hello { version, cluster_id: cluster_id.into() }), &[]);
+        self.send(
+            request::Kind::Hello(Hello { version, cluster_id: cluster_id.into(), is_datanode: false }),
+            &[],
+        );
     }
 
     fn send(&self, kind: request::Kind, payload: &[u8]) {

@@ -38,7 +38,10 @@ fn receive(stream: &UnixStream) -> Option<(response::Kind, Option<fs::File>)> {
 
 fn connect(path: &Path, cluster_id: &str) -> (UnixStream, Option<response::Kind>) {
     let stream = fd_passing::connect(path, LONG).unwrap();
-    send(&stream, request::Kind::Hello(Hello { version: 1, cluster_id: cluster_id.into() }));
+    send(
+        &stream,
+        request::Kind::Hello(Hello { version: 1, cluster_id: cluster_id.into(), is_datanode: false }),
+    );
     let answer = receive(&stream).map(|(kind, _)| kind);
     (stream, answer)
 }

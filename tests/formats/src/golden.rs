@@ -168,7 +168,10 @@ pub fn requests() -> Vec<(Request, Bytes)> {
     let crcs = BlockCrc::default().append(&payload);
     let link = ChainLink { node: 2, address: "host2:7410".into() };
     [
-        (request::Kind::Hello(Hello { version: 1, cluster_id: "golden".into() }), Bytes::new()),
+        (
+            request::Kind::Hello(Hello { version: 1, cluster_id: "golden".into(), is_datanode: false }),
+            Bytes::new(),
+        ),
         (
             request::Kind::Open(OpenChain { chunk: 9, length: 0, links: vec![link], ..OpenChain::default() }),
             Bytes::new(),
