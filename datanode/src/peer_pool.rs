@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cairn_host::idle_connections::IdleConnections;
 use cairn_proto::Result;
 use parking_lot::Mutex;
 
 use crate::limits::ConnectionLimits;
 use crate::peer::Peer;
 
-/// Maximum number of idle connections to one datanode.
-const MAX_IDLE: usize = 8;
+/// Maximum number of idle connections to all datanodes.
+const MAX_IDLE: usize = 256;
 /// Time for which a datanode counts as slow, unless it answers before.
 const SLOW_FOR: Duration = Duration::from_secs(10);
 
@@ -19,7 +20,7 @@ const SLOW_FOR: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct PeerPool {
     settings: Arc<ConnectionLimits>,
-    idle: Arc<Mutex<BTreeMap<String, Vec<Peer>>>>,
+    idle: Arc<Mutex<IdleConnections<Peer>>>,
     /// Addresses of slow datanodes, each with the time at which it was slow last.
     slow: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
@@ -27,7 +28,11 @@ pub struct PeerPool {
 impl PeerPool {
     /// Creates a pool without connections.
     pub fn new(settings: Arc<ConnectionLimits>) -> PeerPool {
-        PeerPool { settings, idle: Arc::default(), slow: Arc::default() }
+        PeerPool {
+            settings,
+            idle: Arc::new(Mutex::new(IdleConnections::new(MAX_IDLE))),
+            slow: Arc::default(),
+        }
     }
 
     /// Records whether a datanode has let a reader wait.
@@ -46,7 +51,7 @@ impl PeerPool {
 
     /// Returns an idle connection that is still open, or else a new one.
     pub fn connect(&self, address: &str, cluster_id: &str) -> Result<Peer> {
-        while let Some(peer) = self.idle.lock().get_mut(address).and_then(Vec::pop) {
+        while let Some(peer) = self.idle.lock().take(address, Instant::now()) {
             if !peer.stream().has_hung_up() {
                 return Ok(peer);
             }
@@ -56,18 +61,13 @@ impl PeerPool {
 
     /// Keeps a connection, unless another range cannot be requested on it.
     pub fn keep(&self, address: &str, peer: Peer) {
-        if !peer.is_reusable() {
-            return;
-        }
-        let mut idle = self.idle.lock();
-        let peers = idle.entry(address.to_owned()).or_default();
-        if peers.len() < MAX_IDLE {
-            peers.push(peer);
+        if peer.is_reusable() {
+            self.idle.lock().keep(address, peer, Instant::now());
         }
     }
 
     /// Closes all idle connections to a datanode: it has closed one that seemed to be open.
     pub fn forget(&self, address: &str) {
-        self.idle.lock().remove(address);
+        self.idle.lock().forget(address);
     }
 }

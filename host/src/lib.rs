@@ -11,6 +11,7 @@ pub mod clock;
 pub mod connection_limit;
 pub mod disk;
 pub mod fd_passing;
+pub mod idle_connections;
 pub mod log_rate_limit;
 pub mod mountinfo;
 pub mod net;

@@ -1,10 +1,10 @@
 //! Idle connections to datanodes, and reads over them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use cairn_host::idle_connections::IdleConnections;
 use cairn_host::net::Network;
 use cairn_proto::checksum::piece_crcs;
 use cairn_proto::data::{
@@ -20,12 +20,8 @@ use crate::data_connection::{self, Connection};
 use crate::metrics::Counters;
 use crate::suspects::Suspects;
 
-/// Maximum number of idle connections for each datanode.
-const MAX_IDLE: usize = 8;
-/// Maximum number of datanodes with idle connections; beyond that, all idle connections are closed.
-const MAX_NODES: usize = 256;
-/// Age at which an idle connection is not used again: the datanode may be about to close it.
-const MAX_IDLE_AGE: Duration = Duration::from_secs(60);
+/// Maximum number of idle connections to all datanodes.
+const MAX_IDLE: usize = 2048;
 
 /// Connections to datanodes by address.
 pub(crate) struct Pool {
@@ -34,7 +30,7 @@ pub(crate) struct Pool {
     /// Time for a handshake, and for each frame.
     timeout: Duration,
     counters: Arc<Counters>,
-    idle: Mutex<BTreeMap<String, Vec<(Connection, Instant)>>>,
+    idle: Mutex<IdleConnections<Connection>>,
     suspects: Arc<Suspects>,
 }
 
@@ -52,7 +48,13 @@ impl Pool {
         timeout: Duration,
         counters: Arc<Counters>,
     ) -> Pool {
-        Pool { cluster_id, network, timeout, counters, idle: Mutex::default(), suspects: Arc::default() }
+        let idle = Mutex::new(IdleConnections::new(MAX_IDLE));
+        Pool { cluster_id, network, timeout, counters, idle, suspects: Arc::default() }
+    }
+
+    /// Closes connections that were idle for long enough.
+    pub(crate) fn sweep(&self) {
+        self.idle.lock().close_old(Instant::now().into_std());
     }
 
     /// Returns the datanodes that are not expected to answer, which the lanes record.
@@ -204,14 +206,7 @@ impl Pool {
     }
 
     fn take(&self, address: &str) -> Option<Connection> {
-        let mut idle = self.idle.lock();
-        let connections = idle.get_mut(address)?;
-        while let Some((connection, since)) = connections.pop() {
-            if since.elapsed() < MAX_IDLE_AGE {
-                return Some(connection);
-            }
-        }
-        None
+        self.idle.lock().take(address, Instant::now().into_std())
     }
 
     /// Keeps the connection if it is at the start of a frame: after success, or after an error that came as a
@@ -226,14 +221,7 @@ impl Pool {
     }
 
     fn keep(&self, address: &str, connection: Connection) {
-        let mut idle = self.idle.lock();
-        if idle.len() >= MAX_NODES && !idle.contains_key(address) {
-            idle.clear();
-        }
-        let connections = idle.entry(address.to_owned()).or_default();
-        if connections.len() < MAX_IDLE {
-            connections.push((connection, Instant::now()));
-        }
+        self.idle.lock().keep(address, connection, Instant::now().into_std());
     }
 }
 

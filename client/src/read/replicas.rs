@@ -139,8 +139,9 @@ impl Reader {
         }
     }
 
-    /// Closes replica files that were cached for long enough.
+    /// Closes idle connections and cached replica files that were kept for long enough.
     pub(crate) fn sweep(&self) {
+        self.pool.sweep();
         self.local.iter().for_each(ShortCircuitReader::sweep);
     }
 

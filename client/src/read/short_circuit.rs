@@ -35,8 +35,6 @@ const FILE_TTL: Duration = Duration::from_secs(20);
 const REPLICA_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Time after which a socket that could not be used is tried again.
 const SOCKET_RETRY_DELAY: Duration = Duration::from_secs(30);
-/// Maximum number of datanodes whose socket is remembered; all are forgotten when there are more.
-const MAX_SOCKETS: usize = 1024;
 
 type Key = (u32, u64);
 
@@ -152,9 +150,6 @@ impl ShortCircuitReader {
 
     fn socket(&self, node: u32) -> Arc<tokio::sync::Mutex<SocketState>> {
         let mut sockets = self.sockets.lock();
-        if sockets.len() >= MAX_SOCKETS && !sockets.contains_key(&node) {
-            sockets.clear();
-        }
         sockets.entry(node).or_insert_with(|| Arc::new(tokio::sync::Mutex::new(SocketState::Unknown))).clone()
     }
 
