@@ -12,3 +12,11 @@ pub fn raise_limit() {
         }
     }
 }
+
+/// Returns the current limit.
+pub fn limit() -> usize {
+    let mut limit = libc::rlimit { rlim_cur: libc::RLIM_INFINITY, rlim_max: 0 };
+    // SAFETY: `limit` is a valid rlimit, and the call writes nothing else.
+    unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) };
+    usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
+}

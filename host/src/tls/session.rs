@@ -32,7 +32,7 @@ pub struct Session {
     outgoing: Mutex<Vec<u8>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Incoming {
     bytes: Box<[u8]>,
     start: usize,
@@ -56,11 +56,10 @@ impl Session {
     fn new(mut connection: Connection, revalidator: Option<PeerRevalidator>) -> Session {
         // No limit is needed: encrypted data is written out before more is encrypted.
         connection.set_buffer_limit(None);
-        let bytes = vec![0; READ_BYTES].into_boxed_slice();
         Session {
             connection: Mutex::new(connection),
             revalidator: revalidator.map(Mutex::new),
-            incoming: Mutex::new(Incoming { bytes, start: 0, end: 0 }),
+            incoming: Mutex::default(),
             outgoing: Mutex::default(),
         }
     }
@@ -136,20 +135,44 @@ impl Session {
         let mut left = parts;
         IoSlice::advance_slices(&mut left, 0);
         while !left.is_empty() || !outgoing.is_empty() {
-            let mut room = ENCRYPT_BYTES;
-            let mut connection = self.connection();
-            while room > 0
-                && let Some(part) = left.first()
-            {
-                let taken = connection.writer().write(&part[..part.len().min(room)])?;
-                IoSlice::advance_slices(&mut left, taken);
-                room -= taken;
-            }
-            take_encrypted(&mut connection, &mut outgoing)?;
-            drop(connection);
+            let taken = self.encrypt(left, &mut outgoing)?;
+            IoSlice::advance_slices(&mut left, taken);
             send(tcp, &mut outgoing, deadline)?;
         }
         Ok(())
+    }
+
+    /// For a socket that does not block: sends what earlier calls have taken, then takes some of `parts` and returns how
+    /// many bytes. So all is sent once a call without bytes has succeeded.
+    pub fn write_some(&self, mut tcp: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let mut outgoing = self.outgoing.lock();
+        while !outgoing.is_empty() {
+            match tcp.write(&outgoing)? {
+                0 => return Err(ErrorKind::WriteZero.into()),
+                sent => drop(outgoing.drain(..sent)),
+            }
+        }
+        self.encrypt(parts, &mut outgoing)
+    }
+
+    /// Appends the start of `parts` to `outgoing`, encrypted, and returns its length.
+    fn encrypt(&self, parts: &[IoSlice<'_>], outgoing: &mut Vec<u8>) -> io::Result<usize> {
+        let (mut connection, mut taken) = (self.connection(), 0);
+        for part in parts {
+            let part = &part[..part.len().min(ENCRYPT_BYTES - taken)];
+            connection.writer().write_all(part)?;
+            taken += part.len();
+        }
+        take_encrypted(&mut connection, outgoing).map(|()| taken)
+    }
+
+    /// Frees the buffers that are empty, before the connection is idle.
+    pub fn shrink(&self) {
+        self.outgoing.lock().shrink_to_fit();
+        let mut incoming = self.incoming.lock();
+        if incoming.start == incoming.end {
+            *incoming = Incoming::default();
+        }
     }
 
     /// Sends `close_notify`, if that is possible without waiting.
@@ -182,6 +205,9 @@ impl Incoming {
     fn fill(&mut self, mut tcp: &TcpStream) -> io::Result<usize> {
         if self.start < self.end {
             return Ok(self.end - self.start);
+        }
+        if self.bytes.is_empty() {
+            self.bytes = vec![0; READ_BYTES].into_boxed_slice();
         }
         let received = tcp.read(&mut self.bytes)?;
         (self.start, self.end) = (0, received);
