@@ -7,6 +7,8 @@
 //! an acknowledged change. A client trusts its leases only for [`TRUST`] after it has sent a message that was
 //! answered, so a client that is dead or cut off holds a change up for no longer than that. The log knows nothing
 //! of leases, so a namenode answers no command for that time after it has begun or ceased to lead.
+//!
+//! Each invalidation is asked for and acknowledged once, however many changes and queries wait for it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,8 +16,8 @@ use std::time::Duration;
 
 use cairn_proto::control::ReplyBatch;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// Time for which a client trusts its leases after it has sent a message that the leader has answered.
 pub const TRUST: Duration = Duration::from_millis(400);
@@ -31,14 +33,7 @@ const RECENT_CHANGES: usize = 16 << 10;
 
 /// The leader's record of all leases. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct InodeLeases(Arc<Shared>);
-
-#[derive(Debug, Default)]
-struct Shared {
-    table: Mutex<Table>,
-    /// Notified when a client has acknowledged invalidations, and when a change is known to all.
-    acknowledged: Notify,
-}
+pub struct InodeLeases(Arc<Mutex<Table>>);
 
 #[derive(Debug, Default)]
 struct Table {
@@ -51,10 +46,18 @@ struct Table {
     sessions: BTreeMap<u64, Holder>,
     /// Invalidations that a session has not acknowledged, by inode and session: the latest of each.
     unknown: BTreeMap<(u64, u64), Invalidation>,
+    /// Those of them that no change has waited for yet.
+    unasked: BTreeSet<(u64, u64)>,
+    /// Those that a change has waited for: inode, the time at which the lease lapses, and session.
+    awaited: BTreeSet<(u64, Instant, u64)>,
+    /// By inode; dropped to wake those who wait, when they may have to wait for less time.
+    waiters: BTreeMap<u64, watch::Sender<()>>,
     /// Number of streams so far.
     streams: u64,
     /// Changes that other clients may not know yet, by session and sequence number of their commands.
     changes: BTreeMap<(u64, u64), Change>,
+    /// The same as pairs of inode and command.
+    changing: BTreeSet<(u64, (u64, u64))>,
     /// Inodes changed by a transaction that no view shows yet.
     uncommitted: BTreeSet<u64>,
     /// The latest committed changes: their numbers, which ascend, and inodes.
@@ -92,10 +95,8 @@ struct Invalidation {
 #[derive(Debug)]
 struct Change {
     inodes: Vec<u64>,
-    /// Sessions with the numbers of the invalidations that they have to acknowledge.
-    waits: Vec<(u64, u64)>,
-    /// Time at which the leases have lapsed that nobody acknowledges.
-    not_before: Instant,
+    /// Those of them whose invalidations other sessions have to acknowledge.
+    waits: Vec<u64>,
     /// Time at which all leases have lapsed in any case.
     until: Instant,
 }
@@ -125,13 +126,6 @@ impl Holder {
     }
 }
 
-impl Change {
-    /// Returns the next time at which the change may be known without another acknowledgement.
-    fn next_check(&self, now: Instant) -> Instant {
-        if now < self.not_before { self.not_before } else { self.until }
-    }
-}
-
 impl Table {
     fn new(leads: bool) -> Table {
         Table { leads, earlier_lapse: Some(Instant::now() + LAPSE), ..Table::default() }
@@ -142,17 +136,75 @@ impl Table {
         self.earlier_lapse.filter(|lapse| now < *lapse)
     }
 
-    fn is_known(&self, change: &Change, now: Instant) -> bool {
-        let has_acknowledged = |&(session, number): &(u64, u64)| {
-            self.sessions.get(&session).is_none_or(|holder| holder.acknowledged >= number)
-        };
-        now >= change.until || (now >= change.not_before && change.waits.iter().all(has_acknowledged))
+    /// Returns the invalidations of an inode that are waited for and have not lapsed, the last to lapse first.
+    fn awaited(&self, inode: u64, now: Instant) -> impl Iterator<Item = (Instant, u64)> {
+        let range = self.awaited.range((inode, now, u64::MAX)..=(inode, now + LAPSE, u64::MAX));
+        range.rev().map(|&(_, lapses, session)| (lapses, session))
     }
 
-    /// Returns a change of one of these inodes that a client may not know yet.
-    fn unknown_change(&self, inodes: &[u64], now: Instant) -> Option<&Change> {
-        let concerns = |change: &Change| inodes.iter().any(|inode| change.inodes.contains(inode));
-        self.changes.values().find(|change| concerns(change) && !self.is_known(change, now))
+    /// Returns the time until which another client than that of `session` may use a lease on `inode` that has ended.
+    fn others_use_until(&self, inode: u64, session: u64, now: Instant) -> Option<Instant> {
+        self.awaited(inode, now).find(|(_, other)| *other != session).map(|(lapses, _)| lapses)
+    }
+
+    /// Returns an inode for which a command's change waits, and until when at most.
+    fn wait_of(&self, command: (u64, u64), now: Instant) -> Option<(u64, Instant)> {
+        let change = self.changes.get(&command).filter(|change| now < change.until)?;
+        let wait =
+            |&inode: &u64| Some((inode, self.others_use_until(inode, command.0, now)?.min(change.until)));
+        change.waits.iter().find_map(wait)
+    }
+
+    fn changes_of(&self, inodes: &[u64]) -> impl Iterator<Item = (u64, u64)> {
+        let of = |&inode: &u64| self.changing.range((inode, (0, 0))..=(inode, (u64::MAX, u64::MAX)));
+        inodes.iter().flat_map(of).map(|&(_, command)| command)
+    }
+
+    fn is_changing(&self, inodes: &[u64], now: Instant) -> bool {
+        let is_new_leader = self.earlier_lapse(now).is_some();
+        self.changes_of(inodes).any(|command| is_new_leader || self.wait_of(command, now).is_some())
+    }
+
+    fn forget_change(&mut self, command: (u64, u64)) {
+        for inode in self.changes.remove(&command).into_iter().flat_map(|change| change.inodes) {
+            self.changing.remove(&(inode, command));
+        }
+    }
+
+    /// Invalidates a lease, if there is one. No change of its inode waits then, or it would not have been granted.
+    fn end_lease(&mut self, inode: u64, session: u64) {
+        if self.leases.remove(&(inode, session))
+            && let Some(holder) = self.sessions.get_mut(&session)
+        {
+            let invalidation = holder.invalidate(inode);
+            self.forget_invalidation(inode, session);
+            self.unknown.insert((inode, session), invalidation);
+            self.unasked.insert((inode, session));
+        }
+    }
+
+    /// Asks all sessions but `own` to acknowledge the end of their leases on an inode, also if an earlier change has
+    /// ended them: their clients may still use a state from before it.
+    fn ask_others(&mut self, inode: u64, own: u64, now: Instant) {
+        // The client that makes the change learns of it with the outcome.
+        let others = sessions_of(&self.unasked, inode).into_iter().filter(|session| *session != own);
+        for session in others {
+            self.unasked.remove(&(inode, session));
+            let lapses = self.unknown.get(&(inode, session)).map_or(now, |invalidation| invalidation.lapses);
+            if let Some(holder) = self.sessions.get_mut(&session).filter(|_| lapses > now) {
+                holder.request_acknowledgement();
+                self.awaited.insert((inode, lapses, session));
+            }
+        }
+    }
+
+    fn forget_invalidation(&mut self, inode: u64, session: u64) {
+        let Some(Invalidation { lapses, .. }) = self.unknown.remove(&(inode, session)) else { return };
+        self.unasked.remove(&(inode, session));
+        // A change waits for the last lease to lapse, or for the last but its own.
+        if self.awaited.remove(&(inode, lapses, session)) && self.awaited(inode, lapses).nth(1).is_none() {
+            self.waiters.remove(&inode);
+        }
     }
 
     fn drop_session(&mut self, session: u64) {
@@ -161,15 +213,19 @@ impl Table {
                 self.leases.remove(&(inode, session));
             }
             for (_, inode) in holder.unacknowledged {
-                self.unknown.remove(&(inode, session));
+                self.forget_invalidation(inode, session);
             }
         }
     }
 }
 
+fn sessions_of(pairs: &BTreeSet<(u64, u64)>, inode: u64) -> Vec<u64> {
+    pairs.range((inode, 0)..=(inode, u64::MAX)).map(|&(_, session)| session).collect()
+}
+
 impl InodeLeases {
     fn lock(&self) -> MutexGuard<'_, Table> {
-        self.0.table.lock()
+        self.0.lock()
     }
 
     /// Starts to lead. To be called before the first command of this leader is applied.
@@ -180,7 +236,6 @@ impl InodeLeases {
     /// Stops leading. Commands that this leader has proposed may still get their outcomes.
     pub fn follow(&self) {
         *self.lock() = Table::new(false);
-        self.0.acknowledged.notify_waiters();
     }
 
     /// Begins a stream of a session. Its client has dropped all leases before.
@@ -203,8 +258,6 @@ impl InodeLeases {
             wake: wake.clone(),
         };
         table.sessions.insert(session, holder);
-        drop(table);
-        self.0.acknowledged.notify_waiters();
         LeaseStream { leases: self.clone(), session, stream, wake }
     }
 
@@ -216,31 +269,30 @@ impl InodeLeases {
             return;
         }
         let now = Instant::now();
-        let not_before = table.earlier_lapse(now).unwrap_or(now);
-        let (mut waits, mut until) = (Vec::new(), not_before);
+        let (mut waits, mut until) = (Vec::new(), table.earlier_lapse(now).unwrap_or(now));
+        // Nobody waits for the leader's own changes.
+        let must_know = command.0 != 0;
         for &inode in inodes {
             table.uncommitted.insert(inode);
-            let held: Vec<u64> =
-                table.leases.range((inode, 0)..=(inode, u64::MAX)).map(|&(_, session)| session).collect();
-            for session in held {
-                table.leases.remove(&(inode, session));
-                if let Some(holder) = table.sessions.get_mut(&session) {
-                    table.unknown.insert((inode, session), holder.invalidate(inode));
-                }
+            sessions_of(&table.leases, inode).into_iter().for_each(|session| table.end_lease(inode, session));
+            if must_know {
+                table.ask_others(inode, command.0, now);
             }
-            // Also those that an earlier change has caused: their clients may still use a state from before it.
-            for (&(_, session), invalidation) in table.unknown.range((inode, 0)..=(inode, u64::MAX)) {
-                // The client that makes the change learns of it with the outcome. Nobody waits for the leader's own.
-                let must_know = session != command.0 && command.0 != 0 && invalidation.lapses > now;
-                if let Some(holder) = table.sessions.get_mut(&session).filter(|_| must_know) {
-                    holder.request_acknowledgement();
-                    waits.push((session, invalidation.number));
-                    until = until.max(invalidation.lapses);
-                }
+            if let Some(lapses) = table.others_use_until(inode, command.0, now) {
+                waits.push(inode);
+                until = until.max(lapses);
             }
         }
-        if until > now && command.0 != 0 {
-            table.changes.insert(command, Change { inodes: inodes.to_vec(), waits, not_before, until });
+        if until > now && must_know {
+            table.changing.extend(inodes.iter().map(|&inode| (inode, command)));
+            let change = table.changes.entry(command).or_insert(Change {
+                inodes: Vec::new(),
+                waits: Vec::new(),
+                until,
+            });
+            change.inodes.extend(inodes);
+            change.waits.extend(waits);
+            change.until = change.until.max(until);
         }
     }
 
@@ -278,7 +330,7 @@ impl InodeLeases {
         };
         if table.forgotten > latest_change
             || inodes.iter().any(is_new)
-            || table.unknown_change(inodes, Instant::now()).is_some()
+            || table.is_changing(inodes, Instant::now())
             || table.leases.len() >= ALL_LEASES
         {
             return None;
@@ -293,24 +345,24 @@ impl InodeLeases {
                 holder.granted.push_back(inode);
             }
         }
-        while holder.granted.len() > SESSION_LEASES {
-            let Some(oldest) = holder.granted.pop_front() else { break };
-            if table.leases.remove(&(oldest, session)) {
-                table.unknown.insert((oldest, session), holder.invalidate(oldest));
-            }
+        let excess = holder.granted.len().saturating_sub(SESSION_LEASES);
+        for oldest in holder.granted.drain(..excess).collect::<Vec<_>>() {
+            table.end_lease(oldest, session);
         }
         Some(number)
     }
 
     /// Whether a client may not know yet that one of these inodes has changed.
     pub fn is_changing(&self, inodes: &[u64]) -> bool {
-        self.lock().unknown_change(inodes, Instant::now()).is_some()
+        self.lock().is_changing(inodes, Instant::now())
     }
 
     /// Waits until all clients know that these inodes have changed.
     pub async fn until_stable(&self, inodes: &[u64]) {
-        self.wait_while(|table, now| table.unknown_change(inodes, now).map(|change| change.next_check(now)))
-            .await;
+        self.wait_while(|table, now| {
+            table.changes_of(inodes).find_map(|command| table.wait_of(command, now))
+        })
+        .await;
     }
 
     /// Whether the outcome of a command must wait, because a client may still use what it has changed. Around a change of
@@ -322,27 +374,26 @@ impl InodeLeases {
 
     /// Waits until no client uses what a command has changed.
     pub async fn until_known(&self, command: (u64, u64)) {
-        self.wait_while(|table, now| {
-            let change = table.changes.get(&command).filter(|change| !table.is_known(change, now));
-            change.map(|change| change.next_check(now))
-        })
-        .await;
-        self.lock().changes.remove(&command);
-        self.0.acknowledged.notify_waiters();
+        self.wait_while(|table, now| table.wait_of(command, now)).await;
+        self.lock().forget_change(command);
     }
 
-    /// Waits until `waits` returns no time any more, and earlier leases have lapsed. It is called again at that time.
-    async fn wait_while(&self, waits: impl Fn(&Table, Instant) -> Option<Instant>) {
+    /// Waits until earlier leases have lapsed, and `waits` returns no inode and time any more.
+    async fn wait_while(&self, waits: impl Fn(&Table, Instant) -> Option<(u64, Instant)>) {
         loop {
-            let acknowledged = self.0.acknowledged.notified();
-            tokio::pin!(acknowledged);
-            acknowledged.as_mut().enable();
-            let until = {
-                let (table, now) = (self.lock(), Instant::now());
-                table.earlier_lapse(now).or_else(|| waits(&table, now))
+            let (until, woken) = {
+                let (mut table, now) = (self.lock(), Instant::now());
+                if let Some(lapse) = table.earlier_lapse(now) {
+                    (lapse, None)
+                } else {
+                    let Some((inode, until)) = waits(&table, now) else { return };
+                    (until, Some(table.waiters.entry(inode).or_default().subscribe()))
+                }
             };
-            let Some(until) = until else { return };
-            let _ = timeout_at(until, acknowledged).await;
+            match woken {
+                Some(mut woken) => drop(timeout_at(until, woken.changed()).await),
+                None => sleep_until(until).await,
+            }
         }
     }
 
@@ -368,7 +419,10 @@ impl InodeLeases {
             }
         }
         let now = Instant::now();
-        table.changes.retain(|_, change| change.until > now);
+        let lapsed = table.changes.iter().filter(|(_, change)| change.until <= now);
+        for command in lapsed.map(|(command, _)| *command).collect::<Vec<_>>() {
+            table.forget_change(command);
+        }
     }
 }
 
@@ -392,18 +446,13 @@ impl LeaseStream {
             return;
         }
         holder.acknowledged = acknowledged.min(holder.issued);
-        while let Some(&(number, inode)) =
-            holder.unacknowledged.front().filter(|(number, _)| *number <= acknowledged)
-        {
-            holder.unacknowledged.pop_front();
+        let count = holder.unacknowledged.partition_point(|(number, _)| *number <= acknowledged);
+        for (number, inode) in holder.unacknowledged.drain(..count).collect::<Vec<_>>() {
             // There may be a later one of the same inode.
-            let key = (inode, self.session);
-            if table.unknown.get(&key).is_some_and(|invalidation| invalidation.number == number) {
-                table.unknown.remove(&key);
+            if table.unknown.get(&(inode, self.session)).is_some_and(|latest| latest.number == number) {
+                table.forget_invalidation(inode, self.session);
             }
         }
-        drop(guard);
-        self.leases.0.acknowledged.notify_waiters();
     }
 
     /// Waits until there are invalidations to send.
@@ -494,6 +543,44 @@ mod tests {
         leases.until_known((3, 1)).await;
         change(&leases, (3, 2), 7);
         assert!(!leases.must_wait((3, 2)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_changes_ask_each_holder_once_and_wake_for_the_last_ones_only() {
+        let (leases, ..) = leader().await;
+        let mut holders = Vec::new();
+        for session in 10..110 {
+            holders.push(leases.begin_stream(session));
+            leases.grant(session, 0, &[7]).unwrap();
+            tokio::time::advance(Duration::from_millis(1)).await;
+        }
+        change(&leases, (1, 1), 7);
+        assert!(holders.iter().all(|holder| sent(holder) == (vec![7], 1, true)));
+        change(&leases, (2, 1), 7);
+        assert!(holders.iter().all(|holder| sent(holder) == (vec![], 1, false)));
+        let mut waiting = Box::pin(leases.until_known((2, 1)));
+        assert!((&mut waiting).now_or_never().is_none());
+        holders[..98].iter().for_each(|holder| holder.record_message(1));
+        assert!(leases.lock().waiters.contains_key(&7));
+        holders[98..].iter().for_each(|holder| holder.record_message(1));
+        assert!(waiting.now_or_never().is_some());
+        leases.until_known((1, 1)).await;
+        let table = leases.lock();
+        assert!(table.awaited.is_empty() && table.unasked.is_empty() && table.changing.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_change_waits_until_the_silent_client_lapses_and_no_longer() {
+        let (leases, _silent, two) = leader().await;
+        let start = Instant::now();
+        leases.grant(1, 0, &[7]).unwrap();
+        tokio::time::advance(LAPSE / 2).await;
+        two.record_message(0);
+        leases.grant(2, 0, &[7]).unwrap();
+        leases.invalidate((3, 1), &[7, 8]);
+        assert!(leases.is_changing(&[8]), "a change is known as a whole");
+        tokio::join!(leases.until_known((3, 1)), async { two.record_message(1) });
+        assert_eq!(start.elapsed(), LAPSE);
     }
 
     #[tokio::test(start_paused = true)]
