@@ -1,129 +1,330 @@
 //! One connection: `Hello`, then reads, or one chain.
+//!
+//! A connection is a task that has no thread while it waits for its peer or for its [turn](turns) at a disk. A worker
+//! makes the frames of an answer. It then lingers for the next request, so that a busy reader wakes one thread only.
+//! A chain gets a thread of its own.
 
+mod answers;
+pub mod turns;
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::net::Shutdown;
 use std::sync::Arc;
-use std::time::Instant;
+use std::task::Poll;
+use std::time::{Duration, Instant};
 
+use bytes::{Buf, Bytes};
+use cairn_host::connection_limit::ConnectionGuard;
 use cairn_host::log_rate_limit::LogRateLimit;
 use cairn_host::tls::peer::PeerIdentity;
-use cairn_host::trace::{self as requests, RequestId};
-use cairn_proto::capability::Rights;
-use cairn_proto::checksum::piece_crcs;
-use cairn_proto::coding::signed_id;
-use cairn_proto::data::{
-    Data, Hello, HelloReply, ListReplicasReply, ListReplicasRequest, ListedReplica, Read, Request, Response,
-    StatReplicaReply, StatReplicaRequest, request, response,
-};
-use cairn_proto::frame;
-use cairn_proto::fs::StripeInfo;
-use cairn_proto::limits::MAX_PAYLOAD;
-use cairn_proto::{Error, ErrorCode, Result};
+use cairn_host::trace::RequestId;
+use cairn_proto::data::{Hello, HelloReply, OpenChain, Request, Response, request, response};
+use cairn_proto::{Error, ErrorCode, Result, frame};
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::time::timeout;
 
 use crate::chain;
 use crate::chain_open::recognize_cluster;
-use crate::connection_limit::Connection;
+use crate::connection_limit::{Connection, Stage};
 use crate::limits::PROTOCOL_VERSION;
 use crate::server_state::ServerState;
-use crate::socket::{self, FrameReader, ReadTimeout, Socket};
-use crate::store::{ReadBuffers, ReplicaState, is_damage};
-use crate::stripe::StripeReader;
+use crate::socket::{self, Direction, FrameReader, ReadPhase, ReadTimeout, Socket};
+use answers::Job;
+use turns::{Queue, Turn};
 
-/// Maximum number of replicas in a page: a page is a frame's head, of 64 KiB at most.
-const MAX_LISTED_REPLICAS: usize = 1024;
+/// Longest time for which a worker waits for the connection that it has served.
+const LINGER: Duration = Duration::from_secs(1);
 
-/// Serves a connection until it ends. Returns an error if the reason is worth a line in the log.
-pub fn serve(connection: &Connection, shared: &Arc<ServerState>) -> Result<()> {
-    let stream = connection.stream();
-    let rejected = |error: std::io::Error| ErrorCode::Unavailable.because(format!("rejected: {error}"));
-    let caller = stream.handshake(shared.settings.handshake).map_err(rejected)?;
-    let mut reader = FrameReader::new(stream.clone());
-    match serve_requests(&mut reader, connection, &caller, shared) {
-        Ok(()) => Ok(()),
-        Err(error) => {
-            // A peer that can still read receives the reason; garbage is answered, too.
-            let failure = shared.failure(error.clone());
-            if error.code != ErrorCode::Unavailable {
-                let _ = socket::write_message(stream, &failure, shared.settings.connect);
-                socket::close_gently(stream, shared.settings.connect);
-            }
-            Err(error)
-        }
-    }
+/// An accepted connection with all that is under way on it.
+pub struct Served {
+    shared: Arc<ServerState>,
+    guard: ConnectionGuard<Connection>,
+    /// Names the peer in the log.
+    from: String,
+    reader: FrameReader,
+    /// `None` until the TLS handshake is over.
+    caller: Option<PeerIdentity>,
+    /// The wait for the handshake or for the next request, once it has begun.
+    waiting: Option<ReadPhase>,
+    job: Option<Job>,
+    chain: Option<OpenChain>,
+    unsent: Option<Unsent>,
 }
 
-fn serve_requests(
-    reader: &mut FrameReader,
-    connection: &Connection,
-    caller: &PeerIdentity,
-    shared: &Arc<ServerState>,
-) -> Result<()> {
-    let settings = shared.settings.clone();
-    let handshake = ReadTimeout { idle: settings.handshake, frame: settings.handshake };
-    match next(reader, handshake)? {
-        None => return Ok(()),
-        Some((request::Kind::Hello(hello), _)) => answer_hello(reader.stream(), shared, hello)?,
-        Some(_) => return Err(ErrorCode::Malformed.because("a connection starts with Hello")),
+/// The rest of a frame.
+struct Unsent {
+    parts: [Bytes; 2],
+    since: Instant,
+    _memory: Option<OwnedSemaphorePermit>,
+}
+
+/// What a connection needs to go on.
+enum Need {
+    /// Bytes, or room for bytes, within this time.
+    Socket(Direction, Duration),
+    Turn(Queue),
+    /// It has ended, or is a chain now.
+    Nothing,
+}
+
+impl Served {
+    /// Takes a connection that was admitted.
+    pub fn new(shared: Arc<ServerState>, guard: ConnectionGuard<Connection>, from: String) -> Served {
+        let reader = FrameReader::for_requests(guard.state().stream().clone());
+        Served {
+            shared,
+            guard,
+            from,
+            reader,
+            caller: None,
+            waiting: None,
+            job: None,
+            chain: None,
+            unsent: None,
+        }
     }
-    let timeout = ReadTimeout { idle: settings.idle, frame: settings.frame };
-    let mut scratch = ReadBuffers::default();
-    loop {
-        connection.set_idle();
-        let request = next(reader, timeout)?;
-        connection.set_busy();
-        let Some((kind, request)) = request else { return Ok(()) };
-        match kind {
-            request::Kind::Read(read) => {
-                let since = Instant::now();
-                let refused = serve_read(reader.stream(), shared, &read, &mut scratch)?;
-                requests::done(request, "read", since.elapsed(), refused.is_some());
-                match refused {
-                    None => shared.counters.reads.observe(since.elapsed()),
-                    Some(error) => {
-                        shared.counters.read_refused();
-                        refuse(reader.stream(), shared, error)?;
+
+    /// Serves the connection until it ends or is a chain. Never blocks.
+    pub async fn run(mut self) {
+        let mut need = self.advance();
+        loop {
+            need = match need {
+                Ok(Need::Socket(direction, limit)) => {
+                    match timeout(limit, self.stream().ready(direction)).await {
+                        Ok(Err(error)) => Err(socket::connection_error(&error)),
+                        Ok(Ok(())) | Err(_) => self.advance(),
                     }
                 }
+                Ok(Need::Turn(queue)) => {
+                    let Some(turn) = self.wait_for_turn(queue).await else { return };
+                    let (done, worked) = oneshot::channel();
+                    self.shared.settings.platform.clone().start_worker(Box::new(move || {
+                        let need = self.work(turn);
+                        let _ = done.send((self, need));
+                    }));
+                    // A worker that panics drops the connection.
+                    let Ok((back, need)) = worked.await else { return };
+                    self = back;
+                    need
+                }
+                Ok(Need::Nothing) => return self.start_chain(),
+                Err(error) => return self.fail(error).await,
             }
-            request::Kind::Stat(request) => serve_stat(reader.stream(), shared, &request)?,
-            request::Kind::List(_) if !caller.may_administer() => {
+        }
+    }
+
+    fn stream(&self) -> &Arc<Socket> {
+        self.reader.stream()
+    }
+
+    /// Returns `None` if nobody wants the answer any more.
+    async fn wait_for_turn(&self, queue: Queue) -> Option<Turn> {
+        if let Some(turn) = self.shared.turns.try_take(queue) {
+            return Some(turn);
+        }
+        let turn = tokio::select! {
+            biased;
+            () = self.guard.state().closed() => None,
+            turn = timeout(self.shared.settings.frame, self.shared.turns.take(queue)) => turn.ok()?,
+        };
+        // A reader that has turned to another replica must not add to the load that made it do so.
+        turn.filter(|_| !self.stream().has_hung_up())
+    }
+
+    /// Answers requests in a worker, for as long as they come soon and find their turn free.
+    fn work(&mut self, mut turn: Turn) -> Result<Need> {
+        let mut lingering = None;
+        while let Some(job) = self.job.take() {
+            let (response, payload, rest) = job.next_frame(&self.shared);
+            self.job = rest;
+            self.send(&response, payload, turn.end())?;
+            turn = loop {
+                match self.advance()? {
+                    Need::Turn(queue) => match self.shared.turns.try_take(queue) {
+                        Some(turn) => break turn,
+                        None => return Ok(Need::Turn(queue)),
+                    },
+                    Need::Socket(direction, limit) => {
+                        lingering = lingering.or_else(|| self.shared.turns.try_linger());
+                        if lingering.is_none() || !self.stream().wait(direction, limit.min(LINGER)) {
+                            return self.advance();
+                        }
+                    }
+                    Need::Nothing => return Ok(Need::Nothing),
+                }
+            };
+        }
+        self.advance()
+    }
+
+    /// Does all that is possible without waiting.
+    fn advance(&mut self) -> Result<Need> {
+        loop {
+            if let Some(need) = self.flush()? {
+                return Ok(need);
+            }
+            let connection = self.guard.state();
+            if let Some(job) = &self.job {
+                connection.enter(Stage::Busy);
+                return Ok(Need::Turn(job.queue(&self.shared, connection.is_datanode())));
+            }
+            if self.chain.is_some() {
+                return Ok(Need::Nothing);
+            }
+            if self.caller.is_none() {
+                match self.stream().handshake() {
+                    Ok(caller) => (self.caller, self.waiting) = (Some(caller), None),
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => return self.need_input(),
+                    Err(error) => return Err(ErrorCode::Unavailable.because(format!("rejected: {error}"))),
+                }
+            }
+            match self.reader.poll_head()? {
+                Poll::Pending => return self.need_input(),
+                Poll::Ready(None) => return Ok(Need::Nothing),
+                Poll::Ready(Some((request, payload))) => {
+                    self.waiting = None;
+                    self.begin(request, payload)?;
+                }
+            }
+        }
+    }
+
+    /// Fails if the peer has taken too long.
+    fn need_input(&mut self) -> Result<Need> {
+        let (settings, connection) = (&self.shared.settings, self.guard.state());
+        let timeout = match connection.stage() {
+            Stage::New => ReadTimeout { idle: settings.handshake, frame: settings.handshake },
+            _ => ReadTimeout { idle: settings.idle, frame: settings.frame },
+        };
+        if connection.stage() == Stage::Busy {
+            connection.enter(Stage::Idle);
+        }
+        let started = self.reader.is_within_frame();
+        let waiting = self.waiting.filter(|waiting| waiting.started == started);
+        let waiting =
+            self.waiting.insert(waiting.unwrap_or_else(|| ReadPhase { started, since: Instant::now() }));
+        Ok(Need::Socket(Direction::In, timeout.left(*waiting)?))
+    }
+
+    fn begin(&mut self, Request { kind, trace_id }: Request, payload: usize) -> Result<()> {
+        let malformed = |why: &str| Err(ErrorCode::Malformed.because(why));
+        let (connection, caller) = (self.guard.state(), self.caller.as_ref());
+        let Some(kind) = kind else { return malformed("unknown request") };
+        match kind {
+            _ if payload > 0 => {
+                return malformed(&format!("a payload of {payload} bytes where none belongs"));
+            }
+            request::Kind::Hello(hello) if connection.stage() == Stage::New => {
+                let reply = response::Kind::Hello(hello_reply(&self.shared, &hello)?);
+                connection.greet(hello.is_datanode && caller.is_some_and(PeerIdentity::may_be_datanode));
+                self.send(&Response { kind: Some(reply) }, Bytes::new(), None)?;
+            }
+            _ if connection.stage() == Stage::New => return malformed("a connection starts with Hello"),
+            request::Kind::Read(read) => self.job = Some(Job::read(read, RequestId(trace_id))),
+            request::Kind::Stat(stat) => self.job = Some(Job::Stat(stat)),
+            request::Kind::List(list) if caller.is_some_and(PeerIdentity::may_administer) => {
+                self.job = Some(Job::List(list));
+            }
+            request::Kind::List(_) => {
                 static LINES: LogRateLimit = LogRateLimit::new();
-                if let Some(left_out) = LINES.admit() {
+                if let Some((left_out, caller)) = LINES.admit().zip(caller) {
                     tracing::warn!(
                         %caller,
                         left_out,
                         "request rejected: the certificate does not allow listing replicas"
                     );
                 }
-                refuse(reader.stream(), shared, ErrorCode::PermissionDenied.into())?;
+                self.send(&self.shared.failure(ErrorCode::PermissionDenied.into()), Bytes::new(), None)?;
             }
-            request::Kind::List(request) => serve_list(reader.stream(), shared, &request)?,
-            request::Kind::Open(open) => return chain::serve(reader, shared, open),
+            request::Kind::Open(open) => {
+                connection.enter(Stage::Chain);
+                self.chain = Some(open);
+            }
             request::Kind::OpenReplica(_) => {
-                return Err(ErrorCode::Malformed.because("OpenReplica is for the short-circuit socket only"));
+                return malformed("OpenReplica is for the short-circuit socket only");
             }
-            request::Kind::Hello(_) => return Err(ErrorCode::Malformed.because("a second Hello")),
+            request::Kind::Hello(_) => return malformed("a second Hello"),
             request::Kind::Append(_) | request::Kind::Sync(_) => {
-                return Err(ErrorCode::Malformed.because("there is no open chain on this connection"));
+                return malformed("there is no open chain on this connection");
             }
         }
+        Ok(())
     }
-}
 
-/// Returns the next request that is not part of a chain, with its trace id; such requests have no payload.
-fn next(reader: &mut FrameReader, timeout: ReadTimeout) -> Result<Option<(request::Kind, RequestId)>> {
-    let head = reader.head::<Request>(&mut |waiting| timeout.check(waiting))?;
-    match head {
-        None => Ok(None),
-        Some((Request { kind: Some(kind), trace_id: request }, 0)) => Ok(Some((kind, RequestId(request)))),
-        Some((Request { kind: None, .. }, _)) => Err(ErrorCode::Malformed.because("unknown request")),
-        Some((_, length)) => {
-            Err(ErrorCode::Malformed.because(format!("a payload of {length} bytes where none belongs")))
+    /// Queues a frame; the one before it is sent already.
+    fn send(
+        &mut self,
+        response: &Response,
+        payload: Bytes,
+        memory: Option<OwnedSemaphorePermit>,
+    ) -> Result<()> {
+        let parts = [frame::encode_head(response, payload.len())?, payload];
+        self.unsent = Some(Unsent { parts, since: Instant::now(), _memory: memory });
+        Ok(())
+    }
+
+    /// Sends as much as the socket takes, and returns what the rest needs.
+    fn flush(&mut self) -> Result<Option<Need>> {
+        while let Some(Unsent { parts: [head, payload], since, .. }) = &mut self.unsent {
+            match self.reader.stream().write_some(&[IoSlice::new(head), IoSlice::new(payload)]) {
+                Ok(_) if head.is_empty() && payload.is_empty() => self.unsent = None,
+                Ok(taken) => head.chain(payload).advance(taken),
+                Err(error) => {
+                    let left = self.shared.settings.frame.saturating_sub(since.elapsed());
+                    return match error.kind() == ErrorKind::WouldBlock && !left.is_zero() {
+                        true => Ok(Some(Need::Socket(Direction::Out, left))),
+                        false => Err(socket::connection_error(&error)),
+                    };
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Hands the connection to a thread, if it has asked for a chain.
+    fn start_chain(mut self) {
+        let Some(open) = self.chain.take() else { return };
+        let (platform, from) = (self.shared.settings.platform.clone(), self.from.clone());
+        let started = self.reader.make_blocking().and_then(|()| {
+            platform.spawn(format!("data {from}"), move || {
+                if let Err(error) = chain::serve(&mut self.reader, &self.shared, open) {
+                    self.log(&error);
+                }
+            })
+        });
+        if let Err(error) = started {
+            tracing::warn!(%from, %error, "write chain rejected: cannot start a thread");
         }
     }
-}
 
-fn answer_hello(stream: &Socket, shared: &ServerState, hello: Hello) -> Result<()> {
-    let reply = hello_reply(shared, &hello)?;
-    answer(stream, shared, response::Kind::Hello(reply))
+    fn log(&self, error: &Error) {
+        static LINES: LogRateLimit = LogRateLimit::new();
+        if let Some(left_out) = LINES.admit() {
+            tracing::info!(from = %self.from, %error, left_out, "connection ended");
+        }
+    }
+
+    /// Ends the connection. A peer that can still read receives the reason; garbage is answered, too.
+    async fn fail(mut self, error: Error) {
+        self.log(&error);
+        let has_reason = self.caller.is_some() && error.code != ErrorCode::Unavailable;
+        let limit = self.shared.settings.connect;
+        if self.unsent.is_some() || (self.caller.is_some() && !has_reason) {
+            return;
+        }
+        if has_reason {
+            let _ = self.send(&self.shared.failure(error), Bytes::new(), None).and_then(|()| self.flush());
+        }
+        // A close with unread bytes would reset the connection, and discard the reason or the alert of TLS.
+        let drain = async {
+            self.stream().shutdown(Shutdown::Write)?;
+            while self.stream().discard() {
+                self.stream().ready(Direction::In).await?;
+            }
+            io::Result::Ok(())
+        };
+        let _ = timeout(limit, drain).await;
+    }
 }
 
 /// Checks a `Hello` and returns the reply to it.
@@ -138,149 +339,4 @@ pub fn hello_reply(shared: &ServerState, hello: &Hello) -> Result<HelloReply> {
         node: shared.node(),
         short_circuit_socket: shared.short_circuit_socket(),
     })
-}
-
-fn answer(stream: &Socket, shared: &ServerState, kind: response::Kind) -> Result<()> {
-    socket::write_message(stream, &Response { kind: Some(kind) }, shared.settings.frame)
-}
-
-/// Refuses one request; the connection goes on.
-fn refuse(stream: &Socket, shared: &ServerState, error: Error) -> Result<()> {
-    socket::write_message(stream, &shared.failure(error), shared.settings.frame)
-}
-
-/// Sends the requested range; returns the reason if the request is refused.
-fn serve_read(
-    stream: &Socket,
-    shared: &ServerState,
-    read: &Read,
-    scratch: &mut ReadBuffers,
-) -> Result<Option<Error>> {
-    if let Err(error) = shared.settings.trust.authorize(&read.capability, read.chunk, Rights::READ) {
-        return Ok(Some(error));
-    }
-    let replica = match (shared.store.get(read.chunk), &read.stripe) {
-        (Ok(replica), _) => replica,
-        (Err(_), Some(stripe)) => return serve_computed(stream, shared, read, stripe),
-        (Err(error), None) => return Ok(Some(error)),
-    };
-    if let Err(error) = replica.check_range(read.offset, read.length) {
-        return Ok(Some(error));
-    }
-    let end = read.offset + read.length;
-    let mut at = read.offset;
-    loop {
-        // Pieces end on multiples of the largest payload, so that all but the edges are whole blocks.
-        let boundary = (at / MAX_PAYLOAD as u64 + 1) * MAX_PAYLOAD as u64;
-        let length = (end.min(boundary) - at) as usize;
-        shared.settings.platform.delay_disk();
-        let range = match replica.read(at, length, scratch) {
-            Ok(range) => range,
-            Err(error) => {
-                if is_damage(error.code) {
-                    shared.store.report_bad(&replica, &error.to_string());
-                }
-                return Ok(Some(error));
-            }
-        };
-        let next = at + length as u64;
-        let data = Data { offset: at, crcs: scratch.crcs.clone(), last: next == end };
-        let head = frame::encode_head(&Response { kind: Some(response::Kind::Data(data)) }, length)?;
-        socket::write_frame(stream, &head, scratch.bytes(range), shared.settings.frame)
-            .map_err(|error| socket::connection_error(&error))?;
-        shared.counters.sent(length);
-        at = next;
-        if at == end {
-            return Ok(None);
-        }
-    }
-}
-
-/// As [`serve_read`], for a chunk that is computed from the other parts of its stripe.
-fn serve_computed(
-    stream: &Socket,
-    shared: &ServerState,
-    read: &Read,
-    stripe: &StripeInfo,
-) -> Result<Option<Error>> {
-    // A reader may have the bytes of this chunk only, and not have others taken for parts of its stripe.
-    if let Err(error) = shared.settings.trust.authorize(&stripe.capability, signed_id(stripe), Rights::READ) {
-        return Ok(Some(error));
-    }
-    let mut parts = match StripeReader::new(&shared.store, &shared.peers, stripe) {
-        Ok(parts) => parts,
-        Err(error) => return Ok(Some(error)),
-    };
-    let own = &stripe.parts[stripe.index as usize];
-    let end =
-        read.offset.checked_add(read.length).filter(|end| *end <= own.length && own.chunk == read.chunk);
-    let Some(end) = end else {
-        return Ok(Some(ErrorCode::OutOfRange.because(format!("chunk {}: {} bytes", own.chunk, own.length))));
-    };
-    let mut at = read.offset;
-    loop {
-        let boundary = (at / MAX_PAYLOAD as u64 + 1) * MAX_PAYLOAD as u64;
-        let length = (end.min(boundary) - at) as usize;
-        let bytes = match parts.read(at, length) {
-            Ok(bytes) => bytes,
-            Err(error) => return Ok(Some(error)),
-        };
-        let next = at + length as u64;
-        let data = Data { offset: at, crcs: piece_crcs(at, &bytes), last: next == end };
-        let head = frame::encode_head(&Response { kind: Some(response::Kind::Data(data)) }, length)?;
-        socket::write_frame(stream, &head, &bytes, shared.settings.frame)
-            .map_err(|error| socket::connection_error(&error))?;
-        shared.counters.sent(length);
-        at = next;
-        if at == end {
-            return Ok(None);
-        }
-    }
-}
-
-/// Sends a page of the inventory. A page fits a frame's head, whatever numbers are in it.
-fn serve_list(stream: &Socket, shared: &ServerState, request: &ListReplicasRequest) -> Result<()> {
-    let limit = if request.limit == 0 {
-        MAX_LISTED_REPLICAS
-    } else {
-        MAX_LISTED_REPLICAS.min(request.limit as usize)
-    };
-    let page = shared.store.inventory_page(request.first, limit);
-    let replicas = page.replicas.iter().map(|replica| ListedReplica {
-        chunk: replica.chunk,
-        length: replica.length,
-        sealed: replica.sealed,
-    });
-    let list = ListReplicasReply { replicas: replicas.collect(), next: page.next };
-    answer(stream, shared, response::Kind::List(list))
-}
-
-fn serve_stat(stream: &Socket, shared: &ServerState, request: &StatReplicaRequest) -> Result<()> {
-    let wanted = Rights::READ.and(Rights::STAT);
-    if let Err(error) = shared.settings.trust.authorize(&request.capability, request.chunk, wanted) {
-        return refuse(stream, shared, error);
-    }
-    if request.sync
-        && let Err(error) = shared.store.sync(request.chunk)
-    {
-        return refuse(stream, shared, error);
-    }
-    let replica = match shared.store.get(request.chunk) {
-        Ok(replica) => replica,
-        Err(error) => return refuse(stream, shared, error),
-    };
-    if !matches!(replica.phase(), ReplicaState::Open | ReplicaState::Sealed) {
-        let error = replica.check_range(0, 0).err().unwrap_or_else(|| ErrorCode::Unverified.into());
-        return refuse(stream, shared, error);
-    }
-    let seal = replica.seal_record();
-    let stat = StatReplicaReply {
-        chunk: request.chunk,
-        length: replica.length(),
-        sealed: seal.is_some(),
-        blake3: seal.map(|seal| bytes::Bytes::copy_from_slice(&seal.blake3)).unwrap_or_default(),
-        path: replica.dir().data_path(request.chunk).display().to_string(),
-        synced: replica.synced(),
-    };
-    answer(stream, shared, response::Kind::Stat(stat))
 }

@@ -17,6 +17,9 @@ pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(300);
 pub struct ConnectionLimits {
     /// Maximum number of connections.
     pub max_connections: usize,
+    /// Time in which a connection without `Hello` is not closed for a newer one. A client then has twice as long for
+    /// its first request, and a fifth of it for each answer.
+    pub grace: Duration,
     /// Time from the accept to a complete `Hello`.
     pub handshake: Duration,
     /// Time between the requests of a reader.
@@ -43,7 +46,8 @@ pub struct ConnectionLimits {
 impl Default for ConnectionLimits {
     fn default() -> ConnectionLimits {
         ConnectionLimits {
-            max_connections: 1024,
+            max_connections: 8192,
+            grace: Duration::from_millis(500),
             handshake: Duration::from_secs(10),
             idle: Duration::from_secs(300),
             idle_chain: Duration::from_secs(600),

@@ -1,17 +1,19 @@
-//! What the data plane gets from its machine: connections and threads. The simulation replaces both.
+//! What the data plane gets from its machine: connections, threads and tasks. The simulation replaces them.
 //!
-//! The data plane blocks. A thread waits in a [`Socket`], in a sleep, or in [`Platform::block_on`], and holds no lock meanwhile
+//! Chains and workers block. A thread waits in a [`Socket`], in a sleep, or in [`Platform::block_on`], and holds no lock meanwhile
 //! that others need, unless the wait is for room to send a few bytes: simulated threads take turns at these waits only.
 
 use std::fmt::Debug;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::{Context, Wake, Waker};
 use std::thread::{self, Builder};
 use std::time::{Duration, Instant};
 
 use cairn_proto::Result;
+use futures::future::BoxFuture;
+use tokio::runtime::{self, Runtime};
 use tokio::sync::oneshot;
 
 use crate::limits::ConnectionLimits;
@@ -21,6 +23,14 @@ use crate::tcp;
 /// Stack size of a thread, in bytes: nothing in the data plane recurses, and its buffers are on the heap.
 const STACK_BYTES: usize = 256 << 10;
 
+/// Threads that poll the connections of this process, and the workers. The runtime that sends the heartbeats is another.
+static POLLER: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+    let mut builder = runtime::Builder::new_multi_thread();
+    // Turns bound the workers. A bound here would let the disks that hang take all.
+    builder.worker_threads(2).max_blocking_threads(1 << 20);
+    builder.thread_name("data").thread_stack_size(STACK_BYTES).enable_all().build()
+});
+
 /// Connections and threads.
 pub trait Platform: Debug + Send + Sync {
     /// Connects to the datanode at `address`.
@@ -28,6 +38,12 @@ pub trait Platform: Debug + Send + Sync {
 
     /// Runs `work` in a new thread.
     fn start_thread(&self, name: String, work: Box<dyn FnOnce() + Send>) -> io::Result<()>;
+
+    /// Runs a future that never blocks, and may use timers and [`Transport::ready`](crate::socket::Transport::ready).
+    fn start_task(&self, task: BoxFuture<'static, ()>) -> io::Result<()>;
+
+    /// Runs `work` for a task, in a thread that has nothing else to do.
+    fn start_worker(&self, work: Box<dyn FnOnce() + Send>);
 
     /// Blocks until a future that needs no runtime is ready, at most for `limit`.
     fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>, limit: Option<Duration>);
@@ -82,6 +98,16 @@ impl Platform for RealPlatform {
 
     fn start_thread(&self, name: String, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         Builder::new().name(name).stack_size(STACK_BYTES).spawn(work).map(drop)
+    }
+
+    fn start_task(&self, task: BoxFuture<'static, ()>) -> io::Result<()> {
+        let poller = POLLER.as_ref().map_err(|error| io::Error::new(error.kind(), error.to_string()))?;
+        poller.spawn(task);
+        Ok(())
+    }
+
+    fn start_worker(&self, work: Box<dyn FnOnce() + Send>) {
+        tokio::task::spawn_blocking(work);
     }
 
     fn block_on(&self, mut future: Pin<&mut dyn Future<Output = ()>>, limit: Option<Duration>) {

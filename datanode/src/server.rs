@@ -7,17 +7,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
+use cairn_host::connection_limit::ConnectionGuard;
 use cairn_host::log_rate_limit::LogRateLimit;
+use cairn_host::rlimit;
 use cairn_proto::{ErrorCode, Result};
 use socket2::{Domain, SockRef, Type};
 
-use crate::connection;
+use crate::connection::Served;
 use crate::connection_limit::Connection;
 use crate::limits::ConnectionLimits;
 use crate::server_state::ServerState;
 use crate::socket::{self, Socket};
 use crate::store::Store;
 use crate::tcp;
+
+/// Interval at which a new connection looks for a place again.
+const ADMIT_AGAIN: Duration = Duration::from_millis(2);
 
 /// A running data plane. Dropping it cuts every connection.
 pub struct Server {
@@ -34,7 +39,7 @@ pub fn bind(address: SocketAddr) -> Result<TcpListener> {
         let socket = socket2::Socket::new(Domain::for_address(address), Type::STREAM, None)?;
         socket.set_reuse_address(true)?;
         socket.bind(&address.into())?;
-        socket.listen(1024)?;
+        socket.listen(4096)?;
         Ok(socket.into())
     };
     bind().map_err(|error| {
@@ -51,7 +56,16 @@ pub fn bind(address: SocketAddr) -> Result<TcpListener> {
 
 impl Server {
     /// Serves `store` on a bound listener.
-    pub fn start(listener: TcpListener, store: Arc<Store>, settings: ConnectionLimits) -> Result<Server> {
+    pub fn start(listener: TcpListener, store: Arc<Store>, mut settings: ConnectionLimits) -> Result<Server> {
+        // Without descriptors, no chain could be accepted and no replica opened.
+        let possible = rlimit::limit() / 2;
+        if possible < settings.max_connections {
+            tracing::info!(
+                possible,
+                "`max_connections` lowered: the limit on open files is less than twice as high"
+            );
+            settings.max_connections = possible;
+        }
         let failed = |error: std::io::Error| ErrorCode::Unavailable.because(format!("data plane: {error}"));
         let local = listener.local_addr().map_err(failed)?;
         let shared = Arc::new(ServerState::new(store, settings).map_err(failed)?);
@@ -109,7 +123,7 @@ impl Drop for Server {
 fn accept(listener: &TcpListener, shared: &Arc<ServerState>, stopping: &AtomicBool) {
     while !stopping.load(Ordering::Acquire) {
         match listener.accept() {
-            Ok((stream, from)) => admit(stream, from, shared),
+            Ok((stream, from)) => set_up(stream, from, shared),
             Err(_) if stopping.load(Ordering::Acquire) => return,
             Err(error) => {
                 // Out of descriptors or memory, which is temporary; retrying at once would not help.
@@ -120,7 +134,7 @@ fn accept(listener: &TcpListener, shared: &Arc<ServerState>, stopping: &AtomicBo
     }
 }
 
-fn admit(stream: TcpStream, from: SocketAddr, shared: &Arc<ServerState>) {
+fn set_up(stream: TcpStream, from: SocketAddr, shared: &Arc<ServerState>) {
     let settings = &shared.settings;
     if let Err(error) = tcp::tune(&stream, settings.tick(), settings.frame) {
         tracing::debug!(%from, %error, "connection closed before its first request");
@@ -128,14 +142,31 @@ fn admit(stream: TcpStream, from: SocketAddr, shared: &Arc<ServerState>) {
     }
     match Socket::accepted(stream, settings.trust.tls()) {
         Ok(stream) => serve(stream, from, shared),
-        Err(error) => tracing::warn!(%from, %error, "connection rejected: no TLS"),
+        Err(error) => tracing::warn!(%from, %error, "connection rejected: cannot set it up"),
     }
 }
 
-/// Serves an accepted connection in a thread of its own, unless there are too many. `from` names its peer in the log.
-pub fn serve(stream: Socket, from: impl Display + Copy + Send + 'static, shared: &Arc<ServerState>) {
+/// Finds a place for a connection. Waits a moment for that of a client, while later connections wait in the kernel.
+fn admit(stream: &Arc<Socket>, shared: &ServerState) -> Option<ConnectionGuard<Connection>> {
+    let attempt = || shared.limiter.admit(Connection::new(stream.clone(), shared.settings.grace));
+    loop {
+        if let Some(guard) = attempt() {
+            return Some(guard);
+        }
+        let mut is_worth_waiting = false;
+        shared.limiter.for_each(|connection| is_worth_waiting |= connection.yields_soon());
+        if !is_worth_waiting {
+            // The last client may have left just now.
+            return attempt();
+        }
+        std::thread::sleep(ADMIT_AGAIN);
+    }
+}
+
+/// Serves an accepted connection, unless chains and copies have all places. `from` names its peer in the log.
+pub fn serve(stream: Socket, from: impl Display, shared: &Arc<ServerState>) {
     let (stream, settings) = (Arc::new(stream), &shared.settings);
-    let Some(guard) = shared.limiter.admit(Connection::new(stream.clone())) else {
+    let Some(guard) = admit(&stream, shared) else {
         static LINES: LogRateLimit = LogRateLimit::new();
         if let Some(left_out) = LINES.admit() {
             tracing::warn!(
@@ -146,24 +177,15 @@ pub fn serve(stream: Socket, from: impl Display + Copy + Send + 'static, shared:
             );
         }
         if stream.is_secure() {
-            // Nothing can be sent before a handshake, for which there is no thread.
+            // Nothing can be sent before a handshake, for which there is no place.
             return;
         }
         let full = shared.failure(ErrorCode::Unavailable.because("too many connections"));
         let _ = socket::write_message(&stream, &full, Duration::ZERO);
         return;
     };
-    let with = shared.clone();
-    let name = format!("data {from}");
-    let spawned = settings.platform.spawn(name, move || {
-        static LINES: LogRateLimit = LogRateLimit::new();
-        if let Err(error) = connection::serve(guard.state(), &with)
-            && let Some(left_out) = LINES.admit()
-        {
-            tracing::info!(%from, %error, left_out, "connection ended");
-        }
-    });
-    if let Err(error) = spawned {
-        tracing::warn!(%from, %error, "connection rejected: cannot start a thread");
+    let served = Served::new(shared.clone(), guard, from.to_string());
+    if let Err(error) = settings.platform.start_task(Box::pin(served.run())) {
+        tracing::warn!(%from, %error, "connection rejected: cannot start the poller");
     }
 }

@@ -10,6 +10,7 @@ use cairn_proto::Error;
 use cairn_proto::data::Response;
 
 use crate::chain_heartbeat::Heartbeats;
+use crate::connection::turns::Turns;
 use crate::connection_limit::Connection;
 use crate::limits::ConnectionLimits;
 use crate::metrics::Metrics;
@@ -31,6 +32,7 @@ pub struct ServerState {
     pub limiter: Arc<ConnectionLimiter<Connection>>,
     /// Connections to other datanodes, for reads of chunks that are computed from their stripes.
     pub peers: PeerPool,
+    pub(crate) turns: Turns,
     node: Arc<AtomicU32>,
     short_circuit_socket: OnceLock<String>,
 }
@@ -46,6 +48,7 @@ impl ServerState {
             heartbeats: Heartbeats::start(&*settings.platform)?,
             settings,
             counters: Arc::default(),
+            turns: Turns::default(),
             node: Arc::default(),
             short_circuit_socket: OnceLock::new(),
         })

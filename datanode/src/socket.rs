@@ -1,20 +1,23 @@
 //! Sockets of the data plane, and frames over them with deadlines.
 //!
-//! The data plane runs on blocking sockets and a thread a connection, because prototypes of it were measured
+//! Chains run on blocking sockets and a thread a connection, because prototypes of them were measured
 //! to be both faster and simpler here than tasks (docs/formats/wire.md gives the figures): the thread that
 //! reads a frame verifies it, forwards it and writes it to disk, so a small append wakes one thread a hop,
 //! and a disk that stalls holds up its own chains only, never the runtime that sends the heartbeats.
+//! An accepted connection does not block until it is a chain.
 
 use std::fmt::Debug;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSlice};
 use std::net::Shutdown;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_proto::frame::{self, FrameDecoder};
 use cairn_proto::{Error, ErrorCode, Result};
+use futures::future::BoxFuture;
 use prost::Message;
 
 use crate::store::Upstream;
@@ -22,11 +25,39 @@ use crate::store::Upstream;
 /// Number of bytes read at once. Small frames arrive in batches; of a large frame, at most this much is
 /// copied twice.
 const READ_AHEAD: usize = 64 << 10;
+/// The same for a connection that is no chain: its requests are small, and such connections are many.
+const REQUEST_BYTES: usize = 1 << 10;
 
-/// The calls of a blocking connection; one thread may read from it while others write.
+/// What a socket is waited for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Direction {
+    /// Bytes to receive, or their end. A read must have failed with `WouldBlock` before: TLS keeps bytes of its own.
+    In,
+    /// Room to send.
+    Out,
+}
+
+/// The calls of a connection; one thread may read from it while others write. An accepted one fails with `WouldBlock`
+/// where it would wait, until [`Transport::make_blocking`].
 pub trait Transport: Debug + Send + Sync {
-    /// Performs the TLS handshake, if there is a certificate, and returns the identity of the peer.
-    fn handshake(&self, limit: Duration) -> io::Result<PeerIdentity>;
+    /// Goes on with the TLS handshake of an accepted connection, if there is a certificate, and returns the identity of the
+    /// peer.
+    fn handshake(&self) -> io::Result<PeerIdentity>;
+
+    /// Waits in a task until a call may succeed.
+    fn ready(&self, direction: Direction) -> BoxFuture<'_, io::Result<()>>;
+
+    /// The same in a thread; `false` after `limit`.
+    fn wait(&self, direction: Direction, limit: Duration) -> bool;
+
+    /// Takes the start of `parts`, and returns its length. All is sent once a call without bytes has succeeded.
+    fn write_some(&self, parts: &[IoSlice<'_>]) -> io::Result<usize>;
+
+    /// Drops some received bytes without looking at them; `false` if no more will come.
+    fn discard(&self) -> bool;
+
+    /// Makes [`Transport::read`] and [`Transport::write`] wait.
+    fn make_blocking(&self) -> io::Result<()>;
 
     /// Whether the connection uses TLS, so that nothing can be sent before its handshake.
     fn is_secure(&self) -> bool;
@@ -121,9 +152,15 @@ pub struct ReadTimeout {
 impl ReadTimeout {
     /// Fails if the time limit is exceeded.
     pub fn check(&self, waiting: ReadPhase) -> Result<()> {
+        self.left(waiting).map(drop)
+    }
+
+    /// Returns the time that is left; fails if there is none.
+    pub fn left(&self, waiting: ReadPhase) -> Result<Duration> {
         let limit = if waiting.started { self.frame } else { self.idle };
-        if waiting.since.elapsed() < limit {
-            return Ok(());
+        let left = limit.saturating_sub(waiting.since.elapsed());
+        if !left.is_zero() {
+            return Ok(left);
         }
         let missing = if waiting.started { "a whole frame" } else { "any frame" };
         Err(ErrorCode::Timeout.because(format!("not {missing} within {} ms", limit.as_millis())))
@@ -140,8 +177,47 @@ pub struct FrameReader {
 impl FrameReader {
     /// Reads from `stream`.
     pub fn new(stream: Arc<Socket>) -> FrameReader {
+        FrameReader::with_buffer(stream, READ_AHEAD)
+    }
+
+    /// Reads requests without payload from an accepted connection, with [`FrameReader::poll_head`].
+    pub fn for_requests(stream: Arc<Socket>) -> FrameReader {
+        FrameReader::with_buffer(stream, REQUEST_BYTES)
+    }
+
+    fn with_buffer(stream: Arc<Socket>, bytes: usize) -> FrameReader {
         let phase = ReadPhase { started: false, since: Instant::now() };
-        FrameReader { stream, decoder: FrameDecoder::new(READ_AHEAD), phase }
+        FrameReader { stream, decoder: FrameDecoder::new(bytes), phase }
+    }
+
+    /// Turns a reader of requests into one of any frames, between two of them.
+    pub fn make_blocking(&mut self) -> io::Result<()> {
+        let mut early = Vec::new();
+        self.decoder.payload(&mut early);
+        self.decoder = FrameDecoder::new(READ_AHEAD.max(early.len()));
+        self.decoder.space()[..early.len()].copy_from_slice(&early);
+        self.decoder.received(early.len());
+        self.stream.make_blocking()
+    }
+
+    /// As [`FrameReader::head`], without waiting.
+    pub fn poll_head<M: Message + Default>(&mut self) -> Result<Poll<Option<(M, usize)>>> {
+        loop {
+            if let Some(head) = self.decoder.head()? {
+                return Ok(Poll::Ready(Some(head)));
+            }
+            match self.stream.read(self.decoder.space()) {
+                Ok(0) => return self.decoder.finish().map(|()| Poll::Ready(None)),
+                Ok(received) => self.decoder.received(received),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(Poll::Pending),
+                Err(error) => return Err(connection_error(&error)),
+            }
+        }
+    }
+
+    /// Whether a part of the next frame has arrived.
+    pub fn is_within_frame(&self) -> bool {
+        self.decoder.finish().is_err()
     }
 
     /// The socket.

@@ -2,20 +2,20 @@
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
-use std::os::fd::AsRawFd;
-use std::sync::Arc;
+use std::os::fd::{AsFd, AsRawFd};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use cairn_host::net::{PEER_LOST_TIMEOUT, set_peer_timeout};
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_host::tls::{Session, Tls};
 use cairn_proto::{ErrorCode, Result};
+use futures::future::BoxFuture;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
-use crate::socket::{Socket, Transport, connection_error};
+use crate::socket::{Direction, Socket, Transport, connection_error};
 use crate::store::Upstream;
-
-/// Time for which a rejected connection is still read.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 struct Tcp {
@@ -32,39 +32,51 @@ impl Socket {
     /// Wraps an accepted connection; under TLS, if there is a certificate, once the
     /// [handshake](Transport::handshake) is over.
     pub fn accepted(tcp: TcpStream, tls: Option<&Tls>) -> io::Result<Socket> {
+        tcp.set_nonblocking(true)?;
         Ok(Socket::new(Tcp { tcp, session: tls.map(Session::accept).transpose()? }))
     }
 }
 
-impl Tcp {
-    /// Reads from a rejected peer for a while: closing the connection with unread bytes would reset it, and
-    /// the rejection would be lost.
-    fn linger(&self) {
-        let until = Instant::now() + LINGER_TIMEOUT;
-        let _ = self.tcp.shutdown(Shutdown::Write);
-        let mut sink = [0; 4096];
-        while Instant::now() < until {
-            match (&self.tcp).read(&mut sink) {
-                Ok(0) => return,
-                Err(error) if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
-                    return;
-                }
-                _ => {}
-            }
+impl Transport for Tcp {
+    fn handshake(&self) -> io::Result<PeerIdentity> {
+        let Some(session) = &self.session else { return Ok(PeerIdentity::Unchecked) };
+        match session.handshake(&self.tcp, Duration::ZERO) {
+            Ok(peer) => Ok(PeerIdentity::Checked(Arc::new(peer.map(OnceLock::from).unwrap_or_default()))),
+            Err(error) if error.kind() == ErrorKind::TimedOut => Err(ErrorKind::WouldBlock.into()),
+            Err(error) => Err(error),
         }
     }
-}
 
-impl Transport for Tcp {
-    fn handshake(&self, limit: Duration) -> io::Result<PeerIdentity> {
-        let Some(session) = &self.session else { return Ok(PeerIdentity::Unchecked) };
-        let verified = std::sync::OnceLock::new();
-        let identity = session.handshake(&self.tcp, limit).inspect_err(|_| self.linger())?;
-        if let Some(peer) = identity {
-            // Set once, here.
-            let _ = verified.set(peer);
+    /// The poller knows the socket during this wait only: otherwise every request to a worker would wake it, too.
+    fn ready(&self, direction: Direction) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            self.session.iter().for_each(Session::shrink);
+            let interest = if direction == Direction::In { Interest::READABLE } else { Interest::WRITABLE };
+            // SAFETY: the descriptor is borrowed for as long as it is registered.
+            let registered = unsafe { AsyncFd::register_with_interest(self.tcp.as_fd(), interest) }?;
+            registered.ready(interest | Interest::ERROR).await.map(drop)
+        })
+    }
+
+    fn wait(&self, direction: Direction, limit: Duration) -> bool {
+        polled(&self.tcp, if direction == Direction::In { libc::POLLIN } else { libc::POLLOUT }, limit) != 0
+    }
+
+    fn write_some(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        match &self.session {
+            Some(session) => session.write_some(&self.tcp, parts),
+            None if parts.iter().all(|part| part.is_empty()) => Ok(0),
+            None => (&self.tcp).write_vectored(parts),
         }
-        Ok(PeerIdentity::Checked(Arc::new(verified)))
+    }
+
+    fn discard(&self) -> bool {
+        let read = (&self.tcp).read(&mut [0; 16 << 10]);
+        read.map_or_else(|error| error.kind() == ErrorKind::WouldBlock, |read| read > 0)
+    }
+
+    fn make_blocking(&self) -> io::Result<()> {
+        self.tcp.set_nonblocking(false)
     }
 
     fn is_secure(&self) -> bool {
@@ -79,7 +91,7 @@ impl Transport for Tcp {
     }
 
     fn is_writable(&self) -> bool {
-        polled(&self.tcp, libc::POLLOUT) & libc::POLLOUT != 0
+        polled(&self.tcp, libc::POLLOUT, Duration::ZERO) & libc::POLLOUT != 0
     }
 
     fn set_write_timeout(&self, write_timeout: Duration) -> io::Result<()> {
@@ -146,9 +158,10 @@ pub fn connect(
     tune(&tcp, tick, write_timeout).map_err(|error| connection_error(&error))?;
     let refuse = |error: io::Error| ErrorCode::Unavailable.because(format!("{address}: {error}"));
     let session = tls.map(|tls| Session::connect(tls, address)).transpose().map_err(refuse)?;
-    let socket = Socket::new(Tcp { tcp, session });
-    socket.handshake(timeout).map_err(refuse)?;
-    Ok(socket)
+    if let Some(session) = &session {
+        session.handshake(&tcp, timeout).map_err(refuse)?;
+    }
+    Ok(Socket::new(Tcp { tcp, session }))
 }
 
 /// Connects to `host:port`, trying each of its addresses.
@@ -167,14 +180,14 @@ fn connect_tcp(address: &str, timeout: Duration) -> Result<TcpStream> {
 
 fn has_hung_up(stream: &TcpStream) -> bool {
     let events = libc::POLLRDHUP | libc::POLLHUP | libc::POLLERR;
-    polled(stream, events) & events != 0
+    polled(stream, events, Duration::ZERO) & events != 0
 }
 
-/// Returns which of `events`, and of those that `poll` always reports, hold now.
-fn polled(stream: &TcpStream, events: i16) -> i16 {
+/// Returns which of `events`, and of those that `poll` always reports, hold now or within `limit`.
+fn polled(stream: &TcpStream, events: i16, limit: Duration) -> i16 {
     let mut poll = libc::pollfd { fd: stream.as_raw_fd(), events, revents: 0 };
-    // SAFETY: one valid descriptor, a count of one, and no waiting.
-    let ready = unsafe { libc::poll(&mut poll, 1, 0) };
+    // SAFETY: one valid descriptor, and a count of one.
+    let ready = unsafe { libc::poll(&mut poll, 1, limit.as_millis().try_into().unwrap_or(i32::MAX)) };
     if ready > 0 { poll.revents } else { 0 }
 }
 

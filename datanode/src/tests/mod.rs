@@ -2,6 +2,7 @@
 //! frames, and a scripted namenode.
 
 mod chains;
+mod crowds;
 mod gather;
 mod namenode_session;
 mod orders;

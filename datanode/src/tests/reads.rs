@@ -128,7 +128,11 @@ fn a_stranger_that_dawdles_is_dropped() {
 
 #[test]
 fn strangers_that_say_nothing_make_room_for_a_client() {
-    let node = Node::start_with(1, ConnectionLimits { max_connections: 8, ..settings() }, None);
+    let node = Node::start_with(
+        1,
+        ConnectionLimits { max_connections: 8, grace: Duration::from_millis(20), ..settings() },
+        None,
+    );
     node.put(7, b"content");
     let mut strangers = Vec::new();
     for _ in 0..5 {

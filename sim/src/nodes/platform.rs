@@ -1,21 +1,22 @@
 //! Connections and threads of a simulated datanode, on which the shipped data plane runs.
 
 use std::future::poll_fn;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, IoSlice};
 use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Waker};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use cairn_datanode::limits::{ConnectionLimits, HEARTBEAT_INTERVAL};
 use cairn_datanode::platform::Platform;
-use cairn_datanode::socket::{Socket, Transport};
+use cairn_datanode::socket::{Direction, Socket, Transport};
 use cairn_host::net::{Network, Stream};
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_proto::data::{ChainOpened, Response, response};
 use cairn_proto::{ErrorCode, Result, frame};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::SetOnce;
@@ -27,6 +28,8 @@ use super::fiber::{self, block_on};
 const PACKET_BYTES: usize = 16 << 10;
 /// Interval at which the reader of an accepted connection checks its time limits. They are long, and idle connections are many.
 const ACCEPTED_TICK: Duration = Duration::from_secs(2);
+/// Interval at which a connection that does not block looks for room to send.
+const ROOM_TICK: Duration = Duration::from_millis(5);
 
 /// The machine of a datanode.
 #[derive(Debug)]
@@ -48,6 +51,16 @@ impl Platform for SimulatedPlatform {
     fn start_thread(&self, _: String, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         fiber::spawn(work);
         Ok(())
+    }
+
+    /// On a fiber, because only there the system's clock shows the time of the run.
+    fn start_task(&self, task: BoxFuture<'static, ()>) -> io::Result<()> {
+        fiber::spawn(Box::new(|| block_on(task)));
+        Ok(())
+    }
+
+    fn start_worker(&self, work: Box<dyn FnOnce() + Send>) {
+        fiber::spawn(work);
     }
 
     fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>, limit: Option<Duration>) {
@@ -83,6 +96,7 @@ struct Connection {
     end: End,
     /// Time after which a read returns without bytes.
     tick: Duration,
+    blocks: AtomicBool,
     read_closed: SetOnce<()>,
     write_closed: SetOnce<()>,
 }
@@ -90,7 +104,14 @@ struct Connection {
 impl Connection {
     fn new(stream: Stream, end: End, tick: Duration) -> Connection {
         let (read_closed, write_closed) = (SetOnce::new(), SetOnce::new());
-        Connection { stream: Mutex::new(stream), end, tick, read_closed, write_closed }
+        Connection {
+            stream: Mutex::new(stream),
+            end,
+            tick,
+            blocks: (end == End::Dialled).into(),
+            read_closed,
+            write_closed,
+        }
     }
 
     fn with<T>(&self, call: impl FnOnce(Pin<&mut Stream>) -> T) -> T {
@@ -120,8 +141,49 @@ fn opens_chain(head: &[u8]) -> bool {
 }
 
 impl Transport for Connection {
-    fn handshake(&self, _: Duration) -> io::Result<PeerIdentity> {
+    fn handshake(&self) -> io::Result<PeerIdentity> {
         Ok(PeerIdentity::Unchecked)
+    }
+
+    fn ready(&self, direction: Direction) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let news = poll_fn(|cx| self.with(|stream| stream.poll_read(cx, &mut ReadBuf::new(&mut []))));
+            tokio::select! {
+                biased;
+                _ = news, if direction == Direction::In => {}
+                _ = self.read_closed.wait(), if direction == Direction::In => {}
+                () = sleep(ROOM_TICK), if direction == Direction::Out => {}
+            }
+            Ok(())
+        })
+    }
+
+    fn wait(&self, direction: Direction, limit: Duration) -> bool {
+        block_on(timeout(limit, self.ready(direction))).is_ok()
+    }
+
+    fn write_some(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let packet: Vec<u8> = parts.iter().fold(Vec::new(), |mut packet, part| {
+            packet.extend_from_slice(&part[..part.len().min(PACKET_BYTES - packet.len())]);
+            packet
+        });
+        if packet.is_empty() {
+            return Ok(0);
+        }
+        match self.with(|stream| stream.poll_write(&mut Context::from_waker(Waker::noop()), &packet)) {
+            Poll::Ready(written) => written,
+            Poll::Pending => Err(ErrorKind::WouldBlock.into()),
+        }
+    }
+
+    fn discard(&self) -> bool {
+        let read = self.read(&mut vec![0; PACKET_BYTES]);
+        read.map_or_else(|error| error.kind() == ErrorKind::WouldBlock, |read| read > 0)
+    }
+
+    fn make_blocking(&self) -> io::Result<()> {
+        self.blocks.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     fn is_secure(&self) -> bool {
@@ -135,6 +197,7 @@ impl Transport for Connection {
                 biased;
                 read = poll_fn(|cx| self.with(|stream| stream.poll_read(cx, &mut buffer))) => read,
                 _ = self.read_closed.wait() => Ok(()),
+                () = async {}, if !self.blocks.load(Ordering::Relaxed) => Err(ErrorKind::WouldBlock.into()),
                 () = sleep(self.tick) => Err(ErrorKind::WouldBlock.into()),
             }
         })?;
