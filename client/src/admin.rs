@@ -164,7 +164,7 @@ impl Admin {
         self.set_datanode(datanode, fs::AdminState::Normal, 0).await
     }
 
-    /// Removes a dead datanode from the records. Refused while a chunk has no replica on a live one.
+    /// Removes a dead datanode from the records. Refused while a chunk has no other replica that is known to be good.
     pub async fn forget_datanode(&self, datanode: u32) -> Result<()> {
         let ask = control::ForgetDatanodeRequest { node: datanode, uid: Some(self.user.uid) };
         self.cluster.forget_datanode(ask, drop).await

@@ -16,7 +16,7 @@ use cairn_proto::limits::{HEARTBEAT_MS, MAX_MESSAGE};
 use cairn_proto::{Error, ErrorCode, Result};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, timeout};
+use tokio::time::{Instant, interval, interval_at, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
@@ -234,7 +234,11 @@ impl<N: LocalNode> Stream<'_, N> {
         };
         let mut heartbeat = interval(Duration::from_millis(interval_ms));
         heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut inventory = interval(INVENTORY_INTERVAL);
+        // Before the first page of the inventory, by which the leader counts on all replicas that are not known to be bad.
+        if let Err(end) = self.send_full_report().await {
+            return end;
+        }
+        let mut inventory = interval_at(Instant::now() + INVENTORY_INTERVAL, INVENTORY_INTERVAL);
         // Order results are sent from this loop, as the pages of the inventory are: a page that was made
         // before an order was executed can never follow the order's result and undo it. Dropping the set with
         // the stream aborts orders that only wait; those that run go on to their end.

@@ -158,22 +158,27 @@ fn choose_by(
     length: u64,
     (seed, may, is_free): (u64, Filter<'_>, Filter<'_>),
 ) -> Option<Target> {
-    let candidates: Vec<(u32, &Node)> = nodes
-        .iter()
-        .filter(|(_, node)| takes_copy(node, room(node), length))
-        .filter(|(id, _)| !holders.contains(id) && may(**id))
-        .map(|(id, node)| (*id, node))
-        .collect();
-    let mut selection = Selection::default();
-    for holder in holders {
-        if let Some(node) = nodes.get(holder) {
-            selection.count(node);
+    let takers =
+        nodes.iter().filter(|(id, node)| takes_copy(node, room(node), length) && !holders.contains(id));
+    let mut candidates: Vec<(u32, &Node)> = takers.map(|(id, node)| (*id, node)).collect();
+    let selection =
+        Selection { holders: holders.iter().filter_map(|id| nodes.get(id)).collect(), chosen: Vec::new() };
+    let mut random = Random::new(seed);
+    while !candidates.is_empty() {
+        let best = selection.least_crowded(&candidates);
+        let mut free: Vec<(u32, &Node)> = best.iter().copied().filter(|(id, _)| is_free(*id)).collect();
+        // `may` costs more than the rest and accepts most, so at first only one is asked about.
+        let mut drawn = draw(&free, &mut random);
+        if drawn.is_some_and(|id| !may(id)) {
+            free.retain(|(id, _)| may(*id));
+            drawn = draw(&free, &mut random);
         }
+        if drawn.is_some() || best.iter().any(|(id, _)| may(*id)) {
+            return Some(drawn.map_or(Target::Busy, Target::Free));
+        }
+        candidates.retain(|(id, _)| best.binary_search_by_key(id, |(id, _)| *id).is_err());
     }
-    let mut best = selection.least_crowded(&candidates);
-    best.first()?;
-    best.retain(|(id, _)| is_free(*id));
-    Some(draw(&best, &mut Random::new(seed)).map_or(Target::Busy, Target::Free))
+    None
 }
 
 /// Returns one of the datanodes, weighted by their free space.

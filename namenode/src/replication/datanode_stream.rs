@@ -288,8 +288,9 @@ async fn handle_message(
         datanode_message::Kind::Heartbeat(_) => acknowledge(),
         datanode_message::Kind::Inventory(page) => {
             let ids = (page.first, page.next);
-            reconcile(shared, registration, page, usize::MAX).await?;
-            with_entry(shared, registration, |entry| entry.inventory.received(ids.0, ids.1));
+            if reconcile(shared, registration, page, usize::MAX).await?.1 {
+                with_entry(shared, registration, |entry| entry.inventory.received(ids.0, ids.1));
+            }
             // A datanode of version 0.1.0 sends no heartbeat between its pages, and gives up a leader that is silent.
             acknowledge();
         }
@@ -319,14 +320,14 @@ fn with_entry(
     });
 }
 
-/// Compares a page of replicas with the records, in at most `slices` slices. Returns the chunk id at which it stopped; 0 is
-/// the end.
+/// Compares a page of replicas with the records, in at most `slices` slices. Returns the chunk id at which it stopped, where 0 is
+/// the end, and whether all findings could be queued.
 async fn reconcile(
     shared: &Arc<Shared>,
     registration: &Registration,
     mut page: Inventory,
     mut slices: usize,
-) -> Result<u64, Error> {
+) -> Result<(u64, bool), Error> {
     if page.next != 0 && page.next <= page.first {
         return Err(ErrorCode::Malformed.because("an inventory page that speaks for nothing"));
     }
@@ -353,7 +354,7 @@ async fn reconcile(
     if !is_queued {
         with_entry(shared, registration, |entry| entry.inventory.distrust());
     }
-    Ok(from)
+    Ok((from, is_queued))
 }
 
 /// Compares the page that a datanode has sent on order.
@@ -376,7 +377,7 @@ async fn page_done(
         });
         page.next
     } else {
-        reconcile(shared, registration, page, SLICES_PER_PAGE).await?
+        reconcile(shared, registration, page, SLICES_PER_PAGE).await?.0
     };
     let is_awaited = |leader: &mut LeaderState, _| leader.replicas.orders.take(done.order, node).is_some();
     if shared.with(Some(registration.generation), is_awaited) == Some(true) {

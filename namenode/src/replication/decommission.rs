@@ -66,8 +66,8 @@ pub(super) async fn forget(
     request: &ForgetDatanodeRequest,
 ) -> Result<DatanodeForgotten, Error> {
     let ForgetDatanodeRequest { node, uid } = *request;
-    let dead = shared.with(None, |leader, _| dead_with(leader, node)).ok_or_else(not_leading)??;
-    let op = mutation::Op::ForgetDatanode(ForgetDatanode { node, dead, uid });
+    let doubtful = shared.with(None, |leader, _| doubtful_with(leader, node)).ok_or_else(not_leading)??;
+    let op = mutation::Op::ForgetDatanode(ForgetDatanode { node, doubtful, uid });
     match (shared.propose)(own(op)).await?.result {
         Some(outcome::Result::DatanodeForgotten(step)) => Ok(step),
         Some(outcome::Result::Error(error)) => Err(error.into()),
@@ -75,8 +75,8 @@ pub(super) async fn forget(
     }
 }
 
-/// Returns the datanodes whose replicas may be gone, if `node` may be forgotten.
-fn dead_with(leader: &LeaderState, node: u32) -> Result<Vec<u32>, Error> {
+/// Returns the datanodes whose replicas may be gone or bad, if `node` may be forgotten.
+fn doubtful_with(leader: &LeaderState, node: u32) -> Result<Vec<u32>, Error> {
     // A namenode of an earlier version does not know the command.
     if leader.meta.feature_level < FORGOTTEN_DATANODES {
         let detail = "this needs a finalized upgrade; run `cairn admin finalize-upgrade`";
@@ -88,12 +88,13 @@ fn dead_with(leader: &LeaderState, node: u32) -> Result<Vec<u32>, Error> {
     };
     let next_step = match state.admin {
         _ if state.liveness == Liveness::Dead => {
-            return Ok(registry
-                .nodes
-                .iter()
-                .filter(|(_, node)| node.liveness != Liveness::Live)
-                .map(|(id, _)| *id)
-                .collect());
+            let with_bad: BTreeSet<u32> = leader.replicas.bad.keys().map(|(_, holder)| *holder).collect();
+            let is_sound = |id: &u32| {
+                registry.liveness(*id) == Liveness::Live
+                    && registry.datanodes[id].inventory.is_whole()
+                    && !with_bad.contains(id)
+            };
+            return Ok(registry.datanodes.keys().filter(|id| !is_sound(id)).copied().collect());
         }
         AdminState::Maintenance => "end its maintenance with `cairn node recommission`",
         _ => "decommission it, stop it, and wait until `cairn status` shows it as dead",

@@ -91,7 +91,12 @@ fn slice(leader: &mut LeaderState, purpose: Purpose, due: bool, now_ms: u64) -> 
         Purpose::Purge => (vec![List::Dead], vec![remembered(&mut leader.purges.pending_deletes.ids(from))]),
         Purpose::Compaction => {
             let small = settings.compaction.then_some(List::Small);
-            let lists = List::sparse_below(reclaimed_below(leader)).chain(small).chain([List::SparePart]);
+            let below = if settings.compaction {
+                leader.compaction_policy(leader.reclaim.scarcity).live_percent
+            } else {
+                0
+            };
+            let lists = List::sparse_below(below).chain(small).chain([List::SparePart]);
             (lists.collect(), vec![remembered(&mut leader.compactor.candidates(from))])
         }
         Purpose::Coding => {
@@ -102,6 +107,10 @@ fn slice(leader: &mut LeaderState, purpose: Purpose, due: bool, now_ms: u64) -> 
     };
     match chunk_index::complete(&leader.meta) {
         Some(_) => sources.extend(lists.into_iter().map(Source::List)),
+        // Losses are on the datanodes that are away, and must not wait for a pass over all chunks.
+        None if purpose == Purpose::Repair
+            && leader.scans.passes(purpose) > 0
+            && leader.scans.may_find_losses() => {}
         None => sources.extend(lists.first().map(|_| Source::All)),
     }
     Some(Slice { purpose, from, limit, sources })

@@ -102,9 +102,8 @@ impl Run {
         }
     }
 
-    /// Returns the datanodes from which the lost part `index` is read, with the bytes of each: the first that have a good
-    /// replica. `None` while one of them is busy.
-    pub fn sources(&self, index: usize, replicas: &Replicas) -> Option<Task> {
+    /// Returns the task to read the others for the lost part `index`, from the first datanodes that have a good replica.
+    pub fn reads(&self, index: usize, replicas: &Replicas) -> Task {
         let others = self.parts.iter().enumerate().filter(|(at, _)| *at != index).map(|(_, part)| part);
         let source = |part: &Part| {
             let is_good = |node: &&u32| {
@@ -112,10 +111,7 @@ impl Run {
             };
             part.holders.iter().find(is_good).map(|node| (*node, Role::Source, part.length))
         };
-        let shares: Vec<_> = others.filter_map(source).take(self.coding.data()).collect();
-        let are_free =
-            shares.iter().all(|(node, role, _)| replicas.scheduler.admits(Work::Repair, *role, *node));
-        are_free.then_some(Task { work: Work::Repair, shares })
+        Task { work: Work::Repair, shares: others.filter_map(source).take(self.coding.data()).collect() }
     }
 
     /// Returns the datanode for the lost part `index`. `level` is the cluster's feature level.

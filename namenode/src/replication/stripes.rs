@@ -150,11 +150,17 @@ impl Stripes {
             let Some(mut run) = Run::restoring(&problem.chunk, replicas.settings.copy_pace()) else {
                 continue;
             };
-            let Some((index, mut task)) =
-                run.restored.and_then(|index| Some((index, run.sources(index, replicas)?)))
-            else {
+            let Some(index) = run.restored else { continue };
+            let mut task = run.reads(index, replicas);
+            // A part in danger does not wait until so many sources are free at once: copies would take each as it comes.
+            if !endangered
+                && !task
+                    .shares
+                    .iter()
+                    .all(|(node, role, _)| replicas.scheduler.admits(Work::Repair, *role, *node))
+            {
                 continue;
-            };
+            }
             let failed = self.failed_homes.get(&chunk).map_or(&[][..], Vec::as_slice);
             let node = match run.target(index, replicas, level, failed) {
                 Some(Target::Free(node)) => node,

@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use cairn_proto::coding::Coding;
 use cairn_proto::fs::{ChunkState, outcome};
 use cairn_proto::inventory;
 use cairn_proto::limits::CHUNK_INDEX;
 use cairn_proto::store::{Chunk, ChunkIndex, Meta};
 
-use crate::data::stripe::{is_parity, needs_stripe, wanted_replicas};
+use crate::data::stripe::{is_parity, needs_stripe, parts, wanted_replicas};
 use crate::error::{ApplyResult, NOTHING};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -38,7 +39,7 @@ pub enum List {
     Small,
     /// Its files want a coding, and it is in no stripe.
     Uncoded,
-    /// It has data, and is in a stripe that it does not need.
+    /// It has data, and does not need its stripe; nor do at least half of the parts with data.
     SparePart,
     /// So many whole tenths of it are live.
     Sparse(u64),
@@ -97,7 +98,7 @@ fn summary(view: &dyn View, at: &[u8]) -> Result<u64, StoreError> {
     Ok(number)
 }
 
-/// Lists the lists that a chunk is in by its own record, which are all but [`List::Crowded`].
+/// Lists the lists that a chunk is in by its own record, whatever the other parts of its stripe are like.
 fn lists(chunk: &Chunk, chunk_size: u64) -> impl Iterator<Item = List> + Clone + use<> {
     let (is_sealed, is_dead) = (chunk.state() == ChunkState::Sealed, records::is_dead(chunk));
     let is_irregular = chunk.unsettled
@@ -107,13 +108,11 @@ fn lists(chunk: &Chunk, chunk_size: u64) -> impl Iterator<Item = List> + Clone +
     // Bytes that are kept for snapshots stay where they are.
     let may_compact = is_sealed && chunk.live_bytes > 0 && chunk.kept_bytes == 0;
     let tenths = chunk.live_bytes.saturating_mul(10) / chunk.length.max(1);
-    let is_spare = chunk.stripe.as_ref().is_some_and(|stripe| !is_parity(stripe)) && !needs_stripe(chunk);
     let all = [
         (List::Irregular, !is_sealed || (!is_dead && is_irregular)),
         (List::Dead, is_sealed && is_dead),
         (List::Small, may_compact && chunk.length <= chunk_size / SMALL_PART),
         (List::Uncoded, is_uncoded(chunk, chunk_size)),
-        (List::SparePart, is_spare),
         (List::Sparse(tenths), may_compact && tenths < SPARSE_LISTS),
     ];
     all.into_iter().filter_map(|(list, is_in)| is_in.then_some(list))
@@ -128,14 +127,21 @@ fn is_uncoded(chunk: &Chunk, chunk_size: u64) -> bool {
         && chunk.length > chunk_size / SMALL_PART
 }
 
-fn is_crowded(view: &dyn View, id: u64, chunk: &Chunk) -> Result<bool, StoreError> {
-    for &other in chunk.stripe.iter().flat_map(|stripe| &stripe.chunks).filter(|other| **other != id) {
-        let holders = records::chunk(view, other)?.unwrap_or_default().replicas;
-        if holders.iter().any(|node| chunk.replicas.contains(node)) {
-            return Ok(true);
+fn is_spare(chunk: &Chunk) -> bool {
+    chunk.stripe.as_ref().is_some_and(|stripe| !is_parity(stripe)) && !needs_stripe(chunk)
+}
+
+/// Returns the lists that depend on all parts of a stripe, each with whether the chunk is in it.
+fn stripe_lists(view: &dyn View, id: u64, chunk: &Chunk) -> Result<[(List, bool); 2], StoreError> {
+    let (mut is_crowded, mut spare, mut data) = (false, 0, 0);
+    if let Some(stripe) = &chunk.stripe {
+        data = Coding::from_number(stripe.coding).map_or(0, Coding::data);
+        for (other, part) in stripe.chunks.iter().zip(parts(view, stripe)?) {
+            is_crowded |= *other != id && part.replicas.iter().any(|node| chunk.replicas.contains(node));
+            spare += usize::from(is_spare(&part));
         }
     }
-    Ok(false)
+    Ok([(List::Crowded, is_crowded), (List::SparePart, is_spare(chunk) && spare * 2 >= data)])
 }
 
 /// A replica in the summary of its datanode.
@@ -191,25 +197,29 @@ pub(crate) fn follow(
     if id < below {
         replace(batch, id, before, now)?;
     }
-    fn placed(chunk: Option<&Chunk>) -> Option<(&[u64], &[u32])> {
-        chunk.and_then(|chunk| Some((&chunk.stripe.as_ref()?.chunks[..], &chunk.replicas[..])))
+    fn placed(chunk: Option<&Chunk>) -> Option<(&[u64], &[u32], bool)> {
+        chunk.and_then(|chunk| {
+            Some((&chunk.stripe.as_ref()?.chunks[..], &chunk.replicas[..], is_spare(chunk)))
+        })
     }
     if placed(before) != placed(now) {
-        let parts = placed(now).or(placed(before)).map_or(&[][..], |(parts, _)| parts);
+        let parts = placed(now).or(placed(before)).map_or(&[][..], |(parts, ..)| parts);
         for &part in parts.iter().filter(|part| **part < below) {
             let record = records::chunk(batch, part)?.unwrap_or_default();
-            note_crowding(batch, part, &record)?;
+            note_stripe(batch, part, &record)?;
         }
     }
     Ok(())
 }
 
-fn note_crowding(batch: &mut Batch, id: u64, chunk: &Chunk) -> Result<(), StoreError> {
-    let at = key::two(List::Crowded.number(), id);
-    match (is_crowded(batch, id, chunk)?, batch.get(Table::ChunkList, &at)?) {
-        (true, None) => batch.set(Table::ChunkList, &at, Vec::new()),
-        (false, Some(_)) => batch.remove(Table::ChunkList, &at),
-        _ => {}
+fn note_stripe(batch: &mut Batch, id: u64, chunk: &Chunk) -> Result<(), StoreError> {
+    for (list, is_in) in stripe_lists(batch, id, chunk)? {
+        let at = key::two(list.number(), id);
+        match (is_in, batch.get(Table::ChunkList, &at)?) {
+            (true, None) => batch.set(Table::ChunkList, &at, Vec::new()),
+            (false, Some(_)) => batch.remove(Table::ChunkList, &at),
+            _ => {}
+        }
     }
     Ok(())
 }
@@ -278,7 +288,7 @@ pub(crate) fn extend(batch: &mut Batch, limit: usize) -> Result<(), StoreError> 
     for (id, chunk) in &chunks {
         replace(batch, *id, None, Some(chunk))?;
         if chunk.stripe.is_some() {
-            note_crowding(batch, *id, chunk)?;
+            note_stripe(batch, *id, chunk)?;
         }
     }
     batch.meta.chunk_index.get_or_insert_default().below = next.unwrap_or(u64::MAX);
@@ -313,8 +323,9 @@ pub(crate) fn check(
     let (mut listed, mut summed) = (BTreeMap::new(), BTreeMap::new());
     for (&id, chunk) in chunks.range(..stored.below) {
         count(&mut sums, chunk, meta.chunk_size, 1);
-        let crowded = is_crowded(view, id, chunk)?.then_some(List::Crowded);
-        for list in lists(chunk, meta.chunk_size).chain(crowded) {
+        let by_stripe =
+            stripe_lists(view, id, chunk)?.into_iter().filter_map(|(list, is_in)| is_in.then_some(list));
+        for list in lists(chunk, meta.chunk_size).chain(by_stripe) {
             listed.insert(key::two(list.number(), id).to_vec(), 0);
         }
         for (at, amount) in shares(id, chunk).flat_map(|share| rows(id, share)) {

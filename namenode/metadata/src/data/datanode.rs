@@ -10,6 +10,7 @@ use cairn_proto::limits::FORGOTTEN_DATANODES;
 use cairn_proto::store::{Chunk, Datanode, EventLog};
 use cairn_proto::{ErrorCode, datanode_name, fs};
 
+use crate::backup_hold::Hold;
 use crate::error::{ApplyResult, NOTHING};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -95,9 +96,10 @@ pub(crate) fn forget(batch: &mut Batch, request: &ForgetDatanode) -> ApplyResult
         return Err(ErrorCode::NotFound.because(format!("datanode {node}")).into());
     };
     let ids = records::seconds_between(batch, (Table::NodeChunk, node.into()), (0, 0), FORGOTTEN_AT_ONCE)?;
+    let hold = Hold::of(&batch.meta);
     for &id in &ids {
         let mut chunk = batch.chunk(id)?;
-        if let Some(detail) = objection(id, &chunk, request) {
+        if let Some(detail) = objection(id, &chunk, hold.covers(id, &chunk, batch.now), request) {
             return Err(ErrorCode::NotPermitted.because(detail).into());
         }
         chunk.replicas.retain(|holder| *holder != node);
@@ -121,17 +123,18 @@ pub(crate) fn forget(batch: &mut Batch, request: &ForgetDatanode) -> ApplyResult
     Ok(outcome::Result::DatanodeForgotten(DatanodeForgotten { replicas: ids.len() as u64, end }))
 }
 
-/// Returns why a chunk has to keep a dead datanode in its record, if it has to.
-fn objection(id: u64, chunk: &Chunk, request: &ForgetDatanode) -> Option<String> {
+/// Returns why a chunk has to keep a dead datanode in its record, if it has to. `is_held`: for a backup.
+fn objection(id: u64, chunk: &Chunk, is_held: bool, request: &ForgetDatanode) -> Option<String> {
     if chunk.state() == ChunkState::Open {
         return Some(format!("chunk {id} is still being written to it; try again in a minute"));
     }
-    let is_gone = |node: &u32| *node == request.node || request.dead.binary_search(node).is_ok();
-    (!records::is_dead(chunk) && chunk.replicas.iter().all(is_gone)).then(|| match chunk.stripe {
+    let is_gone = |node: &u32| *node == request.node || request.doubtful.binary_search(node).is_ok();
+    ((is_held || !records::is_dead(chunk)) && chunk.replicas.iter().all(is_gone)).then(|| match chunk.stripe {
+        _ if is_held => format!("a backup of the metadata holds chunk {id}, which has no other good replica; try again when the hold has ended"),
         Some(_) => format!("chunk {id} is not restored from its stripe yet; `cairn status` shows the repair"),
         None => format!(
-            "chunk {id} has replicas on dead datanodes only; start one of them, or remove the files and snapshots \
-             that `cairn fsck` names"
+            "chunk {id} has no other replica that is known to be good; wait for the repair, or remove the files and \
+             snapshots that `cairn fsck` names"
         ),
     })
 }

@@ -60,7 +60,7 @@ fn the_index_is_built_in_steps_while_chunks_change_on_both_sides_of_its_end() {
 #[test]
 fn a_datanode_is_forgotten_in_steps() {
     let mut cluster = TestCluster::with_many_chunks();
-    let forget = Op::ForgetDatanode(ForgetDatanode { node: 1, dead: vec![1], uid: None });
+    let forget = Op::ForgetDatanode(ForgetDatanode { node: 1, doubtful: vec![1], uid: None });
     assert!(cluster.leader(forget.clone()).is_err(), "not below its level");
     cluster.upgrade(FEATURE_LEVEL);
     let mut steps = Vec::new();

@@ -1,12 +1,16 @@
 //! A leader with the index of the chunks: what it does not read, and what it does not copy.
 
+use cairn_metadata::key;
+use cairn_metadata::store::{Table, Txn};
 use cairn_proto::control::{ForgetDatanodeRequest, SetDatanodeRequest};
 use cairn_proto::fs::{AdminState, RaiseFeatureLevel, SetReplication};
 use cairn_proto::limits::FEATURE_LEVEL;
+use prost::Message;
 
 use super::*;
 use crate::propose::own;
 use crate::replication::LeaderState;
+use crate::replication::registry::MAX_QUEUED_CHECKS;
 
 const ALL: [u32; 4] = [1, 2, 3, 4];
 
@@ -110,13 +114,17 @@ async fn a_datanode_is_forgotten_only_if_it_is_dead_and_nothing_is_on_it_alone()
         ALL.iter().all(|node| leader.replicas.registry.liveness(*node) == Liveness::Dead)
     };
     cluster.until("all are dead", |cluster| cluster.leader(is_dead)).await;
-    assert!(cluster.forget(1).await.unwrap_err().detail.contains("on dead datanodes only"));
+    assert!(cluster.forget(1).await.unwrap_err().detail.contains("no other replica"));
     for node in 2..=4 {
         fakes.push(cluster.start(node).await.unwrap());
     }
     cluster
         .until("repaired", |cluster| chunks.iter().all(|chunk| cluster.is_whole(*chunk, &[2, 3, 4])))
         .await;
+    let are_whole = |leader: &mut LeaderState| {
+        (2..=4).all(|node| leader.replicas.registry.datanodes[&node].inventory.is_whole())
+    };
+    cluster.until("all have reported", |cluster| cluster.leader(are_whole)).await;
     assert!(cluster.forget(1).await.unwrap().end);
     cluster
         .until("it is gone", |cluster| cluster.leader(|leader| leader.replicas.registry.nodes.len()) == 3)
@@ -130,4 +138,30 @@ async fn a_datanode_is_forgotten_only_if_it_is_dead_and_nothing_is_on_it_alone()
         FakeDatanode::start(&cluster, 5, Register { uuid: "uuid1".into(), ..register(5) }).await.unwrap(),
     );
     cluster.until("tidy", |cluster| chunks.iter().all(|chunk| cluster.is_tidy(*chunk, &[2, 3, 4, 5]))).await;
+}
+
+#[tokio::test]
+async fn an_inventory_with_more_doubts_than_can_be_queued_is_not_whole() {
+    let cluster =
+        TestLeader::new(Settings { inventory_delay: Duration::from_secs(3600), ..settings() }).await;
+    let lost = Chunk {
+        state: ChunkState::Sealed.into(),
+        live_bytes: 1,
+        blake3: digest(0, 0),
+        replicas: vec![1],
+        ..Chunk::default()
+    };
+    let fill = &mut |txn: &mut dyn Txn| {
+        (0..=MAX_QUEUED_CHECKS as u64).try_for_each(|id| {
+            txn.put(Table::Chunk, &key::one(id), &lost.encode_to_vec())?;
+            txn.put(Table::NodeChunk, &key::node_chunk(1, id), &[])
+        })
+    };
+    cluster.store.write(Durability::Applied, fill).unwrap();
+    let _unasked =
+        FakeDatanode::start(&cluster, 1, Register { pages_inventory: false, ..register(1) }).await.unwrap();
+    cluster
+        .until("its page is compared", |cluster| cluster.leader(|leader| !leader.replicas.bad.is_empty()))
+        .await;
+    assert!(!cluster.leader(|leader| leader.replicas.registry.datanodes[&1].inventory.is_whole()));
 }
