@@ -43,8 +43,8 @@ cairn_ops::settings! {
         tls: Option<PathBuf> = None, "";
         /// Accept unauthenticated connections from other machines when TLS is off.
         insecure: bool = false, "";
-        /// Maximum number of data-plane connections.
-        max_connections: usize = 1024, "";
+        /// Maximum number of data-plane connections, and at most half the limit on open files; at the limit, a new one replaces that of a client that reads.
+        max_connections: usize = 8192, "";
         /// Time after which a write chain fails if a disk has not taken an append or the next datanode is silent, in milliseconds.
         chain_ack_timeout_ms | "chain_stall_ms": u64 = 1_200, "ms";
         /// Time after which a write chain fails if a disk has not finished a sync, in milliseconds.

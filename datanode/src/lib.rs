@@ -2,7 +2,7 @@
 //! verified reads, and executes the leader's orders.
 //!
 //! Start at [`run`]. [`store`] is the only module that touches files; [`server`] and the modules behind it
-//! are the data plane, with a thread for each connection; [`namenode_session`] is the control plane, on the
+//! are the data plane, with threads for chains and disks; [`namenode_session`] is the control plane, on the
 //! runtime.
 
 pub mod auth;
