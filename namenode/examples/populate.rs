@@ -1,40 +1,48 @@
-//! Adds many files to a backup of the metadata, to test how namenodes handle them.
+//! Adds many files to the store of a stopped namenode, to test how namenodes handle them.
 //!
-//!     cairn metadata backup BEFORE
-//!     cargo run --release -p cairn-namenode --example populate -- BEFORE AFTER 10000000
-//!     cairn metadata restore AFTER --dir DIR --advertise ADDRESS
+//!     cargo run --release -p cairn-namenode --example populate -- DIR 100000000
 //!
-//! The files are empty, a thousand to a directory below `/populated`, and created by the real state machine.
+//! `DIR` belongs to the only namenode of a new cluster, which was stopped in order; others may join afterwards. The
+//! files are empty, a thousand to a directory below `/populated`. The state machine makes the directories. The records
+//! of the files go straight into the store, in the order of their keys. After an interruption, discard `DIR`.
 
-use std::fs::File;
-use std::io::{BufReader, BufWriter};
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use cairn_host::disk;
-use cairn_metadata::store::{Durability, Store};
-use cairn_namenode::store::{RedbStore, snapshot_format};
+use cairn_metadata::store::{Durability, Store, StoreError, Table, Txn};
+use cairn_metadata::{key, records};
+use cairn_namenode::log::{Log, LogOptions, Position};
+use cairn_namenode::store::RedbStore;
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
-    Command, CommandBatch, CreateFile, Cred, ExpireSession, Mkdir, Mutation, NodeRef, OpenSession, outcome,
+    Command, CommandBatch, Cred, ExpireSession, FileKind, Mkdir, Mutation, NodeRef, OpenSession, outcome,
 };
+use cairn_proto::store::{Dentry, Inode};
+use prost::Message;
 
 const FILES_A_DIRECTORY: u64 = 1_000;
-const BATCH: u64 = 250;
-const CACHE: usize = 1 << 30;
-/// Number of batches between two durable commits.
-const DURABLE_EVERY: u64 = 1_000;
+/// Number of directories that are made, or filled, in one transaction.
+const BATCH: usize = 250;
+const CACHE_BYTES: usize = 256 << 20;
+/// Number of files up to which the result is checked: the checker keeps the whole namespace in memory.
+const CHECKED_FILES: u64 = 200_000;
 
-struct Maker {
-    store: RedbStore,
+/// A stored membership: its log id, the sets of voters, and the members' addresses.
+type Membership = (Option<(u64, u64)>, Vec<Vec<u64>>, BTreeMap<u64, String>);
+
+/// Runs commands of one session through the state machine.
+struct Maker<'a> {
+    store: &'a RedbStore,
     session: u64,
     seq: u64,
-    batches: u64,
     time_ns: i64,
 }
 
-impl Maker {
+impl Maker<'_> {
     fn apply(&mut self, ops: Vec<Op>) -> Result<Vec<outcome::Result>> {
         let acked = self.seq;
         let command = |op| {
@@ -50,15 +58,9 @@ impl Maker {
             command
         };
         let commands = ops.into_iter().map(command).collect();
-        self.time_ns += 1_000;
-        self.batches += 1;
         let batch = CommandBatch { time_ns: self.time_ns, commands };
-        let durability = match self.batches.is_multiple_of(DURABLE_EVERY) {
-            true => Durability::Durable,
-            false => Durability::Applied,
-        };
         let mut outcomes = Vec::new();
-        self.store.write(durability, &mut |txn| {
+        self.store.write(Durability::Applied, &mut |txn| {
             outcomes = cairn_metadata::apply(txn, &batch)?;
             Ok(())
         })?;
@@ -70,55 +72,104 @@ impl Maker {
         outcomes.into_iter().map(|outcome| accepted(outcome.result)).collect()
     }
 
-    fn directory(&mut self, parent: u64, name: &str) -> Result<u64> {
-        let made =
-            self.apply(vec![Op::Mkdir(Mkdir { at: at(parent, name), mode: 0o755, ..Mkdir::default() })])?;
-        match made.into_iter().next() {
-            Some(outcome::Result::Attr(attr)) => Ok(attr.inode),
+    fn directories(&mut self, inode: u64, names: &[String]) -> Result<Vec<u64>> {
+        let mkdir = |name: &String| {
+            let at = Some(NodeRef { inode, path: name.clone().into() });
+            Op::Mkdir(Mkdir { at, mode: 0o755, ..Mkdir::default() })
+        };
+        let inode = |made| match made {
+            outcome::Result::Attr(attr) => Ok(attr.inode),
             other => bail!("a directory came to {other:?}"),
-        }
+        };
+        self.apply(names.iter().map(mkdir).collect())?.into_iter().map(inode).collect()
     }
 }
 
-fn at(inode: u64, name: &str) -> Option<NodeRef> {
-    Some(NodeRef { inode, path: name.as_bytes().to_vec().into() })
+/// Makes `/populated` and `count` directories in it, and returns their inodes.
+fn make_directories(store: &RedbStore, count: u64) -> Result<(u64, Vec<u64>)> {
+    let meta = records::meta(&*store.snapshot()?)?.context("the cluster is not formed")?;
+    ensure!(meta.snapshots == 0, "the cluster has snapshots");
+    let mut maker = Maker { store, session: 0, seq: 0, time_ns: meta.time_ns };
+    let opened = maker.apply(vec![Op::OpenSession(OpenSession::default())])?;
+    let Some(outcome::Result::Session(opened)) = opened.into_iter().next() else { bail!("no session") };
+    maker.session = opened.session;
+    let top = maker.directories(ROOT_INODE, &["populated".into()])?[0];
+    let names: Vec<String> = (0..count).map(|number| format!("dir-{number:07}")).collect();
+    let mut made = Vec::new();
+    for names in names.chunks(BATCH) {
+        made.extend(maker.directories(top, names)?);
+    }
+    let session = std::mem::take(&mut maker.session);
+    maker.apply(vec![Op::ExpireSession(ExpireSession { session, ..Default::default() })])?;
+    Ok((top, made))
+}
+
+/// Puts a file for each of `names` into the empty directory `parent` in `top`, and counts them.
+fn fill(txn: &mut dyn Txn, top: u64, parent: u64, names: &[String]) -> Result<(), StoreError> {
+    let missing = || StoreError::Damaged(format!("a record of directory {parent} is missing"));
+    let (count, kind) = (names.len() as u64, FileKind::File as i32);
+    let mut meta = records::meta(txn)?.ok_or_else(missing)?;
+    let directory = records::inode(txn, parent)?.ok_or_else(missing)?;
+    let file = Inode { kind, mode: 0o644, nlink: 1, size: 0, parent, ..directory.clone() }.encode_to_vec();
+    for (inode, name) in (meta.next_inode..).zip(names) {
+        txn.put(Table::Inode, &key::one(inode), &file)?;
+        let dentry = Dentry { inode, kind }.encode_to_vec();
+        txn.put(Table::Dentry, &key::named(parent, name.as_bytes()), &dentry)?;
+    }
+    txn.put(Table::Inode, &key::one(parent), &Inode { entries: count, ..directory }.encode_to_vec())?;
+    for above in [parent, top, ROOT_INODE] {
+        let mut usage = records::tree(txn, above)?.ok_or_else(missing)?;
+        usage.inodes += count;
+        txn.put(Table::DirUsage, &key::one(above), &usage.encode_to_vec())?;
+    }
+    meta.next_inode += count;
+    meta.files += count;
+    txn.put(Table::Meta, b"", &meta.encode_to_vec())
+}
+
+/// Purges the whole log: it does not have the files, so a namenode that joins has to get the store.
+fn purge_log(dir: &Path, store: &RedbStore) -> Result<()> {
+    let view = store.snapshot()?;
+    let record = |name: &[u8]| view.get(Table::Raft, name)?.context("the namenode has never run");
+    let (_, _, members): Membership = postcard::from_bytes(&record(b"membership")?)?;
+    ensure!(members.len() == 1, "the cluster has {} namenodes; want one", members.len());
+    let (term, index) = postcard::from_bytes(&record(b"applied")?)?;
+    let applied = Position { index, term };
+    let log = Log::open(&dir.join("log"), LogOptions::default(), disk::real())?;
+    ensure!(log.last() == Some(applied), "the store lags behind the log; start the namenode and stop it");
+    let (done, purged) = std::sync::mpsc::channel();
+    log.purge(applied, Box::new(move |result| drop(done.send(result))))?;
+    Ok(purged.recv()??)
 }
 
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [before, after, files] = arguments.as_slice() else { bail!("want BEFORE AFTER FILES") };
-    let files: u64 = files.parse().context("FILES is a number")?;
-    let dir = tempfile::tempdir_in(std::path::Path::new(after).parent().context("AFTER has no directory")?)?;
-    let store = RedbStore::open(&dir.path().join("store.redb"), CACHE, disk::real())?;
-    snapshot_format::load(&store, BufReader::new(File::open(before)?))?;
-    let mut time_ns = 0;
-    store.read(&mut |view| {
-        time_ns = cairn_metadata::meta(view)?.map_or(0, |meta| meta.time_ns);
-        Ok(())
-    })?;
-    let mut maker = Maker { store, session: 0, seq: 0, batches: 0, time_ns };
-    let opened = maker.apply(vec![Op::OpenSession(OpenSession::default())])?;
-    let Some(outcome::Result::Session(opened)) = opened.into_iter().next() else { bail!("no session") };
-    maker.session = opened.session;
+    let [dir, files] = arguments.as_slice() else { bail!("want DIR FILES") };
+    let (dir, files): (_, u64) = (Path::new(dir), files.parse().context("FILES is a number")?);
+    ensure!(dir.join("store.redb").exists(), "{} has no store", dir.display());
+    let _lock = disk::real().lock(&dir.join("lock")).context("locking DIR; stop its namenode")?;
+    let store = RedbStore::open(&dir.join("store.redb"), CACHE_BYTES, disk::real())?;
+    purge_log(dir, &store)?;
     let begun = Instant::now();
-    let top = maker.directory(ROOT_INODE, "populated")?;
-    for number in 0..files.div_ceil(FILES_A_DIRECTORY) {
-        let directory = maker.directory(top, &format!("dir-{number:06}"))?;
-        let wanted = FILES_A_DIRECTORY.min(files - number * FILES_A_DIRECTORY);
-        for first in (0..wanted).step_by(BATCH as usize) {
-            let create = |file| {
-                let at = at(directory, &format!("file-{file:04}.dat"));
-                Op::Create(CreateFile { at, mode: 0o644, exclusive: true, ..CreateFile::default() })
-            };
-            maker.apply((first..wanted.min(first + BATCH)).map(create).collect())?;
-        }
+    let (top, directories) = make_directories(&store, files.div_ceil(FILES_A_DIRECTORY))?;
+    let names: Vec<String> = (0..FILES_A_DIRECTORY).map(|file| format!("file-{file:04}.dat")).collect();
+    let mut left = files;
+    for batch in directories.chunks(BATCH) {
+        store.write(Durability::Durable, &mut |txn| {
+            batch.iter().try_for_each(|&parent| {
+                let count = left.min(FILES_A_DIRECTORY);
+                left -= count;
+                fill(txn, top, parent, &names[..count as usize])
+            })
+        })?;
     }
-    let session = std::mem::take(&mut maker.session);
-    maker.apply(vec![Op::ExpireSession(ExpireSession { session, ..Default::default() })])?;
+    store.checkpoint()?;
     let seconds = begun.elapsed().as_secs_f64();
     println!("{files} files made in {seconds:.1} s, {:.0}/s", files as f64 / seconds);
-    let mut out = BufWriter::new(File::create(after)?);
-    maker.store.read(&mut |view| snapshot_format::write(view, &mut out))?;
-    out.into_inner().context("writing the backup")?.sync_all()?;
+    if files <= CHECKED_FILES {
+        let problems = cairn_metadata::check::check(&*store.snapshot()?)?;
+        ensure!(problems.is_empty(), "the namespace is not sound: {problems:?}");
+        println!("the namespace is sound");
+    }
     Ok(())
 }
