@@ -8,9 +8,13 @@
 //! the last sync may be on the disk without their checksums. They are never read, since redb does not
 //! overwrite a page that the last durable commit needs. Page 0 is the exception, which is written in place:
 //! see [`super::page_zero`].
+//!
+//! A group's checksums are read when one of its pages is first used, so the time to open does not grow with the file.
 
 use std::io;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use cairn_host::disk::Handle;
 use cairn_proto::checksum::crc32c;
@@ -28,6 +32,8 @@ const GROUP: u64 = (PAGE - HEAD as u64) / 4;
 const MAGIC: &[u8; 7] = b"CRNPAGE";
 /// Version 1 stored page 0 without slots.
 const VERSION: u8 = 2;
+/// The kernel caches a file in pieces of up to this many bytes, and drops only whole ones.
+const CACHE_UNIT: u64 = 2 << 20;
 
 /// The checksums of a group's pages; 0 for a page that was never written.
 #[derive(Debug)]
@@ -46,7 +52,7 @@ impl ChecksumGroup {
 /// The part of the file that is kept in memory.
 #[derive(Debug)]
 struct PageCache {
-    groups: Vec<ChecksumGroup>,
+    groups: Vec<OnceLock<ChecksumGroup>>,
     head: PageZero,
 }
 
@@ -55,6 +61,8 @@ struct PageCache {
 pub(super) struct ChecksummedFile {
     file: Handle,
     path: PathBuf,
+    /// Number of the slot of page 0 with which the file was opened.
+    opened_slot: u64,
     /// Held by every read or write of pages, so that a page and its checksum always match.
     kept: RwLock<PageCache>,
 }
@@ -63,7 +71,7 @@ impl ChecksummedFile {
     /// Wraps an empty file that will hold pages.
     pub fn fresh(file: Handle, path: &Path) -> ChecksummedFile {
         let kept = PageCache { groups: Vec::new(), head: PageZero::new() };
-        ChecksummedFile { file, path: path.to_owned(), kept: RwLock::new(kept) }
+        ChecksummedFile { file, path: path.to_owned(), opened_slot: 0, kept: RwLock::new(kept) }
     }
 
     /// Opens a file that holds pages already.
@@ -72,21 +80,32 @@ impl ChecksummedFile {
         if pages < 2 {
             return Err(damaged(path, "is too short"));
         }
-        let mut groups = Vec::new();
-        let mut durable = 0;
-        for number in 0..pages.div_ceil(GROUP + 1) {
-            let mut page = vec![0; PAGE as usize];
-            file.read_exact_at(&mut page, number * (GROUP + 1) * PAGE)?;
-            let (group, noted) = decode(&page, number, path)?;
-            groups.push(group);
-            durable = noted.max(durable);
-        }
         let mut page = vec![0; PAGE as usize];
         file.read_exact_at(&mut page, place(0))?;
-        let head = PageZero::decode(&page)
-            .filter(|head| head.number() >= u64::from(durable))
-            .ok_or_else(|| damaged(path, "is damaged in page 0"))?;
-        Ok(ChecksummedFile { file, path: path.to_owned(), kept: RwLock::new(PageCache { groups, head }) })
+        let head = PageZero::decode(&page).ok_or_else(|| damaged(path, "is damaged in page 0"))?;
+        let (opened_slot, count) = (head.number(), pages.div_ceil(GROUP + 1));
+        let groups = (0..count).map(|_| OnceLock::new()).collect();
+        let kept = RwLock::new(PageCache { groups, head });
+        let opened = ChecksummedFile { file, path: path.to_owned(), opened_slot, kept };
+        // If a slot is broken, any group may hold the proof that it was the one that counts.
+        for number in 0..if PageZero::has_both_slots(&page) { 1 } else { count } {
+            opened.group(&opened.shared().groups, number)?;
+        }
+        Ok(opened)
+    }
+
+    /// As `DiskFile::reread`, before [`ChecksummedFile::open`]. Dropping a large file from the kernel's cache takes
+    /// seconds, so only its start is dropped here, and each group before its first use.
+    pub fn reread(file: &Handle) -> io::Result<()> {
+        if file.as_file().is_none() {
+            return file.reread();
+        }
+        file.sync_all()?;
+        let mut head = [0; 16];
+        drop_cached(file, 0)?;
+        file.read_at(&mut head, 0)?;
+        // A file without checksums is read as a whole.
+        if ChecksummedFile::is_plain(&head) { file.reread() } else { Ok(()) }
     }
 
     /// Whether `head`, the start of a file, is that of a database without checksums, as in store version 2.
@@ -115,13 +134,52 @@ impl ChecksummedFile {
         self.kept.write()
     }
 
-    fn check(&self, groups: &[ChecksumGroup], number: u64, page: &[u8]) -> io::Result<()> {
-        let group = groups.get((number / GROUP) as usize);
+    /// Returns the checksums of a group, or `None` past the end of the file.
+    fn group<'g>(
+        &self,
+        groups: &'g [OnceLock<ChecksumGroup>],
+        number: u64,
+    ) -> io::Result<Option<&'g ChecksumGroup>> {
+        let Some(cell) = groups.get(number as usize) else { return Ok(None) };
+        if let Some(group) = cell.get() {
+            return Ok(Some(group));
+        }
+        drop_cached(&self.file, number)?;
+        let mut page = vec![0; PAGE as usize];
+        self.file.read_exact_at(&mut page, number * (GROUP + 1) * PAGE)?;
+        let (group, durable) = decode(&page, number, &self.path)?;
+        if u64::from(durable) > self.opened_slot {
+            return Err(damaged(&self.path, "is damaged in page 0"));
+        }
+        Ok(Some(cell.get_or_init(|| group)))
+    }
+
+    /// Reads the checksums of the groups with these bytes, before the bytes are read or written.
+    fn load(&self, groups: &[OnceLock<ChecksumGroup>], offset: u64, length: usize) -> io::Result<()> {
+        let mut numbers = offset / (GROUP * PAGE)..(offset + length as u64).div_ceil(GROUP * PAGE);
+        numbers.try_for_each(|number| self.group(groups, number).map(drop))
+    }
+
+    fn check(&self, groups: &[OnceLock<ChecksumGroup>], number: u64, page: &[u8]) -> io::Result<()> {
+        let group = self.group(groups, number / GROUP)?;
         let sum = group.map_or(0, |group| group.sums[(number % GROUP) as usize]);
         if sum != 0 && sum != sum_of(page, number) {
             return Err(damaged(&self.path, &format!("is damaged in page {number}")));
         }
         Ok(())
+    }
+}
+
+/// Drops a group from the kernel's cache, which may show data that an earlier process failed to write.
+fn drop_cached(file: &Handle, group: u64) -> io::Result<()> {
+    let Some(file) = file.as_file() else { return Ok(()) };
+    let start = group * (GROUP + 1) * PAGE / CACHE_UNIT * CACHE_UNIT;
+    let length = ((group + 1) * (GROUP + 1) * PAGE).next_multiple_of(CACHE_UNIT) - start;
+    let (fd, advice) = (file.as_raw_fd(), libc::POSIX_FADV_DONTNEED);
+    // SAFETY: the descriptor is open for the length of the call; no memory is passed.
+    match unsafe { libc::posix_fadvise(fd, start as i64, length as i64, advice) } {
+        0 => Ok(()),
+        errno => Err(io::Error::from_raw_os_error(errno)),
     }
 }
 
@@ -203,6 +261,7 @@ impl StorageBackend for ChecksummedFile {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let kept = self.shared();
+        self.load(&kept.groups, offset, out.len())?;
         let mut done = 0;
         for (place, bytes) in runs(offset, out.len()) {
             self.file.read_exact_at(&mut out[done..done + bytes], place)?;
@@ -234,11 +293,12 @@ impl StorageBackend for ChecksummedFile {
         }
         let groups = &mut self.exclusive().groups;
         let pages = length / PAGE;
+        self.group(groups, pages / GROUP)?;
         self.file.set_length(if pages == 0 { 0 } else { place(pages - 1) + PAGE })?;
-        groups.resize_with(pages.div_ceil(GROUP) as usize, ChecksumGroup::new);
+        groups.resize_with(pages.div_ceil(GROUP) as usize, || ChecksumGroup::new().into());
         let inside = pages % GROUP;
         if inside > 0
-            && let Some(last) = groups.last_mut()
+            && let Some(last) = groups.last_mut().and_then(OnceLock::get_mut)
         {
             last.sums[inside as usize..].fill(0);
             last.changed = true;
@@ -252,8 +312,8 @@ impl StorageBackend for ChecksummedFile {
             if let Some((at, slot)) = head.due() {
                 self.file.write_at(&slot, place(0) + at as u64)?;
             }
-            for (number, group) in groups.iter_mut().enumerate().filter(|(_, group)| group.changed) {
-                let number = number as u64;
+            for (number, group) in (0..).zip(groups) {
+                let Some(group) = group.get_mut().filter(|group| group.changed) else { continue };
                 let page = encode(group, number, head.durable());
                 self.file.write_at(&page, number * (GROUP + 1) * PAGE)?;
                 group.changed = false;
@@ -267,6 +327,7 @@ impl StorageBackend for ChecksummedFile {
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         let mut kept = self.exclusive();
+        self.load(&kept.groups, offset, data.len())?;
         let mut data = data;
         let mut offset = offset;
         if offset < PAGE {
@@ -294,7 +355,11 @@ impl StorageBackend for ChecksummedFile {
             };
             let outside =
                 || io::Error::new(io::ErrorKind::InvalidInput, format!("page {number} is past the end"));
-            let group = kept.groups.get_mut((number / GROUP) as usize).ok_or_else(outside)?;
+            let group = kept
+                .groups
+                .get_mut((number / GROUP) as usize)
+                .and_then(OnceLock::get_mut)
+                .ok_or_else(outside)?;
             group.sums[(number % GROUP) as usize] = sum;
             group.changed = true;
         }
@@ -396,6 +461,30 @@ mod tests {
         assert_eq!((pages.shared().head.number(), pages.shared().head.durable()), (3, 2));
         pages.sync_data().unwrap();
         assert_eq!(pages.shared().head.durable(), 3);
+    }
+
+    #[test]
+    fn only_the_checksums_of_groups_in_use_are_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("f");
+        let pages = ChecksummedFile::fresh(file(&path, Access::Create), &path);
+        pages.set_len(50 * GROUP * PAGE).unwrap();
+        let far = 30 * GROUP * PAGE;
+        for round in 1..=2 {
+            pages.write(0, &[round; 300]).unwrap();
+            pages.write(far, &[round; PAGE as usize]).unwrap();
+            pages.sync_data().unwrap();
+        }
+        let pages = ChecksummedFile::open(file(&path, Access::Write), &path).unwrap();
+        let loaded = || pages.shared().groups.iter().filter(|group| group.get().is_some()).count();
+        assert_eq!(loaded(), 1);
+        pages.write(far + PAGE, &[3; PAGE as usize]).unwrap();
+        pages.sync_data().unwrap();
+        assert_eq!(loaded(), 2);
+        // The sum of the page beside the written one is still there.
+        file(&path, Access::Write).write_at(&[9], place(30 * GROUP)).unwrap();
+        let pages = ChecksummedFile::open(file(&path, Access::Write), &path).unwrap();
+        assert_eq!(pages.read(far, &mut [0; 8]).unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 
     #[test]

@@ -46,6 +46,11 @@ impl PageZero {
         Some(PageZero { bytes, number, durable: number.saturating_sub(1), changed: number == 0 })
     }
 
+    /// Whether no slot of a file's page is broken or unused.
+    pub fn has_both_slots(page: &[u8]) -> bool {
+        page.chunks_exact(SLOT).all(|slot| decode(slot).is_some())
+    }
+
     /// Returns the number of the slot that holds the page's content, or 0 if there is none yet.
     pub fn number(&self) -> u64 {
         self.number

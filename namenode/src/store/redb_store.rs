@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_host::disk::{Access, Handle, SharedDisk};
+use cairn_host::disk::{Access, FileType, Handle, SharedDisk, Space};
 use cairn_metadata::store::{Durability, ReadBody, Store, StoreError, Table, View, WriteBody};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use redb::{Database, DatabaseError, StorageError, WriteTransaction};
@@ -94,6 +94,14 @@ impl RedbStore {
         &self.disk
     }
 
+    /// Returns the size of the store's file in bytes, and the space of its file system.
+    pub fn usage(&self) -> io::Result<(u64, Space)> {
+        let Some(FileType::File { length }) = self.disk.look(&self.path)? else {
+            return Err(io::ErrorKind::NotFound.into());
+        };
+        Ok((length, self.disk.space(&self.path)?))
+    }
+
     fn view(&self) -> BufferedView {
         self.current.read().clone()
     }
@@ -180,7 +188,7 @@ fn make_database(path: &Path, cache_bytes: usize, disk: &SharedDisk) -> Result<D
 fn open_database(path: &Path, cache_bytes: usize, disk: &SharedDisk) -> Result<Database, StoreError> {
     let file = disk.open(path, Access::Write).map_err(|error| failed(path, error))?;
     // Data or a file name that an earlier process failed to sync must not be taken for durable.
-    file.reread()
+    ChecksummedFile::reread(&file)
         .and_then(|()| disk.sync_dir(path.parent().unwrap_or(path)))
         .map_err(|error| failed(path, error))?;
     let mut head = [0; 16];
