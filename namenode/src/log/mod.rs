@@ -6,7 +6,10 @@
 //! - an appended record is readable at once, and on disk when its callback runs;
 //! - writes happen in the order of the calls, those of votes included;
 //! - after a write has failed, nothing is written any more: every later call fails;
-//! - a record that was on disk once and is damaged now is an error at start, never a shorter log.
+//! - a record that was on disk once and is damaged now is an error, never a shorter log.
+//!
+//! The log may be as large as the store. So only the newest segments are verified at start and have their offsets in
+//! memory. An *old* one is scanned when it is read, and its damage is found then.
 
 mod hard_state;
 mod record;
@@ -40,6 +43,11 @@ pub use recover::LogError;
 use segment::Segment;
 use writer::{Command, Writer};
 
+/// Size of the newest segments, whose offsets are in memory.
+const INDEXED_BYTES: u32 = 64 << 20;
+/// Number of old segments whose offsets stay in memory after a scan: one for each member that catches up.
+const SCANS: usize = 4;
+
 /// Called once, when the result of an operation is on disk or the operation has failed.
 pub type Flushed = Box<dyn FnOnce(io::Result<()>) + Send>;
 
@@ -67,6 +75,7 @@ struct Handle {
     shared: Arc<Shared>,
     writing: Writing,
     record_limit: usize,
+    disk: SharedDisk,
 }
 
 /// Where the writer runs.
@@ -167,6 +176,10 @@ struct State {
     truncating: usize,
     /// Segments by their first index.
     segments: BTreeMap<u64, Arc<Segment>>,
+    /// Number of the newest segments that are not old.
+    indexed: usize,
+    /// Old segments that were read lately, each with the result of its scan.
+    scans: VecDeque<(Arc<Segment>, Arc<Segment>)>,
     vote: Option<Bytes>,
     purged: Option<Position>,
     committed: Option<Position>,
@@ -176,6 +189,24 @@ struct State {
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+
+    /// Returns `segment` with its offsets.
+    fn readable(&self, segment: Arc<Segment>) -> io::Result<Arc<Segment>> {
+        if !segment.is_old() {
+            return Ok(segment);
+        }
+        let state = self.lock();
+        if let Some(scanned) = state.scan_of(&segment) {
+            return Ok(scanned.clone());
+        }
+        let kept = state.first();
+        drop(state);
+        let scanned = recover::scan_old(&segment, kept)?;
+        let scans = &mut self.lock().scans;
+        scans.truncate(SCANS - 1);
+        scans.push_front((segment, scanned.clone()));
+        Ok(scanned)
     }
 
     fn count_step(&self) {
@@ -197,6 +228,26 @@ impl State {
     fn hard_state(&self) -> HardState {
         let committed = self.committed.filter(|&committed| Some(committed) <= self.last);
         HardState { vote: self.vote.clone(), purged: self.purged, committed }
+    }
+
+    fn add_segment(&mut self, segment: Arc<Segment>) {
+        self.segments.insert(segment.first, segment);
+        if let Some(full) = self.segments.values_mut().nth_back(self.indexed) {
+            *full = Arc::new(full.without_offsets(Some(full.next())));
+        }
+    }
+
+    fn segment_of(&self, index: u64) -> Option<&Arc<Segment>> {
+        self.segments.range(..=index).next_back().map(|(_, segment)| segment)
+    }
+
+    fn scan_of(&self, segment: &Arc<Segment>) -> Option<&Arc<Segment>> {
+        self.scans.iter().find(|(old, _)| Arc::ptr_eq(old, segment)).map(|(_, scanned)| scanned)
+    }
+
+    /// Closes the files of scanned segments that were removed.
+    fn drop_scans(&mut self) {
+        self.scans.retain(|(old, _)| self.segments.contains_key(&old.first));
     }
 
     /// Evicts records that are on disk until the rest fits the limit.
@@ -227,10 +278,16 @@ impl Log {
     /// Opens and recovers the log in `dir`, or creates it if there is none. On a disk that does not block,
     /// every call writes and runs its callback before it returns; the callback must not call the log.
     pub fn open(dir: &Path, options: LogOptions, disk: SharedDisk) -> Result<Log, LogError> {
-        let recovered = recover::open(&*disk, dir)?;
+        let indexed = (INDEXED_BYTES / options.segment_bytes).max(2);
+        Log::open_with(dir, options, disk, indexed as usize)
+    }
+
+    fn open_with(dir: &Path, options: LogOptions, disk: SharedDisk, indexed: usize) -> Result<Log, LogError> {
+        let recovered = recover::open(&*disk, dir, indexed)?;
         let flushed = recovered.last.map_or(0, |last| last.index + 1);
         let state = State {
             flushed,
+            indexed,
             recent_limit: options.recent_bytes,
             segments: recovered.segments,
             vote: recovered.hard_state.vote,
@@ -241,10 +298,15 @@ impl Log {
         };
         let shared = Arc::new(Shared { state: Mutex::new(state), steps: AtomicU64::new(0) });
         let in_place = !disk.blocks();
-        let writer = Writer::new(disk, dir, options.segment_bytes, shared.clone(), recovered.tail);
+        let writer = Writer::new(disk.clone(), dir, options.segment_bytes, shared.clone(), recovered.tail);
         let writing = Writing::start(writer, in_place)?;
         let record_limit = options.segment_bytes as usize - segment::HEADER - record::HEAD;
-        Ok(Log(Arc::new(Handle { shared, writing, record_limit })))
+        Ok(Log(Arc::new(Handle { shared, writing, record_limit, disk })))
+    }
+
+    /// Returns the disk that holds the log.
+    pub fn disk(&self) -> &SharedDisk {
+        &self.0.disk
     }
 
     /// Returns the position of the last record, which may be purged.
@@ -261,6 +323,31 @@ impl Log {
     /// Returns the size of all segment files in bytes.
     pub fn bytes(&self) -> u64 {
         self.0.shared.lock().segments.values().map(|segment| segment.size() as u64).sum()
+    }
+
+    /// Returns the first index and the size in bytes of each segment, in order.
+    pub fn segments(&self) -> Vec<(u64, u64)> {
+        self.0.shared.lock().segments.values().map(|segment| (segment.first, segment.size() as u64)).collect()
+    }
+
+    /// Whether record `index` is in an old segment: a read from there on may have to scan a whole one.
+    pub fn is_old(&self, index: u64) -> bool {
+        self.0.shared.lock().segment_of(index).is_some_and(|segment| segment.is_old())
+    }
+
+    /// Returns the position of record `index`, if the log holds it. Scans an old segment only if a term ends in it.
+    pub fn position_of(&self, index: u64) -> io::Result<Option<Position>> {
+        let state = self.0.shared.lock();
+        let old = state.segment_of(index).filter(|segment| segment.is_old() && index >= state.first());
+        let both = old.and_then(|old| Some((old.clone(), state.segments.get(&old.next())?.clone())));
+        drop(state);
+        if let Some((old, following)) = both
+            && let Some(term) = old.first_term()?
+            && following.first_term()? == Some(term)
+        {
+            return Ok(Some(Position { index, term }));
+        }
+        Ok(self.read(index..index + 1, 0)?.first().map(|record| record.at))
     }
 
     /// Returns the position up to which all records are purged.
@@ -355,7 +442,11 @@ impl Log {
         let segments: Vec<Arc<Segment>> = match index < end.min(recent_first) {
             true => {
                 let from = state.segments.range(..=index).next_back().map_or(index, |(&first, _)| first);
-                state.segments.range(from..end).map(|(_, segment)| segment.clone()).collect()
+                state
+                    .segments
+                    .range(from..end.min(recent_first))
+                    .map(|(_, segment)| segment.clone())
+                    .collect()
             }
             false => Vec::new(),
         };
@@ -373,6 +464,7 @@ impl Log {
         drop(state);
         let mut bytes = 0;
         for segment in segments {
+            let segment = self.0.shared.readable(segment)?;
             while index < end.min(recent_first) {
                 match segment.read(index)? {
                     Some(record) if within(&mut bytes, &record, max_bytes) => records.push(record),

@@ -62,8 +62,9 @@ pub struct Recovered {
     pub last: Option<Position>,
 }
 
-/// Reads the log in `dir`, truncates a torn end and removes unneeded files.
-pub fn open(disk: &dyn Disk, dir: &Path) -> Result<Recovered, LogError> {
+/// Reads the log in `dir`, truncates a torn end and removes unneeded files. Only the last `indexed` segments
+/// are scanned, at least two: the others are old.
+pub fn open(disk: &dyn Disk, dir: &Path, indexed: usize) -> Result<Recovered, LogError> {
     disk::create_dirs(disk, dir)?;
     let hard_state = hard_state::load(disk, dir)?;
     // Written again, although it was just read: an earlier process may have stopped or failed before the hard
@@ -85,6 +86,11 @@ pub fn open(disk: &dyn Disk, dir: &Path) -> Result<Recovered, LogError> {
             return Err(LogError::Missing { from: next, path });
         }
         let segment = Arc::new(Segment::open(disk, path, first)?);
+        if let Some(following) = following.filter(|_| at + indexed < files.len()) {
+            recovered.segments.insert(first, Arc::new(segment.without_offsets(Some(following))));
+            next = following;
+            continue;
+        }
         let content = segment.content()?;
         let run = scan(&segment, &content, kept, &mut recovered.last)?;
         let found = segment.next();
@@ -111,6 +117,18 @@ pub fn open(disk: &dyn Disk, dir: &Path) -> Result<Recovered, LogError> {
         return Err(LogError::Damaged { index: next, path: dir.to_owned() });
     }
     Ok(recovered)
+}
+
+/// Returns an old segment with its offsets. Records before `kept` are purged.
+pub fn scan_old(old: &Segment, kept: u64) -> io::Result<Arc<Segment>> {
+    let damaged = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+    let segment = old.without_offsets(None);
+    scan(&segment, &segment.content()?, kept, &mut None).map_err(damaged)?;
+    let index = segment.next().max(kept);
+    if index < old.next() {
+        return Err(damaged(LogError::Damaged { index, path: old.path().to_owned() }));
+    }
+    Ok(Arc::new(segment))
 }
 
 /// Whether the committed position proves that record `index` existed.

@@ -43,6 +43,8 @@ pub struct Segment {
     size: usize,
     /// Offset of each record's frame.
     offsets: RwLock<Vec<u32>>,
+    /// The index after the last record, if the segment is *old*: it is full, and its offsets are not in memory.
+    old_next: Option<u64>,
 }
 
 /// Returns the file name of the segment that starts at `first`.
@@ -120,7 +122,24 @@ impl Segment {
 
     fn new(path: PathBuf, file: Handle, first: u64) -> io::Result<Segment> {
         let size = file.length()? as usize;
-        Ok(Segment { first, path, file, size, offsets: RwLock::new(Vec::new()) })
+        Ok(Segment { first, path, file, size, offsets: RwLock::default(), old_next: None })
+    }
+
+    /// Returns the same file without offsets: as an old segment that ends before `old_next`, or to be scanned.
+    pub fn without_offsets(&self, old_next: Option<u64>) -> Segment {
+        let (path, file) = (self.path.clone(), self.file.clone());
+        Segment { first: self.first, path, file, size: self.size, offsets: RwLock::default(), old_next }
+    }
+
+    /// Whether the segment has to be scanned before its records can be read.
+    pub fn is_old(&self) -> bool {
+        self.old_next.is_some()
+    }
+
+    /// Returns the term of the first record, unless that is broken.
+    pub fn first_term(&self) -> io::Result<Option<u64>> {
+        let frame = self.frame(HEADER)?;
+        Ok(record::decode(&frame).filter(|frame| frame.at.index == self.first).map(|frame| frame.at.term))
     }
 
     fn read_exact(&self, buffer: &mut [u8], offset: usize) -> io::Result<()> {
@@ -158,7 +177,7 @@ impl Segment {
 
     /// Returns the index after the last published record.
     pub fn next(&self) -> u64 {
-        self.first + self.offsets.read().len() as u64
+        self.old_next.unwrap_or_else(|| self.first + self.offsets.read().len() as u64)
     }
 
     /// Returns the offset of record `index`, if this segment has published it.

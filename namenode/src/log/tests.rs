@@ -332,3 +332,41 @@ fn recovery_ignores_a_record_inside_of_a_payload() {
     spoil(&path, offset);
     check(&open(dir.path()), 3..6, 1);
 }
+
+#[test]
+fn old_segments_are_scanned_only_when_they_are_read() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || Log::open_with(dir.path(), OPTIONS, real(), 2).unwrap();
+    let scans = |log: &Log| log.0.shared.lock().scans.len();
+    let log = open();
+    append(&log, 0..300, 1);
+    append(&log, 300..600, 2);
+    assert_eq!(log.0.shared.lock().segments.values().filter(|segment| !segment.is_old()).count(), 2);
+    check(&log, 0..300, 1);
+    assert_eq!(scans(&log), SCANS);
+    drop(log);
+
+    // The damage of a purged record does no harm, and that of another one is found by who reads it.
+    let files = segments(dir.path());
+    spoil(&files[0], segment::HEADER as u64 + 50);
+    spoil(&files[3], 2000);
+    let log = open();
+    wait(|done| log.purge(at(4, 1), done));
+    assert_eq!(log.last(), Some(at(599, 2)));
+    assert_eq!([100, 450].map(|index| log.position_of(index).unwrap()), [Some(at(100, 1)), Some(at(450, 2))]);
+    assert_eq!(scans(&log), 0);
+    assert_eq!([299, 300].map(|index| log.position_of(index).unwrap()), [Some(at(299, 1)), Some(at(300, 2))]);
+    let damaged = log.segments()[3].0;
+    check(&log, 5..damaged, 1);
+    assert!(log.read(damaged..damaged + 1, 0).unwrap_err().to_string().contains("is damaged"));
+
+    // Cuts at the end of an old segment, and inside of one.
+    for next in [log.segments().iter().map(|(first, _)| *first).find(|first| *first > 450).unwrap(), 350] {
+        wait(|done| log.truncate(Some(at(next - 1, 2)), done));
+        append(&log, next..next + 100, 3);
+        check(&log, 300..next, 2);
+        check(&log, next..next + 100, 3);
+    }
+    drop(log);
+    check(&open(), 350..450, 3);
+}

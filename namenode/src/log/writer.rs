@@ -10,7 +10,7 @@ use cairn_host::disk::{Handle, SharedDisk};
 
 use super::hard_state::{self, HardState};
 use super::record::{self, Record};
-use super::recover::Tail;
+use super::recover::{self, Tail};
 use super::segment::{self, HEADER, SPARE, Segment};
 use super::{Flushed, Shared};
 
@@ -187,7 +187,7 @@ impl Writer {
             None => segment::prepare(&*self.disk, &path, self.segment_bytes)?,
         };
         let segment = Arc::new(Segment::adopt(&*self.disk, file, &path, first, &[])?);
-        self.shared.lock().segments.insert(first, segment.clone());
+        self.shared.lock().add_segment(segment.clone());
         Ok(Tail { segment, offset: HEADER as u32 })
     }
 
@@ -218,19 +218,32 @@ impl Writer {
                 self.disk.remove(segment.path())?;
                 self.disk.sync_dir(&self.dir)?;
             } else {
-                self.tail = Some(self.shorten(&segment, next)?);
+                self.tail = Some(self.shorten(&self.revive(segment)?, next)?);
             }
         }
         if self.tail.is_none()
             && let Some(segment) = self.last_segment()
         {
+            let segment = self.revive(segment)?;
             self.tail = Some(Tail { offset: end_of(&segment)?, segment });
         }
         self.flushed = self.flushed.min(next);
         let mut state = self.shared.lock();
         state.flushed = self.flushed;
         state.truncating -= 1;
+        state.drop_scans();
         Ok(())
+    }
+
+    /// Gives an old segment its offsets back, when a truncation makes it the last one.
+    fn revive(&self, segment: Arc<Segment>) -> io::Result<Arc<Segment>> {
+        if !segment.is_old() {
+            return Ok(segment);
+        }
+        let kept = self.shared.lock().first();
+        let segment = recover::scan_old(&segment, kept)?;
+        self.shared.lock().segments.insert(segment.first, segment.clone());
+        Ok(segment)
     }
 
     /// Replaces a segment by a copy that ends at the offset of `next`. The end of the record before `next` is
@@ -267,6 +280,7 @@ impl Writer {
         }
         self.flushed = self.flushed.max(first_kept);
         self.shared.lock().flushed = self.flushed;
+        self.shared.lock().drop_scans();
         self.disk.sync_dir(&self.dir)
     }
 

@@ -2,12 +2,13 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, RangeBounds, RangeInclusive};
 
 use bytes::Bytes;
+use cairn_host::blocking::run_blocking;
 use futures::{Stream, StreamExt};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use openraft::{OptionalSend, OptionalSync};
+use openraft::{EntryPayload, OptionalSend, OptionalSync};
 use tokio::sync::oneshot;
 
 use super::types::{Entry, LogId, Types, Vote, log_id, position, to_entry, to_record};
@@ -86,11 +87,38 @@ impl RaftLogReader<Types> for LogStorage {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.entries(start, end, MESSAGE_BYTES)
+        if !self.0.is_old(start) {
+            return self.entries(start, end, MESSAGE_BYTES);
+        }
+        let log = self.clone();
+        run_blocking(self.0.disk(), move || log.entries(start, end, MESSAGE_BYTES)).await?
+    }
+
+    async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {
+        Positions(self.clone()).get_key_log_ids(range).await
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
         self.0.vote().map(|bytes| postcard::from_bytes(&bytes).map_err(io::Error::other)).transpose()
+    }
+}
+
+/// The log with blank entries in the place of its own, for the library's search for the changes of leader at start.
+/// Reading the real ones would scan an old segment at each step.
+struct Positions(LogStorage);
+
+impl RaftLogReader<Types> for Positions {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> io::Result<Vec<Entry>> {
+        let (start, end) = indexes(&range);
+        let positions = (start..end).map_while(|index| self.0.0.position_of(index).transpose());
+        positions.map(|at| Ok(Entry { log_id: log_id(at?), payload: EntryPayload::Blank })).collect()
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.0.read_vote().await
     }
 }
 
