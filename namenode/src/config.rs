@@ -76,10 +76,12 @@ cairn_ops::settings! {
         compaction_after_ms: u64 = replication::Settings::default().compaction_after.as_millis() as u64, "ms";
         /// Interval at which the store is synced, in milliseconds; the Raft log covers the changes since.
         checkpoint_ms: u64 = 2_000, "ms";
-        /// Raft log entries between two snapshots; the log is purged up to a snapshot.
+        /// Raft log entries between two snapshots; the log is purged up to a snapshot at most.
         snapshot_interval_entries | "snapshot_every": u64 = 10_000, "";
         /// Raft log entries retained after a snapshot, for followers that lag behind.
         log_retain_entries | "log_keep": u64 = 5_000, "";
+        /// Size up to which the Raft log is retained beyond that for a namenode that is away, in bytes; else the size of the store, or 8 times that up to 1 GiB. The log always leaves as much of the disk free as it takes.
+        log_retain_bytes: Option<u64> = None, "bytes";
         /// Size of a segment file of the Raft log, in bytes; 16 MiB to 1 GiB.
         log_segment_bytes: u32 = 32 << 20, "bytes";
         /// Memory for recent Raft log entries, in bytes.

@@ -171,7 +171,7 @@ impl Nodes {
         // Raft snapshots and the purging of garbage should happen often.
         let text = format!(
             "[client]\nnamenodes = {:?}\noperation_timeout_seconds = {}\n\
-             [namenode]\nsnapshot_every = 300\nlog_keep = 50\ngarbage_grace_ms = 8000\n{}",
+             [namenode]\nsnapshot_every = 300\nlog_keep = 50\nlog_retain_bytes = 0\ngarbage_grace_ms = 8000\n{}",
             self.namenodes(),
             self.shape.timeout_s,
             self.shape.settings

@@ -1,6 +1,5 @@
 //! This namenode as a member of its group: all components that run once it has joined.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -8,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_host::blocking::run_blocking;
 use cairn_host::clock::Clock;
-use cairn_host::disk::{Disk, SharedDisk};
+use cairn_host::disk::SharedDisk;
 use cairn_host::net::Network;
 use cairn_metadata::records;
 use cairn_metadata::store::{Store, StoreError, View};
@@ -116,6 +115,7 @@ impl Member {
             heartbeat_ms: config.heartbeat_ms,
             snapshot_every: config.snapshot_interval_entries,
             log_keep: config.log_retain_entries,
+            log_keep_bytes: config.log_retain_bytes,
             checkpoint_every: Duration::from_millis(config.checkpoint_ms),
             incoming: config.dir.join(INCOMING),
             network: config.host.network.clone(),
@@ -335,7 +335,6 @@ async fn open(config: &Config, identity: &Identity) -> Result<(Log, Arc<RedbStor
         LogOptions { segment_bytes: config.log_segment_bytes, recent_bytes: config.log_cache_bytes };
     let active = identity.phase == Phase::Active;
     let work = move || {
-        clear(&*disk, &dir.join(INCOMING));
         let log_dir = dir.join(LOG);
         let has_log = Log::exists(&*disk, &log_dir)
             .map_err(|error| ErrorCode::Io.because(format!("{}: {error}", log_dir.display())))?;
@@ -354,16 +353,6 @@ async fn open(config: &Config, identity: &Identity) -> Result<(Log, Arc<RedbStor
     };
     let opened = run_blocking(&config.disk, work).await;
     opened.map_err(|error| ErrorCode::Io.because(format!("opening the store: {error}")))?
-}
-
-/// Removes snapshots whose transfer was interrupted when the process ended.
-fn clear(disk: &dyn Disk, incoming: &Path) {
-    match disk.remove_dir_all(incoming) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            tracing::warn!(%error, path = %incoming.display(), "cannot remove unfinished snapshots");
-        }
-        _ => {}
-    }
 }
 
 /// Starts and stops the components that only a leader has.

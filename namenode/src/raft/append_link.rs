@@ -99,6 +99,10 @@ mod tests {
             Err(Status::unimplemented(""))
         }
 
+        async fn snapshot_progress(&self, _: Request<RaftBytes>) -> Answered {
+            Err(Status::unimplemented(""))
+        }
+
         async fn record_backup(&self, _: Request<RaftBytes>) -> Answered {
             Err(Status::unimplemented(""))
         }

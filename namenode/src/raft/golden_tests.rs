@@ -18,8 +18,8 @@ use serde::de::DeserializeOwned;
 
 use super::network::{decode, encode};
 use super::types::{
-    Entry, LogId, Proposal, SnapshotHead, SnapshotMeta, StoredMembership, Types, Vote, VoteMessage, to_entry,
-    to_record,
+    Entry, LogId, Progress, Proposal, SnapshotHead, SnapshotMeta, StoredMembership, Types, Vote, VoteMessage,
+    to_entry, to_record,
 };
 
 /// [`leader`].
@@ -129,6 +129,8 @@ fn snapshots_have_the_released_bytes() {
     let empty = SnapshotMeta { last_log_id: None, last_membership: StoredMembership::default() };
     check::<SnapshotHead>((leader(), empty), &format!("{LEADER} 00 00 00 00 00"));
     check(SnapshotResponse::<Types>::new(leader()), LEADER);
+    check(Progress::Received { bytes: 300, is_busy: true }, "00 ac02 01");
+    check(Progress::Installed(leader()), &format!("01 {LEADER}"));
 }
 
 #[test]

@@ -15,6 +15,7 @@ mod members;
 mod network;
 pub(crate) mod observer;
 mod quorum;
+mod retention;
 mod roll_call;
 mod runtime;
 mod service;
@@ -40,16 +41,17 @@ use openraft::errors::{
     ClientWriteError, Fatal, ForwardToLeader, InitializeError, LinearizableReadError, RaftError,
 };
 use openraft::impls::OneshotResponder;
-use openraft::{Instant, LinearizerOption, Raft, RaftMetrics, ServerState, SnapshotPolicy};
+use openraft::{Instant, LinearizerOption, LogIdOptionExt, Raft, RaftMetrics, ServerState, SnapshotPolicy};
 use tokio::task::AbortHandle;
 
 #[cfg(test)]
 pub use first_members::append_for_test;
 pub use first_members::write_first_members;
 pub use force_new_cluster::{StoredGroup, apply_whole_log, begin_log, force_new_cluster};
-pub use network::{MESSAGE_LIMIT, send_parts};
+pub use network::MESSAGE_LIMIT;
 pub use service::RaftService;
 pub use snapshot::highest_id;
+pub use snapshot_send::send_parts;
 
 use crate::disk_watchdog;
 use crate::fatal::FatalSignal;
@@ -62,15 +64,15 @@ use first_members::to_nodes;
 use log_storage::LogStorage;
 use network::Network;
 use quorum::Quorum;
-use snapshot_send::SnapshotTracker;
+use retention::{Purger, Retention};
+use snapshot_receive::SnapshotReceiver;
 use state_machine::StateMachine;
 use types::{Proposal, Types};
 
 /// Maximum time for which a read waits until the leader has confirmed its leadership.
 const READ_WAIT: Duration = Duration::from_millis(1500);
-/// Maximum time to send and install a snapshot. A snapshot is a whole store, and an aborted transfer starts
-/// from scratch, so the limit is generous. A silent peer is detected much earlier, by the sender
-/// (`network.rs`), by the receiver (`snapshot_receive.rs`) and by the connection.
+/// Maximum time to send and install a snapshot, which is a whole store. A transfer without progress ends much
+/// earlier (`snapshot_send.rs`).
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Time without an acknowledgement from a majority after which the leader rejects proposals.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
@@ -86,6 +88,8 @@ pub struct GroupSettings {
     pub snapshot_every: u64,
     /// Number of applied entries kept in the log for followers that lag.
     pub log_keep: u64,
+    /// Size up to which the log is kept for an absent member; `None`: it follows the size of the store.
+    pub log_keep_bytes: Option<u64>,
     /// Interval between checkpoints, which make the store durable.
     pub checkpoint_every: Duration,
     /// Directory of received snapshots until they are installed.
@@ -113,6 +117,7 @@ impl GroupSettings {
             heartbeat_ms: 20,
             snapshot_every: 100,
             log_keep: 100,
+            log_keep_bytes: None,
             checkpoint_every: Duration::from_secs(1),
             incoming: dir.join("incoming"),
             network: cairn_host::Env::default().network,
@@ -161,6 +166,8 @@ pub struct RaftHandle {
     changing: Arc<tokio::sync::Mutex<()>>,
     loops: Arc<BackgroundTasks>,
     contact: Contact,
+    retention: Retention,
+    receiver: Arc<SnapshotReceiver>,
     alarm: FatalSignal,
 }
 
@@ -192,20 +199,24 @@ impl RaftHandle {
             tokio::time::sleep(settings.lease()).await;
         }
         let config = raft_config(&cluster_id, &settings)?;
+        // The store is durable as it was opened, but not after the library has applied the log again.
+        let opened =
+            snapshot::current(&store).map_err(|error| ErrorCode::Io.because(error.to_string()))?.meta;
+        let retention = Retention::default();
+        retention.record_snapshot(opened.last_log_id.next_index());
         let network = Network {
             id,
             cluster_id: cluster_id.clone(),
             incarnation: settings.incarnation,
             disk: settings.disk.clone(),
             network: settings.network.clone(),
-            sending: SnapshotTracker::default(),
+            retention: retention.clone(),
             contact: Contact::new(settings.required_level.clone()),
             heartbeat: Duration::from_millis(settings.heartbeat_ms),
         };
         let contact = network.contact.clone();
-        let sending = network.sending.clone();
         let (machine, checkpoints) =
-            StateMachine::new(store.clone(), log.clone(), sending, &settings, alarm.clone());
+            StateMachine::new(store.clone(), retention.clone(), &settings, alarm.clone());
         let raft = Raft::new(id, config, network, LogStorage(log.clone()), machine)
             .await
             .map_err(|error| ErrorCode::Io.because(format!("starting Raft: {error}")))?;
@@ -224,7 +235,18 @@ impl RaftHandle {
             lease: settings.lease(),
             heartbeat: Duration::from_millis(settings.heartbeat_ms),
         };
+        let purger = Purger {
+            raft: raft.clone(),
+            log: log.clone(),
+            store: store.clone(),
+            retention: retention.clone(),
+            log_keep: settings.log_keep,
+            log_keep_bytes: settings.log_keep_bytes,
+        };
+        let receiver = Arc::new(SnapshotReceiver::new(settings.disk.clone(), settings.incoming.clone()));
         let loops = vec![
+            alarm.spawn("the task that purges the log", purger.run()),
+            alarm.spawn("the task that removes unfinished snapshots", receiver.clone().sweep()),
             alarm.spawn("the task that hands over", quorum().keep_lease()),
             alarm.spawn("the task that reports who is silent", quorum().report_silence()),
             alarm.spawn("the task that makes the store durable", checkpointing),
@@ -244,6 +266,8 @@ impl RaftHandle {
             changing,
             loops: Arc::new(BackgroundTasks(loops)),
             contact,
+            retention,
+            receiver,
             alarm,
         })
     }
@@ -409,7 +433,8 @@ fn raft_config(cluster_id: &str, settings: &GroupSettings) -> Result<Arc<openraf
         // readable once the first entry of its term is applied again, while later acknowledged ones are not.
         enable_leader_restore: Some(false),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_every.max(1)),
-        max_in_snapshot_log_to_keep: settings.log_keep,
+        // The library purges nothing by itself (`retention.rs`).
+        max_in_snapshot_log_to_keep: u64::MAX,
         // If a follower's disk lost the end of its acknowledged log, the leader sends those entries again.
         // Otherwise it would for ever send entries that follow on the missing ones. Entries accepted by a
         // majority stay accepted. The library warns of wiped voters, which lose their votes with their log:

@@ -2,16 +2,13 @@
 
 use std::error::Error;
 use std::future::Future;
-use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use cairn_host::blocking::run_blocking;
+use bytes::Bytes;
 use cairn_host::disk::SharedDisk;
-use cairn_metadata::store::{StoreError, View};
+use cairn_proto::control::RaftBytes;
 use cairn_proto::control::raft_client::RaftClient;
-use cairn_proto::control::{RaftBytes, SnapshotPart};
 use cairn_proto::limits::{FEATURE_LEVEL, MAX_MESSAGE};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, Stream};
@@ -21,11 +18,9 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{BasicNode, OptionalSend};
+use openraft::{BasicNode, LogIdOptionExt, OptionalSend};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -33,19 +28,13 @@ use super::append_link::AppendLink;
 use super::append_stream::{merge_commits, pace_commits};
 use super::contact::Contact;
 use super::heartbeat::{Answer, HEARTBEAT_TIMEOUT, Heartbeats};
+use super::retention::Retention;
 use super::runtime::MESSAGE_TIMEOUT;
 use super::snapshot::{Content, Snapshot};
-use super::snapshot_send::SnapshotTracker;
+use super::snapshot_send::{Source, Transfer};
 use super::types::{SnapshotHead, Types, Vote, VoteMessage};
 use crate::membership::peer_client;
-use crate::store::snapshot_format;
 
-/// Size of one message of a snapshot, in bytes.
-const PART_BYTES: usize = 1 << 20;
-/// Number of snapshot messages buffered between the store's reader and the network.
-const PARTS_AHEAD: usize = 4;
-/// Time after which a snapshot fails if no part is accepted: meanwhile the store cannot reuse any space.
-const PART_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of a message with entries, in addition to its transfer time: the receiver writes them to its disk.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum timeout of a vote: the time for which the library campaigns, and until it campaigns again.
@@ -73,8 +62,8 @@ pub struct Network {
     pub disk: SharedDisk,
     /// Network to the other members.
     pub network: Arc<dyn cairn_host::net::Network>,
-    /// Snapshots being sent to the other members.
-    pub sending: SnapshotTracker,
+    /// What the members need of the log.
+    pub retention: Retention,
     /// Contact with the other members.
     pub contact: Contact,
     /// Interval between the leader's heartbeats.
@@ -173,7 +162,7 @@ async fn answer<R: DeserializeOwned>(
 }
 
 /// Rejects the answer of a member whose program is too old for the cluster.
-fn accept(answer: RaftBytes, contact: &Contact, target: u64) -> Result<RaftBytes, Status> {
+pub fn accept(answer: RaftBytes, contact: &Contact, target: u64) -> Result<RaftBytes, Status> {
     contact.check_answer(target, &answer).map_err(Status::failed_precondition)?;
     Ok(answer)
 }
@@ -205,6 +194,7 @@ impl Peer {
             feature_level: FEATURE_LEVEL,
             version: String::new(),
             incarnation: self.network.incarnation,
+            needed_from: self.network.retention.needed_from(),
         })
     }
 
@@ -271,6 +261,9 @@ impl RaftNetworkV2<Types> for Peer {
                 return heartbeats.send(send).await;
             }
         }
+        if self.network.retention.is_overdue(request.prev_log_id.next_index()) {
+            return Err(NetworkError::from_string("no room for the log that the member lacks").into());
+        }
         let (client, message) = (self.client()?, self.envelope(&request)?);
         let limit = append_limit(message.payload.len());
         answer(self.appends.send(client, message), limit, &self.network.contact, self.target).await
@@ -306,42 +299,25 @@ impl RaftNetworkV2<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let _sent = self.network.sending.begin();
+        let hold = self.network.retention.hold(snapshot.meta.last_log_id.next_index());
         let head: SnapshotHead = (vote, snapshot.meta);
-        let head = self.envelope(&head)?;
         let Content::View(view) = snapshot.snapshot else {
             return Err(NetworkError::from_string("a received snapshot cannot be sent on").into());
         };
-        let (outgoing, receiver) = mpsc::channel(PARTS_AHEAD);
-        let first = SnapshotPart { head: Some(head), data: Bytes::new() };
-        let closed = |_| NetworkError::from_string("the snapshot's stream closed");
-        outgoing.send(first).await.map_err(closed)?;
-        let mut client = self.client()?;
-        let (parts, made) = mpsc::channel(PARTS_AHEAD);
-        let reader = tokio::spawn(send_parts(self.network.disk.clone(), view, parts));
-        let stalled = async {
-            if forward_parts(made, outgoing, PART_TIMEOUT).await {
-                // All parts are sent; only the answer is missing.
-                std::future::pending().await
-            }
+        // It resumes by itself: the library would retry with a new view, and take that one for installed.
+        let transfer = Transfer {
+            client: self.client()?,
+            contact: self.network.contact.clone(),
+            head: self.envelope(&head)?,
+            source: Source::new(self.network.disk.clone(), view, hold),
         };
-        let sending = client.snapshot(ReceiverStream::new(receiver));
-        let reply = tokio::select! {
-            closed = cancel => return Err(closed.into()),
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
             () = tokio::time::sleep(option.soft_ttl()) => {
-                return Err(NetworkError::from_string(format!("sending a snapshot to {} took too long", self.address)).into());
+                Err(NetworkError::from_string(format!("sending a snapshot to {} took too long", self.address)).into())
             }
-            () = stalled => {
-                return Err(NetworkError::from_string(format!("{} stopped receiving the snapshot", self.address)).into());
-            }
-            reply = sending => reply.map_err(failed)?.into_inner(),
-        };
-        let reply = accept(reply, &self.network.contact, self.target).map_err(failed)?;
-        // The receiver rejects a truncated stream, so an answer means that the stream was complete.
-        if let Ok(Err(error)) = reader.await {
-            tracing::warn!(%error, "cannot read the store for a snapshot");
+            vote = Box::pin(transfer.run()) => Ok(SnapshotResponse::new(vote.map_err(failed)?)),
         }
-        Ok(decode(&reply.payload).map_err(garbled)?)
     }
 
     async fn transfer_leader(
@@ -355,115 +331,9 @@ impl RaftNetworkV2<Types> for Peer {
     }
 }
 
-/// Forwards parts as they are made. Returns false as soon as the receiver accepts no part for as long as
-/// `timeout`; the view that the parts come from is released then.
-async fn forward_parts<T>(mut made: mpsc::Receiver<T>, outgoing: mpsc::Sender<T>, timeout: Duration) -> bool {
-    while let Some(part) = made.recv().await {
-        match tokio::time::timeout(timeout, outgoing.send(part)).await {
-            Ok(Ok(())) => {}
-            // The answer tells why the receiver has closed the stream.
-            Ok(Err(_)) => return true,
-            Err(_) => return false,
-        }
-    }
-    true
-}
-
-/// Sends the content of a view as messages of a snapshot.
-pub async fn send_parts(
-    disk: SharedDisk,
-    view: Box<dyn View + Send>,
-    parts: mpsc::Sender<SnapshotPart>,
-) -> Result<(), StoreError> {
-    if disk.blocks() {
-        let write = move || snapshot_format::write(&*view, PartWriter::new(Parts::Sent(parts)));
-        return run_blocking(&disk, write).await.map_err(|error| StoreError::Engine(error.to_string()))?;
-    }
-    // No receiver can run while this thread waits for room in the channel, so all messages are made before
-    // the first one is sent.
-    let mut made = Vec::new();
-    snapshot_format::write(&*view, PartWriter::new(Parts::Kept(&mut made)))?;
-    for part in made {
-        if parts.send(part).await.is_err() {
-            break;
-        }
-    }
-    Ok(())
-}
-
-/// Destination of the messages.
-enum Parts<'a> {
-    Sent(mpsc::Sender<SnapshotPart>),
-    Kept(&'a mut Vec<SnapshotPart>),
-}
-
-/// Splits the written bytes into messages, and blocks while the network is slower than the store.
-struct PartWriter<'a> {
-    parts: Parts<'a>,
-    buffer: BytesMut,
-}
-
-impl<'a> PartWriter<'a> {
-    fn new(parts: Parts<'a>) -> PartWriter<'a> {
-        PartWriter { parts, buffer: BytesMut::with_capacity(PART_BYTES) }
-    }
-}
-
-impl Write for PartWriter<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let part = bytes.len().min(PART_BYTES - self.buffer.len());
-        self.buffer.extend_from_slice(&bytes[..part]);
-        if self.buffer.len() == PART_BYTES {
-            self.flush()?;
-        }
-        Ok(part)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        if self.buffer.is_empty() {
-            return Ok(());
-        }
-        let data = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(PART_BYTES)).freeze();
-        let part = SnapshotPart { head: None, data };
-        match &mut self.parts {
-            Parts::Sent(parts) => parts
-                .blocking_send(part)
-                .map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "the receiver is gone")),
-            Parts::Kept(parts) => {
-                parts.push(part);
-                Ok(())
-            }
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[tokio::test]
-    async fn a_part_that_nobody_takes_ends_a_snapshot() {
-        let timeout = Duration::from_millis(20);
-        let made = || {
-            let (parts, made) = mpsc::channel(3);
-            (0..3).for_each(|part| parts.try_send(part).unwrap());
-            (parts, made)
-        };
-        let (parts, all) = made();
-        drop(parts);
-        let (outgoing, mut receiver) = mpsc::channel(1);
-        let taker =
-            tokio::spawn(
-                async move { (receiver.recv().await, receiver.recv().await, receiver.recv().await) },
-            );
-        assert!(forward_parts(all, outgoing, timeout).await);
-        assert_eq!(taker.await.unwrap(), (Some(0), Some(1), Some(2)));
-
-        let (parts, all) = made();
-        let (outgoing, _receiver) = mpsc::channel(1);
-        assert!(!forward_parts(all, outgoing, timeout).await);
-        assert!(parts.is_closed(), "who reads the store is told to stop");
-    }
 
     #[test]
     fn a_long_message_of_entries_has_the_time_that_a_slow_link_takes() {

@@ -20,9 +20,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::RaftHandle;
 use super::network::{decode, encode};
-use super::snapshot::{Content, Snapshot};
-use super::snapshot_receive::{self, SnapshotReceiver};
-use super::types::{SnapshotHead, Types, VoteMessage};
+use super::snapshot::{self, Content, Snapshot};
+use super::snapshot_receive;
+use super::types::{Progress, SnapshotHead, Types, VoteMessage};
 use crate::api::connection_limit::ConnectionHandle;
 use crate::membership::node_state::NodeState;
 use crate::membership::peer_client;
@@ -35,7 +35,6 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Serves the Raft group of the namenode on `node_state`, once that group runs.
 pub struct RaftService {
     node_state: Arc<NodeState>,
-    receiver: SnapshotReceiver,
     /// Becomes true when the namenode stops: streams end then.
     closing: watch::Receiver<bool>,
 }
@@ -43,7 +42,7 @@ pub struct RaftService {
 impl RaftService {
     /// Creates the service of a namenode.
     pub fn new(node_state: Arc<NodeState>, closing: watch::Receiver<bool>) -> RaftService {
-        RaftService { node_state, receiver: SnapshotReceiver::default(), closing }
+        RaftService { node_state, closing }
     }
 
     /// Rejects callers that may not act as a namenode.
@@ -102,8 +101,45 @@ impl RaftHandle {
         let answer = self.raft.append_entries(entries).await.map_err(stopped)?;
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
             self.contact.record_leader();
+            self.retention.follow(message.needed_from);
         }
         self.reply(message, &answer)
+    }
+
+    /// Receives a snapshot from `offset` on, and installs it.
+    async fn receive_snapshot(
+        self,
+        head: RaftBytes,
+        offset: Option<u64>,
+        mut parts: Streaming<SnapshotPart>,
+    ) -> Result<Response<RaftBytes>, Status> {
+        let (vote, meta): SnapshotHead = read(&head)?;
+        let _turn = self.receiver.begin()?;
+        self.contact.record_leader();
+        // Logged seldom: the leader sends a snapshot again and again to a namenode that has no room for it.
+        static LINES: RepeatedLog = RepeatedLog::new();
+        let resumed_at = offset.filter(|&offset| offset > 0);
+        if LINES.admit(&format!("{meta} {}", resumed_at.is_some())) {
+            tracing::info!(%meta, from = head.from, resumed_at, "receiving a snapshot");
+        }
+        let received = self.receiver.receive(&head, offset, &mut parts).await?;
+        let snapshot = Snapshot { meta, snapshot: Content::File(received) };
+        let answer = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
+        self.reply(&head, &answer)
+    }
+
+    /// Returns how far the transfer with this first message has come.
+    async fn progress_of(&self, head: &RaftBytes) -> Result<Progress, Status> {
+        let (vote, meta): SnapshotHead = read(head)?;
+        // Before the store is read: an installation that ends in between counts as busy or as done, never as lost.
+        let progress = self.receiver.progress(head).await?;
+        let own = snapshot::current(&self.store).map_err(stopped)?;
+        if own.meta.last_log_id < meta.last_log_id {
+            return Ok(progress);
+        }
+        // The library judges the vote, and does not look into a snapshot that is not newer than its state.
+        let answer = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: own.snapshot }).await;
+        Ok(Progress::Installed(answer.map_err(stopped)?.vote))
     }
 
     /// Sends the record of this namenode's backup to the leader, and waits until it is applied.
@@ -117,6 +153,7 @@ impl RaftHandle {
             feature_level: FEATURE_LEVEL,
             version: String::new(),
             incarnation: self.settings.incarnation,
+            needed_from: 0,
         };
         let mut leader = RaftClient::new(peer_client::connect_lazily(&self.settings.network, &address)?);
         match tokio::time::timeout(FORWARD_TIMEOUT, leader.record_backup(message)).await {
@@ -138,6 +175,7 @@ impl RaftHandle {
             feature_level: FEATURE_LEVEL,
             version: VERSION.into(),
             incarnation: to.incarnation,
+            needed_from: 0,
         }))
     }
 }
@@ -186,22 +224,17 @@ impl RaftRpc for RaftService {
     ) -> Result<Response<RaftBytes>, Status> {
         RaftService::check(&request)?;
         let mut parts = request.into_inner();
-        let first = snapshot_receive::next(&mut parts).await?.and_then(|part| part.head);
-        let head = first.ok_or_else(|| Status::invalid_argument("a snapshot starts with its description"))?;
+        let first = snapshot_receive::next(&mut parts).await?.unwrap_or_default();
+        let head =
+            first.head.ok_or_else(|| Status::invalid_argument("a snapshot starts with its description"))?;
         let group = group_for(&self.node_state, &head, None)?;
-        let (vote, meta): SnapshotHead = read(&head)?;
-        let _turn = self.receiver.begin()?;
-        group.contact.record_leader();
-        // Logged seldom: the leader sends a snapshot again and again to a namenode that has no room for it.
-        static LINES: RepeatedLog = RepeatedLog::new();
-        if LINES.admit(&meta.to_string()) {
-            tracing::info!(%meta, from = head.from, "receiving a snapshot");
-        }
-        let received =
-            snapshot_receive::receive(&group.settings.disk, &group.settings.incoming, &mut parts).await?;
-        let snapshot = Snapshot { meta, snapshot: Content::File(received) };
-        let answer = group.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
-        group.reply(&head, &answer)
+        // In a task that outlives a broken call: it syncs what has arrived, or completes the installation.
+        tokio::spawn(group.receive_snapshot(head, first.offset, parts)).await.map_err(stopped)?
+    }
+
+    async fn snapshot_progress(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {
+        let (head, group) = self.admit(request)?;
+        group.reply(&head, &group.progress_of(&head).await?)
     }
 
     async fn record_backup(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {

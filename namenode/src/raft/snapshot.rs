@@ -1,20 +1,21 @@
 //! Raft snapshots: their content, their metadata, and how they are installed in the store.
 //!
 //! The store is itself persistent, so no snapshot file is kept. To build a snapshot, the namenode makes the
-//! store durable and reports the last applied entry to the Raft library, which purges the log up to there and
-//! never further. To send a snapshot, it streams a view of the store; only the receiver writes a file.
+//! store durable and reports the last applied entry to the Raft library, and the log is purged up to there at most
+//! (`retention.rs`). To send a snapshot, it streams a view of the store; only the receiver writes a file.
 
 use std::io::{self, BufReader};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cairn_host::blocking::run_blocking;
 use cairn_host::disk::{Access, Reader, SharedDisk};
 use cairn_metadata::store::{Store, StoreError, Table, Txn, View};
-use openraft::RaftSnapshotBuilder;
 use openraft::type_config::alias::SnapshotOf;
+use openraft::{LogIdOptionExt, RaftSnapshotBuilder};
 use serde::Serialize;
 
+use super::retention::Retention;
 use super::types::{LogId, SnapshotMeta, StoredMembership, Types};
 use crate::store::{RedbStore, snapshot_format};
 
@@ -42,7 +43,8 @@ pub struct Received {
 
 impl Drop for Received {
     fn drop(&mut self) {
-        if let Err(error) = self.disk.remove(&self.path) {
+        if let Err(error) = self.disk.remove(&self.path).and(self.disk.remove(&Received::note_of(&self.path)))
+        {
             tracing::warn!(%error, path = %self.path.display(), "cannot remove a received snapshot");
         }
     }
@@ -52,6 +54,11 @@ impl Received {
     /// Wraps the existing file at `path`.
     pub fn new(disk: SharedDisk, path: PathBuf) -> Received {
         Received { disk, path }
+    }
+
+    /// Returns the path of the note that says how much of the file at `path` is synced.
+    pub fn note_of(path: &Path) -> PathBuf {
+        path.with_extension("synced")
     }
 
     /// Returns a reader of the file, from its start.
@@ -102,17 +109,18 @@ pub fn current(store: &RedbStore) -> Result<Snapshot, StoreError> {
 }
 
 /// Builds snapshots of a store.
-pub struct Builder(pub Arc<RedbStore>);
+pub struct Builder(pub Arc<RedbStore>, pub Retention);
 
 impl RaftSnapshotBuilder<Types> for Builder {
     type SnapshotData = Content;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let store = self.0.clone();
+        let (store, retention) = (self.0.clone(), self.1.clone());
         let build = move || {
             // Taken before the checkpoint: the log may be purged up to the view, so it must be durable.
             let snapshot = current(&store)?;
             store.checkpoint()?;
+            retention.record_snapshot(snapshot.meta.last_log_id.next_index());
             Ok(snapshot)
         };
         run_blocking(self.0.disk(), build).await.map_err(io::Error::other)?.map_err(other)

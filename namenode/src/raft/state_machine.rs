@@ -13,17 +13,15 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use prost::Message;
-use tokio::time::Instant;
 
 use super::GroupSettings;
 use super::observer::Observer;
+use super::retention::Retention;
 use super::snapshot::{self, APPLIED, Builder, Content, HIGHEST_ID, MEMBERSHIP, Snapshot, put};
-use super::snapshot_send::SnapshotTracker;
 use super::types::{Entry, LogId, Outcomes, SnapshotMeta, StoredMembership, Types};
 use crate::disk_watchdog;
 use crate::fatal::{self, FatalSignal};
 use crate::leader::inode_leases::InodeLeases;
-use crate::log::Log;
 use crate::membership::features::{RequiredLevel, stored_level};
 use crate::store::RedbStore;
 
@@ -33,8 +31,7 @@ const GROUP_ENTRIES: usize = 256;
 /// Applies entries to a store.
 pub struct StateMachine {
     store: Arc<RedbStore>,
-    log: Log,
-    sending: SnapshotTracker,
+    retention: Retention,
     leases: InodeLeases,
     required_level: RequiredLevel,
     observer: Option<Observer>,
@@ -63,8 +60,7 @@ impl StateMachine {
     /// Returns a state machine over `store`, and the state for its checkpoint loop.
     pub fn new(
         store: Arc<RedbStore>,
-        log: Log,
-        sending: SnapshotTracker,
+        retention: Retention,
         settings: &GroupSettings,
         alarm: FatalSignal,
     ) -> (StateMachine, Arc<Checkpoints>) {
@@ -72,8 +68,7 @@ impl StateMachine {
         let (leases, required_level) = (settings.leases.clone(), settings.required_level.clone());
         let machine = StateMachine {
             store,
-            log,
-            sending,
+            retention,
             leases,
             required_level,
             observer: settings.observer.clone(),
@@ -243,14 +238,8 @@ impl RaftStateMachine<Types> for StateMachine {
         Ok(())
     }
 
-    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Builder> {
-        // The log is purged only after a new snapshot.
-        let waits = !force && self.sending.needs_log(self.log.bytes(), Instant::now());
-        (!waits).then(|| Builder(self.store.clone()))
-    }
-
     async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder(self.store.clone())
+        Builder(self.store.clone(), self.retention.clone())
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, content: Content) -> io::Result<()> {
@@ -267,24 +256,6 @@ impl RaftStateMachine<Types> for StateMachine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::LogOptions;
-
-    #[tokio::test]
-    async fn while_a_snapshot_is_sent_none_is_built_unless_it_must_be() {
-        let (dir, disk) = (tempfile::tempdir().unwrap(), cairn_host::disk::real());
-        let log = Log::open(&dir.path().join("log"), LogOptions::default(), disk.clone()).unwrap();
-        let store = Arc::new(RedbStore::open(&dir.path().join("s"), 1 << 20, disk.clone()).unwrap());
-        let (sending, settings) = (SnapshotTracker::default(), GroupSettings::of_test(dir.path(), disk));
-        let (mut machine, _) =
-            StateMachine::new(store, log, sending.clone(), &settings, FatalSignal::default());
-        let sent = sending.begin();
-        assert!(machine.try_create_snapshot_builder(false).await.is_none());
-        assert!(machine.try_create_snapshot_builder(true).await.is_some());
-        drop(sent);
-        while machine.try_create_snapshot_builder(false).await.is_none() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    }
 
     #[tokio::test]
     async fn a_checkpoint_that_does_not_end_raises_the_alarm() {

@@ -56,6 +56,15 @@ pub type VoteMessage = (bool, openraft::raft::VoteRequest<Types>);
 /// The first message of a snapshot on the wire, with the sender's vote.
 pub type SnapshotHead = (Vote, SnapshotMeta);
 
+/// The answer to `SnapshotProgress` on the wire.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub enum Progress {
+    /// So many bytes of the snapshot are on the receiver's disk. A busy one still receives or installs a snapshot.
+    Received { bytes: u64, is_busy: bool },
+    /// The receiver has this state or a later one, and this vote.
+    Installed(Vote),
+}
+
 /// An encoded `CommandBatch`, which is not decoded on its way through the log and the network.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proposal(pub Bytes);

@@ -35,67 +35,80 @@ fn damaged(what: &str) -> StoreError {
 }
 
 /// Writes every pair of every table of `view`.
-pub fn write(view: &dyn View, out: impl Write) -> Result<(), StoreError> {
-    let mut blocks = Blocks { out, digest: blake3::Hasher::new(), body: Vec::new(), pairs: 0 };
-    blocks.emit(MAGIC)?;
-    for table in Table::ALL {
-        let mut result = Ok(());
-        view.scan(table, &[], &[], &mut |key, value| {
-            result = blocks.pair(table, key, value);
-            if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        })?;
-        result?;
+pub fn write(view: &dyn View, mut out: impl Write) -> Result<(), StoreError> {
+    let mut encoder = Encoder::default();
+    while !encoder.has_ended() {
+        out.write_all(&encoder.next_part(view)?).map_err(failed)?;
     }
-    blocks.finish()
+    out.flush().map_err(failed)
 }
 
-struct Blocks<W> {
-    out: W,
+/// A place in the stream of a view. A clone goes on from there with the same bytes.
+#[derive(Debug, Clone, Default)]
+pub struct Encoder {
+    /// Index in [`Table::ALL`] of the next pair's table, and the lowest key that the pair can have.
+    table: usize,
+    from: Vec<u8>,
     digest: blake3::Hasher,
-    body: Vec<u8>,
     pairs: u64,
+    offset: u64,
 }
 
-impl<W: Write> Blocks<W> {
-    fn emit(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
-        self.digest.update(bytes);
-        self.out.write_all(bytes).map_err(failed)
+impl Encoder {
+    /// Returns the number of bytes before this place.
+    pub fn offset(&self) -> u64 {
+        self.offset
     }
 
-    fn pair(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let length = |bytes: &[u8]| u32::try_from(bytes.len()).map_err(|_| damaged("a pair is too large"));
-        self.body.push(table as u8);
-        self.body.extend_from_slice(&length(key)?.to_le_bytes());
-        self.body.extend_from_slice(&length(value)?.to_le_bytes());
-        self.body.extend_from_slice(key);
-        self.body.extend_from_slice(value);
-        self.pairs += 1;
-        if self.body.len() >= BLOCK_BYTES { self.close_block() } else { Ok(()) }
+    /// Whether this is the end of the stream.
+    pub fn has_ended(&self) -> bool {
+        self.table == Table::ALL.len()
     }
 
-    fn close_block(&mut self) -> Result<(), StoreError> {
-        if self.body.is_empty() {
-            return Ok(());
-        }
-        if self.body.len() > MAX_BODY {
+    /// Returns the next block; the first one with the magic before it, the last one with the end block after it.
+    pub fn next_part(&mut self, view: &dyn View) -> Result<Vec<u8>, StoreError> {
+        let body = self.next_body(view)?;
+        if body.len() > MAX_BODY {
             return Err(damaged("a pair is too large"));
         }
-        let body = std::mem::take(&mut self.body);
-        self.emit(&(body.len() as u32).to_le_bytes())?;
-        self.emit(&crc32c(&body).to_le_bytes())?;
-        self.emit(&body)?;
-        self.body = body;
-        self.body.clear();
-        Ok(())
+        let mut part = if self.offset == 0 { MAGIC.to_vec() } else { Vec::new() };
+        if !body.is_empty() {
+            part.extend((body.len() as u32).to_le_bytes());
+            part.extend(crc32c(&body).to_le_bytes());
+            part.extend_from_slice(&body);
+        }
+        self.digest.update(&part);
+        if self.has_ended() {
+            part.extend([0; 8]);
+            part.extend(self.pairs.to_le_bytes());
+            part.extend(self.digest.finalize().as_bytes());
+        }
+        self.offset += part.len() as u64;
+        Ok(part)
     }
 
-    fn finish(mut self) -> Result<(), StoreError> {
-        self.close_block()?;
-        let digest = self.digest.finalize();
-        self.out.write_all(&[0; 8]).map_err(failed)?;
-        self.out.write_all(&self.pairs.to_le_bytes()).map_err(failed)?;
-        self.out.write_all(digest.as_bytes()).map_err(failed)?;
-        self.out.flush().map_err(failed)
+    fn next_body(&mut self, view: &dyn View) -> Result<Vec<u8>, StoreError> {
+        let mut body = Vec::new();
+        while let Some(&table) = Table::ALL.get(self.table) {
+            view.scan(table, &std::mem::take(&mut self.from), &[], &mut |key, value| {
+                body.push(table as u8);
+                body.extend_from_slice(&(key.len() as u32).to_le_bytes());
+                body.extend_from_slice(&(value.len() as u32).to_le_bytes());
+                body.extend_from_slice(key);
+                body.extend_from_slice(value);
+                self.pairs += 1;
+                if body.len() < BLOCK_BYTES {
+                    return ControlFlow::Continue(());
+                }
+                self.from = [key, &[0]].concat();
+                ControlFlow::Break(())
+            })?;
+            if body.len() >= BLOCK_BYTES {
+                break;
+            }
+            self.table += 1;
+        }
+        Ok(body)
     }
 }
 

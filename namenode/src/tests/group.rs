@@ -12,13 +12,13 @@ use cairn_proto::version::VERSION;
 use super::*;
 use crate::identity::{Identity, Phase};
 
-struct Group {
-    nodes: Vec<Node>,
-    client: Client,
-    _dir: tempfile::TempDir,
+pub struct Group {
+    pub nodes: Vec<Node>,
+    pub client: Client,
+    pub _dir: tempfile::TempDir,
 }
 
-fn group(adjust: impl Fn(&mut Config)) -> Group {
+pub fn group(adjust: impl Fn(&mut Config)) -> Group {
     let dir = tempfile::tempdir().unwrap();
     let mut configs = configs(dir.path(), 3);
     configs.iter_mut().for_each(adjust);
@@ -118,17 +118,21 @@ fn a_follower_behind_the_log_gets_the_whole_store() {
     let mut group = group(|config| {
         config.snapshot_interval_entries = 20;
         config.log_retain_entries = 5;
+        config.log_retain_bytes = Some(0);
     });
     let behind = (group.client.leader() + 1) % 3;
     let id = group.id_at(behind).unwrap();
     group.nodes[behind].kill();
+    let (last, file) = (group.client.status().applied, group.store_file(behind));
     for number in 0..150 {
         assert_eq!(error_of(&group.client.mkdir(&format!("d{number}"))), None);
     }
+    group.wait_purged(behind, last);
     group.nodes[behind].restart();
     group.client.wait_status("it catches up", |status| {
         status.namenodes.iter().any(|namenode| namenode.id == id && namenode.matched >= status.applied)
     });
+    assert_ne!(group.store_file(behind), file);
     let start = Instant::now();
     while group.client.leader() != behind {
         assert_eq!(

@@ -1,5 +1,6 @@
 //! Whole namenodes on loopback: each in a runtime of its own, so that stopping one takes all its tasks at once.
 
+mod catch_up;
 mod group;
 mod single;
 
@@ -174,8 +175,12 @@ impl Client {
     }
 
     pub fn mkdir(&mut self, name: &str) -> Outcome {
+        self.change(mkdir(name))
+    }
+
+    pub fn change(&mut self, op: mutation::Op) -> Outcome {
         self.seq += 1;
-        self.change_as(self.seq, mkdir(name))
+        self.change_as(self.seq, op)
     }
 
     pub fn query(&self, op: query::Op) -> Answer {

@@ -47,6 +47,8 @@ pub fn config(address: &str, peers: &[String], disk: SharedDisk, env: Env, plan:
         checkpoint_ms: 1_500,
         snapshot_interval_entries: log_entries * 2,
         log_retain_entries: log_entries,
+        // Otherwise the short runs would hardly ever send a store.
+        log_retain_bytes: (log_entries != 40).then_some(0),
         log_segment_bytes: 256 << 10,
         log_cache_bytes: 16 << 10,
         audits_chunks: false,
