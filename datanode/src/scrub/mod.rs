@@ -92,7 +92,8 @@ impl Scrubber {
         };
         let workers = store.dirs().iter().zip(saved).map(worker).collect();
         let scrubber = Scrubber { store, period: config.period, workers, threads: Mutex::default() };
-        for worker in scrubber.workers.iter().cloned() {
+        for worker in &scrubber.workers {
+            let worker = worker.clone();
             let thread = Builder::new().name("scrub".into()).spawn(move || worker.run());
             let thread =
                 thread.map_err(|error| ErrorCode::Unavailable.because(format!("scrubbing: {error}")))?;

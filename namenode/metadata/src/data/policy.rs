@@ -3,6 +3,7 @@
 //! It rises whenever a file gets bytes of the chunk. It falls only when the policy of a file is set, and only if all who
 //! use the chunk are known. The chunks of a file with many extents follow it in steps ([`relabel`]).
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
@@ -139,14 +140,14 @@ pub(crate) fn relabel(batch: &mut Batch, file: &mut InodeRef) -> ApplyResult<()>
     let mut passed: BTreeMap<u64, u64> = BTreeMap::new();
     let (shares, mut references) = (shares(&page), 0);
     for extent in &page {
-        if !passed.contains_key(&extent.chunk) {
+        if let Entry::Vacant(first) = passed.entry(extent.chunk) {
             if references / REFERENCES_PER_EXTENT > most {
                 pass.from = extent.file_offset;
                 break;
             }
             let known = pass.shares.iter().position(|share| share.chunk == extent.chunk);
             let earlier = known.map(|at| pass.shares.remove(at).bytes);
-            passed.insert(extent.chunk, earlier.unwrap_or(0));
+            first.insert(earlier.unwrap_or(0));
             let mut share = shares[&extent.chunk];
             share.bytes += earlier.unwrap_or(0);
             // A chunk that was judged can only fall further if it turns out to be all the file's.
