@@ -137,22 +137,16 @@ async fn failing_and_dying_gatherers_are_replaced() {
     }
     cluster.until("begun", |cluster| cluster.info().in_flight > 0).await;
     drop(fakes.remove(0));
-    // This test ignores the disk of a dead node.
+    // If it has gathered a replica before it died, the record keeps that beside the one that replaces it.
+    let is_whole = |chunk: &Chunk| {
+        chunk.live_bytes == 10 * LENGTH && chunk.replicas.iter().filter(|node| **node != 1).count() == 3
+    };
     cluster
-        .until("one is left", |cluster| {
-            let chunks = cluster.all_chunks();
-            chunks.len() == 1 && cluster.is_whole_of(chunks[0].0, 10 * LENGTH)
-        })
+        .until("one is left", |cluster| matches!(&cluster.all_chunks()[..], [(_, one)] if is_whole(one)))
         .await;
     fakes.push(cluster.start(1).await.unwrap());
     cluster.until("all is tidy", |cluster| cluster.is_clean(&[1, 2, 3, 4, 5])).await;
     cluster.assert_sound();
-}
-
-impl TestLeader {
-    fn is_whole_of(&self, chunk: u64, length: u64) -> bool {
-        self.chunk(chunk).is_some_and(|record| record.live_bytes == length && record.replicas.len() == 3)
-    }
 }
 
 #[tokio::test]
