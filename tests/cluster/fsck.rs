@@ -59,6 +59,18 @@ fn the_verdict_follows_the_state_of_the_cluster() {
     assert!(printed.contains(&format!("/big: CORRUPT chunk {lost}: bytes 0..")), "{printed}");
     assert!(printed.contains("The filesystem under path '/big' is CORRUPT"), "{printed}");
     assert!(cluster.fails(&["fsck", "/nothing"]).contains("no such file"));
+
+    // The loss is still one if only a snapshot has the chunk.
+    cluster.ok(&["snapshot", "create", "/", "before"]);
+    cluster.ok(&["rm", "-r", "--skip-trash", "/big", "/tree"]);
+    let (code, found) = check(&cluster, "/");
+    assert_eq!(
+        (code, found["corrupt"].as_u64(), found["files"].as_u64()),
+        (2, Some(1), Some(0)),
+        "{found:#}"
+    );
+    let hurt = found["damaged"].as_array().expect("an array");
+    assert!(hurt.iter().any(|hurt| hurt["path"] == "/.snapshot/before/big"), "{found:#}");
 }
 
 fn lists_show_files_chunks_places_and_racks(cluster: &Cluster) {

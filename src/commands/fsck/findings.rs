@@ -82,6 +82,13 @@ pub struct Findings {
 }
 
 impl Findings {
+    /// Adds a chunk to the counts, once.
+    pub fn count(&mut self, chunk: &ChunkInfo) {
+        if self.seen.insert(chunk.chunk) {
+            self.tally.chunk(chunk);
+        }
+    }
+
     /// Adds problems.
     pub fn add(&mut self, found: impl IntoIterator<Item = Found>) {
         for one in found {

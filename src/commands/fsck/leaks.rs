@@ -134,14 +134,17 @@ async fn compare_page(
     Ok(compare(&placed, &listed))
 }
 
-/// Has the namenode compare every chunk with the files that refer to it.
-pub async fn records(client: &Client, mut tick: impl FnMut()) -> Result<(Garbage, Vec<Found>)> {
+/// Has the namenode compare every chunk with the files that refer to it, and shows each to `visit`.
+pub async fn records(
+    client: &Client,
+    mut visit: impl FnMut(&fs::ChunkInfo),
+) -> Result<(Garbage, Vec<Found>)> {
     let (mut garbage, mut found, mut from) = (Garbage::default(), Vec::new(), 0);
     loop {
         let page = client.cluster().check_chunks(client.cred(), from).await?;
         for chunk in &page.chunks {
             garbage.add(chunk);
-            tick();
+            visit(chunk);
         }
         for problem in page.problems.into_iter().take(MAX_PROBLEMS - found.len()) {
             found.push(Found { find: Find::Record, chunk: problem.chunk, node: 0, what: problem.what });

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use self::damage::{CheckResult, DamagedRanges, FileDamage, State};
 use self::findings::{Find, Findings, Found, MAX_REPORTED};
 use crate::client::Client;
+use crate::commands::snapshot;
 use crate::connection::Connection;
 use crate::exit;
 use crate::output;
@@ -89,7 +90,18 @@ impl Check {
         let status = self.client.cluster().status().await?;
         self.walk().await?;
         if self.args.path.is_root() && self.may_check_all().await {
-            let (garbage, found) = leaks::records(&self.client, || self.tick()).await?;
+            let mut is_kept_lost = false;
+            let visit = |chunk: &fs::ChunkInfo| {
+                self.tick();
+                if chunk.kept_bytes > 0 {
+                    is_kept_lost |= damage::classify(chunk).is_lost();
+                    self.findings.lock().count(chunk);
+                }
+            };
+            let (garbage, found) = leaks::records(&self.client, visit).await?;
+            if is_kept_lost {
+                self.name_damage_in_snapshots().await?;
+            }
             self.findings.lock().garbage = Some(garbage);
             self.findings.lock().add(found);
             let (mut found, silent) = leaks::replicas(&self.client, &status.datanodes).await;
@@ -141,6 +153,25 @@ impl Check {
         Ok(())
     }
 
+    /// Names the files of snapshots that have lost bytes. That takes a walk of each snapshot, so it is done only after a loss.
+    async fn name_damage_in_snapshots(&self) -> Result<()> {
+        let snapshots = self.client.cluster().snapshots(self.client.cred(), None).await?;
+        let entries = Walk::new(&self.client, snapshots.iter().map(snapshot::place).collect()).into_stream();
+        let check = |entry: Result<Entry, PathError>| async move {
+            self.tick();
+            match entry {
+                Ok(entry) if entry.attr.is_file() => self.damage_of(&entry, false, false).await,
+                Ok(_) => Ok(String::new()),
+                Err(error) => self.unreadable(error),
+            }
+        };
+        let mut checked = entries.map(check).buffered(AT_ONCE);
+        while let Some(lines) = checked.try_next().await? {
+            output::print(lines)?;
+        }
+        Ok(())
+    }
+
     /// Reports what could not be checked. There is no text to print for it.
     fn unreadable(&self, error: PathError) -> Result<String> {
         self.client.report.note(error);
@@ -165,15 +196,20 @@ impl Check {
         if lists {
             output::print(show::file_line(&entry.path, attr, None))?;
         }
-        let damage = match self.file(&entry, lists).await {
+        self.damage_of(&entry, lists, self.args.files && !lists && !self.args.json).await
+    }
+
+    /// Checks a file and returns the text to print for it. `lists`: prints its extents; `names`: also names it if it is fine.
+    async fn damage_of(&self, entry: &Entry, lists: bool, names: bool) -> Result<String> {
+        let damage = match self.file(entry, lists).await {
             Ok(damage) => damage,
             // The file was deleted meanwhile.
             Err(error) if error.code == cairn_client::ErrorCode::Stale => return Ok(String::new()),
             Err(error) => return self.unreadable(entry.path.fails(error)),
         };
         let mut lines = String::new();
-        if self.args.files && !lists && !self.args.json {
-            lines.push_str(&show::file_line(&entry.path, attr, Some(damage.is_empty())));
+        if names {
+            lines.push_str(&show::file_line(&entry.path, &entry.attr, Some(damage.is_empty())));
         }
         if !damage.is_empty() {
             let path = entry.path.text();
@@ -197,11 +233,7 @@ impl Check {
             let chunks: BTreeMap<u64, &fs::ChunkInfo> =
                 page.chunks.iter().map(|chunk| (chunk.chunk, chunk)).collect();
             let mut findings = self.findings.lock();
-            for chunk in &page.chunks {
-                if findings.seen.insert(chunk.chunk) {
-                    findings.tally.chunk(chunk);
-                }
-            }
+            page.chunks.iter().for_each(|chunk| findings.count(chunk));
             let problems = page.problems.iter().map(|what| format!("{}: {what}", entry.path.text()));
             findings.add(problems.map(|what| Found { find: Find::Record, chunk: 0, node: 0, what }));
             for extent in &page.extents {

@@ -141,7 +141,7 @@ pub async fn remove(client: Client, args: Remove) -> Result<()> {
 }
 
 /// Returns the path under which a snapshot can be read.
-fn place(snapshot: &fs::SnapshotInfo) -> ClusterPath {
+pub fn place(snapshot: &fs::SnapshotInfo) -> ClusterPath {
     ClusterPath::new(&snapshot.path).join(cairn_proto::snapshot::SNAPSHOT_DIR_NAME).join(&snapshot.name)
 }
 
