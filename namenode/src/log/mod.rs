@@ -180,6 +180,8 @@ struct State {
     indexed: usize,
     /// Old segments that were read lately, each with the result of its scan.
     scans: VecDeque<(Arc<Segment>, Arc<Segment>)>,
+    /// The end of the last old segment whose scan has failed.
+    damaged_until: u64,
     vote: Option<Bytes>,
     purged: Option<Position>,
     committed: Option<Position>,
@@ -202,7 +204,10 @@ impl Shared {
         }
         let kept = state.first();
         drop(state);
-        let scanned = recover::scan_old(&segment, kept)?;
+        let scanned = recover::scan_old(&segment, kept).inspect_err(|_| {
+            let mut state = self.lock();
+            state.damaged_until = state.damaged_until.max(segment.next());
+        })?;
         let scans = &mut self.lock().scans;
         scans.truncate(SCANS - 1);
         scans.push_front((segment, scanned.clone()));
@@ -333,6 +338,11 @@ impl Log {
     /// Whether record `index` is in an old segment: a read from there on may have to scan a whole one.
     pub fn is_old(&self, index: u64) -> bool {
         self.0.shared.lock().segment_of(index).is_some_and(|segment| segment.is_old())
+    }
+
+    /// Returns the index after the last old segment that could not be read; 0 if there is none.
+    pub fn damaged_until(&self) -> u64 {
+        self.0.shared.lock().damaged_until
     }
 
     /// Returns the position of record `index`, if the log holds it. Scans an old segment only if a term ends in it.

@@ -359,6 +359,7 @@ fn old_segments_are_scanned_only_when_they_are_read() {
     let damaged = log.segments()[3].0;
     check(&log, 5..damaged, 1);
     assert!(log.read(damaged..damaged + 1, 0).unwrap_err().to_string().contains("is damaged"));
+    assert_eq!(log.damaged_until(), log.segments()[4].0);
 
     // Cuts at the end of an old segment, and inside of one.
     for next in [log.segments().iter().map(|(first, _)| *first).find(|first| *first > 450).unwrap(), 350] {

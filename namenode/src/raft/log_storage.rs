@@ -90,8 +90,20 @@ impl RaftLogReader<Types> for LogStorage {
         if !self.0.is_old(start) {
             return self.entries(start, end, MESSAGE_BYTES);
         }
+        // An error would stop the leader for entries that its store has. Without entries, the library sends a heartbeat,
+        // until the damage is purged (`retention.rs`) and it sends the store.
+        if start < self.0.damaged_until() {
+            return Ok(Vec::new());
+        }
         let log = self.clone();
-        run_blocking(self.0.disk(), move || log.entries(start, end, MESSAGE_BYTES)).await?
+        match run_blocking(self.0.disk(), move || log.entries(start, end, MESSAGE_BYTES)).await? {
+            Err(error) if start < self.0.damaged_until() => {
+                let from = self.0.damaged_until();
+                tracing::error!(%error, from, "old log entries cannot be read; members that lack them get the store; check the disk");
+                Ok(Vec::new())
+            }
+            read => read,
+        }
     }
 
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> io::Result<Vec<LogId>> {

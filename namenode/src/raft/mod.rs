@@ -235,7 +235,9 @@ impl RaftHandle {
             lease: settings.lease(),
             heartbeat: Duration::from_millis(settings.heartbeat_ms),
         };
+        let receiver = Arc::new(SnapshotReceiver::new(settings.disk.clone(), settings.incoming.clone()));
         let purger = Purger {
+            receiver: receiver.clone(),
             raft: raft.clone(),
             log: log.clone(),
             store: store.clone(),
@@ -243,7 +245,6 @@ impl RaftHandle {
             log_keep: settings.log_keep,
             log_keep_bytes: settings.log_keep_bytes,
         };
-        let receiver = Arc::new(SnapshotReceiver::new(settings.disk.clone(), settings.incoming.clone()));
         let loops = vec![
             alarm.spawn("the task that purges the log", purger.run()),
             alarm.spawn("the task that removes unfinished snapshots", receiver.clone().sweep()),

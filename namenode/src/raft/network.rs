@@ -262,7 +262,7 @@ impl RaftNetworkV2<Types> for Peer {
             }
         }
         if self.network.retention.is_overdue(request.prev_log_id.next_index()) {
-            return Err(NetworkError::from_string("no room for the log that the member lacks").into());
+            return Err(NetworkError::from_string("the log that the member lacks is being purged").into());
         }
         let (client, message) = (self.client()?, self.envelope(&request)?);
         let limit = append_limit(message.payload.len());

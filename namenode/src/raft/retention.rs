@@ -7,7 +7,8 @@
 //! - beyond that size for a member that receives a snapshot or catches up after one, as long as it makes progress.
 //!   Otherwise it would receive one snapshot after another.
 //!
-//! In both cases, the log leaves as much of the disk free as it takes.
+//! In both cases, the log leaves as much of the disk free as it takes. It is not kept up to a damaged segment, nor on a
+//! member that receives a snapshot, which needs the room and replaces the log anyway.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -20,7 +21,7 @@ use openraft::{LogIdOptionExt, Raft};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::snapshot_receive::LEAVE_BYTES;
+use super::snapshot_receive::{LEAVE_BYTES, SnapshotReceiver};
 use super::snapshot_send::MAX_PATIENCE;
 use super::state_machine::StateMachine;
 use super::types::Types;
@@ -52,8 +53,8 @@ struct State {
     catching_up: BTreeMap<u64, (u64, Instant)>,
     /// Earlier entries are purged, or will be when the library no longer sends them.
     kept_from: u64,
-    /// Whether the log takes more of the disk than it may.
-    is_too_large: bool,
+    /// Whether they must go even so: the log takes more of the disk than it may, or is damaged.
+    is_urgent: bool,
 }
 
 /// Keeps the entries after a snapshot until it is dropped.
@@ -99,7 +100,7 @@ impl Retention {
     /// member that is slower than the load would fill the disk.
     pub fn is_overdue(&self, next: u64) -> bool {
         let state = self.0.lock();
-        state.is_too_large && next < state.kept_from
+        state.is_urgent && next < state.kept_from
     }
 }
 
@@ -167,6 +168,7 @@ pub struct Purger {
     pub log: Log,
     pub store: Arc<RedbStore>,
     pub retention: Retention,
+    pub receiver: Arc<SnapshotReceiver>,
     /// As in [`super::GroupSettings`].
     pub log_keep: u64,
     /// As in [`super::GroupSettings`].
@@ -187,7 +189,8 @@ impl Purger {
         let members = members.map(|all| all.into_iter().map(|(id, at)| (id, at.next_index())).collect());
         let needs = self.retention.0.lock().needs(members, self.log_keep, Instant::now());
         let first = self.log.purged().map_or(0, |purged| purged.index + 1);
-        if needs.always <= first {
+        let damaged = self.log.damaged_until().min(self.retention.0.lock().after_snapshot);
+        if needs.always.max(damaged) <= first {
             return;
         }
         let store = self.store.clone();
@@ -198,10 +201,13 @@ impl Purger {
             // The log stays as large as it is.
             _ => (log_bytes, log_bytes),
         };
-        let from = needs.kept_from(&self.log.segments(), self.log_keep_bytes.unwrap_or(absent_bytes), room);
+        let absent_bytes =
+            if self.receiver.was_used() { 0 } else { self.log_keep_bytes.unwrap_or(absent_bytes) };
+        let from = needs.kept_from(&self.log.segments(), absent_bytes, room).max(damaged);
         {
             let mut state = self.retention.0.lock();
-            (state.kept_from, state.is_too_large) = (state.kept_from.max(from), log_bytes > room);
+            (state.kept_from, state.is_urgent) =
+                (state.kept_from.max(from), log_bytes > room || damaged > first);
         }
         if from > first {
             // It fails only if Raft has stopped, which another task reports.

@@ -54,6 +54,11 @@ impl SnapshotReceiver {
         self.busy.clone().try_lock_owned().map_err(busy)
     }
 
+    /// Whether a transfer has ended lately, also by a break or a refusal.
+    pub fn was_used(&self) -> bool {
+        self.was_used.load(Ordering::Relaxed)
+    }
+
     /// Returns how much of the transfer with this first message is on the disk.
     pub async fn progress(&self, head: &RaftBytes) -> Result<Progress, Status> {
         let (is_busy, path) = (self.busy.try_lock().is_err(), self.path(head));

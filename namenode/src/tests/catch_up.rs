@@ -2,7 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -76,6 +76,30 @@ fn the_log_stays_for_an_absent_namenode_while_the_others_restart() {
     group.wait_caught_up();
     assert_eq!(group.store_file(absent), file);
     group.wait_purged(absent, last + 50);
+}
+
+#[test]
+#[ignore = "writes 100 MB of log on each namenode"]
+fn damage_in_the_log_for_an_absent_namenode_makes_the_leader_send_its_store() {
+    let mut group = group(|config| purge_often(config, 1 << 30));
+    let absent = (group.client.leader() + 1) % 3;
+    let file = group.store_file(absent);
+    group.nodes[absent].kill();
+    group.client.mkdir("a");
+    for number in 0..1700 {
+        let value = vec![number as u8; 60_000].into();
+        let set = SetXattr { at: Some(at("a")), name: "user.a".into(), value, ..SetXattr::default() };
+        assert_eq!(error_of(&group.client.change(mutation::Op::SetXattr(set))), None);
+    }
+    for node in group.nodes.iter().enumerate().filter(|(at, _)| *at != absent).map(|(_, node)| node) {
+        let files = std::fs::read_dir(node.config.dir.join(LOG)).unwrap().map(|entry| entry.unwrap().path());
+        let oldest = files.filter(|path| path.extension().is_some_and(|end| end == "log")).min().unwrap();
+        let segment = std::fs::OpenOptions::new().write(true).open(oldest).unwrap();
+        segment.write_all_at(b"damage", 8 << 20).unwrap();
+    }
+    group.nodes[absent].restart();
+    group.wait_caught_up();
+    assert_ne!(group.store_file(absent), file);
 }
 
 /// The way to a namenode, which counts the bytes towards it and breaks at a given count.
