@@ -4,7 +4,6 @@
 //! chunks into garbage, so the leader purges none of them until the hold has ended. The state has no list of backups:
 //! a chunk that died after the first of them, and was allocated before the newest, is taken to be in one.
 
-use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Event, EventKind, RecordBackup, outcome};
 use cairn_proto::limits::BACKUPS;
 use cairn_proto::store::{BackupHold, Chunk, Meta};
@@ -12,7 +11,7 @@ use cairn_proto::store::{BackupHold, Chunk, Meta};
 use crate::error::{ApplyResult, NOTHING};
 use crate::store::StoreError;
 use crate::txn::batch::Batch;
-use crate::{events, records, schedule, settings};
+use crate::{events, records, require_level, schedule, settings};
 
 /// Time for which the chunks of a backup are held unless the cluster has a setting, in milliseconds: over a weekend.
 pub const DEFAULT_HOLD_MS: u64 = 3 * 24 * 3_600_000;
@@ -51,18 +50,9 @@ impl Hold {
     }
 }
 
-/// Refuses a command of this area below its feature level, where a namenode of an earlier version would refuse it.
-pub(crate) fn require_level(batch: &Batch) -> ApplyResult<()> {
-    if batch.meta.feature_level < BACKUPS {
-        let detail = "this needs a finalized upgrade; run `cairn admin finalize-upgrade`";
-        return Err(ErrorCode::NotSupported.because(detail).into());
-    }
-    Ok(())
-}
-
 /// Records that a backup is being written, or how a scheduled one has ended.
 pub(crate) fn record(batch: &mut Batch, request: &RecordBackup) -> ApplyResult<outcome::Result> {
-    require_level(batch)?;
+    require_level(&batch.meta, BACKUPS)?;
     match &request.result {
         Some(result) => schedule::backup_ended(batch, result)?,
         None => extend(batch, request.time_ns, request.next_chunk),

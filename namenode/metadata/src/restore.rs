@@ -6,7 +6,7 @@
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{AcceptRestore, ChunkState, Cred, Event, EventKind, SettleChunk, outcome};
-use cairn_proto::limits::MAX_CHUNK_SIZE;
+use cairn_proto::limits::{BACKUPS, MAX_CHUNK_SIZE};
 use cairn_proto::store::{Meta, Restore};
 
 use crate::data::chunk_index;
@@ -14,7 +14,7 @@ use crate::error::{ApplyResult, NOTHING};
 use crate::snapshot::copy_on_write;
 use crate::store::{StoreError, Table, Txn};
 use crate::txn::batch::Batch;
-use crate::{backup_hold, events, key, records};
+use crate::{backup_hold, events, key, records, require_level};
 
 /// Number of inode, chunk and session ids to skip whatever the clock says.
 const SKIPPED_IDS: u64 = 1 << 32;
@@ -110,7 +110,7 @@ pub fn discard_index(txn: &mut dyn Txn) -> Result<bool, StoreError> {
 
 /// Gives a chunk that was open in the restored state the length of a replica. The first length counts.
 pub(crate) fn settle(batch: &mut Batch, request: &SettleChunk) -> ApplyResult<outcome::Result> {
-    backup_hold::require_level(batch)?;
+    require_level(&batch.meta, BACKUPS)?;
     let mut chunk = batch.chunk(request.chunk)?;
     if !chunk.unsettled {
         return Ok(NOTHING);
@@ -134,7 +134,7 @@ pub(crate) fn accept(
     cred: &Cred,
     request: &AcceptRestore,
 ) -> ApplyResult<outcome::Result> {
-    backup_hold::require_level(batch)?;
+    require_level(&batch.meta, BACKUPS)?;
     if cred.uid != 0 {
         return Err(ErrorCode::NotPermitted.because("only root may accept a restore").into());
     }

@@ -77,11 +77,7 @@ pub(super) async fn forget(
 
 /// Returns the datanodes whose replicas may be gone or bad, if `node` may be forgotten.
 fn doubtful_with(leader: &LeaderState, node: u32) -> Result<Vec<u32>, Error> {
-    // A namenode of an earlier version does not know the command.
-    if leader.meta.feature_level < FORGOTTEN_DATANODES {
-        let detail = "this needs a finalized upgrade; run `cairn admin finalize-upgrade`";
-        return Err(ErrorCode::NotSupported.because(detail));
-    }
+    cairn_metadata::require_level(&leader.meta, FORGOTTEN_DATANODES)?;
     let registry = &leader.replicas.registry;
     let Some(state) = registry.nodes.get(&node) else {
         return Err(ErrorCode::NotFound.because(format!("datanode {node}; `cairn status` lists them")));

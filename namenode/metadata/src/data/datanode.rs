@@ -14,7 +14,7 @@ use crate::backup_hold::Hold;
 use crate::error::{ApplyResult, NOTHING};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
-use crate::{events, key, records};
+use crate::{events, key, records, require_level};
 
 /// Maximum length of a uuid, address, host or rack, in bytes.
 const MAX_LABEL: usize = 255;
@@ -87,10 +87,7 @@ pub(crate) fn set_state(batch: &mut Batch, request: &SetDatanodeState) -> ApplyR
 /// Takes a datanode out of the records of some chunks, and removes its own after the last. If it ever returns, it is a new
 /// datanode whose replicas are adopted where they are needed.
 pub(crate) fn forget(batch: &mut Batch, request: &ForgetDatanode) -> ApplyResult<outcome::Result> {
-    if batch.meta.feature_level < FORGOTTEN_DATANODES {
-        let detail = "this needs a finalized upgrade; run `cairn admin finalize-upgrade`";
-        return Err(ErrorCode::NotSupported.because(detail).into());
-    }
+    require_level(&batch.meta, FORGOTTEN_DATANODES)?;
     let node = request.node;
     let Some(record) = records::datanode(batch, node)? else {
         return Err(ErrorCode::NotFound.because(format!("datanode {node}")).into());

@@ -11,7 +11,7 @@ use cairn_proto::fs::{
     CreateSnapshot, Cred, Event, EventKind, FileKind, NodeRef, RemoveSnapshot, RunSchedule, ScheduleInfo,
     ScheduleList, ScheduledBackup, SetSchedule, answer, outcome,
 };
-use cairn_proto::limits::{MAX_SCHEDULE_KEEP, MAX_SCHEDULES};
+use cairn_proto::limits::{BACKUPS, MAX_SCHEDULE_KEEP, MAX_SCHEDULES};
 use cairn_proto::store::{Schedule, ScheduledSnapshot};
 use cairn_proto::{ErrorCode, path};
 
@@ -21,7 +21,7 @@ use crate::namespace::permission::require_owner;
 use crate::namespace::resolve::resolve;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
-use crate::{backup_hold, events, key, records, snapshot};
+use crate::{events, key, records, require_level, snapshot};
 
 /// The directory of the metadata's schedule: no inode has this number.
 pub const METADATA: u64 = 0;
@@ -66,7 +66,7 @@ fn save(batch: &mut Batch, schedule: &Schedule) {
 
 /// Begins, changes or ends a schedule.
 pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetSchedule) -> ApplyResult<outcome::Result> {
-    backup_hold::require_level(batch)?;
+    require_level(&batch.meta, BACKUPS)?;
     let (directory, name) = subject(batch, cred, &request.at)?;
     let &SetSchedule { every_ms, keep, .. } = request;
     let is_meant = |old: &Schedule| old.every_ms == every_ms || every_ms == 0 || directory == METADATA;
@@ -137,7 +137,7 @@ fn check(batch: &Batch, request: &SetSchedule) -> ApplyResult<()> {
 
 /// Does a run of a schedule, unless it is done.
 pub(crate) fn run(batch: &mut Batch, request: &RunSchedule) -> ApplyResult<outcome::Result> {
-    backup_hold::require_level(batch)?;
+    require_level(&batch.meta, BACKUPS)?;
     let &RunSchedule { directory, every_ms, due_ns } = request;
     let is_meant = |schedule: &Schedule| schedule.every_ms == every_ms && timing::is_open(schedule, due_ns);
     let Some(mut schedule) = of(batch, directory)?.into_iter().find(is_meant) else { return Ok(NOTHING) };
