@@ -154,6 +154,9 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
 pub fn repair_obstacle(status: &fs::ClusterStatus) -> Option<String> {
     let repair = status.repair.unwrap_or_default();
     let mut obstacles = Vec::new();
+    if repair.paused && repair.under_replicated + repair.decommissioning > 0 {
+        obstacles.push("it is paused (`cairn config unset repair_bytes_per_second` resumes it)".into());
+    }
     if repair.lack_datanodes > 0 {
         let takes = |node: &&fs::DatanodeInfo| {
             node.liveness() == Liveness::Live && node.admin() == fs::AdminState::Normal
@@ -331,6 +334,8 @@ mod tests {
             judge(&status).texts(),
             ["1 chunk under-replicated: 1 chunk wants 5 replicas, but only 3 datanodes can have one"]
         );
+        status.repair = Some(fs::RepairInfo { under_replicated: 3, paused: true, ..Default::default() });
+        assert!(repair_obstacle(&status).unwrap().contains("repair_bytes_per_second"));
         status.repair = Some(fs::RepairInfo { under_replicated: 3, lack_space: 2, ..Default::default() });
         assert_eq!(
             judge(&status).texts(),

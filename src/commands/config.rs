@@ -80,7 +80,12 @@ pub async fn unset(client: Client, args: Get) -> Result<()> {
 
 async fn find(client: &Client, name: &str) -> Result<SettingInfo> {
     let found = client.cluster().settings().await?.into_iter().find(|setting| setting.name == name);
-    Ok(found.ok_or_else(|| Usage(format!("no setting {name:?}; `cairn config ls` lists them")))?)
+    let unknown = || {
+        Usage(format!(
+            "no setting {name:?}; `cairn config ls` lists them (those of a new version once its upgrade is finalized)"
+        ))
+    };
+    Ok(found.ok_or_else(unknown)?)
 }
 
 /// Reads a value in its unit.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use cairn_client::{control, fs};
-use cairn_ops::health::is_drained;
+use cairn_ops::health::{is_drained, repair_obstacle};
 use clap::{Args, Subcommand};
 use fs::{AdminState, Liveness};
 
@@ -95,7 +95,9 @@ pub async fn recommission(client: Client, nodes: Datanodes) -> Result<()> {
 
 /// Removes dead datanodes from the records.
 pub async fn forget(client: Client, nodes: Datanodes) -> Result<()> {
-    for node in BTreeSet::from_iter(find(&client, &nodes).await?) {
+    let nodes = BTreeSet::from_iter(find(&client, &nodes).await?);
+    let several = nodes.len() > 1;
+    for node in nodes {
         let (bar, mut replicas) = (indicatif::ProgressBar::new_spinner(), 0);
         let progress = |more| {
             replicas += more;
@@ -104,8 +106,11 @@ pub async fn forget(client: Client, nodes: Datanodes) -> Result<()> {
         let request = control::ForgetDatanodeRequest { node, uid: Some(client.cred().uid) };
         let done = client.cluster().forget_datanode(request, progress).await;
         bar.finish_and_clear();
-        if let Err(error) = done {
-            client.report.failed(one_line(&format!("datanode {node}: {error}")));
+        match done {
+            Err(error) => client.report.failed(one_line(&format!("datanode {node}: {error}"))),
+            // Another one may be refused, and this cannot be undone.
+            Ok(_) if several => client.report.note(format!("datanode {node} forgotten")),
+            Ok(_) => {}
         }
     }
     Ok(())
@@ -173,7 +178,7 @@ pub fn resolve(status: &fs::ClusterStatus, name: &str) -> Result<u32, &'static s
 /// Waits until no replica is left on `nodes`, and shows the progress.
 async fn drained(client: &Client, nodes: &[u32]) -> Result<()> {
     let began = Instant::now();
-    let bar = indicatif::ProgressBar::new_spinner();
+    let (bar, mut told) = (indicatif::ProgressBar::new_spinner(), false);
     loop {
         let status = client.cluster().status().await?;
         let ours = || status.datanodes.iter().filter(|node| nodes.contains(&node.node));
@@ -184,6 +189,12 @@ async fn drained(client: &Client, nodes: &[u32]) -> Result<()> {
         if ours().all(|node| is_drained(node, &repair)) {
             bar.finish_and_clear();
             return Ok(());
+        }
+        // Without a terminal there is no bar, and this wait may have no end.
+        if !told && (repair.paused || repair.lack_datanodes + repair.lack_space > 0) {
+            let why = repair_obstacle(&status).unwrap_or_default();
+            bar.suspend(|| client.report.note(format!("repair waits: {why}")));
+            told = true;
         }
         let left = ours().map(|node| node.replicas).sum();
         let mut message = format!("{} left on them, {}", counted(left, "replica"), repair_status(&status));

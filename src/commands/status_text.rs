@@ -161,7 +161,9 @@ pub fn repair_status(status: &fs::ClusterStatus) -> String {
     match repair_obstacle(status) {
         Some(obstacle)
             if repair.in_flight == 0
-                && (repair.waiting > 0 || repair.lack_datanodes + repair.lack_space >= chunks) =>
+                && (repair.paused
+                    || repair.waiting > 0
+                    || repair.lack_datanodes + repair.lack_space >= chunks) =>
         {
             format!("waiting: {obstacle}")
         }

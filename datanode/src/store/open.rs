@@ -265,7 +265,7 @@ fn common_identity(found: &[OpenedDirectory]) -> Result<(String, String)> {
             datanode = identity.datanode.clone();
         } else if datanode != identity.datanode {
             return Err(ErrorCode::Invalid.because(format!(
-                "data directory {} is of another datanode ({}) than the ones before it ({datanode})",
+                "data directory {} is of another datanode ({}) than the ones before it ({datanode}); take it out of `dirs`, and return its disk or give it a datanode of its own",
                 path.display(),
                 identity.datanode
             )));

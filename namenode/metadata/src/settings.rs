@@ -55,7 +55,7 @@ const DEFINITIONS: [Definition; 9] = [
         "compaction_bytes_per_second",
         "bytes/s",
         (0, u64::MAX),
-        "compaction for each datanode (default: for each disk); 0: no limit",
+        "compaction for each datanode (default: for each disk); 0: no limit; 1: paused",
     ),
     define("dead_after_ms", "ms", (1000, 30 * DAY_MS), "silence after which a datanode is dead"),
     define(DEFAULT_REPLICATION, "", (1, 16), "replicas of new files"),
@@ -63,7 +63,7 @@ const DEFINITIONS: [Definition; 9] = [
         "repair_bytes_per_second",
         "bytes/s",
         (0, u64::MAX),
-        "repair for each datanode (default: more with over 4 disks); 0: no limit",
+        "repair for each datanode (default: more with over 4 disks); 0: no limit; 1: paused",
     ),
     define(
         REPAIR_WAIT_MS,

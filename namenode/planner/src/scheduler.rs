@@ -11,7 +11,7 @@ use super::token_bucket::TokenBucket;
 /// Time after a datanode's last repair in which it begins no other work, in milliseconds: the next one is being planned.
 const REPAIR_GAP_MS: u64 = 1_000;
 /// Rates at which no task begins: the first one would use up those of days.
-const PAUSED: std::ops::Range<u64> = 1..100;
+pub const PAUSED: std::ops::Range<u64> = 1..100;
 
 /// Kinds of background work, the most urgent first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use cairn_planner::chunk_health::preference;
 use cairn_planner::repair::InFlightCopies;
+use cairn_planner::scheduler::PAUSED;
 use cairn_planner::space;
 use cairn_proto::fs::{self, ChunkInfo, CopyInfo, DatanodeInfo, FsStats, Liveness, RepairInfo, answer};
 
@@ -177,5 +178,6 @@ pub(super) fn repair(leader: &LeaderState) -> RepairInfo {
         at_risk_bytes: at_risk.bytes,
         auditing: !leader.scans.has_caught_up(Purpose::Audit),
         waiting: totals.waiting,
+        paused: PAUSED.contains(&leader.replicas.settings.copy_pace()),
     }
 }
