@@ -270,6 +270,15 @@ impl DatanodeRegistry {
         changed
     }
 
+    /// Whether a datanode that is recorded as dead has yet to be judged by this leader, which counts its replicas until then.
+    pub fn doubts_a_death(&self) -> bool {
+        self.datanodes.iter().any(|(id, entry)| {
+            entry.past.silent_ms > 0
+                && entry.record.admin() != AdminState::Decommissioning
+                && self.liveness(*id) == Liveness::Unknown
+        })
+    }
+
     /// Lists the datanodes whose chunks may need repair although their records look in order.
     pub fn troubled(&self) -> impl Iterator<Item = u32> {
         self.nodes.iter().filter(|(_, node)| !node.is_present() || node.is_leaving()).map(|(id, _)| *id)
@@ -407,6 +416,8 @@ mod tests {
             entry(4, 240 << 40, 850_000, AdminState::Normal),
             entry(5, 240 << 40, 0, AdminState::Decommissioning),
         ]);
+        registry.evaluate_liveness(0, (1000, 0), &settings, &BTreeMap::new());
+        assert!(registry.doubts_a_death(), "the fourth counts as there, and probably is not");
         for (second, awaited) in [(10, &[2, 3, 4][..]), (60, &[2, 3]), (101, &[3]), (900, &[])] {
             let changed = registry.evaluate_liveness(0, (second * 1000, 0), &settings, &BTreeMap::new());
             assert!(
@@ -414,6 +425,7 @@ mod tests {
             );
             let found = registry.nodes.iter().filter(|(_, node)| node.is_awaited).map(|(id, _)| *id);
             assert_eq!(found.collect::<Vec<_>>(), awaited, "after {second} s");
+            assert!(!registry.doubts_a_death());
         }
     }
 }

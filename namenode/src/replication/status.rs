@@ -168,7 +168,7 @@ pub(super) fn repair(leader: &LeaderState) -> RepairInfo {
         bytes_per_second: leader.repair.rate.bytes_per_second(),
         chunks_repaired: leader.repair.rate.chunks_repaired,
         seconds_left: leader.repair.rate.seconds_for(totals.bytes_left),
-        counting: leader.scans.may_find_losses(),
+        counting: leader.scans.may_find_losses() || leader.replicas.registry.doubts_a_death(),
         decommissioning: totals.decommissioning,
         lack_datanodes: totals.lack_datanodes,
         lack_space: totals.lack_space,
