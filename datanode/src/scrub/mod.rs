@@ -167,7 +167,13 @@ impl Worker {
                 confirmed_at = Instant::now();
             }
             let (worked, pass_changed) = self.step(&mut limiter);
-            if pass_changed || saved_at.elapsed() >= SAVE_INTERVAL {
+            // A pass that was requested, or a finding, would not be repeated after a crash.
+            let has_news = self.progress.lock().began_ns != saved.began_ns
+                || self.store.reports().counts().0 != saved.found;
+            if pass_changed
+                || (has_news && saved_at.elapsed() >= CHECK_INTERVAL)
+                || saved_at.elapsed() >= SAVE_INTERVAL
+            {
                 self.save(&mut saved);
                 saved_at = Instant::now();
             }
