@@ -1,8 +1,8 @@
 //! A namenode's contact with the other members, as far as the Raft library does not track it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use cairn_proto::control::RaftBytes;
 use cairn_proto::version;
@@ -22,6 +22,8 @@ struct State {
     programs: Mutex<BTreeMap<u64, (String, u32)>>,
     /// Why the last message to a member failed, by the member's id.
     failures: Mutex<BTreeMap<u64, String>>,
+    /// The members that are sent a snapshot, and this one while it installs one.
+    receivers: Mutex<BTreeMap<u64, Weak<()>>>,
     /// Time of the last message from a leader.
     leader: Mutex<Option<Instant>>,
     /// The last term in which this namenode stepped down.
@@ -35,6 +37,7 @@ impl Contact {
             required_level,
             programs: Mutex::default(),
             failures: Mutex::default(),
+            receivers: Mutex::default(),
             leader: Mutex::default(),
             stopped: AtomicU64::default(),
         }))
@@ -63,6 +66,18 @@ impl Contact {
     /// Returns why the last message to a member failed.
     pub fn failure(&self, member: u64) -> Option<String> {
         self.0.failures.lock().get(&member).cloned()
+    }
+
+    /// Marks a member as busy with a snapshot, until the result is dropped. It answers no heartbeat while it installs one.
+    pub fn busy_with_snapshot(&self, member: u64) -> Arc<()> {
+        let mark = Arc::new(());
+        self.0.receivers.lock().insert(member, Arc::downgrade(&mark));
+        mark
+    }
+
+    /// Whether a member is marked as busy with a snapshot.
+    pub fn is_busy_with_snapshot(&self, member: u64) -> bool {
+        self.0.receivers.lock().get(&member).is_some_and(|mark| mark.strong_count() > 0)
     }
 
     /// Records that a leader sent a message.

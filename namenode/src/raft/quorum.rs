@@ -90,6 +90,10 @@ impl Quorum {
             for id in silent {
                 let cause = |id| self.contact.failure(id).unwrap_or_else(|| "no answer".into());
                 match addresses.get(&id) {
+                    None if self.contact.is_busy_with_snapshot(self.id) => {}
+                    Some(address) if self.contact.is_busy_with_snapshot(id) => {
+                        tracing::info!(id, %address, "namenode not responding: it installs a snapshot; let it finish");
+                    }
                     Some(address) => tracing::warn!(
                         id,
                         %address,

@@ -123,6 +123,8 @@ impl RaftHandle {
             tracing::info!(%meta, from = head.from, resumed_at, "receiving a snapshot");
         }
         let received = self.receiver.receive(&head, offset, &mut parts).await?;
+        tracing::info!(%meta, "installing the snapshot; this namenode answers again when its store is built");
+        let _busy = self.contact.busy_with_snapshot(self.id);
         let snapshot = Snapshot { meta, snapshot: Content::File(received) };
         let answer = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         self.reply(&head, &answer)

@@ -204,6 +204,7 @@ impl Transfer {
     }
 
     async fn stream(&mut self, from: Encoder) -> Result<Vote, Status> {
+        let _busy = self.contact.busy_with_snapshot(self.head.to);
         let (parts, outgoing) = mpsc::channel(PARTS_AHEAD);
         let (head, offset) = (Some(self.head.clone()), Some(from.offset()));
         send(&parts, SnapshotPart { head, offset, ..SnapshotPart::default() }).await?;
