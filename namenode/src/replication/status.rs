@@ -136,6 +136,10 @@ fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, (now_ms, now
         info.replicas = space.replicas;
         info.failed_dirs = space.failed_dirs;
     }
+    if info.admin() == fs::AdminState::Maintenance && now_ns >= info.until_ns {
+        // The record stays as it is when the time is over.
+        (info.admin, info.until_ns) = (fs::AdminState::Normal.into(), 0);
+    }
     info.version = entry.version.clone();
     info.awaited_ms = entry.awaited_ms;
     info.scrub = entry.scrub;
