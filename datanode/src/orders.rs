@@ -196,7 +196,14 @@ impl ExecutorState {
                 return self.run_fast(read.chunk, move || store.end_writes(read.chunk)).await;
             }
             order::Kind::Seal(seal) => {
-                self.run_fast(seal.chunk, move || store.seal(seal.chunk, seal.length).map(Some)).await
+                let work = move || {
+                    let sealed = store.seal(seal.chunk, seal.length)?;
+                    if seal.verify {
+                        store.verify(seal.chunk)?;
+                    }
+                    Ok(Some(sealed))
+                };
+                self.run_fast(seal.chunk, work).await
             }
             order::Kind::Delete(delete) => {
                 self.run_fast(delete.chunk, move || store.delete(delete.chunk).map(|()| None)).await

@@ -134,6 +134,31 @@ fn damage_of_every_kind_is_mended_with_and_without_a_restart() {
 }
 
 #[test]
+fn the_replica_that_stays_alone_is_read_before_the_others_go() {
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
+    let (local, paths) = (cluster.scratch("f"), ["/d/0", "/d/1", "/d/2"]);
+    make_file(&local, 2 * BLOCK, 25);
+    cluster.ok(&["mkdir", "/d"]);
+    paths.iter().for_each(|path| drop(cluster.ok(&["put", text(&local), path])));
+    cluster.wait_healed();
+    for (good, path) in paths.iter().enumerate() {
+        let mut files = replica_files(&cluster, path);
+        files.sort();
+        // The datanodes notice neither.
+        flip(&files[(good + 1) % 3], 7);
+        fs::remove_file(&files[(good + 2) % 3]).unwrap();
+    }
+    cluster.ok(&["setrep", "-R", "1", "/d"]);
+    cluster.wait_for("one replica of each", |_| {
+        paths.iter().all(|path| replica_files(&cluster, path).len() == 1)
+    });
+    for path in paths {
+        cluster.ok(&["get", "-f", path, text(&cluster.scratch("back"))]);
+        assert_eq!(digest(&cluster.scratch("back")), digest(&local));
+    }
+}
+
+#[test]
 fn a_data_file_that_is_too_long_is_cut_and_serves_on() {
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1"]);
     let local = cluster.scratch("f");

@@ -6,12 +6,25 @@ use cairn_proto::checksum::crc32c;
 use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::{Error, ErrorCode, Result};
 
+use super::Store;
 use super::format::{HEADER, Header, Kind, RECORD, Record, SEAL, Seal};
-use super::replica::{Replica, State};
+use super::replica::{Replica, State, is_damage};
 
 const BLOCK: u64 = BLOCK_SIZE as u64;
 /// Bytes read at a time.
 const READ_BYTES: usize = 16 * BLOCK_SIZE;
+
+impl Store {
+    /// Verifies a sealed replica at full speed, and reports its damage.
+    pub(crate) fn verify(&self, chunk: u64) -> Result<()> {
+        let replica = self.get(chunk)?;
+        replica.verify(&mut |_| true).map(drop).inspect_err(|error| {
+            if is_damage(error.code) {
+                self.report_bad(&replica, &format!("verifying: {error}"));
+            }
+        })
+    }
+}
 
 impl Replica {
     /// Reads everything: the header, the seal and every record of the checksum file, and every block of the

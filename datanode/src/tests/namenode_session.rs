@@ -269,12 +269,12 @@ async fn registers_reports_and_does_as_ordered() {
         client.append_all(b"content");
     });
     write.await.unwrap();
-    let done = stream.order(1, order::Kind::Seal(SealReplica { chunk: 7, length: 8 })).await;
+    let done = stream.order(1, order::Kind::Seal(SealReplica { chunk: 7, length: 8, verify: true })).await;
     assert_eq!(code(&done), Some(ErrorCode::OutOfRange));
-    let done = stream.order(2, order::Kind::Seal(SealReplica { chunk: 7, length: 7 })).await;
+    let done = stream.order(2, order::Kind::Seal(SealReplica { chunk: 7, length: 7, verify: true })).await;
     assert_eq!((code(&done), done.length), (None, 7));
     assert_eq!(&done.blake3[..], blake3::hash(b"content").as_bytes());
-    let done = stream.order(3, order::Kind::Seal(SealReplica { chunk: 8, length: 0 })).await;
+    let done = stream.order(3, order::Kind::Seal(SealReplica { chunk: 8, length: 0, verify: true })).await;
     assert_eq!(code(&done), Some(ErrorCode::ChunkNotFound));
 
     stream.seen.lock().clear();

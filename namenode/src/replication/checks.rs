@@ -89,8 +89,9 @@ impl Replicas {
             if self.is_busy(chunk, node) || self.failures.is_delayed(chunk, node, now_ms) {
                 continue;
             }
+            let verify = self.keepers.is_wanted(chunk, node);
             if self.orders.seals(node) >= self.registry.order_limit(node, SEALS_PER_NODE)
-                || !self.send(node, chunk, OrderKind::Seal { length }, length, now_ms)
+                || !self.send(node, chunk, OrderKind::Seal { length, verify }, length, now_ms)
             {
                 from = chunk;
                 break;
@@ -147,6 +148,9 @@ impl Replicas {
                 tracing::warn!(chunk, node, "replica unusable: short, missing or with other content");
                 self.mark(chunk, node, BadReplicaCause::Unfit);
                 return;
+            }
+            if matches!(order.kind, OrderKind::Seal { verify: true, .. }) {
+                self.keepers.verified(chunk, node);
             }
             if self.bad.get(&(chunk, node)) == Some(&BadReplicaCause::Unfit) {
                 self.unmark(chunk, node);

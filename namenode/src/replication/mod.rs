@@ -24,6 +24,7 @@ mod dissolution;
 mod health_map;
 mod inventory;
 mod inventory_calls;
+mod keepers;
 mod leader_state;
 mod order_results;
 mod orders;

@@ -156,7 +156,12 @@ mod tests {
     }
 
     fn checked(leader: &mut LeaderState, node: u32, done: OrderResult, record: &Chunk) {
-        let order = PendingOrder { node, chunk: 9, kind: OrderKind::Seal { length: 7 }, deadline_ms: 0 };
+        let order = PendingOrder {
+            node,
+            chunk: 9,
+            kind: OrderKind::Seal { length: 7, verify: false },
+            deadline_ms: 0,
+        };
         order_done(leader, order, done, &Records::one(9, Some(record)), 0);
     }
 
@@ -182,7 +187,7 @@ mod tests {
         assert!([4, 5, 6].iter().all(|node| !is_checked(&leader, *node)), "all have answered");
         // A replica with a pending check gets no second one.
         let (mut leader, _guards) = attended_by(&[4, 5, 6]);
-        assert!(leader.replicas.send(5, 9, OrderKind::Seal { length: 7 }, 7, 0));
+        assert!(leader.replicas.send(5, 9, OrderKind::Seal { length: 7, verify: false }, 7, 0));
         checked(&mut leader, 4, whole, &record);
         assert!(!is_checked(&leader, 5) && is_checked(&leader, 6));
     }

@@ -18,6 +18,7 @@ pub(super) const DELETES_PER_NODE: usize = 64;
 pub(super) enum OrderKind {
     Seal {
         length: u64,
+        verify: bool,
     },
     Delete,
     Copy(Copy),
@@ -240,8 +241,8 @@ mod tests {
     #[test]
     fn orders_go_with_their_time_and_with_their_stream() {
         let mut orders = Orders::new(1);
-        orders.record(order(1, 1, OrderKind::Seal { length: 1 }, 10));
-        orders.record(order(1, 2, OrderKind::Seal { length: 1 }, 20));
+        orders.record(order(1, 1, OrderKind::Seal { length: 1, verify: false }, 10));
+        orders.record(order(1, 2, OrderKind::Seal { length: 1, verify: false }, 20));
         orders.record(order(2, 1, OrderKind::Inventory(None), 30));
         assert_eq!(orders.take_overdue(10).len(), 1);
         assert_eq!(orders.seals(1), 1);

@@ -31,6 +31,9 @@ pub(super) struct Repair {
 impl Repair {
     /// Drops bad and surplus replicas, and orders the deletion of dropped ones.
     pub fn remove_replicas(&mut self, replicas: &mut Replicas, balancer: &Balancer, now_ms: u64) {
+        replicas
+            .keepers
+            .prune(|chunk| self.queue.removals(chunk).next().is_some_and(|(id, _)| id == chunk), now_ms);
         let found: Vec<_> = self
             .queue
             .removals(self.removals_from)
@@ -54,6 +57,7 @@ impl Repair {
                 let node = balancer.surplus(&replicas.registry.nodes, chunk, &view, node);
                 if replicas.confirmed_elsewhere(chunk, &view, node, now_ms) >= view.wanted
                     && replicas.stripe_spares(chunk, &view, node, now_ms)
+                    && (view.wanted > 1 || replicas.has_keeper(chunk, &view, node, now_ms))
                 {
                     replicas.propose(Proposal { chunk, node, change: Change::Drop { bad: false } }, now_ms);
                 }

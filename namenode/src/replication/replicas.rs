@@ -16,6 +16,7 @@ use cairn_proto::control::{
 use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::store::{Chunk, Stripe};
 
+use super::keepers::Keepers;
 use super::orders::{OrderKind, Orders, PendingOrder, message};
 use super::proposal::{Proposal, Proposals};
 use super::reading::Records;
@@ -51,6 +52,8 @@ pub(super) struct Replicas {
     pub restoring: BTreeSet<u64>,
     /// Chunks to read again.
     pub rechecks: BTreeSet<u64>,
+    /// Replicas that are to be the only ones of their chunks.
+    pub keepers: Keepers,
     pub proposals: Proposals,
     pub orders: Orders,
     pub in_flight: InFlightCopies,
@@ -69,6 +72,7 @@ impl Replicas {
             bad: BTreeMap::new(),
             restoring: BTreeSet::new(),
             rechecks: BTreeSet::new(),
+            keepers: Keepers::default(),
             proposals: Proposals::default(),
             orders: Orders::new(term),
             in_flight: InFlightCopies::default(),
@@ -251,7 +255,7 @@ impl Replicas {
 
     fn request(&self, kind: &OrderKind, chunk: u64) -> Option<Kind> {
         Some(match kind {
-            OrderKind::Seal { length } => Kind::Seal(SealReplica { chunk, length: *length }),
+            &OrderKind::Seal { length, verify } => Kind::Seal(SealReplica { chunk, length, verify }),
             OrderKind::Delete => Kind::Delete(DeleteReplica { chunk }),
             OrderKind::Inventory(page) => Kind::Inventory(SendInventory { page: *page }),
             OrderKind::ReadCommits => Kind::ReadCommits(ReadCommitRecords { chunk }),
