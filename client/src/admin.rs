@@ -212,6 +212,7 @@ impl Admin {
         bytes: Option<u64>,
     ) -> Result<()> {
         let ask = fs::SetQuota {
+            uid: None,
             at: Some(at.into().node()?),
             max_names: names,
             max_bytes: bytes,

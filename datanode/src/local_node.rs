@@ -90,11 +90,13 @@ impl LocalNode for Arc<NamenodeSession> {
         let mut traffic = self.counters.traffic();
         traffic.bytes_written += self.store.bytes_copied();
         Heartbeat {
+            certificate: None,
             space,
             scrub: self.executor.scrub_info(),
             failed: self.store.failed_directories(),
             draining: self.store.draining(),
             traffic: Some(traffic),
+            disks: Vec::new(),
             file_systems: self.store.file_systems(),
         }
     }

@@ -24,6 +24,13 @@ pub fn kind_name(kind: EventKind) -> &'static str {
         EventKind::DatanodeForgotten => "datanode_forgotten",
         EventKind::BackupHoldBroken => "backup_hold_broken",
         EventKind::ScheduleChanged => "schedule_changed",
+        EventKind::Administered => "administered",
+        EventKind::DirectoryAdded => "directory_added",
+        EventKind::DirectoryFailed => "directory_failed",
+        EventKind::DirectoryCleared => "directory_cleared",
+        EventKind::DatanodeDrained => "datanode_drained",
+        EventKind::NamenodeJoined => "namenode_joined",
+        EventKind::NamenodeLeft => "namenode_left",
     }
 }
 
@@ -66,7 +73,8 @@ pub fn describe(event: &Event, user: impl FnOnce(u32) -> String) -> String {
             "datanodes short of space: chunks that backups name were purged".into()
         }
         EventKind::ScheduleChanged => format!("schedule of {name}: {value}{by}"),
-        EventKind::Unspecified => format!("an event of a later version: {name} {value}"),
+        EventKind::Administered => format!("{name}{by}"),
+        _ => format!("an event of a later version: {name} {value}"),
     }
 }
 

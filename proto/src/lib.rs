@@ -14,6 +14,7 @@ pub mod frame;
 pub mod inventory;
 pub mod limits;
 pub mod lock;
+pub mod pace;
 pub mod path;
 pub mod protection;
 pub mod redundancy;

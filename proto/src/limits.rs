@@ -73,6 +73,15 @@ pub const MAX_REMOVAL_CURSOR: usize = 1 << 20;
 /// Maximum number of mirrors in one cluster.
 pub const MAX_MIRRORS: usize = 256;
 
+/// Maximum number of users with a limit of their requests or bytes.
+pub const MAX_USER_LIMITS: usize = 4096;
+/// Lowest limit of a user's bytes a second: below it, a single read would outlast the timeouts of programs.
+pub const MIN_USER_BYTES_PER_SECOND: u64 = 100 << 10;
+/// Maximum time for which a user's limit holds up one request, or one MiB, in milliseconds.
+pub const MAX_PACE_WAIT_MS: u64 = 10_000;
+/// Maximum number of users whose traffic a leader or a client keeps apart.
+pub const MAX_COUNTED_USERS: usize = 4096;
+
 /// Maximum number of files that one session keeps open by the query `OpenFile`.
 pub const MAX_OPEN_FILES: usize = 1 << 20;
 
@@ -127,10 +136,17 @@ pub const FORGOTTEN_DATANODES: u32 = 10;
 pub const REPAIR_WAITS: u32 = 10;
 /// Feature level from which on a command leaves work on many extents to the leader; see [`FEATURE_LEVEL`].
 pub const BACKLOGS: u32 = 10;
+/// Feature level from which on a user can have a limit; see [`FEATURE_LEVEL`].
+pub const USER_LIMITS: u32 = 10;
 /// Feature level from which on kept records are indexed by snapshot; see [`FEATURE_LEVEL`].
 pub const SNAPSHOT_INDEX: u32 = 10;
 /// Feature level from which on new snapshots reuse the slots of removed ones; see [`FEATURE_LEVEL`].
 pub const REUSED_SLOTS: u32 = 10;
+/// The feature level from which on a cluster can keep its certificate authority.
+pub const AUTHORITY: u32 = 10;
+/// Feature level from which on quotas, members, data directories and the end of a decommissioning have events; see
+/// [`FEATURE_LEVEL`].
+pub const ADMINISTRATION_EVENTS: u32 = 10;
 /// Feature level from which on extended attributes can be changed by delegated operations; see
 /// [`FEATURE_LEVEL`].
 pub const XATTR_OPS: u32 = 1;

@@ -332,6 +332,8 @@ impl StreamTask {
         (self.owes_acknowledgement, self.unreported_invalidations) = (false, held_until.is_some());
         let open_files = session.as_ref().and_then(|session| self.shared.open_files.report(session.id()));
         CallBatch {
+            client: String::new(),
+            traffic: Vec::new(),
             session: session.map_or(0, |session| session.id()),
             calls,
             released,
@@ -416,7 +418,7 @@ impl InFlightCall {
             }
         };
         let (cred, trace_id) = (Some(self.pending.cred.clone()), self.pending.request.0);
-        Call { id, cred, kind: Some(kind), lease: false, trace_id }
+        Call { user: None, id, cred, kind: Some(kind), lease: false, trace_id }
     }
 
     fn finish(self, result: Result<Replied>) {

@@ -150,7 +150,7 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         Op::CloseSession(_)
         | Op::SetTrash(_)
         | Op::PurgeTrash(_)
-        | Op::ChangeSetting(_)
+        | Op::SetUserLimit(_) | Op::ChangeSetting(_)
         | Op::AcceptRestore(_)
         | Op::ApplyDelegatedOps(_)
         | Op::ReturnDelegations(_)
@@ -179,6 +179,7 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         | Op::SettleChunk(_)
         | Op::IndexChunks(_)
         | Op::ForgetDatanode(_)
+        | Op::ChangeAuthority(_)
         | Op::DissolveStripe(_) => Effects::new(Other, []),
     }
 }

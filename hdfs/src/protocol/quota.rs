@@ -75,6 +75,7 @@ fn change(names: u64, space: u64, replication: u64) -> Result<SetQuota> {
         quota => Err(Exception::illegal_argument(format!("Illegal value for a quota: {}", quota as i64))),
     };
     Ok(SetQuota {
+        uid: None,
         at: None,
         max_names: value(names)?.map(|names| names.saturating_sub(1)),
         max_bytes: value(space)?.map(|bytes| bytes / replication.max(1)),

@@ -15,6 +15,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig, version};
 use rustls_pki_types::pem::{self, PemObject};
+use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::peer::CertificateIdentity;
 use super::verify::{ClientVerifier, ServerVerifier};
@@ -27,6 +28,9 @@ pub const CERTIFICATE: &str = "cert.pem";
 pub const KEY: &str = "key.pem";
 /// File with the authority's list of revoked certificates; optional.
 pub const REVOKED: &str = "crl.pem";
+
+/// File with the addresses of the present namenodes, one a line; only where the cluster keeps the directory fresh.
+pub const NAMENODES: &str = "namenodes";
 
 /// Errors in a directory of certificates.
 #[derive(Debug)]
@@ -62,7 +66,7 @@ impl fmt::Display for TlsError {
             TlsError::OutOfDate(path, why) => {
                 write!(
                     out,
-                    "{}: {why}; ask for a new one (`cairn ca node` or `cairn ca user`)",
+                    "{}: {why}; check the clock, or get a new one (`cairn join`, `cairn ca node` or `cairn ca user`)",
                     path.display()
                 )
             }
@@ -80,8 +84,12 @@ impl std::error::Error for TlsError {}
 #[derive(Debug)]
 pub(super) struct Loaded {
     pub(super) peer: CertificateIdentity,
+    /// The end of the own certificate, and of the authority that has signed it, in nanoseconds since the epoch.
+    pub(super) ends_ns: (i64, i64),
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
+    /// As `server`, but clients need no certificate.
+    pub(super) open: Arc<ServerConfig>,
     /// For HTTP, where clients need no certificate.
     pub(super) http: Arc<ServerConfig>,
     /// Verifies the certificates of clients.
@@ -98,7 +106,8 @@ pub(super) fn load(dir: &Path) -> Result<Loaded, TlsError> {
     let (ca_path, certificate_path, key_path) = (dir.join(CA), dir.join(CERTIFICATE), dir.join(KEY));
     let provider = Arc::new(provider());
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(&ca_path)? {
+    let authorities = certificates(&ca_path)?;
+    for certificate in authorities.clone() {
         let refused = |error: rustls::Error| TlsError::Malformed(ca_path.clone(), error.to_string());
         roots.add(certificate).map_err(refused)?;
     }
@@ -132,7 +141,8 @@ pub(super) fn load(dir: &Path) -> Result<Loaded, TlsError> {
         config.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(config)
     };
-    let mut http = serve(Arc::new(ClientVerifier(lenient)))?;
+    let open = serve(Arc::new(ClientVerifier(lenient)))?;
+    let mut http = open.clone();
     http.alpn_protocols = vec![b"http/1.1".to_vec()];
     let server = serve(client_verifier.clone())?;
     let mut client = ClientConfig::builder_with_provider(provider.clone())
@@ -144,11 +154,20 @@ pub(super) fn load(dir: &Path) -> Result<Loaded, TlsError> {
         .map_err(invalid)?;
     client.resumption = Resumption::disabled();
     let (client, server, http) = (Arc::new(client), Arc::new(server), Arc::new(http));
-    Ok(Loaded { peer, client, server, http, client_verifier })
+    let ends_ns = ends_ns(&chain[0], &authorities).unwrap_or((i64::MAX, i64::MAX));
+    Ok(Loaded { peer, ends_ns, client, server, open: Arc::new(open), http, client_verifier })
+}
+
+fn ends_ns(own: &CertificateDer<'_>, authorities: &[CertificateDer<'_>]) -> Option<(i64, i64)> {
+    let end = |one: &X509Certificate<'_>| one.validity().not_after.timestamp().saturating_mul(1_000_000_000);
+    let (_, own) = X509Certificate::from_der(own).ok()?;
+    let authorities = authorities.iter().filter_map(|der| Some(X509Certificate::from_der(der).ok()?.1));
+    let issuers = authorities.filter(|authority| authority.subject() == own.issuer());
+    Some((end(&own), issuers.map(|issuer| end(&issuer)).max().unwrap_or(i64::MAX)))
 }
 
 /// Prefers AES with 128 bits: it is practically unbreakable, and a fifth faster than with 256 bits.
-fn provider() -> CryptoProvider {
+pub(super) fn provider() -> CryptoProvider {
     let suites = vec![
         ring::cipher_suite::TLS13_AES_128_GCM_SHA256,
         ring::cipher_suite::TLS13_AES_256_GCM_SHA384,

@@ -10,11 +10,13 @@ pub mod peer;
 pub mod reloaded;
 mod revalidate;
 mod session;
+mod stranger;
 mod verify;
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::{ClientConfig, ServerConfig};
 
@@ -24,15 +26,43 @@ pub use network::{TlsNetwork, accept_http};
 use peer::CertificateIdentity;
 use reloaded::Reloaded;
 pub use session::Session;
+pub use stranger::StrangerNetwork;
 
 /// The certificate of this process, and the verification of other certificates. Clones share it.
 #[derive(Debug, Clone)]
-pub struct Tls(Arc<Reloaded<Loaded, TlsError>>);
+pub struct Tls(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    files: Reloaded<Loaded, TlsError>,
+    admits_strangers: AtomicBool,
+}
 
 impl Tls {
     /// Reads the directory, and checks that peers will accept its certificate.
     pub fn load(dir: &Path) -> Result<Tls, TlsError> {
-        Reloaded::load(dir, files::paths, files::load).map(|loaded| Tls(Arc::new(loaded)))
+        let files = Reloaded::load(dir, files::paths, files::load)?;
+        Ok(Tls(Arc::new(Shared { files, admits_strangers: AtomicBool::new(false) })))
+    }
+
+    /// Returns the directory.
+    pub fn dir(&self) -> &Path {
+        self.0.files.dir()
+    }
+
+    /// Returns the end of the own certificate, in nanoseconds since the epoch.
+    pub fn not_after_ns(&self) -> i64 {
+        self.current().ends_ns.0
+    }
+
+    /// Returns the end of the authority that has signed the own certificate, in nanoseconds since the epoch.
+    pub fn authority_not_after_ns(&self) -> i64 {
+        self.current().ends_ns.1
+    }
+
+    /// From now on, accepts connections without a certificate, too. Their peers have no identity, and so no rights.
+    pub fn admit_strangers(&self) {
+        self.0.admits_strangers.store(true, Ordering::Relaxed);
     }
 
     /// Returns the identity of this process.
@@ -47,7 +77,12 @@ impl Tls {
 
     /// Returns the configuration for connections that this process accepts.
     pub fn server(&self) -> Arc<ServerConfig> {
-        self.current().server.clone()
+        let loaded = self.current();
+        if self.0.admits_strangers.load(Ordering::Relaxed) {
+            loaded.open.clone()
+        } else {
+            loaded.server.clone()
+        }
     }
 
     /// Returns the configuration for HTTP: clients without a certificate are accepted, but have no identity.
@@ -56,7 +91,7 @@ impl Tls {
     }
 
     fn current(&self) -> Arc<Loaded> {
-        self.0.current()
+        self.0.files.current()
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use rustls::pki_types::ServerName;
-use rustls::{AlertDescription, ServerConfig, ServerConnection};
+use rustls::{AlertDescription, ClientConfig, ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -76,18 +76,27 @@ pub(super) fn explained(error: io::Error) -> io::Error {
     io::Error::new(kind, format!("{hint} ({cause})"))
 }
 
+/// Connects to `address` with TLS.
+pub(super) fn connect(
+    inner: &dyn Network,
+    config: Arc<ClientConfig>,
+    address: &str,
+) -> BoxFuture<'static, io::Result<Stream>> {
+    let (name, connecting) = (server_name(address), inner.connect(address));
+    let connector = TlsConnector::from(config);
+    Box::pin(async move {
+        let name = name?;
+        let stream = connecting.await?;
+        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, connector.connect(name, stream));
+        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "TLS was not set up in time");
+        let stream = handshake.await.map_err(late)?.map_err(explained)?;
+        Ok(Box::new(ConnectedStream(stream)) as Stream)
+    })
+}
+
 impl Network for TlsNetwork {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Stream>> {
-        let (name, connecting) = (server_name(address), self.inner.connect(address));
-        let connector = TlsConnector::from(self.tls.client());
-        Box::pin(async move {
-            let name = name?;
-            let stream = connecting.await?;
-            let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, connector.connect(name, stream));
-            let late = |_| io::Error::new(io::ErrorKind::TimedOut, "TLS was not set up in time");
-            let stream = handshake.await.map_err(late)?.map_err(explained)?;
-            Ok(Box::new(ConnectedStream(stream)) as Stream)
-        })
+        connect(&*self.inner, self.tls.client(), address)
     }
 
     fn bind(&self, address: SocketAddr) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {

@@ -51,6 +51,11 @@ impl<T, E: fmt::Display> Reloaded<T, E> {
         Ok(Reloaded { dir: dir.to_owned(), files, load, state })
     }
 
+    /// Returns the directory.
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     /// Returns what was loaded last. Checks the files for changes every few seconds.
     pub fn current(&self) -> Arc<T> {
         let mut state = self.lock();

@@ -10,6 +10,7 @@
 
 mod accounting;
 mod apply;
+pub mod authority;
 pub mod backup_hold;
 pub mod check;
 mod data;

@@ -70,11 +70,13 @@ pub enum Table {
     SnapshotIndex = 28,
     /// slot -> snapshot, if the two differ, or the slot is to stay free for another round.
     SnapshotSlot = 29,
+    /// The certificate authority, the holders of its certificates, and tokens.
+    Authority = 30,
 }
 
 impl Table {
     /// Every table, in order of number.
-    pub const ALL: [Table; 30] = [
+    pub const ALL: [Table; 31] = [
         Table::Meta,
         Table::Inode,
         Table::Dentry,
@@ -105,6 +107,7 @@ impl Table {
         Table::Backlog,
         Table::SnapshotIndex,
         Table::SnapshotSlot,
+        Table::Authority,
     ];
 
     /// Returns the table's name on disk.
@@ -140,6 +143,7 @@ impl Table {
             Table::Backlog => "backlog",
             Table::SnapshotIndex => "snapshot_index",
             Table::SnapshotSlot => "snapshot_slot",
+            Table::Authority => "authority",
         }
     }
 

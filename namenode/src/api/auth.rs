@@ -56,7 +56,13 @@ fn is_administrative(kind: &call::Kind) -> bool {
                 Some(Op::SetSchedule(request)) => request.at.is_none(),
                 op => matches!(
                     op,
-                    Some(Op::SetQuota(_) | Op::SetTrash(_) | Op::ChangeSetting(_) | Op::AcceptRestore(_))
+                    Some(
+                        Op::SetQuota(_)
+                            | Op::SetTrash(_)
+                            | Op::ChangeSetting(_)
+                            | Op::AcceptRestore(_)
+                            | Op::SetUserLimit(_)
+                    )
                 ),
             }
         }

@@ -251,7 +251,7 @@ async fn handle_batch(
     };
     replies.send(received).await.map_err(|_| Disconnected)?;
     let mut pending = Vec::new();
-    for Call { id, cred, kind, lease, trace_id: request } in batch.calls {
+    for Call { id, cred, kind, lease, trace_id: request, .. } in batch.calls {
         let request = RequestId(request);
         let slot = reserve_slot(replies).await?;
         let cred = auth::credentials(&context.caller, cred);

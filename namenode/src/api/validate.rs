@@ -131,7 +131,12 @@ fn check(op: &mutation::Op) -> Result<()> {
         Op::ReturnDelegations(_) => {
             Err(ErrorCode::NotPermitted.because("directories are handed back in order"))
         }
-        Op::ClearRange(_) | Op::Seal(_) | Op::Open(_) | Op::CloseSession(_) | Op::SetLock(_) => Ok(()),
+        Op::ClearRange(_)
+        | Op::Seal(_)
+        | Op::Open(_)
+        | Op::CloseSession(_)
+        | Op::SetLock(_)
+        | Op::SetUserLimit(_) => Ok(()),
         Op::InitializeCluster(_)
         | Op::RegisterDatanode(_)
         | Op::SetDatanodeState(_)
@@ -150,6 +155,7 @@ fn check(op: &mutation::Op) -> Result<()> {
         | Op::SettleChunk(_)
         | Op::IndexChunks(_)
         | Op::ForgetDatanode(_)
+        | Op::ChangeAuthority(_)
         | Op::DissolveStripe(_)
         | Op::PurgeSnapshot(_)
         | Op::ReduceBacklogs(_)

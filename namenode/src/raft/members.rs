@@ -192,6 +192,7 @@ impl RaftHandle {
             let program = if here { Some((VERSION.into(), FEATURE_LEVEL)) } else { self.contact.program(id) };
             let (version, feature_level) = program.unwrap_or_default();
             NamenodeInfo {
+                certificate: None,
                 id,
                 address: node.addr.clone(),
                 leader: metrics.current_leader == Some(id),

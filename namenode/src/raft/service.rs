@@ -148,6 +148,7 @@ impl RaftHandle {
     pub async fn forward_backup(&self, backup: &RecordBackup) -> Result<(), Error> {
         let (to, address) = self.leadership().leader.ok_or(ErrorCode::NoLeader)?;
         let message = RaftBytes {
+            certificate: None,
             cluster_id: self.cluster_id.clone(),
             payload: backup.encode_to_vec().into(),
             from: self.id,
@@ -170,6 +171,7 @@ impl RaftHandle {
     fn reply(&self, to: &RaftBytes, message: &impl Serialize) -> Result<Response<RaftBytes>, Status> {
         let payload = encode(message).map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(RaftBytes {
+            certificate: None,
             cluster_id: self.cluster_id.clone(),
             payload,
             from: self.id,

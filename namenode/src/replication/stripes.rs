@@ -113,6 +113,8 @@ impl Stripes {
     pub fn info(&self, sums: &ChunkIndex) -> StripesInfo {
         let restoring = self.runs.values().filter(|run| run.restored.is_some()).count() as u64;
         StripesInfo {
+            lack_datanodes: 0,
+            most_parts: 0,
             stripes: sums.stripes,
             candidates: sums.uncoded_chunks,
             forming: self.runs.len() as u64 - restoring,

@@ -130,6 +130,7 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
             snapshot::history_index::extend(batch)?;
             chunk_index::step(batch)
         }
+        Op::ChangeAuthority(request) if session == 0 => crate::authority::change(batch, request),
         Op::IndexChunks(_) if session == 0 => chunk_index::step(batch),
         Op::ForgetDatanode(request) if session == 0 => datanode::forget(batch, request),
         _ if session == 0 => Err(ErrorCode::SessionExpired.because("this needs a session").into()),

@@ -79,6 +79,7 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
         }
         Op::Status(_) => status(view),
         Op::FsckFile(request) => fsck::file(view, cred, request),
+        Op::ListTraffic(_) | Op::ListUserLimits(_) => Err(cairn_proto::ErrorCode::NotSupported.into()),
         Op::FsckChunks(request) => fsck::chunks(view, cred, request),
         Op::FsckNode(request) => fsck::node(view, cred, request),
         Op::Usage(request) => quota::usage(view, cred, request),

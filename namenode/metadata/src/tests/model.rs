@@ -351,6 +351,7 @@ fn take(cluster: &mut TestCluster, model: &mut Model, tail: &mut (u64, u64), ste
                 model.quotas.insert(path.clone(), limits);
             }
             let request = SetQuota {
+                uid: None,
                 at: at(path),
                 max_names: *max_names,
                 max_bytes: *max_bytes,

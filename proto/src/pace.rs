@@ -1,0 +1,117 @@
+//! What leader and clients share to slow a user down: which calls may wait, and for how long.
+
+use std::ops::AddAssign;
+use std::time::{Duration, Instant};
+
+use crate::fs::{TrafficCounts, mutation, query};
+use crate::limits::MAX_PACE_WAIT_MS;
+use crate::safe_mode;
+
+/// Longest time for which a limit holds up one request.
+pub const MAX_WAIT: Duration = Duration::from_millis(MAX_PACE_WAIT_MS);
+/// A user who has been idle may use what the limit allows in this time at once.
+pub const BURST: Duration = Duration::from_millis(250);
+
+/// What depends on the reply to a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Urgency {
+    /// A session, a lock, a delegation or written bytes, for which other clients may wait. It is never held back.
+    Upkeep,
+    /// A look at the cluster, as clients and monitors take it by themselves. It may be held back, but is no reason to hold
+    /// back another user's.
+    Background,
+    /// A program's work on files.
+    Foreground,
+}
+
+impl Urgency {
+    /// Returns the urgency of a query.
+    pub fn of_query(op: &query::Op) -> Urgency {
+        use query::Op;
+        match op {
+            Op::Chunk(_) | Op::Call(_) => Urgency::Upkeep,
+            Op::StatFs(_) | Op::Status(_) | Op::ListEvents(_) | Op::ListSessions(_) | Op::ListTraffic(_) => {
+                Urgency::Background
+            }
+            _ => Urgency::Foreground,
+        }
+    }
+
+    /// Returns the urgency of a mutation: what even safe mode accepts only ends work that was begun.
+    pub fn of_mutation(op: &mutation::Op) -> Urgency {
+        match safe_mode::is_rejected(op) && !matches!(op, mutation::Op::DelegateTree(_)) {
+            true => Urgency::Foreground,
+            false => Urgency::Upkeep,
+        }
+    }
+}
+
+/// The time until which a user has used up a rate (the generic cell rate algorithm).
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Debt(Option<Instant>);
+
+impl Debt {
+    /// Returns the time until it is paid off.
+    pub fn left(&self, now: Instant) -> Duration {
+        self.0.map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
+    }
+
+    /// Adds `cost`. What exceeds `most` is forgiven.
+    pub fn add(&mut self, cost: Duration, most: Duration, now: Instant) {
+        self.0 = Some(now + self.left(now).saturating_add(cost).min(most));
+    }
+
+    /// Adds `amount` under a limit of `per_second`; 0: no limit.
+    pub fn spend(&mut self, amount: u64, per_second: u64, now: Instant) {
+        if per_second != 0 {
+            let cost_ns = u128::from(amount) * 1_000_000_000 / u128::from(per_second);
+            self.add(Duration::from_nanos(u64::try_from(cost_ns).unwrap_or(u64::MAX)), MAX_WAIT + BURST, now);
+        }
+    }
+
+    /// Returns the time until the user is within the limit again.
+    pub fn wait(&self, now: Instant) -> Duration {
+        self.left(now).saturating_sub(BURST)
+    }
+
+    /// Makes the wait at least so long.
+    pub fn raise(&mut self, wait: Duration, now: Instant) {
+        if wait > self.wait(now) {
+            self.0 = Some(now + wait.min(MAX_WAIT) + BURST);
+        }
+    }
+}
+
+impl TrafficCounts {
+    /// Returns the bytes that were read or written.
+    pub fn bytes(&self) -> u64 {
+        self.bytes_read.saturating_add(self.bytes_written)
+    }
+}
+
+impl AddAssign for TrafficCounts {
+    fn add_assign(&mut self, other: TrafficCounts) {
+        self.requests = self.requests.saturating_add(other.requests);
+        self.bytes_read = self.bytes_read.saturating_add(other.bytes_read);
+        self.bytes_written = self.bytes_written.saturating_add(other.bytes_written);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_debt_is_paid_off_at_the_rate_and_is_bounded() {
+        let (mut debt, now) = (Debt::default(), Instant::now());
+        debt.spend(25, 100, now);
+        assert_eq!(debt.wait(now), Duration::ZERO, "a burst");
+        debt.spend(200, 100, now);
+        assert_eq!(debt.wait(now + Duration::from_secs(1)), Duration::from_secs(1));
+        debt.raise(Duration::from_secs(1), now);
+        debt.spend(u64::MAX, 0, now);
+        assert_eq!(debt.wait(now), Duration::from_secs(2));
+        debt.spend(u64::MAX, 1, now);
+        assert_eq!(debt.wait(now), MAX_WAIT);
+    }
+}
