@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use cairn_host::disk;
 use cairn_proto::fs::ScrubInfo;
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::{Condvar, Mutex};
@@ -23,8 +22,6 @@ use crate::rate_limit::RateLimiter;
 use crate::store::{Directory, ReplicaState, Store, is_damage};
 use progress::Progress;
 
-/// Name of the file that keeps the progress of a directory.
-const FILE: &str = "SCRUB";
 /// Number of replicas that are compared with the index in each interval: a fifth of a hard disk's seeks.
 const CONFIRMED_AT_ONCE: usize = 10;
 /// Interval at which the scrubber checks whether a pass is due.
@@ -144,7 +141,7 @@ impl Scrubber {
 
 fn load(dir: &Directory) -> Option<Progress> {
     dir.check_usable().ok()?;
-    Progress::decode(&disk::read(dir.disk(), &dir.path().join(FILE)).ok()?)
+    Progress::decode(dir.scrub_progress()?)
 }
 
 impl Drop for Scrubber {
@@ -257,7 +254,7 @@ impl Worker {
         if progress == *saved || !self.dir.is_usable() {
             return;
         }
-        match self.dir.replace(&self.dir.path().join(FILE), &progress.encode()) {
+        match self.dir.replace(&self.dir.path().join(Directory::SCRUB_FILE), &progress.encode()) {
             Ok(_) => *saved = progress,
             Err(error) => {
                 tracing::warn!(%error, "cannot save scrub progress; after a restart scrubbing starts over")

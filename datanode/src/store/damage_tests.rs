@@ -190,14 +190,17 @@ fn damage_that_a_start_has_not_looked_for_is_found_without_a_scrub_or_a_reader()
 #[test]
 fn each_directory_is_scrubbed_by_itself_and_continues_the_pass_of_an_earlier_version() {
     let (one, two) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    drop(open(&[one.path(), two.path()], None).unwrap());
+    let earlier = r#"{"format": 1, "began_ns": 7, "full_ns": 0, "next": 5, "verified": 4, "total": 8, "found": 0,
+        "mended": 0, "bad": {}}"#;
+    std::fs::write(one.path().join("SCRUB"), earlier).unwrap();
     let store = Arc::new(open(&[one.path(), two.path()], None).unwrap());
+    // The scrubber's start must not ask a disk, which may hang by now.
+    std::fs::remove_file(one.path().join("SCRUB")).unwrap();
     for chunk in 1..=8 {
         copy_in(&store, chunk, b"abc").unwrap();
         flip(&store.get(chunk).unwrap().dir().data_path(chunk), 0);
     }
-    let earlier = r#"{"format": 1, "began_ns": 7, "full_ns": 0, "next": 5, "verified": 4, "total": 8, "found": 0,
-        "mended": 0, "bad": {}}"#;
-    std::fs::write(one.path().join("SCRUB"), earlier).unwrap();
     let in_directory = |number| (5..=8).filter(|&chunk| store.directory_of(chunk) == Some(number)).collect();
     let (first, second): (Vec<u64>, Vec<u64>) = (in_directory(0), in_directory(1));
     assert_eq!((first.len(), second.len()), (2, 2));

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use cairn_host::disk::{Access, Disk, DiskFile, DiskLock, Handle, SharedDisk, Space};
+use cairn_host::disk::{self, Access, Disk, DiskFile, DiskLock, Handle, SharedDisk, Space};
 use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::{Mutex, RwLock};
 
@@ -88,6 +88,8 @@ pub struct Directory {
     probing: Mutex<()>,
     open: Mutex<VecDeque<Weak<Replica>>>,
     activity: AtomicU64,
+    /// The scrubber's file, as the start has found it: only the start gives up on a disk that hangs before it is monitored.
+    scrub_progress: Option<Vec<u8>>,
     /// Holds the lock for as long as the directory is in use.
     _lock: Box<dyn DiskLock>,
     #[cfg(test)]
@@ -103,6 +105,9 @@ pub struct InjectedFaults {
 }
 
 impl Directory {
+    /// Name of the file that keeps the progress of scrubbing.
+    pub(crate) const SCRUB_FILE: &str = "SCRUB";
+
     /// Creates a directory whose lock is held.
     pub(super) fn new(
         TrackedDisk { disk, hang_detector }: TrackedDisk,
@@ -114,6 +119,7 @@ impl Directory {
     ) -> Directory {
         let device = disk.space(&path).map(|space| space.device).unwrap_or(0);
         Directory {
+            scrub_progress: disk::read(&*disk, &path.join(Directory::SCRUB_FILE)).ok(),
             disk,
             path,
             device,
@@ -137,6 +143,11 @@ impl Directory {
             #[cfg(test)]
             faults: InjectedFaults::default(),
         }
+    }
+
+    /// Returns the content of the scrubber's file at the start.
+    pub(crate) fn scrub_progress(&self) -> Option<&[u8]> {
+        self.scrub_progress.as_deref()
     }
 
     /// Returns the path of the directory.
