@@ -149,6 +149,13 @@ impl MountHandle {
         &self.mount_point
     }
 
+    /// Returns the number of requests so far, or `None` while a file or directory is open. Nobody has used the mount
+    /// between two calls that return the same number.
+    pub fn requests_if_closed(&self) -> Option<u64> {
+        let mount = self.mount.upgrade()?;
+        (mount.files.all().is_empty() && mount.directories.all().is_empty()).then(|| mount.op_metrics.count())
+    }
+
     /// Waits until the mount is unmounted, by any process, and all writes are committed.
     ///
     /// Blocks the thread: on a runtime, call it through `spawn_blocking`.

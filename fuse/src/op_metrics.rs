@@ -46,6 +46,11 @@ impl OpMetrics {
         }
     }
 
+    /// Returns the number of replies.
+    pub(crate) fn count(&self) -> u64 {
+        self.operations.totals().0
+    }
+
     /// Writes all metrics.
     pub(crate) fn write(&self, page: &mut MetricsWriter<'_>) {
         self.operations.write(

@@ -17,11 +17,17 @@ use super::ports::{self, ReservedPorts};
 use super::spec::{CLIENT_CONFIG, ClusterSize, ClusterSpec, Node, Role, mount_node};
 use super::{arguments, certificates, current, note, process};
 use crate::exit;
+use crate::roles::mount::STOP_GRACE;
 use crate::selection::CLUSTER_FILE;
 use crate::transfer::local::write_whole;
 
 /// Time after which a process that does not stop is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Returns the time that a node has to stop. A mount that is killed loses what it has not committed.
+fn stop_timeout(node: &Node) -> Duration {
+    if node.role == Role::Mount { STOP_GRACE + STOP_TIMEOUT } else { STOP_TIMEOUT }
+}
 
 /// Time after which a mount that does not stop is explained.
 const MOUNT_NOTICE: Duration = Duration::from_secs(3);
@@ -142,7 +148,7 @@ impl LocalCluster {
         let node = self.layout.node(name)?;
         let Some(process) = node.process else { return Ok(()) };
         self.signal(node, signal)?;
-        if self.wait_gone(node, STOP_TIMEOUT) {
+        if self.wait_gone(node, stop_timeout(node)) {
             return Ok(());
         }
         if signal == Signal::SIGKILL {
@@ -212,11 +218,12 @@ impl LocalCluster {
                 if role == Role::Mount && !self.wait_gone(node, MOUNT_NOTICE) {
                     let dir = &node.address;
                     note(format_args!(
-                        "waiting for the mount on {dir}: it writes back data, or programs use it \
-                         (`fuser -vm {dir}` lists them)"
+                        "waiting for the mount on {dir}: it writes back data, or programs use it, here or in a \
+                         container; they have {} s",
+                        STOP_GRACE.as_secs()
                     ));
                 }
-                if !self.wait_gone(node, STOP_TIMEOUT) {
+                if !self.wait_gone(node, stop_timeout(node)) {
                     note(format_args!("{} does not stop; killing it", node.name));
                     self.signal(node, Signal::SIGKILL)?;
                     self.wait_gone(node, STOP_TIMEOUT);

@@ -34,6 +34,11 @@ use crate::exit::Usage;
 use control::ControlSocket;
 use options::OtherOptions;
 
+/// Time for which a mount that is stopped goes on serving the programs that use it.
+pub const STOP_GRACE: Duration = Duration::from_secs(20);
+/// Time without a request after which a mount without open files is not in use.
+const UNUSED_AFTER: Duration = Duration::from_secs(1);
+
 /// Arguments of `cairn mount`; each overrides its key in section `[mount]`.
 #[derive(Args)]
 pub struct Mount {
@@ -116,7 +121,7 @@ fn session_name(name: &str, dir: &Path) -> String {
 async fn serve(plan: Plan, ready: impl FnOnce()) -> Result<()> {
     let Plan { connection, options, other_options, trace } = plan;
     let mut stop = shutdown()?;
-    let dir = options.mount_point.clone();
+    let dir = cairn_fuse::real_path(&options.mount_point)?;
     start_tracing(&trace, "mount", &dir.display().to_string())?;
     let mut config = client::settings("mount", &connection, None)?;
     let tls = config.machine.tls.clone();
@@ -193,15 +198,33 @@ async fn until_unmounted(
         result = &mut ended => result.context("serving the mount")??,
         true = async { stop.wait_for(|stop| *stop).await.is_ok() } => {
             let unmounted = async {
-                tokio::task::spawn_blocking(move || unmount_or_detach(&mounted)).await.context("unmounting")??;
-                let _ = (&mut ended).await;
+                let dir = mounted.mount_point().to_owned();
+                tokio::task::spawn_blocking(move || unmount_or_detach(&dir)).await.context("unmounting")??;
+                tokio::select! {
+                    _ = &mut ended => {}
+                    () = until_unused(&mounted) => {}
+                }
                 anyhow::Ok(())
             };
-            // Open files and other mount namespaces keep a mount alive; they must not keep the process for ever.
-            tokio::time::timeout(Duration::from_secs(20), unmounted).await.unwrap_or(Ok(()))?;
+            tokio::time::timeout(STOP_GRACE, unmounted).await.unwrap_or_else(|_| {
+                tracing::warn!("mount still in use at its stop; the programs that use it get errors");
+                Ok(())
+            })?;
         }
     }
     Ok(())
+}
+
+/// Waits until no program uses the mount. The kernel does not end it while another mount namespace has a copy, or a shell
+/// has its working directory there.
+async fn until_unused(mounted: &cairn_fuse::MountHandle) {
+    loop {
+        let before = mounted.requests_if_closed();
+        tokio::time::sleep(UNUSED_AFTER).await;
+        if before.is_some() && before == mounted.requests_if_closed() {
+            return;
+        }
+    }
 }
 
 /// Whether the mount's certificate may act for all users. If not, `allow_other` is rejected.
@@ -229,10 +252,14 @@ fn is_one_user(tls: Option<&Tls>) -> bool {
 }
 
 /// Unmounts; if the mount is busy, detaches it, so that its users can finish.
-fn unmount_or_detach(mounted: &cairn_fuse::MountHandle) -> Result<()> {
-    if let Err(error) = mounted.unmount() {
+fn unmount_or_detach(dir: &Path) -> Result<()> {
+    // Somebody may have unmounted it here, while it goes on elsewhere.
+    if !cairn_host::mountinfo::mounted_at(dir).is_some_and(|mount| mount.is_ours()) {
+        return Ok(());
+    }
+    if let Err(error) = cairn_fuse::unmount(dir, false) {
         tracing::warn!(%error, "mount point busy; detaching it");
-        mounted.detach()?;
+        cairn_fuse::unmount(dir, true)?;
     }
     Ok(())
 }

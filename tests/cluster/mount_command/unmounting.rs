@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 
 use super::{mount, mounted_with, server_of};
 use crate::mounting::{can_mount, retry_while_busy, unmount};
-use crate::support::{Cluster, text};
+use crate::support::{Cluster, Killed, text};
 
 #[test]
 #[ignore = "long: `just verify-all` runs it"]
@@ -34,6 +34,32 @@ fn an_unmount_returns_when_everything_is_committed() {
         // A process of an earlier part may still serve its mount in the mount namespace of another test.
         part(&cluster, tempfile::tempdir().unwrap().path());
     }
+}
+
+#[test]
+fn a_mount_is_known_by_its_whole_path_and_stops_although_it_has_a_copy() {
+    if !can_mount() || !nix::unistd::geteuid().is_root() {
+        return eprintln!("skipped: needs root and /dev/fuse");
+    }
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1"]);
+    let (point, log) = (cluster.scratch("point"), cluster.scratch("log"));
+    fs::create_dir(&point).unwrap();
+    let mut mount = cluster.command(&["mount", "point"]);
+    mount.current_dir(cluster.scratch("")).stderr(File::create(&log).unwrap());
+    let mut mount = Killed(mount.spawn().unwrap());
+    cluster.wait_for("the mount", |_| {
+        fs::read_to_string(&log).unwrap().contains("mount ready")
+            && cluster.ok(&["sessions"]).contains(text(&point))
+    });
+    write_files(&point, "copied");
+    let mut holder = copy_mounts();
+    kill(Pid::from_raw(mount.0.id() as i32), Signal::SIGTERM).unwrap();
+    let (ended, log) = (mount.0.wait().unwrap(), fs::read_to_string(&log).unwrap());
+    drop(holder.stdin.take());
+    holder.wait().unwrap();
+    assert!(ended.success() && !log.contains("still in use"), "{log}");
+    assert_eq!(mounted_with(&point), None);
+    assert_eq!(cluster.ok(&["ls", "/copied"]).lines().count(), 50);
 }
 
 /// Returns a link to `cairn` with the name of umount(8)'s helper.
