@@ -20,7 +20,7 @@ pub enum Config {
     Get(WithConnection<Get>),
     /// Change a setting; all namenodes follow within a second
     Set(WithConnection<Set>),
-    /// Use the value from the namenodes' configuration again
+    /// Use the value from the namenodes' configuration again; for the trash, a day (default_replication has none)
     Unset(WithConnection<Get>),
 }
 

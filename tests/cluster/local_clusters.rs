@@ -109,6 +109,9 @@ fn rm_asks_on_a_terminal_and_keeps_files_in_the_trash() {
     home.up(&[]);
     let dir = home.path(".local/share/cairn/cluster");
     assert_eq!(home.ok(&["trash", "keep"]).0, "1 d\n", "on from the beginning");
+    home.ok(&["trash", "keep", "7d"]);
+    home.ok(&["config", "unset", "trash_keep_ms"]);
+    assert_eq!(home.ok(&["trash", "keep"]).0, "1 d\n", "as in a new cluster");
     home.ok(&["mkdir", "/d"]);
     home.ok(&["touch", "/d/a", "/d/b"]);
     home.ok(&["rm", "/d/a"]);

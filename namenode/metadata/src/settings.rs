@@ -24,7 +24,9 @@ pub const BACKUP_HOLD_MS: &str = "backup_hold_ms";
 pub const REPAIR_WAIT_MS: &str = "repair_wait_ms";
 const DEFAULT_REPLICATION: &str = "default_replication";
 /// Name of the setting for the trash, which has a command of its own, too.
-pub(crate) const TRASH_KEEP_MS: &str = "trash_keep_ms";
+pub const TRASH_KEEP_MS: &str = "trash_keep_ms";
+/// Time for which a new cluster keeps removed files in the trash, in milliseconds.
+pub const DEFAULT_TRASH_KEEP_MS: u64 = DAY_MS;
 
 /// A setting with its unit and the values that it can have.
 struct Definition {

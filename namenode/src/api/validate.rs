@@ -1,5 +1,6 @@
 //! Checks the form and size of mutations before they are proposed, so that malformed ones stay out of the log.
 
+use cairn_metadata::settings::{DEFAULT_TRASH_KEEP_MS, TRASH_KEEP_MS};
 use cairn_proto::control::MutationCall;
 use cairn_proto::fs::{
     AllocateChunk, ApplyDelegatedOps, Command, CommitExtents, CreateFile, CreateSnapshot, Cred, FileCommit,
@@ -26,6 +27,12 @@ pub fn command(session: u64, owner: &str, cred: Option<Cred>, write: MutationCal
     check(&op)?;
     if let mutation::Op::OpenSession(request) = &mut op {
         owner.clone_into(&mut request.owner);
+    }
+    // Without a value, the state machine of every version turns the trash off.
+    if let mutation::Op::ChangeSetting(change) = &mut op
+        && change.name == TRASH_KEEP_MS
+    {
+        change.value.get_or_insert(DEFAULT_TRASH_KEEP_MS);
     }
     let opens = matches!(op, mutation::Op::OpenSession(_));
     if session == 0 && !opens {
