@@ -36,14 +36,19 @@ impl Process {
         _ = self.stopping.clone().wait_for(|stop| *stop).await;
     }
 
-    /// Checks regularly whether the cluster answers, for as long as the future is polled.
+    /// Checks regularly whether the cluster answers, for as long as the future is polled. Keeps a session, by which commands
+    /// find the gateway.
     pub async fn watch(&self, cluster: &Cluster) {
         loop {
             *self.trouble.lock() = match tokio::time::timeout(CHECK_INTERVAL, cluster.who_leads()).await {
                 Ok(answer) => answer.err().map(|error| error.to_string()),
                 Err(_) => Some(format!("the namenodes did not answer in {} s", CHECK_INTERVAL.as_secs())),
             };
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            // The next round tries again.
+            let _ = tokio::join!(
+                tokio::time::timeout(CHECK_INTERVAL, cluster.open_session()),
+                tokio::time::sleep(CHECK_INTERVAL)
+            );
         }
     }
 

@@ -1,6 +1,7 @@
 //! The long-running roles: each reads its settings, runs its crate, and shuts down cleanly.
 
 pub mod datanode;
+mod gateways;
 pub mod hdfs;
 pub mod mount;
 pub mod namenode;

@@ -155,6 +155,16 @@ impl Cluster {
         self.command(args).output().expect("cairn starts")
     }
 
+    /// Like [`Cluster::run`], as on a machine that has only the section `[client]`.
+    pub fn run_elsewhere(&self, args: &[&str]) -> Output {
+        let whole = fs::read_to_string(self.dir().join("cairn.toml")).expect("the client's configuration");
+        let path = self.scratch("elsewhere.toml");
+        fs::write(&path, whole.split("\n[").next().unwrap_or_default()).expect("a file");
+        let mut command = self.command(args);
+        command.env("CAIRN_CONFIG", path).env("XDG_STATE_HOME", self.scratch("elsewhere"));
+        command.output().expect("cairn starts")
+    }
+
     /// Runs a command that must succeed and returns its standard output.
     #[track_caller]
     pub fn ok(&self, args: &[&str]) -> String {

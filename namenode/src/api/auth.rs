@@ -105,6 +105,13 @@ fn set_op_owner(cred: &Cred, op: &mut mutation::Op) {
         }
     };
     match op {
+        // Clients are sent to the addresses that follow a gateway's name and version. A gateway acts for all users.
+        Op::OpenSession(open)
+            if ["cairn-hdfs@", "cairn-s3@"].iter().any(|it| open.client.starts_with(it)) =>
+        {
+            let end = open.client.match_indices(' ').nth(1).map_or(open.client.len(), |(at, _)| at);
+            open.client.truncate(end);
+        }
         Op::Create(request) => own(&mut request.uid, &mut request.gid),
         Op::Mkdir(request) => own(&mut request.uid, &mut request.gid),
         Op::Mknod(request) => own(&mut request.uid, &mut request.gid),
@@ -156,6 +163,20 @@ mod tests {
 
     fn user(uid: u32, proxy: bool) -> PeerIdentity {
         caller(Kind::User(User { uid, gid: 100, groups: vec![7], proxy }))
+    }
+
+    #[test]
+    fn only_who_acts_for_all_announces_a_gateway() {
+        let announced = "cairn-s3@a:1 0.2.0 http://a:9000 eu";
+        let open = |client: &str| {
+            let open = cairn_proto::fs::OpenSession { client: client.into(), ..Default::default() };
+            Mutation { op: Some(mutation::Op::OpenSession(open)) }
+        };
+        for (caller, kept) in [(user(5, true), announced), (user(5, false), "cairn-s3@a:1 0.2.0")] {
+            let mut mutation = open(announced);
+            set_owner(&caller, credentials(&caller, None).as_ref(), Some(&mut mutation));
+            assert_eq!(mutation, open(kept));
+        }
     }
 
     #[test]

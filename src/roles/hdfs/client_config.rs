@@ -1,6 +1,7 @@
 //! `cairn hdfs config`: the files with which Hadoop's clients find the gateways.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
@@ -22,9 +23,42 @@ const PACKETS_IN_FLIGHT: u32 = 256;
 /// The content of a file: names with values.
 type Properties = Vec<(String, String)>;
 
+/// Where clients reach one gateway, each as `HOST:PORT`.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Addresses {
+    rpc: String,
+    http: String,
+    https: Option<String>,
+}
+
+impl Addresses {
+    /// Returns the addresses of the gateway on `host`, which has the ports of `config`.
+    pub fn of(config: &Config, host: &str) -> Addresses {
+        let at = |address: SocketAddr| host_port(host, address.port());
+        Addresses { rpc: at(config.rpc), http: at(config.http), https: config.https.map(at) }
+    }
+
+    /// Returns those of all gateways that a configuration names.
+    pub fn all(config: &Config) -> Vec<Addresses> {
+        [config.host()].iter().chain(&config.gateways).map(|host| Addresses::of(config, host)).collect()
+    }
+
+    /// Returns them as URLs, for the name of the gateway's session.
+    pub fn announcement(&self) -> String {
+        let https = self.https.as_ref().map(|address| format!(" https://{address}")).unwrap_or_default();
+        format!("hdfs://{} http://{}{https}", self.rpc, self.http)
+    }
+
+    /// Reads an announcement.
+    pub fn parse(text: &str) -> Option<Addresses> {
+        let of = |scheme| text.split(' ').find_map(|url| url.strip_prefix(scheme)).map(String::from);
+        Some(Addresses { rpc: of("hdfs://")?, http: of("http://")?, https: of("https://") })
+    }
+}
+
 /// Prints both files, or writes them into a directory. A file that exists there is left alone.
-pub fn write(config: &Config, dir: Option<&Path>) -> Result<()> {
-    let files = files(config).map(|(name, properties)| (name, xml(&properties)));
+pub fn write(gateways: &[Addresses], dir: Option<&Path>) -> Result<()> {
+    let files = files(gateways).map(|(name, properties)| (name, xml(&properties)));
     let Some(dir) = dir else {
         return files
             .iter()
@@ -44,10 +78,8 @@ pub fn write(config: &Config, dir: Option<&Path>) -> Result<()> {
 
 /// Returns the names and properties of both files. A single gateway forms a name service, too: clients of one wait while
 /// the gateway restarts, whereas those of a plain address fail at once; and paths stay the same when others join it.
-fn files(config: &Config) -> [(&'static str, Properties); 2] {
-    let (rpc, http) = (config.rpc.port(), config.http.port());
-    let hosts: Vec<String> = std::iter::once(config.host()).chain(config.gateways.iter().cloned()).collect();
-    let ids: Vec<String> = (1..=hosts.len()).map(|number| format!("gateway{number}")).collect();
+fn files(gateways: &[Addresses]) -> [(&'static str, Properties); 2] {
+    let ids: Vec<String> = (1..=gateways.len()).map(|number| format!("gateway{number}")).collect();
     let property = |name: &str, value: String| (name.to_owned(), value);
     let mut service = vec![
         property("dfs.nameservices", SERVICE.into()),
@@ -57,15 +89,17 @@ fn files(config: &Config) -> [(&'static str, Properties); 2] {
         // A writer would wait eight minutes for a gateway that hangs.
         property("dfs.datanode.socket.write.timeout", RPC_TIMEOUT_MS.to_string()),
     ];
-    for (id, host) in ids.iter().zip(&hosts) {
-        let of = |kind: &str, port| {
-            property(&format!("dfs.namenode.{kind}-address.{SERVICE}.{id}"), host_port(host, port))
+    for (id, Addresses { rpc, http, https }) in ids.iter().zip(gateways) {
+        let of = |kind: &str, address: &String| {
+            property(&format!("dfs.namenode.{kind}-address.{SERVICE}.{id}"), address.clone())
         };
         service.extend([of("rpc", rpc), of("http", http)]);
-        service.extend(config.https.map(|address| of("https", address.port())));
+        service.extend(https.iter().map(|address| of("https", address)));
     }
     let mut core = vec![property("fs.defaultFS", format!("hdfs://{SERVICE}"))];
-    core.extend((hosts.len() > 1).then(|| property("ipc.client.rpc-timeout.ms", RPC_TIMEOUT_MS.to_string())));
+    core.extend(
+        (gateways.len() > 1).then(|| property("ipc.client.rpc-timeout.ms", RPC_TIMEOUT_MS.to_string())),
+    );
     [("core-site.xml", core), ("hdfs-site.xml", service)]
 }
 
@@ -92,17 +126,28 @@ mod tests {
     #[test]
     fn gateways_form_a_name_service() {
         let one = Config { advertise: "gw1".into(), ..Config::default() };
-        let [(_, core), (_, hdfs)] = files(&one);
+        let [(_, core), (_, hdfs)] = files(&Addresses::all(&one));
         assert_eq!(core, [("fs.defaultFS".into(), "hdfs://cairn".into())]);
         assert_eq!(value(&hdfs, "dfs.ha.namenodes.cairn"), "gateway1");
         assert_eq!(value(&hdfs, "dfs.namenode.http-address.cairn.gateway1"), "gw1:9870");
         let three = Config { gateways: vec!["gw2".into(), "gw3".into()], ..one };
-        let [(_, core), (_, hdfs)] = files(&three);
+        let [(_, core), (_, hdfs)] = files(&Addresses::all(&three));
         assert_eq!(value(&core, "ipc.client.rpc-timeout.ms"), "60000");
         assert_eq!(value(&hdfs, "dfs.ha.namenodes.cairn"), "gateway1,gateway2,gateway3");
         assert_eq!(value(&hdfs, "dfs.namenode.rpc-address.cairn.gateway3"), "gw3:8020");
         let local = Config { rpc: "[::1]:9000".parse().unwrap(), ..Config::default() };
-        assert_eq!(value(&files(&local)[1].1, "dfs.namenode.rpc-address.cairn.gateway1"), "[::1]:9000");
+        assert_eq!(
+            value(&files(&Addresses::all(&local))[1].1, "dfs.namenode.rpc-address.cairn.gateway1"),
+            "[::1]:9000"
+        );
+    }
+
+    #[test]
+    fn an_announcement_has_all_addresses() {
+        for https in [None, "[::]:9871".parse().ok()] {
+            let addresses = Addresses::of(&Config { https, ..Config::default() }, "fd00::1");
+            assert_eq!(Addresses::parse(&addresses.announcement()), Some(addresses));
+        }
     }
 
     #[test]
@@ -115,11 +160,12 @@ mod tests {
     fn existing_files_are_left_alone() {
         let dir = tempfile::tempdir().unwrap();
         let made = dir.path().join("conf");
-        write(&Config::default(), Some(&made)).unwrap();
+        let gateways = Addresses::all(&Config::default());
+        write(&gateways, Some(&made)).unwrap();
         let text = fs::read_to_string(made.join("core-site.xml")).unwrap();
         assert!(text.starts_with("<?xml") && text.contains("<value>hdfs://cairn</value>"), "{text}");
         fs::remove_file(made.join("core-site.xml")).unwrap();
-        assert!(write(&Config::default(), Some(&made)).unwrap_err().to_string().contains("hdfs-site.xml"));
+        assert!(write(&gateways, Some(&made)).unwrap_err().to_string().contains("hdfs-site.xml"));
         assert!(!made.join("core-site.xml").exists());
     }
 }

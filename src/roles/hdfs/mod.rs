@@ -5,13 +5,16 @@ mod client_config;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use cairn_hdfs::Config;
 use clap::{Args, Subcommand};
 
-use super::{gateway_client, set, set_list, shutdown, start_tracing};
+use self::client_config::Addresses;
+use super::{gateway_client, gateways, set, set_list, shutdown, start_tracing};
+use crate::client;
 use crate::config::File;
 use crate::connection::{Connection, WithConnection};
+use crate::exit::Usage;
 
 /// Arguments of `cairn hdfs`; each overrides its key in section `[hdfs]`.
 #[derive(Args)]
@@ -66,14 +69,35 @@ struct Settings {
 pub async fn run(connection: Connection, args: Hdfs) -> Result<u8> {
     match args.command {
         Some(HdfsCommand::Config(on)) => {
-            let connection = on.connection.merged(&connection);
-            let mut config = File::gateway(&connection, |file| file.hdfs)?;
-            apply(&mut config, args.settings);
-            client_config::write(&config, on.args.dir.as_deref())?;
+            let found = find(&on.connection.merged(&connection), args.settings).await?;
+            client_config::write(&found, on.args.dir.as_deref())?;
         }
         None => serve(connection, args.settings).await?,
     }
     Ok(0)
+}
+
+/// Returns the gateways that arguments and configuration name, else those that run.
+async fn find(connection: &Connection, settings: Settings) -> Result<Vec<Addresses>> {
+    let is_named = settings.advertise.is_some() || settings.rpc.is_some();
+    let Some(mut config) =
+        gateways::configured(connection, |file| file.hdfs)?.or_else(|| is_named.then(Config::default))
+    else {
+        if settings.http.is_some() || !settings.gateways.is_empty() {
+            bail!(Usage("--http and --gateways need the first gateway: --advertise HOST".into()));
+        }
+        let cluster = client::connect("hdfs config", connection, None).await?;
+        let running = gateways::announced(&cluster, "hdfs").await?;
+        let found: Vec<Addresses> = running.iter().filter_map(|text| Addresses::parse(text)).collect();
+        if found.is_empty() {
+            bail!(
+                "no HDFS gateway runs that this machine can reach; start one, or name it: `cairn hdfs --advertise HOST config`"
+            );
+        }
+        return Ok(found);
+    };
+    apply(&mut config, settings);
+    Ok(Addresses::all(&config))
 }
 
 /// Whether the command runs for long, and so logs what happens.
@@ -85,7 +109,8 @@ async fn serve(connection: Connection, settings: Settings) -> Result<()> {
     let file = File::named(connection.config.as_deref())?;
     let mut config = file.hdfs.unwrap_or_default();
     apply(&mut config, settings);
-    let client = gateway_client("hdfs", connection, &config.namenodes, config.tls.clone())?;
+    let mut client = gateway_client("hdfs", connection, &config.namenodes, config.tls.clone())?;
+    gateways::announce(&mut client, &Addresses::of(&config, &config.host()).announcement());
     start_tracing(&file.trace, "hdfs", &config.rpc.to_string())?;
     let stop = shutdown()?;
     tracing::info!(rpc = %config.rpc, namenodes = ?client.namenodes, "HDFS gateway starting");

@@ -19,6 +19,7 @@ use crate::connection::{Connection, WithConnection};
 use crate::names::{self, Names};
 use crate::output::{self, Table};
 use crate::quoting::shell_word;
+use crate::roles::gateways;
 
 /// Commands of `cairn s3 key`.
 #[derive(Subcommand)]
@@ -37,6 +38,9 @@ pub struct Create {
     /// User of the key: a name of the cluster (`cairn user ls`) or of this machine (else yourself)
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
+    /// Address for the clients, such as a load balancer's (else that of section `[s3]`, or of a running gateway)
+    #[arg(long, value_name = "URL", value_parser = url)]
+    endpoint: Option<String>,
     /// As a JSON object
     #[arg(long)]
     json: bool,
@@ -76,6 +80,14 @@ pub async fn run(before: &Connection, command: Key) -> Result<()> {
 
 async fn create(client: &Client, connection: &Connection, args: Create) -> Result<()> {
     let (uid, gid) = numbers(client, args.user.as_deref()).await?;
+    let (found, region) = gateway(client, connection).await?;
+    let endpoint = args.endpoint.or(found).unwrap_or_default();
+    // Without an address, programs would send their data to Amazon. An older cluster refuses the key, and says why.
+    if endpoint.is_empty() && client.cluster().supports_transactions().await {
+        bail!(
+            "no key created: no S3 gateway runs that this machine can reach; start one, or give --endpoint URL"
+        );
+    }
     let created = access_key::create(&client.files, uid, gid).await;
     let (id, secret) = created.map_err(|error| match error.code {
         ErrorCode::NotFound => {
@@ -86,10 +98,8 @@ async fn create(client: &Client, connection: &Connection, args: Create) -> Resul
         }
         _ => anyhow!("{error}"),
     })?;
-    let config = File::gateway(connection, |file| file.s3)?;
-    let endpoint = endpoint(&config);
     if args.json {
-        let key = json!({ "access_key_id": id, "secret_access_key": secret, "endpoint_url": endpoint, "region": config.region });
+        let key = json!({ "access_key_id": id, "secret_access_key": secret, "endpoint_url": endpoint, "region": region });
         return output::print_json(&key);
     }
     let mut out = output::stdout();
@@ -97,12 +107,31 @@ async fn create(client: &Client, connection: &Connection, args: Create) -> Resul
         ("AWS_ACCESS_KEY_ID", id.as_str()),
         ("AWS_SECRET_ACCESS_KEY", &secret),
         ("AWS_ENDPOINT_URL", &endpoint),
-        ("AWS_REGION", &config.region),
-        ("AWS_DEFAULT_REGION", &config.region),
+        ("AWS_REGION", &region),
+        ("AWS_DEFAULT_REGION", &region),
     ] {
         writeln!(out, "export {name}={}", shell_word(value))?;
     }
     Ok(out.flush()?)
+}
+
+/// Returns the address of a gateway, if there is one, and the region.
+async fn gateway(client: &Client, connection: &Connection) -> Result<(Option<String>, String)> {
+    if let Some(config) = gateways::configured(connection, |file| file.s3)? {
+        return Ok((Some(endpoint(&config)), config.region));
+    }
+    let running = gateways::announced(client.cluster(), "s3").await?;
+    Ok(match running.iter().find_map(|announcement| announcement.split_once(' ')) {
+        Some((endpoint, region)) => (Some(endpoint.into()), region.into()),
+        None => (None, Config::default().region),
+    })
+}
+
+fn url(text: &str) -> Result<String, &'static str> {
+    match text.split_once("://") {
+        Some(("http" | "https", host)) if !host.is_empty() => Ok(text.into()),
+        _ => Err("http://HOST:PORT or https://HOST:PORT is expected"),
+    }
 }
 
 /// Returns the numbers of a user and its group.
@@ -120,7 +149,7 @@ async fn numbers(client: &Client, name: Option<&str>) -> Result<(u32, u32)> {
 }
 
 /// Returns the gateway's address for clients.
-fn endpoint(config: &Config) -> String {
+pub(super) fn endpoint(config: &Config) -> String {
     let scheme = if config.https.is_some() { "https" } else { "http" };
     let host = match config.listen.ip() {
         ip if ip.is_unspecified() => client::host_name(),

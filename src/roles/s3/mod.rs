@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
-use super::{gateway_client, shutdown, start_tracing};
+use super::{gateway_client, gateways, shutdown, start_tracing};
 use crate::config::File;
 use crate::connection::Connection;
 
@@ -68,7 +68,8 @@ async fn serve(connection: Connection, settings: Settings) -> Result<()> {
     config.directory = settings.directory.unwrap_or(config.directory);
     let given = std::env::var_os("CAIRN_S3_ACCESS_KEYS").unwrap_or_default();
     config.access_keys.extend(given.to_string_lossy().split_whitespace().map(String::from));
-    let client = gateway_client("s3", connection, &config.namenodes, config.tls.clone())?;
+    let mut client = gateway_client("s3", connection, &config.namenodes, config.tls.clone())?;
+    gateways::announce(&mut client, &format!("{} {}", keys::endpoint(&config), config.region));
     start_tracing(&file.trace, "s3", &config.listen.to_string())?;
     let stop = shutdown()?;
     tracing::info!(listen = %config.listen, namenodes = ?client.namenodes, "S3 gateway starting");

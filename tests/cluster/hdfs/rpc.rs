@@ -188,6 +188,14 @@ fn the_configuration_for_clients_names_all_gateways() {
     cluster.ok(&["hdfs", "config", "--dir", text(&dir)]);
     let shown = std::fs::read_to_string(dir.join("hdfs-site.xml")).unwrap();
     assert!(shown.contains(&gateway.rpc) && shown.contains(&second.rpc), "{shown}");
+    cluster.wait_for("both gateways for a client without their section", |_| {
+        let shown = String::from_utf8(cluster.run_elsewhere(&["hdfs", "config"]).stdout).unwrap();
+        shown.contains(&gateway.rpc) && shown.contains(&second.rpc)
+    });
+    let refused = cluster.run_elsewhere(&["s3", "key", "create"]);
+    assert!(
+        !refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("no S3 gateway runs")
+    );
 }
 
 /// A second cluster in a directory of the first one, removed at the end even after a panic.

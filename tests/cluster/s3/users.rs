@@ -52,6 +52,16 @@ fn keys_are_known_everywhere_until_they_are_removed() {
         exports.starts_with("export AWS_ACCESS_KEY_ID=") && exports.contains(&first.address),
         "{exports}"
     );
+    // On a machine without the cluster's files, only root creates keys.
+    if nix::unistd::geteuid().is_root() {
+        let exports = |more: &[&str]| {
+            String::from_utf8(cluster.run_elsewhere(&[&["s3", "key", "create"], more].concat()).stdout)
+                .unwrap()
+        };
+        let found = exports(&[]);
+        assert!(found.contains(&first.address) || found.contains(&second.address), "{found}");
+        assert!(exports(&["--endpoint", "https://s3.example"]).contains("https://s3.example"));
+    }
     // Nobody but root reads a secret.
     let file = format!("/.s3/keys/{}", first.id);
     assert!(

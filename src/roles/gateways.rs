@@ -1,0 +1,73 @@
+//! How commands find the gateways of their cluster: by a section of the configuration, else by the gateways' sessions, whose
+//! names end with their addresses.
+
+use std::net::IpAddr;
+
+use anyhow::Result;
+use cairn_client::Cluster;
+use cairn_client::fs::SessionInfo;
+use cairn_proto::limits::MAX_CLIENT_NAME;
+
+use crate::client::host_name;
+use crate::cluster::local_config;
+use crate::config::File;
+use crate::connection::Connection;
+
+/// Returns a gateway's section of the command's file, else that of the local cluster if the command is about that one.
+pub fn configured<C>(connection: &Connection, section: fn(File) -> Option<C>) -> Result<Option<C>> {
+    if let Some(named) = section(File::of(connection)?) {
+        return Ok(Some(named));
+    }
+    let Some(local) = local_config().map(|path| File::read(&path)).transpose()? else { return Ok(None) };
+    let is_meant = connection.section()?.namenodes.iter().any(|it| local.client.namenodes.contains(it));
+    Ok(section(local).filter(|_| is_meant))
+}
+
+/// Adds what a gateway tells clients, which begins with a URL, to the name of its session; a part of it would mislead.
+pub fn announce(client: &mut cairn_client::Config, announcement: &str) {
+    if client.name.len() + announcement.len() < MAX_CLIENT_NAME {
+        client.name += &format!(" {announcement}");
+    }
+}
+
+/// Returns the announcements of the running gateways of a role that this machine can reach, sorted.
+pub async fn announced(cluster: &Cluster, role: &str) -> Result<Vec<String>> {
+    Ok(reachable(&cluster.sessions().await?, role, &host_name()))
+}
+
+fn reachable(sessions: &[SessionInfo], role: &str, own_host: &str) -> Vec<String> {
+    let program = format!("cairn-{role}@");
+    let announcement = |session: &SessionInfo| {
+        let (process, rest) = session.client.strip_prefix(&program)?.split_once(' ')?;
+        let (_version, announcement) = rest.split_once(' ')?;
+        let (host, _port) = announcement.split(' ').next()?.split_once("://")?.1.rsplit_once(':')?;
+        let is_local = host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        (!is_local || process.rsplit_once(':')?.0 == own_host).then(|| announcement.to_owned())
+    };
+    let mut found: Vec<String> = sessions.iter().filter_map(announcement).collect();
+    found.sort();
+    // The session of a gateway that was killed lasts until its lease ends.
+    found.dedup();
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_gateways_that_can_be_reached_are_found() {
+        let sessions = [
+            "cairn-s3@b:1 0.2.0 https://b:9000 eu west",
+            "cairn-s3@b:2 0.2.0 https://b:9000 eu west",
+            "cairn-s3@a:1 0.2.0 http://127.0.0.1:9000 eu",
+            "cairn-s3@c:1 0.2.0 http://[::1]:9000 eu",
+            "cairn-s3@a:2 0.2.0",
+            "cairn-s3@a:3",
+            "cairn-hdfs@b:3 0.2.0 hdfs://b:8020 http://b:9870",
+        ]
+        .map(|client| SessionInfo { client: client.into(), ..SessionInfo::default() });
+        assert_eq!(reachable(&sessions, "s3", "a"), ["http://127.0.0.1:9000 eu", "https://b:9000 eu west"]);
+        assert_eq!(reachable(&sessions, "hdfs", "a"), ["hdfs://b:8020 http://b:9870"]);
+    }
+}
