@@ -1,7 +1,11 @@
 //! What `cairn sync` checks before it changes anything.
 
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
 use anyhow::{Result, bail};
 
+use crate::exit::{self, Usage};
 use crate::path_error::PathError;
 use crate::pattern::Excluded;
 use crate::transfer::overlap::{Overlap, overlaps};
@@ -42,6 +46,23 @@ pub async fn checked(from: Side, to: Side, options: &Options, force: bool) -> Re
     Ok(Job::new(from, root, to))
 }
 
+/// Rejects a line that was written for rsync, and would remove more here: without a slash after FROM, rsync changes only
+/// `TO/NAME`. With the same name on both sides, it is clear what is meant.
+pub async fn refuse_other_meaning(from: &Side, to: &Side) -> Result<()> {
+    let is_content = from.must_be_directory() || from.means_content() || from.name().is_empty();
+    if !is_content
+        && from.name() != to.name()
+        && from.item(true, false).await?.is_some_and(|it| it.is_directory())
+    {
+        bail!(Usage(format!(
+            "TO itself would become like FROM, whereas rsync changes only its directory {}; add that name to TO, or a slash \
+             to FROM",
+            exit::name(OsStr::from_bytes(from.name()))
+        )));
+    }
+    Ok(())
+}
+
 /// Rejects sides of which one would change, or copy without end, because the other is in it. `root` is FROM itself.
 async fn refuse_overlap(from: &Side, to: &Side, root: &Item, options: &Options) -> Result<()> {
     for Overlap { in_source, in_target } in overlaps(from, to).await? {
@@ -70,6 +91,7 @@ async fn refuse_overlap(from: &Side, to: &Side, root: &Item, options: &Options) 
 async fn has_content(side: &Side, top: &Item, excluded: &Excluded) -> Result<bool, PathError> {
     for item in side.list(top, false).await? {
         if item.name != LOST_AND_FOUND
+            && !item.is_special()
             && !excluded.has(&item.name, item.is_directory())
             && !side.reserves(&item.name).await?
         {

@@ -6,7 +6,7 @@ mod guards;
 use std::ffi::OsString;
 
 use anyhow::{Result, bail};
-use clap::Args;
+use clap::{ArgAction, Args};
 
 pub use self::address::Address;
 use crate::client::Client;
@@ -27,6 +27,10 @@ pub struct Sync {
     to: OsString,
     #[command(flatten)]
     certificates: Certificates,
+    /// Accepted as options of rsync, with -r -l -p -t -o -g -H -A -X -S: what they ask for is always done
+    #[arg(short, long, action = ArgAction::Count, alias = "recursive")]
+    #[arg(short_aliases = ['r', 'l', 'p', 't', 'o', 'g', 'H', 'A', 'X', 'S'])]
+    archive: u8,
     /// Also remove what FROM does not have; in a cluster, into the trash
     #[arg(long)]
     delete: bool,
@@ -72,7 +76,13 @@ pub async fn run(connection: Connection, args: Sync) -> Result<u8> {
     let (mode, verbose) = (Mode::Sync, args.verbose || dry_run);
     let options =
         Options { mode, delete, dry_run, checksum, verbose, jobs, quiet, excluded, ..Options::keeping() };
-    let job = guards::checked(source, target, &options, args.force).await?;
+    if args.archive > 0 && delete {
+        guards::refuse_other_meaning(&source, &target).await?;
+    }
+    let job = guards::checked(source, target.clone(), &options, args.force).await?;
+    if !dry_run {
+        target.make_parents().await?;
+    }
     let copier = Copier::new(client, "sync", options);
     copier.run(vec![job], false).await;
     let ([copied, removed, unchanged], bytes) =

@@ -281,6 +281,14 @@ impl Copier {
             }
             let is_included = |item: &Item| !options.excluded.has(&path, item.is_directory());
             let (action, item, old) = match (item.filter(is_included), old) {
+                // It has no content that could be lost, and would make every run fail.
+                (Some(item), _) if item.is_special() && options.mode == Mode::Sync => {
+                    let what = "pipes, sockets and devices are left out; further paths are not listed";
+                    if self.said.lock().insert(what.into()) {
+                        self.client.report.note(from.below(&name).says(what));
+                    }
+                    continue;
+                }
                 (Some(_), Some(old)) if !is_included(&old) => {
                     let why = "an excluded directory has the name; not replaced";
                     self.client.report.failed(target.says(why));

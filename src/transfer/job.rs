@@ -128,9 +128,7 @@ impl Copier {
     /// Puts a copy of the source, or a hard link of its copy `first`, in the place of what the target has.
     async fn replace(&self, job: &Job, first: Option<&Side>) -> Result<(), PathError> {
         let Job { from, to, item, .. } = job;
-        if !matches!(item.attr.kind(), FileKind::File | FileKind::Symlink)
-            && self.options.mode != Mode::Restore
-        {
+        if item.is_special() && self.options.mode != Mode::Restore {
             return Err(from.says("not a regular file; left out"));
         }
         // Before anything is removed to make room.

@@ -106,10 +106,10 @@ async fn parts(client: &Client, side: &Side) -> Result<Vec<Part>, PathError> {
     Ok(parts)
 }
 
-/// Returns a local path without symbolic links. Its last name need not exist.
-fn real_local_path(path: &Path) -> Option<PathBuf> {
+/// Returns a local path without symbolic links. Its last names need not exist, unless one of them is `..`.
+pub(super) fn real_local_path(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok()?;
-    path.canonicalize().ok().or_else(|| Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?)))
+    path.canonicalize().ok().or_else(|| Some(real_local_path(path.parent()?)?.join(path.file_name()?)))
 }
 
 /// Returns the directory of this cluster that is mounted at `point`, or None for another cluster. A mount does not tell

@@ -83,6 +83,11 @@ impl Item {
         self.attr.kind() == FileKind::File
     }
 
+    /// Whether it is a pipe, a socket or a device.
+    pub fn is_special(&self) -> bool {
+        !matches!(self.attr.kind(), FileKind::File | FileKind::Directory | FileKind::Symlink)
+    }
+
     /// Returns what its hard links have in common.
     pub fn id(&self) -> (u64, u64) {
         (self.device, self.attr.inode)
@@ -226,6 +231,22 @@ impl Side {
             Side::Cluster(client, path) => {
                 Ok((&client.files.clone().with_umask(0).mkdir(path, mode, false).await.at(path)?).into())
             }
+        }
+    }
+
+    /// Creates the missing directories above this path, as `mkdir -p` does.
+    pub async fn make_parents(&self) -> Result<(), PathError> {
+        match self {
+            Side::Local(path) => {
+                // Only a path that can be resolved was checked for an overlap.
+                let real = overlap::real_local_path(path);
+                let Some(parent) = real.as_deref().and_then(Path::parent) else { return Ok(()) };
+                std::fs::create_dir_all(parent).at(parent)
+            }
+            Side::Cluster(client, path) => match client.stat_if_exists(&path.parent(), true).await? {
+                Some(_) => Ok(()),
+                None => client.files.create_dir_all(&path.parent()).await.at(&path.parent()),
+            },
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
 use crate::support::{Cluster, digests, make_file, make_tree, text};
@@ -72,6 +73,55 @@ fn sync_copies_what_changed_and_nothing_else() {
     assert!(cluster.fails(&["sync", "--delete", text(&empty), there]).contains("--force"));
     assert!(cluster.fails(&["sync", text(&tree), text(&back)]).contains("cairn:/PATH"));
     assert!(cluster.fails(&["sync", "/no/such", there]).contains("nothing was changed"));
+}
+
+#[test]
+fn a_line_for_rsync_makes_parents_and_leaves_pipes_out() {
+    let cluster = super::small();
+    let tree = cluster.scratch("piped");
+    fs::create_dir(&tree).unwrap();
+    fs::write(tree.join("file"), "x").unwrap();
+    nix::unistd::mkfifo(&tree.join("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+    sync(&cluster, &["-n", text(&tree), "cairn:/n1/n2/piped"]);
+    assert_eq!(cluster.ok(&["ls", "/"]), "", "a dry run makes no parents");
+    for options in ["-aHAX", "-rlptv"] {
+        let said = sync(&cluster, &[options, "--delete", text(&tree), "cairn:/n1/n2/piped"]);
+        assert!(said.contains("pipe: pipes, sockets and devices are left out"), "{said}");
+    }
+    let back = cluster.scratch("n1/n2/back");
+    sync(&cluster, &["-a", "--delete", "cairn:/n1/n2/piped/", text(&back)]);
+    assert_eq!(fs::read_to_string(back.join("file")).unwrap(), "x");
+    assert!(cluster.fails(&["sync", "-a", "--delete", text(&tree), "cairn:/n1"]).contains("whereas rsync"));
+    assert!(cluster.fails(&["sync", "cairn:/n1", "cairn:/n1/new/deep/copy"]).contains("TO lies in FROM"));
+    fs::remove_file(tree.join("file")).unwrap();
+    assert!(cluster.fails(&["sync", "--delete", text(&tree), "cairn:/n1"]).contains("FROM is empty"));
+    assert_eq!(cluster.ok(&["find", "/n1", "-type", "f", "-o", "-name", "new"]), "/n1/n2/piped/file\n");
+}
+
+#[test]
+fn an_ordinary_user_changes_read_only_directories() {
+    if !nix::unistd::geteuid().is_root() || crate::support::over_tls() {
+        return eprintln!("skipped: only root can act as somebody else, and only without TLS");
+    }
+    let (cluster, home) = (super::small(), tempfile::tempdir().unwrap());
+    let at = |name: &str| home.path().join(name);
+    crate::support::copy_program(&at("cairn"));
+    fs::copy(cluster.dir().join("cairn.toml"), at("cairn.toml")).unwrap();
+    fs::create_dir_all(at("tree/closed")).unwrap();
+    fs::set_permissions(at("tree/closed"), fs::Permissions::from_mode(0o555)).unwrap();
+    fs::set_permissions(home.path(), fs::Permissions::from_mode(0o777)).unwrap();
+    cluster.ok(&["mkdir", "--mode", "777", "/open"]);
+    for name in ["closed/first", "closed/second"] {
+        fs::write(at("tree").join(name), name).unwrap();
+        for sides in [["tree", "cairn:/open/tree"], ["cairn:/open/tree", "back"]] {
+            let mut sync = std::process::Command::new(at("cairn"));
+            sync.arg("sync").args(sides).env_clear().env("CAIRN_CONFIG", at("cairn.toml"));
+            let output = sync.current_dir(home.path()).uid(61_002).gid(61_002).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+        }
+    }
+    assert_eq!(digests(&at("tree")), digests(&at("back")));
+    assert_eq!(fs::metadata(at("back/closed")).unwrap().mode() & 0o777, 0o555);
 }
 
 #[test]
