@@ -8,8 +8,8 @@ use cairn_client::{FileType, Metadata};
 use crate::paths::ClusterPath;
 use crate::pattern::Glob;
 
-/// Modification times of the files that `-newer` names.
-pub type References = BTreeMap<ClusterPath, i64>;
+/// Attributes of the files that `-newer` and the like name.
+pub type References = BTreeMap<ClusterPath, Metadata>;
 
 /// An entry to be tested.
 pub struct Found<'a> {
@@ -30,6 +30,8 @@ pub enum Action {
     Print0,
     /// Print the path with its attributes.
     List,
+    /// Print the format with this number.
+    Printf(usize),
     /// Remove it; false if that fails.
     Delete,
     /// Do not enter the directory.
@@ -83,6 +85,22 @@ pub enum Time {
     Change,
 }
 
+impl Time {
+    /// Returns the time that `a`, `m` or `c` stands for.
+    pub fn by_letter(letter: u8) -> Option<Time> {
+        [Time::Access, Time::Modify, Time::Change].get(b"amc".iter().position(|it| *it == letter)?).copied()
+    }
+
+    /// Returns this time of a file, in nanoseconds.
+    pub fn of(self, attr: &Metadata) -> i64 {
+        match self {
+            Time::Access => attr.atime_ns,
+            Time::Modify => attr.mtime_ns,
+            Time::Change => attr.ctime_ns,
+        }
+    }
+}
+
 /// How permission bits are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bits {
@@ -109,14 +127,16 @@ pub enum Expression {
     Size(Compared, u64),
     /// `-mtime` and the like: age in units of so many nanoseconds at a moment.
     Age { time: Time, wanted: Compared, unit_ns: u64, now_ns: i64 },
-    /// `-newer`.
-    Newer(ClusterPath),
+    /// `-newer` and the like: the first time is later than the second one of a file.
+    Newer(Time, Time, ClusterPath),
+    /// `-newermt` and the like: the time is later than this one, in nanoseconds.
+    After(Time, i64),
     /// `-empty`.
     Empty,
-    /// `-user`.
-    User(u32),
-    /// `-group`.
-    Group(u32),
+    /// `-user` and `-uid`.
+    User(Compared),
+    /// `-group` and `-gid`.
+    Group(Compared),
     /// `-perm`.
     Mode(Bits),
     /// `-links`.
@@ -152,17 +172,15 @@ impl Expression {
             Expression::Kind(kinds) => kinds.contains(&attr.file_type),
             Expression::Size(wanted, unit) => wanted.holds(attr.size.div_ceil(*unit)),
             Expression::Age { time, wanted, unit_ns, now_ns } => {
-                let then = match time {
-                    Time::Access => attr.atime_ns,
-                    Time::Modify => attr.mtime_ns,
-                    Time::Change => attr.ctime_ns,
-                };
-                wanted.holds_for_age(i128::from(*now_ns) - i128::from(then), *unit_ns)
+                wanted.holds_for_age(i128::from(*now_ns) - i128::from(time.of(attr)), *unit_ns)
             }
-            Expression::Newer(path) => references.get(path).is_some_and(|time| attr.mtime_ns > *time),
+            Expression::Newer(time, its, path) => {
+                references.get(path).is_some_and(|it| time.of(attr) > its.of(it))
+            }
+            Expression::After(time, ns) => time.of(attr) > *ns,
             Expression::Empty => found.is_empty,
-            Expression::User(uid) => attr.uid == *uid,
-            Expression::Group(gid) => attr.gid == *gid,
+            Expression::User(wanted) => wanted.holds(attr.uid.into()),
+            Expression::Group(wanted) => wanted.holds(attr.gid.into()),
             Expression::Mode(Bits::Exactly(bits)) => attr.mode & 0o7777 == *bits,
             Expression::Mode(Bits::All(bits)) => attr.mode & bits == *bits,
             Expression::Mode(Bits::Any(bits)) => *bits == 0 || attr.mode & bits != 0,
@@ -204,10 +222,10 @@ impl Expression {
         self.any(&|test| matches!(test, Expression::Empty))
     }
 
-    /// Returns the files whose modification times are needed.
+    /// Returns the files whose times are needed.
     pub fn references(&self) -> Vec<&ClusterPath> {
         match self {
-            Expression::Newer(path) => vec![path],
+            Expression::Newer(.., path) => vec![path],
             Expression::Not(other) => other.references(),
             Expression::And(one, other) | Expression::Or(one, other) => {
                 [one.references(), other.references()].concat()

@@ -2,6 +2,7 @@
 
 mod delete;
 mod expression;
+mod format;
 mod parse;
 
 use std::ffi::OsString;
@@ -18,6 +19,7 @@ pub use self::parse::count_paths;
 use crate::client::Client;
 use crate::names::Names;
 use crate::output;
+use crate::path_error::At;
 use crate::pattern;
 use crate::tree::{self, Entry, Walk};
 
@@ -29,9 +31,11 @@ Tests, all of which must hold:
   -type f|d|l|p|s|b|c             file, directory, link, pipe, socket, device
   -size [+-]N[cwbkMGT]            size in units, rounded up: +10M is more than 10 MiB
   -mtime [+-]DAYS  -mmin [+-]MIN  time since the last change; also -atime -amin -ctime -cmin
-  -newer PATH                     changed after PATH
+  -newer PATH                     changed after PATH; also -anewer -cnewer -newerXY
+  -newermt TIME                   changed after 2026-03-31, '2026-03-31 14:56' or @SECONDS
   -empty                          files without bytes, directories without entries
   -user NAME  -group NAME         owner, by name or number
+  -uid [+-]N  -gid [+-]N          number of the owner or the group
   -perm MODE  -perm -MODE  /MODE  exactly, all or any of these bits
   -links [+-]N  -inum N           number of hard links, inode number
   -true  -false                   always, never
@@ -45,6 +49,9 @@ Actions, each for the tests before it, back to the last -o:
   -prune                          do not enter the directory
   -print  -print0                 print paths, ended by a newline or by a zero byte
   -ls                             print paths with their attributes
+  -printf FORMAT                  print with escapes as \\n and widths as %-8u; paths %p %P %f %h
+                                  %H %l, sizes %s %k %b, owners %u %U %g %G, %m %M %y %n %i %d,
+                                  times %t %a %c, or %T %A %C with @, + or a letter of strftime
   -delete                         remove what was found, as `cairn rm` does";
 
 /// Arguments of `cairn find`.
@@ -62,7 +69,7 @@ pub async fn run(client: Client, args: Find) -> Result<()> {
     let paths = pattern::expand(&client, search.paths.clone(), false).await;
     let mut references = References::default();
     for path in search.expression.references() {
-        references.insert(path.clone(), client.stat(path, false).await?.mtime_ns);
+        references.insert(path.clone(), client.stat(path, false).await?);
     }
     let mut visitor = Visitor {
         client: &client,
@@ -135,6 +142,14 @@ impl Visitor<'_> {
                 output::write_name(&mut self.out, entry.path.as_bytes())?;
             }
             Action::Print0 => self.out.write_all(&[entry.path.as_bytes(), b"\0"].concat())?,
+            Action::Printf(number) => {
+                let (format, client) = (&self.search.formats[number], self.client);
+                let link = match format.has_link() && entry.attr.is_symlink() {
+                    true => client.report.ok(client.files.read_link(&entry.attr).await.at(&entry.path)),
+                    false => None,
+                };
+                self.out.write_all(&format.filled(entry, &link.unwrap_or_default(), &mut self.names))?;
+            }
             Action::Delete => {
                 return Ok(self.client.report.ok(self.deletion.remove(self.client, entry).await).is_some());
             }

@@ -8,11 +8,13 @@ use std::slice::Iter;
 use cairn_client::FileType;
 
 use super::expression::{Action, Bits, Compared, DAY_NS, Expression, MINUTE_NS, Time};
+use super::format::Format;
 use crate::exit::Usage;
 use crate::mode::ModeChange;
 use crate::names::Names;
 use crate::paths::ClusterPath;
 use crate::pattern::{self, Glob};
+use crate::times::parse_time_ns;
 
 /// Maximum depth of parentheses and negations, which the parser follows by recursion.
 const MAX_NESTING: usize = 100;
@@ -26,6 +28,8 @@ pub struct Search {
     pub expression: Expression,
     /// The entries of a directory come before it.
     pub entries_first: bool,
+    /// The formats of `-printf`.
+    pub formats: Vec<Format>,
     /// Entries less far below their path are not tested.
     pub min_depth: usize,
     /// The walk ends so far below each path.
@@ -40,6 +44,7 @@ pub fn parse(arguments: &[OsString], now_ns: i64) -> Result<Search, Usage> {
         words: words.iter().peekable(),
         now_ns,
         nesting: 0,
+        formats: Vec::new(),
         has_relative_pattern: false,
         entries_first: false,
         min_depth: 0,
@@ -59,8 +64,8 @@ pub fn parse(arguments: &[OsString], now_ns: i64) -> Result<Search, Usage> {
     if !expression.any(&|part| matches!(part, Expression::Act(action) if *action != Action::Prune)) {
         expression = Expression::And(Box::new(expression), Box::new(Expression::Act(Action::Print)));
     }
-    let Parser { entries_first, min_depth, max_depth, .. } = parser;
-    Ok(Search { paths, expression, entries_first: entries_first || deletes, min_depth, max_depth })
+    let Parser { formats, entries_first, min_depth, max_depth, .. } = parser;
+    Ok(Search { paths, expression, formats, entries_first: entries_first || deletes, min_depth, max_depth })
 }
 
 /// Returns the number of arguments before the expression.
@@ -102,6 +107,7 @@ struct Parser<'a> {
     words: Peekable<Iter<'a, OsString>>,
     now_ns: i64,
     nesting: usize,
+    formats: Vec<Format>,
     /// A pattern of `-path` cannot match a path that begins with a slash.
     has_relative_pattern: bool,
     entries_first: bool,
@@ -170,10 +176,15 @@ impl Parser<'_> {
             "-mtime" | "-mmin" => self.age(name, Time::Modify)?,
             "-atime" | "-amin" => self.age(name, Time::Access)?,
             "-ctime" | "-cmin" => self.age(name, Time::Change)?,
-            "-newer" => Expression::Newer(ClusterPath::named(self.value(name)?)?),
+            "-newer" => self.newer(name, b"mm")?,
+            "-anewer" => self.newer(name, b"am")?,
+            "-cnewer" => self.newer(name, b"cm")?,
+            _ if name.starts_with("-newer") => self.newer(name, &name.as_bytes()["-newer".len()..])?,
             "-empty" => Expression::Empty,
             "-user" => Expression::User(self.id(name)?),
             "-group" => Expression::Group(self.id(name)?),
+            "-uid" => Expression::User(self.number(name)?),
+            "-gid" => Expression::Group(self.number(name)?),
             "-perm" => Expression::Mode(bits(&self.text(name)?)?),
             "-links" => Expression::Links(self.number(name)?),
             "-inum" => Expression::Inode(self.count(name)? as u64),
@@ -193,6 +204,11 @@ impl Parser<'_> {
             }
             "-print" => Expression::Act(Action::Print),
             "-print0" => Expression::Act(Action::Print0),
+            "-printf" => {
+                let format = Format::parse(self.value(name)?.as_bytes())?;
+                self.formats.push(format);
+                Expression::Act(Action::Printf(self.formats.len() - 1))
+            }
             "-ls" => Expression::Act(Action::List),
             "-delete" => Expression::Act(Action::Delete),
             "-prune" => Expression::Act(Action::Prune),
@@ -201,9 +217,7 @@ impl Parser<'_> {
                     "{name}: pass the paths to another program: `cairn find ... -print0 | xargs -0 ...`"
                 )));
             }
-            _ if name.starts_with('-') => {
-                return Err(Usage(format!("{name}: no such test; `cairn find --help` lists all")));
-            }
+            _ if name.starts_with('-') => return Err(unknown(name)),
             _ => return Err(Usage(format!("{name}: paths come before the tests"))),
         })
     }
@@ -211,6 +225,19 @@ impl Parser<'_> {
     fn age(&mut self, name: &str, time: Time) -> Result<Expression, Usage> {
         let unit_ns = if name.ends_with("min") { MINUTE_NS } else { DAY_NS };
         Ok(Expression::Age { time, wanted: self.number(name)?, unit_ns, now_ns: self.now_ns })
+    }
+
+    /// Parses `-newerXY`; `letters` are XY.
+    fn newer(&mut self, name: &str, letters: &[u8]) -> Result<Expression, Usage> {
+        let time = |letter| Time::by_letter(letter).ok_or_else(|| unknown(name));
+        Ok(match *letters {
+            [own, b't'] => {
+                let (own, text) = (time(own)?, self.text(name)?);
+                Expression::After(own, parse_time_ns(&text).map_err(|why| Usage(format!("{name} {why}")))?)
+            }
+            [own, its] => Expression::Newer(time(own)?, time(its)?, ClusterPath::named(self.value(name)?)?),
+            _ => return Err(unknown(name)),
+        })
     }
 
     fn glob(&mut self, name: &str, ignore_case: bool) -> Result<Glob, Usage> {
@@ -238,10 +265,11 @@ impl Parser<'_> {
         compared(&text).ok_or_else(|| Usage(format!("{name} {text}: N, +N or -N is expected")))
     }
 
-    fn id(&mut self, name: &str) -> Result<u32, Usage> {
+    fn id(&mut self, name: &str) -> Result<Compared, Usage> {
         let text = self.text(name)?;
         Names::default()
             .id(&text, name == "-group")
+            .map(|id| Compared::Exactly(id.into()))
             .ok_or_else(|| Usage(format!("{text}: no such {}", &name[1..])))
     }
 
@@ -249,6 +277,10 @@ impl Parser<'_> {
         let text = self.text(name)?;
         text.parse().map_err(|_| Usage(format!("{name} {text}: a number is expected")))
     }
+}
+
+fn unknown(name: &str) -> Usage {
+    Usage(format!("{name}: no such test; `cairn find --help` lists all"))
 }
 
 fn compared(text: &str) -> Option<Compared> {
@@ -320,7 +352,8 @@ mod tests {
     fn first_action(line: &str, path: &str, attr: &Attr) -> Option<Action> {
         let path = ClusterPath::new(path.as_bytes());
         let found = Found { path: &path, attr: &attr.into(), is_empty: attr.size == 0 };
-        let references = References::from([(ClusterPath::new(b"/ref"), NOW - DAY_NS as i64)]);
+        let reference = Attr { mtime_ns: NOW - DAY_NS as i64, ..Attr::default() };
+        let references = References::from([(ClusterPath::new(b"/ref"), (&reference).into())]);
         let search = search(line).unwrap_or_else(|error| panic!("{line}: {error}"));
         search.expression.evaluate(&found, &references, &mut [].iter()).err()
     }
@@ -357,6 +390,9 @@ mod tests {
             "-user 7 -perm 644 -perm -600 -perm /u+x,o+r",
             "( -name x -o -type f ) ! ( -empty )",
             "-links 1 -maxdepth 3",
+            "-uid 7 -uid +6 ! -uid -7 -gid 0",
+            "-newermt 1970-03-01 ! -newermt 1970-05-01 ! -newerat @0",
+            "-newerma /ref ! -cnewer /ref",
         ] {
             assert!(passes(line, "/a/b/.x.log", &attr), "{line}");
         }
@@ -371,6 +407,8 @@ mod tests {
     fn mistakes_are_explained() {
         for (line, why) in [
             ("-nmae x", "no such test"),
+            ("-newerBt 2026-01-01", "no such test"),
+            ("-newermt yesterday", "not a time"),
             ("-name", "its value is missing"),
             ("-delete -name x", "after all tests"),
             ("/k ! -delete -o -empty", "after all tests"),

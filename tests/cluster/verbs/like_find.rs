@@ -88,6 +88,41 @@ fn names_here(root: &Path) -> BTreeSet<String> {
 }
 
 #[test]
+fn formats_owners_and_times_are_those_of_find() {
+    if !is_installed("find") {
+        return;
+    }
+    let cluster = super::small();
+    let tree = cluster.scratch("formats");
+    let root = text(&tree);
+    plant(&tree, 3, SystemTime::UNIX_EPOCH + std::time::Duration::new(1_772_800_000, 5_600));
+    std::os::unix::fs::symlink("far/away", tree.join("link")).unwrap();
+    cluster.ok(&["mkdir", "-p", text(tree.parent().unwrap())]);
+    cluster.ok(&["put", "-p", root, root]);
+    let uid = nix::unistd::geteuid().to_string();
+    let times: String = "@+STHIklMpaAbBdDFhjmwyYZ".chars().map(|letter| format!("%T{letter}|")).collect();
+    for words in [
+        &["-printf", r"%p|%P|%f|%h|%H|%l|%y|%d|%u|%U|%g|%G|%m|%M|%%\t\101\\\n"][..],
+        &["-type", "f", "-printf", r"%8s|%-8s|%08s|%#m|%05m|%03d|%-3d|%.2f|%6.1f|%n\n"],
+        &["-printf", &format!(r"%t|{times}%.10T@\n")],
+        &["-uid", &uid, "!", "-uid", &format!("+{uid}"), "-newermt", "2026-03-05 12:00"],
+        &["!", "-newermt", "@1772799339", "-name", "a", "-prune", "-o", "-printf", r"%P\n"],
+    ] {
+        let lines = |mut command: Command| {
+            let output = command.arg(root).args(words).env("LC_ALL", "C").output().unwrap();
+            assert!(output.status.success(), "{words:?}: {output:?}");
+            let mut lines =
+                Vec::from_iter(String::from_utf8(output.stdout).unwrap().lines().map(String::from));
+            lines.sort();
+            lines
+        };
+        let theirs = lines(Command::new("find"));
+        assert!(!theirs.is_empty(), "{words:?}");
+        assert_eq!(lines(cluster.command(&["find"])), theirs, "{words:?}");
+    }
+}
+
+#[test]
 fn random_expressions_do_what_they_do_in_find() {
     if !is_installed("find") {
         return;
