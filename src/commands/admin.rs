@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, bail};
-use cairn_client::fs::NamenodeInfo;
+use cairn_client::fs::{ClusterStatus, NamenodeInfo};
 use cairn_client::{Error, ErrorCode, control};
 use cairn_proto::limits::CHECKED_MEMBERS;
 use cairn_proto::version::UNREPORTED;
@@ -12,6 +12,7 @@ use control::membership_request::Action;
 
 use super::node::resolve;
 use crate::client::Client;
+use crate::cluster::{ClusterSpec, local_config};
 use crate::connection::WithConnection;
 use crate::output;
 use crate::path_error::At;
@@ -73,8 +74,8 @@ pub async fn scrub(client: Client, args: Scrub) -> Result<()> {
 /// A namenode.
 #[derive(Args)]
 pub struct Namenode {
-    /// Its id or address, as `cairn status` shows them
-    #[arg(value_name = "ID")]
+    /// Its id, address or host, as `cairn status` shows them; in a local cluster also its name, as nn1
+    #[arg(value_name = "NODE")]
     name: String,
 }
 
@@ -84,11 +85,48 @@ impl Namenode {
             return Ok(id);
         }
         let status = client.cluster().status().await?;
-        let found = status.namenodes.iter().find(|node| node.address == self.name);
-        let unknown =
-            || anyhow!("{}: no such namenode (`cairn status` lists their ids and addresses)", self.name);
-        found.map(|node| node.id).ok_or_else(unknown)
+        let by_local_name = || {
+            let local = ClusterSpec::read(local_config()?.parent()?).ok()?;
+            let address = &local.node(&self.name).ok()?.address;
+            Some(status.namenodes.iter().filter(|node| node.address == *address).collect())
+        };
+        let found = Some(namenodes_by(&status, &self.name)).filter(|found| !found.is_empty());
+        let listed = |nodes: Vec<&NamenodeInfo>| {
+            one_line(
+                &Vec::from_iter(nodes.iter().map(|node| format!("{} ({})", node.id, node.address)))
+                    .join(", "),
+            )
+        };
+        let found = found.or_else(by_local_name).unwrap_or_default();
+        match found[..] {
+            [one] => Ok(one.id),
+            [] => bail!(
+                "{}: no such namenode; there are {}",
+                self.name,
+                listed(status.namenodes.iter().collect())
+            ),
+            _ => bail!(
+                "{}: several namenodes go by this name; give the id of one: {}",
+                self.name,
+                listed(found)
+            ),
+        }
     }
+}
+
+/// Returns the namenodes with this address or host. One that advertises an IP address has the host of the datanodes there.
+fn namenodes_by<'a>(status: &'a ClusterStatus, name: &str) -> Vec<&'a NamenodeInfo> {
+    fn host(address: &str) -> &str {
+        address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+    }
+    let goes_by = |node: &&NamenodeInfo| {
+        let mut beside =
+            status.datanodes.iter().filter(|it| host(&it.address) == host(&node.address)).peekable();
+        // If they disagree, the address may have passed to another machine.
+        let is_there = beside.peek().is_some() && beside.all(|it| it.host == name);
+        node.address == name || host(&node.address) == name || is_there
+    };
+    status.namenodes.iter().filter(goes_by).collect()
 }
 
 /// Removes a namenode from the group.
@@ -169,5 +207,25 @@ mod tests {
         assert_eq!([1, 2, 3].map(|id| check_old_leader(&group, id).is_ok()), [false, false, true]);
         group[2].reachable = true;
         assert!(check_old_leader(&group, 2).is_ok());
+    }
+
+    #[test]
+    fn a_namenode_goes_by_address_and_host() {
+        let namenodes = [(1, "h1:1"), (2, "h1:2"), (3, "10.0.0.3:1"), (4, "[fd00::4]:1")]
+            .map(|(id, address)| NamenodeInfo { id, address: address.into(), ..Default::default() });
+        let datanodes =
+            [("h3", "10.0.0.3:5"), ("h4", "[fd00::4]:5"), ("gone", "[fd00::4]:5")].map(|(host, address)| {
+                cairn_client::fs::DatanodeInfo {
+                    host: host.into(),
+                    address: address.into(),
+                    ..Default::default()
+                }
+            });
+        let status =
+            ClusterStatus { namenodes: namenodes.into(), datanodes: datanodes.into(), ..Default::default() };
+        let ids = |name| Vec::from_iter(namenodes_by(&status, name).iter().map(|node| node.id));
+        assert_eq!(["h1:2", "h3", "10.0.0.3", "fd00::4"].map(ids), [[2], [3], [3], [4]]);
+        assert_eq!(ids("h1"), [1, 2]);
+        assert!(ids("gone").is_empty() && ids("").is_empty());
     }
 }

@@ -24,10 +24,26 @@ pub fn cluster_path(word: &OsStr) -> Result<ClusterPath, Usage> {
         None if word.is_empty() => return Err(Usage("Can not create a Path from an empty string".into())),
         None => word.as_bytes(),
     };
-    match path {
-        [b'/', ..] => Ok(ClusterPath::new(path)),
-        [b'.'] => Ok(home()),
-        relative => Ok(home().below(relative)),
+    Ok(without_parents(match path {
+        [b'/', ..] => ClusterPath::new(path),
+        [b'.'] => home(),
+        relative => home().below(relative),
+    }))
+}
+
+/// Lets each `..` take the name before it away, whatever that is, as Hadoop does. One that leads above the root stays.
+fn without_parents(path: ClusterPath) -> ClusterPath {
+    let (mut names, mut is_changed) = (Vec::new(), false);
+    for name in path.as_bytes()[1..].split(|&byte| byte == b'/') {
+        match name {
+            b".." if names.pop().is_some() => is_changed = true,
+            b".." => return path,
+            name => names.push(name),
+        }
+    }
+    match is_changed {
+        true => ClusterPath::new(&names.join(&b'/')).requiring_directory(path.must_be_directory()),
+        false => path,
     }
 }
 
@@ -89,6 +105,8 @@ mod tests {
             assert_eq!(path(word), "/a/b", "{word}");
         }
         assert_eq!(path("hdfs://nn"), "/");
+        let with_parents = ["/a/../b", "hdfs:/a/b/../../c/..", "../x", "/a/../../b", "/a/..b"];
+        assert_eq!(with_parents.map(path), ["/b", "/", "/user/x", "/a/../../b", "/a/..b"]);
         assert!(path("x").starts_with("/user/") && path("x").ends_with("/x"));
         assert_eq!(path("."), home().text());
         assert_eq!(path("/12:30/x"), "/12:30/x");

@@ -33,7 +33,11 @@ fn a_namenode_can_be_added_and_removed() {
     let cluster = Cluster::usual();
     cluster.ok(&["mkdir", "/d"]);
     cluster.cluster_verb(&["add", "namenode"]);
-    let status = cluster.wait_for("four voters", |status| voters(status) == 4);
+    cluster.wait_for("four voters", |status| voters(status) == 4);
+    assert!(cluster.fails(&["admin", "remove-namenode", "127.0.0.1"]).contains("several namenodes"));
+    cluster.ok(&["admin", "transfer-leader", "nn2"]);
+    cluster.wait_for("nn2 as the leader", |_| cluster.leader() == "nn2");
+    let status = cluster.wait_for("all four", |status| voters(status) == 4);
     let leaving = status["namenodes"].as_array().unwrap().iter().find(|node| node["leader"] != true).unwrap();
     let id = leaving["id"].as_u64().unwrap().to_string();
     cluster.ok(&["admin", "remove-namenode", &id]);
