@@ -263,7 +263,12 @@ async fn dispatch(cli: Cli) -> u8 {
             })
             .await
         }
-        Command::Ca(verb) => finish("ca", ca::run(verb)),
+        Command::Ca(ca::Verb::Token(on)) => own!("ca token", on, ca::kept::token, QUIET),
+        Command::Ca(ca::Verb::Ls(on)) => own!("ca ls", on, ca::kept::list, QUIET),
+        Command::Ca(ca::Verb::Revoke(on)) => own!("ca", on, ca::revoke, QUIET),
+        Command::Ca(ca::Verb::Rotate(on)) => own!("ca rotate", on, ca::kept::rotate, QUIET),
+        Command::Ca(ca::Verb::Renew(on)) => own!("ca renew", on, ca::kept::renew, QUIET),
+        Command::Ca(ca::Verb::Offline(verb)) => finish("ca", ca::run(verb)),
         Command::Completions(args) => finish("completions", manual::completions(args, Cli::command())),
         Command::Complete(args) => {
             // The candidates come from the cluster, and the library that collects them is not asynchronous.

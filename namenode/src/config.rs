@@ -42,6 +42,8 @@ cairn_ops::settings! {
         http_allowed_hosts | "http_names": Vec<String> = Vec::new(), "";
         /// Directory with this node's certificate; turns on TLS (docs/security.md).
         tls: Option<PathBuf> = None, "";
+        /// Directory of the authority that has signed this node's certificate. A cluster without an authority takes it over when this namenode leads, and from then on renews certificates and lets machines join (docs/security.md).
+        authority: Option<PathBuf> = None, "";
         /// Accept unauthenticated connections from other machines when TLS is off.
         insecure: bool = false, "";
         /// Maximum number of connections of clients, datanodes and namenodes; at the limit, a new one replaces the oldest that has not called a service. At least 16.
@@ -147,6 +149,9 @@ impl Config {
         }
         if self.suspect_after_ms == 0 || self.dead_after_ms < self.suspect_after_ms {
             return bad("dead_after_ms: must be at least suspect_after_ms, and that more than 0".into());
+        }
+        if self.authority.is_some() && self.tls.is_none() {
+            return bad("authority: needs tls".into());
         }
         if self.max_connections < 16 {
             return bad("max_connections: must be at least 16".into());

@@ -5,6 +5,7 @@
 //! from there into the [`store`]. The leader manages the datanodes in `replication`.
 
 mod api;
+mod authority;
 mod background_tasks;
 pub mod backup;
 mod config;
@@ -27,6 +28,7 @@ pub mod store;
 #[cfg(test)]
 mod tests;
 
+pub use authority::reissue_expired;
 pub use config::Config;
 pub use raft::observer::Observer;
 pub use run::{run, run_checked};

@@ -11,16 +11,19 @@ use cairn_host::rlimit;
 use cairn_host::tls::peer::Kind;
 use cairn_host::tls::{self, Tls};
 use cairn_ops::http::{self, AllowedHosts, ServerHandle};
+use cairn_proto::control::enrollment_server::EnrollmentServer;
 use cairn_proto::control::namenode_server::NamenodeServer;
 use cairn_proto::control::raft_server::RaftServer;
 use cairn_proto::limits::MAX_MESSAGE;
 use cairn_proto::{Error, ErrorCode};
 use futures::future::BoxFuture;
 use tokio::sync::watch;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
 use crate::api::connection_limit::{Acceptor, ConnectionCounts};
 use crate::api::service::NamenodeService;
+use crate::authority::{self, EnrollmentService};
 use crate::backup::files::{self, BackupFiles};
 use crate::backup::{restore, schedules};
 use crate::config::Config;
@@ -174,6 +177,10 @@ async fn join_group(config: &Config, node_state: &NodeState, alarm: &FatalSignal
     alarm.spawn("the task that runs the schedules", running);
     alarm.spawn("the task that writes backups", schedules::write_backups(Arc::downgrade(&member), backups));
     alarm.spawn("the task that records events", events::keep(Arc::downgrade(&member)));
+    if let Some(tls) = config.host.tls.clone() {
+        let keeping = authority::keep(Arc::downgrade(&member), tls, config.authority.clone());
+        alarm.spawn("the task that takes over the authority", keeping);
+    }
     node_state.set_member(member);
     Ok(true)
 }
@@ -187,6 +194,8 @@ async fn serve(
     let namenode = NamenodeServer::new(NamenodeService::new(node_state.clone(), &host, closed.clone()))
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(2 * MAX_MESSAGE);
+    let enrollment = EnrollmentServer::new(EnrollmentService::new(node_state.clone(), host.clock.clone()))
+        .max_decoding_message_size(authority::MAX_REQUEST);
     let raft = RaftServer::new(RaftService::new(node_state, closed.clone()))
         .max_decoding_message_size(MESSAGE_LIMIT)
         .max_encoding_message_size(MESSAGE_LIMIT);
@@ -196,8 +205,9 @@ async fn serve(
         .max_concurrent_streams(MAX_STREAMS)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
-        .add_service(namenode)
-        .add_service(raft)
+        .add_service(InterceptedService::new(namenode, authority::known_only))
+        .add_service(InterceptedService::new(raft, authority::known_only))
+        .add_service(enrollment)
         .serve_with_incoming_shutdown(acceptor, async move {
             // A dropped sender counts as closing.
             let _ = closed.wait_for(|&closed| closed).await;

@@ -1,37 +1,32 @@
-//! The certificate authority: issues and revokes certificates.
+//! An authority that is kept offline, in a directory: issues and revokes certificates.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
+use cairn_authority::adoption::{CA_KEY, ISSUED, TAKEN_OVER, read_issued, read_signer};
+use cairn_authority::certificate::Certificate;
+use cairn_authority::signer::{self, Request};
+use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::files::{CA, CERTIFICATE, KEY, REVOKED};
-use cairn_host::tls::peer::{CertificateIdentity, Kind};
-use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType,
-    SerialNumber,
-};
-use time::{Duration, OffsetDateTime};
+use cairn_host::tls::peer::CertificateIdentity;
+use cairn_proto::fs::Signer;
 
-use super::show;
+use super::calls::plain;
+use crate::output;
 use crate::transfer::local::write_whole;
 
-/// File name of the authority's private key.
-pub const CA_KEY: &str = "ca.key";
-/// Time by which certificates are valid before their creation, because clocks differ.
-const CLOCK_TOLERANCE: Duration = Duration::hours(1);
-
 /// Mode of files that every user may read.
-const PUBLIC: u32 = 0o644;
+pub(super) const PUBLIC: u32 = 0o644;
 /// Mode of files that only their owner may read.
-const SECRET: u32 = 0o600;
+pub(super) const SECRET: u32 = 0o600;
 
 /// A certificate authority.
 pub struct Authority {
     dir: PathBuf,
-    certificate: String,
-    issuer: Issuer<'static, KeyPair>,
+    signer: Signer,
 }
 
 /// Parameters of a certificate to be issued.
@@ -40,46 +35,41 @@ pub struct CertificateRequest<'a> {
     pub peer: CertificateIdentity,
     /// Names and addresses of the holder's machine.
     pub addresses: &'a [String],
-    /// Validity in days.
-    pub days: u32,
+    /// Validity from now on.
+    pub life: Duration,
+}
+
+/// Returns the length of so many days.
+pub const fn days(count: u32) -> Duration {
+    Duration::from_secs(count as u64 * 86_400)
 }
 
 impl Authority {
     /// Creates a new authority in `dir`.
-    pub fn create(dir: &Path, name: &str, days: u32, force: bool) -> Result<Authority> {
+    pub fn create(dir: &Path, name: &str, life: Duration, force: bool) -> Result<Authority> {
         prepare(dir, &[CA_KEY, CA], force)?;
-        let key = KeyPair::generate()?;
-        let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let serial = serial();
-        // The serial number tells two authorities of the same name apart.
-        params.distinguished_name = named(&format!("{name} authority {}", &serial.to_string()[..11]));
-        params.serial_number = Some(serial);
-        (params.not_before, params.not_after) = term(days);
-        let certificate = params.self_signed(&key)?;
-        if force {
-            // The revocation list belongs to the authority that is replaced.
-            let _ = fs::remove_file(dir.join(REVOKED));
-        }
-        write_whole(&dir.join(CA_KEY), SECRET, key.serialize_pem())?;
-        write_whole(&dir.join(CA), PUBLIC, certificate.pem())?;
-        Authority::open(dir)
+        let signer = signer::create(name, life, None, RealClock.now_ns()).map_err(plain)?;
+        // These belong to the authority that is replaced.
+        drop([REVOKED, TAKEN_OVER].map(|name| fs::remove_file(dir.join(name))));
+        write_whole(&dir.join(CA_KEY), SECRET, &signer.key)?;
+        write_whole(&dir.join(CA), PUBLIC, &signer.certificate)?;
+        Ok(Authority { dir: dir.to_owned(), signer })
     }
 
     /// Opens the authority in `dir`.
     pub fn open(dir: &Path) -> Result<Authority> {
-        let read = |name: &str| {
-            fs::read_to_string(dir.join(name)).with_context(|| {
-                let dir = dir.display();
-                format!("there is no authority in {dir}; name its directory with --ca, or make one: cairn ca init DIR")
-            })
-        };
-        let (key, certificate) = (read(CA_KEY)?, read(CA)?);
-        let damaged = |name: &str, error: rcgen::Error| anyhow!("{}: {error}", dir.join(name).display());
-        let key = KeyPair::from_pem(&key).map_err(|error| damaged(CA_KEY, error))?;
-        let issuer = Issuer::from_ca_cert_pem(&certificate, key).map_err(|error| damaged(CA, error))?;
-        Ok(Authority { dir: dir.to_owned(), certificate, issuer })
+        let shown = dir.display();
+        if !super::is_authority(dir) {
+            bail!(
+                "there is no authority in {shown}; name its directory with --ca, or make one: cairn ca init DIR"
+            );
+        }
+        if dir.join(TAKEN_OVER).exists() {
+            bail!(
+                "a cluster has taken over the authority in {shown}; use `cairn ca token`, and `cairn ca revoke NAME` without --ca"
+            );
+        }
+        Ok(Authority { dir: dir.to_owned(), signer: read_signer(dir).map_err(plain)? })
     }
 
     /// The authority's directory.
@@ -90,89 +80,83 @@ impl Authority {
     /// Creates a key and a certificate, and writes them to `out` with the authority's own certificate.
     pub fn issue(&self, order: &CertificateRequest<'_>, out: &Path, force: bool) -> Result<()> {
         prepare(out, &[KEY, CERTIFICATE], force)?;
-        let key = KeyPair::generate()?;
-        let mut params = CertificateParams::new(order.addresses).context("an address is not one")?;
-        let uri = order.peer.uri();
-        params.subject_alt_names.push(SanType::URI(uri.try_into().context("the name does not fit")?));
-        params.distinguished_name = named(&order.peer.to_string());
-        params.serial_number = Some(serial());
-        (params.not_before, params.not_after) = term(order.days);
-        params.use_authority_key_identifier_extension = true;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        // Without this, a user's certificate cannot pass for a server's, whatever else is checked.
-        if matches!(order.peer.kind, Kind::Node(_)) {
-            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        // One that version 0.1.0 has issued is in no record yet, and is about to be replaced.
+        if let Ok(pem) = fs::read(out.join(CERTIFICATE)) {
+            drop(Certificate::first(&pem).map(|earlier| self.record(&earlier, &pem)));
         }
-        let certificate = params.signed_by(&key, &self.issuer)?;
-        write_whole(&out.join(KEY), SECRET, key.serialize_pem())?;
-        write_whole(&out.join(CA), PUBLIC, &self.certificate)?;
-        if let Ok(list) = fs::read_to_string(self.dir.join(REVOKED)) {
-            write_whole(&out.join(REVOKED), PUBLIC, &list)?;
-        }
-        // The certificate is written last: a directory without it is rejected as incomplete.
-        write_whole(&out.join(CERTIFICATE), PUBLIC, certificate.pem())
+        self.issue_for(order, &signer::new_key().map_err(plain)?, out)
     }
 
-    /// Revokes certificates; returns the path of the list of all revoked ones.
-    pub fn revoke(&self, paths: &[PathBuf]) -> Result<PathBuf> {
-        let list = self.dir.join(REVOKED);
-        let mut revoked = show::revoked_serials(&list)?;
-        for path in paths {
-            let file = if path.is_dir() { path.join(CERTIFICATE) } else { path.clone() };
-            let found = show::Certificate::read(&file)?;
-            if !found.is_of(&self.dir.join(CA))? {
+    /// As [`Authority::issue`], for this key and into a directory that exists.
+    pub fn issue_for(&self, order: &CertificateRequest<'_>, key: &str, out: &Path) -> Result<()> {
+        let public_key = &signer::public_key(key).map_err(plain)?;
+        let request =
+            Request { identity: &order.peer, addresses: order.addresses, public_key, life: order.life };
+        let certificate = signer::issue(&self.signer, request, RealClock.now_ns()).map_err(plain)?;
+        self.record(&Certificate::first(certificate.as_bytes()).map_err(plain)?, certificate.as_bytes())?;
+        write_whole(&out.join(KEY), SECRET, key)?;
+        write_whole(&out.join(CA), PUBLIC, &self.signer.certificate)?;
+        if !self.signer.revocation_list.is_empty() {
+            write_whole(&out.join(REVOKED), PUBLIC, &self.signer.revocation_list)?;
+        }
+        // The certificate is written last: a directory without it is rejected as incomplete.
+        write_whole(&out.join(CERTIFICATE), PUBLIC, certificate)
+    }
+
+    /// Keeps a copy of a certificate, unless there is one.
+    fn record(&self, certificate: &Certificate, pem: &[u8]) -> Result<()> {
+        let (dir, end) = (self.dir.join(ISSUED), format!("-{}.pem", output::hex(&certificate.issued.serial)));
+        prepare(&dir, &[], true)?;
+        let names: Vec<_> = fs::read_dir(&dir)?.flatten().map(|entry| entry.file_name()).collect();
+        if names.iter().any(|name| name.to_string_lossy().ends_with(&end)) {
+            return Ok(());
+        }
+        write_whole(&dir.join(format!("{:08}{end}", names.len() + 1)), PUBLIC, pem)
+    }
+
+    /// Revokes all certificates of a name, or the one at a path and the earlier ones of its holder. Returns the path of the
+    /// list of all revoked ones.
+    pub fn revoke(mut self, targets: &[PathBuf]) -> Result<PathBuf> {
+        let (issued, mut revoked) = (read_issued(&self.dir, &self.signer).map_err(plain)?, Vec::new());
+        for target in targets {
+            let file = if target.is_dir() { target.join(CERTIFICATE) } else { target.clone() };
+            let is_named =
+                |one: &&Certificate| one.identity.as_ref().is_some_and(|own| Path::new(&own.name) == target);
+            if !file.exists() && issued.iter().any(|one| is_named(&one)) {
+                revoked.extend(issued.iter().filter(is_named).map(|one| one.issued.clone()));
+                continue;
+            }
+            let found = super::show::read(&file)
+                .context("it is neither a name that the authority knows, nor a certificate")?;
+            if found.issued.signer != self.signer.subject {
                 bail!("{} is not of this authority", file.display());
             }
-            if !revoked.contains(&found.serial) {
-                revoked.push(found.serial);
-            }
+            let earlier = issued
+                .iter()
+                .take_while(|one| one.der != found.der && one.issued.issued_ns <= found.issued.issued_ns);
+            revoked.extend(
+                earlier
+                    .filter(|one| one.holder() == found.holder())
+                    .chain([&found])
+                    .map(|one| one.issued.clone()),
+            );
         }
-        let now = OffsetDateTime::now_utc();
-        let entry = |serial: &Vec<u8>| RevokedCertParams {
-            serial_number: SerialNumber::from_slice(serial),
-            revocation_time: now,
-            reason_code: None,
-            invalidity_date: None,
-        };
-        let params = CertificateRevocationListParams {
-            this_update: now - CLOCK_TOLERANCE,
-            next_update: now + Duration::days(36_500),
-            crl_number: SerialNumber::from(now.unix_timestamp().max(0) as u64),
-            issuing_distribution_point: None,
-            revoked_certs: revoked.iter().map(entry).collect(),
-            key_identifier_method: KeyIdMethod::Sha256,
-        };
-        write_whole(&list, PUBLIC, &params.signed_by(&self.issuer)?.pem()?)?;
+        // `cairn ca show` goes by the list, so it also keeps those that have expired.
+        let for_ever =
+            revoked.into_iter().map(|issued| cairn_proto::fs::Issued { not_after_ns: i64::MAX, ..issued });
+        signer::revoke(&mut self.signer, for_ever, RealClock.now_ns()).map_err(plain)?;
+        let list = self.dir.join(REVOKED);
+        write_whole(&list, PUBLIC, &self.signer.revocation_list)?;
         Ok(list)
     }
 }
 
 /// Creates a directory and its missing parents, for the owner alone. Fails if it has any of these files, unless `force`.
-fn prepare(dir: &Path, names: &[&str], force: bool) -> Result<()> {
+pub(super) fn prepare(dir: &Path, names: &[&str], force: bool) -> Result<()> {
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
     made.with_context(|| format!("cannot make {}", dir.display()))?;
     match names.iter().map(|name| dir.join(name)).find(|path| path.symlink_metadata().is_ok()) {
         Some(path) if !force => bail!("{} is there already; --force replaces it", path.display()),
         _ => Ok(()),
     }
-}
-
-fn named(name: &str) -> DistinguishedName {
-    let mut full = DistinguishedName::new();
-    full.push(DnType::OrganizationName, "CairnFS");
-    full.push(DnType::CommonName, name);
-    full
-}
-
-/// Returns a unique serial number, positive in DER.
-fn serial() -> SerialNumber {
-    let mut bytes = *uuid::Uuid::new_v4().as_bytes();
-    bytes[0] = (bytes[0] & 0x7f) | 0x40;
-    SerialNumber::from_slice(&bytes)
-}
-
-fn term(days: u32) -> (OffsetDateTime, OffsetDateTime) {
-    let now = OffsetDateTime::now_utc();
-    (now - CLOCK_TOLERANCE, now + Duration::days(days.into()))
 }

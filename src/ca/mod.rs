@@ -1,34 +1,54 @@
 //! `cairn ca`: the cluster's own authority, and the certificates it issues to nodes and users.
 
 mod authority;
-
-mod show;
+mod calls;
+pub mod enrollment;
+pub mod kept;
+mod renewal;
+pub mod show;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use cairn_gateway::user_table::User as Numbers;
+use cairn_authority::adoption::CA_KEY;
+use cairn_gateway::user_table;
 use cairn_host::tls::files::CA;
 use cairn_host::tls::peer::{CertificateIdentity, Kind, Roles, User, is_name};
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::connection::{Connection, WithConnection};
 use crate::exit::Usage;
 use crate::output;
-pub use authority::{Authority, CertificateRequest};
-pub use show::{Certificate, revoked_serials};
+pub use authority::{Authority, CertificateRequest, days};
+pub use renewal::{is_kept, keep, keep_for_command, known_namenodes};
 
 /// `cairn ca ...`.
 #[derive(Subcommand)]
 pub enum Verb {
-    /// Create the certificate authority of a cluster in a directory, to be kept private
+    /// Make a token with which a machine or a user joins the cluster
+    Token(WithConnection<kept::Token>),
+    /// List the certificates and tokens that the cluster has issued
+    Ls(WithConnection<kept::List>),
+    /// Revoke the certificates of nodes or users, or tokens
+    Revoke(WithConnection<Revoke>),
+    /// Replace the cluster's authority while it runs
+    Rotate(WithConnection<kept::Rotate>),
+    /// Renew this command's certificate now
+    Renew(WithConnection<kept::Renew>),
+    #[command(flatten)]
+    Offline(Offline),
+}
+
+/// The commands that need no cluster.
+#[derive(Subcommand)]
+pub enum Offline {
+    /// Create a certificate authority in a directory, to be kept offline
     Init(Init),
-    /// Issue a certificate for a namenode or datanode
+    /// Issue a certificate for a namenode or datanode from an offline authority
     Node(Node),
-    /// Issue a certificate for a user
+    /// Issue a certificate for a user from an offline authority
     User(UserArgs),
-    /// Revoke a certificate
-    Revoke(Revoke),
-    /// Show certificates
+    /// Show the certificates in directories
     Show(Show),
 }
 
@@ -104,6 +124,15 @@ pub struct UserArgs {
     /// Name of the user
     #[arg(value_name = "NAME")]
     name: String,
+    #[command(flatten)]
+    numbers: Numbers,
+    #[command(flatten)]
+    wanted: CertificateArgs,
+}
+
+/// A user's numbers and rights.
+#[derive(Args, Default, PartialEq, Eq)]
+struct Numbers {
     /// The user's number (else that of the user of this name on this machine)
     #[arg(long, value_name = "N")]
     uid: Option<u32>,
@@ -116,18 +145,17 @@ pub struct UserArgs {
     /// Allow acting on behalf of every user, as a shared mount needs
     #[arg(long)]
     proxy: bool,
-    #[command(flatten)]
-    wanted: CertificateArgs,
 }
 
 /// A certificate that is good no more.
 #[derive(Args)]
 pub struct Revoke {
-    /// Its file, or the directory it is in
-    #[arg(value_name = "PATH", required = true)]
-    paths: Vec<PathBuf>,
-    #[command(flatten)]
-    at: CaDir,
+    /// Names, or ids of tokens; for an offline authority, also files of certificates or their directories
+    #[arg(value_name = "NAME|PATH", required = true)]
+    targets: Vec<PathBuf>,
+    /// The directory of an offline authority (else the current one if it is one, else the cluster is asked)
+    #[arg(long, value_name = "DIR", env = "CAIRN_CA")]
+    ca: Option<PathBuf>,
 }
 
 /// What to show.
@@ -143,29 +171,41 @@ pub struct Show {
     json: bool,
 }
 
-/// Runs a command of `cairn ca`.
-pub fn run(verb: Verb) -> Result<u8> {
+/// Revokes certificates of the offline authority that is named, or else of the cluster's.
+pub async fn revoke(connection: Connection, args: Revoke) -> Result<u8> {
+    let names: Option<Vec<String>> = args
+        .targets
+        .iter()
+        .map(|target| target.to_str().filter(|name| is_name(name)).map(String::from))
+        .collect();
+    match (args.ca, names) {
+        (None, Some(names)) if !is_authority(Path::new(".")) => kept::revoke(&connection, names).await?,
+        (ca, _) => {
+            let list = Authority::open(&ca.unwrap_or_else(|| ".".into()))?.revoke(&args.targets)?;
+            output::print_line(format!(
+                "{} is to be copied to every directory of certificates that nodes use; they read it within seconds",
+                list.display()
+            ))?;
+        }
+    }
+    Ok(0)
+}
+
+/// Runs a command of `cairn ca` that needs no cluster.
+pub fn run(verb: Offline) -> Result<u8> {
     match verb {
-        Verb::Init(args) => {
-            let authority = Authority::create(&args.dir, &args.name, args.days, args.force)?;
+        Offline::Init(args) => {
+            let authority = Authority::create(&args.dir, &args.name, days(args.days), args.force)?;
             output::print_line(format!(
                 "the authority is in {dir}\nkeep {dir}/{key} to yourself: its holder can impersonate every user and node\n\
                  next: cairn ca node NAME --address HOST --ca {dir}",
                 dir = authority.dir().display(),
-                key = authority::CA_KEY
+                key = CA_KEY
             ))
         }
-        Verb::Node(args) => node(args),
-        Verb::User(args) => user(args),
-        Verb::Revoke(args) => {
-            let authority = Authority::open(&args.at.ca)?;
-            let list = authority.revoke(&args.paths)?;
-            output::print_line(format!(
-                "{} is to be copied to every directory of certificates that nodes use; they read it within seconds",
-                list.display()
-            ))
-        }
-        Verb::Show(args) => {
+        Offline::Node(args) => node(args),
+        Offline::User(args) => user(args),
+        Offline::Show(args) => {
             let dirs = if args.dirs.is_empty() { vec![args.at.ca] } else { args.dirs };
             show::show(&dirs, args.json)
         }
@@ -194,21 +234,25 @@ fn node(args: Node) -> Result<()> {
 }
 
 fn user(args: UserArgs) -> Result<()> {
-    checked_name(&args.name)?;
-    let Some(Numbers { uid, gid, groups }) = crate::names::completed(&args.name, args.uid, args.gid) else {
-        let number = args.uid.map(|uid| format!(" with the number {uid}")).unwrap_or_default();
-        bail!(Usage(format!("there is no user {}{number} on this machine: give --uid and --gid", args.name)));
+    issue(user_identity(args.name, args.numbers)?, &[], args.wanted)
+}
+
+fn user_identity(name: String, given: Numbers) -> Result<CertificateIdentity> {
+    checked_name(&name)?;
+    let Some(user_table::User { uid, gid, groups }) = crate::names::completed(&name, given.uid, given.gid)
+    else {
+        let number = given.uid.map(|uid| format!(" with the number {uid}")).unwrap_or_default();
+        bail!(Usage(format!("there is no user {name}{number} on this machine: give --uid and --gid")));
     };
     // With a uid given, the local user of this name may be another one, whose groups do not count.
-    let groups = args.groups.or(args.uid.is_none().then_some(groups)).unwrap_or_default();
-    let user = User { uid, gid, groups, proxy: args.proxy };
-    issue(CertificateIdentity { name: args.name, kind: Kind::User(user) }, &[], args.wanted)
+    let groups = given.groups.or(given.uid.is_none().then_some(groups)).unwrap_or_default();
+    Ok(CertificateIdentity { name, kind: Kind::User(User { uid, gid, groups, proxy: given.proxy }) })
 }
 
 fn issue(peer: CertificateIdentity, addresses: &[String], wanted: CertificateArgs) -> Result<()> {
     let authority = Authority::open(&wanted.at.ca)?;
     let out = wanted.out.unwrap_or_else(|| default_place(authority.dir(), &peer));
-    let order = CertificateRequest { peer, addresses, days: wanted.days };
+    let order = CertificateRequest { peer, addresses, life: days(wanted.days) };
     authority.issue(&order, &out, wanted.force)?;
     let dir = out.display();
     let section = if matches!(order.peer.kind, Kind::Node(_)) { "namenode] or [datanode" } else { "client" };
@@ -225,7 +269,7 @@ fn default_place(dir: &Path, peer: &CertificateIdentity) -> PathBuf {
 
 /// Whether `dir` contains an authority.
 fn is_authority(dir: &Path) -> bool {
-    dir.join(authority::CA_KEY).exists() && dir.join(CA).exists()
+    dir.join(CA_KEY).exists() && dir.join(CA).exists()
 }
 
 #[cfg(test)]
@@ -234,11 +278,8 @@ mod tests {
 
     #[test]
     fn another_users_group_is_not_taken_by_the_name() {
-        let at = CaDir { ca: "/nowhere".into() };
-        let wanted = CertificateArgs { at, out: None, days: 1, force: false };
-        let name = "root".to_owned();
-        let args = UserArgs { name, uid: Some(4242), gid: None, groups: None, proxy: false, wanted };
-        let error = user(args).unwrap_err();
+        let error =
+            user_identity("root".into(), Numbers { uid: Some(4242), ..Numbers::default() }).unwrap_err();
         assert!(error.downcast_ref::<Usage>().is_some_and(|usage| usage.0.contains("4242")), "{error}");
     }
 }

@@ -1,15 +1,16 @@
 //! The certificates of a local cluster: its own authority, one for each node, and one for its clients.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Result;
 use cairn_host::tls::files::CERTIFICATE;
 use cairn_host::tls::peer::{CertificateIdentity, Kind, Roles, User};
 
-use crate::ca::{Authority, CertificateRequest};
+use crate::ca::{Authority, CertificateRequest, days};
 
-/// Validity in days, longer than a test cluster is used.
-const DAYS: u32 = 3650;
+/// Validity, longer than a test cluster is used.
+const LIFE: Duration = days(3650);
 
 /// Directory of the authority, in the cluster's directory.
 pub fn dir(cluster: &Path) -> PathBuf {
@@ -28,12 +29,12 @@ pub fn of_client(cluster: &Path) -> PathBuf {
 
 /// Creates the authority and the clients' certificate.
 pub fn make(cluster: &Path) -> Result<()> {
-    let authority = Authority::create(&dir(cluster), "local cluster", DAYS, false)?;
+    let authority = Authority::create(&dir(cluster), "local cluster", LIFE, false)?;
     let own = cairn_client::User::current();
     // The user who starts the cluster has the authority's key, and could act as any user anyway.
     let user = User { uid: own.uid, gid: own.gid, groups: Vec::new(), proxy: true };
     let peer = CertificateIdentity { name: "client".into(), kind: Kind::User(user) };
-    authority.issue(&CertificateRequest { peer, addresses: &[], days: DAYS }, &of_client(cluster), false)
+    authority.issue(&CertificateRequest { peer, addresses: &[], life: LIFE }, &of_client(cluster), false)
 }
 
 /// Creates a node's certificate, unless it exists.
@@ -45,6 +46,6 @@ pub fn make_for_node(cluster: &Path, name: &str) -> Result<()> {
     let roles = Roles { namenode: name.starts_with("nn"), datanode: name.starts_with("dn") };
     let peer = CertificateIdentity { name: name.into(), kind: Kind::Node(roles) };
     let addresses = ["127.0.0.1".to_owned(), "localhost".to_owned()];
-    let request = CertificateRequest { peer, addresses: &addresses, days: DAYS };
+    let request = CertificateRequest { peer, addresses: &addresses, life: LIFE };
     Authority::open(&dir(cluster))?.issue(&request, &place, true)
 }

@@ -10,7 +10,7 @@ use cairn_host::tls::files::{CA, CERTIFICATE, REVOKED};
 use cairn_ops::health_code::HealthCode;
 
 use super::finding::Findings;
-use crate::ca::{Certificate, revoked_serials};
+use crate::ca::show::{self, revoked_serials};
 use crate::exit::is_caused_by;
 
 /// Number of days before expiry from which on a certificate is reported: long enough for a holiday.
@@ -38,9 +38,9 @@ pub fn check_server(area: &'static str, dir: Option<&Path>, findings: &mut Findi
     let read = || -> Result<[CertificateFacts; 1]> {
         let path = server_certificate::files(dir).0;
         ServerCertificate::load(dir).map_err(|error| anyhow!("{}", error.detail))?;
-        let certificate = Certificate::read(&path)?;
+        let certificate = show::read(&path)?;
         let what = format!("{} ({})", path.display(), certificate.holder());
-        Ok([CertificateFacts { what, days_left: certificate.days_left(), revoked: false }])
+        Ok([CertificateFacts { what, days_left: show::days_left(&certificate), revoked: false }])
     };
     match read() {
         Ok(facts) => check_facts(area, &facts, findings),
@@ -66,11 +66,11 @@ fn read_facts(dir: &Path) -> Result<Vec<CertificateFacts>> {
     let mut facts = Vec::new();
     for name in [CERTIFICATE, CA] {
         let path = dir.join(name);
-        let certificate = Certificate::read(&path)?;
+        let certificate = show::read(&path)?;
         facts.push(CertificateFacts {
             what: format!("{} ({})", path.display(), certificate.holder()),
-            days_left: certificate.days_left(),
-            revoked: revoked.contains(&certificate.serial),
+            days_left: show::days_left(&certificate),
+            revoked: revoked.iter().any(|serial| *serial == certificate.issued.serial),
         });
     }
     if facts.iter().all(|one| one.days_left >= 0 && !one.revoked) {

@@ -65,6 +65,9 @@ pub async fn run(connection: Connection, args: Datanode) -> Result<u8> {
     start_tracing(&file.trace, "datanode", &instance)?;
     let stop = shutdown()?;
     tracing::info!(listen = %config.listen, namenodes = ?config.namenodes, "datanode starting");
+    for dir in super::certificate_dirs(config.tls.as_ref(), file.client.tls.as_ref()) {
+        crate::ca::keep(dir, config.namenodes.clone());
+    }
     cairn_datanode::run(config, stop).await?;
     Ok(0)
 }

@@ -68,6 +68,13 @@ fn set_list<T>(key: &mut Vec<T>, arguments: Vec<T>) {
     set(key, Some(arguments).filter(|list| !list.is_empty()));
 }
 
+/// Returns the directories of certificates that a node looks after: its own, and the one of its machine's commands, which
+/// may not run for months.
+fn certificate_dirs(own: Option<&PathBuf>, of_commands: Option<&PathBuf>) -> Vec<PathBuf> {
+    let of_commands = of_commands.filter(|dir| own.is_some_and(|own| own != *dir) && crate::ca::is_kept(dir));
+    own.into_iter().chain(of_commands).cloned().collect()
+}
+
 /// Starts tracing as the file says.
 pub fn start_tracing(section: &TraceSection, service: &str, instance: &str) -> Result<()> {
     trace::start(&section.tracing(), service, instance)
@@ -104,6 +111,9 @@ fn gateway_client(
     let section =
         Connection { namenodes: namenodes.to_vec(), tls: tls_dir(&connection, tls), ..Connection::default() };
     let client = client::settings(role, &connection.merged(&section), None)?;
+    if let Some(tls) = &client.machine.tls {
+        crate::ca::keep(tls.dir().to_owned(), client.namenodes.clone());
+    }
     match client.machine.tls.as_ref().map(Tls::own) {
         Some(CertificateIdentity { kind: Kind::User(user), .. }) if user.is_super() => Ok(client),
         Some(CertificateIdentity { name, .. }) => bail!(Usage(format!(

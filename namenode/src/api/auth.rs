@@ -24,8 +24,8 @@ pub fn credentials(caller: &PeerIdentity, claimed: Option<Cred>) -> Option<Cred>
     }
 }
 
-/// Returns the credentials for a call. Without TLS, the user who runs the namenode administers the cluster, as in HDFS:
-/// for administrative calls, it counts as root.
+/// Returns the credentials for a call. Without TLS or with root's certificate, the user who runs the namenode administers
+/// the cluster, as in HDFS: for administrative calls, it counts as root.
 pub fn for_call(caller: &PeerIdentity, cred: Option<Cred>, kind: Option<&call::Kind>) -> Option<Cred> {
     match cred {
         Some(cred) if is_administrator(caller, cred.uid) && kind.is_some_and(is_administrative) => {
@@ -39,7 +39,9 @@ pub fn for_call(caller: &PeerIdentity, cred: Option<Cred>, kind: Option<&call::K
 fn is_administrator(caller: &PeerIdentity, uid: u32) -> bool {
     // SAFETY: the call only reads what the process is; it cannot fail.
     let own = unsafe { libc::geteuid() };
-    matches!(caller, PeerIdentity::Unchecked) && (uid == 0 || uid == own)
+    let is_root =
+        matches!(caller.peer(), Some(CertificateIdentity { kind: Kind::User(User { uid: 0, .. }), .. }));
+    (is_root || matches!(caller, PeerIdentity::Unchecked)) && (uid == 0 || uid == own)
 }
 
 fn is_administrative(kind: &call::Kind) -> bool {

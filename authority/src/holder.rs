@@ -1,0 +1,62 @@
+//! The record of a key and of the certificates for it.
+
+use std::time::Duration;
+
+use cairn_host::tls::peer::CertificateIdentity;
+use cairn_proto::Result;
+use cairn_proto::control::HolderCertificate;
+use cairn_proto::fs::{Holder, Signer};
+
+use crate::certificate::Certificate;
+use crate::invalid;
+use crate::signer::{self, Request};
+
+/// End of the name of a machine's own user, which no person's name may have.
+pub(crate) const MACHINE_SUFFIX: &str = ".host";
+
+/// Returns the name of the user as which commands on a machine act.
+pub fn machine_user(machine: &str) -> String {
+    format!("{machine}{MACHINE_SUFFIX}")
+}
+
+/// Whether the holder has a certificate that is accepted now.
+pub fn is_valid(holder: &Holder, now_ns: i64) -> bool {
+    !holder.revoked && holder.certificates.iter().any(|issued| now_ns < issued.not_after_ns)
+}
+
+/// Whether the holder would be locked out if only `signer` were trusted.
+pub fn needs_signer(holder: &Holder, signer: &str, now_ns: i64) -> bool {
+    is_valid(holder, now_ns)
+        && !holder.certificates.iter().any(|issued| issued.in_use && issued.signer == signer)
+}
+
+/// Returns the record of a certificate that the cluster has not issued itself. It has no certificates yet.
+pub(crate) fn of(certificate: &Certificate) -> Result<Holder> {
+    let identity =
+        certificate.identity.as_ref().ok_or_else(|| invalid("the certificate names no node or user"))?;
+    Ok(Holder {
+        name: identity.to_string(),
+        public_key: certificate.public_key.clone().into(),
+        uri: identity.uri(),
+        addresses: certificate.addresses.clone(),
+        life_ms: certificate.life_ms(),
+        ..Holder::default()
+    })
+}
+
+/// Gives the holder another certificate, with the rights of its record.
+pub(crate) fn issue(holder: &mut Holder, signer: &Signer, now_ns: i64) -> Result<()> {
+    let identity = &CertificateIdentity::parse(&holder.uri)
+        .ok_or_else(|| invalid(format!("no identity: {:?}", holder.uri)))?;
+    let life = Duration::from_millis(holder.life_ms);
+    let request = Request { identity, addresses: &holder.addresses, public_key: &holder.public_key, life };
+    holder.newest = signer::issue(signer, request, now_ns)?;
+    holder.certificates.retain(|issued| now_ns < issued.not_after_ns);
+    holder.certificates.push(Certificate::first(holder.newest.as_bytes())?.issued);
+    Ok(())
+}
+
+/// Returns the holder's newest certificate for a reply.
+pub(crate) fn newest(holder: &Holder) -> HolderCertificate {
+    HolderCertificate { holder: holder.name.clone(), chain: holder.newest.clone() }
+}

@@ -1,0 +1,139 @@
+//! Calls of the namenodes' service `Enrollment`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cairn_host::net::{Connector, Network};
+use cairn_proto::control::enrollment_client::EnrollmentClient;
+use cairn_proto::control::{AuthorityReply, CertificateReply, GetAuthorityReply};
+use cairn_proto::limits::MAX_MESSAGE;
+use cairn_proto::{Error, ErrorCode, fs};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Response, Status};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for a namenode to answer, which includes a round of the log.
+const CALL_TIMEOUT: Duration = Duration::from_secs(12);
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// A connection to one namenode.
+pub type Client = EnrollmentClient<Channel>;
+
+/// A reply that may be a refusal.
+pub trait Reply {
+    /// Returns the refusal, and the leader's address if the namenode knows it.
+    fn refusal(&self) -> Option<(fs::Error, &str)>;
+}
+
+impl Reply for CertificateReply {
+    fn refusal(&self) -> Option<(fs::Error, &str)> {
+        Some((self.error.clone()?, &self.leader_address))
+    }
+}
+
+impl Reply for AuthorityReply {
+    fn refusal(&self) -> Option<(fs::Error, &str)> {
+        Some((self.error.clone()?, &self.leader_address))
+    }
+}
+
+impl Reply for GetAuthorityReply {
+    fn refusal(&self) -> Option<(fs::Error, &str)> {
+        self.certificates
+            .is_empty()
+            .then(|| (ErrorCode::Unavailable.because("it keeps no authority").into(), ""))
+    }
+}
+
+/// The namenodes to ask.
+pub struct Namenodes {
+    /// With the caller's certificate, if it has one.
+    pub network: Arc<dyn Network>,
+    /// Some of them.
+    pub addresses: Vec<String>,
+    /// Time after which no further round over them begins.
+    pub patience: Duration,
+}
+
+impl Namenodes {
+    /// Returns the first reply that is no refusal, with the address that it came from.
+    pub async fn call<R: Reply, F: Future<Output = Result<Response<R>, Status>>>(
+        &self,
+        call: impl Fn(Client) -> F,
+    ) -> Result<(R, String), Error> {
+        let began = Instant::now();
+        loop {
+            let (mut next, mut asked, mut causes) =
+                (VecDeque::from(self.addresses.clone()), Vec::new(), Vec::new());
+            while let Some(address) = next.pop_front() {
+                if asked.contains(&address) {
+                    continue;
+                }
+                let error = match self.ask(&address, &call).await {
+                    Ok(reply) => match reply.refusal() {
+                        None => return Ok((reply, address)),
+                        Some((error, leader)) => {
+                            if !leader.is_empty() {
+                                next.push_front(leader.to_owned());
+                            }
+                            Error::from(error)
+                        }
+                    },
+                    Err(error) => error,
+                };
+                match error.code {
+                    ErrorCode::NotLeader
+                    | ErrorCode::NoLeader
+                    | ErrorCode::Unavailable
+                    | ErrorCode::Timeout => {}
+                    _ => return Err(error),
+                }
+                causes.push(format!(
+                    "{address}: {}",
+                    if error.detail.is_empty() { error.code.text() } else { &error.detail }
+                ));
+                asked.push(address);
+            }
+            if began.elapsed() >= self.patience {
+                return Err(ErrorCode::Unavailable
+                    .because(format!("cannot reach the cluster: {}", causes.join("; "))));
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+    }
+
+    async fn ask<R, F: Future<Output = Result<Response<R>, Status>>>(
+        &self,
+        address: &str,
+        call: &impl Fn(Client) -> F,
+    ) -> Result<R, Error> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .map_err(|_| ErrorCode::Invalid.because(format!("{address:?} is no address")))?;
+        let channel = endpoint
+            .connect_timeout(CONNECT_TIMEOUT)
+            .connect_with_connector_lazy(Connector(self.network.clone()));
+        let client = EnrollmentClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
+        match tokio::time::timeout(CALL_TIMEOUT, call(client)).await {
+            Ok(Ok(reply)) => Ok(reply.into_inner()),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ErrorCode::NotSupported
+                .because(format!("the namenode {address} is of a version that keeps no authority"))),
+            Ok(Err(status)) => {
+                let causes =
+                    std::iter::successors(std::error::Error::source(&status), |error| error.source());
+                Err(ErrorCode::Unavailable
+                    .because(causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string)))
+            }
+            Err(_) => Err(ErrorCode::Timeout.because("no answer")),
+        }
+    }
+}
+
+/// Returns an error for a person: those of the authority have the cause and the next step in their detail.
+pub fn plain(error: Error) -> anyhow::Error {
+    if error.detail.is_empty() {
+        error.into()
+    } else {
+        anyhow::anyhow!(crate::quoting::one_line(&error.detail))
+    }
+}

@@ -1,0 +1,146 @@
+//! Keeps a directory of certificates as the cluster's authority wants it.
+
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, Result};
+use cairn_authority::certificate::Certificate;
+use cairn_host::Env;
+use cairn_host::tls::Tls;
+use cairn_host::tls::files::{CA, CERTIFICATE, NAMENODES, REVOKED};
+use cairn_proto::control::{CertificateReply, RenewRequest};
+
+use super::calls::{Client, Namenodes, plain};
+use crate::transfer::local::Replacement;
+
+/// Time after a first failure, and after many, until the next question. The second is for an authority that is kept offline.
+const RETRY_AFTER: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(600));
+/// Longest time for which commands rely on the last answer; a failure of a renewal is logged as seldom.
+const FRESH_FOR: Duration = Duration::from_secs(60);
+/// Time by which the question may delay a command.
+const COMMAND_PATIENCE: Duration = Duration::from_secs(3);
+
+/// Returns the namenodes that the cluster has last named to the holder of `dir`; none if it does not keep it.
+pub fn known_namenodes(dir: &Path) -> Vec<String> {
+    let text = fs::read_to_string(dir.join(NAMENODES)).unwrap_or_default();
+    text.split_whitespace()
+        .filter(|address| crate::addresses::check_address(address).is_ok())
+        .map(String::from)
+        .collect()
+}
+
+/// Whether the cluster keeps the certificate in `dir`.
+pub fn is_kept(dir: &Path) -> bool {
+    dir.join(NAMENODES).exists()
+}
+
+/// Keeps `dir` fresh while this process runs.
+pub fn keep(dir: PathBuf, configured: Vec<String>) {
+    tokio::spawn(keep_after(Duration::ZERO, dir, configured));
+}
+
+/// As [`keep`], for a process that may end soon: waits for the first answer, if the last one is old.
+pub async fn keep_for_command(dir: PathBuf, configured: Vec<String>) {
+    let own = fs::read(dir.join(CERTIFICATE)).ok().and_then(|pem| Certificate::first(&pem).ok());
+    let fresh_for = own.map_or(FRESH_FOR, |own| FRESH_FOR.min(Duration::from_millis(own.life_ms() / 12)));
+    let age = fs::metadata(dir.join(NAMENODES)).and_then(|file| file.modified()).map(|at| at.elapsed());
+    if age.is_ok_and(|age| !age.is_ok_and(|age| age < fresh_for))
+        && let Ok(Err(error)) = tokio::time::timeout(COMMAND_PATIENCE, refresh(&dir, &configured, None)).await
+    {
+        tracing::debug!("certificates not refreshed: {error:#}");
+    }
+    tokio::spawn(keep_after(fresh_for.max(RETRY_AFTER.0), dir, configured));
+}
+
+async fn keep_after(mut pause: Duration, dir: PathBuf, configured: Vec<String>) {
+    let mut failures = 0u32;
+    loop {
+        tokio::time::sleep(pause).await;
+        (pause, failures) = match refresh(&dir, &configured, None).await {
+            Ok(reply) => (Duration::from_millis(reply.next_ms).clamp(RETRY_AFTER.0, FRESH_FOR), 0),
+            Err(error) if is_kept(&dir) => {
+                // An election or a restart is no news.
+                if failures % 300 == 30 {
+                    tracing::warn!(dir = %dir.display(), "certificates not refreshed: {error:#}; retrying");
+                }
+                (RETRY_AFTER.0, failures.wrapping_add(1))
+            }
+            Err(_) => ((2 * pause).clamp(RETRY_AFTER.0, RETRY_AFTER.1), 0),
+        };
+    }
+}
+
+/// Asks the leader what `dir` is to contain, and writes that. With `early`, the certificate is renewed in any case, and
+/// the leader is looked for that long.
+pub async fn refresh(dir: &Path, configured: &[String], early: Option<Duration>) -> Result<CertificateReply> {
+    rustix::fs::access(dir, rustix::fs::Access::WRITE_OK)
+        .with_context(|| format!("cannot write to {}", dir.display()))?;
+    // Several processes share a directory, and an older answer must not replace a newer one.
+    let lock = File::open(dir)?;
+    while let Err(TryLockError::WouldBlock) = lock.try_lock() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let request =
+        RenewRequest { certificate: fs::read_to_string(dir.join(CERTIFICATE))?, early: early.is_some() };
+    let namenodes = Namenodes {
+        network: Env::secured(Some(Tls::load(dir)?)).network,
+        addresses: [&known_namenodes(dir), configured].concat(),
+        patience: early.unwrap_or_default(),
+    };
+    let ask = |mut client: Client| {
+        let request = request.clone();
+        async move { client.renew(request).await }
+    };
+    let (reply, _) = namenodes.call(ask).await.map_err(plain)?;
+    let (target, news) = (dir.to_owned(), reply.clone());
+    // The disk may be slow, and the runtime serves others.
+    tokio::task::spawn_blocking(move || {
+        let _lock = lock;
+        install(&target, &news, news.certificates.first().map(|own| own.chain.as_str()))
+    })
+    .await??;
+    Ok(reply)
+}
+
+/// Writes the files of a reply, in an order in which each state between them can be loaded.
+pub fn install(dir: &Path, reply: &CertificateReply, certificate: Option<&str>) -> Result<()> {
+    Certificate::first(reply.authorities.as_bytes())
+        .map_err(plain)
+        .context("the namenode has sent no authority")?;
+    replace(dir, CA, &reply.authorities)?;
+    replace(dir, REVOKED, &reply.revocation_lists)?;
+    if let Some(certificate) = certificate {
+        replace(dir, CERTIFICATE, certificate)?;
+        tracing::info!(dir = %dir.display(), "new certificate written");
+    }
+    replace(
+        dir,
+        NAMENODES,
+        &reply.namenodes.iter().map(|address| format!("{address}\n")).collect::<String>(),
+    )?;
+    // Its time tells commands how old the last answer is; without it, they only ask more often.
+    drop(File::open(dir.join(NAMENODES)).and_then(|file| file.set_modified(SystemTime::now())));
+    Ok(())
+}
+
+/// Replaces a file that is no secret, unless it has this content. It belongs to the owner of `dir`, also if root writes it.
+fn replace(dir: &Path, name: &str, content: &str) -> Result<()> {
+    let path = dir.join(name);
+    let write = || {
+        if fs::read(&path).unwrap_or_default() == content.as_bytes() {
+            return Ok(());
+        }
+        let (replacement, mut file) = Replacement::begin(&path, "new")?;
+        file.write_all(content.as_bytes())?;
+        file.set_permissions(Permissions::from_mode(0o644))?;
+        let owner = fs::metadata(dir)?;
+        // Others may not give files away, and need not: all can read it.
+        drop(fchown(&file, Some(owner.uid()), Some(owner.gid())));
+        file.sync_all()?;
+        replacement.publish_durably(&path)
+    };
+    write().with_context(|| format!("cannot write {}", path.display()))
+}
