@@ -1,5 +1,6 @@
 //! A datanode's session with the leader: a stream that carries reports to the leader and orders back.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,13 +8,14 @@ use std::time::Duration;
 use cairn_host::net::{Connector, Network};
 use cairn_proto::control::namenode_client::NamenodeClient;
 use cairn_proto::control::{
-    CorruptReplica, DatanodeMessage, GetLeaderRequest, Heartbeat, HeartbeatAck, Inventory, InventoryOutdated,
-    NamenodeMessage, Order, OrderResult, Register, Registered, SendInventory, datanode_message,
-    namenode_message, order,
+    CorruptReplica, DatanodeMessage, GetLeaderReply, GetLeaderRequest, Heartbeat, HeartbeatAck, Inventory,
+    InventoryOutdated, NamenodeMessage, Order, OrderResult, Register, Registered, SendInventory,
+    datanode_message, namenode_message, order,
 };
 use cairn_proto::error::RetryAction;
 use cairn_proto::limits::{HEARTBEAT_MS, MAX_MESSAGE};
 use cairn_proto::{Error, ErrorCode, Result};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, interval_at, timeout};
@@ -41,6 +43,8 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 const ACK_TIMEOUT: Duration = Duration::from_secs(4);
 /// Minimum time between a heartbeat and one that reports the free space after an order.
 const MIN_SPACE_REPORT_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval at which the leader is asked for the members of the group.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval between full reports.
 const INVENTORY_INTERVAL: Duration = Duration::from_secs(600);
 /// Maximum number of replicas in a page that is sent unasked.
@@ -70,8 +74,10 @@ pub trait LocalNode: Clone + Send + Sync + 'static {
 pub struct LeaderLink<N> {
     node: N,
     network: Arc<dyn Network>,
-    /// Addresses of all namenodes.
+    /// The configured addresses of namenodes.
     namenodes: Vec<String>,
+    /// The last answer that has named the members of the group.
+    learned: Mutex<GetLeaderReply>,
     /// Time that it adds to each delay before it looks for the leader, in milliseconds.
     stagger_ms: AtomicU64,
 }
@@ -93,7 +99,7 @@ enum SessionEnd {
 impl<N: LocalNode> LeaderLink<N> {
     /// Creates a link that does nothing until it runs.
     pub fn new(node: N, network: Arc<dyn Network>, namenodes: Vec<String>) -> LeaderLink<N> {
-        LeaderLink { node, network, namenodes, stagger_ms: AtomicU64::new(0) }
+        LeaderLink { node, network, namenodes, learned: Mutex::default(), stagger_ms: AtomicU64::new(0) }
     }
 
     /// Keeps a session with the current leader until `shutdown`. Returns only errors that no retry can fix.
@@ -133,13 +139,12 @@ impl<N: LocalNode> LeaderLink<N> {
     }
 
     async fn run_once(&self, hint: String, shutdown: watch::Receiver<bool>) -> SessionEnd {
-        let leader =
-            if hint.is_empty() { find_leader(&self.network, &self.namenodes).await } else { Ok(hint) };
+        let leader = if hint.is_empty() { self.find_leader().await } else { Ok(hint) };
         let opened = match leader {
             Ok(leader) => self.open(&leader).await.map(|opened| (leader, opened)),
             Err(error) => Err(error),
         };
-        let (leader, (outbox, mut inbox)) = match opened {
+        let (leader, (client, outbox, mut inbox)) = match opened {
             Ok(opened) => opened,
             Err(error) => return SessionEnd::Lost(error),
         };
@@ -156,14 +161,65 @@ impl<N: LocalNode> LeaderLink<N> {
         tracing::info!(node, %cluster, %leader, "registered with the leader");
         let place = node % registered.datanodes.clamp(1, MAX_STAGGERED);
         self.stagger_ms.store(u64::from(place) * STAGGER_MS, Ordering::Relaxed);
-        Stream { node: &self.node, outbox, registered: &registered }.run(inbox, shutdown).await
+        let stream = Stream { node: &self.node, outbox, registered: &registered };
+        tokio::select! {
+            end = stream.run(inbox, shutdown) => end,
+            never = self.follow_members(client) => match never {},
+        }
+    }
+
+    /// Asks the `leader` for the members now and then: when it has failed, it is too late to learn who follows it.
+    async fn follow_members(&self, mut leader: NamenodeClient<Channel>) -> Infallible {
+        loop {
+            tokio::time::sleep(MEMBERS_INTERVAL).await;
+            if let Ok(reply) = leader.get_leader(GetLeaderRequest {}).await {
+                self.learn(reply.into_inner());
+            }
+        }
+    }
+
+    /// Keeps the members that a namenode names. One without a leader may know only earlier ones.
+    fn learn(&self, reply: GetLeaderReply) {
+        let mut learned = self.learned.lock();
+        if !reply.namenodes.is_empty() && (!reply.leader_address.is_empty() || learned.namenodes.is_empty()) {
+            *learned = reply;
+        }
+    }
+
+    /// Asks all known namenodes at once; the reply of the newest group with the highest term counts.
+    async fn find_leader(&self) -> Result<String> {
+        let GetLeaderReply { cluster_id, namenodes: mut learned, .. } = self.learned.lock().clone();
+        learned.retain(|address| !self.namenodes.contains(address));
+        let mut requests = JoinSet::new();
+        for address in self.namenodes.iter().chain(&learned) {
+            // Another cluster may have taken over an address that nobody has configured, and would stop this datanode.
+            let required = learned.contains(address).then(|| cluster_id.clone());
+            requests.spawn(get_leader(self.network.clone(), address.clone(), required));
+        }
+        let rank = |reply: &GetLeaderReply| (!reply.leader_address.is_empty(), reply.incarnation, reply.term);
+        let mut best: Option<GetLeaderReply> = None;
+        let mut failure = ErrorCode::NoLeader.because("namenodes");
+        while let Some(reply) = requests.join_next().await {
+            match reply {
+                Ok(Ok(reply)) if best.as_ref().is_none_or(|best| rank(best) < rank(&reply)) => {
+                    best = Some(reply)
+                }
+                Ok(Ok(_)) => {}
+                Ok(Err(error)) => failure = error,
+                Err(error) => failure = ErrorCode::Io.because(error.to_string()),
+            }
+        }
+        let reply = best.unwrap_or_default();
+        let leader = Some(reply.leader_address.clone()).filter(|address| !address.is_empty());
+        self.learn(reply);
+        leader.ok_or(failure)
     }
 
     /// Opens the stream and sends the registration.
     async fn open(
         &self,
         leader: &str,
-    ) -> Result<(mpsc::Sender<DatanodeMessage>, Streaming<NamenodeMessage>)> {
+    ) -> Result<(NamenodeClient<Channel>, mpsc::Sender<DatanodeMessage>, Streaming<NamenodeMessage>)> {
         let lost = |error: &dyn std::fmt::Display| {
             ErrorCode::Unavailable.because(format!("namenode {leader}: {error}"))
         };
@@ -178,7 +234,7 @@ impl<N: LocalNode> LeaderLink<N> {
             .await
             .map_err(|error| lost(&error))?
             .map_err(|status| lost(&status.message()))?;
-        Ok((outbox, stream.into_inner()))
+        Ok((client, outbox, stream.into_inner()))
     }
 }
 
@@ -407,38 +463,21 @@ async fn connect(network: &Arc<dyn Network>, address: &str) -> Result<NamenodeCl
     Ok(NamenodeClient::new(channel).max_decoding_message_size(MAX_MESSAGE))
 }
 
-/// Sends a request to all namenodes at once; the reply of the newest group with the highest term counts.
-async fn find_leader(network: &Arc<dyn Network>, namenodes: &[String]) -> Result<String> {
-    let mut requests = JoinSet::new();
-    for address in namenodes {
-        let (address, network) = (address.clone(), network.clone());
-        requests.spawn(async move {
-            let request = async {
-                let mut client = connect(&network, &address).await?;
-                let reply = client.get_leader(GetLeaderRequest {}).await;
-                reply.map(|reply| reply.into_inner()).map_err(|status| {
-                    ErrorCode::Unavailable.because(format!("namenode {address}: {}", status.message()))
-                })
-            };
-            timeout(RPC_TIMEOUT, request)
-                .await
-                .unwrap_or_else(|_| Err(ErrorCode::Timeout.because(format!("namenode {address}"))))
-        });
-    }
-    let mut best: Option<((u64, u64), String)> = None;
-    let mut failure = ErrorCode::NoLeader.because("namenodes");
-    while let Some(reply) = requests.join_next().await {
-        match reply {
-            Ok(Ok(reply)) if !reply.leader_address.is_empty() => {
-                let rank = (reply.incarnation, reply.term);
-                if best.as_ref().is_none_or(|(highest, _)| *highest < rank) {
-                    best = Some((rank, reply.leader_address));
-                }
-            }
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) => failure = error,
-            Err(error) => failure = ErrorCode::Io.because(error.to_string()),
-        }
-    }
-    best.map(|(_, address)| address).ok_or(failure)
+/// Asks one namenode for the leader; its answer counts only if it is of the `required` cluster.
+async fn get_leader(
+    network: Arc<dyn Network>,
+    address: String,
+    required: Option<String>,
+) -> Result<GetLeaderReply> {
+    let unavailable = |why: &str| ErrorCode::Unavailable.because(format!("namenode {address}: {why}"));
+    let request = async {
+        let mut client = connect(&network, &address).await?;
+        let reply =
+            client.get_leader(GetLeaderRequest {}).await.map_err(|status| unavailable(status.message()))?;
+        let is_ours = |reply: &GetLeaderReply| required.as_ref().is_none_or(|id| *id == reply.cluster_id);
+        Some(reply.into_inner()).filter(is_ours).ok_or_else(|| unavailable("it has left this cluster"))
+    };
+    timeout(RPC_TIMEOUT, request)
+        .await
+        .unwrap_or_else(|_| Err(ErrorCode::Timeout.because(format!("namenode {address}"))))
 }

@@ -1,6 +1,7 @@
 //! The namenodes a client knows, and which of them leads.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::io::ErrorKind;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,6 +25,8 @@ const ROUND_GRACE: Duration = Duration::from_millis(100);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of addresses remembered beyond the configured ones.
 const MAX_LEARNED: usize = 16;
+/// Interval at which a client with a stream asks the leader for the members of the group.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(10);
 /// Room for the envelope around the largest message, in bytes.
 const MESSAGE_SLACK: usize = 1 << 20;
 
@@ -71,19 +74,39 @@ impl Namenodes {
 
     pub(crate) fn set_leader(&self, address: Option<String>) {
         let mut known = self.known();
-        if let Some(address) = &address
-            && !self.configured.contains(address)
-            && !known.learned.contains(address)
-        {
+        if let Some(address) = &address {
+            self.remember(&mut known, address);
+            known.last_error = None;
+        }
+        known.leader = address;
+    }
+
+    fn remember(&self, known: &mut KnownNamenodes, address: &String) {
+        if !self.configured.contains(address) && !known.learned.contains(address) {
             if known.learned.len() >= MAX_LEARNED {
                 known.learned.remove(0);
             }
             known.learned.push(address.clone());
         }
-        if address.is_some() {
-            known.last_error = None;
+    }
+
+    /// Remembers the members that a namenode names. One that has a leader is current, so others are forgotten.
+    fn learn(&self, reply: &GetLeaderReply) {
+        let mut known = self.known();
+        if !reply.leader_address.is_empty() && !reply.namenodes.is_empty() {
+            known.learned.retain(|address| reply.namenodes.contains(address));
         }
-        known.leader = address;
+        reply.namenodes.iter().for_each(|address| self.remember(&mut known, address));
+    }
+
+    /// Asks the `leader` for the members now and then: when it has failed, it is too late to learn who follows it.
+    pub(super) async fn follow_members(&self, mut leader: RpcClient) -> Infallible {
+        loop {
+            tokio::time::sleep(MEMBERS_INTERVAL).await;
+            if let Ok(reply) = leader.get_leader(GetLeaderRequest {}).await {
+                self.learn(reply.get_ref());
+            }
+        }
     }
 
     /// Remembers why the leader cannot be reached, for the error of operations that time out.
@@ -161,6 +184,7 @@ impl Namenodes {
             }
         }
         if let Some(reply) = best {
+            self.learn(&reply);
             if reply.leader_address.is_empty() {
                 self.record_error("no leader is known");
             }

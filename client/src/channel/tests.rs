@@ -51,6 +51,18 @@ async fn a_call_follows_the_leader() {
 }
 
 #[tokio::test]
+async fn one_namenode_names_the_others() {
+    let group = Group::start(3, &[]).await;
+    let probe_after = std::time::Duration::from_millis(300);
+    let config = Config { namenodes: group.addresses[..1].to_vec(), probe_after, ..Config::default() };
+    let cluster = Cluster::connect(config).await.unwrap();
+    mkdir(&cluster, "before").await.unwrap();
+    group.freeze(0);
+    group.lead(2);
+    mkdir(&cluster, "after").await.unwrap();
+}
+
+#[tokio::test]
 async fn a_frozen_leader_is_left_for_its_successor() {
     let (group, cluster) = with_session(3).await;
     group.freeze(0);

@@ -352,6 +352,7 @@ impl Namenode for Server {
             leader_id: state.leader as u64 + 1,
             leader_address: state.addresses[state.leader].clone(),
             term: state.term,
+            namenodes: state.addresses.clone(),
             ..GetLeaderReply::default()
         }))
     }

@@ -32,7 +32,7 @@ type Session = (Streaming<DatanodeMessage>, mpsc::Sender<Result<NamenodeMessage,
 
 /// Answers which namenode leads, and passes every session to the test.
 struct Script {
-    leader: String,
+    answer: GetLeaderReply,
     sessions: mpsc::Sender<Session>,
 }
 
@@ -75,8 +75,7 @@ impl Namenode for Script {
     }
 
     async fn get_leader(&self, _: Request<GetLeaderRequest>) -> Result<Response<GetLeaderReply>, Status> {
-        let leader_address = self.leader.clone();
-        Ok(Response::new(GetLeaderReply { leader_address, term: 1, ..GetLeaderReply::default() }))
+        Ok(Response::new(self.answer.clone()))
     }
 
     async fn report_bad_replica(
@@ -121,10 +120,15 @@ impl Namenode for Script {
 
 /// Starts a namenode; returns its address, and the sessions that datanodes open with it.
 async fn namenode() -> (String, mpsc::Receiver<Session>) {
+    answering(|leader_address| GetLeaderReply { leader_address, term: 1, ..GetLeaderReply::default() }).await
+}
+
+/// As [`namenode`], with the `answer` to the question for the leader, given its own address.
+async fn answering(answer: impl FnOnce(String) -> GetLeaderReply) -> (String, mpsc::Receiver<Session>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (sender, sessions) = mpsc::channel(4);
-    let script = NamenodeServer::new(Script { leader: address.clone(), sessions: sender });
+    let script = NamenodeServer::new(Script { answer: answer(address.clone()), sessions: sender });
     let serving = tonic::transport::Server::builder().add_service(script);
     tokio::spawn(serving.serve_with_incoming(TcpListenerStream::new(listener)));
     (address, sessions)
@@ -140,6 +144,10 @@ pub(super) struct TestDatanode {
 impl TestDatanode {
     async fn start(dir: &TempDir) -> TestDatanode {
         let (address, sessions) = namenode().await;
+        TestDatanode::start_with(dir, address, sessions)
+    }
+
+    fn start_with(dir: &TempDir, address: String, sessions: mpsc::Receiver<Session>) -> TestDatanode {
         let config = Config {
             dirs: vec![dir.path().join("data")],
             // One of the namenodes is not running.
@@ -244,6 +252,24 @@ impl NamenodeStream {
 
 fn code(done: &OrderResult) -> Option<ErrorCode> {
     done.error.clone().map(|error| Error::from(error).code)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_namenode_names_the_others_and_one_of_another_cluster_does_not_count() {
+    let of = |cluster: &str, term| GetLeaderReply {
+        cluster_id: cluster.into(),
+        term,
+        ..GetLeaderReply::default()
+    };
+    let (leader, sessions) =
+        answering(|leader_address| GetLeaderReply { leader_address, ..of(CLUSTER, 2) }).await;
+    let (stranger, _) = answering(|leader_address| GetLeaderReply { leader_address, ..of("other", 9) }).await;
+    let (cut_off, _) =
+        answering(|own| GetLeaderReply { namenodes: vec![own, stranger, leader], ..of(CLUSTER, 1) }).await;
+    let dir = TempDir::new().unwrap();
+    let mut datanode = TestDatanode::start_with(&dir, cut_off, sessions);
+    tokio::time::timeout(LONG, datanode.next()).await.expect("a session with the leader");
+    datanode.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

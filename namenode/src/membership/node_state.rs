@@ -125,6 +125,7 @@ impl NodeState {
         if let Some(member) = &state.member {
             let leadership = member.group.leadership();
             reply.term = leadership.term;
+            reply.namenodes = member.group.namenodes().into_iter().map(|namenode| namenode.address).collect();
             (reply.last_log_term, reply.last_log_index) = member.last_entry();
             if let Some((id, address)) = leadership.leader {
                 reply.leader_id = id;
