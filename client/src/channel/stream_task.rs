@@ -22,6 +22,7 @@ use tokio::time::{Instant, MissedTickBehavior, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
+use super::namenodes::RpcClient;
 use super::{ChannelState, Kind, Pending, Replied, expired, is_rejection, status_text};
 use crate::backoff::Backoff;
 use crate::credentials::root;
@@ -77,6 +78,7 @@ struct InFlightCall {
 
 struct Stream {
     address: String,
+    stub: RpcClient,
     outgoing: mpsc::Sender<CallBatch>,
     incoming: Streaming<ReplyBatch>,
 }
@@ -195,13 +197,14 @@ impl StreamTask {
             Err(_) => return Err(unavailable("does not accept the client stream".into())),
         };
         self.shared.namenodes.set_leader(Some(address.clone()));
-        Ok(Stream { address, outgoing, incoming })
+        Ok(Stream { address, stub, outgoing, incoming })
     }
 
     async fn converse(&mut self, mut stream: Stream) -> StreamEnd {
         let mut ticker = tokio::time::interval(CHECK_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let shared = Arc::clone(&self.shared);
+        let mut members = shared.namenodes.follow_members(stream.stub.clone()).boxed();
         let mut probe = Fuse::terminated();
         let mut probed = Instant::now();
         let mut fresh = Vec::new();
@@ -244,6 +247,7 @@ impl StreamTask {
                         probe = shared.namenodes.find_leader_address().boxed().fuse();
                     }
                 }
+                never = &mut members => match never {},
                 found = &mut probe, if !probe.is_terminated() => {
                     if let Some(leader) = found && leader != stream.address {
                         return StreamEnd::Lost(Some(leader));
