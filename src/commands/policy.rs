@@ -11,7 +11,7 @@ use crate::connection::WithConnection;
 use crate::output::{self, Table};
 use crate::paths::ClusterPath;
 use crate::pattern;
-use crate::tree::Walk;
+use crate::tree::{Entry, Walk};
 
 /// Commands of `cairn policy`.
 #[derive(Subcommand)]
@@ -20,6 +20,22 @@ pub enum Policy {
     Set(WithConnection<Set>),
     /// Show how files are protected, and what new ones in a directory get
     Get(WithConnection<Get>),
+    /// List the directories whose policy differs from their parent's, with the datanodes that it needs
+    Ls(WithConnection<Ls>),
+}
+
+/// Arguments of `cairn policy ls`.
+#[derive(Args)]
+pub struct Ls {
+    /// Where to search; these are always listed
+    #[arg(value_name = "PATH", default_value = "/")]
+    paths: Vec<ClusterPath>,
+    /// Also files whose policy differs from their directory's
+    #[arg(long)]
+    files: bool,
+    /// As a JSON array
+    #[arg(long)]
+    json: bool,
 }
 
 /// Arguments of `cairn policy set`.
@@ -88,6 +104,36 @@ pub async fn get(client: Client, args: Get) -> Result<()> {
             objects.push(output::with_bytes(object, "path", path.as_bytes()));
         } else {
             table.row(vec![policy, output::path(path).to_string()]);
+        }
+    }
+    if args.json {
+        return output::print_json(&Value::Array(objects));
+    }
+    output::print(table.render(0))
+}
+
+/// Lists where the protection changes in trees.
+pub async fn list(client: Client, args: Ls) -> Result<()> {
+    let default = client.cluster().fs_stats().await?.default_replication;
+    let mut walk = Walk::unreserved(&client, pattern::expand(&client, args.paths, false).await, true);
+    let (mut table, mut objects) = (Table::new(&["Policy", ">Datanodes", "Path"]), Vec::new());
+    // The policies of the directories above the entry.
+    let mut above: Vec<Protection> = Vec::new();
+    while let Some(Entry { path, attr, depth, .. }) = walk.next_listed().await {
+        above.truncate(depth);
+        let policy = attr.policy();
+        let is_listed = match above.last() {
+            None => true,
+            Some(parent) if attr.is_dir() => *parent != policy,
+            Some(parent) => args.files && attr.is_file() && parent.for_files(default) != policy,
+        };
+        above.push(policy);
+        let datanodes = policy.for_files(default).datanodes();
+        if is_listed && args.json {
+            let object = json!({ "path": path.text(), "policy": policy.to_string(), "datanodes": datanodes });
+            objects.push(output::with_bytes(object, "path", path.as_bytes()));
+        } else if is_listed {
+            table.row(vec![policy.to_string(), datanodes.to_string(), output::path(&path)]);
         }
     }
     if args.json {

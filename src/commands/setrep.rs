@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use cairn_client::Metadata;
 use cairn_client::filesystem::Location;
 use cairn_client::fs::{self, Liveness};
+use cairn_client::{ErrorCode, Metadata};
 use cairn_ops::health::{counted, repair_obstacle};
 use cairn_proto::limits::MAX_REPLICATION;
 use clap::Args;
@@ -50,7 +50,13 @@ pub async fn run(client: Client, args: Setrep) -> Result<()> {
     walk.max_depth = if args.recursive { usize::MAX } else { 0 };
     super::for_each(client, walk, |attr| async move {
         // Only regular files have replicas. Others are skipped in a tree, but fail if named directly.
-        if args.recursive && !attr.is_file() { Ok(()) } else { set(client, &attr, wanted).await }
+        match args.recursive {
+            true if !attr.is_file() => Ok(()),
+            false if attr.is_dir() => Err(ErrorCode::IsDirectory.because(format!(
+                "only regular files have replicas: use -R for those below it, or `cairn policy set {wanted}x` for new ones, too"
+            ))),
+            _ => set(client, &attr, wanted).await,
+        }
     })
     .await;
     let datanodes = super::status_text::usable(&client.cluster().status().await?);

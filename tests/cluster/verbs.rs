@@ -100,7 +100,16 @@ fn the_verbs_do_what_their_names_say() {
     cluster.ok(&["setrep", "2", "/a/f"]);
     cluster.ok(&["setrep", "-R", "1", "/a/b"]);
     assert_eq!(cluster.ok(&["stat", "-c", "%r", "/a/f", "/a/b/h"]), "2\n1\n");
-    assert!(cluster.fails(&["setrep", "2", "/a/b"]).contains("only regular files"));
+    assert!(cluster.fails(&["setrep", "2", "/a/b"]).contains("only regular files have replicas: use -R"));
+    cluster.ok(&["mkdir", "-p", "/p/same/other/same"]);
+    cluster.ok(&["touch", "/p/f", "/p/same/g"]);
+    for (policy, path) in [("2x", "/p"), ("1x", "/p/same/other"), ("3x", "/p/f")] {
+        cluster.ok(&["policy", "set", policy, path]);
+    }
+    let listed = |args: &[&str]| Vec::from_iter(cluster.ok(args).split_whitespace().skip(3)).join(" ");
+    assert_eq!(listed(&["policy", "ls", "/p"]), "2x 2 /p 1x 1 /p/same/other");
+    assert_eq!(listed(&["policy", "ls", "--files", "/p"]), "2x 2 /p 3x 3 /p/f 1x 1 /p/same/other");
+    cluster.ok(&["rm", "-r", "/p"]);
     assert!(cluster.ok(&["chunks", "/a/f"]).contains("chunk"));
     assert!(cluster.fails(&["rm", "/a"]).contains("directory"));
     cluster.ok(&["rm", "-r", "/a"]);
