@@ -215,16 +215,6 @@ impl File {
         File::named(File::path_of(connection).as_deref())
     }
 
-    /// Returns a gateway's section as clients are to use it: that of the command's file, else that of the local cluster's, else
-    /// the defaults.
-    pub fn gateway<C: Default>(connection: &Connection, section: fn(File) -> Option<C>) -> Result<C> {
-        if let Some(named) = section(File::of(connection)?) {
-            return Ok(named);
-        }
-        let local = crate::cluster::local_config().map(|path| File::read(&path)).transpose()?;
-        Ok(local.and_then(section).unwrap_or_default())
-    }
-
     /// Returns the path of that file.
     pub fn path_of(connection: &Connection) -> Option<PathBuf> {
         let named = connection.config.clone().or_else(|| env_path("CAIRN_CONFIG"));

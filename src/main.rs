@@ -220,6 +220,7 @@ async fn dispatch(cli: Cli) -> u8 {
         }
         Command::Policy(Policy::Set(on)) => verb!("policy set", on, policy::set),
         Command::Policy(Policy::Get(on)) => verb!("policy get", on, policy::get),
+        Command::Policy(Policy::Ls(on)) => verb!("policy ls", on, policy::list),
         Command::Quota(Quota::Set(on)) => verb!("quota set", on, quota::set),
         Command::Quota(Quota::Clear(on)) => verb!("quota clear", on, quota::clear),
         Command::Quota(Quota::Get(on)) => verb!("quota get", on, quota::get),

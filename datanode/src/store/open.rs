@@ -226,12 +226,17 @@ fn record_siblings(loaded: &mut [LoadedDirectory], skipped: &Skipped) {
         }
     }
     mount_points.retain(|id, _| now.contains_key(id));
-    for LoadedDirectory { identity, dir, .. } in loaded {
+    let mut tasks = Vec::new();
+    for LoadedDirectory { identity, dir, tracked, .. } in loaded {
         if (identity.siblings == now && identity.mount_points == mount_points) || dir.is_fenced() {
             continue;
         }
         (identity.siblings, identity.mount_points) = (now.clone(), mount_points.clone());
-        if let Err(error) = identity::save(dir.disk(), dir.path(), identity) {
+        let (own, identity) = (dir.clone(), identity.clone());
+        tasks.push((dir, tracked.begin(move |_| identity::save(own.disk(), own.path(), &identity))));
+    }
+    for (dir, task) in tasks {
+        if let Err(error) = task.finish(dir.path()) {
             tracing::warn!(%error, "cannot record the list of data directories");
         }
     }

@@ -1,5 +1,6 @@
 //! The first commands of a new cluster.
 
+use cairn_metadata::settings::DEFAULT_TRASH_KEEP_MS;
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::{
     CloseSession, Command, Cred, InitializeCluster, Mutation, NodeRef, OpenSession, RaiseFeatureLevel,
@@ -10,7 +11,7 @@ use cairn_proto::protection::Protection;
 use crate::propose::own;
 
 /// Time for which a new cluster keeps removed files in the trash, in nanoseconds: a day.
-const TRASH_KEEP_NS: i64 = 86_400_000_000_000;
+const TRASH_KEEP_NS: i64 = DEFAULT_TRASH_KEEP_MS as i64 * 1_000_000;
 /// Number of a cluster's first session.
 const FIRST_SESSION: u64 = 1;
 
