@@ -103,6 +103,41 @@ groups:
         annotations:
           summary: "{{ $value }} schedules of snapshots are late"
           description: "`cairn snapshot schedule` names the directories."
+      - alert: CairnCertificateEnds
+        expr: max(cairn_health_reason{code="CERTIFICATE_ENDS"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of a node or of the authority ends soon"
+          description: "`cairn status` names it, and `cairn doctor --explain CERTIFICATE_ENDS` has the remedy."
+      - alert: CairnCertificateExpired
+        expr: max(cairn_health_reason{code="CERTIFICATE_EXPIRED"}) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The certificate of a node or of the authority has ended"
+          description: "Nobody can connect to such a node. `cairn status` names it."
+      - alert: CairnSafeMode
+        expr: max(cairn_health_reason{code="SAFE_MODE"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster is in safe mode, and rejects all changes"
+          description: "`cairn events` says who has turned it on; `cairn config set safe_mode off` ends it."
+      # Every health code that has no rule of its own.
+      - alert: CairnDegraded
+        expr: >-
+          max by (code) (cairn_health_reason{code!~"CHUNKS_(MISSING|UNDER_REPLICATED)|DATANODES_DEAD|DIRECTORIES_FAILED|NAMENODES_UNREACHABLE|SAFE_MODE|RESTORE_.*|BACKUP_.*|SNAPSHOTS_.*|CERTIFICATE_.*"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster is degraded: {{ $labels.code }}"
+          description: "`cairn status` has the details, and `cairn doctor --explain {{ $labels.code }}` the remedy."
+      # For mirrors with a round at least once a day.
+      - alert: CairnMirrorOld
+        expr: max by (directory) (cairn_mirror_age_seconds) > 2 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "The mirror {{ $labels.directory }} is more than two days behind its source"
       - alert: CairnSlowCommits
         expr: >-
           histogram_quantile(0.99, sum by (le) (rate(cairn_raft_commit_duration_seconds_bucket[5m]))) > 0.5

@@ -1,4 +1,5 @@
-# An example of what to add to prometheus.yml. The targets are the addresses in each role's key `http`.
+# An example of what to add to prometheus.yml. The targets are the addresses in each role's key `http`,
+# which must not be on loopback; name each node as its certificate does (`cairn status` shows these addresses).
 # Namenodes and datanodes with a certificate serve HTTPS and ask for a user's certificate (docs/security.md);
 # in a cluster without TLS, leave out `scheme` and `tls_config`.
 rule_files: [alerts.yml]
@@ -18,3 +19,6 @@ scrape_configs:
     static_configs: [{ targets: ["gw1:9870"] }]
   - job_name: cairn-s3
     static_configs: [{ targets: ["gw1:9080"] }]
+  # Only mounts that were given an address (`http` in section [mount]).
+  - job_name: cairn-mount
+    static_configs: [{ targets: ["web1:7680"] }]

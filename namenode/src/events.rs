@@ -1,5 +1,5 @@
-//! Records what happens to the cluster: which namenode leads, which datanodes die and return, and when all chunks have
-//! their replicas.
+//! Records what happens to the cluster: which namenodes are members and lead, which datanodes and disks fail and return,
+//! and when all chunks have their replicas.
 //!
 //! The leader compares its view with the recorded state ([`due_events`]), and proposes the difference. A state that
 //! changes again and again is recorded at longer and longer intervals ([`Damper`]), so that it does not fill the log.
@@ -9,10 +9,12 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use cairn_metadata::events;
-use cairn_ops::health::replaced;
+use cairn_ops::health::{is_drained, replaced};
 use cairn_proto::datanode_name;
-use cairn_proto::fs::{ClusterStatus, Event, EventKind, Liveness, RecordEvents, mutation};
-use cairn_proto::limits::EVENTS;
+use cairn_proto::fs::{
+    AdminState, ClusterStatus, DatanodeInfo, Event, EventKind, Liveness, RecordEvents, mutation,
+};
+use cairn_proto::limits::{ADMINISTRATION_EVENTS, EVENTS};
 use cairn_proto::store::EventLog;
 
 use crate::dashboard::status;
@@ -59,6 +61,7 @@ enum Subject {
     Leader,
     Chunks,
     Datanode(u32),
+    Directories(u32),
 }
 
 #[derive(Debug, Default)]
@@ -155,7 +158,63 @@ fn due_events(
         let event = Event { bytes: repair.bytes_left, ..chunk_event(kind, chunks) };
         add(Subject::Chunks, is_known && kind != recorded, event);
     }
+    if status.fs.as_ref().is_some_and(|fs| fs.feature_level >= ADMINISTRATION_EVENTS) {
+        events.extend(changed_members(log, status));
+        for node in &status.datanodes {
+            let changes = changed_directories(log, node);
+            // A disk that hangs now and then fails and returns by itself.
+            if damper.due(Subject::Directories(node.node), !changes.is_empty(), now_ms).is_some() {
+                events.extend(changes);
+            }
+            if node.admin() == AdminState::Decommissioning && is_drained(node, &repair) {
+                let drained = of_datanode(EventKind::DatanodeDrained, node, "");
+                events.extend(events::begins(log, &drained).then_some(drained));
+            }
+        }
+    }
     events
+}
+
+fn of_datanode(kind: EventKind, node: &DatanodeInfo, value: &str) -> Event {
+    let (name, value) = (datanode_name(&node.host, &node.address).to_owned(), events::clipped(value));
+    Event { kind: kind.into(), node: node.node.into(), name, value, ..Event::default() }
+}
+
+/// Returns the events that lead from the `recorded` states to those in `present`: ends, of the kind `end`, and beginnings.
+fn changes<'a>(
+    log: &EventLog,
+    recorded: impl Iterator<Item = &'a Event>,
+    present: Vec<Event>,
+    end: EventKind,
+) -> Vec<Event> {
+    let is_over = |one: &&Event| {
+        !present.iter().any(|now| (&now.name, now.node, &now.value) == (&one.name, one.node, &one.value))
+    };
+    let ended = |one: &Event| Event { kind: end.into(), time_ns: 0, ..one.clone() };
+    let mut found: Vec<Event> = recorded.filter(is_over).map(ended).collect();
+    found.extend(present.into_iter().filter(|event| events::begins(log, event)));
+    found
+}
+
+fn changed_members(log: &EventLog, status: &ClusterStatus) -> Vec<Event> {
+    let voters = status.namenodes.iter().filter(|node| node.voter).map(|node| Event {
+        kind: EventKind::NamenodeJoined.into(),
+        node: node.id,
+        name: events::clipped(&node.address),
+        ..Event::default()
+    });
+    let recorded = log.standing.iter().filter(|one| one.kind() == EventKind::NamenodeJoined);
+    changes(log, recorded, voters.collect(), EventKind::NamenodeLeft)
+}
+
+fn changed_directories(log: &EventLog, node: &DatanodeInfo) -> Vec<Event> {
+    // Only a heartbeat has the list, and the traffic.
+    if node.liveness() != Liveness::Live || node.traffic.is_none() {
+        return Vec::new();
+    }
+    let failed = node.failed.iter().map(|one| of_datanode(EventKind::DirectoryFailed, node, &one.path));
+    let is_own = |one: &&Event| (one.kind(), one.node) == (EventKind::DirectoryFailed, node.node.into());
+    changes(log, log.standing.iter().filter(is_own), failed.collect(), EventKind::DirectoryCleared)
 }
 
 fn nanoseconds(ms: u64) -> i64 {
@@ -164,7 +223,7 @@ fn nanoseconds(ms: u64) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use cairn_proto::fs::{DatanodeInfo, RepairInfo};
+    use cairn_proto::fs::{FailedDirectory, FsStats, NamenodeInfo, RepairInfo};
 
     use super::*;
 
@@ -223,5 +282,29 @@ mod tests {
         );
         assert_eq!(damper.due(Subject::Datanode(1), true, later + 1000), None);
         assert_eq!(damper.due(Subject::Datanode(1), true, later + 6000), Some(5000));
+    }
+
+    #[test]
+    fn members_directories_and_drained_datanodes_are_compared_with_the_record() {
+        use EventKind::*;
+        let due = |log: &EventLog, status: &ClusterStatus| {
+            due_events(log, (status, 0), &mut Damper::default(), (1, 1))
+        };
+        let mut status = status(Liveness::Live, 0);
+        status.namenodes =
+            [true, false].map(|voter| NamenodeInfo { id: 1, voter, ..Default::default() }).into();
+        let node = &mut status.datanodes[0];
+        node.failed = vec![FailedDirectory { path: "/d".repeat(200), ..Default::default() }];
+        (node.traffic, node.vacant, node.admin) =
+            (Some(Default::default()), true, AdminState::Decommissioning.into());
+        assert_eq!(due(&EventLog::default(), &status), [], "an earlier version would not keep their state");
+        status.fs = Some(FsStats { feature_level: ADMINISTRATION_EVENTS, ..Default::default() });
+        let log = EventLog { standing: due(&EventLog::default(), &status), ..EventLog::default() };
+        assert_eq!(kinds(&log.standing), [NamenodeJoined, DirectoryFailed, DatanodeDrained]);
+        assert_eq!(due(&log, &status), []);
+        (status.namenodes[0].voter, status.datanodes[0].failed) = (false, Vec::new());
+        assert_eq!(kinds(&due(&log, &status)), [NamenodeLeft, DirectoryCleared]);
+        status.datanodes[0].traffic = None;
+        assert_eq!(kinds(&due(&log, &status)), [NamenodeLeft], "no heartbeat has reached this leader");
     }
 }

@@ -73,8 +73,19 @@ pub fn describe(event: &Event, user: impl FnOnce(u32) -> String) -> String {
             "datanodes short of space: chunks that backups name were purged".into()
         }
         EventKind::ScheduleChanged => format!("schedule of {name}: {value}{by}"),
-        EventKind::Administered => format!("{name}{by}"),
-        _ => format!("an event of a later version: {name} {value}"),
+        EventKind::Administered if value.is_empty() => format!("{name}{by}"),
+        EventKind::Administered => format!("{name}{by} (certificate of {value})"),
+        EventKind::DirectoryAdded => format!("datanode {} ({name}): {value} is new and empty", event.node),
+        EventKind::DirectoryFailed => format!("datanode {} ({name}): {value} failed", event.node),
+        EventKind::DirectoryCleared => {
+            format!("datanode {} ({name}): {value} works again, or was taken out", event.node)
+        }
+        EventKind::DatanodeDrained => {
+            format!("datanode {} ({name}) is drained, and can be removed", event.node)
+        }
+        EventKind::NamenodeJoined => format!("namenode {} ({name}) is a member of the group", event.node),
+        EventKind::NamenodeLeft => format!("namenode {} ({name}) has left the group", event.node),
+        EventKind::Unspecified => format!("an event of a later version: {name} {value}"),
     }
 }
 
@@ -92,7 +103,7 @@ pub fn as_json(event: &Event) -> Value {
 }
 
 /// Formats a duration: `12 s`, `5 min`, `3 h 20 min`, `2 days`.
-fn span(ns: i64) -> String {
+pub fn span(ns: i64) -> String {
     match ns / 1_000_000_000 {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ 120..7200 => format!("{} min", seconds / 60),
@@ -123,5 +134,8 @@ mod tests {
         assert_eq!(text(&state), "datanode 3 (dn3): decommissioning, by user0");
         assert_eq!(as_json(&state)["text"], "datanode 3 (dn3): decommissioning, by uid 0");
         assert_eq!(as_json(&state)["kind"], "datanode_state");
+        let (name, value) = ("balancing begun".into(), "user anna".into());
+        let act = Event { name, value, uid: Some(0), ..event(EventKind::Administered) };
+        assert_eq!(text(&act), "balancing begun, by user0 (certificate of user anna)");
     }
 }

@@ -12,7 +12,7 @@ use crate::health_code::HealthCode;
 pub enum Health {
     /// There is no known problem.
     Healthy,
-    /// All data can be read, but something is down or has too few replicas.
+    /// No data is known to be missing, but something needs an administrator, or is being repaired.
     Degraded,
     /// Some data cannot be read.
     Missing,
@@ -79,6 +79,9 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
             format!("{} without any live replica", counted(repair.missing, "chunk")),
         );
     }
+    if status.fs.as_ref().is_some_and(|fs| fs.safe_mode) {
+        add(HealthCode::SafeMode, "safe mode: all changes are rejected".into());
+    }
     if repair.under_replicated > 0 {
         let mut text = format!("{} under-replicated", counted(repair.under_replicated, "chunk"));
         if let Some(obstacle) = repair_obstacle(status) {
@@ -126,6 +129,10 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
     if down > 0 {
         add(HealthCode::NamenodesUnreachable, format!("{} unreachable", counted(down, "namenode")));
     }
+    // One namenode is a choice, or the first step of an installation. Two fail twice as often, and gain nothing.
+    if status.namenodes.iter().filter(|node| node.voter).count() == 2 {
+        add(HealthCode::NamenodesTooFew, "a group of 2 namenodes survives no failure".into());
+    }
     let fs = status.fs.clone().unwrap_or_default();
     let stays = |node: &&fs::DatanodeInfo| {
         node.liveness() != Liveness::Dead && node.admin() != fs::AdminState::Decommissioning
@@ -135,12 +142,16 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
         let wanted = fs.default_replication;
         add(HealthCode::DatanodesTooFew, format!("{} for {wanted} replicas", counted(usable, "datanode")));
     }
+    for text in unmet_policies(status, usable) {
+        add(HealthCode::PolicyUnmet, text);
+    }
     if fs.capacity > 0 && fs.available < fs.capacity / 20 {
         add(HealthCode::SpaceLow, space_low(&fs));
     } else if fs.capacity == 0 && status.datanodes.iter().any(|node| node.liveness() == Liveness::Live) {
         let text = "no datanode has space for files: each leaves `reserve_bytes` of its disks free";
         add(HealthCode::SpaceLow, text.into());
     }
+    reasons.extend(crate::certificates::reasons(status));
     reasons.extend(crate::backups::reasons(status));
     let health = match reasons.first() {
         None => Health::Healthy,
@@ -148,6 +159,42 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
         Some(_) => Health::Degraded,
     };
     HealthReport { health, reasons }
+}
+
+/// Describes the policies that `usable` datanodes cannot meet. Chunks that lack replicas have a reason of their own.
+fn unmet_policies(status: &fs::ClusterStatus, usable: u64) -> Vec<String> {
+    let (repair, stripes) = (status.repair.unwrap_or_default(), status.stripes.unwrap_or_default());
+    let mut unmet = Vec::new();
+    if repair.lack_datanodes > 0 && repair.under_replicated == 0 && repair.decommissioning > 0 {
+        unmet.extend(
+            repair_obstacle(status).map(|obstacle| format!("decommissioning cannot end: {obstacle}")),
+        );
+    }
+    if stripes.lack_datanodes > 0 {
+        let (chunks, parts) = (counted(stripes.lack_datanodes, "chunk"), stripes.most_parts);
+        unmet.push(format!("erasure coding of {chunks} needs {parts} datanodes, not {usable}"));
+    }
+    let older = status.datanodes.iter().filter(|node| node.lacks_coding);
+    let older: Vec<String> = older.map(|node| node.node.to_string()).collect();
+    if stripes.candidates > 0 && !older.is_empty() {
+        let (chunks, older) = (counted(stripes.candidates, "chunk"), older.join(", "));
+        unmet.push(format!("erasure coding of {chunks} waits for the upgrade of datanodes ({older})"));
+    }
+    unmet
+}
+
+/// Returns the number of namenodes that can fail now without stopping the cluster.
+pub fn namenode_failures_tolerated(status: &fs::ClusterStatus) -> usize {
+    let voters = || status.namenodes.iter().filter(|node| node.voter);
+    voters().filter(|node| node.reachable || node.leader).count().saturating_sub(voters().count() / 2 + 1)
+}
+
+/// Whether a datanode is dead for good reason: it was drained, or another one has taken its place.
+pub fn is_removed(status: &fs::ClusterStatus, node: &fs::DatanodeInfo) -> bool {
+    let has_left = node.liveness() == Liveness::Dead
+        && node.admin() == fs::AdminState::Decommissioning
+        && is_drained(node, &status.repair.unwrap_or_default());
+    has_left || replaced(status, node)
 }
 
 /// Returns why repair cannot copy some of the chunks that lack replicas; `None` if it can copy all.
@@ -414,5 +461,54 @@ mod tests {
         status.datanodes[0].set_admin(fs::AdminState::Decommissioning);
         status.datanodes[0].set_liveness(Liveness::Dead);
         assert_eq!(failed_directories(&status), 0, "it has left");
+    }
+
+    fn codes(status: &fs::ClusterStatus) -> Vec<HealthCode> {
+        judge(status).reasons.iter().map(|reason| reason.code).collect()
+    }
+
+    #[test]
+    fn safe_mode_degrades() {
+        let mut status = cluster();
+        status.fs.as_mut().unwrap().safe_mode = true;
+        assert_eq!((judge(&status).health, codes(&status)), (Health::Degraded, vec![HealthCode::SafeMode]));
+    }
+
+    #[test]
+    fn two_namenodes_are_too_few_and_one_is_a_choice() {
+        let judged = |members: &[(bool, bool)]| {
+            let node = |&(voter, reachable): &_| fs::NamenodeInfo { voter, reachable, ..Default::default() };
+            let status = fs::ClusterStatus { namenodes: members.iter().map(node).collect(), ..cluster() };
+            (codes(&status), namenode_failures_tolerated(&status))
+        };
+        let (up, down, learner) = ((true, true), (true, false), (false, true));
+        assert_eq!(judged(&[up]), (vec![], 0));
+        assert_eq!(judged(&[up, up, learner]), (vec![HealthCode::NamenodesTooFew], 0));
+        assert_eq!(judged(&[up, up, up]), (vec![], 1));
+        assert_eq!(judged(&[up, up, down]), (vec![HealthCode::NamenodesUnreachable], 0));
+        assert_eq!(judged(&[up; 5]), (vec![], 2));
+    }
+
+    #[test]
+    fn a_policy_that_cannot_be_met_degrades() {
+        let mut status = cluster();
+        status.stripes = Some(fs::StripesInfo { lack_datanodes: 2, most_parts: 9, ..Default::default() });
+        assert_eq!(judge(&status).texts(), ["erasure coding of 2 chunks needs 9 datanodes, not 3"]);
+        status.stripes = Some(fs::StripesInfo { candidates: 39, ..Default::default() });
+        assert_eq!(codes(&status), []);
+        status.datanodes[2].lacks_coding = true;
+        assert_eq!(
+            judge(&status).texts(),
+            ["erasure coding of 39 chunks waits for the upgrade of datanodes (3)"]
+        );
+        status.stripes = None;
+        assert_eq!(codes(&status), [], "nothing is to be coded");
+        status.repair = Some(fs::RepairInfo {
+            decommissioning: 1,
+            lack_datanodes: 1,
+            most_wanted: 6,
+            ..Default::default()
+        });
+        assert_eq!(codes(&status), [HealthCode::PolicyUnmet]);
     }
 }

@@ -69,6 +69,15 @@ codes! {
     /// Namenodes do not respond.
     NamenodesUnreachable => "NAMENODES_UNREACHABLE",
         "Start them again; with a majority gone, nothing can be changed.";
+    /// The group has two namenodes.
+    NamenodesTooFew => "NAMENODES_TOO_FEW",
+        "Add a third namenode: a group of two stops when either of them fails.";
+    /// The cluster rejects changes.
+    SafeMode => "SAFE_MODE",
+        "Run `cairn config set safe_mode off`; `cairn events` says who has turned it on.";
+    /// Files want more than the datanodes can give.
+    PolicyUnmet => "POLICY_UNMET",
+        "Add or upgrade datanodes, or give the files another policy (`cairn policy ls`, `cairn policy set`).";
     /// Fewer datanodes than replicas.
     DatanodesTooFew => "DATANODES_TOO_FEW",
         "Add datanodes, or start those that do not run.";
@@ -100,6 +109,12 @@ codes! {
     /// The namenodes have no leader, or none of them responds.
     ClusterUnreachable => "CLUSTER_UNREACHABLE",
         "Start namenodes until a majority runs; their logs say what they wait for.";
+    /// Namenodes run, but have lost their state.
+    NamenodesBlank => "NAMENODES_BLANK",
+        "Start the namenodes that have their directories. If a majority of these is lost, run `cairn metadata recover` on one that is left.";
+    /// No TLS connection to a namenode comes about.
+    TlsFails => "TLS_FAILS",
+        "Use a certificate of this cluster's authority, or none if the cluster has no TLS.";
     /// The addresses lead to namenodes of different clusters.
     ClustersMixed => "CLUSTERS_MIXED",
         "Name only namenodes of one cluster.";
@@ -112,7 +127,10 @@ codes! {
         "Correct the file; docs/configuration.md has every key.";
     /// A certificate, or the authority's, is over soon.
     CertificateEnds => "CERTIFICATE_ENDS",
-        "Make a new one with `cairn ca` (--force) and put it in the old one's place; running processes reload it within seconds.";
+        "If the cluster has its own authority, the holder's log says why it is not renewed; otherwise issue a new one with `cairn ca`.";
+    /// The certificate of a node, or the authority's, is over.
+    CertificateExpired => "CERTIFICATE_EXPIRED",
+        "Give the node a new certificate: by `cairn join` with a new token, or with `cairn ca node`; running processes reload it within seconds.";
     /// A certificate cannot be used.
     CertificateUnusable => "CERTIFICATE_UNUSABLE",
         "Make a new one with `cairn ca`, and let whoever runs the service read its key.";
@@ -152,6 +170,9 @@ codes! {
     /// FUSE cannot be used.
     FuseAbsent => "FUSE_ABSENT",
         "Load the kernel's module (`modprobe fuse`), or give the container /dev/fuse.";
+    /// This user may not open the device of FUSE.
+    FuseDenied => "FUSE_DENIED",
+        "Let users open it with `chmod 666 /dev/fuse`, as is usual, or mount as root.";
     /// Users cannot mount.
     FuseHelperAbsent => "FUSE_HELPER_ABSENT",
         "Install the package fuse3, or mount as root.";

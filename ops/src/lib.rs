@@ -7,6 +7,7 @@
 //! far an upgrade is.
 
 pub mod backups;
+pub mod certificates;
 pub mod config_key;
 pub mod events;
 pub mod health;

@@ -4,7 +4,7 @@ use cairn_proto::fs;
 use serde_json::{Value, json};
 
 use crate::events;
-use crate::health::{is_drained, judge, liveness_name, repair_obstacle};
+use crate::health::{is_drained, judge, liveness_name, namenode_failures_tolerated, repair_obstacle};
 use crate::upgrade::{Upgrade, namenode_version};
 
 /// Returns the whole status, for programs.
@@ -22,6 +22,7 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
             json!({
                 "id": node.id, "address": node.address, "leader": node.leader, "voter": node.voter,
                 "matched": node.matched, "reachable": node.reachable, "version": namenode_version(node),
+                "certificate_ends_ns": node.certificate.map(|ends| ends.own_ns),
             })
         })
         .collect();
@@ -44,6 +45,8 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
                 "traffic": node.traffic.map(|all| json!({"read": all.bytes_read, "written": all.bytes_written})),
                 "scrub": node.scrub.as_ref().map(scrub_json),
                 "awaited_ms": node.awaited_ms,
+                "disks": node.disks.iter().map(disk_json).collect::<Vec<_>>(),
+                "certificate_ends_ns": node.certificate.map(|ends| ends.own_ns),
                 "rival": Some(&node.rival).filter(|rival| !rival.is_empty()),
                 "version": Some(&node.version).filter(|version| !version.is_empty()),
             })
@@ -68,9 +71,11 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
         })).collect::<Vec<_>>(),
         "events": status.events.iter().map(events::as_json).collect::<Vec<_>>(),
         "restore": crate::backups::restore_json(status), "backups": crate::backups::backups_json(status),
+        "safe_mode": fs.safe_mode, "certificates": crate::certificates::as_json(status),
+        "namenode_failures_tolerated": namenode_failures_tolerated(status),
         "stripes": {
             "stripes": stripes.stripes, "candidates": stripes.candidates, "forming": stripes.forming,
-            "restoring": stripes.restoring,
+            "restoring": stripes.restoring, "lack_datanodes": stripes.lack_datanodes,
         },
         "compaction": {
             "enabled": compaction.enabled, "garbage_bytes": compaction.garbage_bytes,
@@ -93,6 +98,13 @@ fn repair_json(status: &fs::ClusterStatus) -> Value {
         "needed_node": Some(repair.needed_node).filter(|node| *node != 0),
         "at_risk_chunks": repair.at_risk_chunks, "at_risk_bytes": repair.at_risk_bytes,
         "auditing": repair.auditing, "waiting": repair.waiting,
+    })
+}
+
+fn disk_json(disk: &fs::DiskInfo) -> Value {
+    json!({
+        "path": disk.path, "capacity": disk.capacity, "available": disk.available, "used": disk.used,
+        "replicas": disk.replicas,
     })
 }
 

@@ -28,8 +28,8 @@ pub enum Node {
     Forget(WithConnection<Datanodes>),
     /// Pause the repair of datanodes' replicas for a planned downtime
     Maintenance(WithConnection<Maintenance>),
-    /// Ask whether datanodes may be stopped now (exit code 0 yes, 1 no)
-    OkToStop(WithConnection<Datanodes>),
+    /// Ask whether hosts or nodes may be stopped now (exit code 0 yes, 1 no)
+    OkToStop(WithConnection<super::ok_to_stop::OkToStop>),
     /// Cancel decommissioning or maintenance of datanodes
     Recommission(WithConnection<Datanodes>),
 }
@@ -145,7 +145,7 @@ async fn set_all(client: &Client, nodes: Vec<u32>, request: control::SetDatanode
 }
 
 /// Returns the numbers of datanodes.
-pub async fn find(client: &Client, Datanodes { nodes: names }: &Datanodes) -> Result<Vec<u32>> {
+async fn find(client: &Client, Datanodes { nodes: names }: &Datanodes) -> Result<Vec<u32>> {
     let status = client.cluster().status().await?;
     let (mut found, mut wrong) = (Vec::new(), Vec::new());
     for name in names {

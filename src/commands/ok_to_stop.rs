@@ -1,16 +1,93 @@
-//! `cairn node ok-to-stop`: whether all data can still be read and written while datanodes are stopped.
+//! `cairn node ok-to-stop`: whether all data can still be read and written while hosts or nodes are stopped.
 
 use std::collections::BTreeSet;
+use std::net::ToSocketAddrs;
 
 use anyhow::{Result, bail};
-use cairn_client::fs::{AdminState, ClusterStatus, FsckNodeReply, Liveness};
+use cairn_client::fs::{AdminState, ClusterStatus, FsckNodeReply, Liveness, NamenodeInfo};
 use cairn_proto::coding::Coding;
 use cairn_proto::redundancy::{OtherParts, Redundancy};
+use clap::Args;
 
-use super::node::{Datanodes, find};
 use crate::client::Client;
 use crate::commands::status_text::counted;
+use crate::exit::Usage;
 use crate::output;
+
+/// Arguments of `cairn node ok-to-stop`.
+#[derive(Args)]
+pub struct OkToStop {
+    /// Hosts, with all their datanodes and namenodes; or single nodes, by address or a datanode's number
+    #[arg(value_name = "NODE", required = true)]
+    nodes: Vec<String>,
+}
+
+/// The nodes that are to be stopped.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Stopping {
+    datanodes: BTreeSet<u32>,
+    namenodes: BTreeSet<u64>,
+}
+
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
+}
+
+/// Whether two hosts are the same machine: one node may advertise a name, and another its address.
+fn is_same_host(one: &str, other: &str) -> bool {
+    let resolved = |host| Vec::from_iter((host, 0).to_socket_addrs().into_iter().flatten());
+    one == other || {
+        let addresses = resolved(one);
+        resolved(other).iter().any(|address| addresses.contains(address))
+    }
+}
+
+impl Stopping {
+    /// Adds the nodes that `name` stands for; false: there is none.
+    fn add(&mut self, status: &ClusterStatus, name: &str, is_same_host: fn(&str, &str) -> bool) -> bool {
+        let datanodes = || status.datanodes.iter();
+        if let Some(node) = datanodes().find(|node| name.parse() == Ok(node.node)) {
+            self.datanodes.insert(node.node);
+            return true;
+        }
+        let on_host = || datanodes().filter(|node| node.host == name || host_of(&node.address) == name);
+        // Datanodes of one address with different hosts stand for different machines, as in a local cluster.
+        let is_own = |host: &&str| {
+            let mut present = datanodes().filter(|other| other.liveness() != Liveness::Dead);
+            !present.any(|other| host_of(&other.address) == *host && other.host != name)
+        };
+        let mut hosts: BTreeSet<&str> = on_host().map(|node| host_of(&node.address)).filter(is_own).collect();
+        if hosts.is_empty() && !datanodes().any(|node| node.address == name || node.host == name) {
+            hosts.insert(name);
+        }
+        let is_meant = |node: &&NamenodeInfo| {
+            let host = host_of(&node.address);
+            node.address == name || host == name || hosts.iter().any(|own| is_same_host(own, host))
+        };
+        let namenodes: Vec<u64> = status.namenodes.iter().filter(is_meant).map(|node| node.id).collect();
+        let at_address = datanodes().filter(|node| node.address == name);
+        let found: Vec<u32> = on_host().chain(at_address).map(|node| node.node).collect();
+        self.namenodes.extend(&namenodes);
+        self.datanodes.extend(&found);
+        !(found.is_empty() && namenodes.is_empty())
+    }
+
+    /// Fails unless the other namenodes are a majority; returns what to say about them.
+    fn check_namenodes(&self, status: &ClusterStatus) -> Result<String> {
+        if self.namenodes.is_empty() {
+            return Ok(String::new());
+        }
+        let voters = || status.namenodes.iter().filter(|node| node.voter);
+        let stays =
+            |node: &&NamenodeInfo| (node.reachable || node.leader) && !self.namenodes.contains(&node.id);
+        let (left, all) = (voters().filter(stays).count(), voters().count());
+        let text = format!("{left} of {} would run", counted(all as u64, "namenode"));
+        if left <= all / 2 {
+            bail!("not now: {text}, which is no majority (to ask about a datanode alone, give its number)");
+        }
+        Ok(format!("; {text}"))
+    }
+}
 
 /// Chunks that would be at risk.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -41,12 +118,16 @@ impl Risk {
     }
 }
 
-/// Says whether the datanodes may be stopped now; if not, the exit code is 1.
-pub async fn run(client: Client, nodes: Datanodes) -> Result<()> {
-    let nodes: BTreeSet<u32> = find(&client, &nodes).await?.into_iter().collect();
+/// Says whether the nodes may be stopped now; if not, the exit code is 1.
+pub async fn run(client: Client, args: OkToStop) -> Result<()> {
     let status = client.cluster().status().await?;
+    let mut stopping = Stopping::default();
+    if let Some(name) = args.nodes.iter().find(|name| !stopping.add(&status, name, is_same_host)) {
+        bail!(Usage(format!("{name}: no such host, datanode or namenode (`cairn status` lists them)")));
+    }
+    let (namenodes, nodes) = (stopping.check_namenodes(&status)?, stopping.datanodes);
     let live = staying(&status, &nodes);
-    if live.is_empty() {
+    if live.is_empty() && !nodes.is_empty() {
         bail!("not now: no live datanode would be left that accepts writes");
     }
     let mut risk = Risk::default();
@@ -75,7 +156,7 @@ pub async fn run(client: Client, nodes: Datanodes) -> Result<()> {
         0 => String::new(),
         count => format!(", {} only one", counted(count, "chunk")),
     };
-    output::print_line(format!("ok: all chunks have live replicas on other datanodes{last}"))
+    output::print_line(format!("ok: all chunks have live replicas on other datanodes{last}{namenodes}"))
 }
 
 /// Returns the live datanodes that are not to be stopped.
@@ -89,7 +170,7 @@ fn staying(status: &ClusterStatus, stopping: &BTreeSet<u32>) -> BTreeSet<u32> {
 
 #[cfg(test)]
 mod tests {
-    use cairn_client::fs::{PlacedPart, PlacedReplica};
+    use cairn_client::fs::{DatanodeInfo, PlacedPart, PlacedReplica};
 
     use super::*;
 
@@ -130,5 +211,67 @@ mod tests {
             (risk.unavailable.len(), risk.last.len())
         };
         assert_eq!([risk(&[2, 3, 4]), risk(&[3, 4]), risk(&[4])], [(0, 0), (0, 1), (1, 0)]);
+    }
+
+    fn cluster(datanodes: &[(&str, &str)], namenodes: &[&str]) -> ClusterStatus {
+        let datanode = |(node, (host, address)): (u32, &(&str, &str))| DatanodeInfo {
+            node,
+            host: (*host).into(),
+            address: (*address).into(),
+            ..Default::default()
+        };
+        let namenode = |(id, address): (u64, &&str)| NamenodeInfo {
+            id,
+            address: (*address).into(),
+            voter: true,
+            reachable: true,
+            ..Default::default()
+        };
+        ClusterStatus {
+            datanodes: (1..).zip(datanodes).map(datanode).collect(),
+            namenodes: (1..).zip(namenodes).map(namenode).collect(),
+            ..Default::default()
+        }
+    }
+
+    fn meant(status: &ClusterStatus, name: &str) -> Option<(Vec<u32>, Vec<u64>)> {
+        let mut stopping = Stopping::default();
+        let is_same =
+            |one: &str, other: &str| one.replace("h3", "10.0.0.3") == other.replace("h3", "10.0.0.3");
+        stopping
+            .add(status, name, is_same)
+            .then(|| (Vec::from_iter(stopping.datanodes), Vec::from_iter(stopping.namenodes)))
+    }
+
+    #[test]
+    fn a_host_stands_for_its_namenodes_too() {
+        let datanodes = [("h2", "10.0.0.2:75"), ("h2", "10.0.0.2:76"), ("h3", "10.0.0.3:75")];
+        let status = cluster(&datanodes, &["h1:74", "10.0.0.2:74", "h3:74"]);
+        for (name, datanodes, namenodes) in [
+            ("h1", &[][..], &[1][..]),
+            ("h2", &[1, 2], &[2]),
+            ("10.0.0.2", &[1, 2], &[2]),
+            ("h3", &[3], &[3]),
+            ("10.0.0.3", &[3], &[3]),
+            ("2", &[2], &[]),
+            ("10.0.0.2:75", &[1], &[]),
+            ("10.0.0.2:74", &[], &[2]),
+        ] {
+            assert_eq!(meant(&status, name), Some((datanodes.into(), namenodes.into())), "{name}");
+        }
+        assert_eq!(meant(&status, "h9"), None);
+        let local = cluster(&[("dn1", "127.0.0.1:1"), ("dn2", "127.0.0.1:2")], &["127.0.0.1:3"]);
+        assert_eq!(meant(&local, "dn1"), Some((vec![1], vec![])));
+    }
+
+    #[test]
+    fn the_namenodes_that_stay_must_be_a_majority() {
+        let stopping = Stopping { namenodes: [2].into(), ..Stopping::default() };
+        let mut status = cluster(&[], &["a:1", "b:1", "c:1"]);
+        assert_eq!(stopping.check_namenodes(&status).unwrap(), "; 2 of 3 namenodes would run");
+        status.namenodes[2].reachable = false;
+        assert!(stopping.check_namenodes(&status).is_err());
+        status.namenodes.pop();
+        assert!(stopping.check_namenodes(&status).unwrap_err().to_string().contains("1 of 2 namenodes"));
     }
 }

@@ -1,7 +1,7 @@
 //! Renders the status of a cluster as text.
 
 use cairn_client::fs::{self, Liveness};
-use cairn_ops::health::{is_drained, repair_obstacle, replaced};
+use cairn_ops::health::{is_drained, namenode_failures_tolerated, repair_obstacle, replaced};
 use cairn_ops::upgrade::{Upgrade, namenode_version};
 use cairn_proto::datanode_name;
 
@@ -19,6 +19,7 @@ pub fn printable(status: &fs::ClusterStatus) -> fs::ClusterStatus {
     for node in &mut status.datanodes {
         texts.extend([&mut node.address, &mut node.host, &mut node.rack, &mut node.rival, &mut node.version]);
         texts.extend(node.failed.iter_mut().flat_map(|failed| [&mut failed.path, &mut failed.cause]));
+        texts.extend(node.disks.iter_mut().map(|disk| &mut disk.path));
         texts.extend(node.draining.iter_mut().map(|draining| &mut draining.path));
     }
     for text in texts {
@@ -48,6 +49,9 @@ pub fn render(status: &fs::ClusterStatus) -> String {
     }
     text.push_str("\n\nnamenodes\n");
     text += &namenodes(status);
+    if namenode_failures_tolerated(status) == 0 {
+        text.push_str("  if a namenode failed now, the cluster would stop\n");
+    }
     text.push_str("\ndatanodes\n");
     text += &datanodes(status);
     text += &failed_directories(status);
@@ -290,6 +294,10 @@ fn datanodes(status: &fs::ClusterStatus) -> String {
     let mut table = Table::new(&headers);
     for node in &status.datanodes {
         let mut state = liveness_name(node.liveness()).to_string();
+        // A new leader gives it the time to register.
+        if node.liveness() == Liveness::Unknown && node.silent_since_ns != 0 {
+            state.push_str(", was dead");
+        }
         if replaced(status, node) {
             state.push_str(", replaced");
         }
@@ -307,7 +315,7 @@ fn datanodes(status: &fs::ClusterStatus) -> String {
             state.push_str(&format!(", {} dirs failed", node.failed_dirs));
         }
         let heard = match node.liveness() {
-            Liveness::Unknown => "-".into(),
+            Liveness::Unknown if node.silent_since_ns == 0 => "-".into(),
             _ => format!("{} ago", output::span(node.last_heard_ms)),
         };
         table.row(vec![

@@ -29,7 +29,9 @@ pub fn check_namenodes(answers: &[ClusterAnswers], findings: &mut Findings) -> b
             Err(error) => {
                 let text = error.detail.strip_prefix("namenode ").unwrap_or(&error.detail);
                 let text = text.split(" (os error").next().unwrap_or(text);
-                findings.warn("namenodes", HealthCode::NamenodeSilent, text);
+                let code = code_of_silence(error);
+                let level = if code == HealthCode::NamenodeSilent { Level::Warning } else { Level::Failure };
+                findings.add(level, "namenodes", code, text);
             }
         }
     }
@@ -46,11 +48,31 @@ pub fn check_namenodes(answers: &[ClusterAnswers], findings: &mut Findings) -> b
         return false;
     }
     let led = answered.iter().any(|(_, probe)| !probe.reply.leader_address.is_empty());
-    if !led {
+    let is_about_tls = |(_, answer): &ClusterAnswers| {
+        answer.as_ref().is_err_and(|error| code_of_silence(error) != HealthCode::NamenodeSilent)
+    };
+    if led || answers.iter().all(is_about_tls) {
+        return led;
+    }
+    let blank = answered.iter().filter(|(_, probe)| probe.reply.blank).count();
+    if blank > 0 && !ids.is_empty() {
+        let text = format!("no namenode leads, and {blank} of them run without their state");
+        findings.fail("namenodes", HealthCode::NamenodesBlank, text);
+    } else {
         let why = if answered.is_empty() { "no namenode answers" } else { "no namenode leads" };
         findings.fail("namenodes", HealthCode::ClusterUnreachable, why);
     }
-    led
+    false
+}
+
+/// Returns why a namenode has not answered. Of a failed handshake, only the text reaches the client.
+fn code_of_silence(error: &Error) -> HealthCode {
+    match error.detail.to_lowercase() {
+        text if text.contains("certificate") && text.contains("expired") => HealthCode::CertificateExpired,
+        text if text.contains("certificate") => HealthCode::TlsFails,
+        text if text.contains("speak tls") || text.contains("is tls on") => HealthCode::TlsFails,
+        _ => HealthCode::NamenodeSilent,
+    }
 }
 
 fn check_namenode(address: &str, probe: &Probe, findings: &mut Findings) {
@@ -85,10 +107,14 @@ pub fn check_cluster(status: &ClusterStatus, findings: &mut Findings) {
     if verdict.health == Health::Healthy {
         let datanodes = cairn_ops::health::counted(status.datanodes.len() as u64, "datanode");
         let namenodes = cairn_ops::health::counted(status.namenodes.len() as u64, "namenode");
-        findings.fine("cluster", format!("healthy: {namenodes}, {datanodes}"));
+        let single = if status.namenodes.len() == 1 { " (whose failure would stop the cluster)" } else { "" };
+        findings.fine("cluster", format!("healthy: {namenodes}{single}, {datanodes}"));
     }
     for reason in verdict.reasons {
-        let level = if reason.code == HealthCode::ChunksMissing { Level::Failure } else { Level::Warning };
+        let level = match reason.code {
+            HealthCode::ChunksMissing | HealthCode::CertificateExpired => Level::Failure,
+            _ => Level::Warning,
+        };
         findings.add(level, "cluster", reason.code, reason.text);
     }
 }
@@ -137,5 +163,29 @@ mod tests {
         assert!(!led && all.contains(&(Level::Failure, HealthCode::ClusterUnreachable)));
         let (led, mixed) = codes(vec![Ok(probe("c", 0)), Ok(probe("d", 0))]);
         assert!(!led && mixed == [(Level::Failure, HealthCode::ClustersMixed)]);
+    }
+
+    #[test]
+    fn namenodes_that_run_are_not_advised_to_be_started() {
+        let failure = |code| (false, vec![(Level::Failure, code)]);
+        let refused = |why: &str| codes(vec![Err(ErrorCode::Unavailable.because(why))]);
+        assert_eq!(
+            refused("invalid peer certificate: certificate expired"),
+            failure(HealthCode::CertificateExpired)
+        );
+        assert_eq!(refused("it does not speak TLS"), failure(HealthCode::TlsFails));
+        let leaderless = |cluster_id: &str| {
+            let reply = GetLeaderReply {
+                cluster_id: cluster_id.into(),
+                blank: cluster_id.is_empty(),
+                ..Default::default()
+            };
+            Ok(Probe { reply, ..probe("", 0) })
+        };
+        assert_eq!(
+            codes(vec![leaderless("c"), leaderless(""), leaderless("")]),
+            failure(HealthCode::NamenodesBlank)
+        );
+        assert_eq!(codes(vec![leaderless("")]), failure(HealthCode::ClusterUnreachable), "a new cluster");
     }
 }

@@ -52,7 +52,7 @@ pub struct Fuse {
     /// Whether the user is root.
     pub root: bool,
     /// Whether the device can be opened, or the reason why not.
-    pub device: Result<(), String>,
+    pub device: Result<(), (HealthCode, String)>,
     /// Whether the helper program is installed.
     pub helper: bool,
     /// Whether mounts of users may be accessible to other users.
@@ -65,8 +65,11 @@ pub struct Fuse {
 pub fn examine_fuse() -> Fuse {
     let device = match fs::File::options().read(true).write(true).open(DEVICE) {
         Ok(_) => Ok(()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Err("does not exist".into()),
-        Err(error) => Err(io_text(&error)),
+        Err(error) => Err(match error.kind() {
+            io::ErrorKind::NotFound => (HealthCode::FuseAbsent, "does not exist".into()),
+            io::ErrorKind::PermissionDenied => (HealthCode::FuseDenied, io_text(&error)),
+            _ => (HealthCode::FuseAbsent, io_text(&error)),
+        }),
     };
     Fuse {
         root: nix::unistd::geteuid().is_root(),
@@ -83,7 +86,7 @@ pub fn check_fuse(fuse: &Fuse, wanted: bool, others: bool, findings: &mut Findin
     let level = if wanted { Level::Failure } else { Level::Warning };
     match &fuse.device {
         Ok(()) => findings.fine("mount", format!("{DEVICE} can be opened")),
-        Err(why) => findings.add(level, "mount", HealthCode::FuseAbsent, format!("{DEVICE}: {why}")),
+        Err((code, why)) => findings.add(level, "mount", *code, format!("{DEVICE}: {why}")),
     }
     if let Some(longest) = fuse.max_request_duration {
         let text = format!(
@@ -141,7 +144,8 @@ mod tests {
         assert_eq!(codes(&limited, true, false), [(Level::Warning, HealthCode::FuseRequestTimeout)]);
         let user = Fuse { root: false, ..root };
         assert_eq!(codes(&user, false, false), [(Level::Warning, HealthCode::FuseHelperAbsent)]);
-        let user = Fuse { helper: true, device: Err("does not exist".into()), ..user };
+        let user =
+            Fuse { helper: true, device: Err((HealthCode::FuseAbsent, "does not exist".into())), ..user };
         let both =
             [(Level::Failure, HealthCode::FuseAbsent), (Level::Failure, HealthCode::FuseAllowOtherOff)];
         assert_eq!(codes(&user, true, true), both);

@@ -29,6 +29,7 @@ use crate::config::{self, File};
 use crate::connection::Connection;
 use crate::exit::Usage;
 use crate::output;
+use crate::roles::mount;
 
 /// Timeout of a namenode's answer, and of the leader's status.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -114,7 +115,13 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
     }
     // A machine without any role is a client, which may want to mount.
     if wants(Role::Mount) || args.role.is_empty() && has.is_empty() {
-        let others = file.mount.allow_other.unwrap_or(false);
+        let mut options = cairn_fuse::MountOptions::new(PathBuf::new());
+        options.allow_other = file.mount.allow_other.unwrap_or(false);
+        let list = file.mount.options.as_deref().unwrap_or_default();
+        if let Err(error) = mount::options::apply(list, false, &mut options, &mut connection.clone()) {
+            findings.fail("mount", HealthCode::ConfigInvalid, format!("[mount] options: {error:#}"));
+        }
+        let others = options.allow_other;
         machine::check_fuse(&machine::examine_fuse(), wants(Role::Mount), others, &mut findings);
     }
     let wrong = section.as_ref().err().filter(|error| error.downcast_ref::<Usage>().is_some());

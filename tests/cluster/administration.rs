@@ -54,6 +54,11 @@ fn a_cluster_in_safe_mode_is_read_only() {
     cluster.wait_for("safe mode", |_| rejected(&["mkdir", "/new"]));
     assert!(rejected(&["put", text(&file), "/other"]) && rejected(&["rm", "/file"]));
     assert_eq!(cluster.run(&["cat", "/file"]).stdout, fs::read(&file).expect("a file"));
+    for view in [&["status"][..], &["top", "--once", "--delay", "0.1"], &["doctor"]] {
+        let shown = cluster.run(view);
+        let has_it = String::from_utf8_lossy(&shown.stdout).contains("safe mode");
+        assert!(has_it && !shown.status.success(), "{view:?}: {shown:?}");
+    }
     cluster.ok(&["config", "set", "safe_mode", "off"]);
     cluster.wait_for("changes", |_| cluster.run(&["mkdir", "-p", "/new"]).status.success());
 }
@@ -68,6 +73,11 @@ fn a_datanode_may_be_stopped_while_others_have_its_chunks() {
     assert!(cluster.ok(&["node", "ok-to-stop", "dn1"]).starts_with("ok: "));
     assert!(cluster.ok(&["node", "ok-to-stop", "dn1", "dn2"]).contains("only one"));
     assert!(cluster.fails(&["node", "ok-to-stop", "dn1", "dn2", "dn3"]).contains("not now"));
+    assert!(cluster.fails(&["node", "ok-to-stop", "127.0.0.1"]).contains("0 of 1 namenode would run"));
+    cluster.ok(&["policy", "set", "ec-4+2", "/file"]);
+    cluster.wait_for("an unmet policy", |status| status["codes"].to_string().contains("POLICY_UNMET"));
+    cluster.ok(&["policy", "set", "3x", "/file"]);
+    cluster.wait_for("a policy that is met", |status| status["health"] == "healthy");
     cluster.ok(&["setrep", "-w", "1", "/file"]);
     cluster.wait_healed();
     cluster.wait_for("the only replica", |_| {
@@ -178,7 +188,9 @@ fn an_ordinary_user_administers_a_cluster_of_their_own() {
     on_hers(&["node", "decommission", "--force", "dn2"]);
     assert!(on_hers(&["fsck"]).contains("Wrong records"), "she may compare all records");
     let events = on_hers(&["events"]);
-    assert!(events.contains("decommissioning, by 61001"), "{events}");
+    for act in ["decommissioning, by 61001", "100 inodes set on /, by 61001"] {
+        assert!(events.contains(act), "{events}");
+    }
     alice.ok(&["cluster", "down", "--dir", text(&dir)]);
 }
 
@@ -206,7 +218,16 @@ fn the_audit_log_says_who_did_what() {
     };
     let written = fs::File::create(&log).expect("a log");
     let _namenode = Killed(command(&["namenode"]).stderr(written).spawn().expect("it starts"));
-    for args in [&["mkdir", "/a"][..], &["mv", "/a", "/b\nc"], &["chmod", "700", "/b\nc"]] {
+    for args in [
+        &["mkdir", "/a", "/gone"][..],
+        &["mv", "/a", "/b\nc"],
+        &["chmod", "700", "/b\nc"],
+        &["config", "set", "trash_keep_ms", "1h"],
+        &["quota", "set", "/gone", "--inodes", "7"],
+        &["rm", "-r", "/gone"],
+        &["trash", "restore", "/gone"],
+        &["metadata", "backup", text(&dir.path().join("backup"))],
+    ] {
         assert!(command(args).status().expect("it starts").success(), "{args:?}");
     }
     let log = fs::read_to_string(&log).expect("a log");
@@ -216,4 +237,8 @@ fn the_audit_log_says_who_did_what() {
     assert!(has(&["allowed=true", &uid, "cairn-mkdir@", "operation=\"mkdir\"", "source=\"/a\""]), "{log}");
     assert!(has(&["operation=\"rename\"", "source=\"/a\"", "target=\"/b\\nc\""]), "{log}");
     assert!(has(&["operation=\"set_attr\"", "source=\"/b\\nc\""]), "{log}");
+    assert!(has(&[&uid, r#"operation="change_setting" source="trash_keep_ms" target="3600000""#]), "{log}");
+    assert!(has(&[&uid, r#"operation="set_quota" source="/gone" target="inodes=7""#]), "{log}");
+    assert!(has(&[r#"operation="restore_from_trash""#, r#"target="/gone""#]), "{log}");
+    assert!(has(&[&uid, r#"operation="backup_metadata""#]), "{log}");
 }

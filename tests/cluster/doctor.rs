@@ -61,6 +61,10 @@ fn a_machine_is_checked_with_its_cluster() {
     let (code, local) = doctor(&cluster, &[named[0], named[1], "--local"]);
     assert_eq!((code, codes(&local)), (2, codes(&found)));
 
+    fs::write(&config, "[mount]\noptions = \"noatme\"\n").unwrap();
+    let (code, found) = doctor(&cluster, &[named[0], named[1], "--local"]);
+    assert!(code == 2 && found.to_string().contains("noatme"), "{found:#}");
+
     // Problems of the cluster are warnings, with the same names as elsewhere.
     write("127.0.0.1:0", &quoted);
     cluster.kill("dn2");

@@ -50,5 +50,17 @@ fn the_events_of_a_night_outlive_their_leader() {
     {
         assert!(shown.contains(text), "no {text} in\n{shown}");
     }
+    assert_eq!(cluster.ok(&["events", "--since", "2200-01-01"]), "");
+    cluster.ok(&["admin", "scrub"]);
+    let status = cluster.status().expect("a status");
+    let mut namenodes = status["namenodes"].as_array().into_iter().flatten();
+    let stopped = namenodes.find(|node| node["reachable"] == false).expect("the old leader");
+    cluster.ok(&["admin", "remove-namenode", &stopped["id"].to_string()]);
+    wait_for("the removal of the old leader", "namenode_left");
+    cluster.wait_for("a group of two", |status| status["codes"].to_string().contains("NAMENODES_TOO_FEW"));
+    let shown = cluster.ok(&["events", "--since", "2020-01-01"]);
+    for text in ["scrub of all replicas ordered, by ", "removal of namenode", "is a member of the group"] {
+        assert!(shown.contains(text), "no {text} in\n{shown}");
+    }
     assert_eq!(cluster.ok(&["events", "-n", "1"]).lines().count(), 1);
 }

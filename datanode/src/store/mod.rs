@@ -94,6 +94,7 @@ pub struct Store {
     dirs: Vec<Arc<Directory>>,
     /// Directories that could not be opened at the start.
     lost: Vec<FailedDirectory>,
+    new: Vec<String>,
     usage: Arc<SpaceUsage>,
     reports: Arc<PendingReports>,
     identity: Mutex<Vec<Identity>>,

@@ -76,6 +76,9 @@ impl Store {
             return Err(error.clone());
         }
         let ids = common_identity(&found)?;
+        let is_known = found.iter().any(|one| one.identity.is_some());
+        let new = found.iter().filter(|one| is_known && one.identity.is_none());
+        let new = new.map(|one| one.path.display().to_string()).collect();
         let usage = Arc::new(SpaceUsage::new(config.capacity_limit));
         let reports = Arc::new(PendingReports::default());
         let tasks = found.into_iter().map(|opened| {
@@ -108,6 +111,7 @@ impl Store {
             turns: Mutex::default(),
             dirs,
             lost,
+            new,
             usage,
             reports,
             identity: Mutex::new(identities),
@@ -117,6 +121,11 @@ impl Store {
             released: Condvar::new(),
             leaving: AtomicBool::new(false),
         })
+    }
+
+    /// Returns the directories that were empty at the start while others were not: disks that were added or replaced.
+    pub fn new_directories(&self) -> &[String] {
+        &self.new
     }
 }
 

@@ -4,7 +4,7 @@
 //! as dead does not die once more. So leaders can repeat their observations without a trace.
 
 use cairn_proto::fs::{Event, EventKind, EventList, ListEvents, RecordEvents, answer, outcome};
-use cairn_proto::limits::EVENTS;
+use cairn_proto::limits::{ADMINISTRATION_EVENTS, EVENTS};
 use cairn_proto::store::{EventLog, SilentDatanode};
 
 use crate::error::{ApplyResult, NOTHING};
@@ -16,6 +16,8 @@ use crate::txn::batch::Batch;
 const KEY: &[u8] = b"events";
 /// Maximum number of events that are kept.
 const MAX_EVENTS: usize = 1000;
+/// Maximum number of events whose state lasts.
+const MAX_STANDING: usize = 1024;
 /// Maximum number of characters in a text of an event.
 const MAX_TEXT: usize = 255;
 /// Number of events in the cluster's status.
@@ -60,23 +62,62 @@ pub(crate) fn record(batch: &mut Batch, event: Event) -> Result<(), StoreError> 
         return Ok(());
     }
     let mut log = log(batch)?;
+    if batch.meta.feature_level >= ADMINISTRATION_EVENTS && event.kind() == EventKind::Administered {
+        make_room_for_act(&mut log);
+    }
     if add(&mut log, event, batch.now) {
         batch.set_record(Table::Meta, KEY, &log);
     }
     Ok(())
 }
 
+/// Records an act of an administrator as a sentence.
+pub(crate) fn record_act(batch: &mut Batch, name: String, uid: u32) -> Result<(), StoreError> {
+    if batch.meta.feature_level < ADMINISTRATION_EVENTS {
+        return Ok(());
+    }
+    record(batch, Event { kind: EventKind::Administered.into(), name, uid: Some(uid), ..Event::default() })
+}
+
+/// Drops the oldest act once acts fill half of the log: a script that sets many quotas must not displace the failures.
+fn make_room_for_act(log: &mut EventLog) {
+    let is_act = |event: &Event| event.kind() == EventKind::Administered;
+    if log.events.iter().filter(|event| is_act(event)).count() >= MAX_EVENTS / 2
+        && let Some(oldest) = log.events.iter().position(is_act)
+    {
+        log.events.remove(oldest);
+    }
+}
+
+/// Returns a text as an event keeps it.
+pub fn clipped(text: &str) -> String {
+    text.chars().take(MAX_TEXT).collect()
+}
+
+/// Returns the place of the standing event of `kind` that is about the same thing as `event`.
+fn standing(log: &EventLog, kind: EventKind, event: &Event) -> Option<usize> {
+    log.standing.iter().position(|one| (one.kind(), one.node, &one.value) == (kind, event.node, &event.value))
+}
+
+/// Whether an event that begins a lasting state would be recorded.
+pub fn begins(log: &EventLog, event: &Event) -> bool {
+    log.standing.len() < MAX_STANDING && standing(log, event.kind(), event).is_none()
+}
+
+/// Ends the state that an event of `kind` has begun; false: there is none.
+fn end(log: &mut EventLog, kind: EventKind, event: &Event) -> bool {
+    standing(log, kind, event).map(|place| log.standing.remove(place)).is_some()
+}
+
 /// Adds an event at the time `now`; false: the log has that state already.
 fn add(log: &mut EventLog, mut event: Event, now: i64) -> bool {
     event.time_ns = if event.time_ns == 0 { now } else { event.time_ns.min(now) };
+    (event.name, event.value) = (clipped(&event.name), clipped(&event.value));
     if !advance(log, &mut event) {
         return false;
     }
     log.next += 1;
     event.number = log.next;
-    for text in [&mut event.name, &mut event.value] {
-        *text = text.chars().take(MAX_TEXT).collect();
-    }
     log.events.push(event);
     let surplus = log.events.len().saturating_sub(MAX_EVENTS);
     log.events.drain(..surplus);
@@ -104,10 +145,24 @@ fn advance(log: &mut EventLog, event: &mut Event) -> bool {
             true
         }
         (EventKind::DatanodeDead | EventKind::DatanodeLive, _) => false,
-        (EventKind::DatanodeForgotten, Ok(place)) => {
-            log.silent.remove(place);
+        (EventKind::DatanodeForgotten, place) => {
+            if let Ok(place) = place {
+                log.silent.remove(place);
+            }
+            log.standing.retain(|one| one.node != event.node || one.kind() == EventKind::NamenodeJoined);
             true
         }
+        (EventKind::DatanodeState, _) => {
+            log.standing.retain(|one| (one.node, one.kind()) != (event.node, EventKind::DatanodeDrained));
+            true
+        }
+        (EventKind::NamenodeJoined | EventKind::DirectoryFailed | EventKind::DatanodeDrained, _) => {
+            let is_new = begins(log, event);
+            log.standing.extend(is_new.then(|| event.clone()));
+            is_new
+        }
+        (EventKind::NamenodeLeft, _) => end(log, EventKind::NamenodeJoined, event),
+        (EventKind::DirectoryCleared, _) => end(log, EventKind::DirectoryFailed, event),
         (kind @ (EventKind::ChunksWhole | EventKind::ChunksLacking | EventKind::ChunksMissing), _) => {
             if chunks(log) == kind {
                 return false;
@@ -174,5 +229,37 @@ mod tests {
         assert_eq!((log.events.len(), log.events[0].number), (MAX_EVENTS, 11));
         assert!(log.events.iter().all(|event| event.time_ns <= 5 * SECOND && event.name.len() == MAX_TEXT));
         assert_eq!(recent(&log).len(), RECENT_EVENTS);
+    }
+
+    #[test]
+    fn a_lasting_state_begins_once_and_ends_once() {
+        use EventKind::*;
+        let mut log = EventLog::default();
+        let mut added = |kinds: &[EventKind]| -> Vec<bool> {
+            kinds.iter().map(|kind| add(&mut log, event(*kind, 3, 1), SECOND)).collect()
+        };
+        assert_eq!(added(&[NamenodeLeft, NamenodeJoined, NamenodeJoined]), [false, true, false]);
+        assert_eq!(added(&[DirectoryFailed, DirectoryCleared, DirectoryCleared]), [true, true, false]);
+        assert_eq!(
+            added(&[DatanodeDrained, DatanodeDrained, DatanodeState, DatanodeDrained]),
+            [true, false, true, true]
+        );
+        assert_eq!(
+            added(&[DirectoryFailed, DatanodeForgotten, NamenodeLeft]),
+            [true; 3],
+            "namenode 3 is not datanode 3"
+        );
+        assert_eq!(log.standing, []);
+    }
+
+    #[test]
+    fn many_acts_do_not_displace_a_failure() {
+        let mut log = EventLog::default();
+        add(&mut log, event(EventKind::DatanodeDead, 3, 1), SECOND);
+        for _ in 0..MAX_EVENTS {
+            make_room_for_act(&mut log);
+            add(&mut log, event(EventKind::Administered, 0, 1), SECOND);
+        }
+        assert_eq!((log.events.len(), log.events[0].kind()), (MAX_EVENTS / 2 + 1, EventKind::DatanodeDead));
     }
 }

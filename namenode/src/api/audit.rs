@@ -1,22 +1,33 @@
 //! The audit log: which user has changed what, one line for each change that a client asked for.
 //!
 //! It goes where the namenode's log goes, under the target `audit`, and is written by the leader once the change has its
-//! outcome. Changes in delegated directories are logged when their client sends them.
+//! outcome. Changes in delegated directories are logged when their client sends them. Requests that are
+//! no commands of the log are in [`administrator`].
 
-use cairn_host::tls::peer::PeerIdentity;
+pub mod administrator;
+
 use cairn_metadata::store::View;
 use cairn_metadata::{path_of, records};
-use cairn_proto::control::MembershipRequest;
-use cairn_proto::control::membership_request::Action;
-use cairn_proto::fs::{Command, NodeRef, Outcome, clone_range, file_commit, mutation, outcome};
-use cairn_proto::{Error, ErrorCode};
+use cairn_proto::coding::Coding;
+use cairn_proto::fs::{
+    Command, NodeRef, Outcome, change_mirror, clone_range, file_commit, mutation, outcome,
+};
 
 /// A change, with the names that it concerns.
 #[derive(Debug, PartialEq)]
 struct Change {
     operation: &'static str,
-    source: Option<NodeRef>,
-    target: Option<NodeRef>,
+    source: Operand,
+    target: Operand,
+}
+
+/// What a change is about.
+#[derive(Debug, PartialEq)]
+enum Operand {
+    Path(Option<NodeRef>),
+    Text(String),
+    /// The path that an item of the trash was restored to, which the outcome has.
+    Restored,
 }
 
 /// A client's command that is to be logged with its outcome.
@@ -38,7 +49,7 @@ impl AuditEntry {
             }
             op => changes(op),
         };
-        let uid = command.cred.as_ref().map_or(u32::MAX, |cred| cred.uid);
+        let uid = named_user(op).or(command.cred.as_ref().map(|cred| cred.uid)).unwrap_or(u32::MAX);
         (!changes.is_empty()).then_some(AuditEntry { session: command.session, uid, changes })
     }
 
@@ -46,7 +57,14 @@ impl AuditEntry {
     pub fn log(&self, view: &dyn View, outcome: &Outcome) {
         let session = records::session(view, self.session).ok().flatten().unwrap_or_default();
         let allowed = !matches!(outcome.result, Some(outcome::Result::Error(_)));
-        let path = |at: &Option<NodeRef>| at.as_ref().map(|at| path_of(view, at)).unwrap_or_default();
+        let text = |operand: &Operand| match (operand, &outcome.result) {
+            (Operand::Path(Some(at)), _) => path_of(view, at),
+            (Operand::Text(text), _) => text.clone(),
+            (Operand::Restored, Some(outcome::Result::Trash(item))) => {
+                String::from_utf8_lossy(&item.path).into_owned()
+            }
+            _ => String::new(),
+        };
         for Change { operation, source, target } in &self.changes {
             tracing::info!(
                 target: "audit",
@@ -55,45 +73,47 @@ impl AuditEntry {
                 client = session.client,
                 owner = session.owner,
                 operation,
-                source = path(source),
-                target = path(target),
+                source = text(source),
+                target = text(target),
             );
         }
     }
 }
 
-/// Logs an administrator's request about the group of namenodes, with the error that it ended in.
-pub fn log_group_change(caller: &PeerIdentity, request: &MembershipRequest, error: Option<&Error>) {
-    let (operation, target) = match request.action() {
-        // The client repeats the request at the leader.
-        _ if error.is_some_and(|error| matches!(error.code, ErrorCode::NotLeader | ErrorCode::NoLeader)) => {
-            return;
-        }
-        Action::Join => return,
-        Action::Remove => ("remove_namenode", request.id.to_string()),
-        Action::TransferLeader => ("transfer_leader", request.id.to_string()),
-        Action::FinalizeUpgrade => ("finalize_upgrade", String::new()),
-    };
-    let owner = caller.peer().map_or("", |peer| peer.name.as_str());
-    tracing::info!(
-        target: "audit",
-        allowed = error.is_none(),
-        uid = request.uid.unwrap_or(u32::MAX),
-        client = "",
-        owner,
-        operation,
-        source = "",
-        target,
-    );
+/// Returns the user of an administrative operation. Its credentials may be root's instead, for whoever runs the namenodes.
+fn named_user(op: &mutation::Op) -> Option<u32> {
+    use mutation::Op;
+    match op {
+        Op::ChangeSetting(request) => request.uid,
+        Op::SetSchedule(request) => request.uid,
+        Op::AcceptRestore(request) => request.uid,
+        Op::SetQuota(request) => request.uid,
+        Op::SetUserLimit(request) => request.uid,
+        _ => None,
+    }
+}
+
+/// Formats the limits that a request names: `bytes=100 inodes=none`.
+fn limits<const N: usize>(limits: [(&str, Option<u64>, bool); N]) -> String {
+    let named = limits.into_iter().filter_map(|(name, limit, is_cleared)| match limit {
+        _ if is_cleared => Some(format!("{name}=none")),
+        limit => limit.map(|limit| format!("{name}={limit}")),
+    });
+    Vec::from_iter(named).join(" ")
 }
 
 /// Returns the changes that an operation makes to names and attributes.
 fn changes(op: &mutation::Op) -> Vec<Change> {
+    use Operand::{Path, Text};
     use mutation::Op;
-    let one = |operation, at: &Option<NodeRef>| vec![Change { operation, source: at.clone(), target: None }];
+    let change = |operation, source, target| vec![Change { operation, source, target }];
+    let one = |operation, at: &Option<NodeRef>| change(operation, Path(at.clone()), Path(None));
     let two = |operation, from: &Option<NodeRef>, to: &Option<NodeRef>| {
-        vec![Change { operation, source: from.clone(), target: to.clone() }]
+        change(operation, Path(from.clone()), Path(to.clone()))
     };
+    let with =
+        |operation, at: &Option<NodeRef>, text: String| change(operation, Path(at.clone()), Text(text));
+    let name = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
     match op {
         Op::Create(request) => one("create", &request.at),
         Op::Mkdir(request) => one("mkdir", &request.at),
@@ -106,21 +126,61 @@ fn changes(op: &mutation::Op) -> Vec<Change> {
         Op::SetAttr(request) => one("set_attr", &request.at),
         Op::SetXattr(request) => one("set_xattr", &request.at),
         Op::RemoveXattr(request) => one("remove_xattr", &request.at),
-        Op::SetReplication(request) => one("set_replication", &request.at),
-        Op::SetQuota(request) => one("set_quota", &request.at),
+        Op::SetReplication(request) => {
+            let coding = request.coding.and_then(Coding::from_number);
+            let policy = coding.map_or_else(|| request.replication.to_string(), |coding| coding.to_string());
+            with("set_replication", &request.at, policy)
+        }
+        Op::SetQuota(request) => {
+            let (bytes, names) = (request.max_bytes, request.max_names);
+            with(
+                "set_quota",
+                &request.at,
+                limits([("bytes", bytes, request.clear_bytes), ("inodes", names, request.clear_names)]),
+            )
+        }
+        Op::SetUserLimit(request) => {
+            let named = [("requests", request.requests_per_second), ("bytes", request.bytes_per_second)];
+            let text = limits(named.map(|(name, limit)| (name, limit, limit == Some(0))));
+            change("set_user_limit", Text(request.user.to_string()), Text(text))
+        }
         Op::MoveToTrash(request) => one("move_to_trash", &request.at),
-        Op::RestoreFromTrash(request) => one("restore_from_trash", &request.to),
+        Op::RestoreFromTrash(request) => {
+            change("restore_from_trash", Text(format!("item {}", request.item)), Operand::Restored)
+        }
         Op::RemoveTree(request) if request.mode() != cairn_proto::fs::RemovalMode::Check => {
             one("remove_tree", &request.at)
         }
-        Op::PurgeTrash(_) => one("purge_trash", &None),
-        Op::CreateSnapshot(request) => one("create_snapshot", &request.at),
-        Op::RemoveSnapshot(request) => one("remove_snapshot", &request.at),
-        Op::RenameSnapshot(request) => one("rename_snapshot", &request.at),
-        Op::ChangeMirror(request) => one("change_mirror", &request.at),
-        Op::SetSchedule(request) => one("set_schedule", &request.at),
+        Op::PurgeTrash(request) => change("purge_trash", Text(format!("item {}", request.item)), Path(None)),
+        Op::CreateSnapshot(request) => with("create_snapshot", &request.at, name(&request.name)),
+        Op::RemoveSnapshot(request) => with("remove_snapshot", &request.at, name(&request.name)),
+        Op::RenameSnapshot(request) => with(
+            "rename_snapshot",
+            &request.at,
+            format!("{}/{}", name(&request.name), name(&request.new_name)),
+        ),
+        Op::ChangeMirror(request) => {
+            let step = request.step.as_ref().map_or("", |step| match step {
+                change_mirror::Step::Claim(_) => "claim",
+                change_mirror::Step::Begin(_) => "begin",
+                change_mirror::Step::Publish(_) => "publish",
+                change_mirror::Step::Promote(_) => "promote",
+            });
+            with("change_mirror", &request.at, step.into())
+        }
+        Op::SetSchedule(request) => {
+            with("set_schedule", &request.at, format!("every_ms={} keep={}", request.every_ms, request.keep))
+        }
         Op::AcceptRestore(_) => one("accept_restore", &None),
-        Op::SetTrash(_) | Op::ChangeSetting(_) => one("change_setting", &None),
+        Op::SetTrash(request) => change(
+            "change_setting",
+            Text("trash_keep_ms".into()),
+            Text((request.keep_ns / 1_000_000).to_string()),
+        ),
+        Op::ChangeSetting(request) => {
+            let value = request.value.map_or("unset".into(), |value| value.to_string());
+            change("change_setting", Text(request.name.clone()), Text(value))
+        }
         Op::CloneRange(request) => match &request.target {
             Some(clone_range::Target::Create(request)) => one("create", &request.at),
             _ => Vec::new(),

@@ -9,6 +9,7 @@ use cairn_host::clock::Clock;
 use cairn_host::log_rate_limit::LogRateLimit;
 use cairn_host::net::Network;
 use cairn_host::tls::peer::PeerIdentity;
+use cairn_ops::health::counted;
 use cairn_ops::http::HttpRequest;
 use cairn_proto::control::membership_request::Action;
 use cairn_proto::control::namenode_server::Namenode;
@@ -19,13 +20,14 @@ use cairn_proto::control::{
     MetadataPart, NamenodeMessage, ReplyBatch, ScrubReply, ScrubRequest, SetDatanodeReply,
     SetDatanodeRequest, SnapshotMetadataRequest, namenode_message,
 };
+use cairn_proto::fs::AdminState;
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::{Error, ErrorCode};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::api::audit;
+use crate::api::audit::administrator::{self, Administrator};
 use crate::api::auth::{self, may_query};
 use crate::api::client_stream;
 use crate::api::connection_limit::ConnectionHandle;
@@ -105,7 +107,18 @@ impl NamenodeService {
         self.leader()
     }
 
-    async fn change(&self, request: &MembershipRequest) -> Result<MembershipReply, Error> {
+    /// Writes an administrator's request to the audit log, also one that was rejected.
+    fn audit(&self, by: &Administrator, operation: &str, target: &str, error: Option<&Error>) {
+        if let Some(member) = self.node_state.member() {
+            by.log(&member, operation, target, error);
+        }
+    }
+
+    async fn change(
+        &self,
+        by: &Administrator,
+        request: &MembershipRequest,
+    ) -> Result<MembershipReply, Error> {
         let action = Action::try_from(request.action)
             .map_err(|_| ErrorCode::Malformed.because("an unknown action"))?;
         if action == Action::Join
@@ -116,6 +129,11 @@ impl NamenodeService {
         }
         let member = self.leader()?;
         let mut reply = MembershipReply::default();
+        // Recorded after the checks and before the change, after which this namenode may not lead.
+        let ordered = |what: &str| {
+            let address = member.group.address_of(request.id).unwrap_or_default();
+            by.record(&member, format!("{what} namenode {} ({address}) ordered", request.id))
+        };
         match action {
             Action::Join => {
                 let _same_level = member.admission.lock().await;
@@ -123,8 +141,10 @@ impl NamenodeService {
                 reply.id = member.group.admit(&request.address).await?;
                 reply.cluster_id = member.group.cluster_id().to_owned();
             }
-            Action::Remove => member.group.remove(request.id).await?,
-            Action::TransferLeader => member.group.transfer_leader(request.id).await?,
+            Action::Remove => member.group.remove(request.id, ordered("removal of")).await?,
+            Action::TransferLeader => {
+                member.group.transfer_leader(request.id, ordered("transfer of the lead to")).await?
+            }
             Action::FinalizeUpgrade => {
                 reply.previous_level = upgrade::finalize(&member, request.uid).await?;
                 reply.feature_level = FEATURE_LEVEL;
@@ -217,12 +237,20 @@ impl Namenode for NamenodeService {
             if joins { PeerIdentity::may_be_namenode } else { PeerIdentity::may_administer },
         )?;
         let request = request.into_inner();
+        let by = Administrator::new(&caller, request.uid);
         let changed = match auth::check_administrator(&caller, request.uid) {
-            Ok(()) => self.change(&request).await,
+            Ok(()) => self.change(&by, &request).await,
             Err(error) => Err(error),
         };
-        if self.node_state.member().is_some_and(|member| member.audit) {
-            audit::log_group_change(&caller, &request, changed.as_ref().err());
+        let (operation, target) = match request.action() {
+            Action::Join => ("add_namenode", request.address.clone()),
+            Action::Remove => ("remove_namenode", request.id.to_string()),
+            Action::TransferLeader => ("transfer_leader", request.id.to_string()),
+            Action::FinalizeUpgrade => ("finalize_upgrade", String::new()),
+        };
+        // A namenode that wants to join asks until it may.
+        if !joins || changed.is_ok() {
+            self.audit(&by, operation, &target, changed.as_ref().err());
         }
         let reply = changed.unwrap_or_else(|error| {
             let leader_address = self.node_state.leader_info().leader_address;
@@ -256,10 +284,21 @@ impl Namenode for NamenodeService {
         request: Request<EndSessionRequest>,
     ) -> Result<Response<EndSessionReply>, Status> {
         let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
-        let ended = match self.leader_for(&caller, request.get_ref().uid) {
-            Ok(member) => sessions::end(&member, request.get_ref()).await,
-            Err(error) => Err(error),
+        let request = request.get_ref();
+        let (by, target) = (Administrator::new(&caller, request.uid), request.session.to_string());
+        let ended = async {
+            let member = self.leader_for(&caller, request.uid)?;
+            let wait = sessions::end(&member, request).await?;
+            if let Some(wait) = &wait {
+                let how = if request.force { " by force" } else { "" };
+                let sentence = format!("session {target} ended{how} ({})", wait.client);
+                if !administrator::is_recorded(&member, &sentence) {
+                    by.did(&member, "end_session", &target, sentence).await;
+                }
+            }
+            Ok(wait)
         };
+        let ended = ended.await.inspect_err(|error| self.audit(&by, "end_session", &target, Some(error)));
         Ok(Response::new(match ended {
             Ok(wait) => EndSessionReply { wait, ..EndSessionReply::default() },
             Err(error) => {
@@ -278,6 +317,15 @@ impl Namenode for NamenodeService {
             Ok(member) => member.replication.forget(request.get_ref()).await,
             Err(error) => Err(error),
         };
+        if !done.as_ref().is_ok_and(|step| !step.end) {
+            let ForgetDatanodeRequest { node, uid } = *request.get_ref();
+            self.audit(
+                &Administrator::new(&caller, uid),
+                "forget_datanode",
+                &node.to_string(),
+                done.as_ref().err(),
+            );
+        }
         Ok(Response::new(match done {
             Ok(step) => ForgetDatanodeReply { step: Some(step), ..ForgetDatanodeReply::default() },
             Err(error) => {
@@ -289,9 +337,23 @@ impl Namenode for NamenodeService {
 
     async fn scrub(&self, request: Request<ScrubRequest>) -> Result<Response<ScrubReply>, Status> {
         let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
-        let sent = self
-            .leader_for(&caller, request.get_ref().uid)
-            .and_then(|member| member.replication.scrub(request.get_ref()));
+        let request = request.get_ref();
+        let by = Administrator::new(&caller, request.uid);
+        let what = match request.chunks.len() as u64 {
+            0 => "all replicas".into(),
+            count => counted(count, "chunk"),
+        };
+        let target = match request.node {
+            0 => what,
+            node => format!("{what} on datanode {node}"),
+        };
+        let sent = async {
+            let member = self.leader_for(&caller, request.uid)?;
+            let sent = member.replication.scrub(request)?;
+            by.did(&member, "scrub", &target, format!("scrub of {target} ordered")).await;
+            Ok(sent)
+        };
+        let sent = sent.await.inspect_err(|error| self.audit(&by, "scrub", &target, Some(error)));
         let reply = match sent {
             Ok(datanodes) => ScrubReply { datanodes, ..ScrubReply::default() },
             Err(error) => {
@@ -304,9 +366,24 @@ impl Namenode for NamenodeService {
 
     async fn balance(&self, request: Request<BalanceRequest>) -> Result<Response<BalanceReply>, Status> {
         let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
-        let done = self
-            .leader_for(&caller, request.get_ref().uid)
-            .and_then(|member| member.replication.balance(request.get_ref()));
+        let request = request.get_ref();
+        let (by, percent) = (Administrator::new(&caller, request.uid), request.threshold_percent);
+        let target = percent.to_string();
+        let done = async {
+            let member = self.leader_for(&caller, request.uid)?;
+            let was_balancing = member.replication.is_balancing();
+            let reply = member.replication.balance(request)?;
+            match (was_balancing, percent) {
+                (false, 1..) => {
+                    by.did(&member, "balance", &target, format!("balancing to within {percent} % begun"))
+                        .await
+                }
+                (true, 0) => by.did(&member, "balance", &target, "balancing ended".into()).await,
+                _ => {}
+            }
+            Ok(reply)
+        };
+        let done = done.await.inspect_err(|error| self.audit(&by, "balance", &target, Some(error)));
         Ok(Response::new(done.unwrap_or_else(|error| {
             let leader_address = self.node_state.leader_info().leader_address;
             BalanceReply { error: Some(error.into()), leader_address, ..BalanceReply::default() }
@@ -319,8 +396,12 @@ impl Namenode for NamenodeService {
     ) -> Result<Response<Self::SnapshotMetadataStream>, Status> {
         let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
         let (outgoing, receiver) = mpsc::channel(1);
-        match self.leader_for(&caller, request.get_ref().uid) {
+        let by = Administrator::new(&caller, request.get_ref().uid);
+        let leader = self.leader_for(&caller, request.get_ref().uid);
+        self.audit(&by, "backup_metadata", "", leader.as_ref().err());
+        match leader {
             Ok(member) => {
+                by.record(&member, "backup of the metadata begun".into()).await;
                 let recalls = self.node_state.recalls.clone();
                 self.spawn(backup::send(member, recalls, self.backups.clone(), outgoing));
             }
@@ -346,6 +427,15 @@ impl Namenode for NamenodeService {
             Ok(member) => member.replication.set_state(request.get_ref()).await,
             Err(error) => Err(error),
         };
+        let request = request.get_ref();
+        let operation = match request.state() {
+            AdminState::Normal => "recommission",
+            AdminState::Decommissioning => "decommission",
+            AdminState::Maintenance => "maintenance",
+        };
+        let nodes =
+            Vec::from_iter([request.node].iter().chain(&request.others).map(u32::to_string)).join(",");
+        self.audit(&Administrator::new(&caller, request.uid), operation, &nodes, done.as_ref().err());
         let reply = match done {
             Ok(changed) => SetDatanodeReply { changed, ..SetDatanodeReply::default() },
             Err(error) => SetDatanodeReply {

@@ -3,8 +3,10 @@
 //! Every namenode reports the namespace, its own Raft state and its own operations; only the leader reports
 //! its soft state.
 
+use std::collections::BTreeSet;
+
 use cairn_metadata::store::StoreError;
-use cairn_ops::health::{failed_directories, judge, liveness_name};
+use cairn_ops::health::{failed_directories, is_removed, judge, liveness_name, namenode_failures_tolerated};
 use cairn_ops::http::StatusSource;
 use cairn_ops::metrics::{Labels, MetricsSource, MetricsWriter};
 use cairn_ops::upgrade::Upgrade;
@@ -34,6 +36,7 @@ impl MetricsSource for HttpStatus {
             health(&status, page);
             versions(&status, page);
             cairn_ops::backups::write_metrics(&status, page);
+            cairn_ops::certificates::write_metrics(&status, page);
             datanodes(&status, page);
             repair(&status, page);
         }
@@ -143,8 +146,20 @@ fn labelled(name: &'static str, value: &str, number: u64) -> (Labels, f64) {
 }
 
 fn health(status: &fs::ClusterStatus, page: &mut MetricsWriter<'_>) {
-    let health = f64::from(judge(status).health.exit_code());
+    let report = judge(status);
+    let health = f64::from(report.health.exit_code());
     page.gauge("cairn_health", "0 healthy, 1 degraded, 2 data missing; as `cairn status` judges", health);
+    let codes: BTreeSet<&str> = report.reasons.iter().map(|reason| reason.code.name()).collect();
+    page.gauges(
+        "cairn_health_reason",
+        "1 for each health code that `cairn status` reports now",
+        codes.into_iter().map(|code| labelled("code", code, 1)),
+    );
+    page.gauge(
+        "cairn_namenode_failures_tolerated",
+        "Namenodes that can fail now without stopping the cluster",
+        namenode_failures_tolerated(status) as f64,
+    );
 }
 
 fn versions(status: &fs::ClusterStatus, page: &mut MetricsWriter<'_>) {
@@ -168,12 +183,15 @@ fn versions(status: &fs::ClusterStatus, page: &mut MetricsWriter<'_>) {
 }
 
 fn datanodes(status: &fs::ClusterStatus, page: &mut MetricsWriter<'_>) {
-    let all = [Liveness::Live, Liveness::Suspect, Liveness::Dead, Liveness::Unknown];
-    let count = |liveness| status.datanodes.iter().filter(|node| node.liveness() == liveness).count() as u64;
+    let all = [Liveness::Live, Liveness::Suspect, Liveness::Dead, Liveness::Unknown].map(liveness_name);
+    let state = |node: &fs::DatanodeInfo| {
+        if is_removed(status, node) { "removed" } else { liveness_name(node.liveness()) }
+    };
+    let count = |name| status.datanodes.iter().filter(|node| state(node) == name).count() as u64;
     page.gauges(
         "cairn_datanodes",
-        "Datanodes by liveness",
-        all.map(|liveness| labelled("liveness", liveness_name(liveness), count(liveness))),
+        "Datanodes by liveness; dead ones that were drained or replaced count as removed",
+        all.into_iter().chain(["removed"]).map(|name| labelled("liveness", name, count(name))),
     );
     let fs = status.fs.clone().unwrap_or_default();
     page.gauge("cairn_capacity_bytes", "Raw space of datanodes that are not dead", fs.capacity as f64);

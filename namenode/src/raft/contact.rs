@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use cairn_proto::control::RaftBytes;
+use cairn_proto::fs::CertificateEnds;
 use cairn_proto::version;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -20,6 +21,8 @@ struct State {
     required_level: RequiredLevel,
     /// The version and the highest feature level in the last answer of a member, by its id.
     programs: Mutex<BTreeMap<u64, (String, u32)>>,
+    /// The ends of the certificate in that answer.
+    certificates: Mutex<BTreeMap<u64, Option<CertificateEnds>>>,
     /// Why the last message to a member failed, by the member's id.
     failures: Mutex<BTreeMap<u64, String>>,
     /// The members that are sent a snapshot, and this one while it installs one.
@@ -36,6 +39,7 @@ impl Contact {
         Contact(Arc::new(State {
             required_level,
             programs: Mutex::default(),
+            certificates: Mutex::default(),
             failures: Mutex::default(),
             receivers: Mutex::default(),
             leader: Mutex::default(),
@@ -46,12 +50,18 @@ impl Contact {
     /// Records which program has answered for a member. Returns why its answer does not count, if it does not.
     pub fn check_answer(&self, member: u64, answer: &RaftBytes) -> Result<(), String> {
         self.0.programs.lock().insert(member, (version::of_node(&answer.version), answer.feature_level));
+        self.0.certificates.lock().insert(member, answer.certificate);
         self.0.required_level.check_member(answer.feature_level)
     }
 
     /// Returns the version and the highest feature level that a member last reported.
     pub fn program(&self, member: u64) -> Option<(String, u32)> {
         self.0.programs.lock().get(&member).cloned()
+    }
+
+    /// Returns the ends of the certificate that a member last reported.
+    pub fn certificate(&self, member: u64) -> Option<CertificateEnds> {
+        self.0.certificates.lock().get(&member).copied().flatten()
     }
 
     /// Records whether a message to a member failed.

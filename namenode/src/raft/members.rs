@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cairn_metadata::store::{Store, View};
-use cairn_proto::fs::NamenodeInfo;
+use cairn_proto::fs::{CertificateEnds, NamenodeInfo};
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::version::VERSION;
 use cairn_proto::{Error, ErrorCode};
@@ -132,8 +132,8 @@ impl RaftHandle {
             && matched.is_some_and(|matched| matched.index() + CLOSE_ENTRIES >= last)
     }
 
-    /// Removes a member permanently, unless the others would have no majority.
-    pub async fn remove(&self, id: u64) -> Result<(), Error> {
+    /// Removes a member permanently, unless the others would have no majority. `approved` runs before the change.
+    pub async fn remove(&self, id: u64, approved: impl Future<Output = ()>) -> Result<(), Error> {
         let _one = self.changing.lock().await;
         self.ensure_readable().await?;
         let (members, voters) = self.members();
@@ -141,6 +141,7 @@ impl RaftHandle {
             return Err(ErrorCode::NotFound.because(format!("namenode {id}")));
         }
         if !voters.contains(&id) {
+            approved.await;
             return self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await;
         }
         if voters.len() == 1 {
@@ -149,11 +150,13 @@ impl RaftHandle {
         let removed = BTreeSet::from([id]);
         let refusal = format!("namenode {id} is not removed");
         self.call_roll(&refusal, |roll| roll.require_majorities(None, &removed)).await?;
+        approved.await;
         self.change(ChangeMembers::RemoveVoters(removed)).await
     }
 
-    /// Starts the transfer of the leadership to a voter that can take it. Returns before the voter leads.
-    pub async fn transfer_leader(&self, to: u64) -> Result<(), Error> {
+    /// Starts the transfer of the leadership to a voter that can take it, after `approved` has run. Returns before the
+    /// voter leads.
+    pub async fn transfer_leader(&self, to: u64, approved: impl Future<Output = ()>) -> Result<(), Error> {
         let _one = self.changing.lock().await;
         self.ensure_readable().await?;
         if !self.members().1.contains(&to) {
@@ -164,12 +167,19 @@ impl RaftHandle {
         }
         // The library's leader accepts no proposal from the start of a transfer on, even if that fails.
         self.call_roll("the leadership is not transferred", |roll| roll.require(&[to])).await?;
+        approved.await;
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)
     }
 
     /// Returns the address of a member, or `None` if no member has this id.
     pub fn address_of(&self, id: u64) -> Option<String> {
         self.members().0.remove(&id)
+    }
+
+    /// Returns the ends of this namenode's certificate, if TLS is on.
+    pub fn certificate(&self) -> Option<CertificateEnds> {
+        let tls = self.settings.tls.as_ref()?;
+        Some(CertificateEnds { own_ns: tls.not_after_ns(), authority_ns: tls.authority_not_after_ns() })
     }
 
     /// Returns the members for display.
@@ -192,7 +202,7 @@ impl RaftHandle {
             let program = if here { Some((VERSION.into(), FEATURE_LEVEL)) } else { self.contact.program(id) };
             let (version, feature_level) = program.unwrap_or_default();
             NamenodeInfo {
-                certificate: None,
+                certificate: if here { self.certificate() } else { self.contact.certificate(id) },
                 id,
                 address: node.addr.clone(),
                 leader: metrics.current_leader == Some(id),

@@ -96,6 +96,8 @@ pub struct GroupSettings {
     pub incoming: PathBuf,
     /// Network to the other members.
     pub network: Arc<dyn cairn_host::net::Network>,
+    /// The certificate that it uses, if any.
+    pub tls: Option<cairn_host::tls::Tls>,
     /// Disk with the log and the store.
     pub disk: SharedDisk,
     /// Leases that applied commands invalidate.
@@ -121,6 +123,7 @@ impl GroupSettings {
             checkpoint_every: Duration::from_secs(1),
             incoming: dir.join("incoming"),
             network: cairn_host::Env::default().network,
+            tls: None,
             required_level: RequiredLevel::new(disk.clone(), dir.into()),
             disk,
             leases: InodeLeases::default(),

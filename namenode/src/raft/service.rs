@@ -171,7 +171,7 @@ impl RaftHandle {
     fn reply(&self, to: &RaftBytes, message: &impl Serialize) -> Result<Response<RaftBytes>, Status> {
         let payload = encode(message).map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(RaftBytes {
-            certificate: None,
+            certificate: self.certificate(),
             cluster_id: self.cluster_id.clone(),
             payload,
             from: self.id,

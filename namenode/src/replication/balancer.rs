@@ -88,7 +88,8 @@ impl Balancer {
         self.moves.get(&chunk).map(|moving| moving.from)
     }
 
-    fn is_active(&self, now_ms: u64) -> bool {
+    /// Whether the last request is still valid.
+    pub fn is_active(&self, now_ms: u64) -> bool {
         now_ms < self.until_ms
     }
 

@@ -280,6 +280,11 @@ impl ReplicationManager {
 }
 
 impl ReplicationManager {
+    /// Whether a request to balance is in force.
+    pub fn is_balancing(&self) -> bool {
+        self.0.with(None, |leader, now_ms| leader.balancer.is_active(now_ms)) == Some(true)
+    }
+
     /// Balances for a limited time, and returns the progress. A threshold of 0 ends it.
     pub fn balance(&self, request: &BalanceRequest) -> Result<BalanceReply, Error> {
         if request.threshold_percent > 100 {

@@ -4,6 +4,7 @@
 //! (`ComputeReplica`, then `AddReplica`), and joins all to a stripe (`FormStripe`). The restoration of a lost part only
 //! computes it. If a step fails, the run ends: parity without a stripe is garbage, and the chunks keep their replicas.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_metadata::chunk_index::SMALL_PART;
@@ -14,14 +15,15 @@ use cairn_planner::repair_queue::RepairQueue;
 use cairn_planner::scheduler::{Role, Work};
 use cairn_planner::space::Scarcity;
 use cairn_planner::striping::{Candidates, plan};
-use cairn_proto::Error;
 use cairn_proto::control::OrderResult;
-use cairn_proto::fs::{Outcome, StripeReplica, StripesInfo, outcome};
+use cairn_proto::fs::{Liveness, Outcome, StripeReplica, StripesInfo, outcome};
 use cairn_proto::store::{Chunk, ChunkIndex};
+use cairn_proto::{Error, ErrorCode};
 
 use super::orders::{Making, OrderKind};
 use super::proposal::{Change, Proposal};
 use super::reading::Records;
+use super::registry::DatanodeRegistry;
 use super::replicas::{CHUNKS_PER_ROUND, Replicas};
 use super::settings::millis;
 use super::stripe_run::{Part, Run, Stage};
@@ -45,6 +47,8 @@ pub(super) struct Stripes {
     /// Chunk ids from which the next round looks for lost parts: for those that are not in danger, and for the others.
     restores_from: [u64; 2],
     planned_ms: u64,
+    /// Datanodes that do not know the order to compute, each with the stream on which it has said so: an upgrade ends that.
+    unable: BTreeMap<u32, u64>,
 }
 
 impl Stripes {
@@ -110,16 +114,24 @@ impl Stripes {
         }
     }
 
-    pub fn info(&self, sums: &ChunkIndex) -> StripesInfo {
+    pub fn info(&self, sums: &ChunkIndex, registry: &DatanodeRegistry) -> StripesInfo {
+        let usable =
+            registry.nodes.values().filter(|node| node.liveness != Liveness::Dead && !node.is_leaving());
+        let lack_datanodes = sums.unstriped_chunks.iter().skip(usable.count() + 1).sum();
         let restoring = self.runs.values().filter(|run| run.restored.is_some()).count() as u64;
         StripesInfo {
-            lack_datanodes: 0,
-            most_parts: 0,
             stripes: sums.stripes,
             candidates: sums.uncoded_chunks,
             forming: self.runs.len() as u64 - restoring,
             restoring,
+            lack_datanodes,
+            most_parts: if lack_datanodes == 0 { 0 } else { sums.unstriped_chunks.len() as u32 - 1 },
         }
+    }
+
+    /// Whether a datanode is known to be of a version without erasure coding.
+    pub fn lacks_coding(&self, registry: &DatanodeRegistry, node: u32) -> bool {
+        self.unable.get(&node).is_some_and(|stream| stream_of(registry, node) == Some(*stream))
     }
 
     /// Starts to restore lost parts, as far as the scheduler admits: the `endangered` ones, or the others.
@@ -196,7 +208,11 @@ impl Stripes {
                 && replicas.is_confirmed(chunk, node, now_ms)
         };
         let when = (millis(replicas.settings.compaction_after), rand::random(), now_ms);
-        let groups = plan(&self.candidates, &replicas.registry.nodes, &mut scheduler, when, &is_usable);
+        let mut nodes = Cow::Borrowed(&replicas.registry.nodes);
+        for node in self.unable.keys().filter(|node| self.lacks_coding(&replicas.registry, **node)) {
+            nodes.to_mut().remove(node);
+        }
+        let groups = plan(&self.candidates, &nodes, &mut scheduler, when, &is_usable);
         replicas.scheduler = scheduler;
         for group in groups {
             tracing::debug!(coding = %group.coding, chunks = ?group.data, "forming a stripe");
@@ -277,6 +293,9 @@ impl Stripes {
         error: Option<Error>,
         now_ms: u64,
     ) {
+        if error.as_ref().is_some_and(|error| error.code == ErrorCode::NotSupported) {
+            self.unable.extend(stream_of(&replicas.registry, node).map(|stream| (node, stream)));
+        }
         let Some(run) = self.runs.get_mut(&id) else {
             // The run has ended; an inventory decides about the replica.
             return replicas.registry.request_inventory(node, now_ms);
@@ -381,6 +400,10 @@ impl Stripes {
     }
 }
 
+fn stream_of(registry: &DatanodeRegistry, node: u32) -> Option<u64> {
+    Some(registry.datanodes.get(&node)?.stream.as_ref()?.id)
+}
+
 #[cfg(test)]
 mod tests {
     use cairn_proto::coding::Coding;
@@ -406,5 +429,29 @@ mod tests {
             assert_eq!(leader.stripes.runs.is_empty(), is_given_up);
         }
         assert!(!leader.stripes.is_computing(3), "the parity is garbage");
+    }
+
+    #[test]
+    fn a_datanode_that_does_not_know_the_order_lacks_coding_until_it_registers_again() {
+        let mut leader = LeaderState::new(1, 1, 0, Settings::default());
+        let connect = |leader: &mut LeaderState, id| {
+            let (outgoing, _alive) = (tokio::sync::mpsc::channel(1).0, tokio::sync::oneshot::channel().0);
+            let stream = crate::replication::registry::Stream { id, outgoing, _alive };
+            leader.replicas.registry.datanodes.entry(3).or_default().stream = Some(stream);
+        };
+        let answer = |leader: &mut LeaderState, code: ErrorCode| {
+            leader.stripes.compute_done(
+                &mut leader.replicas,
+                (0, 0, 3),
+                &OrderResult::default(),
+                Some(code.into()),
+                0,
+            );
+            leader.stripes.lacks_coding(&leader.replicas.registry, 3)
+        };
+        connect(&mut leader, 1);
+        assert!(!answer(&mut leader, ErrorCode::DiskFull) && answer(&mut leader, ErrorCode::NotSupported));
+        connect(&mut leader, 2);
+        assert!(!leader.stripes.lacks_coding(&leader.replicas.registry, 3));
     }
 }

@@ -1,5 +1,6 @@
 //! Entry point of the state machine: takes a batch of commands and returns their outcomes.
 
+mod acts;
 mod delegated_ops;
 mod operation;
 mod transaction;

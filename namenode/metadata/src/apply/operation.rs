@@ -5,7 +5,7 @@ use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Cred, Outcome, outcome};
 
 use crate::accounting::{quota, usage};
-use crate::apply::transaction;
+use crate::apply::{acts, transaction};
 use crate::data::{chunk, commit, ranges};
 use crate::error::{ApplyResult, refusal, split_error};
 use crate::sessions::{delegated_tree, delegation, lock, session};
@@ -32,7 +32,7 @@ pub(crate) fn attempt(
 
 /// Applies an operation that clients may do under their session.
 pub(crate) fn operate(batch: &mut Batch, cred: &Cred, session: u64, op: &Op) -> ApplyResult<outcome::Result> {
-    match op {
+    let result = match op {
         Op::Create(request) => namespace::create::create(batch, cred, session, request),
         Op::Mkdir(request) => namespace::create::mkdir(batch, cred, session, request),
         Op::Mknod(request) => namespace::create::mknod(batch, cred, request),
@@ -72,5 +72,7 @@ pub(crate) fn operate(batch: &mut Batch, cred: &Cred, session: u64, op: &Op) -> 
         Op::CloseSession(_) => session::end(batch, session),
         Op::Transaction(request) => transaction::apply(batch, cred, session, request),
         _ => Err(ErrorCode::NotPermitted.because("only the leader does this").into()),
-    }
+    }?;
+    acts::record(batch, cred, op, &result)?;
+    Ok(result)
 }

@@ -176,13 +176,20 @@ pub fn count(sums: &mut ChunkIndex, chunk: &Chunk, chunk_size: u64, sign: i64) {
         add(&mut sums.dead_chunks, u64::from(named == 0));
     }
     add(&mut sums.uncoded_chunks, u64::from(is_uncoded(chunk, chunk_size)));
-    let Some(stripe) = &chunk.stripe else { return };
+    let add_by_parts = |counts: &mut Vec<u64>, parts: usize| {
+        counts.resize(counts.len().max(parts + 1), 0);
+        add(&mut counts[parts], 1);
+        while counts.pop_if(|count| *count == 0).is_some() {}
+    };
+    let Some(stripe) = &chunk.stripe else {
+        if let Some(coding) = Coding::from_number(chunk.coding).filter(|_| !records::is_dead(chunk)) {
+            add_by_parts(&mut sums.unstriped_chunks, coding.parts());
+        }
+        return;
+    };
     add(&mut sums.stripes, u64::from(stripe.index == 0));
     if needs_stripe(chunk) {
-        let parts = stripe.chunks.len();
-        sums.coded_chunks.resize(sums.coded_chunks.len().max(parts + 1), 0);
-        add(&mut sums.coded_chunks[parts], 1);
-        while sums.coded_chunks.pop_if(|count| *count == 0).is_some() {}
+        add_by_parts(&mut sums.coded_chunks, stripe.chunks.len());
     }
 }
 

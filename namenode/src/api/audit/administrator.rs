@@ -1,0 +1,76 @@
+//! Records the requests of administrators that are no commands of the log: as events, and in the audit log.
+
+use cairn_host::tls::peer::{Kind, PeerIdentity};
+use cairn_metadata::events;
+use cairn_proto::fs::{Event, EventKind, RecordEvents, mutation};
+use cairn_proto::limits::EVENTS;
+use cairn_proto::{Error, ErrorCode};
+
+use crate::membership::features::stored_level;
+use crate::membership::member::Member;
+use crate::propose::own;
+
+/// The user who makes an administrative request.
+#[derive(Debug)]
+pub struct Administrator {
+    uid: Option<u32>,
+    /// The holder of the certificate; empty: TLS is off.
+    holder: String,
+}
+
+impl Administrator {
+    /// Returns the user behind `caller`. `uid` is the one that the request names.
+    pub fn new(caller: &PeerIdentity, uid: Option<u32>) -> Administrator {
+        let certified = caller.peer().and_then(|peer| match &peer.kind {
+            Kind::User(user) => Some(user.uid),
+            Kind::Node(_) => None,
+        });
+        Administrator { uid: uid.or(certified), holder: crate::api::auth::owner(caller) }
+    }
+
+    /// Writes a request to the audit log, with the error that it has ended in.
+    pub fn log(&self, member: &Member, operation: &str, target: &str, error: Option<&Error>) {
+        // The client repeats the request at the leader.
+        if !member.audit
+            || error.is_some_and(|error| matches!(error.code, ErrorCode::NotLeader | ErrorCode::NoLeader))
+        {
+            return;
+        }
+        tracing::info!(
+            target: "audit",
+            allowed = error.is_none(),
+            uid = self.uid.unwrap_or(u32::MAX),
+            client = "",
+            owner = self.holder,
+            operation,
+            source = "",
+            target,
+        );
+    }
+
+    /// Records an act as an event. The act stands even if that fails. Version 0.1.0 stores the event as it is.
+    pub async fn record(&self, member: &Member, sentence: String) {
+        if stored_level(&*member.store).is_none_or(|level| level < EVENTS) {
+            return;
+        }
+        let (kind, name, value) = (EventKind::Administered.into(), sentence.clone(), self.holder.clone());
+        let events = vec![Event { kind, name, value, uid: self.uid, ..Event::default() }];
+        if let Err(error) =
+            member.proposer.propose(own(mutation::Op::RecordEvents(RecordEvents { events }))).await
+        {
+            tracing::warn!(%error, sentence, "act of an administrator not recorded as an event");
+        }
+    }
+
+    /// Logs and records an act that has succeeded.
+    pub async fn did(&self, member: &Member, operation: &str, target: &str, sentence: String) {
+        self.log(member, operation, target, None);
+        self.record(member, sentence).await;
+    }
+}
+
+/// Whether the events have this sentence: a client repeats some requests until they have had their effect.
+pub fn is_recorded(member: &Member, sentence: &str) -> bool {
+    let sentence = events::clipped(sentence);
+    member.view(events::log).is_ok_and(|log| log.events.iter().any(|event| event.name == sentence))
+}
