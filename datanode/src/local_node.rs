@@ -70,6 +70,11 @@ impl LocalNode for Arc<NamenodeSession> {
             space: Some(measure(self.store.clone(), &self.measuring, REGISTRATION_TIMEOUT).await),
             file_systems: self.store.file_systems(),
             version: cairn_proto::version::VERSION.into(),
+            new_directories: if self.node.load(Ordering::Relaxed) == 0 {
+                self.store.new_directories().to_vec()
+            } else {
+                Vec::new()
+            },
             ..Register::default()
         }
     }
@@ -90,7 +95,10 @@ impl LocalNode for Arc<NamenodeSession> {
         let mut traffic = self.counters.traffic();
         traffic.bytes_written += self.store.bytes_copied();
         Heartbeat {
-            certificate: None,
+            certificate: self.trust.tls().map(|tls| cairn_proto::fs::CertificateEnds {
+                own_ns: tls.not_after_ns(),
+                authority_ns: tls.authority_not_after_ns(),
+            }),
             space,
             scrub: self.executor.scrub_info(),
             failed: self.store.failed_directories(),

@@ -90,7 +90,7 @@ codes! {
     QuotaExceeded = 122, EDQUOT, Fail, "quota exceeded", "delete files there, or have root raise the quota with `cairn quota set`";
 
     NotLeader = 1001, EAGAIN, Redirect, "this namenode is not the leader", "clients follow the leader automatically";
-    NoLeader = 1002, EAGAIN, Retry, "the namenodes have no leader", "retry; if it lasts, start namenodes until a majority runs";
+    NoLeader = 1002, EAGAIN, Retry, "the namenodes have no leader", "retry; if it lasts, start namenodes until a majority runs, or ask `cairn doctor`";
     SessionExpired = 1003, EIO, Fail, "session expired", "open the file again; writes that were not synced may be lost";
     Duplicate = 1004, EIO, Fail, "request repeated after its answer was acknowledged", "";
     Unavailable = 1005, EIO, Retry, "service unavailable", "retry later";
@@ -196,6 +196,15 @@ impl Error {
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Error {
         Error { code, detail: detail.into() }
     }
+
+    /// Whether a request was retried in vain, and the detail says all of why: it ends with the last error and its remedy,
+    /// or is about TLS. The code's own text would repeat that, or mislead.
+    fn names_another_cause(&self) -> bool {
+        let has_remedy = |code: &ErrorCode| !code.remedy().is_empty() && self.detail.contains(code.remedy());
+        self.code == ErrorCode::NoLeader
+            && (ErrorCode::ALL.iter().any(has_remedy)
+                || ["TLS", "certificate"].iter().any(|word| self.detail.contains(word)))
+    }
 }
 
 impl ErrorCode {
@@ -216,6 +225,9 @@ impl ErrorCode {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.names_another_cause() {
+            return f.write_str(&self.detail);
+        }
         if self.detail.is_empty() {
             f.write_str(self.code.text())?;
         } else {
@@ -290,5 +302,15 @@ mod tests {
         let error = Error::from(fs::Error { code: 4711, detail: "x".into(), delegation: None });
         assert_eq!(error.code, ErrorCode::Io);
         assert!(error.detail.contains("4711"));
+    }
+
+    #[test]
+    fn a_timeout_neither_repeats_nor_contradicts_its_cause() {
+        let shown = |cause: &str| {
+            ErrorCode::NoLeader.because(format!("namenodes a:1 after 8 s: {cause}")).to_string()
+        };
+        assert_eq!(shown(&Error::from(ErrorCode::NoLeader).to_string()).matches("no leader").count(), 1);
+        assert!(shown("it does not speak TLS").ends_with("TLS"));
+        assert!(shown("connection refused").contains("start namenodes"));
     }
 }

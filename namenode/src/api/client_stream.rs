@@ -268,6 +268,7 @@ async fn handle_batch(
                     Some(mutation::Op::ChangeSetting(change)) => change.uid = uid,
                     Some(mutation::Op::SetSchedule(change)) => change.uid = uid,
                     Some(mutation::Op::AcceptRestore(change)) => change.uid = uid,
+                    Some(mutation::Op::SetQuota(change)) => change.uid = uid,
                     _ => {}
                 }
                 match validate::command(batch.session, &context.owner, cred, write) {

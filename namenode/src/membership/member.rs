@@ -12,7 +12,9 @@ use cairn_host::net::Network;
 use cairn_metadata::records;
 use cairn_metadata::store::{Store, StoreError, View};
 use cairn_proto::capability::KEY;
-use cairn_proto::fs::{Answer, Command, CommandBatch, InitializeCluster, Outcome, answer, mutation, outcome};
+use cairn_proto::fs::{
+    Answer, CertificatesInfo, Command, CommandBatch, InitializeCluster, Outcome, answer, mutation, outcome,
+};
 use cairn_proto::limits::{CODINGS, DEFAULT_REPLICATION};
 use cairn_proto::protection::Protection;
 use cairn_proto::store::Meta;
@@ -119,6 +121,7 @@ impl Member {
             checkpoint_every: Duration::from_millis(config.checkpoint_ms),
             incoming: config.dir.join(INCOMING),
             network: config.host.network.clone(),
+            tls: config.host.tls.clone(),
             disk: config.disk.clone(),
             leases: leases.clone(),
             required_level,
@@ -293,6 +296,8 @@ impl Member {
             status.term = self.group.leadership().term;
             status.applied = self.group.applied();
             status.backups = schedules::summary(self).ok();
+            let now_ns = self.clock.now_ns();
+            status.certificates = self.group.certificate().map(|_| CertificatesInfo { now_ns, life_ms: 0 });
             status.work = Some(Box::new(self.counters.work()));
         }
     }

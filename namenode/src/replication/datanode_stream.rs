@@ -9,9 +9,9 @@ use cairn_proto::control::{
     CorruptReplica, DatanodeMessage, HeartbeatAck, Inventory, InventoryPage, NamenodeMessage, OrderResult,
     Register, Registered, datanode_message, namenode_message,
 };
-use cairn_proto::fs::{Liveness, RegisterDatanode, mutation, outcome};
+use cairn_proto::fs::{Event, EventKind, Liveness, RecordEvents, RegisterDatanode, mutation, outcome};
 use cairn_proto::inventory::range_of;
-use cairn_proto::limits::HEARTBEAT_MS;
+use cairn_proto::limits::{EVENTS, HEARTBEAT_MS};
 use cairn_proto::store::Datanode;
 use cairn_proto::{Error, ErrorCode};
 use futures::{Stream, StreamExt};
@@ -34,6 +34,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of slices in which an ordered page is compared. The records may place many more replicas in its range than
 /// it has; the rest is ordered again, so that heartbeats get through.
 const SLICES_PER_PAGE: usize = 8;
+/// Maximum number of new data directories of one registration that become events.
+const MAX_NEW_DIRECTORIES: usize = 64;
 
 /// A registered datanode's stream in the leader's state.
 struct Registration {
@@ -112,6 +114,7 @@ where
         })
         .ok_or_else(not_leading)?;
     let (node, record, cluster_id) = register(shared, generation, &request).await?;
+    record_new_directories(shared, node, &request).await?;
     let (heartbeat_ms, keys) = (HEARTBEAT_MS as u32, shared.capabilities.keys());
     let kind = Some(namenode_message::Kind::Registered(Registered {
         node,
@@ -183,6 +186,24 @@ async fn register(
         Some(outcome::Result::Error(error)) => Err(error.into()),
         _ => Err(ErrorCode::Io.because("unexpected outcome of a registration")),
     }
+}
+
+/// Records the disks that a datanode has got, in addition to others or in their place.
+async fn record_new_directories(shared: &Arc<Shared>, node: u32, request: &Register) -> Result<(), Error> {
+    if request.new_directories.is_empty()
+        || shared.read(records::meta)?.is_none_or(|meta| meta.feature_level < EVENTS)
+    {
+        return Ok(());
+    }
+    let added = |path: &String| Event {
+        kind: EventKind::DirectoryAdded.into(),
+        node: node.into(),
+        name: cairn_proto::datanode_name(&request.host, &request.address).into(),
+        value: path.clone(),
+        ..Event::default()
+    };
+    let events = request.new_directories.iter().take(MAX_NEW_DIRECTORIES).map(added).collect();
+    (shared.propose)(own(mutation::Op::RecordEvents(RecordEvents { events }))).await.map(drop)
 }
 
 /// Refuses a datanode whose uuid a live one has (a copied disk): they would displace each other for ever.
@@ -270,6 +291,7 @@ async fn handle_message(
                     entry.space = heartbeat.space.or(entry.space);
                     entry.scrub = heartbeat.scrub.or(entry.scrub);
                     entry.traffic = heartbeat.traffic;
+                    entry.certificate = heartbeat.certificate;
                     entry.file_systems = registry::truncate_file_systems(heartbeat.file_systems.clone());
                     entry.failed = registry::truncate_failed(heartbeat.failed.clone());
                     entry.draining = registry::truncate_draining(heartbeat.draining.clone());

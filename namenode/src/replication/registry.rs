@@ -47,6 +47,8 @@ pub(super) struct DatanodeEntry {
     pub draining: Vec<DrainingDirectory>,
     /// Its I/O counters since its start, as last reported.
     pub traffic: Option<IoCounters>,
+    /// The ends of its certificate, as last reported.
+    pub certificate: Option<cairn_proto::fs::CertificateEnds>,
     pub stream: Option<Stream>,
     /// The chunks of each scrub to order; none stand for all.
     pub scrubs: Vec<Vec<u64>>,

@@ -63,7 +63,7 @@ pub(super) fn complete_answer(
             status.repair = Some(repair(leader));
             status.restore = leader.restore_info();
             status.copies = copies(&leader.replicas.in_flight);
-            status.stripes = Some(leader.stripes.info(leader.sums()));
+            status.stripes = Some(leader.stripes.info(leader.sums(), &leader.replicas.registry));
             status.compaction =
                 Some(Box::new(leader.compactor.info(&leader.replicas.settings, leader.sums())));
         }
@@ -129,6 +129,9 @@ fn copies(in_flight: &InFlightCopies) -> Vec<CopyInfo> {
 fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, (now_ms, now_ns): (u64, i64)) {
     info.liveness = leader.replicas.registry.liveness(info.node).into();
     let Some(entry) = leader.replicas.registry.datanodes.get(&info.node) else { return };
+    info.used = entry.past.bytes;
+    info.certificate = entry.certificate;
+    info.lacks_coding = leader.stripes.lacks_coding(&leader.replicas.registry, info.node);
     if let Some(space) = &entry.space {
         info.capacity = space.capacity;
         info.available = space.available;

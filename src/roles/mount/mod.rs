@@ -7,7 +7,7 @@ pub mod helper;
 mod helper_call;
 mod log;
 
-mod options;
+pub mod options;
 mod remount;
 pub mod unmount;
 mod unmount_helper;
