@@ -104,7 +104,7 @@ impl LocalNode for Arc<NamenodeSession> {
             failed: self.store.failed_directories(),
             draining: self.store.draining(),
             traffic: Some(traffic),
-            disks: Vec::new(),
+            disks: self.store.disks(),
             file_systems: self.store.file_systems(),
         }
     }
@@ -163,7 +163,13 @@ mod tests {
         let _permit = measuring.clone().try_acquire_owned().unwrap();
         let again = measure(store.clone(), &measuring, STATFS_TIMEOUT).await;
         assert_eq!((again.capacity, again.available), (before.capacity, before.available));
+        let disks = store.disks();
+        assert_eq!(
+            (disks.len(), disks[0].capacity, disks[0].available),
+            (1, before.capacity, before.available)
+        );
         let _hung = store.hang(0);
+        assert_eq!(store.disks(), []);
         let hung = measure(store.clone(), &measuring, STATFS_TIMEOUT).await;
         assert_eq!((hung.capacity, hung.available, hung.failed_dirs), (0, 0, 1));
     }

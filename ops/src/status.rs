@@ -101,7 +101,8 @@ fn repair_json(status: &fs::ClusterStatus) -> Value {
     })
 }
 
-fn disk_json(disk: &fs::DiskInfo) -> Value {
+/// Returns a data directory that works.
+pub fn disk_json(disk: &fs::DiskInfo) -> Value {
     json!({
         "path": disk.path, "capacity": disk.capacity, "available": disk.available, "used": disk.used,
         "replicas": disk.replicas,

@@ -1,8 +1,9 @@
 //! `cairn report`: the cluster in the order of `hdfs dfsadmin -report`, for people and scripts used to that.
 
 use anyhow::Result;
-use cairn_client::fs::{AdminState, ClusterStatus, DatanodeInfo, Liveness, RepairInfo};
+use cairn_client::fs::{AdminState, ClusterStatus, DatanodeInfo, Liveness, NamenodeInfo, RepairInfo};
 use cairn_ops::health::is_drained;
+use cairn_ops::upgrade::namenode_version;
 use clap::Args;
 
 use super::status_text::{judge, present, printable};
@@ -54,7 +55,23 @@ fn text(status: &ClusterStatus, live: bool, dead: bool) -> String {
         text.push_str(&format!("{word} datanodes ({}):\n\n", nodes.len()));
         nodes.into_iter().for_each(|node| text.push_str(&datanode(node, &repair)));
     }
+    if live && dead {
+        text.push_str(&format!("Namenodes ({}):\n\n", status.namenodes.len()));
+        status.namenodes.iter().for_each(|node| text.push_str(&namenode(node)));
+    }
     text
+}
+
+/// No line begins as one of a datanode that scripts count.
+fn namenode(node: &NamenodeInfo) -> String {
+    let role = match (node.leader, node.voter) {
+        (true, _) => "leader",
+        (false, true) => "follower",
+        (false, false) => "learner",
+    };
+    let away = if node.leader || node.reachable { "" } else { " (unreachable)" };
+    let version = namenode_version(node).map(|version| format!("Version: {version}\n")).unwrap_or_default();
+    format!("Namenode: {} ({})\nRole: {role}{away}\n{version}\n", node.address, node.id)
 }
 
 fn datanode(node: &DatanodeInfo, repair: &RepairInfo) -> String {
@@ -80,6 +97,13 @@ fn datanode(node: &DatanodeInfo, repair: &RepairInfo) -> String {
         let suspect = if node.liveness() == Liveness::Suspect { " (suspect)" } else { "" };
         text.push_str(&format!("Last contact: {} ago{suspect}\n", output::span(node.last_heard_ms)));
     }
+    for disk in &node.disks {
+        let [used, available, capacity] = [disk.used, disk.available, disk.capacity].map(output::size);
+        let (path, replicas) = (&disk.path, disk.replicas);
+        text.push_str(&format!(
+            "Directory: {path} ({used} used, {available} of {capacity} free, replicas: {replicas})\n"
+        ));
+    }
     for failed in &node.failed {
         text.push_str(&format!("Failed directory: {} ({})\n", failed.path, failed.cause));
     }
@@ -100,7 +124,7 @@ fn percent(part: u64, whole: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cairn_client::fs::FsStats;
+    use cairn_client::fs::{DiskInfo, FsStats};
 
     use super::*;
 
@@ -113,12 +137,20 @@ mod tests {
             used: 25,
             available: 75,
             capacity: 200,
+            disks: vec![DiskInfo {
+                path: "/a\nb".into(),
+                capacity: 200,
+                available: 75,
+                used: 25,
+                replicas: 2,
+            }],
             ..DatanodeInfo::default()
         };
         let status = ClusterStatus {
             fs: Some(FsStats { capacity: 200, available: 75, ..FsStats::default() }),
             repair: Some(RepairInfo { under_replicated: 3, ..RepairInfo::default() }),
             datanodes: vec![node(1, Liveness::Live), node(2, Liveness::Dead)],
+            namenodes: vec![NamenodeInfo { voter: true, version: "0.3.0".into(), ..NamenodeInfo::default() }],
             ..ClusterStatus::default()
         };
         let all = text(&status, true, true);
@@ -129,6 +161,9 @@ mod tests {
             "Live datanodes (1):",
             "Name: dn2:1 (2)",
             "Non Cairn Used: 100 (100 B)",
+            "Directory: /a\\nb (25 B used, 75 B of 200 B free, replicas: 2)",
+            "Role: follower (unreachable)",
+            "Version: 0.3.0",
         ] {
             assert!(all.lines().any(|found| found == line), "no {line} in\n{all}");
         }

@@ -31,7 +31,7 @@ fn send_request(stream: &mut Wire, path: &str) {
 }
 
 /// Returns the status, head and body of a response.
-fn get(address: &str, path: &str) -> (u16, String, String) {
+pub fn get(address: &str, path: &str) -> (u16, String, String) {
     let mut stream = connect(address);
     send_request(&mut stream, path);
     let mut answer = String::new();
@@ -269,6 +269,7 @@ fn files_are_found_with_their_chunks_from_any_namenode() {
         let (status, _, body) = get(address, "/api/list?path=/nothing");
         assert_eq!(status, 404, "{body}");
         assert_eq!(get(address, "/api/file?path=/%zz%00").0, 400);
+        assert_eq!(get(address, "/api/list?path=/&sort=colour").0, 400);
         assert_eq!(get(address, "/api/nothing").0, 404);
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use cairn_host::disk::Space;
 use cairn_proto::control::{DiskSpace, FileSystem, Inventory, ReplicaReport};
-use cairn_proto::fs::FailedDirectory;
+use cairn_proto::fs::{DiskInfo, FailedDirectory};
 
 use super::{Directory, Replica, ReplicaState, Store, choose_directory};
 
@@ -70,6 +70,17 @@ impl Store {
             available: space.available,
         };
         spaces.into_iter().map(describe).collect()
+    }
+
+    /// Returns the directories that work, as last measured, for a heartbeat.
+    pub fn disks(&self) -> Vec<DiskInfo> {
+        let usable = self.dirs.iter().filter(|dir| dir.is_usable());
+        let disks = usable.map(|dir| {
+            let Space { total: capacity, available, .. } = dir.last_space();
+            let path = dir.path().display().to_string();
+            DiskInfo { path, capacity, available, used: dir.used(), replicas: dir.replica_count() }
+        });
+        disks.collect()
     }
 
     /// Returns the number of bytes of replicas that were copied here, since the start.

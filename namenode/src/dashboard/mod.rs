@@ -2,9 +2,13 @@
 //!
 //! Every namenode serves the same dashboard. The leader answers the pages' queries ([`api`]); a follower forwards them
 //! to the leader by the RPC `QueryDashboard`. Data that changes is pushed once a second ([`sse`]).
+//! The traffic of the last hour is all that a namenode answers by itself ([`history`]).
 
 mod api;
+pub(crate) mod history;
+mod listing;
 mod metrics;
+mod owners;
 mod sse;
 
 use std::path::PathBuf;
@@ -15,22 +19,28 @@ use cairn_host::clock::Clock;
 use cairn_host::disk::{FileType, SharedDisk};
 use cairn_host::net::Network;
 use cairn_ops::http::{HttpRequest, HttpResponse, StatusSource};
-use cairn_proto::control::DashboardQuery;
-use futures::future::BoxFuture;
+use cairn_proto::Error;
+use cairn_proto::control::{DashboardQuery, DashboardReply};
+use futures::future::{BoxFuture, join_all};
 use http::StatusCode;
 use serde_json::json;
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 use crate::api::connection_limit::ConnectionCounts;
 use crate::config::Config;
-use crate::membership::member;
+use crate::membership::member::{self, Member};
 use crate::membership::node_state::NodeState;
 use crate::membership::peer_client;
-pub use api::{ApiRequest, ApiResponse, answer};
+use api::{ApiRequest, ApiResponse};
 pub use metrics::status;
 use sse::SamplePublisher;
 
 /// Time limit for the leader's answer to a follower that serves a page.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval at which the counters are asked for while no leader answers.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const HISTORY: &str = "/api/history";
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
@@ -43,6 +53,14 @@ pub struct HttpStatus {
     disk: SharedDisk,
     dir: PathBuf,
     publisher: SamplePublisher,
+    /// The task that keeps the history.
+    recorder: AbortHandle,
+}
+
+impl Drop for HttpStatus {
+    fn drop(&mut self) {
+        self.recorder.abort();
+    }
 }
 
 /// The local namenode, and the network to reach the leader.
@@ -54,15 +72,48 @@ struct DashboardContext {
 }
 
 /// Returns the query that a page's HTTP request stands for, if it is one.
-pub fn parse_request(http_request: &HttpRequest) -> Option<ApiRequest> {
+fn parse_request(http_request: &HttpRequest) -> Option<ApiRequest> {
     let value = |name: &str| http_request.value(name).unwrap_or_default();
     let number = |name: &str| String::from_utf8(value(name)).ok()?.parse().ok();
     match http_request.path.as_str() {
         "/api/sample" => Some(ApiRequest::Sample),
-        "/api/list" => Some(ApiRequest::List { path: value("path"), after: value("after") }),
+        "/api/counters" => Some(ApiRequest::Counters),
+        "/api/disks" => Some(ApiRequest::Disks),
+        "/api/list" => {
+            let sort = String::from_utf8_lossy(&value("sort")).into_owned();
+            Some(ApiRequest::List { path: value("path"), after: value("after"), sort })
+        }
         "/api/file" => Some(ApiRequest::File { path: value("path"), offset: number("offset").unwrap_or(0) }),
         _ => None,
     }
+}
+
+/// Answers the RPC `QueryDashboard`. `leader`: this namenode if it leads.
+pub async fn answer_peer(
+    node_state: &NodeState,
+    leader: Result<Arc<Member>, Error>,
+    DashboardQuery { path, query }: DashboardQuery,
+) -> DashboardReply {
+    let http_request = HttpRequest { path, query };
+    let ApiResponse { status, json } = match (leader, parse_request(&http_request)) {
+        _ if http_request.path == HISTORY => own_history(node_state),
+        (Ok(member), Some(request)) => api::answer(member, request).await,
+        (Ok(_), None) => ApiResponse { status: 404, json: String::new() },
+        (Err(error), _) => {
+            let leader_address = node_state.leader_info().leader_address;
+            return DashboardReply { error: Some(error.into()), leader_address, ..DashboardReply::default() };
+        }
+    };
+    DashboardReply { status, json: json.into(), ..DashboardReply::default() }
+}
+
+fn own_history(node_state: &NodeState) -> ApiResponse {
+    let points = node_state.history.lock().points(Instant::now());
+    ApiResponse::of(json!(points))
+}
+
+fn without_query(path: &str) -> HttpRequest {
+    HttpRequest { path: path.into(), query: String::new() }
 }
 
 impl HttpStatus {
@@ -79,7 +130,8 @@ impl HttpStatus {
             Box::pin(async move { context.sample().await })
         }));
         let (clock, disk) = (config.host.clock.clone(), config.disk.clone());
-        HttpStatus { context, connections, clock, disk, dir: config.dir.clone(), publisher }
+        let recorder = tokio::spawn(context.clone().keep_history()).abort_handle();
+        HttpStatus { context, connections, clock, disk, dir: config.dir.clone(), publisher, recorder }
     }
 
     /// Returns the size of the store's file and of the log's files, in bytes.
@@ -100,21 +152,27 @@ impl DashboardContext {
     async fn answer(&self, http_request: HttpRequest, request: ApiRequest) -> ApiResponse {
         let leader = self.node_state.member().filter(|member| member.refusal().is_none());
         if let Some(member) = leader {
-            return answer(&member, &request);
+            return api::answer(member, request).await;
         }
         let leader = self.node_state.leader_info().leader_address;
         if leader.is_empty() || leader == self.advertise {
             return ApiResponse::refusal(503, "the namenodes have no leader");
         }
         let why = match self.forward(&leader, http_request).await {
+            Ok(response) if response.json.is_empty() => {
+                return ApiResponse::refusal(
+                    501,
+                    format!("the leader, {leader}, is of an earlier version, which lacks this"),
+                );
+            }
             Ok(response) => return response,
             Err(why) => why,
         };
         ApiResponse::refusal(503, format!("the leader, {leader}, does not answer: {why}"))
     }
 
-    async fn forward(&self, leader: &str, http_request: HttpRequest) -> Result<ApiResponse, String> {
-        let mut client = peer_client::namenode(&self.network, leader).map_err(|error| error.to_string())?;
+    async fn forward(&self, address: &str, http_request: HttpRequest) -> Result<ApiResponse, String> {
+        let mut client = peer_client::namenode(&self.network, address).map_err(|error| error.to_string())?;
         let request = DashboardQuery { path: http_request.path, query: http_request.query };
         let reply = match tokio::time::timeout(LEADER_TIMEOUT, client.query_dashboard(request)).await {
             Ok(Ok(reply)) => reply.into_inner(),
@@ -122,7 +180,7 @@ impl DashboardContext {
             Err(_) => return Err(format!("not within {} s", LEADER_TIMEOUT.as_secs())),
         };
         match reply.error {
-            Some(error) => Err(cairn_proto::Error::from(error).to_string()),
+            Some(error) => Err(Error::from(error).to_string()),
             None => {
                 let json = String::from_utf8(reply.json.into()).map_err(|error| error.to_string())?;
                 Ok(ApiResponse { status: reply.status, json })
@@ -132,14 +190,42 @@ impl DashboardContext {
 
     /// Returns the data that is pushed: the namenode that serves the page, and the leader's sample.
     async fn sample(&self) -> String {
-        let http_request = HttpRequest { path: "/api/sample".into(), query: String::new() };
-        let response = self.answer(http_request, ApiRequest::Sample).await;
+        let response = self.answer(without_query("/api/sample"), ApiRequest::Sample).await;
         let known = self.node_state.leader_info();
         let namenode = json!({
             "id": known.id, "address": self.advertise, "term": known.term, "leader": known.leader_address,
         });
         // Both are JSON already, without line breaks.
         format!("{{\"here\":{namenode},\"sample\":{}}}", response.json)
+    }
+
+    /// Adds a point to the history at each interval, whether a page is open or not.
+    async fn keep_history(self) {
+        let mut has_inherited = false;
+        loop {
+            let response = self.answer(without_query("/api/counters"), ApiRequest::Counters).await;
+            if let (200, Ok(counters)) = (response.status, serde_json::from_str(&response.json)) {
+                self.node_state.history.lock().record(Instant::now(), counters);
+                // Not earlier: with a leader, the members are known.
+                if !std::mem::replace(&mut has_inherited, true) {
+                    self.inherit_history().await;
+                }
+            }
+            tokio::time::sleep(if response.status == 503 { RETRY_INTERVAL } else { history::INTERVAL }).await;
+        }
+    }
+
+    async fn inherit_history(&self) {
+        let members = self.node_state.member().map(|member| member.group.namenodes()).unwrap_or_default();
+        let others = members.iter().filter(|member| member.address != self.advertise);
+        join_all(others.map(|other| async {
+            if let Ok(response) = self.forward(&other.address, without_query(HISTORY)).await
+                && let Ok(points) = serde_json::from_str(&response.json)
+            {
+                self.node_state.history.lock().inherit(Instant::now(), points);
+            }
+        }))
+        .await;
     }
 }
 
@@ -166,6 +252,10 @@ impl StatusSource for HttpStatus {
             "/chart.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/chart.js"))),
             "/files.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/files.js"))),
             "/format.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/format.js"))),
+            "/map.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/map.js"))),
+            "/nodes.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/nodes.js"))),
+            "/table.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/table.js"))),
+            HISTORY => Some(HttpResponse::json(StatusCode::OK, own_history(&self.context.node_state).json)),
             "/icon.svg" => Some(HttpResponse::of("image/svg+xml", include_str!("page/icon.svg"))),
             "/events" => Some(self.publisher.subscribe()),
             _ => None,
@@ -193,7 +283,7 @@ mod tests {
         let parse =
             |path: &str, query: &str| parse_request(&HttpRequest { path: path.into(), query: query.into() });
         assert_eq!(parse("/api/sample", ""), Some(ApiRequest::Sample));
-        let list = ApiRequest::List { path: b"/a\xff".to_vec(), after: Vec::new() };
+        let list = ApiRequest::List { path: b"/a\xff".to_vec(), after: Vec::new(), sort: String::new() };
         assert_eq!(parse("/api/list", "path=/a%FF"), Some(list));
         let file = ApiRequest::File { path: b"/a".to_vec(), offset: 0 };
         assert_eq!(parse("/api/file", "path=/a&offset=-1"), Some(file));

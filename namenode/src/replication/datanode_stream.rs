@@ -295,6 +295,7 @@ async fn handle_message(
                     entry.file_systems = registry::truncate_file_systems(heartbeat.file_systems.clone());
                     entry.failed = registry::truncate_failed(heartbeat.failed.clone());
                     entry.draining = registry::truncate_draining(heartbeat.draining.clone());
+                    entry.disks = registry::truncate_disks(heartbeat.disks.clone());
                 }
             }
             leader.replicas.registry.nodes.get(&registration.node).is_some_and(Node::is_leaving)

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_planner::commit_recovery::Connected;
 use cairn_planner::{Node, Nodes, liveness, space};
 use cairn_proto::control::{DiskSpace, FileSystem, NamenodeMessage};
-use cairn_proto::fs::{AdminState, DrainingDirectory, FailedDirectory, IoCounters, Liveness, ScrubInfo};
+use cairn_proto::fs::{
+    AdminState, DiskInfo, DrainingDirectory, FailedDirectory, IoCounters, Liveness, ScrubInfo,
+};
 use cairn_proto::store::Datanode;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
@@ -45,6 +47,8 @@ pub(super) struct DatanodeEntry {
     pub failed: Vec<FailedDirectory>,
     /// Its data directories that are being drained into the others, as last reported.
     pub draining: Vec<DrainingDirectory>,
+    /// Its data directories that work, as last reported.
+    pub disks: Vec<DiskInfo>,
     /// Its I/O counters since its start, as last reported.
     pub traffic: Option<IoCounters>,
     /// The ends of its certificate, as last reported.
@@ -141,6 +145,16 @@ pub(super) fn truncate_draining(mut draining: Vec<DrainingDirectory>) -> Vec<Dra
     draining.iter_mut().for_each(|one| one.path = one.path.chars().take(MAX_FAILED_DIRS.1).collect());
     draining
 }
+
+/// Limits a datanode's report of the directories that work.
+pub(super) fn truncate_disks(mut disks: Vec<DiskInfo>) -> Vec<DiskInfo> {
+    disks.truncate(MAX_DISKS);
+    disks.iter_mut().for_each(|one| one.path.truncate(one.path.floor_char_boundary(MAX_FAILED_DIRS.1)));
+    disks
+}
+
+/// Maximum number of working directories stored per datanode.
+const MAX_DISKS: usize = 128;
 
 /// Maximum number of file systems stored per datanode.
 const MAX_FILE_SYSTEMS: usize = 256;

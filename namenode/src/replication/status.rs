@@ -7,6 +7,8 @@ use cairn_planner::repair::InFlightCopies;
 use cairn_planner::scheduler::PAUSED;
 use cairn_planner::space;
 use cairn_proto::fs::{self, ChunkInfo, CopyInfo, DatanodeInfo, FsStats, Liveness, RepairInfo, answer};
+use cairn_proto::limits::MAX_MESSAGE;
+use prost::Message;
 
 use super::leader_state::LeaderState;
 use super::replicas::Replicas;
@@ -18,6 +20,9 @@ const DUPLICATE_ID_WINDOW_MS: u64 = 10_000;
 
 /// Maximum number of pairs of datanodes whose copies are reported.
 const MAX_COPIES: usize = 64;
+
+/// Maximum number of bytes that the disks take in a status, which has to fit in a message.
+const MAX_DISKS_BYTES: usize = MAX_MESSAGE / 3;
 
 /// Completes an answer that was built from the records. `configured`: the settings of this namenode, without those that the
 /// cluster has instead.
@@ -60,6 +65,7 @@ pub(super) fn complete_answer(
                 complete_stats(leader, stats);
             }
             status.datanodes.iter_mut().for_each(|datanode| complete_datanode(leader, datanode, now));
+            add_disks(leader, &mut status.datanodes);
             status.repair = Some(repair(leader));
             status.restore = leader.restore_info();
             status.copies = copies(&leader.replicas.in_flight);
@@ -161,6 +167,18 @@ fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, (now_ms, now
         }
         None => now_ms.saturating_sub(leader.since_ms),
     };
+}
+
+fn add_disks(leader: &LeaderState, datanodes: &mut [DatanodeInfo]) {
+    let mut bytes = 0;
+    for info in datanodes {
+        let Some(entry) = leader.replicas.registry.datanodes.get(&info.node) else { continue };
+        bytes += entry.disks.iter().map(Message::encoded_len).sum::<usize>();
+        if bytes > MAX_DISKS_BYTES {
+            return;
+        }
+        info.disks = entry.disks.clone();
+    }
 }
 
 pub(super) fn repair(leader: &LeaderState) -> RepairInfo {

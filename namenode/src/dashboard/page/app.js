@@ -1,17 +1,19 @@
 // The dashboard: draws what /events pushes.
 
-import { KINDS, Line, Map } from "/chart.js";
+import { Chart } from "/chart.js";
 import * as files from "/files.js";
-import { bytes, counted, make, number, span } from "/format.js";
+import { bytes, counted, make, number, poll, set, span } from "/format.js";
+import * as map from "/map.js";
+import * as nodes from "/nodes.js";
 
 const at = (id) => document.getElementById(id);
-const map = new Map();
 const perSecond = (show) => (value) => `${show(value)}/s`;
-const lines = {
-  read: new Line("read", perSecond(bytes)),
-  written: new Line("written", perSecond(bytes)),
-  operations: new Line("operations", perSecond(number)),
-  latency: new Line("latency", span),
+const divided = (value, by) => (value === null ? null : value / by);
+const charts = {
+  read: new Chart("read", { value: (point) => point.read, show: perSecond(bytes), least: 1024, base: 1024 }),
+  written: new Chart("written", { value: (point) => point.written, show: perSecond(bytes), least: 1024, base: 1024 }),
+  operations: new Chart("operations", { value: (point) => divided(point.operations_per_minute, 60), show: perSecond(number), least: 2 }),
+  latency: new Chart("latency", { value: (point) => divided(point.mutation_ns, 1e9), show: span, least: 0.002 }),
 };
 
 // The last few samples: datanodes tell what they carried once a second, so that rates over one second would jump.
@@ -19,11 +21,8 @@ const WINDOW = 4;
 let recent = [];
 // The most bytes that were left to copy since there was nothing to repair.
 let repairBegan = 0;
-
-function set(id, text) {
-  const element = at(id);
-  if (element.textContent !== text) element.textContent = text;
-}
+// The last history that came, and when.
+let history = null;
 
 /** The growth of a counter in a second over the window; null when it was set back or is not known. */
 function rate(read) {
@@ -35,9 +34,9 @@ function rate(read) {
   return (after - before) / seconds;
 }
 
-function nodeRate(node, what) {
-  const read = (sample) => sample.status.datanodes.find((one) => one.node === node)?.traffic?.[what];
-  return recent.length > 1 ? rate(read) : null;
+function nodeRates(node) {
+  const of = (what) => rate((sample) => sample.traffic.get(node)?.[what]);
+  return { read: of("read"), written: of("written") };
 }
 
 function drawVerdict(health, reasons, said) {
@@ -62,14 +61,14 @@ function drawFigures(status) {
 }
 
 function drawChunks(sample) {
-  map.update(sample.chunks.stretches, sample.chunks.width);
-  const totals = map.totals();
+  const totals = map.KINDS.map((_, kind) => sample.chunks.stretches.reduce((sum, stretch) => sum + stretch[kind], 0));
   const all = totals.reduce((sum, count) => sum + count, 0);
-  set("chunks-total", `${counted(all, "chunk")}, ${counted(sample.status.default_replication, "copy").replace("copys", "copies")} wanted as a rule`);
+  map.update(sample.chunks, all);
+  set("chunks-total", `${counted(all, "chunk")}, ${counted(sample.status.default_replication, "copy", "copies")} wanted as a rule`);
   const bar = at("chunks-bar");
   const legend = at("chunks-legend");
   if (bar.childElementCount === 0) {
-    for (const [kind, words] of KINDS) {
+    for (const [kind, words] of map.KINDS) {
       const part = make("span");
       part.dataset.kind = kind;
       bar.append(part);
@@ -87,8 +86,7 @@ function drawChunks(sample) {
     const text = number(count);
     if (item.lastChild.textContent !== text) item.lastChild.textContent = text;
   });
-  const parts = KINDS.flatMap(([, words], kind) => (totals[kind] > 0 ? [`${number(totals[kind])} ${words}`] : []));
-  bar.setAttribute("aria-label", parts.join(", ") || "No chunks yet");
+  bar.setAttribute("aria-label", map.inWords(totals) || "No chunks yet");
 }
 
 function drawRepair(repair) {
@@ -107,7 +105,7 @@ function drawRepair(repair) {
   }
   repairBegan = Math.max(repairBegan, repair.bytes_left);
   const parts = [`${counted(chunks, "chunk")} left, ${bytes(repair.bytes_left)}`];
-  if (repair.in_flight > 0) parts.push(`${counted(repair.in_flight, "copy").replace("copys", "copies")} under way at ${bytes(repair.bytes_per_second)}/s`);
+  if (repair.in_flight > 0) parts.push(`${counted(repair.in_flight, "copy", "copies")} under way at ${bytes(repair.bytes_per_second)}/s`);
   if (repair.obstacle) parts.push(`waiting: ${repair.obstacle}`);
   if (repair.seconds_left !== null && repair.seconds_left !== undefined) parts.push(`about ${span(repair.seconds_left)} to go`);
   set("repair", parts.join("; "));
@@ -144,109 +142,22 @@ function drawEvents(events) {
   list.replaceChildren(...(rows.length > 0 ? rows : [make("li", "quiet", "Nothing yet")]));
 }
 
-function drawActivity() {
-  if (recent.length < 2) return;
-  const carried = (what) => {
-    const rates = recent.at(-1).status.datanodes.map((node) => nodeRate(node.node, what)).filter((one) => one !== null);
-    return rates.reduce((sum, one) => sum + one, 0);
-  };
-  lines.read.push(carried("read"));
-  lines.written.push(carried("written"));
+function drawActivity(status) {
+  const all = status.datanodes.map((node) => nodeRates(node.node));
+  for (const what of ["read", "written"]) {
+    const known = all.map((rates) => rates[what]).filter((one) => one !== null);
+    charts[what].setPresent(known.length > 0 ? known.reduce((sum, one) => sum + one) : null);
+  }
   const changes = rate((sample) => sample.work.mutations.count);
   const queries = rate((sample) => sample.work.queries.count);
-  lines.operations.push(changes === null || queries === null ? null : changes + queries);
+  charts.operations.setPresent(changes === null || queries === null ? null : changes + queries);
   const seconds = rate((sample) => sample.work.mutations.seconds);
-  lines.latency.push(changes > 0 && seconds !== null ? seconds / changes : null);
+  charts.latency.setPresent(changes > 0 && seconds !== null ? seconds / changes : null);
 }
 
-/** Brings the rows of a table in line with `items`, and keeps those that stay. */
-function fill(body, items, key, cells) {
-  const old = new globalThis.Map([...body.children].map((row) => [row.dataset.key, row]));
-  const rows = items.map((item) => {
-    const row = old.get(String(key(item))) || make("tr");
-    row.dataset.key = key(item);
-    const made = cells(item);
-    const said = JSON.stringify(made.map((cell) => cell.outerHTML));
-    if (row.dataset.said !== said) {
-      row.dataset.said = said;
-      row.replaceChildren(...made);
-    }
-    return row;
-  });
-  const same = rows.length === body.childElementCount && rows.every((row, index) => body.children[index] === row);
-  if (!same) body.replaceChildren(...rows);
-}
-
-function cell(className, label, ...children) {
-  const element = make("td", className, ...children);
-  if (label) element.dataset.label = label;
-  return element;
-}
-
-function pill(state, text) {
-  const element = make("span", "pill", text || state);
-  element.dataset.state = state;
-  return element;
-}
-
-function spaceOf(node) {
-  // What others have on the same disks is not ours, and not free either.
-  const total = node.used + node.available;
-  const meter = make("meter");
-  meter.min = 0;
-  meter.max = Math.max(total, 1);
-  meter.low = 0.85 * meter.max;
-  meter.high = 0.95 * meter.max;
-  meter.optimum = 0;
-  meter.value = node.used;
-  meter.setAttribute("aria-label", `${bytes(node.used)} used, ${bytes(node.available)} free`);
-  return [`${bytes(node.used)} used, ${bytes(node.available)} free`, meter];
-}
-
-function verifiedOf(scrub) {
-  if (!scrub) return "–";
-  const bad = scrub.found - scrub.mended;
-  const found = bad > 0 ? `, ${counted(bad, "bad replica")}` : "";
-  if (scrub.left > 0) return `${number(scrub.verified)} of ${number(scrub.verified + scrub.left)}${found}`;
-  if (scrub.full_pass_ns > 0) return `${span(Date.now() / 1000 - scrub.full_pass_ns / 1e9)} ago${found}`;
-  return `not yet${found}`;
-}
-
-function drawDatanodes(status) {
-  const live = status.datanodes.filter((node) => node.liveness === "live").length;
-  set("datanodes-total", `${number(live)} of ${number(status.datanodes.length)} live`);
-  fill(at("datanodes-rows"), status.datanodes, (node) => node.node, (node) => {
-    const name = cell("", "", make("span", "name", node.host || `node ${node.node}`), make("span", "sub", `${node.node} · ${node.address}`));
-    for (const failed of node.failed) name.append(make("span", "sub trouble", `${failed.path} failed: ${failed.cause}`));
-    if (node.rival) name.append(make("span", "sub trouble", `its identity is claimed from ${node.rival} too`));
-    const state = cell("state", "", pill(node.liveness));
-    if (node.decommissioning) state.append(" ", node.drained ? pill("drained") : pill("leaving"));
-    if (node.maintenance_until_ns) state.append(" ", pill("maintenance"));
-    if (node.liveness !== "live" && node.liveness !== "unknown") state.append(make("span", "sub", `heard ${span(Math.round(node.last_heard_ms / 1000))} ago`));
-    const show = (what) => {
-      const value = nodeRate(node.node, what);
-      return value === null || node.liveness !== "live" ? "–" : `${bytes(value)}/s`;
-    };
-    return [
-      name, cell("", "rack", node.rack || "–"), state, cell("space", "", ...spaceOf(node)),
-      cell("number", "replicas", number(node.replicas)), cell("number", "read", show("read")), cell("number", "written", show("written")),
-      cell("check after", "verified", verifiedOf(node.scrub)),
-    ];
-  });
-}
-
-function drawNamenodes(status, here, lastLog) {
-  set("namenodes-total", `term ${number(status.term)}; this page comes from namenode ${here.id}`);
-  fill(at("namenodes-rows"), status.namenodes, (node) => node.id, (node) => {
-    const role = node.leader ? "leader" : node.voter ? "follower" : "learner";
-    const up = node.leader || node.reachable;
-    const behind = Math.max(lastLog - node.matched, 0);
-    return [
-      cell("", "", make("span", "name", `namenode ${node.id}`), make("span", "sub", node.address)),
-      cell("", "", node.leader ? pill("leader") : role), cell("state", "", pill(up ? "up" : "unreachable")),
-      cell("number", "log", number(node.matched)), cell("number", "behind", node.leader ? "–" : counted(behind, "entry").replace("entrys", "entries")),
-    ];
-  });
+function drawHistory() {
+  const spanMs = 60e3 * document.querySelector("#spans :checked").value;
+  if (history) Object.values(charts).forEach((chart) => chart.update(history, history.came, spanMs));
 }
 
 function draw({ here, sample }) {
@@ -254,7 +165,7 @@ function draw({ here, sample }) {
   if (sample.error) {
     drawVerdict("silent", [sample.error]);
     recent = [];
-    Object.values(lines).forEach((line) => line.push(null));
+    Object.values(charts).forEach((chart) => chart.setPresent(null));
     return;
   }
   const { status } = sample;
@@ -262,7 +173,8 @@ function draw({ here, sample }) {
   // Another leader counts from where it began to lead.
   if (before && before.status.term !== status.term) recent = [];
   // By the leader's clock: a sample may have been on its way for a while.
-  recent.push({ ...sample, time: sample.time_ms ?? performance.now() });
+  const traffic = new Map(status.datanodes.map((node) => [node.node, node.traffic]));
+  recent.push({ ...sample, traffic, time: sample.time_ms ?? performance.now() });
   if (recent.length > WINDOW) recent.shift();
   drawVerdict(status.health, status.reasons);
   set("cluster", `cluster ${status.cluster_id}`);
@@ -270,9 +182,8 @@ function draw({ here, sample }) {
   drawChunks(sample);
   drawRepair(status.repair);
   drawCopies(status);
-  drawActivity();
-  drawDatanodes(status);
-  drawNamenodes(status, here, sample.last_log);
+  drawActivity(status);
+  nodes.update(sample, here, nodeRates);
   drawEvents(status.events || []);
 }
 
@@ -298,12 +209,10 @@ function listen() {
   });
 }
 
-function redraw() {
-  map.draw();
-  Object.values(lines).forEach((line) => line.draw());
-}
-
-window.addEventListener("resize", redraw);
-matchMedia("(prefers-color-scheme: dark)").addEventListener("change", redraw);
+at("spans").addEventListener("change", drawHistory);
+poll("history", 2500, (answer) => {
+  if (answer) history = { ...answer, came: Date.now() };
+  drawHistory();
+});
 listen();
 files.open("");

@@ -1,233 +1,91 @@
-// What was pushed over the last minutes, as a line; and the map of chunks.
+// A value over time, as a line with axes.
 
-import { counted, number } from "/format.js";
+import { set } from "/format.js";
 
-/** Samples that a line shows: one a second. */
-const LENGTH = 300;
+const HEIGHT = 150;
+/** Room around the plot, for the labels of the axes. */
+const [LEFT, RIGHT, TOP, BOTTOM] = [74, 8, 10, 22];
 
-/** From the worst to the harmless, as the leader counts them. */
-export const KINDS = [
-  ["missing", "no copy in reach"],
-  ["last", "one copy left"],
-  ["few", "too few copies"],
-  ["whole", "whole"],
-  ["many", "too many copies"],
-  ["open", "being written"],
-];
-
-function colour(name) {
-  return getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
+function shape(tag, attributes, ...children) {
+  const element = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  Object.entries(attributes).forEach(([name, value]) => element.setAttribute(name, value));
+  element.append(...children);
+  return element;
 }
 
-/** Prepares a canvas for its size on the screen. */
-function drawing(canvas, height) {
-  const ratio = window.devicePixelRatio || 1;
-  const width = canvas.clientWidth;
-  if (canvas.width !== Math.round(width * ratio) || canvas.height !== Math.round(height * ratio)) {
-    canvas.width = Math.round(width * ratio);
-    canvas.height = Math.round(height * ratio);
-    canvas.style.height = `${height}px`;
-  }
-  const pen = canvas.getContext("2d");
-  pen.setTransform(ratio, 0, 0, ratio, 0, 0);
-  pen.clearRect(0, 0, width, height);
-  return [pen, width];
+/** The first round number from `value` on whose half is round, too. `base` is the step from one unit to the next. */
+function roundUp(value, base) {
+  const unit = base ** Math.floor(Math.log(value) / Math.log(base));
+  return unit * [1, 2, 4, 6, 10, 20, 40, 60, 100, 200, 400, 600, base].find((step) => step * unit >= value);
 }
 
-/** A line over time. */
-export class Line {
-  constructor(name, show) {
-    this.canvas = document.getElementById(`chart-${name}`);
-    this.now = document.getElementById(`now-${name}`);
-    this.show = show;
-    this.values = [];
-    this.label = this.canvas.getAttribute("aria-label");
-    this.canvas.addEventListener("pointermove", (event) => this.point(event.offsetX));
-    this.canvas.addEventListener("pointerleave", () => this.point(null));
-    this.at = null;
-  }
+function clock(time, second) {
+  return new Date(time).toLocaleTimeString([], { hour: "2-digit", minute: "2-digit", second, hourCycle: "h23" });
+}
 
-  /** The next value; null where it is not known. */
-  push(value) {
-    this.values.push(value);
-    if (this.values.length > LENGTH) this.values.shift();
-    this.draw();
-  }
-
-  point(x) {
-    this.at = x;
-    this.draw();
-  }
-
-  draw() {
-    if (this.canvas.clientWidth === 0) return;
-    const height = 64;
-    const [pen, width] = drawing(this.canvas, height);
-    const known = this.values.filter((value) => value !== null);
-    const most = Math.max(...known, 0);
-    const x = (index) => width - 2 - ((this.values.length - 1 - index) * (width - 4)) / (LENGTH - 1);
-    const y = (value) => height - 4 - (most > 0 ? (value / most) * (height - 10) : 0);
-    pen.strokeStyle = colour("line");
-    pen.beginPath();
-    pen.moveTo(0, height - 3.5);
-    pen.lineTo(width, height - 3.5);
-    pen.stroke();
-    pen.lineWidth = 1.75;
-    pen.lineJoin = "round";
-    pen.strokeStyle = colour("moss");
-    let begun = null;
-    const close = (last) => {
-      pen.stroke();
-      pen.lineTo(x(last), height - 4);
-      pen.lineTo(x(begun), height - 4);
-      pen.globalAlpha = 0.14;
-      pen.fillStyle = colour("moss");
-      pen.fill();
-      pen.globalAlpha = 1;
-      begun = null;
+export class Chart {
+  /** `value` reads a point of the history; `least` is the lowest top of the axis. */
+  constructor(name, { value, show, least, base = 1000 }) {
+    Object.assign(this, { name, value, show, least, base, points: [], present: null, pointer: null });
+    this.svg = document.getElementById(`chart-${name}`);
+    this.label = this.svg.getAttribute("aria-label");
+    const point = (x) => {
+      this.pointer = x;
+      this.draw();
     };
-    this.values.forEach((value, index) => {
-      if (value === null) {
-        if (begun !== null) close(index - 1);
-      } else if (begun === null) {
-        begun = index;
-        pen.beginPath();
-        pen.moveTo(x(index), y(value));
-      } else {
-        pen.lineTo(x(index), y(value));
-      }
-    });
-    if (begun !== null) close(this.values.length - 1);
-    let chosen = this.values.length - 1;
-    if (this.at !== null && this.values.length > 0) {
-      const back = Math.round(((width - 2 - this.at) * (LENGTH - 1)) / (width - 4));
-      chosen = Math.min(Math.max(this.values.length - 1 - back, 0), this.values.length - 1);
-    }
-    const value = this.values[chosen];
-    if (value !== null && value !== undefined) {
-      pen.fillStyle = colour("moss");
-      pen.beginPath();
-      pen.arc(Math.min(x(chosen), width - 4), y(value), 2.75, 0, 7);
-      pen.fill();
-    }
-    const ago = this.values.length - 1 - chosen;
-    const said = value === null || value === undefined ? "–" : this.show(value);
-    this.now.textContent = ago > 0 ? `${said}, ${ago} s ago` : said;
-    this.canvas.setAttribute("aria-label", `${this.label}: ${said} now, at most ${this.show(most)} in five minutes`);
-  }
-}
-
-/** Every chunk, in stretches of ids; a cell is coloured by the worst that is in it. */
-export class Map {
-  constructor() {
-    this.canvas = document.getElementById("map");
-    this.text = document.getElementById("map-text");
-    this.stretches = [];
-    this.width = 1;
-    this.first = 0;
-    this.chosen = null;
-    this.canvas.addEventListener("pointermove", (event) => this.choose(this.cellAt(event.offsetX, event.offsetY)));
-    this.canvas.addEventListener("pointerleave", () => this.choose(null));
-    this.canvas.addEventListener("blur", () => this.choose(null));
-    this.canvas.addEventListener("keydown", (event) => this.key(event));
+    this.svg.addEventListener("pointermove", (event) => point(event.clientX - this.svg.getBoundingClientRect().left));
+    this.svg.addEventListener("pointerleave", () => point(null));
+    new ResizeObserver(() => this.draw()).observe(this.svg);
   }
 
-  update(stretches, width) {
-    // No chunk has the id 0: a cell of its own would always be empty.
-    this.first = width === 1 ? 1 : 0;
-    this.stretches = stretches.slice(this.first);
-    this.width = width;
+  /** Shows the last `spanMs` of a history that arrived at the time `now`. */
+  update(history, now, spanMs) {
+    const points = history.points.map((point) => ({ time: now - point.age_ms, value: this.value(point) }));
+    this.points = points.filter(({ time, value }) => value !== null && time >= now - spanMs);
+    Object.assign(this, { now, spanMs, intervalMs: history.interval_ms });
     this.draw();
   }
 
-  totals() {
-    return KINDS.map((_, kind) => this.stretches.reduce((sum, stretch) => sum + stretch[kind], 0));
-  }
-
-  layout() {
-    const across = Math.max(this.canvas.clientWidth, 1);
-    const count = this.stretches.length;
-    let size = 22;
-    while (size > 9 && Math.ceil(count / Math.floor(across / size)) > 6) size -= 1;
-    const columns = Math.max(Math.floor(across / size), 1);
-    return { size: across / columns, columns, rows: Math.max(Math.ceil(count / columns), 1) };
+  /** Shows the present value above the line; null if it is not known. */
+  setPresent(value) {
+    this.present = value;
+    if (this.pointer === null) set(`now-${this.name}`, value === null ? "–" : this.show(value));
   }
 
   draw() {
-    if (this.canvas.clientWidth === 0) return;
-    const { size, columns, rows } = this.layout();
-    const [pen] = drawing(this.canvas, Math.ceil(rows * size));
-    const gap = size > 12 ? 3 : 2;
-    const colours = KINDS.map(([kind]) => colour(kind));
-    const empty = colour("track");
-    this.stretches.forEach((stretch, index) => {
-      const x = (index % columns) * size;
-      const y = Math.floor(index / columns) * size;
-      const side = size - gap;
-      const all = stretch.reduce((sum, count) => sum + count, 0);
-      pen.save();
-      pen.beginPath();
-      pen.roundRect(x, y, side, side, Math.min(4, side / 3));
-      pen.clip();
-      pen.fillStyle = empty;
-      pen.fillRect(x, y, side, side);
-      // The worst from below, and never so little of it that it is not seen.
-      let at = y + side;
-      stretch.forEach((count, kind) => {
-        if (count === 0) return;
-        const part = kind < 3 ? Math.max((side * count) / all, side * 0.3) : (side * count) / all;
-        pen.fillStyle = colours[kind];
-        pen.fillRect(x, at - part, side, part + 0.5);
-        at -= part;
-      });
-      pen.restore();
-      if (index === this.chosen) {
-        pen.strokeStyle = colour("text");
-        pen.lineWidth = 1.5;
-        pen.beginPath();
-        pen.roundRect(x, y, side, side, Math.min(4, side / 3));
-        pen.stroke();
-      }
-    });
-    this.tell();
-  }
-
-  cellAt(x, y) {
-    const { size, columns } = this.layout();
-    const column = Math.floor(x / size);
-    const index = Math.floor(y / size) * columns + column;
-    return column < columns && index >= 0 && index < this.stretches.length ? index : null;
-  }
-
-  key(event) {
-    const { columns } = this.layout();
-    const step = { ArrowRight: 1, ArrowLeft: -1, ArrowDown: columns, ArrowUp: -columns }[event.key];
-    if (!step || this.stretches.length === 0) return;
-    event.preventDefault();
-    const next = this.chosen === null ? 0 : this.chosen + step;
-    this.choose(Math.min(Math.max(next, 0), this.stretches.length - 1));
-  }
-
-  choose(index) {
-    if (index === this.chosen) return;
-    this.chosen = index;
-    this.draw();
-  }
-
-  tell() {
-    const totals = this.totals();
-    const all = totals.reduce((sum, count) => sum + count, 0);
-    const bad = totals[0] + totals[1] + totals[2];
-    this.canvas.setAttribute("aria-label", `Map of ${counted(all, "chunk")}, ${number(bad)} of them with too few good copies. Arrow keys go through it.`);
-    const stretch = this.chosen === null ? null : this.stretches[this.chosen];
-    const each = this.width === 1 ? "a cell is a chunk" : `a cell is ${number(this.width)} chunk ids`;
-    let said = this.stretches.length > 0 ? each : "";
-    if (stretch) {
-      const first = (this.chosen + this.first) * this.width;
-      const ids = this.width === 1 ? `chunk ${first}` : `chunks ${number(first)} to ${number(first + this.width - 1)}`;
-      const parts = KINDS.flatMap(([, words], kind) => (stretch[kind] > 0 ? [`${number(stretch[kind])} ${words}`] : []));
-      said = `${ids}: ${parts.join(", ") || "deleted or empty"}`;
+    const width = this.svg.clientWidth;
+    if (width <= LEFT + RIGHT || !this.spanMs) return;
+    const most = Math.max(...this.points.map(({ value }) => value), 0);
+    const top = roundUp(Math.max(most, this.least), this.base);
+    const x = (time) => width - RIGHT - ((this.now - time) / this.spanMs) * (width - LEFT - RIGHT);
+    const y = (value) => HEIGHT - BOTTOM - (value / top) * (HEIGHT - TOP - BOTTOM);
+    const shapes = [];
+    for (const value of [0, top / 2, top]) {
+      shapes.push(shape("path", { class: "grid", d: `M${LEFT},${y(value)}H${width - RIGHT}` }));
+      shapes.push(shape("text", { class: "value", x: LEFT - 8, y: y(value) + 4 }, value === 0 ? "0" : this.show(value)));
     }
-    if (this.text.textContent !== said) this.text.textContent = said;
+    const step = this.spanMs / (this.spanMs < 3600e3 ? 5 : width > 440 ? 6 : 4);
+    for (let time = Math.ceil((this.now - this.spanMs) / step) * step; time <= this.now; time += step) {
+      shapes.push(shape("path", { class: "grid", d: `M${x(time)},${y(0)}v4` }));
+      shapes.push(shape("text", { class: "time", x: Math.min(x(time), width - 18), y: HEIGHT - 4 }, clock(time)));
+    }
+    // Where points are missing, the line has a gap. A point is the mean of the interval before it.
+    const runs = [];
+    this.points.forEach(({ time, value }, index) => {
+      if (index === 0 || time - this.points[index - 1].time > 1.9 * this.intervalMs) runs.push([[Math.max(x(time - this.intervalMs), LEFT), y(value)]]);
+      runs.at(-1).push([x(time), y(value)]);
+    });
+    const line = (run) => `M${run.map((place) => place.map((one) => one.toFixed(1))).join("L")}`;
+    shapes.push(shape("path", { class: "area", d: runs.map((run) => `${line(run)}V${y(0)}H${run[0][0]}Z`).join("") }));
+    shapes.push(shape("path", { class: "line", d: runs.map(line).join("") }));
+    if (this.pointer !== null && this.points.length > 0) {
+      const distance = ({ time }) => Math.abs(x(time) - this.pointer);
+      const { time, value } = this.points.reduce((best, point) => (distance(point) < distance(best) ? point : best));
+      shapes.push(shape("circle", { cx: x(time), cy: y(value), r: 3.5 }));
+      set(`now-${this.name}`, `${this.show(value)} at ${clock(time, "2-digit")}`);
+    }
+    this.setPresent(this.present);
+    this.svg.replaceChildren(...shapes);
+    this.svg.setAttribute("aria-label", `${this.label}: at most ${this.show(most)} in ${this.spanMs / 60e3} minutes`);
   }
 }

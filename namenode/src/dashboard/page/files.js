@@ -1,23 +1,34 @@
 // Files, their chunks, and where those lie.
 
-import { bytes, counted, make, number } from "/format.js";
+import { button, bytes, counted, make, number, query, set } from "/format.js";
+import { Head, compare } from "/table.js";
 
 const crumbs = document.getElementById("crumbs");
-const listing = document.getElementById("listing");
 const detail = document.getElementById("file");
 const ICONS = { directory: "▸", file: "·", link: "→", special: "◦" };
+/** Number of entries that are shown in another order than that of the names: an answer has no more. */
+const SORTED = 500;
 
 // Names are bytes: a path is kept as it is written in a URL.
 let path = "";
-// Number of the latest request. Answers to earlier ones are ignored.
+// Numbers of the latest requests for a directory and for a file. Answers to earlier ones are ignored.
 let latest = 0;
+let latestFile = 0;
 
-async function query(resource, parameters) {
-  const response = await fetch(`/api/${resource}?${parameters}`);
-  const answer = await response.json();
-  if (!response.ok) throw new Error(answer.error || `the namenode answered with HTTP status ${response.status}`);
-  return answer;
-}
+const known = (show) => (value) => (value === null || value === undefined ? "" : show(value));
+const COLUMNS = [
+  { title: "Name", key: "name", cell: entryButton },
+  { title: "Size", key: "bytes", className: "number", cell: (entry) => known(bytes)(entry.bytes ?? (entry.kind === "file" ? entry.size : null)) },
+  { title: "Names below", key: "names", className: "number", cell: (entry) => known(number)(entry.names) },
+  { title: "Owner", key: "owner", className: "after text", cell: (entry) => `${entry.owner ?? entry.uid}:${entry.group ?? entry.gid}` },
+  { title: "Changed", key: "mtime_ms", className: "after quiet", largestFirst: true, cell: (entry) => new Date(entry.mtime_ms).toLocaleString() },
+  { title: "Policy", className: "number", cell: (entry) => entry.policy ?? "" },
+];
+const head = new Head(COLUMNS, () => open(path));
+const rows = make("tbody");
+const more = document.getElementById("listing-more");
+head.choose(COLUMNS[0], 1);
+document.getElementById("listing").append(make("table", "", head.element, rows));
 
 function readable(name) {
   try {
@@ -25,13 +36,6 @@ function readable(name) {
   } catch {
     return name;
   }
-}
-
-function button(className, text, action) {
-  const element = make("button", className, text);
-  element.type = "button";
-  element.addEventListener("click", action);
-  return element;
 }
 
 function drawCrumbs() {
@@ -46,80 +50,78 @@ function drawCrumbs() {
 }
 
 /** Shows a directory. */
-export async function open(to) {
+export function open(to) {
   path = to;
   drawCrumbs();
+  latestFile += 1;
   detail.replaceChildren();
+  rows.replaceChildren();
+  return list("");
+}
+
+/** Shows the entries after a name, or the first ones in the chosen order, for which it goes through the whole directory. */
+async function list(after) {
   const request = ++latest;
+  const { column: { key }, sign } = head;
+  const isSorted = key !== "name" || sign < 0;
+  const order = (one, other) => sign * (key === "name" ? one.place - other.place : compare(one[key], other[key])) || one.place - other.place;
+  let [first, examined] = [[], 0];
+  more.hidden = true;
+  set("listing-note", "Reading");
   try {
-    const answer = await query("list", `path=${path}`);
-    if (request === latest) drawListing(answer);
-  } catch (error) {
-    if (request === latest) listing.replaceChildren(make("p", "quiet", error.message));
-  }
-}
-
-function drawListing(answer) {
-  if (answer.entries.length === 0) {
-    listing.replaceChildren(make("p", "quiet", "Nothing is in here yet."));
-    return;
-  }
-  const rows = make("tbody");
-  const head = make("thead", "", make("tr", "", make("th", "", "Name"), make("th", "number", "Size"), make("th", "aside-column after", "Changed"), make("th", "number aside-column", "Policy")));
-  head.querySelectorAll("th").forEach((cell) => cell.setAttribute("scope", "col"));
-  listing.replaceChildren(make("table", "", head, rows));
-  addRows(rows, answer);
-}
-
-function addRows(rows, answer) {
-  for (const entry of answer.entries) {
-    const row = make("tr");
-    const target = `${path}/${entry.path}`;
-    const icon = make("span", "icon", ICONS[entry.kind] || "·");
-    icon.setAttribute("aria-hidden", "true");
-    const name = entry.kind === "directory" ? `${entry.name}/` : entry.name;
-    const act = () => (entry.kind === "directory" ? open(target) : entry.kind === "file" ? openFile(target, entry, row) : undefined);
-    const label = button("entry", "", act);
-    label.append(icon, name);
-    const isFile = entry.kind === "file";
-    const changed = new Date(entry.mtime_ms);
-    row.append(
-      make("td", "", label),
-      make("td", "number", isFile ? bytes(entry.size) : ""),
-      make("td", "aside-column after quiet", Number.isNaN(changed.getTime()) ? "" : changed.toLocaleString()),
-      make("td", "number aside-column", entry.policy),
-    );
-    rows.append(row);
-  }
-  if (!answer.end) {
-    const more = button("more", "Show more", async () => {
-      const request = latest;
-      more.disabled = true;
-      try {
-        const next = await query("list", `path=${path}&after=${answer.next}`);
-        if (request !== latest) return;
-        more.remove();
-        addRows(rows, next);
-      } catch (error) {
-        more.disabled = false;
-        more.textContent = `${error.message}; try again`;
+    for (;;) {
+      const answer = await query(`list?path=${path}&after=${after}&sort=${sign < 0 ? "-" : ""}${key}`);
+      if (request !== latest) return;
+      after = answer.next;
+      if (!isSorted) {
+        rows.append(...answer.entries.map(row));
+        more.hidden = answer.end;
+        more.onclick = () => list(after);
+        set("listing-note", rows.childElementCount === 0 ? "Nothing is in here yet." : `${answer.end ? "" : "the first "}${counted(rows.childElementCount, "entry", "entries")}`);
+        return;
       }
-    });
-    listing.append(more);
+      if (answer.examined === undefined) throw new Error("the leader is of an earlier version, which sorts by name only");
+      const before = first;
+      first = [...first, ...answer.entries.map((entry, index) => ({ ...entry, place: examined + index }))].sort(order).slice(0, SORTED);
+      if (first.some((entry, index) => entry !== before[index])) rows.replaceChildren(...first.map(row));
+      examined += answer.examined;
+      const all = counted(examined, "entry", "entries");
+      set("listing-note", !answer.end ? `Sorting: ${all} so far` : examined > SORTED ? `the first ${SORTED} of ${all}` : all);
+      if (answer.end) return;
+    }
+  } catch (error) {
+    if (request !== latest) return;
+    set("listing-note", error.message);
+    more.hidden = isSorted || rows.childElementCount === 0;
   }
+}
+
+function row(entry) {
+  return make("tr", "", ...COLUMNS.map((column) => make("td", column.className, column.cell(entry))));
+}
+
+function entryButton(entry) {
+  const target = `${path}/${entry.path}`;
+  const icon = make("span", "icon", ICONS[entry.kind] || "·");
+  icon.setAttribute("aria-hidden", "true");
+  const act = () => (entry.kind === "directory" ? open(target) : entry.kind === "file" ? openFile(target, entry, label.closest("tr")) : undefined);
+  const label = button("entry", icon, act);
+  label.append(entry.kind === "directory" ? `${entry.name}/` : entry.name);
+  return label;
 }
 
 async function openFile(target, entry, row) {
-  const request = ++latest;
+  const request = ++latestFile;
   document.querySelectorAll("tr[data-open]").forEach((other) => other.removeAttribute("data-open"));
   row.setAttribute("data-open", "");
   try {
-    const answer = await query("file", `path=${target}`);
-    if (request !== latest) return;
+    const answer = await query(`file?path=${target}`);
+    if (request !== latestFile) return;
     drawFile(entry, answer);
   } catch (error) {
-    if (request === latest) detail.replaceChildren(make("p", "quiet", error.message));
+    if (request === latestFile) detail.replaceChildren(make("p", "quiet", error.message));
   }
+  detail.scrollIntoView({ block: "nearest" });
 }
 
 function drawFile(entry, answer) {
