@@ -10,7 +10,6 @@ use cairn_host::log_rate_limit::LogRateLimit;
 use cairn_host::net::Network;
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_ops::health::counted;
-use cairn_ops::http::HttpRequest;
 use cairn_proto::control::membership_request::Action;
 use cairn_proto::control::namenode_server::Namenode;
 use cairn_proto::control::{
@@ -32,7 +31,7 @@ use crate::api::auth::{self, may_query};
 use crate::api::client_stream;
 use crate::api::connection_limit::ConnectionHandle;
 use crate::backup::{self, Backups};
-use crate::dashboard::{self, ApiResponse};
+use crate::dashboard;
 use crate::leader::sessions;
 use crate::membership::features;
 use crate::membership::member::Member;
@@ -264,19 +263,7 @@ impl Namenode for NamenodeService {
         request: Request<DashboardQuery>,
     ) -> Result<Response<DashboardReply>, Status> {
         NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
-        let DashboardQuery { path, query } = request.into_inner();
-        let reply = match (self.leader(), dashboard::parse_request(&HttpRequest { path, query })) {
-            (Err(error), _) => {
-                let leader_address = self.node_state.leader_info().leader_address;
-                DashboardReply { error: Some(error.into()), leader_address, ..DashboardReply::default() }
-            }
-            (Ok(_), None) => DashboardReply { status: 404, ..DashboardReply::default() },
-            (Ok(member), Some(request)) => {
-                let ApiResponse { status, json } = dashboard::answer(&member, &request);
-                DashboardReply { status, json: json.into(), ..DashboardReply::default() }
-            }
-        };
-        Ok(Response::new(reply))
+        Ok(Response::new(dashboard::answer_peer(&self.node_state, self.leader(), request.into_inner()).await))
     }
 
     async fn end_session(

@@ -8,6 +8,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tonic::Status;
 
+use crate::dashboard::history::History;
 use crate::identity::{Identity, Phase};
 use crate::leader::recalls::Recalls;
 use crate::membership::member::Member;
@@ -21,6 +22,8 @@ pub struct NodeState {
     pub contacted: Notify,
     /// Streams of clients, for recalls of their delegations.
     pub recalls: Arc<Recalls>,
+    /// The cluster's recent traffic, if this namenode serves the dashboard.
+    pub history: Mutex<History>,
 }
 
 #[derive(Default)]
