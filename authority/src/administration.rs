@@ -212,6 +212,9 @@ fn rotate(view: &dyn View, mut authority: Authority, retire: bool, context: Cont
             member.address
         )));
     }
+    if all.iter().any(|holder| renewal::is_loading(holder, &signer, now_ns)) {
+        return Err(ErrorCode::Unavailable.because("new certificates are being loaded"));
+    }
     // Their records must not keep their names and addresses from a new join.
     let is_new = |issued: &Issued| issued.signer == signer.subject;
     left.iter_mut().for_each(|holder| holder.certificates.retain(is_new));

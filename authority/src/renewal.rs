@@ -14,7 +14,7 @@ use crate::certificate::{Certificate, is_due};
 use crate::holder::{self, needs_signer};
 use crate::{Decision, authority, change, common_files, current, nanoseconds, records, refused, stored};
 
-/// Time after its issue from which a certificate counts as in use: processes load their files again within 5 s.
+/// Time after its issue by which all processes of a holder use a certificate: they load their files again within 5 s.
 const LOADED_AFTER: Duration = Duration::from_secs(8);
 /// Shortest and longest time between two questions of a holder, in milliseconds.
 const INTERVAL_MS: (u64, u64) = (2_000, 60_000);
@@ -42,7 +42,7 @@ pub fn renew(
             holder.certificates.len() - 1
         },
     );
-    holder.certificates[at].in_use |= now_ns >= own.issued.issued_ns + nanoseconds(LOADED_AFTER);
+    holder.certificates[at].in_use = true;
     // The holder may have missed a reply, or have two copies of its directory.
     let newest = Certificate::first(holder.newest.as_bytes())
         .ok()
@@ -61,13 +61,15 @@ pub fn renew(
         Kind::User(_) if authority.signers.len() == 1 => (holder.life_ms / 12).min(INTERVAL_MS.1),
         _ => (nodes * NODE_GAP_MS).min(holder.life_ms / 12),
     };
-    let mut changed = (holder != known).then(|| change(&authority, None));
-    if let Some(change) = &mut changed {
-        if authority.signers.len() > 1 && is_last(view, &holder, &signer, now_ns)? {
-            *change = retire(&mut authority);
-        }
-        change.holders.push(holder);
-    }
+    // Namenodes ask all the time, and are few.
+    let looks = authority.signers.len() > 1 && matches!(caller.kind, Kind::Node(roles) if roles.namenode);
+    let changed = if holder != known {
+        Some(ChangeAuthority { holders: vec![holder], ..change(&authority, None) })
+    } else if looks && is_rotated(&stored(records::holders(view))?, &signer, now_ns) {
+        Some(retire(&mut authority))
+    } else {
+        None
+    };
     let next_ms = wanted_ms.clamp(INTERVAL_MS.0, INTERVAL_MS.1);
     Ok(Decision {
         reply: CertificateReply { certificates: reply.certificates, next_ms, ..common_files(&authority) },
@@ -101,11 +103,17 @@ fn recorded(view: &dyn View, authority: &Authority, own: &Certificate) -> Result
     Ok(known.cloned().unwrap_or(new))
 }
 
-/// Whether all holders use a certificate of `signer`, once `holder` is stored.
-fn is_last(view: &dyn View, holder: &Holder, signer: &Signer, now_ns: i64) -> Result<bool> {
-    let waits = |holder: &Holder| needs_signer(holder, &signer.subject, now_ns);
-    let is_other = |other: &&Holder| (&other.name, &other.public_key) != (&holder.name, &holder.public_key);
-    Ok(!waits(holder) && !stored(records::holders(view))?.iter().filter(is_other).any(waits))
+/// Whether all holders use a certificate of `signer`.
+fn is_rotated(holders: &[Holder], signer: &Signer, now_ns: i64) -> bool {
+    holders
+        .iter()
+        .all(|holder| !needs_signer(holder, &signer.subject, now_ns) && !is_loading(holder, signer, now_ns))
+}
+
+/// Whether a holder has its first certificate of `signer` only just now, so that some of its processes still show the old one.
+pub(crate) fn is_loading(holder: &Holder, signer: &Signer, now_ns: i64) -> bool {
+    let first = holder.certificates.iter().position(|issued| issued.signer == signer.subject);
+    first.is_some_and(|at| at > 0 && now_ns < holder.certificates[at].issued_ns + nanoseconds(LOADED_AFTER))
 }
 
 /// Ends a rotation: only the last signer is trusted.

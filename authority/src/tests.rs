@@ -256,19 +256,16 @@ fn the_old_signer_is_trusted_until_all_use_the_new_one() {
     cluster.act(Action::Rotate(RotateAuthority::default())).unwrap();
     assert_refused(cluster.act(Action::Rotate(RotateAuthority { retire: true })), "has not renewed");
     let mut before = own[1].clone();
-    for _ in 0..2 {
-        own.iter_mut().for_each(|pem| assert_eq!(trusted(cluster.renew(pem).unwrap()).len(), 2));
-    }
+    own.iter_mut().for_each(|pem| assert_eq!(trusted(cluster.renew(pem).unwrap()).len(), 2));
     let [leaf, cross] = Certificate::all(own[0].as_bytes()).unwrap().try_into().unwrap();
     assert!(leaf.is_signed_by(&cross) && cross.is_signed_by(&old) && !leaf.is_signed_by(&old));
+    cluster.renew(&mut own[0]).unwrap();
+    cluster.renew(&mut before.clone()).unwrap();
+    assert_refused(cluster.act(Action::Rotate(RotateAuthority { retire: true })), "being loaded");
     cluster.pass(10);
     assert_eq!(trusted(cluster.renew(&mut own[0]).unwrap()).len(), 2, "the user has not shown the new one");
-    assert_eq!(
-        trusted(cluster.renew(&mut before.clone()).unwrap()).len(),
-        2,
-        "nor by asking with the old one"
-    );
-    let [new] = trusted(cluster.renew(&mut own[1]).unwrap()).try_into().unwrap();
+    cluster.renew(&mut own[1]).unwrap();
+    let [new] = trusted(cluster.renew(&mut own[0]).unwrap()).try_into().unwrap();
     assert!(leaf.is_signed_by(&new));
     assert_refused(cluster.renew(&mut before), "not of the authority");
 }

@@ -76,6 +76,15 @@ async fn keep_after(mut pause: Duration, dir: PathBuf, configured: Vec<String>) 
 /// Asks the leader what `dir` is to contain, and writes that. With `early`, the certificate is renewed in any case, and
 /// the leader is looked for that long.
 pub async fn refresh(dir: &Path, configured: &[String], early: Option<Duration>) -> Result<CertificateReply> {
+    let reply = ask_once(dir, configured, early).await?;
+    if !reply.certificates.is_empty() {
+        // A rotation waits until the leader has seen the new certificate, and a command may be the holder's last for weeks.
+        drop(ask_once(dir, configured, None).await);
+    }
+    Ok(reply)
+}
+
+async fn ask_once(dir: &Path, configured: &[String], early: Option<Duration>) -> Result<CertificateReply> {
     rustix::fs::access(dir, rustix::fs::Access::WRITE_OK)
         .with_context(|| format!("cannot write to {}", dir.display()))?;
     // Several processes share a directory, and an older answer must not replace a newer one.
