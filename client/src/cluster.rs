@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_proto::pace::Urgency;
 use cairn_proto::{ErrorCode, Result, control, data, fs};
 use futures::Stream;
 
@@ -175,12 +176,21 @@ impl Cluster {
 
     /// Answers a query; the answer is linearizable.
     pub async fn query(&self, cred: &fs::Cred, op: fs::query::Op) -> Result<fs::answer::Result> {
+        self.admit(cred, Urgency::of_query(&op)).await;
         self.client.namespace.query(cred, op).await
     }
 
     /// Applies a mutation exactly once, waiting through leader changes.
     pub async fn mutate(&self, cred: &fs::Cred, op: fs::mutation::Op) -> Result<fs::outcome::Result> {
+        self.admit(cred, Urgency::of_mutation(&op)).await;
         self.client.namespace.mutate(cred, op).await
+    }
+
+    /// Waits until the user's limit allows a request.
+    async fn admit(&self, cred: &fs::Cred, urgency: Urgency) {
+        if urgency == Urgency::Foreground {
+            self.client.channel.traffic().admit_request(cred).await;
+        }
     }
 
     /// Returns the state of a chunk's replica from its datanode.
@@ -310,6 +320,7 @@ impl Cluster {
         sync: bool,
     ) -> Result<fs::Attr> {
         let truncates = ask.truncate;
+        self.admit(cred, Urgency::Foreground).await;
         let attr = self.client.put_small(cred, ask, content, mtime_ns, sync).await?;
         self.update_open_file(&attr, truncates);
         Ok(attr)

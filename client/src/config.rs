@@ -13,6 +13,8 @@ pub struct Config {
     pub name: String,
     /// Name of this host: replicas here are preferred, for writing and for reading.
     pub host: String,
+    /// The user for whom calls with root's credentials are counted, outside of [`crate::for_user`]: that of this process.
+    pub user: u32,
     /// Timeout of an operation, through leader changes and failing datanodes.
     pub operation_timeout: Duration,
     /// Maximum number of bytes that a lane has sent and that are not acknowledged.
@@ -64,6 +66,7 @@ impl Default for Config {
             namenodes: Vec::new(),
             name: format!("client:{}", std::process::id()),
             host: String::new(),
+            user: rustix::process::geteuid().as_raw(),
             operation_timeout: Duration::from_secs(60),
             window_bytes: 8 << 20,
             read_ahead_bytes: 8 << 20,

@@ -45,6 +45,7 @@ mod repeated_call;
 mod response_timer;
 mod session;
 mod suspects;
+mod traffic;
 mod transaction;
 mod write;
 
@@ -62,6 +63,7 @@ pub use locks::Locked;
 pub use metadata::{FileType, Metadata, User};
 pub use metrics::Metrics;
 pub use probe::Probe;
+pub use traffic::for_user;
 
 /// The name of [`NamespaceSync`] in the first release.
 #[deprecated(note = "renamed to `NamespaceSync`")]

@@ -1,7 +1,7 @@
 //! The typed operations on the namespace: each one query or one mutation.
 
 use bytes::Bytes;
-use cairn_proto::limits::{FILE_DISCARDS, MAX_LAYOUT_PAGE, SETTINGS, SNAPSHOT_RENAMES};
+use cairn_proto::limits::{FILE_DISCARDS, MAX_LAYOUT_PAGE, SETTINGS, SNAPSHOT_RENAMES, USER_LIMITS};
 use cairn_proto::{ErrorCode, Result, fs};
 use fs::answer::Result as Answered;
 use fs::mutation::Op as Mutate;
@@ -242,6 +242,33 @@ impl Cluster {
                 return Ok(sessions);
             }
         }
+    }
+
+    /// Returns the busiest users and clients, at most `limit` of each; 0: as many as the leader lists. `NotSupported`: the leader
+    /// is of version 0.1.0.
+    pub async fn traffic(&self, limit: u32) -> Result<fs::TrafficList> {
+        match self.query(&root(), Ask::ListTraffic(fs::ListTraffic { limit })).await {
+            Err(error) if error.code == ErrorCode::Malformed => {
+                Err(ErrorCode::NotSupported
+                    .because("the leader does not count traffic; upgrade the namenodes"))
+            }
+            answer => extract!(answer?, Answered::Traffic, "traffic"),
+        }
+    }
+
+    /// Returns the limits of all users who have one.
+    pub async fn user_limits(&self) -> Result<Vec<fs::UserLimit>> {
+        match self.query(&root(), Ask::ListUserLimits(fs::ListUserLimits {})).await {
+            // A leader of version 0.1.0 does not know the query.
+            Err(error) if error.code == ErrorCode::Malformed => Ok(Vec::new()),
+            answer => extract!(answer?, Answered::UserLimits, "limits").map(|list| list.limits),
+        }
+    }
+
+    /// Sets, changes or ends the limit of a user. `NotSupported`: not all namenodes know limits yet.
+    pub async fn set_user_limit(&self, cred: &fs::Cred, ask: fs::SetUserLimit) -> Result<()> {
+        self.client().channel.require(USER_LIMITS).await?;
+        self.mutate(cred, Mutate::SetUserLimit(ask)).await.map(drop)
     }
 
     /// Opens the session now, so that the cluster knows this client before its first change.

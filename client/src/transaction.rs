@@ -8,6 +8,7 @@ use fs::answer::Result as Answered;
 use fs::mutation::Op;
 
 use crate::Cluster;
+use crate::credentials::root;
 use crate::messages::{extract, malformed};
 
 impl Cluster {
@@ -41,7 +42,7 @@ impl Cluster {
         content: Bytes,
         mtime_ns: Option<i64>,
     ) -> Result<Op> {
-        let (file, _) = self.client().store_small(ask, content, mtime_ns).await?;
+        let (file, _) = self.client().store_small(&root(), ask, content, mtime_ns).await?;
         Ok(Op::Commit(fs::CommitExtents { files: vec![file] }))
     }
 

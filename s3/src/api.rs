@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use cairn_client::for_user;
 use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result};
 
@@ -28,19 +29,22 @@ macro_rules! operations {
             $(
                 async fn $name(&self, request: S3Request<$input>) -> S3Result<S3Response<$output>> {
                     let call = call_of(&request)?;
-                    let output = $function(&call, request.input).await;
-                    call.clean_up(output.is_err()).await;
+                    let uid = call.caller.cred.uid;
+                    let output = for_user(uid, $function(&call, request.input)).await;
+                    for_user(uid, call.clean_up(output.is_err())).await;
                     Ok(S3Response::new(output?))
                 }
             )*
 
             // These two also choose the headers of their responses.
             async fn get_object(&self, request: S3Request<GetObjectInput>) -> S3Result<S3Response<GetObjectOutput>> {
-                Ok(read::get(&*call_of(&request)?, request.input).await?)
+                let call = call_of(&request)?;
+                Ok(for_user(call.caller.cred.uid, read::get(&call, request.input)).await?)
             }
 
             async fn head_object(&self, request: S3Request<HeadObjectInput>) -> S3Result<S3Response<HeadObjectOutput>> {
-                Ok(read::head(&*call_of(&request)?, request.input).await?)
+                let call = call_of(&request)?;
+                Ok(for_user(call.caller.cred.uid, read::head(&call, request.input)).await?)
             }
         }
     };

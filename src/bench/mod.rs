@@ -4,6 +4,7 @@
 //! client library; the overhead of a mount has to be measured through the mount.
 
 mod data;
+mod fairness;
 mod figures;
 mod meta;
 mod small;
@@ -35,6 +36,8 @@ enum What {
     Data(WithConnection<data::Data>),
     /// Write and read many small files
     Small(WithConnection<small::Small>),
+    /// Measure one user's latency while another one floods the leader
+    Fairness(WithConnection<fairness::Fairness>),
 }
 
 impl Bench {
@@ -44,6 +47,7 @@ impl Bench {
             What::Meta(meta) => meta.connection.clone(),
             What::Data(data) => data.connection.clone(),
             What::Small(small) => small.connection.clone(),
+            What::Fairness(fairness) => fairness.connection.clone(),
         }
     }
 }
@@ -54,6 +58,7 @@ pub async fn run(client: Client, connection: Connection, bench: Bench) -> Result
         What::Meta(meta) => &meta.args.place,
         What::Data(data) => &data.args.place,
         What::Small(small) => &small.args.place,
+        What::Fairness(fairness) => &fairness.args.place,
     };
     let json = place.json;
     let dir = place.dir.join(&temporary_name(b"", "bench"));
@@ -62,6 +67,7 @@ pub async fn run(client: Client, connection: Connection, bench: Bench) -> Result
         What::Meta(meta) => meta::run(&connection, &dir, &meta.args).await,
         What::Data(data) => data::run(&client, &dir, &data.args).await,
         What::Small(small) => small::run(&client, &dir, &small.args).await,
+        What::Fairness(fairness) => fairness::run(&client, &connection, &dir, &fairness.args).await,
     };
     let removed = client.files.remove_dir_all(&dir).await.at(&dir);
     let lines = measured?;

@@ -8,6 +8,7 @@ use cairn_client::Metadata;
 use clap::Args;
 use serde_json::json;
 
+use super::du_reports;
 use crate::client::Client;
 use crate::output;
 use crate::paths::ClusterPath;
@@ -29,6 +30,12 @@ pub struct Du {
     /// Also the total of all PATHs
     #[arg(short = 'c', long, conflicts_with = "json")]
     total: bool,
+    /// The N largest directories at any depth below the PATHs, with their bytes and names; no tree is walked
+    #[arg(long, value_name = "N", conflicts_with_all = ["summarize", "max_depth", "total", "by_owner"])]
+    largest: Option<usize>,
+    /// One line for each owner, over all PATHs
+    #[arg(long, conflicts_with_all = ["summarize", "max_depth", "total"])]
+    by_owner: bool,
     /// Sizes as 1.5G
     #[arg(short = 'h', long)]
     human_readable: bool,
@@ -54,7 +61,8 @@ pub struct Sum {
 }
 
 impl Sum {
-    fn add(&mut self, attr: &Metadata) {
+    /// Counts an inode.
+    pub fn add(&mut self, attr: &Metadata) {
         if attr.is_dir() {
             self.directories += 1;
             return;
@@ -75,6 +83,12 @@ impl Sum {
 /// Prints for each path, as `hdfs dfs -du`: bytes, bytes on disks with all replicas, path.
 pub async fn run(client: Client, mut args: Du) -> Result<()> {
     args.paths = pattern::expand(&client, args.paths, false).await;
+    if let Some(count) = args.largest {
+        return du_reports::largest(&client, args.paths, count, args.human_readable, args.json).await;
+    }
+    if args.by_owner {
+        return du_reports::by_owner(&client, args.paths, args.human_readable, args.json).await;
+    }
     let mut out = output::stdout();
     let mut objects = Vec::new();
     let mut total = Sum::default();

@@ -1,18 +1,21 @@
 //! `cairn sessions`: who is connected; and `cairn sessions end`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use cairn_client::fs::SessionInfo;
 use cairn_client::fs::session_wait::Reason;
+use cairn_client::fs::{ClientTraffic, SessionInfo, TrafficList};
 use cairn_ops::health::describe_wait;
 use cairn_proto::control::EndSessionRequest;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::List;
+use super::traffic::{self, RATES, cells, counts_json, users_of};
 use crate::client::Client;
 use crate::connection::WithConnection;
+use crate::names::Names;
 use crate::output::{self, Table};
 use crate::quoting::one_line;
 
@@ -49,17 +52,21 @@ pub struct End {
 
 /// What a client says of itself: `cairn-mount@host:4711 0.2.0 /mnt/cairn`.
 #[derive(Debug, PartialEq, Eq)]
-struct Description<'a> {
-    program: &'a str,
-    host: &'a str,
-    pid: &'a str,
+pub struct Description<'a> {
+    /// The command or role.
+    pub program: &'a str,
+    /// Name of its machine.
+    pub host: &'a str,
+    /// Its process there.
+    pub pid: &'a str,
     version: &'a str,
     /// Directory of a mount.
     place: &'a str,
 }
 
 impl Description<'_> {
-    fn parse(client: &str) -> Description<'_> {
+    /// Takes a description apart; what it lacks is empty.
+    pub fn parse(client: &str) -> Description<'_> {
         let (name, rest) = client.split_once(' ').unwrap_or((client, ""));
         let (version, place) = rest.split_once(' ').unwrap_or((rest, ""));
         let (program, address) = name.split_once('@').unwrap_or((name, ""));
@@ -68,13 +75,41 @@ impl Description<'_> {
     }
 }
 
-/// Lists the sessions.
+/// A client with a session, or with a stream to the leader, or with both.
+type Row<'a> = (SessionInfo, Option<&'a ClientTraffic>);
+
+/// Lists the clients: those with a session, and then those without one, except this command.
 pub async fn run(client: Client, args: List) -> Result<()> {
-    let sessions = client.cluster().sessions().await?;
+    let (sessions, list) = (client.cluster().sessions().await?, traffic::fetch(client.cluster(), 0).await?);
+    let own = format!("cairn-sessions@{}:{} ", crate::client::host_name(), std::process::id());
+    let rows = rows(sessions, &list, &own);
     if args.json {
-        return output::print_json(&sessions.iter().map(as_json).collect());
+        return output::print_json(&rows.iter().map(as_json).collect());
     }
-    output::print(table(&sessions))
+    output::print(table(&rows, &list, &mut Names::load(&client).await))
+}
+
+fn rows<'a>(sessions: Vec<SessionInfo>, list: &'a TrafficList, own: &str) -> Vec<Row<'a>> {
+    // A client that has reconnected may have two streams for a while: the later one counts.
+    let mut clients: Vec<&ClientTraffic> = list.clients.iter().collect();
+    clients.sort_by_key(|client| client.connected_ns);
+    let streams: BTreeMap<u64, &ClientTraffic> = clients.iter().map(|&it| (it.session, it)).collect();
+    let mut rows: Vec<Row<'_>> = Vec::new();
+    for session in sessions {
+        let stream = streams.get(&session.session).copied();
+        rows.push((session, stream));
+    }
+    let has_session =
+        |client: &ClientTraffic| rows.binary_search_by_key(&client.session, |(it, _)| it.session).is_ok();
+    clients.retain(|client| !has_session(client) && !client.client.starts_with(own));
+    rows.extend(clients.into_iter().map(|stream| {
+        let (client, owner) = (stream.client.clone(), stream.owner.clone());
+        (
+            SessionInfo { client, owner, opened_ns: stream.connected_ns, ..SessionInfo::default() },
+            Some(stream),
+        )
+    }));
+    rows
 }
 
 /// Ends a session, and waits until it is over.
@@ -96,16 +131,16 @@ pub async fn end(client: Client, End { session, force }: End) -> Result<()> {
     }
 }
 
-fn table(sessions: &[SessionInfo]) -> String {
+fn table(rows: &[Row<'_>], list: &TrafficList, names: &mut Names) -> String {
     let headers =
         [">session", "host", ">pid", "what", "version", "since", ">files", ">locks", ">chunks", ">heard"];
-    let mut table = Table::new(&headers);
-    for session in sessions {
+    let mut table = Table::new(&[&headers[..], &RATES, &["users"]].concat());
+    for (session, stream) in rows {
         let client = one_line(&session.client);
         let client = Description::parse(&client);
         let what = format!("{} {}", client.program, client.place);
-        table.row(vec![
-            session.session.to_string(),
+        let mut row = vec![
+            if session.session == 0 { "-".into() } else { session.session.to_string() },
             client.host.into(),
             client.pid.into(),
             what.trim_end().into(),
@@ -115,12 +150,15 @@ fn table(sessions: &[SessionInfo]) -> String {
             session.locks.to_string(),
             session.open_chunks.to_string(),
             session.last_heard_ms.map_or("-".into(), |ms| format!("{} ago", output::span(ms))),
-        ]);
+        ];
+        row.extend(cells(stream.and_then(|stream| stream.per_second)));
+        row.push(stream.map_or("-".into(), |stream| users_of(stream, list, names)));
+        table.row(row);
     }
     table.render(0)
 }
 
-fn as_json(session: &SessionInfo) -> Value {
+fn as_json((session, stream): &Row<'_>) -> Value {
     let client = Description::parse(&session.client);
     let text = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
     json!({
@@ -128,7 +166,9 @@ fn as_json(session: &SessionInfo) -> Value {
         "host": text(client.host), "pid": client.pid.parse::<u32>().ok(), "version": text(client.version),
         "place": text(client.place), "owner": text(&session.owner), "opened_ns": session.opened_ns,
         "open_files": session.open_files, "locks": session.locks, "open_chunks": session.open_chunks,
-        "last_heard_ms": session.last_heard_ms,
+        "last_heard_ms": session.last_heard_ms, "uids": stream.map(|stream| &stream.users),
+        "total": counts_json(stream.and_then(|stream| stream.total)),
+        "per_second": counts_json(stream.and_then(|stream| stream.per_second)),
     })
 }
 
@@ -139,9 +179,33 @@ mod tests {
     #[test]
     fn a_client_cannot_add_a_line() {
         let client = "cairn-mount@a\rb:1 0.2\x1b[2J /mnt\n  7 forged".into();
-        let text = table(&[SessionInfo { client, ..SessionInfo::default() }]);
+        let rows = [(SessionInfo { client, ..SessionInfo::default() }, None)];
+        let text = table(&rows, &TrafficList::default(), &mut Names::default());
         assert_eq!(text.matches(char::is_control).collect::<String>(), "\n\n", "{text}");
         assert!(text.contains(r"mount /mnt\n  7 forged"), "{text}");
+    }
+
+    #[test]
+    fn clients_without_a_session_follow_the_others() {
+        let stream = |client: &str, session, connected_ns| ClientTraffic {
+            client: client.into(),
+            session,
+            connected_ns,
+            ..ClientTraffic::default()
+        };
+        let clients = vec![
+            stream("cat", 0, 1),
+            stream("mount", 5, 3),
+            stream("mount", 5, 2),
+            stream("own 1", 0, 4),
+            stream("ended", 4, 5),
+        ];
+        let list = TrafficList { clients, ..TrafficList::default() };
+        let sessions = [5, 6].map(|session| SessionInfo { session, ..SessionInfo::default() });
+        let rows = rows(sessions.into(), &list, "own ");
+        let seen: Vec<_> =
+            rows.iter().map(|(it, stream)| (it.session, stream.map(|it| it.connected_ns))).collect();
+        assert_eq!(seen, [(5, Some(3)), (6, None), (0, Some(1)), (0, Some(5))]);
     }
 
     #[test]

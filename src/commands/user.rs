@@ -22,6 +22,10 @@ pub enum User {
     Set(WithConnection<Set>),
     /// Remove names; files keep their owners' numbers
     Rm(WithConnection<Remove>),
+    /// List the users' requests and bytes, the busiest first
+    Traffic(WithConnection<super::List>),
+    /// Limit a user's requests and bytes a second, or list the limits
+    Limit(WithConnection<super::traffic::Limit>),
 }
 
 /// Arguments of `cairn user ls`.

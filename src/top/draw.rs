@@ -21,6 +21,8 @@ pub const HEAD: u16 = 9;
 const WIDE: u16 = 110;
 /// Maximum number of pairs of datanodes whose copies are shown.
 const COPIES_SHOWN: usize = 6;
+/// Maximum number of users, and of clients, below the datanodes.
+const BUSIEST_SHOWN: usize = 5;
 const HELP: &[&str] = &[
     "q F10 Esc     quit               F1 h ?   this help",
     "arrows j k    move               PgUp PgDn Home End",
@@ -31,6 +33,7 @@ const HELP: &[&str] = &[
     "t             sort by time since the last heartbeat",
     "< >           sort by the column before, after",
     "I             the other way round (or the same key again)",
+    "c             users and clients in place of the datanodes",
     "space         look again now     p        pause",
 ];
 
@@ -61,9 +64,17 @@ pub fn paint(buffer: &mut Buffer, area: Rect, view: &View<'_>) {
     let mut lines = heading(area.width, view);
     let below = area.height.saturating_sub(HEAD + u16::from(view.keys));
     if let Some(sample) = view.sample {
-        lines.extend(datanodes(area.width, below, sample, view));
-        let free = usize::from(area.height).saturating_sub(lines.len() + usize::from(view.keys));
-        lines.extend(events(sample, free, view));
+        let free = |lines: &[Line<'_>]| {
+            usize::from(area.height).saturating_sub(lines.len() + usize::from(view.keys))
+        };
+        if view.choice.clients {
+            lines.truncate(usize::from(HEAD) - 1);
+        } else {
+            lines.extend(datanodes(area.width, below, sample, view));
+        }
+        let most = if view.choice.clients { usize::MAX } else { BUSIEST_SHOWN };
+        lines.extend(busiest(area.width, sample, most, free(&lines), view));
+        lines.extend(events(sample, free(&lines), view));
     }
     Paragraph::new(lines).render(area, buffer);
     if view.keys && area.height > 0 {
@@ -294,6 +305,30 @@ fn datanodes(width: u16, height: u16, sample: &Sample, view: &View<'_>) -> Vec<L
     nodes.iter().enumerate().skip(from).take(height).map(line).collect()
 }
 
+/// Returns the number of lines that the busiest users and clients take below the datanodes, if there is room.
+pub fn busiest_lines(sample: &Sample) -> u16 {
+    let lines =
+        |(_, rows): &(String, &[String])| if rows.is_empty() { 0 } else { 2 + rows.len().min(BUSIEST_SHOWN) };
+    sample.busiest.lists().iter().map(lines).sum::<usize>() as u16
+}
+
+/// Returns the busiest users and clients, `most` of each, as far as there are `free` lines. Each list is below an empty one.
+fn busiest(width: u16, sample: &Sample, most: usize, free: usize, view: &View<'_>) -> Vec<Line<'static>> {
+    let mut lines = Vec::new();
+    let [users, clients] = sample.busiest.lists();
+    // The users leave the clients what these need, up to half of the room.
+    let for_users = free - (free / 2).min(2 + clients.1.len().min(most));
+    for ((header, rows), room) in [(users, for_users), (clients, free)] {
+        let shown = room.saturating_sub(lines.len() + 2).min(most).min(rows.len());
+        if shown > 0 {
+            let header = format!("{header:<0$.0$}", usize::from(width));
+            lines.extend([Line::default(), Line::styled(header, view.bar(Color::Green))]);
+            lines.extend(rows[..shown].iter().cloned().map(Line::from));
+        }
+    }
+    lines
+}
+
 /// Returns the last events as far as there are `free` lines, below an empty one.
 fn events(sample: &Sample, free: usize, view: &View<'_>) -> Vec<Line<'static>> {
     let shown = free.saturating_sub(1).min(sample.status.events.len());
@@ -359,7 +394,14 @@ fn state(node: &DatanodeInfo, sample: &Sample) -> String {
 
 fn key_bar(view: &View<'_>) -> Line<'static> {
     let bar = view.bar(Color::Cyan);
-    let keys = [("F1", "Help"), ("n s u r w t", "Sort"), ("I", "Invert"), ("p", "Pause"), ("F10", "Quit")];
+    let keys = [
+        ("F1", "Help"),
+        ("n s u r w t", "Sort"),
+        ("I", "Invert"),
+        ("c", "Clients"),
+        ("p", "Pause"),
+        ("F10", "Quit"),
+    ];
     let spans = keys.iter().flat_map(|(key, what)| {
         [Span::raw(format!("{key} ")), Span::styled(format!("{what} "), bar), Span::raw(" ")]
     });

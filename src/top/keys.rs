@@ -62,6 +62,8 @@ pub struct Selection {
     pub reversed: bool,
     /// The marked row.
     pub row: usize,
+    /// Whether users and clients take the place of the datanodes.
+    pub clients: bool,
     /// Whether the help is shown.
     pub help: bool,
     /// Whether the screen is paused.
@@ -98,6 +100,7 @@ impl Selection {
             KeyCode::Esc => return Action::Quit,
             KeyCode::Char('h' | '?') | KeyCode::F(1) => self.help = !self.help,
             KeyCode::Char(' ') | KeyCode::F(5) => return Action::Refresh,
+            KeyCode::Char('c') => self.clients = !self.clients,
             KeyCode::Char('p') => self.paused = !self.paused,
             KeyCode::Down | KeyCode::Char('j') => self.row = (self.row + 1).min(last),
             KeyCode::Up | KeyCode::Char('k') => self.row = self.row.saturating_sub(1),

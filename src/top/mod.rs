@@ -3,6 +3,7 @@
 //! The status is requested once a period ([`sample`]), keys change the selection ([`keys`]), and both are
 //! drawn ([`draw`]). Only [`terminal`] touches the terminal.
 
+mod busiest;
 mod draw;
 mod keys;
 mod sample;
@@ -23,14 +24,17 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use tokio::sync::mpsc;
 
-use self::draw::{HEAD, View, paint};
+use self::busiest::Busiest;
+use self::draw::{HEAD, View, busiest_lines, paint};
 use self::keys::{Action, Selection};
 use self::sample::Sample;
 use self::terminal::{Input, Screen};
-use crate::client;
+use crate::client::{self, Client};
 use crate::commands::status_text::printable;
+use crate::commands::traffic;
 use crate::connection::Connection;
 use crate::exit::Usage;
+use crate::names::Names;
 use crate::output;
 use crate::quoting::one_line;
 use crate::signals::Signals;
@@ -40,6 +44,8 @@ use crate::times;
 const STALE_AFTER: Duration = Duration::from_secs(5);
 /// Width of printed output without a terminal.
 const WIDTH: u16 = 128;
+/// Number of users, and of clients, that are requested.
+const BUSIEST: u32 = 50;
 
 /// Arguments of `cairn top`.
 #[derive(Args)]
@@ -77,6 +83,8 @@ pub async fn run(connection: Connection, args: Top) -> Result<u8> {
 struct StatusPoller {
     cluster: Cluster,
     before: Option<(ClusterStatus, Instant)>,
+    /// Loaded once the cluster answers.
+    names: Option<Names>,
 }
 
 impl StatusPoller {
@@ -87,12 +95,19 @@ impl StatusPoller {
         let before = self.before.as_ref().map(|(status, at)| (status, now.duration_since(*at)));
         let sample = Sample::of(status.clone(), before);
         self.before = Some((status, now));
-        Ok(sample)
+        let list = traffic::fetch(&self.cluster, BUSIEST)
+            .await
+            .map_err(|error| anyhow!(one_line(&error.to_string())))?;
+        let names = match self.names.take() {
+            Some(names) => names,
+            None => Names::load(&Client::from_cluster(self.cluster.clone(), "top")).await,
+        };
+        Ok(Sample { busiest: Busiest::of(&list, self.names.insert(names)), ..sample })
     }
 }
 
 async fn print(cluster: &Cluster, delay: Duration, count: Option<u64>) -> Result<u8> {
-    let mut poller = StatusPoller { cluster: cluster.clone(), before: None };
+    let mut poller = StatusPoller { cluster: cluster.clone(), before: None, names: None };
     // Rates need two samples, so the first one is not printed.
     poller.poll().await?;
     let mut code = 0;
@@ -113,10 +128,10 @@ fn width() -> u16 {
     terminal.map(|(width, _)| width).or_else(columns).unwrap_or(WIDTH).clamp(40, 400)
 }
 
-/// Renders the screen as text, with a line for each datanode.
+/// Renders the screen as text, with a line for each datanode, and the busiest users and clients.
 fn text(sample: &Sample, width: u16, time: &str) -> String {
     let nodes = u16::try_from(sample.status.datanodes.len()).unwrap_or(u16::MAX - HEAD);
-    let area = Rect::new(0, 0, width, HEAD.saturating_add(nodes));
+    let area = Rect::new(0, 0, width, HEAD.saturating_add(nodes).saturating_add(busiest_lines(sample)));
     let choice = Selection::default();
     let view =
         View { sample: Some(sample), choice: &choice, poll_error: None, time, color: false, keys: false };
@@ -195,7 +210,7 @@ fn spawn_poller(
 ) -> mpsc::Receiver<Result<Sample>> {
     let (send, receive) = mpsc::channel(1);
     tokio::spawn(async move {
-        let mut poller = StatusPoller { cluster, before: None };
+        let mut poller = StatusPoller { cluster, before: None, names: None };
         loop {
             let sample = poller.poll().await;
             if send.send(sample).await.is_err() {

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use cairn_client::fs::{ClusterStatus, IoCounters, LeaderStats};
 
+use super::busiest::Busiest;
+
 /// Rate and latency of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Rate {
@@ -43,6 +45,8 @@ pub struct Sample {
     pub work: Option<Work>,
     /// By the datanode's number; without those that have just started.
     pub flows: BTreeMap<u32, Flow>,
+    /// Users and clients.
+    pub busiest: Busiest,
 }
 
 impl Sample {
@@ -70,7 +74,7 @@ impl Sample {
             .iter()
             .filter_map(|node| Some((node.node, flow(node.traffic?, *earlier.get(&node.node)?)?)));
         let flows = flows.collect();
-        Sample { status, work, flows }
+        Sample { status, work, flows, busiest: Busiest::default() }
     }
 
     /// Returns the sum over all datanodes; None if none is known.

@@ -4,17 +4,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use cairn_client::fs::{
-    AdminState, ClusterStatus, CopyInfo, DatanodeInfo, FsStats, IoCounters, LeaderStats, Liveness,
-    NamenodeInfo, RepairInfo,
+    AdminState, ClientTraffic, ClusterStatus, CopyInfo, DatanodeInfo, FsStats, IoCounters, LeaderStats,
+    Liveness, NamenodeInfo, RepairInfo, TrafficCounts, TrafficList, UserLimit, UserTraffic,
 };
 use ratatui::Terminal;
 use ratatui::backend::TestBackend;
 use ratatui::style::{Color, Modifier};
 
+use super::busiest::Busiest;
 use super::draw::{View, draw};
 use super::keys::{Order, Selection};
 use super::sample::Sample;
 use super::{lines, text};
+use crate::names::Names;
 
 fn status(turn: u64) -> ClusterStatus {
     let node = |node: u32, liveness: Liveness| DatanodeInfo {
@@ -86,7 +88,28 @@ fn status(turn: u64) -> ClusterStatus {
 }
 
 fn sample() -> Sample {
-    Sample::of(status(3), Some((&status(2), Duration::from_secs(1))))
+    let rates = |requests, bytes_read| Some(TrafficCounts { requests, bytes_read, bytes_written: 0 });
+    let user = |user, name: &str, per_second| UserTraffic {
+        user,
+        name: name.into(),
+        per_second,
+        ..Default::default()
+    };
+    let limit = Some(UserLimit { user: 7, requests_per_second: 5000, bytes_per_second: 0 });
+    let users = vec![
+        UserTraffic { limit, ..user(7, "anna", rates(4980, 0)) },
+        user(8, "bob\n", rates(3, 21 << 20)),
+        user(9, "idle", None),
+    ];
+    let client = "cairn-s3@gw1:4711 0.2.0".into();
+    let clients = vec![ClientTraffic {
+        client,
+        users: vec![7, 8],
+        per_second: rates(4983, 21 << 20),
+        ..Default::default()
+    }];
+    let busiest = Busiest::of(&TrafficList { users, clients, ..Default::default() }, &mut Names::default());
+    Sample { busiest, ..Sample::of(status(3), Some((&status(2), Duration::from_secs(1)))) }
 }
 
 fn view<'a>(sample: Option<&'a Sample>, choice: &'a Selection) -> View<'a> {
@@ -121,6 +144,8 @@ fn pictures_are_as_they_were() {
     let by_reads = Selection { order: Order::Read, row: 1, paused: true, ..Selection::default() };
     let old = View { poll_error: Some("the namenodes do not answer"), ..view(Some(&sample), &by_reads) };
     check("old", &picture(80, 24, &old));
+    let clients = Selection { clients: true, ..Selection::default() };
+    check("clients", &picture(80, 18, &view(Some(&sample), &clients)));
     check("first", &picture(80, 24, &view(None, &usual)));
     check("printed", &text(&sample, 120, "12:34:56"));
 }

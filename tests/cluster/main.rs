@@ -65,5 +65,6 @@ mod tracing;
 mod trash;
 mod two_mounts;
 mod upgrade;
+mod users;
 mod verbs;
 mod wait;

@@ -236,6 +236,8 @@ fn the_terminal_is_restored_after_every_exit() {
     let printed = cluster.run(&["top", "--once", "-d", "0.2"]);
     let text = String::from_utf8_lossy(&printed.stdout).into_owned();
     assert!(text.contains("HEALTHY") && text.contains("queries") && !text.contains('\x1b'), "{text}");
-    assert_eq!((printed.status.code(), text.lines().count()), (Some(0), 10), "{text}");
+    let above_users = text.lines().take_while(|line| !line.is_empty()).count();
+    assert_eq!((printed.status.code(), above_users), (Some(0), 10), "{text}");
+    assert!(text.contains("\nUSER ") && text.contains("\nCLIENT "), "{text}");
     assert!(cluster.fails(&["top"]).contains("not a terminal"));
 }

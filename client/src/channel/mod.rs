@@ -32,6 +32,7 @@ use crate::metrics::Counters;
 use crate::released_chunks::ReleasedChunks;
 use crate::response_timer::ResponseTimer;
 use crate::session::{MutationSeq, Session};
+use crate::traffic::Traffic;
 use features::Features;
 use free_space::FreeSpace;
 use inode_leases::InodeLeases;
@@ -45,6 +46,8 @@ const MAX_QUEUED_CALLS: usize = 4096;
 pub(crate) const NO_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Timeout of a report about a bad replica, for which no caller waits.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a client without a session waits at its end, so that the leader gets its last counts.
+const LAST_REPORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A handle to the stream to the leader. Clones share one stream.
 #[derive(Clone)]
@@ -68,6 +71,7 @@ struct ChannelState {
     leases: InodeLeases,
     features: Features,
     space: FreeSpace,
+    traffic: Traffic,
     lost: AtomicU64,
     on_expired: OnceLock<OnLost>,
     on_lost: OnceLock<OnLost>,
@@ -85,6 +89,8 @@ struct Pending {
     /// Request that the call belongs to.
     request: RequestId,
     cred: fs::Cred,
+    /// For whom the call is counted.
+    user: u32,
     kind: Kind,
     deadline: Instant,
     reply: oneshot::Sender<Result<Replied>>,
@@ -107,6 +113,11 @@ impl Pending {
 }
 
 impl Kind {
+    /// Returns the call that is made only for what its batch brings to the leader.
+    fn renewal() -> Kind {
+        Kind::Query(fs::Query { op: Some(fs::query::Op::StatFs(fs::StatFs::default())) })
+    }
+
     /// Returns the session under which the leader has to execute the call, if it matters.
     fn session(&self) -> Option<&Arc<Session>> {
         match self {
@@ -149,6 +160,7 @@ impl Channel {
             tokio::time::sleep(backoff.pause()).await;
         }
         let shared = Arc::new(ChannelState {
+            traffic: Traffic::new(config.user),
             config,
             counters,
             namenodes,
@@ -173,6 +185,11 @@ impl Channel {
 
     pub(crate) fn namenodes(&self) -> &Namenodes {
         &self.shared.namenodes
+    }
+
+    /// Returns the counts and limits of the users.
+    pub(crate) fn traffic(&self) -> &Traffic {
+        &self.shared.traffic
     }
 
     /// Returns the record of released chunks, which is reported to the leader.
@@ -370,7 +387,13 @@ impl Channel {
 
     /// Closes the session, if there is one: its chunks are sealed and its open files closed at once.
     pub(crate) async fn close(&self, timeout: Duration) -> Result<()> {
-        let Some(session) = self.live_session() else { return Ok(()) };
+        let Some(session) = self.live_session() else {
+            if self.shared.traffic.report_interval().is_some() {
+                // Any call takes the last counts along. After an error, only they are lost.
+                let _ = self.call(&root(), Kind::renewal(), timeout.min(LAST_REPORT_TIMEOUT)).await;
+            }
+            return Ok(());
+        };
         let op = fs::mutation::Op::CloseSession(fs::CloseSession {});
         let closed = self.write(&root(), Some(session.next_seq()), op, timeout).await;
         session.expire();
@@ -473,7 +496,8 @@ impl Channel {
         let (reply, answer) = oneshot::channel();
         let name = if matches!(kind, Kind::Query(_)) { "query" } else { "mutation" };
         let (timer, since) = (SpanTimer::begin(), Instant::now());
-        let pending = Pending { request: timer.request, cred: cred.clone(), kind, deadline, reply };
+        let user = self.shared.traffic.user(cred);
+        let pending = Pending { request: timer.request, cred: cred.clone(), user, kind, deadline, reply };
         let wait = async {
             self.queue.send(pending).await.ok()?;
             answer.await.ok()

@@ -55,6 +55,8 @@ pub(super) struct StreamTask {
     next_id: u64,
     streams_opened: u64,
     last_named: Option<Instant>,
+    /// Time at which the users' traffic was last reported.
+    last_reported: Instant,
     expiry_check: Option<ExpiryCheck>,
     /// The leader waits until it knows that this client has applied invalidations.
     owes_acknowledgement: bool,
@@ -101,6 +103,7 @@ impl StreamTask {
             next_id: 1,
             streams_opened: 0,
             last_named: None,
+            last_reported: Instant::now(),
             expiry_check: None,
             owes_acknowledgement: false,
             acknowledge_at: None,
@@ -175,6 +178,7 @@ impl StreamTask {
         }
         self.shared.releases.report_again();
         self.shared.open_files.begin_stream();
+        self.shared.traffic.begin_stream();
         if let Some(lapses) = self.shared.leases.end().filter(|lapses| *lapses > Instant::now()) {
             // The leader takes a new stream to mean that the leases of the old one are given up.
             sleep_until(lapses).await;
@@ -182,7 +186,7 @@ impl StreamTask {
         (self.owes_acknowledgement, self.acknowledge_at) = (false, None);
         let (outgoing, batches) = mpsc::channel(MAX_QUEUED_BATCHES);
         // Queue the first message now: a namenode may wait for it before it accepts the stream.
-        let first = self.batch();
+        let first = CallBatch { client: self.shared.config.name.clone(), ..self.batch() };
         if outgoing.try_send(first).is_err() {
             return Err(ErrorCode::Unavailable.because("the client stream ended at once"));
         }
@@ -227,6 +231,7 @@ impl StreamTask {
                 }
                 message = stream.incoming.message() => match message {
                     Ok(Some(batch)) => {
+                        batch.paces.iter().for_each(|pace| shared.traffic.follow(pace));
                         if let Some(ended) = self.handle_replies(batch, &stream.address) {
                             return ended;
                         }
@@ -335,14 +340,15 @@ impl StreamTask {
             held_until.filter(|_| self.owes_acknowledgement || self.acknowledge_at.is_some());
         (self.owes_acknowledgement, self.unreported_invalidations) = (false, held_until.is_some());
         let open_files = session.as_ref().and_then(|session| self.shared.open_files.report(session.id()));
+        self.last_reported = now;
         CallBatch {
-            client: String::new(),
-            traffic: Vec::new(),
             session: session.map_or(0, |session| session.id()),
             calls,
             released,
             open_files,
             invalidated,
+            client: String::new(),
+            traffic: self.shared.traffic.report(),
         }
     }
 
@@ -379,9 +385,11 @@ impl StreamTask {
             true => session.renewal_interval().min(REPORT_INTERVAL),
             false => session.renewal_interval(),
         };
-        if let Some(session) = self.shared.live_session()
-            && self.last_named.is_none_or(|at| at.elapsed() >= interval(&session))
-        {
+        let is_due =
+            |session: Arc<Session>| self.last_named.is_none_or(|at| at.elapsed() >= interval(&session));
+        let has_report =
+            shared.traffic.report_interval().is_some_and(|every| now >= self.last_reported + every);
+        if shared.live_session().is_some_and(is_due) || (has_report && self.outbox.is_empty()) {
             self.renew();
         }
         stalled
@@ -391,7 +399,8 @@ impl StreamTask {
     fn queue_own_call(&mut self, kind: Kind) {
         let (reply, _) = oneshot::channel();
         let deadline = Instant::now() + self.shared.config.operation_timeout;
-        self.accept(Pending { request: RequestId::default(), cred: root(), kind, deadline, reply });
+        let user = self.shared.traffic.user(&root());
+        self.accept(Pending { request: RequestId::default(), cred: root(), user, kind, deadline, reply });
     }
 
     fn sweep(&mut self) {
@@ -422,7 +431,7 @@ impl InFlightCall {
             }
         };
         let (cred, trace_id) = (Some(self.pending.cred.clone()), self.pending.request.0);
-        Call { user: None, id, cred, kind: Some(kind), lease: false, trace_id }
+        Call { id, cred, kind: Some(kind), lease: false, trace_id, user: Some(self.pending.user) }
     }
 
     fn finish(self, result: Result<Replied>) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cairn_proto::acl::is_list;
 use cairn_proto::fs::{RenameMode, answer, mutation, outcome, query};
 use cairn_proto::limits::XATTR_OPS;
+use cairn_proto::pace::Urgency;
 use cairn_proto::{ErrorCode, Result, fs, safe_mode};
 
 use super::effects::{Effects, LocalUpdate, Scope, effects, number, place};
@@ -72,6 +73,9 @@ impl Namespace {
         loop {
             let trees = self.delegations.lock().trees;
             if let Some(done) = self.try_local(cred, op, effects, on_return).await? {
+                if Urgency::of_mutation(op) == Urgency::Foreground {
+                    self.channel.traffic().count_request(cred);
+                }
                 return Ok(done);
             }
             self.prepare(op, effects, on_return).await?;

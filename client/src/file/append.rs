@@ -28,10 +28,11 @@ impl File {
         if data.len() > MAX_APPEND {
             return Err(ErrorCode::TooLarge.because(format!("an append of {} bytes", data.len())));
         }
+        self.inode.client.channel.traffic().admit_write(self.user, data.len()).await;
         if let Some(offset) = self.append_here(&data).await? {
             return Ok(offset);
         }
-        let File { inode, cred, descriptor } = self.clone();
+        let File { inode, cred, descriptor, .. } = self.clone();
         owned(async move {
             inode.commit_all().await?;
             descriptor.check_append(&mut inode.state())?;
@@ -93,7 +94,7 @@ impl Client {
         mtime_ns: Option<i64>,
         sync: bool,
     ) -> Result<fs::Attr> {
-        let (file, places) = self.store_small(ask, content, mtime_ns).await?;
+        let (file, places) = self.store_small(cred, ask, content, mtime_ns).await?;
         let (attr, _) = self.commit_file(cred, file, self.now_ns()).await?;
         if sync {
             // Waits for every replica that counts, also where the chain has ended.
@@ -105,6 +106,7 @@ impl Client {
     /// Appends the content of a file to chunks, and returns the commit that creates the file with it.
     pub(crate) async fn store_small(
         &self,
+        cred: &fs::Cred,
         ask: fs::CreateFile,
         content: Bytes,
         mtime_ns: Option<i64>,
@@ -113,6 +115,8 @@ impl Client {
             let detail = format!("{} bytes in one mutation; at most {MAX_SMALL}", content.len());
             return Err(ErrorCode::TooLarge.because(detail));
         }
+        let traffic = self.channel.traffic();
+        traffic.admit_write(traffic.user(cred), content.len()).await;
         let class = if content.is_empty() { 0 } else { lane_class(&self.policy_for(&ask).await?) };
         let mut places = self.place(class, content.clone()).await?;
         let mut extents = consecutive_extents(&places);

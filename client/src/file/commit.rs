@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cairn_host::trace::RequestId;
 use cairn_proto::limits::MAX_COMMIT_EXTENTS;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::future::BoxFuture;
@@ -307,7 +306,7 @@ pub(super) fn owned<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> BoxFuture<'static, Result<T>> {
     Box::pin(async move {
-        let ended = tokio::spawn(RequestId::current().scope(work)).await;
+        let ended = tokio::spawn(crate::traffic::inherit(work)).await;
         ended.map_err(|error| ErrorCode::Io.because(format!("an operation was interrupted: {error}")))?
     })
 }

@@ -29,6 +29,7 @@ use bytes::Bytes;
 use cairn_proto::{Error, Result, fs};
 
 use crate::inode_table::Source;
+use crate::traffic::for_user;
 pub(crate) use append::MAX_APPEND;
 pub(crate) use commit::committed_file;
 use descriptor::Descriptor;
@@ -43,13 +44,15 @@ pub(crate) use stream::stream;
 pub struct File {
     inode: Arc<Inode>,
     cred: fs::Cred,
+    /// For whom its bytes are counted: who has opened it.
+    user: u32,
     descriptor: Descriptor,
 }
 
 impl File {
     pub(crate) fn new(inode: Arc<Inode>, cred: fs::Cred) -> File {
         let descriptor = Descriptor::new(&inode);
-        File { inode, cred, descriptor }
+        File { user: inode.client.channel.traffic().user(&cred), inode, cred, descriptor }
     }
 
     /// Opens the same file once more: both descriptors report errors from now on.
@@ -141,7 +144,10 @@ impl File {
 
     /// Reads `length` bytes, at most 64 MiB; fewer only at the end of the file.
     pub async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes> {
-        self.inode.read_at(&self.cred, offset, length as u64).await
+        let bytes = for_user(self.user, self.inode.read_at(&self.cred, offset, length as u64)).await?;
+        // Afterwards, when their number is known.
+        self.inode.client.channel.traffic().admit_read(self.user, bytes.len()).await;
+        Ok(bytes)
     }
 
     /// As [`File::flush`], for a caller that did not write: write-back errors stay unreported.

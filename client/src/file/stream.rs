@@ -31,6 +31,7 @@ pub(crate) fn stream(
     let pieces = std::iter::successors(Some(offset), |at| Some((at / READ_BYTES + 1) * READ_BYTES))
         .take_while(move |&at| at < end)
         .map(move |at| (at, ((at / READ_BYTES + 1) * READ_BYTES).min(end) - at));
+    let ahead = file.inode.client.channel.traffic().read_ahead(file.user, ahead);
     let in_flight = (ahead / READ_BYTES as usize).max(1);
     let pieces = futures::stream::iter(pieces)
         .map(move |(at, length)| {

@@ -51,6 +51,7 @@ impl File {
         while !data.is_empty() {
             let piece = data.split_to(data.len().min(MAX_PAYLOAD));
             let length = piece.len() as u64;
+            inode.client.channel.traffic().admit_write(self.user, piece.len()).await;
             inode.client.reserve_bytes(length).await?;
             if is_space_scarce {
                 self.write_through(at, piece).await?;

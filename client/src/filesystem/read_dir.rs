@@ -9,7 +9,6 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use cairn_host::trace::RequestId;
 use cairn_proto::{ErrorCode, Result, fs};
 use futures::{FutureExt, Stream, StreamExt};
 use tokio::task::JoinHandle;
@@ -135,7 +134,7 @@ impl ReadDir {
     fn request_page(&self, after: Bytes) -> JoinHandle<Result<fs::Listing>> {
         let (files, at) = (self.files.clone(), by_number(self.directory));
         let list = async move { files.page(at, after).await };
-        tokio::spawn(RequestId::current().scope(list))
+        tokio::spawn(crate::traffic::inherit(list))
     }
 
     fn add(&mut self, page: fs::Listing) {

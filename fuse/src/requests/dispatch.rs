@@ -63,7 +63,7 @@ fn begin(mount: &Arc<MountState>, runtime: &Handle, header: Header, operation: O
             drop(request);
         }
     };
-    serve(runtime, executed, || {
+    serve(runtime, cairn_client::for_user(header.caller.uid, executed), || {
         let Header { unique, caller, .. } = header;
         let guard = mount.interrupts.register(unique, caller.pid, effect, signal);
         if is_close {

@@ -7,6 +7,7 @@ use futures::StreamExt;
 use super::connection::{Connection, Next};
 use super::wire::{self, Failure};
 use super::{DataServer, read};
+use crate::blocks::Claims;
 use crate::md5_of_crcs::{CHUNK_BYTES, Md5OfCrcs};
 use crate::proto::{
     BlockChecksumOptions, BlockChecksumType, BlockOpResponse, ChecksumType, OpBlockChecksum,
@@ -52,8 +53,8 @@ pub async fn serve(
     connection: &mut Connection,
     server: &DataServer,
     op: OpBlockChecksum,
+    claims: Claims,
 ) -> Result<Next, Failure> {
-    let claims = wire::verify(server, &op.header)?;
     let kind = op.block_checksum_options.unwrap_or_default().block_checksum_type();
     let known = op.header.block.num_bytes.unwrap_or(0);
     let attr = read::open(server, &claims, known).await?;

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cairn_client::for_user;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -10,7 +11,8 @@ use tokio::time::timeout;
 
 use super::wire::{self, Failure, Op};
 use super::{DataServer, block_checksum, read, write};
-use crate::proto::{BlockOpResponse, Status};
+use crate::blocks::Claims;
+use crate::proto::{BaseHeader, BlockOpResponse, Status};
 
 /// Time for which a client may take to send its first operation, and the rest of one.
 const FIRST_OP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,6 +37,13 @@ pub struct Connection {
     pub reader: BufReader<OwnedReadHalf>,
     pub writer: OwnedWriteHalf,
     pub client: IpAddr,
+}
+
+/// Returns what the token of an operation allows, and the number of its user.
+fn verify(server: &DataServer, header: &BaseHeader) -> Result<(Claims, u32), Failure> {
+    let claims = wire::verify(server, header)?;
+    let uid = server.gateway.users.cred(&claims.user).uid;
+    Ok((claims, uid))
 }
 
 impl Connection {
@@ -67,9 +76,18 @@ impl Connection {
 
     async fn perform(&mut self, server: &DataServer, op: Op) -> Result<Next, Failure> {
         match op {
-            Op::Read(op) => read::serve(self, server, op).await,
-            Op::Write(op) => write::serve(self, server, *op).await,
-            Op::Checksum(op) => block_checksum::serve(self, server, op).await,
+            Op::Read(op) => {
+                let (claims, uid) = verify(server, &op.header.base_header)?;
+                for_user(uid, read::serve(self, server, op, claims)).await
+            }
+            Op::Write(op) => {
+                let (claims, uid) = verify(server, &op.header.base_header)?;
+                for_user(uid, write::serve(self, server, *op, claims)).await
+            }
+            Op::Checksum(op) => {
+                let (claims, uid) = verify(server, &op.header)?;
+                for_user(uid, block_checksum::serve(self, server, op, claims)).await
+            }
             Op::Transfer(op) => {
                 wire::verify(server, &op.header.base_header)?;
                 // All datanodes of a pipeline are gateways, and each has all blocks: there is nothing to copy.

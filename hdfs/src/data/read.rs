@@ -30,8 +30,8 @@ pub async fn serve(
     connection: &mut Connection,
     server: &DataServer,
     op: OpReadBlock,
+    claims: Claims,
 ) -> Result<Next, Failure> {
-    let claims = wire::verify(server, &op.header.base_header)?;
     let wanted = op.offset..op.offset.saturating_add(op.len);
     let attr = open(server, &claims, wanted.end).await?;
     let length = length_of(&claims, &attr);

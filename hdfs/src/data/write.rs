@@ -46,8 +46,8 @@ pub async fn serve(
     connection: &mut Connection,
     server: &DataServer,
     op: OpWriteBlock,
+    claims: Claims,
 ) -> Result<Next, Failure> {
-    let claims = wire::verify(server, &op.header.base_header)?;
     if !claims.may_write {
         return Err(Failure::new(Status::ErrorAccessToken, "the token allows to read only"));
     }

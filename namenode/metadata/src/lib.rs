@@ -33,6 +33,7 @@ mod tests;
 mod trash;
 pub mod trash_expiry;
 mod txn;
+pub mod user_limits;
 
 pub use accounting::migrate::migrate;
 pub use apply::{apply, apply_and_report};

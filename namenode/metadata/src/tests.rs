@@ -24,6 +24,7 @@ mod stripes;
 mod tails;
 mod transactions;
 mod trash;
+mod user_limits;
 mod writers;
 
 use std::cell::Cell;

@@ -5,14 +5,15 @@
 
 use std::sync::Arc;
 
+use cairn_host::clock::Clock;
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_host::trace::RequestId;
 use cairn_metadata::store::Store;
+use cairn_metadata::{records, user_limits};
 use cairn_proto::control::{Call, CallBatch, OpenFilesReport, ReplyBatch, call, reply};
 use cairn_proto::fs::{self, Command, Cred, Outcome, mutation, outcome};
-use cairn_proto::limits::MAX_BATCH_CALLS;
+use cairn_proto::limits::{MAX_BATCH_CALLS, MAX_COUNTED_USERS};
 use cairn_proto::{DelegationConflict, Error, ErrorCode, safe_mode};
-use prost::Message;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
@@ -21,19 +22,19 @@ use crate::api::audit::AuditEntry;
 use crate::api::auth;
 use crate::api::queries::{self, PendingQuery};
 use crate::api::reply_queue::{Disconnected, Outgoing, Replies, ReplySlot, reject_all, reserve_slot};
+use crate::api::reply_sender::send_replies;
 use crate::api::validate;
 use crate::leader::commit_barrier::{self, Return, Scope};
 use crate::leader::inode_leases::LeaseStream;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::recalls::Recalls;
+use crate::leader::users::Meter;
 use crate::membership::member::Member;
 use crate::membership::node_state::NodeState;
 use crate::store::RedbStore;
 
 /// Maximum number of calls in progress on one stream.
 const CALLS_AHEAD: usize = 2 * MAX_BATCH_CALLS;
-/// Size in bytes at which a batch of replies is sent.
-const REPLY_BYTES: usize = 1 << 20;
 
 /// Serves the stream until the client disconnects or this task is dropped.
 pub async fn serve(
@@ -50,6 +51,8 @@ pub async fn serve(
         reports_open_files: false,
         reported: None,
         leases: None,
+        description: String::new(),
+        meter: None,
     };
     let receiving = async {
         loop {
@@ -84,84 +87,6 @@ pub async fn serve(
     }
 }
 
-/// Waits until leases are to be invalidated, if the session has any.
-async fn invalidated(leases: Option<&Arc<LeaseStream>>) {
-    match leases {
-        Some(leases) => leases.invalidated().await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Sends recalls, invalidations and replies, with all replies that are ready in one message.
-async fn send_replies(
-    node_state: &NodeState,
-    mut messages: mpsc::Receiver<Outgoing>,
-    mut recalled: mpsc::Receiver<u64>,
-    outgoing: mpsc::Sender<Result<ReplyBatch, Status>>,
-) {
-    let mut leases = None;
-    let mut batch = ReplyBatch::default();
-    loop {
-        let mut bytes = tokio::select! {
-            first = messages.recv() => match first {
-                // The renewal travels with the next reply: a message of its own would only wake the client.
-                Some(Outgoing::BatchReceived { expired: false, has_calls: true, lease_ms }) => {
-                    batch.lease_ms = lease_ms;
-                    continue;
-                }
-                Some(first) => add(node_state, &mut batch, &mut leases, first),
-                None => return,
-            },
-            () = invalidated(leases.as_ref()) => 0,
-            Some(directory) = recalled.recv() => {
-                batch.recalled.push(directory);
-                0
-            }
-        };
-        while bytes < REPLY_BYTES && batch.replies.len() < MAX_BATCH_CALLS {
-            match messages.try_recv() {
-                Ok(next) => bytes += add(node_state, &mut batch, &mut leases, next),
-                Err(_) => break,
-            }
-        }
-        if let Some(leases) = &leases {
-            // After the replies: whatever they say is older than these invalidations, or includes the changes.
-            leases.add_to(&mut batch);
-        }
-        if outgoing.send(Ok(std::mem::take(&mut batch))).await.is_err() {
-            return;
-        }
-    }
-}
-
-fn add(
-    node_state: &NodeState,
-    batch: &mut ReplyBatch,
-    leases: &mut Option<Arc<LeaseStream>>,
-    message: Outgoing,
-) -> usize {
-    match message {
-        Outgoing::Leases(begun) => {
-            *leases = Some(begun);
-            0
-        }
-        Outgoing::BatchReceived { expired, lease_ms, .. } => {
-            batch.session_expired |= expired;
-            batch.lease_ms = lease_ms;
-            0
-        }
-        Outgoing::Reply(mut reply) => {
-            let is_follower = |error: &fs::Error| error.code == ErrorCode::NotLeader as u32;
-            if matches!(&reply.result, Some(reply::Result::Error(error)) if is_follower(error)) {
-                reply.leader_address = node_state.leader_info().leader_address;
-            }
-            let bytes = reply.encoded_len();
-            batch.replies.push(*reply);
-            bytes
-        }
-    }
-}
-
 /// The caller of a stream.
 struct CallerContext {
     caller: PeerIdentity,
@@ -173,9 +98,40 @@ struct CallerContext {
     reported: Option<(u64, u64)>,
     /// The stream as one that gets invalidations of leases.
     leases: Option<Arc<LeaseStream>>,
+    /// What the client says of itself.
+    description: String,
+    /// Counts the stream's traffic, with the session that it knows the client by.
+    meter: Option<(Arc<Meter>, u64)>,
 }
 
 impl CallerContext {
+    /// Returns the stream's meter, with the present limits. `session`: the caller's, or 0.
+    fn meter(&mut self, member: &Member, session: u64) -> Result<Arc<Meter>, Error> {
+        if member.users.wants_limits() {
+            member.users.set_limits(member.view(user_limits::all)?);
+        }
+        let (meter, known) = self.meter.get_or_insert_with(|| {
+            let description = std::mem::take(&mut self.description);
+            (
+                Arc::new(member.users.connect(
+                    &self.caller,
+                    &self.owner,
+                    &description,
+                    member.clock.now_ns(),
+                )),
+                0,
+            )
+        });
+        if session != 0
+            && session != *known
+            && let Some(record) = member.view(|view| records::session(view, session))?
+        {
+            meter.set_session(session, record.client);
+            *known = session;
+        }
+        Ok(Arc::clone(meter))
+    }
+
     /// Passes a session's report of its open files on. Fails if the leader does not know them all: the stream
     /// has to end, because the client reports them once on each.
     fn record_open_files(
@@ -200,11 +156,14 @@ impl CallerContext {
 async fn handle_batch(
     node_state: &NodeState,
     context: &mut CallerContext,
-    batch: CallBatch,
+    mut batch: CallBatch,
     replies: &Replies,
 ) -> Result<bool, Disconnected> {
     // Also if the batch is refused: the next one may not be.
     context.reports_open_files |= batch.open_files.is_some();
+    if context.meter.is_none() && !batch.client.is_empty() {
+        context.description = std::mem::take(&mut batch.client);
+    }
     let Some(member) = node_state.member() else {
         let error = ErrorCode::NoLeader.because("this namenode is not part of a group yet");
         return reject_all(replies, batch, error).await.map(|()| false);
@@ -244,6 +203,15 @@ async fn handle_batch(
             leases.record_message(batch.invalidated);
         }
     }
+    let meter = match context.meter(&member, if expired { 0 } else { batch.session }) {
+        Ok(meter) => meter,
+        Err(error) => return reject_all(replies, batch, error).await.map(|()| false),
+    };
+    let reports = batch.traffic.iter().take(MAX_COUNTED_USERS);
+    let paces: Vec<_> = reports.filter_map(|report| meter.report(report)).collect();
+    if !paces.is_empty() {
+        replies.send(Outgoing::Paces(paces)).await.map_err(|_| Disconnected)?;
+    }
     let received = Outgoing::BatchReceived {
         expired,
         lease_ms: member.sessions.length_ms(),
@@ -251,9 +219,11 @@ async fn handle_batch(
     };
     replies.send(received).await.map_err(|_| Disconnected)?;
     let mut pending = Vec::new();
-    for Call { id, cred, kind, lease, trace_id: request, .. } in batch.calls {
-        let request = RequestId(request);
-        let slot = reserve_slot(replies).await?;
+    for call in batch.calls {
+        let mut slot = reserve_slot(replies).await?;
+        slot.bill(&meter, &call, expired);
+        let Call { id, cred, kind, lease, trace_id, .. } = call;
+        let request = RequestId(trace_id);
         let cred = auth::credentials(&context.caller, cred);
         let uid = cred.as_ref().map(|cred| cred.uid);
         let cred = auth::for_call(&context.caller, cred, kind.as_ref());
@@ -266,6 +236,7 @@ async fn handle_batch(
                 let op = write.mutation.as_mut().and_then(|mutation| mutation.op.as_mut());
                 match op {
                     Some(mutation::Op::ChangeSetting(change)) => change.uid = uid,
+                    Some(mutation::Op::SetUserLimit(change)) => change.uid = uid,
                     Some(mutation::Op::SetSchedule(change)) => change.uid = uid,
                     Some(mutation::Op::AcceptRestore(change)) => change.uid = uid,
                     Some(mutation::Op::SetQuota(change)) => change.uid = uid,
@@ -362,6 +333,7 @@ async fn propose(
     let (recalls, sessions) = (Arc::clone(recalls), member.sessions.clone());
     let replication = member.replication.clone();
     let changes_setting = matches!(op, Some(mutation::Op::ChangeSetting(_)));
+    let limits_user = matches!(op, Some(mutation::Op::SetUserLimit(_))).then(|| member.users.clone());
     let allocating = matches!(op, Some(mutation::Op::Allocate(_))).then_some(command.session);
     let on_outcome = move |result: Result<Outcome, Error>| match result {
         Ok(mut outcome) => {
@@ -383,6 +355,9 @@ async fn propose(
             }
             if changes_setting {
                 replication.settings_changed();
+            }
+            if let Some(users) = limits_user {
+                users.limits_changed();
             }
             if let Some(open_files) = may_unlink {
                 open_files.unlinked();

@@ -1,6 +1,8 @@
 //! Answers clients' queries from views of the namespace, and grants leases on what the answers are about.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_host::trace::{self, RequestId};
 use cairn_metadata::store::{StoreError, View};
@@ -11,11 +13,14 @@ use tokio::time::Instant;
 
 use crate::api::reply_queue::ReplySlot;
 use crate::leader::recalls::{RECALL_TIMEOUT, Recalls};
+use crate::leader::users::MAX_LISTED;
 use crate::membership::member::Member;
 use crate::metrics::{query_name, query_number};
 
 /// Maximum number of queries answered from one view before other tasks run.
 const QUERIES_AT_ONCE: usize = 64;
+/// Time after which other tasks run, even if fewer were answered: a large listing takes milliseconds.
+const TIME_AT_ONCE: Duration = Duration::from_micros(250);
 
 /// A query whose reply has its slot.
 pub struct PendingQuery {
@@ -49,18 +54,24 @@ pub fn open(member: &Member, session: u64, query: &Query) -> Result<(), Error> {
 
 /// Answers queries in place: each takes microseconds, less than moving it to another thread.
 pub async fn answer_all(member: &Arc<Member>, recalls: &Arc<Recalls>, pending: Vec<PendingQuery>) {
-    let mut pending = pending.into_iter();
-    loop {
-        let batch: Vec<PendingQuery> = pending.by_ref().take(QUERIES_AT_ONCE).collect();
-        if batch.is_empty() {
-            return;
-        }
+    let mut pending = VecDeque::from(pending);
+    while !pending.is_empty() {
         let latest_change = member.leases.latest_change();
-        let answered =
-            member.view(|view| batch.iter().map(|pending| answer_one(member, view, pending)).collect());
+        let answered = member.view(|view| {
+            let (mut answers, mut spent) = (Vec::new(), Duration::ZERO);
+            for next in pending.iter_mut().take(QUERIES_AT_ONCE) {
+                let (answer, took) = answer_one(member, view, next)?;
+                answers.push(answer);
+                spent += took;
+                if spent >= TIME_AT_ONCE {
+                    break;
+                }
+            }
+            Ok(answers)
+        });
         match answered {
-            Ok::<Vec<Answer>, Error>(answers) => {
-                for (pending, answer) in batch.into_iter().zip(answers) {
+            Ok(answers) => {
+                for (pending, answer) in pending.drain(..answers.len()).zip(answers) {
                     match conflict_in(&answer) {
                         Some(conflict) => {
                             recalls.resolve(conflict, &member.sessions, &member.replication);
@@ -71,7 +82,7 @@ pub async fn answer_all(member: &Arc<Member>, recalls: &Arc<Recalls>, pending: V
                 }
             }
             Err(error) => {
-                batch.into_iter().for_each(|pending| pending.slot.reject(pending.id, error.clone()))
+                pending.drain(..).for_each(|pending| pending.slot.reject(pending.id, error.clone()))
             }
         }
         tokio::task::yield_now().await;
@@ -80,7 +91,7 @@ pub async fn answer_all(member: &Arc<Member>, recalls: &Arc<Recalls>, pending: V
 
 /// Answers a query once the delegation is returned. After a timeout the client has to retry: this namenode may no
 /// longer lead, or the delegation's session may have no stream. The slots for replies limit how many wait.
-async fn answer_later(member: Arc<Member>, recalls: Arc<Recalls>, pending: PendingQuery) {
+async fn answer_later(member: Arc<Member>, recalls: Arc<Recalls>, mut pending: PendingQuery) {
     let until = Instant::now() + RECALL_TIMEOUT;
     loop {
         recalls.wait().await;
@@ -88,7 +99,7 @@ async fn answer_later(member: Arc<Member>, recalls: Arc<Recalls>, pending: Pendi
             return pending.slot.reject(pending.id, error);
         }
         let latest_change = member.leases.latest_change();
-        let answer = match member.view(|view| Ok(Some(answer_one(&member, view, &pending)?))) {
+        let answer = match member.view(|view| Ok(Some(answer_one(&member, view, &mut pending)?.0))) {
             Ok(Some(answer)) => answer,
             Ok(None) => return pending.slot.reject(pending.id, ErrorCode::Unavailable.because("no answer")),
             Err(error) => return pending.slot.reject(pending.id, error),
@@ -103,15 +114,27 @@ async fn answer_later(member: Arc<Member>, recalls: Arc<Recalls>, pending: Pendi
     }
 }
 
-fn answer_one(member: &Member, view: &dyn View, pending: &PendingQuery) -> Result<Answer, StoreError> {
+/// Returns the answer, and the time that it took.
+fn answer_one(
+    member: &Member,
+    view: &dyn View,
+    pending: &mut PendingQuery,
+) -> Result<(Answer, Duration), StoreError> {
     let since = Instant::now();
-    let answer = cairn_metadata::answer_to(view, pending.session, &pending.cred, &pending.query)?;
+    let answer = match &pending.query.op {
+        Some(query::Op::ListTraffic(request)) => {
+            let limit = if request.limit == 0 { MAX_LISTED } else { MAX_LISTED.min(request.limit as usize) };
+            Answer { result: Some(answer::Result::Traffic(member.users.list(limit))) }
+        }
+        _ => cairn_metadata::answer_to(view, pending.session, &pending.cred, &pending.query)?,
+    };
     let done = !matches!(answer.result, Some(answer::Result::Error(_)));
     let operation = pending.query.op.as_ref().map_or(usize::MAX, query_number);
     let took = since.elapsed();
     member.counters.queries.record(operation, done, took);
     trace::done(pending.request, query_name(operation), took, !done);
-    Ok(answer)
+    pending.slot.add_query_time(took);
+    Ok((answer, took))
 }
 
 fn conflict_in(answer: &Answer) -> Option<DelegationConflict> {

@@ -1,12 +1,21 @@
 //! The bounded queue of messages to a client, in which every call reserves a slot for its reply.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_proto::Error;
-use cairn_proto::control::{CallBatch, Reply, reply};
+use cairn_proto::control::{Call, CallBatch, Pace, Reply, call, reply};
+use cairn_proto::fs::query;
+use cairn_proto::pace::Urgency;
 use tokio::sync::mpsc::{self, OwnedPermit};
 
 use crate::leader::inode_leases::LeaseStream;
+use crate::leader::users::{Charge, Meter};
+
+/// Estimate of the time that a query takes beside its answer: to receive it, and to send the reply.
+const QUERY_COST: Duration = Duration::from_micros(15);
+/// Estimate of the time that a mutation takes, with its part of an entry of the log.
+const MUTATION_COST: Duration = Duration::from_micros(150);
 
 /// A message queued for the client.
 pub enum Outgoing {
@@ -22,26 +31,82 @@ pub enum Outgoing {
     /// The session has leases from now on.
     Leases(Arc<LeaseStream>),
     /// The reply to a call.
-    Reply(Box<Reply>),
+    Reply(Box<Reply>, Charge),
+    /// News of users' limits.
+    Paces(Vec<Pace>),
 }
 
 /// The sending side of the queue.
 pub type Replies = mpsc::Sender<Outgoing>;
 
 /// A slot in the queue of replies.
-pub struct ReplySlot(OwnedPermit<Outgoing>);
+pub struct ReplySlot {
+    permit: OwnedPermit<Outgoing>,
+    bill: Option<Bill>,
+}
+
+/// What a call is charged with when it has its reply.
+struct Bill {
+    meter: Arc<Meter>,
+    user: u32,
+    urgency: Urgency,
+    /// The part of the cost that all of the leader's threads can share, and the part that they cannot.
+    parallel: Duration,
+    serial: Duration,
+}
 
 impl ReplySlot {
-    /// Sends the reply to the call `id`.
-    pub fn send(self, id: u64, result: reply::Result, lease: Option<u64>) {
-        let reply = Reply { id, result: Some(result), lease, ..Reply::default() };
-        self.0.send(Outgoing::Reply(Box::new(reply)));
+    /// Has the call charged to its user. `is_expired`: its batch names a session that has ended, which the client has to learn
+    /// together with the reply.
+    pub fn bill(&mut self, meter: &Arc<Meter>, call: &Call, is_expired: bool) {
+        let (urgency, parallel, serial) = match &call.kind {
+            Some(call::Kind::Query(query)) => match &query.op {
+                // The renewal of a session, which belongs to no request.
+                Some(query::Op::StatFs(_)) if call.trace_id == 0 => return,
+                op => (op.as_ref().map(Urgency::of_query), QUERY_COST, Duration::ZERO),
+            },
+            Some(call::Kind::Mutation(write)) => {
+                let op = write.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
+                (op.map(Urgency::of_mutation), Duration::ZERO, MUTATION_COST)
+            }
+            None => return,
+        };
+        let urgency = urgency.filter(|_| !is_expired).unwrap_or(Urgency::Upkeep);
+        let user = call.user.or(call.cred.as_ref().map(|cred| cred.uid)).unwrap_or(u32::MAX);
+        self.bill = Some(Bill { meter: Arc::clone(meter), user, urgency, parallel, serial });
     }
 
-    /// Replies that the call was not executed.
-    pub fn reject(self, id: u64, error: Error) {
+    /// Adds the time that an answer took to the bill, and as much again for encoding and sending it.
+    pub fn add_query_time(&mut self, took: Duration) {
+        if let Some(bill) = &mut self.bill {
+            bill.parallel += took * 2;
+        }
+    }
+
+    /// Sends the reply to the call `id`.
+    pub fn send(self, id: u64, result: reply::Result, lease: Option<u64>) {
+        let charge =
+            self.bill.map_or_else(Charge::default, |Bill { meter, user, urgency, parallel, serial }| {
+                meter.charge(user, urgency, serial + parallel / pairs_of_threads())
+            });
+        let reply = Reply { id, result: Some(result), lease, ..Reply::default() };
+        self.permit.send(Outgoing::Reply(Box::new(reply), charge));
+    }
+
+    /// Replies at once that the call was not executed.
+    pub fn reject(mut self, id: u64, error: Error) {
+        if let Some(bill) = &mut self.bill {
+            bill.urgency = Urgency::Upkeep;
+        }
         self.send(id, reply::Result::Error(error.into()), None);
     }
+}
+
+/// Returns the number by which the cost of a query is divided: a user's share is a part of the time of one pair of threads, and
+/// should grow with the machine.
+fn pairs_of_threads() -> u32 {
+    static PAIRS: std::sync::OnceLock<u32> = std::sync::OnceLock::new();
+    *PAIRS.get_or_init(|| (tokio::runtime::Handle::current().metrics().num_workers() as u32 / 2).max(1))
 }
 
 /// The client has disconnected.
@@ -49,7 +114,12 @@ pub struct Disconnected;
 
 /// Waits for a free slot.
 pub async fn reserve_slot(replies: &Replies) -> Result<ReplySlot, Disconnected> {
-    replies.clone().reserve_owned().await.map(ReplySlot).map_err(|_| Disconnected)
+    replies
+        .clone()
+        .reserve_owned()
+        .await
+        .map(|permit| ReplySlot { permit, bill: None })
+        .map_err(|_| Disconnected)
 }
 
 /// Replies to all calls of a batch that they were not executed.

@@ -39,6 +39,7 @@ impl MetricsSource for HttpStatus {
             cairn_ops::certificates::write_metrics(&status, page);
             datanodes(&status, page);
             repair(&status, page);
+            member.users.write_metrics(page);
         }
     }
 }

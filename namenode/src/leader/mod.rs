@@ -7,3 +7,4 @@ pub mod open_files;
 mod open_recalls;
 pub mod recalls;
 pub mod sessions;
+pub mod users;

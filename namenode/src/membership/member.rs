@@ -32,6 +32,7 @@ use crate::leader::commit_barrier::CommitBarrier;
 use crate::leader::inode_leases::InodeLeases;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::sessions::{self, Sessions};
+use crate::leader::users::Users;
 use crate::log::{Log, LogError, LogOptions};
 use crate::membership::features::{self, RequiredLevel};
 use crate::membership::formation;
@@ -68,6 +69,8 @@ pub struct Member {
     pub open_files: OpenFiles,
     /// Clients' leases on inodes while this namenode leads.
     pub leases: InodeLeases,
+    /// The traffic of users and clients, and their shares of the leader.
+    pub users: Users,
     /// Holds snapshots and backups until the namespace has all that was synced before them.
     pub commit_barrier: CommitBarrier,
     /// Whether clients' changes are logged with their users.
@@ -213,6 +216,7 @@ impl Member {
             sessions,
             open_files,
             leases,
+            users: Users::new(Duration::from_millis(config.session_lease_ms)),
             commit_barrier: CommitBarrier::default(),
             audit: config.audit,
             counters,

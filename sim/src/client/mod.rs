@@ -65,6 +65,7 @@ pub fn config(name: &str, namenodes: &[String], env: Env) -> Config {
         namenodes: namenodes.to_vec(),
         name: name.to_owned(),
         host: String::new(),
+        user: 0,
         short_circuit: false,
         operation_timeout: Duration::from_secs(6),
         lanes: 1,

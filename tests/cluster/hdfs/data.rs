@@ -154,6 +154,23 @@ fn acknowledged_bytes_are_seen_at_once_and_outlive_the_gateway() {
 }
 
 #[test]
+fn the_bytes_of_blocks_count_for_the_user_of_the_token() {
+    let (cluster, gateway) = shared_cluster();
+    let (mut rpc, data) = (gateway.connect("61045"), bytes(3000));
+    let mut file = Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap();
+    let block = file.add_block(&mut rpc).unwrap();
+    let mut writer = BlockWriter::create(&block, "one").unwrap();
+    writer.write(0, 0, &data);
+    writer.write(1, 3000, &[]);
+    file.finished(&block, 3000);
+    assert!(file.complete(&mut rpc).unwrap());
+    let block = &locations(&mut gateway.connect("61046"), "/w/f").blocks[0];
+    assert_eq!(stream::read(block, 0, 3000).unwrap(), data);
+    crate::users::wait_for_bytes(&cluster, 61_045, 0, 3000);
+    crate::users::wait_for_bytes(&cluster, 61_046, 3000, 0);
+}
+
+#[test]
 fn tokens_and_damaged_packets_are_refused() {
     let (_cluster, gateway) = shared_cluster();
     let mut rpc = gateway.connect("anna");

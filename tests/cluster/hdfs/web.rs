@@ -162,6 +162,15 @@ fn webhdfs_writes_in_two_steps_and_reads_ranges() {
 }
 
 #[test]
+fn webhdfs_counts_bytes_for_their_user() {
+    let cluster = cluster();
+    let (web, content) = (Web::start(&cluster, "61047"), vec![7; 2_500_000]);
+    assert_eq!(web.write("PUT", "/w/counted", "CREATE", &content).status, 201);
+    assert!(web.ask("GET", "/w/counted", "OPEN").body == content);
+    crate::users::wait_for_bytes(&cluster, 61_047, content.len(), content.len());
+}
+
+#[test]
 fn webhdfs_answers_in_hdfs_form() {
     let cluster = cluster();
     let web = Web::start(&cluster, "anna");

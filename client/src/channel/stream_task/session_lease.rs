@@ -69,8 +69,6 @@ impl StreamTask {
     /// answer is noticed while there are no other calls.
     pub(super) fn renew(&mut self) {
         self.last_named = Some(Instant::now());
-        self.queue_own_call(Kind::Query(fs::Query {
-            op: Some(fs::query::Op::StatFs(fs::StatFs::default())),
-        }));
+        self.queue_own_call(Kind::renewal());
     }
 }

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use cairn_proto::fs::query::Op;
 use cairn_proto::fs::{
     Attr, CallStatus, ClusterStatus, Cred, DirectoryEntry, FileKind, FsStats, GetLayout, GetXattr, Layout,
-    ListDirectory, ListInodes, Listing, NodeRef, OpenFile, Query, XattrNames, answer,
+    ListDirectory, ListInodes, Listing, NodeRef, OpenFile, Query, UserLimitList, XattrNames, answer,
 };
 use cairn_proto::limits::{MAX_LAYOUT_PAGE, MAX_LIST_PAGE};
 use cairn_proto::store::Dentry;
@@ -24,7 +24,7 @@ use crate::records::{self, InodeRef};
 use crate::sessions::{lock, repeated_call, session};
 use crate::snapshot::{lookup, mirror};
 use crate::store::{StoreError, Table, View};
-use crate::{events, key, schedule, settings, snapshot, trash};
+use crate::{events, key, schedule, settings, snapshot, trash, user_limits};
 
 /// Maximum number of extents in the answer to an open.
 const OPENED_EXTENTS: u32 = 64;
@@ -79,7 +79,10 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
         }
         Op::Status(_) => status(view),
         Op::FsckFile(request) => fsck::file(view, cred, request),
-        Op::ListTraffic(_) | Op::ListUserLimits(_) => Err(cairn_proto::ErrorCode::NotSupported.into()),
+        Op::ListUserLimits(_) => {
+            Ok(answer::Result::UserLimits(UserLimitList { limits: user_limits::all(view)? }))
+        }
+        Op::ListTraffic(_) => Err(ErrorCode::NotSupported.because("only the leader counts traffic").into()),
         Op::FsckChunks(request) => fsck::chunks(view, cred, request),
         Op::FsckNode(request) => fsck::node(view, cred, request),
         Op::Usage(request) => quota::usage(view, cred, request),

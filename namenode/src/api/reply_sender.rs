@@ -1,0 +1,134 @@
+//! The sending half of a client's stream: replies, recalls and invalidations, with all that is ready in one message.
+
+use std::sync::Arc;
+
+use cairn_proto::ErrorCode;
+use cairn_proto::control::{Pace, ReplyBatch, reply};
+use cairn_proto::fs;
+use cairn_proto::limits::MAX_BATCH_CALLS;
+use prost::Message;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::api::held_replies::HeldReplies;
+use crate::api::reply_queue::Outgoing;
+use crate::leader::inode_leases::LeaseStream;
+use crate::leader::users::Charge;
+use crate::membership::node_state::NodeState;
+
+/// Size in bytes at which a batch of replies is sent.
+const REPLY_BYTES: usize = 1 << 20;
+
+/// The next message, and what outlasts it.
+#[derive(Default)]
+struct Sender {
+    batch: ReplyBatch,
+    /// Size of its replies.
+    bytes: usize,
+    /// It has something that must not wait for the next reply.
+    is_due: bool,
+    leases: Option<Arc<LeaseStream>>,
+    held: HeldReplies,
+}
+
+/// Sends until the client stops reading.
+pub async fn send_replies(
+    node_state: &NodeState,
+    mut messages: mpsc::Receiver<Outgoing>,
+    mut recalled: mpsc::Receiver<u64>,
+    outgoing: mpsc::Sender<Result<ReplyBatch, Status>>,
+) {
+    let mut sender = Sender::default();
+    loop {
+        tokio::select! {
+            first = messages.recv() => match first {
+                Some(first) => sender.add(node_state, first),
+                None => return,
+            },
+            () = invalidated(sender.leases.as_ref()) => sender.is_due = true,
+            Some(directory) = recalled.recv() => {
+                sender.batch.recalled.push(directory);
+                sender.held.recalled(Instant::now());
+                sender.is_due = true;
+            }
+            () = sender.held.due() => {}
+        }
+        let now = Instant::now();
+        while sender.bytes < REPLY_BYTES && sender.batch.replies.len() < MAX_BATCH_CALLS {
+            if let Some((reply, bytes)) = sender.held.take(now) {
+                sender.batch.replies.push(*reply);
+                sender.bytes += bytes;
+            } else if let Ok(next) = messages.try_recv() {
+                sender.add(node_state, next);
+            } else {
+                break;
+            }
+        }
+        if let Some(batch) = sender.take()
+            && outgoing.send(Ok(batch)).await.is_err()
+        {
+            return;
+        }
+    }
+}
+
+/// Waits until leases are to be invalidated, if the session has any.
+async fn invalidated(leases: Option<&Arc<LeaseStream>>) {
+    match leases {
+        Some(leases) => leases.invalidated().await,
+        None => std::future::pending().await,
+    }
+}
+
+impl Sender {
+    fn add(&mut self, node_state: &NodeState, message: Outgoing) {
+        match message {
+            Outgoing::Leases(begun) => (self.leases, self.is_due) = (Some(begun), true),
+            Outgoing::BatchReceived { expired, lease_ms, has_calls } => {
+                self.batch.session_expired |= expired;
+                self.batch.lease_ms = lease_ms;
+                // A renewal travels with the next reply: a message of its own would only wake the client.
+                self.is_due |= expired || !has_calls;
+            }
+            Outgoing::Paces(paces) => paces.into_iter().for_each(|pace| self.add_pace(pace)),
+            Outgoing::Reply(mut reply, Charge { until, pace }) => {
+                if let Some(pace) = pace {
+                    self.add_pace(pace);
+                }
+                if let Some(until) = until {
+                    return self.held.hold(reply, until);
+                }
+                let is_follower = |error: &fs::Error| error.code == ErrorCode::NotLeader as u32;
+                if matches!(&reply.result, Some(reply::Result::Error(error)) if is_follower(error)) {
+                    reply.leader_address = node_state.leader_info().leader_address;
+                }
+                self.bytes += reply.encoded_len();
+                self.batch.replies.push(*reply);
+            }
+        }
+    }
+
+    /// A pace goes at once, because its waits count from now.
+    fn add_pace(&mut self, pace: Pace) {
+        self.batch.paces.pop_if(|last| last.limit == pace.limit);
+        self.batch.paces.push(pace);
+        self.is_due = true;
+    }
+
+    /// Returns the message, if it has to be sent.
+    fn take(&mut self) -> Option<ReplyBatch> {
+        if !self.is_due && self.batch.replies.is_empty() {
+            return None;
+        }
+        (self.is_due, self.bytes) = (false, 0);
+        // The client takes the length of its lease from messages with replies, which may come later.
+        let next = ReplyBatch { lease_ms: self.batch.lease_ms, ..ReplyBatch::default() };
+        let mut batch = std::mem::replace(&mut self.batch, next);
+        if let Some(leases) = &self.leases {
+            // After the replies: whatever they say is older than these invalidations, or includes the changes.
+            leases.add_to(&mut batch);
+        }
+        Some(batch)
+    }
+}
