@@ -228,6 +228,8 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::User(User::Ls(on)) => verb!("user ls", on, user::list),
         Command::User(User::Set(on)) => verb!("user set", on, user::set),
         Command::User(User::Rm(on)) => verb!("user rm", on, user::remove),
+        Command::User(User::Traffic(on)) => verb!("user traffic", on, commands::traffic::run),
+        Command::User(User::Limit(on)) => verb!("user limit", on, commands::traffic::limit),
         Command::Mount(on) => own!("mount", on, roles::mount::run, DEFAULT_LOG_FILTER),
         Command::Umount(args) => finish("umount", roles::mount::unmount::run(args).await),
         Command::Namenode(on) => own!("namenode", on, roles::namenode::run, DEFAULT_LOG_FILTER),

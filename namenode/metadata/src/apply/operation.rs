@@ -47,6 +47,7 @@ pub(crate) fn operate(batch: &mut Batch, cred: &Cred, session: u64, op: &Op) -> 
         Op::SetQuota(request) => quota::set(batch, cred, request),
         Op::SetTrash(request) => trash::configure(batch, cred, request),
         Op::ChangeSetting(request) => settings::change(batch, cred, request),
+        Op::SetUserLimit(request) => crate::user_limits::set(batch, cred, request),
         Op::SetSchedule(request) => schedule::set(batch, cred, request),
         Op::AcceptRestore(request) => restore::accept(batch, cred, request),
         Op::MoveToTrash(request) => trash::discard(batch, cred, request),
