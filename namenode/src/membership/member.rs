@@ -300,8 +300,11 @@ impl Member {
             status.term = self.group.leadership().term;
             status.applied = self.group.applied();
             status.backups = schedules::summary(self).ok();
-            let now_ns = self.clock.now_ns();
-            status.certificates = self.group.certificate().map(|_| CertificatesInfo { now_ns, life_ms: 0 });
+            status.certificates = self.group.certificate().map(|_| {
+                let authority = self.view(cairn_metadata::authority::authority).ok().flatten();
+                let life_ms = authority.map_or(0, |authority| authority.certificate_life_ms);
+                CertificatesInfo { now_ns: self.clock.now_ns(), life_ms }
+            });
             status.work = Some(Box::new(self.counters.work()));
         }
     }
