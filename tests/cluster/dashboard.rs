@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::browser::Browser;
 use crate::http::{get, servers};
-use crate::support::{Cluster, make_file, text};
+use crate::support::{Cluster, Killed, make_file, text};
 use crate::wait::wait_for;
 
 /// A name that would be an element if the page took it for markup.
@@ -52,6 +52,7 @@ fn the_dashboard_answers_an_administrators_questions() {
     cluster.leader();
     cluster.start(&leader);
     wait_for_writes(&cluster, &servers[&leader], || ());
+    let _reader = Killed(cluster.spawn(&["events", "-f"]));
     page.open(&servers[&leader]);
     let axis = page.wait_for("#chart-written .value", |labels| !labels.is_empty());
     assert!(axis[0] == "0" && axis[2].ends_with("iB/s") && axis[2] != "1 KiB/s", "{axis:?}");
@@ -64,6 +65,10 @@ fn the_dashboard_answers_an_administrators_questions() {
     the_map_has_a_cell_for_each_chunk(&mut page);
     nodes_have_versions_and_disks(&mut page, &cluster);
     directories_have_sizes_and_owners(&mut page, &cluster);
+    page.wait_for("#clients-rows .name", |names| names.iter().any(|name| name.starts_with("cairn-events@")));
+    page.wait_for("#users-rows td:nth-child(2) .sub", |sums| {
+        sums.first().is_some_and(|sum| sum != "0 in all")
+    });
     a_large_cluster_fits_on_the_page(&mut page);
     assert_eq!(page.texts("main img"), [""; 0], "a name has become markup");
     assert_eq!(page.errors, [""; 0]);

@@ -7,8 +7,8 @@ use cairn_ops::health::liveness_name;
 use cairn_ops::metrics::{Histogram, OpHistograms};
 use cairn_ops::status::{as_json, disk_json};
 use cairn_proto::fs::{
-    ChunkInfo, ChunkState, ClusterStatus, Cred, DatanodeInfo, GetLayout, NodeRef, Query, ReplicaInfo, answer,
-    query,
+    ChunkInfo, ChunkState, ClientTraffic, ClusterStatus, Cred, DatanodeInfo, GetLayout, NodeRef, Query,
+    ReplicaInfo, TrafficCounts, TrafficList, UserTraffic, answer, query,
 };
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 use serde_json::{Value, json};
@@ -16,8 +16,12 @@ use serde_json::{Value, json};
 use super::history::Counters;
 use super::listing::{self, Order};
 use super::metrics::status;
+use super::owners::Owners;
 use crate::membership::member::Member;
 use crate::replication::HealthCounts;
+
+/// Maximum number of users, and of clients, in one answer.
+const MAX_BUSIEST: usize = 100;
 
 /// An answer: an HTTP status and JSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +53,8 @@ pub enum ApiRequest {
     Counters,
     /// The disks of all datanodes.
     Disks,
+    /// The busiest users and clients.
+    Traffic,
     /// A directory, from the name after `after` on.
     List {
         /// Its path, from the root.
@@ -87,6 +93,7 @@ fn value(member: &Member, request: &ApiRequest) -> Result<Value, ApiResponse> {
             };
             Ok(json!({ "datanodes": status()?.datanodes.iter().map(describe).collect::<Vec<_>>() }))
         }
+        ApiRequest::Traffic => Ok(traffic(&member.users.list(MAX_BUSIEST), &mut Owners::load(member))),
         ApiRequest::List { path, after, sort } => {
             let order = Order::parse(sort).map_err(|why| ApiResponse::refusal(400, why))?;
             listing::list(member, path, after, order)
@@ -135,6 +142,34 @@ fn operations(operations: &OpHistograms) -> Value {
 
 fn histogram(histogram: &Histogram) -> Value {
     json!({ "count": histogram.count(), "seconds": histogram.seconds() })
+}
+
+fn traffic(list: &TrafficList, owners: &mut Owners) -> Value {
+    let amounts = |traffic: Option<TrafficCounts>| {
+        let TrafficCounts { requests, bytes_read, bytes_written } = traffic.unwrap_or_default();
+        json!({ "requests": requests, "read": bytes_read, "written": bytes_written })
+    };
+    let certified = |uid: u32| list.users.iter().find(|user| user.user == uid && !user.name.is_empty());
+    let mut name = |uid: u32| certified(uid).map_or_else(|| owners.user(uid), |user| user.name.clone());
+    let user = |user: &UserTraffic| {
+        let limit = user
+            .limit
+            .map(|limit| json!({ "requests": limit.requests_per_second, "bytes": limit.bytes_per_second }));
+        json!({
+            "uid": user.user, "name": name(user.user), "total": amounts(user.total),
+            "per_second": amounts(user.per_second), "delayed": user.delayed, "limit": limit,
+        })
+    };
+    let users: Vec<Value> = list.users.iter().map(user).collect();
+    let client = |client: &ClientTraffic| {
+        json!({
+            "client": client.client, "session": Some(client.session).filter(|session| *session != 0),
+            "connected_ms": client.connected_ns / 1_000_000, "total": amounts(client.total),
+            "per_second": amounts(client.per_second), "users": client.users.iter().map(|uid| name(*uid)).collect::<Vec<_>>(),
+        })
+    };
+    let clients: Vec<Value> = list.clients.iter().map(client).collect();
+    json!({ "users": users, "clients": clients, "all_users": list.all_users, "all_clients": list.all_clients })
 }
 
 /// Queries the namespace as root: every caller that reaches the port sees every name, as on the other ports.

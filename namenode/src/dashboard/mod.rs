@@ -79,6 +79,7 @@ fn parse_request(http_request: &HttpRequest) -> Option<ApiRequest> {
         "/api/sample" => Some(ApiRequest::Sample),
         "/api/counters" => Some(ApiRequest::Counters),
         "/api/disks" => Some(ApiRequest::Disks),
+        "/api/traffic" => Some(ApiRequest::Traffic),
         "/api/list" => {
             let sort = String::from_utf8_lossy(&value("sort")).into_owned();
             Some(ApiRequest::List { path: value("path"), after: value("after"), sort })
@@ -255,6 +256,7 @@ impl StatusSource for HttpStatus {
             "/map.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/map.js"))),
             "/nodes.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/nodes.js"))),
             "/table.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/table.js"))),
+            "/users.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/users.js"))),
             HISTORY => Some(HttpResponse::json(StatusCode::OK, own_history(&self.context.node_state).json)),
             "/icon.svg" => Some(HttpResponse::of("image/svg+xml", include_str!("page/icon.svg"))),
             "/events" => Some(self.publisher.subscribe()),

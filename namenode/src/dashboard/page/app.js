@@ -5,6 +5,7 @@ import * as files from "/files.js";
 import { bytes, counted, make, number, poll, set, span } from "/format.js";
 import * as map from "/map.js";
 import * as nodes from "/nodes.js";
+import "/users.js";
 
 const at = (id) => document.getElementById(id);
 const perSecond = (show) => (value) => `${show(value)}/s`;
@@ -55,7 +56,6 @@ function drawFigures(status) {
   set("figure-files", number(status.files));
   set("figure-data", bytes(status.live_bytes));
   set("figure-free", status.capacity > 0 ? `${bytes(status.available)} of ${bytes(status.capacity)}` : "–");
-  set("figure-sessions", number(status.sessions));
   set("figure-snapshots", number(status.snapshots));
   at("snapshots").hidden = !status.snapshots;
 }
