@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
+use crate::ca::known_namenodes;
 use crate::config::{ClientSection, ConfigDirs, File, env_path};
 use crate::connection::Connection;
 use crate::exit::Usage;
@@ -41,6 +42,9 @@ impl AddressSources<'_> {
             found = ClientSection { namenodes: file.namenodes, tls: found.tls.or(file.tls), ..found };
         }
         found.tls = self.tls.clone().or(found.tls);
+        if self.namenodes.is_empty() && self.env_namenodes.is_none() {
+            add_known(&mut found.namenodes, found.tls.as_deref());
+        }
         if found.namenodes.is_empty() {
             if let Some(why) = selection::why_none_runs(places) {
                 bail!("{why}");
@@ -87,6 +91,15 @@ impl Connection {
             tls: tls_dir(self, None),
         };
         sources.resolve(&ConfigDirs::from_environment())
+    }
+}
+
+/// Adds the namenodes that the cluster has recorded beside the certificate in `tls`: those of a file may all be replaced.
+pub fn add_known(namenodes: &mut Vec<String>, tls: Option<&Path>) {
+    for address in tls.map(known_namenodes).unwrap_or_default() {
+        if !namenodes.contains(&address) {
+            namenodes.push(address);
+        }
     }
 }
 
@@ -214,6 +227,20 @@ mod tests {
         assert_eq!(env.resolve(&places).unwrap().lanes, Some(2));
         let flag = ["flag:1".to_string()];
         assert_eq!(list(&AddressSources { namenodes: &flag, ..env }), ["flag:1"]);
+    }
+
+    #[test]
+    fn the_recorded_namenodes_are_added_to_those_of_a_file_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        write(&dir.path().join("tls/namenodes"), "b:1\nc:1\n");
+        write(&dir.path().join("etc/cairn/cairn.toml"), "[client]\nnamenodes = [\"a:1\", \"b:1\"]\n");
+        let list = |namenodes: &[String]| {
+            let sources =
+                AddressSources { namenodes, tls: Some(dir.path().join("tls")), ..AddressSources::default() };
+            sources.resolve(&places(dir.path())).unwrap().namenodes
+        };
+        assert_eq!(list(&[]), ["a:1", "b:1", "c:1"]);
+        assert_eq!(list(&["flag:1".into()]), ["flag:1"]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use clap::{Parser, Subcommand};
 
 use crate::connection::{Connection, WithConnection};
-use crate::{bench, ca, cluster, commands, completion, demo, dfs, doctor, manual, roles, sync, top};
+use crate::{bench, ca, cluster, commands, completion, demo, dfs, doctor, install, manual, roles, sync, top};
 
 /// CairnFS: a replicated file system. Files in, files out, and it heals itself.
 #[derive(Parser)]
@@ -129,6 +129,10 @@ pub enum Command {
     /// Issue TLS certificates for nodes and users
     #[command(subcommand)]
     Ca(ca::Verb),
+    /// Make this machine the first of a new cluster, and print how others join
+    Init(WithConnection<install::Init>),
+    /// Add this machine to a cluster, or disks to this machine
+    Join(WithConnection<install::Join>),
     /// Run a namenode
     Namenode(WithConnection<roles::namenode::Namenode>),
     /// Run a datanode

@@ -19,6 +19,7 @@ mod dfs;
 mod doctor;
 mod exit;
 mod habits;
+mod install;
 mod manual;
 mod mode;
 mod names;
@@ -232,6 +233,8 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::User(User::Limit(on)) => verb!("user limit", on, commands::traffic::limit),
         Command::Mount(on) => own!("mount", on, roles::mount::run, DEFAULT_LOG_FILTER),
         Command::Umount(args) => finish("umount", roles::mount::unmount::run(args).await),
+        Command::Init(on) => own!("init", on, install::init, QUIET),
+        Command::Join(on) => own!("join", on, install::join, QUIET),
         Command::Namenode(on) => own!("namenode", on, roles::namenode::run, DEFAULT_LOG_FILTER),
         Command::Datanode(on) => own!("datanode", on, roles::datanode::run, DEFAULT_LOG_FILTER),
         Command::Hdfs(on) if roles::hdfs::is_role(&on.args) => {

@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 
 use super::{set, set_list, shutdown, start_tracing};
-use crate::addresses::{check_address, tls_dir};
+use crate::addresses::{add_known, check_address, tls_dir};
 use crate::config::File;
 use crate::connection::Connection;
 use crate::exit::Usage;
@@ -59,6 +59,9 @@ pub async fn run(connection: Connection, args: Datanode) -> Result<u8> {
     apply(&mut config, args)?;
     if !connection.namenodes.is_empty() || config.namenodes.is_empty() {
         config.namenodes = connection.section()?.namenodes;
+    }
+    if connection.namenodes.is_empty() {
+        add_known(&mut config.namenodes, config.tls.as_deref());
     }
     let instance =
         if config.advertise.is_empty() { config.listen.to_string() } else { config.advertise.clone() };

@@ -8,7 +8,7 @@ use cairn_proto::protection::Protection;
 use clap::Args;
 
 use super::{announce, set, set_list, shutdown, start_tracing, watchdog};
-use crate::addresses::tls_dir;
+use crate::addresses::{add_known, tls_dir};
 use crate::config::File;
 use crate::connection::Connection;
 use crate::exit::Usage;
@@ -60,6 +60,12 @@ pub async fn run(connection: Connection, args: Namenode) -> Result<u8> {
     apply(&mut config, args)?;
     let listen = config.listen;
     let instance = if config.advertise.is_empty() { listen.to_string() } else { config.advertise.clone() };
+    // With old peers and a lost directory, the first namenode of a cluster would form a second one.
+    let is_alone = config.peers.is_empty();
+    add_known(&mut config.peers, config.tls.as_deref());
+    if is_alone && !config.peers.is_empty() {
+        config.peers.push(instance.clone());
+    }
     start_tracing(&file.trace, "namenode", &instance)?;
     let stop = shutdown()?;
     watchdog::watch()?;

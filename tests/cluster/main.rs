@@ -28,6 +28,7 @@ mod hdfs;
 mod hostile_clients;
 mod http;
 mod hung_disk;
+mod install;
 mod kernel_caches;
 mod library;
 mod local;

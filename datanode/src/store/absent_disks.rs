@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use cairn_host::disk::{self, Disk};
 use cairn_host::mountinfo::unescape;
+use cairn_proto::{ErrorCode, Result};
 
 use super::identity::{self, Identity};
 
@@ -16,8 +17,29 @@ pub fn absent_disks(disk: &dyn Disk, dirs: &[PathBuf]) -> Vec<(PathBuf, String)>
     dirs.iter().filter_map(|dir| Some((dir.clone(), why_absent(disk, dir, &known)?))).collect()
 }
 
+/// Returns the ids of the cluster and of the datanode that `path`, one of `dirs`, belongs to; `None` if a datanode would
+/// take it for a new directory once it is made. Changes nothing.
+pub fn examine_directory(disk: &dyn Disk, path: &Path, dirs: &[PathBuf]) -> Result<Option<(String, String)>> {
+    let known: Vec<Identity> = dirs.iter().filter_map(|dir| identity::load(disk, dir).ok()?).collect();
+    let mounted = || mount_point(disk, path).or_else(|| mount_point(disk, path.parent()?));
+    match why_absent_on(disk, path, &known, mounted) {
+        Some(why) => Err(ErrorCode::NotFound.because(format!("{why}; mount its disk"))),
+        None => Ok(identity::load(disk, path)?.map(|identity| (identity.cluster_id, identity.datanode))),
+    }
+}
+
 /// Returns why a directory must not be taken for a new one. `known`: the identities of the datanode's directories.
 pub(super) fn why_absent(disk: &dyn Disk, path: &Path, known: &[Identity]) -> Option<String> {
+    why_absent_on(disk, path, known, || mount_point(disk, path))
+}
+
+/// As [`why_absent`], for a directory on the file system that is `mounted` at the given place.
+fn why_absent_on(
+    disk: &dyn Disk,
+    path: &Path,
+    known: &[Identity],
+    mounted: impl Fn() -> Option<PathBuf>,
+) -> Option<String> {
     if !matches!(disk.look(&path.join("VERSION")), Ok(None)) {
         return None;
     }
@@ -31,7 +53,7 @@ pub(super) fn why_absent(disk: &dyn Disk, path: &Path, known: &[Identity]) -> Op
         let (id, _) = identity.siblings.iter().find(|(_, sibling)| *sibling == path)?;
         Some(identity.mount_points.get(id))
     })?;
-    let Some(now) = mount_point(disk, path) else {
+    let Some(now) = mounted() else {
         return Some("it was in use at an earlier start, and is gone".into());
     };
     match earlier {

@@ -46,7 +46,7 @@ use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::{Condvar, Mutex, RwLock};
 use tokio::sync::watch::{Receiver, Sender};
 
-pub use absent_disks::absent_disks;
+pub use absent_disks::{absent_disks, examine_directory};
 pub use directory::Directory;
 pub use format::Seal;
 pub use incoming::Incoming;

@@ -1,0 +1,199 @@
+//! `cairn init` and `cairn join`: set a machine up as a part of a cluster.
+//!
+//! Both check everything before they use a token or write anything. Then they write the certificates, the directories, the
+//! configuration and the units' drop-ins, in this order and each atomically, so a repeated command goes on where one ended.
+
+mod directories;
+mod network;
+mod places;
+mod plan;
+mod services;
+mod setup;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use cairn_authority::signer::SIGNER_LIFE;
+use cairn_host::tls::files::CERTIFICATE;
+use cairn_proto::limits::MAX_REPLICATION;
+use clap::{Args, value_parser};
+
+use crate::addresses::check_address;
+use crate::ca::enrollment::{self, JoinToken, TokenRole};
+use crate::connection::Connection;
+use crate::exit::Usage;
+use crate::output::{parse_span, print_line};
+use plan::Plan;
+
+/// Shortest life of certificates: holders need time to renew them.
+const MIN_LIFE: Duration = Duration::from_secs(60);
+/// Life of certificates unless another one is given.
+const LIFE: Duration = Duration::from_secs(365 * 86_400);
+
+/// Arguments of both commands. Those that are left out stay as an earlier run has set them.
+#[derive(Args)]
+struct MachineArgs {
+    /// Data directories, one for each disk: empty, or to be made; with them, the machine runs a datanode
+    #[arg(long, value_name = "DIR,...", value_delimiter = ',', num_args = 1..)]
+    disks: Vec<PathBuf>,
+    /// Name of this machine, unique in the cluster (else its host name)
+    #[arg(long)]
+    name: Option<String>,
+    /// Host name or IP address at which others reach this machine (else its IP address)
+    #[arg(long, value_name = "HOST")]
+    address: Option<String>,
+    /// Port of the namenode (else 7400); the datanode's is 100 higher, and each serves HTTPS 80 above its own
+    #[arg(long, value_parser = value_parser!(u16).range(1024..=65_355))]
+    port: Option<u16>,
+    /// Rack of the datanode; replicas are spread over racks
+    #[arg(long, value_name = "NAME")]
+    rack: Option<String>,
+    /// Directory for certificates and the namenode's state (else /var/lib/cairn, or ~/.local/share/cairn/machine)
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Check everything and print what would be done, but change nothing
+    #[arg(short = 'n', long)]
+    dry_run: bool,
+}
+
+/// Arguments of `cairn init`.
+#[derive(Args)]
+pub struct Init {
+    #[command(flatten)]
+    machine: MachineArgs,
+    /// Time for which certificates are valid, such as 90d; they are renewed after half of it (else 365d)
+    #[arg(long, value_name = "TIME", value_parser = parse_life)]
+    certificate_life: Option<Duration>,
+    /// Replicas of a chunk (else 3)
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(MAX_REPLICATION)))]
+    replication: Option<u32>,
+}
+
+/// Arguments of `cairn join`.
+#[derive(Args)]
+pub struct Join {
+    /// From `cairn init` or `cairn ca token`; - reads it from stdin. A machine that has joined needs none to add disks
+    token: Option<String>,
+    /// Read the token from this file
+    #[arg(long, value_name = "FILE", conflicts_with = "token")]
+    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    machine: MachineArgs,
+}
+
+fn parse_life(text: &str) -> Result<Duration, String> {
+    let is_possible = |life: &Duration| (MIN_LIFE..=SIGNER_LIFE).contains(life);
+    Some(parse_span(text)?).filter(is_possible).ok_or_else(|| "1m to 3650d is expected".into())
+}
+
+/// Makes this machine the first of a new cluster.
+pub async fn init(connection: Connection, args: Init) -> Result<u8> {
+    if !connection.namenodes.is_empty() {
+        bail!(Usage("--namenodes names a cluster that exists; `cairn join` adds a machine to it".into()));
+    }
+    let mut plan = Plan::new(&connection, args.machine, Some(TokenRole::Namenode), &[])?;
+    let authority = plan.places.authority();
+    let is_repeated = authority.exists();
+    if !is_repeated {
+        let certificates = [plan.places.node(), plan.places.user()].map(|dir| dir.join(CERTIFICATE));
+        let traces = plan.existing.iter().map(|_| &plan.places.config).chain(&certificates);
+        if let Some(trace) = traces.into_iter().find(|path| path.exists()) {
+            bail!(
+                "{} is of a cluster that exists; `cairn join` adds this machine or its disks to that one. \
+                 To found another one, move it away, or give --config and --dir",
+                trace.display()
+            );
+        }
+    }
+    plan.setup.is_first = true;
+    plan.setup.replication = args.replication.or(plan.setup.replication);
+    let cluster_id = if is_repeated { plan.own_cluster().await } else { None };
+    plan.check(cluster_id.as_deref())?;
+    let verb = match (is_repeated, plan.dry_run) {
+        (true, _) => "keeping the cluster, with its life of certificates, and",
+        (false, true) => "would found a cluster with",
+        (false, false) => "founding a cluster with",
+    };
+    print_line(format_args!("{verb} the authority in {}", authority.display()))?;
+    if plan.dry_run {
+        return plan.describe().map(|()| 0);
+    }
+    let _lock = plan.lock()?;
+    let tokens = {
+        let _owner = plan.places.act_as_owner()?;
+        let life = args.certificate_life.unwrap_or(LIFE);
+        enrollment::found(&authority, &plan.machine(), &plan.setup.namenode_address(), life)?
+    };
+    plan.carry_out().await?;
+    for token in &tokens {
+        let (whom, disks) = match token.role {
+            TokenRole::Namenode => {
+                ("two more machines, for the second and third namenode", " --disks DIR,...")
+            }
+            TokenRole::Datanode => ("each further machine with disks", " --disks DIR,..."),
+            TokenRole::Client => ("each client; it may then act for all users", ""),
+        };
+        print_line(format_args!("\nOn {whom}:\n  cairn join {token}{disks}"))?;
+    }
+    print_line("\nThe first tokens are valid for a day; `cairn ca token` makes others. Keep them secret.")?;
+    Ok(0)
+}
+
+/// Adds this machine to a cluster, or disks to this machine.
+pub async fn join(connection: Connection, args: Join) -> Result<u8> {
+    let mut token = read_token(args.token, args.token_file)?;
+    if !connection.namenodes.is_empty() {
+        connection.namenodes.iter().try_for_each(|address| check_address(address))?;
+        let without = || Usage("--namenodes replaces the addresses in a token, and there is none".into());
+        token.as_mut().ok_or_else(without)?.namenodes.clone_from(&connection.namenodes);
+    }
+    let namenodes = token.as_ref().map_or(&[][..], |token| &token.namenodes);
+    let mut plan = Plan::new(&connection, args.machine, token.as_ref().map(|token| token.role), namenodes)?;
+    let cluster_id = match &token {
+        Some(token) => {
+            let _owner = plan.places.act_as_owner()?;
+            let cluster = enrollment::enroll(token, &plan.machine(), true).await?;
+            plan.set_namenodes(cluster.namenodes)?;
+            Some(cluster.cluster_id)
+        }
+        None => plan.own_cluster().await,
+    };
+    plan.check(cluster_id.as_deref())?;
+    if plan.dry_run {
+        if let (Some(_), Some(cluster_id)) = (&token, &cluster_id) {
+            print_line(format_args!("would join cluster {cluster_id}, which accepts the token"))?;
+        }
+        return plan.describe().map(|()| 0);
+    }
+    let _lock = plan.lock()?;
+    if let Some(token) = &token {
+        let _owner = plan.places.act_as_owner()?;
+        let cluster = enrollment::enroll(token, &plan.machine(), false).await?;
+        print_line(format_args!(
+            "joined cluster {} as {}",
+            cluster.cluster_id,
+            cluster.holders.join(" and ")
+        ))?;
+    }
+    plan.carry_out().await?;
+    if plan.setup.has_namenode && plan.setup.namenodes.len() == 2 {
+        print_line("A group of two namenodes survives no failure: join a third one.")?;
+    } else if !plan.setup.is_server() {
+        print_line("Commands find the cluster now; `cairn mount --daemon DIR` mounts it.")?;
+    }
+    Ok(0)
+}
+
+fn read_token(argument: Option<String>, file: Option<PathBuf>) -> Result<Option<JoinToken>> {
+    let text = match (argument, file) {
+        (Some(dash), _) if dash == "-" => {
+            std::io::read_to_string(std::io::stdin()).context("cannot read the token from stdin")?
+        }
+        (Some(text), _) => text,
+        (None, Some(path)) => std::fs::read_to_string(&path)
+            .with_context(|| format!("cannot read the token from {}", path.display()))?,
+        (None, None) => return Ok(None),
+    };
+    Ok(Some(text.trim().parse().map_err(Usage)?))
+}
