@@ -6,11 +6,11 @@ use cairn_host::tls::peer::{CertificateIdentity, Kind};
 use cairn_metadata::store::View;
 use cairn_proto::control::authority_request::Action;
 use cairn_proto::control::{AuthorityReply, CreateToken};
-use cairn_proto::fs::{Authority, ChangeAuthority, Holder, Issued, NamenodeInfo, Signer, Token, TokenRole};
+use cairn_proto::fs::{Authority, ChangeAuthority, Holder, NamenodeInfo, Signer, Token, TokenRole};
 use cairn_proto::{ErrorCode, Result};
 
 use crate::certificate::Certificate;
-use crate::holder::{MACHINE_SUFFIX, is_valid, machine_user, needs_signer};
+use crate::holder::{MACHINE_SUFFIX, awaited, is_valid, machine_user, needs_signer};
 use crate::signer::{self, SIGNER_LIFE};
 use crate::token::{self, JoinToken, role_name};
 use crate::{Decision, authority, change, current, invalid, nanoseconds, records, refused, renewal, stored};
@@ -40,6 +40,11 @@ pub fn administer(
     context: Context<'_>,
 ) -> Result<Decision<AuthorityReply>> {
     let authority = authority(view)?;
+    // Connections learn of a revocation only seconds later.
+    let own = stored(records::holders_named(view, &context.caller.to_string()))?;
+    if !own.is_empty() && own.iter().all(|holder| holder.revoked) {
+        return Err(refused(format!("{} was revoked", context.caller)));
+    }
     let (result, change) = match action {
         None => return Ok(Decision { reply: list(view, authority, context.now_ns)?, change: None }),
         Some(Action::CreateToken(request)) => create_token(view, &authority, request, context)?,
@@ -118,6 +123,7 @@ fn create_token(
         not_after_ns: now_ns + nanoseconds(life),
         uses_left: request.uses,
         user,
+        maker: context.caller.to_string(),
     });
     let old = all.into_iter().filter(|token| token.not_after_ns < now_ns - nanoseconds(REMEMBERED));
     change.removed_tokens = old.map(|token| token.digest).collect();
@@ -138,7 +144,7 @@ fn revoke(view: &dyn View, mut authority: Authority, name: &str, context: Contex
     }
     // They must not come back with a token that they know.
     let is_theirs = |token: &Token| {
-        holders.iter().any(|holder| holder.token == token.digest)
+        holders.iter().any(|holder| holder.token == token.digest || holder.name == token.maker)
             || CertificateIdentity::parse(&token.user).is_some_and(|user| user.name == name)
     };
     let removed_tokens: Vec<_> = tokens.into_iter().filter(is_theirs).map(|token| token.digest).collect();
@@ -178,14 +184,24 @@ fn revoke(view: &dyn View, mut authority: Authority, name: &str, context: Contex
         format!("certificates of {}", names.join(" and "))
     };
     let change = change(&authority, Some(format!("{what} revoked")));
-    Ok(told(ChangeAuthority { authority: Some(authority), holders, removed_tokens, ..change }))
+    let advice = if holders.iter().any(is_namenode) {
+        "; its disk has the authority's key, so run `cairn ca rotate` unless that is erased"
+    } else {
+        ""
+    };
+    let (said, change) =
+        told(ChangeAuthority { authority: Some(authority), holders, removed_tokens, ..change });
+    Ok((said + advice, change))
 }
 
 /// Whether a holder is that of a namenode.
 fn is_of(holder: &Holder, member: &NamenodeInfo) -> bool {
     let host = member.address.rsplit_once(':').map_or("", |(host, _)| host).trim_matches(['[', ']']);
+    is_namenode(holder) && holder.addresses.iter().any(|address| address.eq_ignore_ascii_case(host))
+}
+
+fn is_namenode(holder: &Holder) -> bool {
     matches!(CertificateIdentity::parse(&holder.uri), Some(CertificateIdentity { kind: Kind::Node(roles), .. }) if roles.namenode)
-        && holder.addresses.iter().any(|address| address.eq_ignore_ascii_case(host))
 }
 
 fn rotate(view: &dyn View, mut authority: Authority, retire: bool, context: Context<'_>) -> Result<Done> {
@@ -200,8 +216,7 @@ fn rotate(view: &dyn View, mut authority: Authority, retire: bool, context: Cont
     }
     let (all, waits) =
         (stored(records::holders(view))?, |holder: &Holder| needs_signer(holder, &signer.subject, now_ns));
-    let mut left: Vec<Holder> = all.iter().filter(|holder| waits(holder)).cloned().collect();
-    if !retire && !left.is_empty() {
+    if !retire && !awaited(&all, &signer.subject, now_ns).is_empty() {
         return Ok(("a rotation of the authority is under way".into(), None));
     }
     let has_renewed =
@@ -215,8 +230,5 @@ fn rotate(view: &dyn View, mut authority: Authority, retire: bool, context: Cont
     if all.iter().any(|holder| renewal::is_loading(holder, &signer, now_ns)) {
         return Err(ErrorCode::Unavailable.because("new certificates are being loaded"));
     }
-    // Their records must not keep their names and addresses from a new join.
-    let is_new = |issued: &Issued| issued.signer == signer.subject;
-    left.iter_mut().for_each(|holder| holder.certificates.retain(is_new));
-    Ok(told(ChangeAuthority { holders: left, ..renewal::retire(&mut authority) }))
+    Ok(told(renewal::retire(view, &mut authority, now_ns)?))
 }

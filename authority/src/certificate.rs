@@ -96,6 +96,16 @@ impl Certificate {
     }
 }
 
+/// Whether a clock that shows `now_ns` has reached the beginning of a certificate.
+pub fn has_begun(issued: &Issued, now_ns: i64) -> bool {
+    now_ns >= issued.issued_ns.saturating_sub(nanoseconds(CLOCK_TOLERANCE))
+}
+
+/// Whether a machine whose clock shows `now_ns` accepts a certificate.
+pub fn is_current(issued: &Issued, now_ns: i64) -> bool {
+    has_begun(issued, now_ns) && now_ns < issued.not_after_ns
+}
+
 /// Whether half of a certificate's life is over. The other half is the time for which its holder may be switched off.
 pub fn is_due(issued: &Issued, now_ns: i64) -> bool {
     now_ns >= issued.issued_ns.midpoint(issued.not_after_ns)

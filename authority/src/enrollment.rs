@@ -141,7 +141,7 @@ fn joined_before(
 
 fn usable(token: Option<Token>, role: TokenRole, now_ns: i64) -> Result<Token> {
     let why = match token {
-        None => "the cluster does not know the token: it was revoked, or expired long ago".into(),
+        None => "the cluster does not know the token: it was revoked, is from before a rotation, or expired long ago".into(),
         Some(token) if token.role() != role => format!("the token is for a {}", role_name(token.role())),
         Some(token) if token.not_after_ns <= now_ns => "the token has expired".into(),
         Some(token) => return Ok(token),

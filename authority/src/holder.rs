@@ -1,5 +1,6 @@
 //! The record of a key and of the certificates for it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_host::tls::peer::CertificateIdentity;
@@ -25,9 +26,24 @@ pub fn is_valid(holder: &Holder, now_ns: i64) -> bool {
 }
 
 /// Whether the holder would be locked out if only `signer` were trusted.
-pub fn needs_signer(holder: &Holder, signer: &str, now_ns: i64) -> bool {
+pub(crate) fn needs_signer(holder: &Holder, signer: &str, now_ns: i64) -> bool {
     is_valid(holder, now_ns)
         && !holder.certificates.iter().any(|issued| issued.in_use && issued.signer == signer)
+}
+
+/// Returns the holders for which a rotation to `signer` waits.
+pub fn awaited<'a>(all: &'a [Holder], signer: &str, now_ns: i64) -> Vec<&'a Holder> {
+    let is_used = |holder: &Holder| holder.certificates.iter().any(|issued| issued.in_use);
+    let used: BTreeSet<&str> = all
+        .iter()
+        .filter(|holder| is_valid(holder, now_ns) && is_used(holder))
+        .map(|holder| holder.name.as_str())
+        .collect();
+    // An offline authority renews with a new key. A node has one key, so its earlier ones will never ask.
+    let is_superseded = |holder: &Holder| {
+        holder.name.starts_with("node ") && !is_used(holder) && used.contains(&*holder.name)
+    };
+    all.iter().filter(|holder| needs_signer(holder, signer, now_ns) && !is_superseded(holder)).collect()
 }
 
 /// Returns the record of a certificate that the cluster has not issued itself. It has no certificates yet.

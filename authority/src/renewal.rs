@@ -10,9 +10,11 @@ use cairn_proto::Result;
 use cairn_proto::control::{CertificateReply, RenewRequest};
 use cairn_proto::fs::{Authority, ChangeAuthority, Holder, Signer};
 
-use crate::certificate::{Certificate, is_due};
-use crate::holder::{self, needs_signer};
-use crate::{Decision, authority, change, common_files, current, nanoseconds, records, refused, stored};
+use crate::certificate::{Certificate, has_begun, is_current, is_due};
+use crate::holder::{self, awaited, needs_signer};
+use crate::{
+    Decision, authority, change, common_files, current, nanoseconds, records, refused, signer, stored,
+};
 
 /// Time after its issue by which all processes of a holder use a certificate: they load their files again within 5 s.
 const LOADED_AFTER: Duration = Duration::from_secs(8);
@@ -34,7 +36,10 @@ pub fn renew(
     if own.identity.as_ref() != Some(caller) {
         return Err(refused("the certificate is not the caller's"));
     }
-    let known = recorded(view, &authority, &own)?;
+    let (known, at) = recorded(view, &authority, &own)?;
+    if known.revoked {
+        return shut_out(authority, at, own, now_ns);
+    }
     let (mut holder, signer) = (known.clone(), current(&authority)?.clone());
     let at = holder.certificates.iter().position(|issued| issued.serial == own.issued.serial).unwrap_or_else(
         || {
@@ -43,10 +48,10 @@ pub fn renew(
         },
     );
     holder.certificates[at].in_use = true;
-    // The holder may have missed a reply, or have two copies of its directory.
-    let newest = Certificate::first(holder.newest.as_bytes())
-        .ok()
-        .filter(|newest| newest.issued.issued_ns >= own.issued.issued_ns);
+    // The holder may have missed a reply, or have two copies of its directory. A leader's clock may have been ahead.
+    let newest = Certificate::first(holder.newest.as_bytes()).ok().filter(|newest| {
+        newest.issued.issued_ns >= own.issued.issued_ns && has_begun(&newest.issued, now_ns)
+    });
     let newest = newest.map_or_else(|| own.issued.clone(), |newest| newest.issued);
     let is_early = request.early && holder.certificates.len() < MAX_CERTIFICATES;
     let mut reply = CertificateReply::default();
@@ -64,9 +69,12 @@ pub fn renew(
     // Namenodes ask all the time, and are few.
     let looks = authority.signers.len() > 1 && matches!(caller.kind, Kind::Node(roles) if roles.namenode);
     let changed = if holder != known {
-        Some(ChangeAuthority { holders: vec![holder], ..change(&authority, None) })
+        let is_new = known.certificates.is_empty();
+        let sentence =
+            is_new.then(|| format!("{} recorded with a certificate that was issued offline", holder.name));
+        Some(ChangeAuthority { holders: vec![holder], ..change(&authority, sentence) })
     } else if looks && is_rotated(&stored(records::holders(view))?, &signer, now_ns) {
-        Some(retire(&mut authority))
+        Some(retire(view, &mut authority, now_ns)?)
     } else {
         None
     };
@@ -77,37 +85,72 @@ pub fn renew(
     })
 }
 
-/// Returns a new certificate for a namenode's own, which has expired while no leader ran. It is recorded at its first use.
+/// Refuses a revoked holder, and lists its certificate if that is new: a namenode that was stopped before its revocation has
+/// made one from its old store. `at` is the place of its signer.
+fn shut_out(
+    mut authority: Authority,
+    at: usize,
+    own: Certificate,
+    now_ns: i64,
+) -> Result<Decision<CertificateReply>> {
+    let error = refused(format!("{} was revoked", own.holder()));
+    if is_listed(&authority.signers[at], &own) {
+        return Err(error);
+    }
+    let change = change(&authority, Some(format!("another certificate of {} revoked", own.holder())));
+    signer::revoke(&mut authority.signers[at], [own.issued], now_ns)?;
+    Ok(Decision {
+        reply: CertificateReply { error: Some(error.into()), ..CertificateReply::default() },
+        change: Some(ChangeAuthority { authority: Some(authority), ..change }),
+    })
+}
+
+/// Returns a new certificate for a namenode's own, which has expired while no leader ran, or was made while its clock was
+/// ahead. It is recorded at its first use.
 pub fn reissue(view: &dyn View, own: &Certificate, now_ns: i64) -> Result<String> {
     let authority = authority(view)?;
-    let mut holder = recorded(view, &authority, own)?;
-    holder::issue(&mut holder, current(&authority)?, now_ns)?;
+    let ((mut holder, _), signer) = (recorded(view, &authority, own)?, current(&authority)?);
+    if holder.revoked {
+        return Err(refused(format!("{} was revoked", holder.name)));
+    }
+    if !is_current(&Certificate::first(signer.certificate.as_bytes())?.issued, now_ns) {
+        return Err(refused("the authority is not valid at the time of this machine's clock; set the clock"));
+    }
+    holder::issue(&mut holder, signer, now_ns)?;
     Ok(holder.newest)
 }
 
-/// Returns the record of a certificate's key; a new one if the certificate was issued offline.
-fn recorded(view: &dyn View, authority: &Authority, own: &Certificate) -> Result<Holder> {
-    let has_signed = |signer: &&Signer| {
+/// Returns the record of a certificate's key, a new one if the certificate was issued offline, and the place of its signer.
+fn recorded(view: &dyn View, authority: &Authority, own: &Certificate) -> Result<(Holder, usize)> {
+    let has_signed = |signer: &Signer| {
         Certificate::first(signer.certificate.as_bytes()).is_ok_and(|its| own.is_signed_by(&its))
     };
-    let signer = authority.signers.iter().find(has_signed);
-    let signer =
-        signer.ok_or_else(|| refused("the certificate is not of the authority that the cluster keeps"))?;
+    let at = authority.signers.iter().position(has_signed);
+    let at = at.ok_or_else(|| refused("the certificate is not of the authority that the cluster keeps"))?;
     let new = holder::of(own)?;
     let named = stored(records::holders_named(view, &new.name))?;
-    let known = named.iter().find(|holder| holder.public_key == new.public_key);
-    let is_revoked = known.map_or_else(|| named.iter().any(|holder| holder.revoked), |holder| holder.revoked);
-    if is_revoked || signer.revoked.iter().any(|issued| issued.serial == own.issued.serial) {
-        return Err(refused(format!("{} was revoked", new.name)));
-    }
-    Ok(known.cloned().unwrap_or(new))
+    let mut holder = match named.iter().find(|holder| holder.public_key == new.public_key) {
+        Some(known) => known.clone(),
+        None if named.iter().any(|holder| holder.revoked) => Holder { revoked: true, ..new },
+        // A rotation is there to shut out who has the old key.
+        None if authority.signers.len() > 1 => {
+            let why = "is not recorded, and its authority is being retired; join with a token";
+            return Err(refused(format!("the certificate of {} {why}", new.name)));
+        }
+        None => new,
+    };
+    holder.revoked |= is_listed(&authority.signers[at], own);
+    Ok((holder, at))
+}
+
+fn is_listed(signer: &Signer, own: &Certificate) -> bool {
+    signer.revoked.iter().any(|issued| issued.serial == own.issued.serial)
 }
 
 /// Whether all holders use a certificate of `signer`.
 fn is_rotated(holders: &[Holder], signer: &Signer, now_ns: i64) -> bool {
-    holders
-        .iter()
-        .all(|holder| !needs_signer(holder, &signer.subject, now_ns) && !is_loading(holder, signer, now_ns))
+    awaited(holders, &signer.subject, now_ns).is_empty()
+        && !holders.iter().any(|holder| is_loading(holder, signer, now_ns))
 }
 
 /// Whether a holder has its first certificate of `signer` only just now, so that some of its processes still show the old one.
@@ -116,12 +159,18 @@ pub(crate) fn is_loading(holder: &Holder, signer: &Signer, now_ns: i64) -> bool 
     first.is_some_and(|at| at > 0 && now_ns < holder.certificates[at].issued_ns + nanoseconds(LOADED_AFTER))
 }
 
-/// Ends a rotation: only the last signer is trusted.
-pub(crate) fn retire(authority: &mut Authority) -> ChangeAuthority {
+/// Ends a rotation: only the last signer is trusted, and no token of before.
+pub(crate) fn retire(view: &dyn View, authority: &mut Authority, now_ns: i64) -> Result<ChangeAuthority> {
     authority.signers.drain(..authority.signers.len().saturating_sub(1));
     authority.signers.iter_mut().for_each(|signer| signer.cross_certificate.clear());
-    let mut change =
-        change(authority, Some("rotation of the authority ended: the old one is retired".into()));
-    change.authority = Some(authority.clone());
-    change
+    let (subject, mut holders) = (&current(authority)?.subject, stored(records::holders(view))?);
+    // The records of those who are locked out must not keep their names and addresses from a new join.
+    holders.retain(|holder| needs_signer(holder, subject, now_ns));
+    holders.iter_mut().for_each(|holder| holder.certificates.retain(|issued| issued.signer == *subject));
+    Ok(ChangeAuthority {
+        authority: Some(authority.clone()),
+        holders,
+        removed_tokens: stored(records::tokens(view))?.into_iter().map(|token| token.digest).collect(),
+        ..change(authority, Some("rotation of the authority ended: the old one is retired".into()))
+    })
 }

@@ -84,7 +84,11 @@ impl Cluster {
     }
 
     fn act(&self, action: Action) -> Result<String> {
-        let caller = &CertificateIdentity::parse("cairn:user:root?uid=0&gid=0").unwrap();
+        self.act_as("root", action)
+    }
+
+    fn act_as(&self, name: &str, action: Action) -> Result<String> {
+        let caller = &CertificateIdentity::parse(&format!("cairn:user:{name}?uid=0&gid=0")).unwrap();
         let context = Context { caller, namenodes: &self.namenodes, now_ns: self.now_ns };
         Ok(self.decide(|view| administer(view, Some(&action), context))?.result)
     }
@@ -107,8 +111,18 @@ impl Cluster {
             RenewRequest { certificate: certificate.clone(), early: false },
         );
         let reply = self.decide(|view| renewal::renew(view, &caller, &request, self.now_ns))?;
+        reply.error.clone().map_or(Ok(()), Err)?;
         reply.certificates.iter().for_each(|new| certificate.clone_from(&new.chain));
         Ok(reply)
+    }
+
+    /// Returns a certificate for a new key, as somebody makes it who has a copy of the oldest signer.
+    fn issue_offline(&self, uri: &str) -> String {
+        let identity = &CertificateIdentity::parse(uri).unwrap();
+        let public_key = &signer::public_key(&signer::new_key().unwrap()).unwrap();
+        let request =
+            signer::Request { identity, addresses: &[], public_key, life: Duration::from_secs(1000) };
+        signer::issue(&self.view(crate::authority).unwrap().signers[0], request, self.now_ns).unwrap()
     }
 
     fn revoke(&self, name: &str) -> Result<String> {
@@ -268,4 +282,67 @@ fn the_old_signer_is_trusted_until_all_use_the_new_one() {
     let [new] = trusted(cluster.renew(&mut own[0]).unwrap()).try_into().unwrap();
     assert!(leaf.is_signed_by(&new));
     assert_refused(cluster.renew(&mut before), "not of the authority");
+}
+
+#[test]
+fn a_certificate_that_a_revoked_namenode_makes_from_its_old_store_is_listed() {
+    let cluster = Cluster::new();
+    let own = cluster.enroll(&request(&cluster.token(TokenRole::Namenode, 1, ""), "h3")).unwrap().remove(0);
+    let mut made = cluster.view(|view| renewal::reissue(view, &read(&own), cluster.now_ns)).unwrap();
+    assert!(cluster.revoke("h3").unwrap().contains("cairn ca rotate"));
+    assert_refused(cluster.renew(&mut made), "was revoked");
+    let list = cluster.view(crate::authority).unwrap().signers.remove(0).revocation_list;
+    assert!(revoked_serials(list.as_bytes()).unwrap().contains(&read(&made).issued.serial.to_vec()));
+    assert_refused(cluster.view(|view| renewal::reissue(view, &read(&own), cluster.now_ns)), "was revoked");
+}
+
+#[test]
+fn a_clock_that_was_off_leaves_no_certificate_in_the_way() {
+    let mut cluster = Cluster::new();
+    let first = cluster.enroll(&request(&cluster.token(TokenRole::Namenode, 1, ""), "h1")).unwrap().remove(0);
+    assert_refused(cluster.view(|view| renewal::reissue(view, &read(&first), 0)), "set the clock");
+    cluster.pass(86_400);
+    cluster.renew(&mut first.clone()).unwrap();
+    cluster.pass(LIFE_S / 2 - 86_400);
+    let mut own = first.clone();
+    cluster.renew(&mut own).unwrap();
+    assert_eq!(read(&own).issued.issued_ns, cluster.now_ns);
+}
+
+#[test]
+fn a_revoked_administrator_has_and_makes_no_tokens() {
+    let cluster = Cluster::new();
+    cluster.enroll(&request(&cluster.token(TokenRole::Client, 1, ""), "c")).unwrap();
+    let wish =
+        CreateToken { role: TokenRole::Namenode.into(), life_ms: 1000, uses: Some(1), ..Default::default() };
+    let make = || cluster.act_as("c.host", Action::CreateToken(wish.clone()));
+    let (theirs, other) = (make().unwrap().parse().unwrap(), cluster.token(TokenRole::Namenode, 1, ""));
+    cluster.revoke("c").unwrap();
+    assert_refused(make(), "was revoked");
+    assert_refused(cluster.enroll(&request(&theirs, "h")), "does not know");
+    cluster.enroll(&request(&other, "h")).unwrap();
+}
+
+#[test]
+fn a_rotation_shuts_out_old_tokens_and_unknown_keys_and_waits_for_no_superseded_one() {
+    let mut cluster = Cluster::new();
+    let uri = "cairn:node:h?roles=datanode";
+    let earlier = read(&cluster.issue_offline(uri));
+    let holder =
+        fs::Holder { certificates: vec![earlier.issued.clone()], ..crate::holder::of(&earlier).unwrap() };
+    let change = crate::change(&cluster.view(crate::authority).unwrap(), None);
+    cluster
+        .apply(Op::ChangeAuthority(Box::new(ChangeAuthority { holders: vec![holder], ..change })))
+        .unwrap();
+    let (mut own, token) = (cluster.issue_offline(uri), cluster.token(TokenRole::Namenode, 1, ""));
+    cluster.renew(&mut own).unwrap();
+    let rotate = |cluster: &Cluster| cluster.act(Action::Rotate(RotateAuthority::default())).unwrap();
+    rotate(&cluster);
+    assert_refused(cluster.renew(&mut cluster.issue_offline("cairn:user:x?uid=0&gid=0")), "is not recorded");
+    assert!(rotate(&cluster).contains("under way"));
+    cluster.renew(&mut own).unwrap();
+    cluster.renew(&mut own).unwrap();
+    cluster.pass(10);
+    assert!(rotate(&cluster).contains("retired"));
+    assert_refused(cluster.enroll(&request(&token, "h2")), "does not know");
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_authority::administration::{self, Context};
-use cairn_authority::certificate::Certificate;
+use cairn_authority::certificate::{Certificate, is_current};
 use cairn_authority::{Decision, adoption, enrollment, renewal};
 use cairn_host::clock::Clock;
 use cairn_host::disk;
@@ -231,11 +231,11 @@ fn read_certificate(dir: &Path) -> Result<Certificate, Error> {
     )
 }
 
-/// Replaces the certificate in `dir` if it has expired, by the authority in the store of the namenode, which does not run
+/// Replaces the certificate in `dir` if it is not valid now, by the authority in the store of the namenode, which does not run
 /// yet. Otherwise a cluster that was switched off for long could elect no leader to renew it.
 pub fn reissue_expired(config: &Config, dir: &Path) -> Result<(), Error> {
     let (now_ns, path) = (config.host.clock.now_ns(), config.dir.join(STORE));
-    let expired = read_certificate(dir).ok().filter(|own| own.issued.not_after_ns <= now_ns && path.exists());
+    let expired = read_certificate(dir).ok().filter(|own| !is_current(&own.issued, now_ns) && path.exists());
     let Some(own) = expired else { return Ok(()) };
     let failed = |error: &dyn ToString| ErrorCode::Io.because(error.to_string());
     let _lock = lock_directory(&*config.disk, &config.dir)?;
@@ -248,6 +248,6 @@ pub fn reissue_expired(config: &Config, dir: &Path) -> Result<(), Error> {
     });
     read.map_err(|error| failed(&error))?;
     disk::replace(&*config.disk, &dir.join(CERTIFICATE), new?.as_bytes()).map_err(|error| failed(&error))?;
-    tracing::warn!(dir = %dir.display(), "expired certificate replaced from the authority in the store");
+    tracing::warn!(dir = %dir.display(), "certificate replaced from the authority in the store: it was not valid at this time");
     Ok(())
 }

@@ -1,10 +1,11 @@
 //! The commands of `cairn ca` for an authority that the cluster keeps.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use cairn_authority::token::{id, role_name};
-use cairn_authority::{is_valid, needs_signer};
+use cairn_authority::{awaited, is_valid};
 use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::peer::CertificateIdentity;
 use cairn_proto::control::authority_request::Action;
@@ -154,8 +155,8 @@ pub async fn rotate(connection: Connection, args: Rotate) -> Result<u8> {
         drop(cluster.refresh(false).await);
         let listed = cluster.ask(None).await?;
         let [_, new] = &listed.signers[..] else { break Vec::new() };
-        let waits = |holder: &Holder| needs_signer(holder, &new.subject, RealClock.now_ns());
-        let left: Vec<String> = listed.holders.into_iter().filter(waits).map(|holder| holder.name).collect();
+        let left = awaited(&listed.holders, &new.subject, RealClock.now_ns());
+        let left: Vec<String> = left.into_iter().map(|holder| holder.name.clone()).collect();
         if left.is_empty() || began.elapsed() >= args.wait {
             break left;
         }
@@ -190,6 +191,8 @@ pub async fn list(connection: Connection, args: List) -> Result<u8> {
         not_after_ns: signer.not_after_ns,
         ..Row::default()
     };
+    let left = if listed.signers.len() > 1 { awaited(&listed.holders, current, now_ns) } else { Vec::new() };
+    let left: BTreeSet<_> = left.into_iter().map(|holder| (&holder.name, &holder.public_key)).collect();
     let holder = |holder: &Holder| Row {
         holder: holder.name.clone(),
         rights: show::rights(CertificateIdentity::parse(&holder.uri).as_ref()),
@@ -197,7 +200,7 @@ pub async fn list(connection: Connection, args: List) -> Result<u8> {
         state: match () {
             () if holder.revoked => "revoked",
             () if !is_valid(holder, now_ns) => "expired",
-            () if listed.signers.len() > 1 && needs_signer(holder, current, now_ns) => "not rotated",
+            () if left.contains(&(&holder.name, &holder.public_key)) => "not rotated",
             () => "good",
         }
         .into(),

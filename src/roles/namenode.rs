@@ -72,7 +72,7 @@ pub async fn run(connection: Connection, args: Namenode) -> Result<u8> {
     tracing::info!(%listen, advertise = %config.advertise, dir = %config.dir.display(), "namenode starting");
     for dir in super::certificate_dirs(config.tls.as_ref(), file.client.tls.as_ref()) {
         if let Err(error) = cairn_namenode::reissue_expired(&config, &dir) {
-            tracing::warn!(dir = %dir.display(), "expired certificate not replaced: {}", error.detail);
+            tracing::warn!(dir = %dir.display(), "certificate outside its term not replaced: {}", error.detail);
         }
         crate::ca::keep(dir, [&config.peers[..], std::slice::from_ref(&instance)].concat());
     }
