@@ -117,7 +117,7 @@ pub async fn run(
     let directory = Location::from(&client.files.metadata(dir).await.at(dir)?);
     let fill =
         async |number| Worker::new(client, &directory, format!("f{number}")).send(Request::Change).await;
-    futures::stream::iter(0..args.width).map(Ok).try_for_each_concurrent(256, |number| fill(number)).await?;
+    futures::stream::iter(0..args.width).map(Ok).try_for_each_concurrent(256, fill).await?;
     let config = client::settings("bench", connection, None)?;
     let mut sessions = Vec::new();
     for _ in 0..args.sessions.min(args.threads) {

@@ -63,7 +63,10 @@ pub(super) fn explained(error: io::Error) -> io::Error {
     let (kind, hint) = match cause {
         rustls::Error::AlertReceived(
             AlertDescription::AccessDenied | AlertDescription::CertificateRequired,
-        ) => (io::ErrorKind::PermissionDenied, "it rejects this certificate; its log has the reason"),
+        ) => (
+            io::ErrorKind::PermissionDenied,
+            "it rejects this certificate, as revoked or of another authority; its log has the reason",
+        ),
         rustls::Error::InvalidCertificate(_) => {
             (io::ErrorKind::PermissionDenied, "its certificate is not to be trusted")
         }
