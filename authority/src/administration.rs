@@ -156,10 +156,14 @@ fn revoke(view: &dyn View, mut authority: Authority, name: &str, context: Contex
     if holders.is_empty() && removed_tokens.is_empty() {
         return Ok((format!("{name} was revoked before"), None));
     }
+    // After a restore, a new machine has the address of a lost one.
+    let mut staying = stored(records::holders(view))?;
+    staying.retain(|other| is_valid(other, context.now_ns) && !holders.contains(other));
+    let would_stop =
+        |member: &&NamenodeInfo| member.reachable && !staying.iter().any(|other| is_of(other, member));
+    let members: Vec<_> = context.namenodes.iter().filter(would_stop).collect();
     for holder in &mut holders {
-        if let Some(member) =
-            context.namenodes.iter().find(|member| member.reachable && is_of(holder, member))
-        {
+        if let Some(member) = members.iter().find(|member| is_of(holder, member)) {
             let (name, id) = (&holder.name, member.id);
             return Err(refused(format!(
                 "{name} runs namenode {id}; stop it, or run `cairn admin remove-namenode {id}`"

@@ -97,6 +97,27 @@ pub fn enroll(view: &dyn View, request: &EnrollRequest, now_ns: i64) -> Result<D
     Ok(Decision { reply, change: Some(change) })
 }
 
+/// Returns the certificates for a new machine with a restored store, which has no leader to ask. They are recorded at their
+/// first use.
+pub fn enroll_restored(view: &dyn View, request: &EnrollRequest, now_ns: i64) -> Result<CertificateReply> {
+    let authority = authority(view)?;
+    let mut reply = common_files(&authority);
+    for mut holder in wanted(request, "")? {
+        // A revocation takes all keys of a name.
+        let is_in_the_way = |other: &Holder| other.revoked || other.public_key != holder.public_key;
+        if stored(records::holders_named(view, &holder.name))?.iter().any(is_in_the_way) {
+            return Err(refused(format!(
+                "the cluster knows an earlier machine as {}; give another --name",
+                request.name
+            )));
+        }
+        holder.life_ms = authority.certificate_life_ms;
+        holder::issue(&mut holder, current(&authority)?, now_ns)?;
+        reply.certificates.push(holder::newest(&holder));
+    }
+    Ok(reply)
+}
+
 /// Returns the holders that the request asks for, without certificates. `user`: the identity that the token names.
 fn wanted(request: &EnrollRequest, user: &str) -> Result<Vec<Holder>> {
     let (node, own_user) = identities(&request.name, request.role())?;
@@ -163,7 +184,7 @@ fn check_free(
     };
     if all.iter().any(|other| other.revoked && other.public_key == holder.public_key) {
         return Err(refused(format!(
-            "the key of {} was revoked; remove its directory, and join again",
+            "the key of {} was revoked; remove its directory (`cairn doctor` names it), and join again",
             holder.name
         )));
     }

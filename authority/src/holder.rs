@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_host::tls::peer::CertificateIdentity;
+use cairn_metadata::store::View;
 use cairn_proto::Result;
 use cairn_proto::control::HolderCertificate;
-use cairn_proto::fs::{Holder, Signer};
+use cairn_proto::fs::{CertificateEnds, Holder, Signer};
 
 use crate::certificate::Certificate;
-use crate::invalid;
 use crate::signer::{self, Request};
+use crate::{authority, invalid, records};
 
 /// End of the name of a machine's own user, which no person's name may have.
 pub(crate) const MACHINE_SUFFIX: &str = ".host";
@@ -20,9 +21,28 @@ pub fn machine_user(machine: &str) -> String {
     format!("{machine}{MACHINE_SUFFIX}")
 }
 
+/// Whether this is the name of a machine's own user.
+pub fn is_machine_user(name: &str) -> bool {
+    name.ends_with(MACHINE_SUFFIX)
+}
+
 /// Whether the holder has a certificate that is accepted now.
 pub fn is_valid(holder: &Holder, now_ns: i64) -> bool {
     !holder.revoked && holder.certificates.iter().any(|issued| now_ns < issued.not_after_ns)
+}
+
+/// Returns the end of the latest certificate that the holder is known to have; before its first question, of the latest one.
+pub fn end_ns(holder: &Holder) -> i64 {
+    let latest = holder.certificates.iter().map(|issued| (issued.in_use, issued.not_after_ns)).max();
+    latest.map_or(0, |(_, end_ns)| end_ns)
+}
+
+/// Returns the ends that the records have for the node `name`, which may be too late to report them itself.
+pub fn recorded_ends(view: &dyn View, name: &str) -> Option<CertificateEnds> {
+    let holders = records::holders_named(view, &format!("node {name}")).ok()?;
+    let counts = |holder: &&Holder| !holder.revoked && !holder.certificates.is_empty();
+    let own_ns = holders.iter().filter(counts).map(end_ns).max()?;
+    Some(CertificateEnds { own_ns, authority_ns: authority(view).ok()?.signers.last()?.not_after_ns })
 }
 
 /// Whether the holder would be locked out if only `signer` were trusted.

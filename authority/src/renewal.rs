@@ -133,7 +133,7 @@ fn recorded(view: &dyn View, authority: &Authority, own: &Certificate) -> Result
         Some(known) => known.clone(),
         None if named.iter().any(|holder| holder.revoked) => Holder { revoked: true, ..new },
         // A rotation is there to shut out who has the old key.
-        None if authority.signers.len() > 1 => {
+        None if at + 1 < authority.signers.len() => {
             let why = "is not recorded, and its authority is being retired; join with a token";
             return Err(refused(format!("the certificate of {} {why}", new.name)));
         }

@@ -310,6 +310,22 @@ fn a_clock_that_was_off_leaves_no_certificate_in_the_way() {
 }
 
 #[test]
+fn a_certificate_that_its_node_has_never_shown_does_not_count() {
+    let mut cluster = Cluster::new();
+    let first = cluster.enroll(&request(&cluster.token(TokenRole::Datanode, 1, ""), "h")).unwrap().remove(0);
+    let end =
+        |cluster: &Cluster| cluster.view(|view| crate::recorded_ends(view, "h")).map(|ends| ends.own_ns);
+    let mut own = first.clone();
+    cluster.pass(LIFE_S / 2);
+    cluster.renew(&mut own).unwrap();
+    assert_eq!(end(&cluster), Some(read(&first).issued.not_after_ns));
+    cluster.renew(&mut own).unwrap();
+    assert_eq!(end(&cluster), Some(read(&own).issued.not_after_ns));
+    cluster.revoke("h").unwrap();
+    assert_eq!(end(&cluster), None);
+}
+
+#[test]
 fn a_revoked_administrator_has_and_makes_no_tokens() {
     let cluster = Cluster::new();
     cluster.enroll(&request(&cluster.token(TokenRole::Client, 1, ""), "c")).unwrap();

@@ -11,7 +11,7 @@ use cairn_host::clock::Clock;
 use cairn_host::disk;
 use cairn_host::tls::Tls;
 use cairn_host::tls::files::CERTIFICATE;
-use cairn_host::tls::peer::{CertificateIdentity, Kind, PeerIdentity};
+use cairn_host::tls::peer::{CertificateIdentity, PeerIdentity};
 use cairn_metadata::authority::authority;
 use cairn_metadata::store::{Store, View};
 use cairn_proto::control::enrollment_server::Enrollment;
@@ -23,6 +23,7 @@ use cairn_proto::fs::{ChangeAuthority, mutation, outcome};
 use cairn_proto::{Error, ErrorCode};
 use tonic::{Request, Response, Status};
 
+use crate::api::audit::administrator::Administrator;
 use crate::api::connection_limit::ConnectionHandle;
 use crate::config::Config;
 use crate::membership::member::{Member, STORE};
@@ -78,7 +79,7 @@ impl EnrollmentService {
     /// Returns the reply of `decide` once its change is in the log. `by`: whose act that is.
     async fn decide<R>(
         &self,
-        by: Option<&CertificateIdentity>,
+        by: Option<&Administrator>,
         decide: impl Fn(&dyn View, &Member, i64) -> Result<Decision<R>, Error>,
     ) -> Result<(R, Arc<Member>), Error> {
         let member = self
@@ -118,19 +119,18 @@ impl EnrollmentService {
 async fn store(
     member: &Member,
     mut change: ChangeAuthority,
-    by: Option<&CertificateIdentity>,
+    by: Option<&Administrator>,
 ) -> Result<(), Error> {
     if let (Some(event), Some(by)) = (&mut change.event, by) {
-        event.value = by.to_string();
-        event.uid = if let Kind::User(user) = &by.kind { Some(user.uid) } else { None };
+        by.sign(event);
     }
     let event = change.event.clone();
     let outcome = member.proposer.propose(own(mutation::Op::ChangeAuthority(Box::new(change)))).await?;
     if let Some(outcome::Result::Error(error)) = outcome.result {
         return Err(error.into());
     }
-    if let Some(event) = event.filter(|_| member.audit) {
-        tracing::info!(target: "audit", allowed = true, caller = event.value, operation = "change_authority", target = event.name);
+    if let Some(event) = event {
+        by.unwrap_or(&Administrator::default()).log(member, "change_authority", &event.name, None);
     }
     Ok(())
 }
@@ -182,7 +182,7 @@ impl Enrollment for EnrollmentService {
                     Context { caller, namenodes: &member.group.namenodes(), now_ns },
                 )
             };
-            self.decide(Some(caller), decide).await
+            self.decide(Some(&Administrator::of(caller)), decide).await
         };
         Ok(Response::new(decided.await.map_or_else(
             |error| {
@@ -237,17 +237,29 @@ pub fn reissue_expired(config: &Config, dir: &Path) -> Result<(), Error> {
     let (now_ns, path) = (config.host.clock.now_ns(), config.dir.join(STORE));
     let expired = read_certificate(dir).ok().filter(|own| !is_current(&own.issued, now_ns) && path.exists());
     let Some(own) = expired else { return Ok(()) };
-    let failed = |error: &dyn ToString| ErrorCode::Io.because(error.to_string());
-    let _lock = lock_directory(&*config.disk, &config.dir)?;
-    let store =
-        RedbStore::open(&path, config.cache_bytes, config.disk.clone()).map_err(|error| failed(&error))?;
-    let mut new = Err(ErrorCode::Unavailable.into());
-    let read = store.read(&mut |view| {
-        new = renewal::reissue(view, &own, now_ns);
-        Ok(())
-    });
-    read.map_err(|error| failed(&error))?;
-    disk::replace(&*config.disk, &dir.join(CERTIFICATE), new?.as_bytes()).map_err(|error| failed(&error))?;
+    let new = read_stopped(config, |view| renewal::reissue(view, &own, now_ns))?;
+    disk::replace(&*config.disk, &dir.join(CERTIFICATE), new.as_bytes()).map_err(failed)?;
     tracing::warn!(dir = %dir.display(), "certificate replaced from the authority in the store: it was not valid at this time");
     Ok(())
+}
+
+/// Returns the first certificates for the machine of a namenode that was restored, and does not run yet.
+pub fn enroll_restored(config: &Config, request: &EnrollRequest) -> Result<CertificateReply, Error> {
+    read_stopped(config, |view| enrollment::enroll_restored(view, request, config.host.clock.now_ns()))
+}
+
+fn read_stopped<T>(config: &Config, read: impl Fn(&dyn View) -> Result<T, Error>) -> Result<T, Error> {
+    let _lock = lock_directory(&*config.disk, &config.dir)?;
+    let store =
+        RedbStore::open(&config.dir.join(STORE), config.cache_bytes, config.disk.clone()).map_err(failed)?;
+    let mut found = Err(ErrorCode::Unavailable.into());
+    let done = store.read(&mut |view| {
+        found = read(view);
+        Ok(())
+    });
+    done.map_err(failed).and(found)
+}
+
+fn failed(error: impl ToString) -> Error {
+    ErrorCode::Io.because(error.to_string())
 }

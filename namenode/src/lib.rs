@@ -28,7 +28,7 @@ pub mod store;
 #[cfg(test)]
 mod tests;
 
-pub use authority::reissue_expired;
+pub use authority::{enroll_restored, reissue_expired};
 pub use config::Config;
 pub use raft::observer::Observer;
 pub use run::{run, run_checked};

@@ -1,6 +1,7 @@
 //! Calls of the namenodes' service `Enrollment`.
 
 use std::collections::VecDeque;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a namenode to answer, which includes a round of the log.
 const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
+/// The code of a failed handshake. The authority itself refuses with others.
+const REJECTED: ErrorCode = ErrorCode::PermissionDenied;
 
 /// A connection to one namenode.
 pub type Client = EnrollmentClient<Channel>;
@@ -66,6 +69,7 @@ impl Namenodes {
         loop {
             let (mut next, mut asked, mut causes) =
                 (VecDeque::from(self.addresses.clone()), Vec::new(), Vec::new());
+            let mut may_pass = false;
             while let Some(address) = next.pop_front() {
                 if asked.contains(&address) {
                     continue;
@@ -86,7 +90,9 @@ impl Namenodes {
                     ErrorCode::NotLeader
                     | ErrorCode::NoLeader
                     | ErrorCode::Unavailable
-                    | ErrorCode::Timeout => {}
+                    | ErrorCode::Timeout => may_pass = true,
+                    // The others may still accept the certificate.
+                    REJECTED => {}
                     _ => return Err(error),
                 }
                 causes.push(format!(
@@ -95,7 +101,7 @@ impl Namenodes {
                 ));
                 asked.push(address);
             }
-            if began.elapsed() >= self.patience {
+            if !may_pass || began.elapsed() >= self.patience {
                 return Err(ErrorCode::Unavailable
                     .because(format!("cannot reach the cluster: {}", causes.join("; "))));
             }
@@ -121,7 +127,13 @@ impl Namenodes {
             Ok(Err(status)) => {
                 let causes =
                     std::iter::successors(std::error::Error::source(&status), |error| error.source());
-                Err(ErrorCode::Unavailable
+                let is_rejection = |error: &(dyn std::error::Error + 'static)| {
+                    error
+                        .downcast_ref::<io::Error>()
+                        .is_some_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+                };
+                let code = if causes.clone().any(is_rejection) { REJECTED } else { ErrorCode::Unavailable };
+                Err(code
                     .because(causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string)))
             }
             Err(_) => Err(ErrorCode::Timeout.because("no answer")),

@@ -14,7 +14,7 @@ use cairn_authority::{nanoseconds, signer};
 use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::StrangerNetwork;
 use cairn_host::tls::files::{CA, CERTIFICATE, KEY, NAMENODES};
-use cairn_proto::control::{EnrollRequest, GetAuthorityRequest};
+use cairn_proto::control::{CertificateReply, EnrollRequest, GetAuthorityRequest};
 pub use cairn_proto::fs::TokenRole;
 
 use super::authority::{Authority, CertificateRequest, PUBLIC, SECRET, prepare};
@@ -113,21 +113,8 @@ pub async fn enroll(token: &JoinToken, machine: &Machine, dry_run: bool) -> Resu
     let network = Arc::new(StrangerNetwork::new(Some(&authority.der))?);
     let namenodes = Namenodes { network, addresses: token.namenodes.clone(), patience: PATIENCE };
     let ask = async |dry_run| {
-        let [node_key, user_key] = dirs.map(|dir| match dir {
-            Some(dir) => signer::public_key(&key(dir, dry_run)?)
-                .map_err(plain)
-                .with_context(|| dir.join(KEY).display().to_string()),
-            None => Ok(Vec::new()),
-        });
-        let request = EnrollRequest {
-            secret: token.secret.to_vec().into(),
-            role: token.role.into(),
-            name: machine.name.clone(),
-            addresses: machine.addresses.clone(),
-            node_key: node_key?.into(),
-            user_key: user_key?.into(),
-            dry_run,
-        };
+        let request =
+            EnrollRequest { secret: token.secret.to_vec().into(), ..request(machine, token.role, dry_run)? };
         let call = |mut client: Client| {
             let request = request.clone();
             async move { client.enroll(request).await }
@@ -144,6 +131,42 @@ pub async fn enroll(token: &JoinToken, machine: &Machine, dry_run: bool) -> Resu
     }
     let holders = reply.certificates.into_iter().map(|own| own.holder).collect();
     Ok(Enrolled { cluster_id: reply.cluster_id, namenodes: reply.namenodes, holders })
+}
+
+/// Gives a new machine its certificates from the authority in `namenode`, the restored directory of a namenode with this address.
+pub fn enroll_restored(namenode: &Path, address: &str, machine: &Machine, dry_run: bool) -> Result<()> {
+    let config = cairn_namenode::Config { dir: namenode.to_owned(), ..cairn_namenode::Config::default() };
+    let ask = |dry_run| {
+        let reply =
+            cairn_namenode::enroll_restored(&config, &request(machine, TokenRole::Namenode, dry_run)?);
+        reply.map_err(plain).with_context(|| format!("no certificates from {}", namenode.display()))
+    };
+    let (trusted, dirs) = (ask(true)?.authorities, [&machine.node_dir, &machine.user_dir]);
+    dirs.into_iter().try_for_each(|dir| check_authority(dir, &trusted))?;
+    if !dry_run {
+        let reply = CertificateReply { namenodes: vec![address.to_owned()], ..ask(false)? };
+        for (dir, own) in dirs.into_iter().zip(&reply.certificates) {
+            renewal::install(dir, &reply, Some(&own.chain))?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns a machine's request, with its keys and without a secret.
+fn request(machine: &Machine, role: TokenRole, dry_run: bool) -> Result<EnrollRequest> {
+    let public = |dir: &Path| {
+        let public = signer::public_key(&key(dir, dry_run)?).map_err(plain);
+        public.with_context(|| dir.join(KEY).display().to_string())
+    };
+    Ok(EnrollRequest {
+        role: role.into(),
+        name: machine.name.clone(),
+        addresses: machine.addresses.clone(),
+        node_key: if role == TokenRole::Client { Vec::new() } else { public(&machine.node_dir)? }.into(),
+        user_key: public(&machine.user_dir)?.into(),
+        dry_run,
+        ..EnrollRequest::default()
+    })
 }
 
 /// Returns the certificate of the token's authority, and all that its cluster trusts. The token is not sent.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use cairn_authority::token::{id, role_name};
-use cairn_authority::{awaited, is_valid};
+use cairn_authority::{awaited, end_ns};
 use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::peer::CertificateIdentity;
 use cairn_proto::control::authority_request::Action;
@@ -199,12 +199,13 @@ pub async fn list(connection: Connection, args: List) -> Result<u8> {
         addresses: holder.addresses.clone(),
         state: match () {
             () if holder.revoked => "revoked",
-            () if !is_valid(holder, now_ns) => "expired",
+            () if holder.certificates.is_empty() => "locked out",
+            () if end_ns(holder) <= now_ns => "expired",
             () if left.contains(&(&holder.name, &holder.public_key)) => "not rotated",
             () => "good",
         }
         .into(),
-        not_after_ns: holder.certificates.iter().map(|issued| issued.not_after_ns).max().unwrap_or(0),
+        not_after_ns: end_ns(holder),
     };
     let token = |token: &fs::Token| Row {
         holder: id(&token.digest),
@@ -235,7 +236,7 @@ pub async fn list(connection: Connection, args: List) -> Result<u8> {
             row.rights,
             row.addresses.join(", "),
             row.state,
-            output::local_time(row.not_after_ns, false),
+            if row.not_after_ns == 0 { "-".into() } else { output::local_time(row.not_after_ns, false) },
         ];
         table.row(cells.iter().map(|cell| output::text(cell.as_bytes())).collect());
     }

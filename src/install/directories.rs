@@ -22,6 +22,8 @@ pub struct Survey {
     pub new_disks: Vec<PathBuf>,
     /// The directories that belong to a cluster, with its id.
     pub clusters: Vec<(PathBuf, String)>,
+    /// The address that the namenode's directory was made for, if it says so.
+    pub namenode_address: Option<String>,
     /// What is allowed, and may be a mistake.
     pub warnings: Vec<String>,
 }
@@ -29,10 +31,12 @@ pub struct Survey {
 impl Survey {
     /// Examines the directory of a namenode.
     pub fn add_namenode(&mut self, places: &Places, dir: &Path) -> Result<()> {
-        let examine = || match fs::read(dir.join("identity.json")) {
+        let mut examine = || match fs::read(dir.join("identity.json")) {
             Ok(text) => {
                 let identity: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
                 let cluster_id = identity["cluster_id"].as_str().context("its identity.json is damaged")?;
+                let address = &identity["first_members"][identity["id"].to_string()];
+                self.namenode_address = address.as_str().map(String::from);
                 places.check_usable(dir, false).map(|()| Some(cluster_id.to_owned()))
             }
             Err(_) => require_empty(dir).and_then(|()| places.check_usable(dir, true)).map(|()| None),
@@ -60,7 +64,12 @@ impl Survey {
                     self.warnings.extend(sharing(disk, &all[..index]));
                     self.new_disks.push(disk.clone());
                 }
-                Ok(None) => {}
+                Ok(None) => {
+                    let disk = disk.display();
+                    self.warnings.push(format!(
+                        "disk {disk} is empty, and stays as it is; `--disks {disk}` prepares it"
+                    ));
+                }
                 Err(error) if named.contains(disk) => return Err(error),
                 Err(error) => self.warnings.push(format!("{error:#}")),
             }

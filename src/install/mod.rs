@@ -95,6 +95,12 @@ pub async fn init(connection: Connection, args: Init) -> Result<u8> {
     let mut plan = Plan::new(&connection, args.machine, Some(TokenRole::Namenode), &[])?;
     let authority = plan.places.authority();
     let is_repeated = authority.exists();
+    if !is_repeated && plan.existing.is_none() && plan.has_namenode_state() {
+        if args.certificate_life.is_some() || args.replication.is_some() {
+            bail!(Usage("a restored cluster keeps its replication and its life of certificates".into()));
+        }
+        return set_up_restored(plan).await;
+    }
     if !is_repeated {
         let certificates = [plan.places.node(), plan.places.user()].map(|dir| dir.join(CERTIFICATE));
         let traces = plan.existing.iter().map(|_| &plan.places.config).chain(&certificates);
@@ -140,8 +146,36 @@ pub async fn init(connection: Connection, args: Init) -> Result<u8> {
     Ok(0)
 }
 
+/// Sets a new machine up around the directory of a namenode that was restored from a backup.
+async fn set_up_restored(mut plan: Plan) -> Result<u8> {
+    let (dir, address) = (plan.places.namenode(), plan.setup.namenode_address());
+    let enroll = |plan: &Plan, dry_run| {
+        let _owner = plan.places.act_as_owner()?;
+        enrollment::enroll_restored(&dir, &address, &plan.machine(), dry_run)
+    };
+    let cluster_id = plan.own_cluster().await;
+    plan.check(cluster_id.as_deref())?;
+    enroll(&plan, true)?;
+    print_line(format_args!("keeping the cluster in {}, with its authority", dir.display()))?;
+    if plan.dry_run {
+        return plan.describe().map(|()| 0);
+    }
+    let _lock = plan.lock()?;
+    enroll(&plan, false)?;
+    plan.carry_out().await?;
+    print_line("Revoke the lost machines (`cairn ca ls`); `cairn ca token` lets others join.")?;
+    Ok(0)
+}
+
 /// Adds this machine to a cluster, or disks to this machine.
-pub async fn join(connection: Connection, args: Join) -> Result<u8> {
+pub async fn join(connection: Connection, mut args: Join) -> Result<u8> {
+    // `--disks` takes all words that follow it, so that a pattern of the shell works.
+    if args.token.is_none() && args.token_file.is_none() {
+        let is_token = |word: &mut PathBuf| {
+            word.to_str().is_some_and(|word| word == "-" || word.parse::<JoinToken>().is_ok())
+        };
+        args.token = args.machine.disks.pop_if(is_token).map(|word| word.to_string_lossy().into_owned());
+    }
     let mut token = read_token(args.token, args.token_file)?;
     if !connection.namenodes.is_empty() {
         connection.namenodes.iter().try_for_each(|address| check_address(address))?;
@@ -157,7 +191,10 @@ pub async fn join(connection: Connection, args: Join) -> Result<u8> {
             plan.set_namenodes(cluster.namenodes)?;
             Some(cluster.cluster_id)
         }
-        None => plan.own_cluster().await,
+        None => {
+            plan.check_certificates()?;
+            plan.own_cluster().await
+        }
     };
     plan.check(cluster_id.as_deref())?;
     if plan.dry_run {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use cairn_authority::enrollment::{checked_addresses, identities};
 use cairn_client::Cluster;
+use cairn_host::tls::Tls;
 use cairn_host::tls::files::CERTIFICATE;
 use nix::sys::stat::{Mode, umask};
 
@@ -27,7 +28,7 @@ use crate::quoting::shell_word;
 /// Time limit for one request to the cluster.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time for the nodes to serve, unless `--timeout` gives another one.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a command is to make of this machine.
 pub struct Plan {
@@ -127,6 +128,21 @@ impl Plan {
         ask.await.or_else(|| Some(self.survey.clusters.iter().find(|(dir, _)| is_own(dir))?.1.clone()))
     }
 
+    /// Whether the directory of the namenode is that of a cluster.
+    pub fn has_namenode_state(&self) -> bool {
+        self.survey.clusters.iter().any(|(dir, _)| *dir == self.places.namenode())
+    }
+
+    /// Refuses certificates with which the nodes or commands could not reach the cluster.
+    pub fn check_certificates(&self) -> Result<()> {
+        let dirs = self.setup.is_server().then(|| self.places.node()).into_iter().chain([self.places.user()]);
+        // A namenode replaces them when it starts.
+        for dir in dirs.filter(|_| !self.setup.has_namenode) {
+            Tls::load(&dir).map_err(|error| anyhow!("{error}; give a token from `cairn ca token`"))?;
+        }
+        Ok(())
+    }
+
     fn client(&self) -> Result<cairn_client::Config> {
         Ok(cairn_client::Config {
             namenodes: self.setup.namenodes.clone(),
@@ -153,6 +169,11 @@ impl Plan {
     pub fn check(&mut self, cluster_id: Option<&str>) -> Result<()> {
         self.survey.require_cluster(cluster_id)?;
         let own = self.setup.namenode_address();
+        let known = self.survey.namenode_address.as_ref().filter(|_| self.existing.is_none());
+        if let Some(known) = known.filter(|known| **known != own) {
+            let dir = self.places.namenode();
+            bail!("{} is of a namenode at {known}, not {own}; give --address and --port", dir.display());
+        }
         if self.setup.has_namenode && !self.setup.namenodes.contains(&own) {
             self.setup.namenodes.push(own);
         }

@@ -140,6 +140,7 @@ fn revoke_a_user(hosts: &Hosts) {
         let output = hosts.run("anna@client", "cairn ls --timeout 5 /written");
         !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("revoked")
     });
+    hosts.fails("anna@client", "cairn ca renew --timeout 600", "revoked");
 }
 
 fn replace_a_disk(hosts: &Hosts) {
@@ -206,7 +207,7 @@ fn root_sets_up_units_and_a_refused_command_changes_nothing() {
     hosts.ok("root@h2", r#"mkdir /disk4; echo '{"format":1,"cluster_id":"x","datanode":"d","directory":"d"}' > /disk4/VERSION"#);
     hosts.ok("root@h2", "chown -R cairn /disk4");
     let before = files("root@h2");
-    hosts.ok("root@h2", &format!("{join} /disk1 --dry-run"));
+    hosts.ok("root@h2", &format!("cairn join --dry-run --disks /disk1 {token}"));
     for (rest, cause) in [
         ("/disk1,/disk3", "foreign data"),
         ("/disk4", "another cluster"),
@@ -229,6 +230,35 @@ fn root_sets_up_units_and_a_refused_command_changes_nothing() {
     hosts.fails("root@h2", "cairn init", "is of a cluster that exists");
     more_disks_are_added(&hosts);
     assert_eq!(hosts.ok("root@h2", "find /var/lib/cairn /disk1 /disk2 ! -user cairn"), "");
+}
+
+#[test]
+fn a_backup_gives_a_new_machine_its_certificates() {
+    if !network::can_run() {
+        return;
+    }
+    let mut hosts = Hosts::new(&["h1", "h2", "h3"]);
+    let tokens = tokens(&hosts.follow("root@h1", "cairn init --replication 1"));
+    hosts.follow("root@h2", &with_tokens("cairn join DATANODE_TOKEN --disks /disk1", &tokens));
+    hosts.wait_for("root@h1", "the datanode", |status| has(status, 1, 1));
+    hosts.ok("root@h1", "cairn put /etc/passwd /kept && cairn metadata backup /tmp/backup");
+    hosts.copy("h1", "h3", "/tmp/backup");
+    hosts.lose("h1");
+
+    hosts.ok(
+        "root@h3",
+        "cairn metadata restore /tmp/backup --dir /var/lib/cairn/namenode --advertise 10.77.0.3:7400",
+    );
+    hosts.ok("root@h3", "chown -R cairn:cairn /var/lib/cairn");
+    hosts.fails("root@h3", "cairn init --name h1", "another --name");
+    hosts.fails("root@h3", "cairn init --port 9000", "of a namenode at 10.77.0.3:7400");
+    hosts.follow("root@h3", "cairn init");
+    hosts.ok("root@h3", "cairn ca revoke h1");
+    let token = hosts.ok("root@h3", "cairn ca token datanode");
+    hosts.ok("root@h2", "systemctl stop cairn-datanode");
+    hosts.follow("root@h2", &format!("cairn join {token}"));
+    hosts.wait_for("root@h3", "the datanode", |status| has(status, 1, 1));
+    hosts.ok("root@h3", "cairn cat /kept | cmp - /etc/passwd");
 }
 
 fn more_disks_are_added(hosts: &Hosts) {

@@ -91,6 +91,11 @@ impl Hosts {
         fs::read_to_string(self.path(host, file)).unwrap_or_default()
     }
 
+    /// Copies a file from one host to another.
+    pub fn copy(&self, from: &str, to: &str, file: &str) {
+        fs::copy(self.path(from, file), self.path(to, file)).unwrap();
+    }
+
     fn path(&self, host: &str, file: &str) -> PathBuf {
         self.dir.path().join(host).join(file.trim_start_matches('/'))
     }
@@ -137,7 +142,13 @@ impl Hosts {
     pub fn follow(&self, who: &str, line: &str) -> String {
         let printed = self.ok(who, line);
         for role in ["namenode", "datanode"] {
-            if let Some(start) = printed.lines().find(|line| line.starts_with(&format!("  cairn {role} "))) {
+            if let Some(start) = printed
+                .lines()
+                .find(|line| line.starts_with("  ") && line.contains(&format!(" cairn {role} --config ")))
+            {
+                // These hosts have no PAM.
+                let start = start
+                    .replace("runuser -u cairn --", "setpriv --reuid cairn --regid cairn --clear-groups");
                 self.ok(
                     who,
                     &format!("{start} >> /tmp/cairn-{role}.log 2>&1 & echo $! > /pids/cairn-{role}"),

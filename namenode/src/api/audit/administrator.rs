@@ -1,6 +1,6 @@
 //! Records the requests of administrators that are no commands of the log: as events, and in the audit log.
 
-use cairn_host::tls::peer::{Kind, PeerIdentity};
+use cairn_host::tls::peer::{CertificateIdentity, Kind, PeerIdentity};
 use cairn_metadata::events;
 use cairn_proto::fs::{Event, EventKind, RecordEvents, mutation};
 use cairn_proto::limits::EVENTS;
@@ -11,7 +11,7 @@ use crate::membership::member::Member;
 use crate::propose::own;
 
 /// The user who makes an administrative request.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Administrator {
     uid: Option<u32>,
     /// The holder of the certificate; empty: TLS is off.
@@ -21,11 +21,19 @@ pub struct Administrator {
 impl Administrator {
     /// Returns the user behind `caller`. `uid` is the one that the request names.
     pub fn new(caller: &PeerIdentity, uid: Option<u32>) -> Administrator {
-        let certified = caller.peer().and_then(|peer| match &peer.kind {
-            Kind::User(user) => Some(user.uid),
-            Kind::Node(_) => None,
-        });
-        Administrator { uid: uid.or(certified), holder: crate::api::auth::owner(caller) }
+        let certified = caller.peer().map(Administrator::of).unwrap_or_default();
+        Administrator { uid: uid.or(certified.uid), ..certified }
+    }
+
+    /// Returns the holder of a certificate.
+    pub fn of(holder: &CertificateIdentity) -> Administrator {
+        let uid = if let Kind::User(user) = &holder.kind { Some(user.uid) } else { None };
+        Administrator { uid, holder: holder.to_string() }
+    }
+
+    /// Names this user in an event.
+    pub fn sign(&self, event: &mut Event) {
+        (event.uid, event.value) = (self.uid, self.holder.clone());
     }
 
     /// Writes a request to the audit log, with the error that it has ended in.
@@ -53,8 +61,10 @@ impl Administrator {
         if stored_level(&*member.store).is_none_or(|level| level < EVENTS) {
             return;
         }
-        let (kind, name, value) = (EventKind::Administered.into(), sentence.clone(), self.holder.clone());
-        let events = vec![Event { kind, name, value, uid: self.uid, ..Event::default() }];
+        let mut event =
+            Event { kind: EventKind::Administered.into(), name: sentence.clone(), ..Event::default() };
+        self.sign(&mut event);
+        let events = vec![event];
         if let Err(error) =
             member.proposer.propose(own(mutation::Op::RecordEvents(RecordEvents { events }))).await
         {
