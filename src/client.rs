@@ -198,7 +198,8 @@ pub fn settings(
     config.machine = machine(section.tls.as_deref())?;
     config.host = host_name();
     let version = env!("CARGO_PKG_VERSION");
-    config.name = format!("cairn-{verb}@{}:{} {version}", config.host, std::process::id());
+    config.name =
+        format!("cairn-{}@{}:{} {version}", verb.replace(' ', "-"), config.host, std::process::id());
     let configured = section.operation_timeout_seconds.map(|seconds| Duration::from_secs(seconds.max(1)));
     config.operation_timeout =
         connection.timeout.or(timeout).or(configured).unwrap_or(config.operation_timeout);

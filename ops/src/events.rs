@@ -62,7 +62,10 @@ pub fn describe(event: &Event, user: impl FnOnce(u32) -> String) -> String {
             )
         }
         EventKind::ChunksMissing => format!("{} without any live replica", counted(event.chunks, "chunk")),
-        EventKind::SettingChanged => format!("{name} = {value}{by}"),
+        EventKind::SettingChanged => match value.strip_suffix(" switch") {
+            Some(number) => format!("{name} = {}{by}", if number == "0" { "off" } else { "on" }),
+            None => format!("{name} = {value}{by}"),
+        },
         EventKind::UpgradeFinalized => format!("upgrade to {name} finalized: feature level {value}{by}"),
         EventKind::Restored => {
             format!("metadata restored from {name}, whose last change was {} earlier", span(event.lasted_ns))

@@ -133,7 +133,7 @@ codes! {
         "Give the node a new certificate: by `cairn join` with a new token, or with `cairn ca node`; running processes reload it within seconds.";
     /// A certificate cannot be used.
     CertificateUnusable => "CERTIFICATE_UNUSABLE",
-        "Make a new one with `cairn ca`, and let whoever runs the service read its key.";
+        "Get a new one, by `cairn join` with a new token or from an offline authority, and let whoever runs the service read its key.";
     /// A directory cannot be used.
     DirectoryUnusable => "DIRECTORY_UNUSABLE",
         "Check that its disk is mounted; then create it for the user that the service runs as (`chown cairn:cairn DIR`).";

@@ -23,8 +23,17 @@ pub type ClusterAnswers = (String, Result<Probe, Error>);
 pub fn check_namenodes(answers: &[ClusterAnswers], findings: &mut Findings) -> bool {
     let answered: Vec<(&String, &Probe)> =
         answers.iter().filter_map(|(address, answer)| Some((address, answer.as_ref().ok()?))).collect();
+    let leader =
+        answered.iter().map(|(_, probe)| &probe.reply).find(|one| one.id != 0 && one.id == one.leader_id);
+    // Only if all members answer: the configuration may have another spelling of a member's address.
+    let members = leader.map_or(&[][..], |leader| &leader.namenodes);
+    let is_whole =
+        !members.is_empty() && members.iter().all(|member| answered.iter().any(|(at, _)| *at == member));
     for (address, answer) in answers {
         match answer {
+            Err(_) if is_whole => {
+                findings.fine("namenodes", format!("{address}: not a member of the group any more"))
+            }
             Ok(probe) => check_namenode(address, probe, findings),
             Err(error) => {
                 let text = error.detail.strip_prefix("namenode ").unwrap_or(&error.detail);
@@ -163,6 +172,17 @@ mod tests {
         assert!(!led && all.contains(&(Level::Failure, HealthCode::ClusterUnreachable)));
         let (led, mixed) = codes(vec![Ok(probe("c", 0)), Ok(probe("d", 0))]);
         assert!(!led && mixed == [(Level::Failure, HealthCode::ClustersMixed)]);
+    }
+
+    #[test]
+    fn a_namenode_that_has_left_the_group_may_be_silent() {
+        let with = |members: &[&str]| {
+            let mut leader = probe("c", 0);
+            leader.reply.namenodes = members.iter().map(|member| (*member).into()).collect();
+            codes(vec![Ok(leader), Err(ErrorCode::Timeout.because("namenode b:1 does not answer"))]).1
+        };
+        assert_eq!(with(&["a:1"]), []);
+        assert_eq!(with(&["a:1", "b:1"]), [(Level::Warning, HealthCode::NamenodeSilent)]);
     }
 
     #[test]

@@ -52,6 +52,12 @@ pub enum TlsError {
 impl fmt::Display for TlsError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            TlsError::Unreadable(path, error) if error.kind() == io::ErrorKind::PermissionDenied => write!(
+                out,
+                "cannot read {}: {error}; run this as its owner, or get a certificate of your own: an administrator's \
+                 `cairn ca token client --user NAME`, and `cairn join` with that",
+                path.display()
+            ),
             TlsError::Unreadable(path, error) => write!(
                 out,
                 "cannot read {}: {error}; `cairn ca node` and `cairn ca user` make a directory with {CA}, \
@@ -92,7 +98,7 @@ pub(super) struct Loaded {
     pub(super) open: Arc<ServerConfig>,
     /// For HTTP, where clients need no certificate.
     pub(super) http: Arc<ServerConfig>,
-    /// Verifies the certificates of clients.
+    /// Verifies the certificates of clients, and logs nothing.
     pub(super) client_verifier: Arc<dyn ClientCertVerifier>,
 }
 
@@ -128,7 +134,6 @@ pub(super) fn load(dir: &Path) -> Result<Loaded, TlsError> {
 
     let peer = check_own(&certificate_path, &chain, &*strict)?;
     let invalid = |error: rustls::Error| TlsError::Malformed(key_path.clone(), error.to_string());
-    let client_verifier: Arc<dyn ClientCertVerifier> = Arc::new(ClientVerifier(strict));
     let serve = |verifier: Arc<dyn ClientCertVerifier>| -> Result<ServerConfig, TlsError> {
         let mut config = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&version::TLS13])
@@ -144,7 +149,7 @@ pub(super) fn load(dir: &Path) -> Result<Loaded, TlsError> {
     let open = serve(Arc::new(ClientVerifier(lenient)))?;
     let mut http = open.clone();
     http.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let server = serve(client_verifier.clone())?;
+    let server = serve(Arc::new(ClientVerifier(strict.clone())))?;
     let mut client = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&version::TLS13])
         .map_err(invalid)?
@@ -155,7 +160,7 @@ pub(super) fn load(dir: &Path) -> Result<Loaded, TlsError> {
     client.resumption = Resumption::disabled();
     let (client, server, http) = (Arc::new(client), Arc::new(server), Arc::new(http));
     let ends_ns = ends_ns(&chain[0], &authorities).unwrap_or((i64::MAX, i64::MAX));
-    Ok(Loaded { peer, ends_ns, client, server, open: Arc::new(open), http, client_verifier })
+    Ok(Loaded { peer, ends_ns, client, server, open: Arc::new(open), http, client_verifier: strict })
 }
 
 fn ends_ns(own: &CertificateDer<'_>, authorities: &[CertificateDer<'_>]) -> Option<(i64, i64)> {

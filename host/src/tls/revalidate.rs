@@ -12,6 +12,8 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::Tls;
 use super::files::Loaded;
+use super::peer::CertificateIdentity;
+use crate::log_rate_limit::LogRateLimit;
 
 /// Time after which a certificate is verified again.
 const REVALIDATE_INTERVAL: Duration = Duration::from_secs(60);
@@ -40,11 +42,18 @@ impl PeerRevalidator {
         let Some((certificate, intermediates)) = chain.and_then(<[_]>::split_first) else { return Ok(()) };
         match self.loaded.client_verifier.verify_client_cert(certificate, intermediates, UnixTime::now()) {
             Ok(_) => Ok(()),
-            // The verifier has logged the reason.
-            Err(_) => Err(io::Error::new(
-                io::ErrorKind::PermissionDenied,
-                "the peer's certificate is no longer valid",
-            )),
+            Err(why) => {
+                // No warning: this also ends the connections from before a renewal or a rotation.
+                static LINES: LogRateLimit = LogRateLimit::new();
+                if let Some((left_out, holder)) = LINES.admit().zip(CertificateIdentity::of(certificate)) {
+                    let text = "its certificate of then has ended; it reconnects if it has a good one";
+                    tracing::info!(left_out, %why, "older connection of {holder} closed: {text}");
+                }
+                Err(io::Error::new(
+                    io::ErrorKind::PermissionDenied,
+                    "the peer's certificate is no longer valid",
+                ))
+            }
         }
     }
 }

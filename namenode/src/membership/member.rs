@@ -303,6 +303,12 @@ impl Member {
             status.certificates = self.group.certificate().map(|_| {
                 let authority = self.view(cairn_metadata::authority::authority).ok().flatten();
                 let life_ms = authority.map_or(0, |authority| authority.certificate_life_ms);
+                for node in
+                    status.datanodes.iter_mut().filter(|node| life_ms != 0 && node.certificate.is_none())
+                {
+                    let recorded = self.view(|view| Ok(cairn_authority::recorded_ends(view, &node.host)));
+                    node.certificate = recorded.ok().flatten();
+                }
                 CertificatesInfo { now_ns: self.clock.now_ns(), life_ms }
             });
             status.work = Some(Box::new(self.counters.work()));

@@ -113,7 +113,9 @@ impl Users {
     pub fn connect(&self, caller: &PeerIdentity, owner: &str, client: &str, now_ns: i64) -> Meter {
         let certified = match caller.peer() {
             Some(CertificateIdentity { name, kind: Kind::User(user) }) if !user.is_super() => {
-                Some((user.uid, name.clone()))
+                // The machines of all datanodes share a number.
+                let is_shared = cairn_authority::is_machine_user(name);
+                Some((user.uid, if is_shared { String::new() } else { name.clone() }))
             }
             _ => None,
         };
