@@ -5,7 +5,7 @@ mod one_state;
 mod with_xattr;
 
 use cairn_proto::ErrorCode;
-use cairn_proto::fs::{Answer, Cred, Query, answer};
+use cairn_proto::fs::{Answer, Attr, Cred, Listing, Query, answer};
 
 use crate::data::tail;
 use crate::error::{ApplyError, ApplyResult, split_error};
@@ -29,7 +29,8 @@ pub fn answer(view: &dyn View, cred: &Cred, query: &Query) -> Result<Answer, Sto
 /// Like [`answer()`], but a directory that is delegated to another session than `session` (0: a client
 /// without one) is refused with `Delegated`, and so is a file with a tail, except in a listing.
 pub fn answer_to(view: &dyn View, session: u64, cred: &Cred, query: &Query) -> Result<Answer, StoreError> {
-    let answered = answer(&SessionView { view, session }, cred, query)?;
+    let mut answered = answer(&SessionView { view, session }, cred, query)?;
+    hide_ended_delegations(view, &mut answered)?;
     let file = match &answered.result {
         Some(answer::Result::Attr(attr)) => Some(*attr),
         Some(answer::Result::AttrWithXattr(found)) => found.attr,
@@ -43,6 +44,25 @@ pub fn answer_to(view: &dyn View, session: u64, cred: &Cred, query: &Query) -> R
         return Ok(Answer { result: Some(answer::Result::Error(error)) });
     }
     Ok(answered)
+}
+
+/// A directory goes on naming its session when that has ended. Clients would take no lease on it.
+fn hide_ended_delegations(view: &dyn View, answered: &mut Answer) -> Result<(), StoreError> {
+    let hide = |attr: &mut Attr| {
+        if attr.delegated
+            && let Some(inode) = records::inode(view, attr.inode)?
+        {
+            attr.delegated = records::session(view, inode.delegated_to)?.is_some();
+        }
+        Ok(())
+    };
+    match &mut answered.result {
+        Some(answer::Result::Attr(attr)) => hide(attr),
+        Some(answer::Result::Listing(Listing { entries, directory, .. })) => {
+            entries.iter_mut().flat_map(|entry| &mut entry.attr).chain(directory).try_for_each(hide)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// A view for the queries of one session.

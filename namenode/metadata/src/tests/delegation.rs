@@ -444,3 +444,19 @@ fn a_directory_with_content_of_others_is_not_delegated() {
     let by_user = cluster.run(Op::DelegateTree(DelegateTree { inodes })).unwrap_err();
     assert_eq!(by_user.code, ErrorCode::NotPermitted);
 }
+
+#[test]
+fn a_directory_whose_session_has_ended_can_be_leased() {
+    let mut cluster = DelegatedDir::new().cluster;
+    let is_delegated = |cluster: &TestCluster| {
+        let list = cairn_proto::fs::ListDirectory { at: at(""), ..Default::default() };
+        let query = cairn_proto::fs::Query { op: Some(cairn_proto::fs::query::Op::List(list)) };
+        match cluster.view(|view| crate::answer_to(view, 0, &cluster.cred, &query).unwrap().result) {
+            Some(cairn_proto::fs::answer::Result::Listing(page)) => page.entries[0].attr.unwrap().delegated,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert!(is_delegated(&cluster));
+    cluster.run(Op::CloseSession(Default::default())).unwrap();
+    assert!(!is_delegated(&cluster));
+}
