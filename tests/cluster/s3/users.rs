@@ -58,8 +58,11 @@ fn keys_are_known_everywhere_until_they_are_removed() {
             String::from_utf8(cluster.run_elsewhere(&[&["s3", "key", "create"], more].concat()).stdout)
                 .unwrap()
         };
-        let found = exports(&[]);
-        assert!(found.contains(&first.address) || found.contains(&second.address), "{found}");
+        // Gateways that an earlier test has killed keep their sessions for a lease.
+        let sessions = || cluster.ok(&["sessions", "--json"]);
+        let (before, found, after) = (sessions(), exports(&[]), sessions());
+        let url = found.lines().find_map(|line| line.strip_prefix("export AWS_ENDPOINT_URL=")).expect(&found);
+        assert!((before + &after).contains(url.trim_matches('\'')), "{found}{after}");
         assert!(exports(&["--endpoint", "https://s3.example"]).contains("https://s3.example"));
     }
     // Nobody but root reads a secret.
