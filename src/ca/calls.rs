@@ -17,6 +17,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a namenode to answer, which includes a round of the log.
 const CALL_TIMEOUT: Duration = Duration::from_secs(12);
 const RETRY_AFTER: Duration = Duration::from_millis(250);
+const NO_AUTHORITY: &str = "it keeps no authority";
 /// The code of a failed handshake. The authority itself refuses with others.
 const REJECTED: ErrorCode = ErrorCode::PermissionDenied;
 
@@ -43,9 +44,7 @@ impl Reply for AuthorityReply {
 
 impl Reply for GetAuthorityReply {
     fn refusal(&self) -> Option<(fs::Error, &str)> {
-        self.certificates
-            .is_empty()
-            .then(|| (ErrorCode::Unavailable.because("it keeps no authority").into(), ""))
+        self.certificates.is_empty().then(|| (ErrorCode::Unavailable.because(NO_AUTHORITY).into(), ""))
     }
 }
 
@@ -125,16 +124,23 @@ impl Namenodes {
             Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ErrorCode::NotSupported
                 .because(format!("the namenode {address} is of a version that keeps no authority"))),
             Ok(Err(status)) => {
-                let causes =
+                let mut causes =
                     std::iter::successors(std::error::Error::source(&status), |error| error.source());
                 let is_rejection = |error: &(dyn std::error::Error + 'static)| {
                     error
                         .downcast_ref::<io::Error>()
                         .is_some_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
                 };
-                let code = if causes.clone().any(is_rejection) { REJECTED } else { ErrorCode::Unavailable };
-                Err(code
-                    .because(causes.last().map_or_else(|| status.message().to_owned(), ToString::to_string)))
+                let text =
+                    causes.clone().last().map_or_else(|| status.message().to_owned(), ToString::to_string);
+                Err(match causes.any(is_rejection) {
+                    // The alert for a machine that has none: the cluster may just be starting.
+                    true if text.contains("CertificateRequired") => {
+                        ErrorCode::Unavailable.because(NO_AUTHORITY)
+                    }
+                    true => REJECTED.because(text),
+                    false => ErrorCode::Unavailable.because(text),
+                })
             }
             Err(_) => Err(ErrorCode::Timeout.because("no answer")),
         }

@@ -20,7 +20,7 @@ use crate::connection::{Connection, WithConnection};
 use crate::exit::Usage;
 use crate::output;
 pub use authority::{Authority, CertificateRequest, days};
-pub use renewal::{is_kept, keep, keep_for_command, known_namenodes};
+pub use renewal::{is_kept, keep, keep_for_command, known_namenodes, refresh};
 
 /// `cairn ca ...`.
 #[derive(Subcommand)]

@@ -163,6 +163,10 @@ async fn set_up_restored(mut plan: Plan) -> Result<u8> {
     let _lock = plan.lock()?;
     enroll(&plan, false)?;
     plan.carry_out().await?;
+    // A lost machine with this address can be revoked only once these are recorded. The namenode asks by itself, but later.
+    for dir in [plan.places.node(), plan.places.user()] {
+        drop(crate::ca::refresh(&dir, &[], None).await);
+    }
     print_line("Revoke the lost machines (`cairn ca ls`); `cairn ca token` lets others join.")?;
     Ok(0)
 }
