@@ -58,6 +58,7 @@ impl File {
 impl Inode {
     /// Commits all writes so far; `durable`: waits until they are on the disks of all replicas.
     pub(super) async fn flush(self: &Arc<Inode>, descriptor: &Descriptor, durable: bool) -> Result<()> {
+        let _no_overwrites = self.flushing.read().await;
         if durable { self.sync_here(descriptor).await } else { self.commit_all().await }
     }
 

@@ -28,6 +28,8 @@ pub(crate) struct Inode {
     pub(super) append_done: Notify,
     /// Held during each commit, so that commits of one file go in order.
     pub(super) committing: tokio::sync::Mutex<()>,
+    /// Shared by flushes, and taken alone by a write over uncommitted bytes: a flush under way would commit neither version.
+    pub(super) flushing: tokio::sync::RwLock<()>,
     /// Whether a background commit is under way.
     pub(super) busy: AtomicBool,
     /// See [`File::dropped`](super::File::dropped).
@@ -99,6 +101,7 @@ impl Inode {
                 state: Mutex::new(State::new(Arc::clone(&entry), cred.clone(), layout)),
                 append_done: Notify::new(),
                 committing: tokio::sync::Mutex::default(),
+                flushing: tokio::sync::RwLock::default(),
                 busy: AtomicBool::new(false),
                 dropped: watch::Sender::new(()),
             }

@@ -133,6 +133,11 @@ impl Overlay {
         self.spans.last_key_value().map_or(0, |(start, span)| start + span.length)
     }
 
+    /// Returns whether a span has bytes in `[start, end)`.
+    pub(crate) fn overlaps(&self, start: u64, end: u64) -> bool {
+        self.spans.range(..end).next_back().is_some_and(|(from, span)| from + span.length > start)
+    }
+
     /// Writes `data` at `offset`, over any earlier writes. Returns how many buffered bytes it replaced.
     pub(crate) fn write(&mut self, offset: u64, data: Bytes) -> u64 {
         let length = data.len() as u64;

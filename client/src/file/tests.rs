@@ -393,3 +393,19 @@ async fn attributes_of_an_own_file_follow_what_is_set_after_its_last_name_went()
     assert_eq!(cluster.set_attr(&root(), chmod).await.unwrap().mode & 0o777, 0o600);
     assert_eq!(file.attr().mode & 0o777, 0o600);
 }
+
+#[tokio::test]
+async fn a_sync_commits_a_range_that_is_overwritten_meanwhile() {
+    let (group, _datanodes, _cluster, file) = one_file().await;
+    file.write_at(0, Bytes::from_static(b"old")).await.unwrap();
+    let overwrite = async {
+        while file.inode.state().overlay.buffered() > 0 {
+            tokio::task::yield_now().await;
+        }
+        file.write_at(0, Bytes::from_static(b"new")).await
+    };
+    let (synced, written) = tokio::join!(file.sync(), overwrite);
+    synced.and(written).unwrap();
+    let seen = seen_by_others(&group, file.attr().inode).await;
+    assert!(seen == b"old" || seen == b"new", "{seen:?}");
+}

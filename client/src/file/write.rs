@@ -55,7 +55,7 @@ impl File {
             inode.client.reserve_bytes(length).await?;
             if is_space_scarce {
                 self.write_through(at, piece).await?;
-            } else if self.buffer(at, piece, None)? {
+            } else if self.buffer(at, piece, None).await? {
                 inode.limit_spans().await?;
             }
             at += length;
@@ -65,13 +65,25 @@ impl File {
 
     /// Buffers a piece, and sends buffered bytes if there are enough. True: a commit was due, and is started. With `results`,
     /// all buffered bytes are sent at once, and their writer waits for the results.
-    fn buffer(&self, at: u64, piece: Bytes, results: Option<AppendResults>) -> Result<bool> {
-        let state = self.inode.state();
-        // Not earlier: the delegation may end while the write waits for a chunk or for memory.
-        self.descriptor
-            .check_offsets(&state)
-            .inspect_err(|_| self.inode.client.release(piece.len() as u64))?;
-        Ok(self.buffer_locked(state, at, piece, results))
+    async fn buffer(&self, at: u64, piece: Bytes, results: Option<AppendResults>) -> Result<bool> {
+        let (inode, length) = (&self.inode, piece.len() as u64);
+        let mut turn = None;
+        loop {
+            {
+                let state = inode.state();
+                let replaces = state.overlay.overlaps(at, at + length);
+                turn = turn.or_else(|| replaces.then(|| inode.flushing.try_write().ok()).flatten());
+                if !replaces || turn.is_some() {
+                    // Not earlier: the delegation may end while the write waits for a chunk or for memory.
+                    self.descriptor.check_offsets(&state).inspect_err(|_| inode.client.release(length))?;
+                    return Ok(self.buffer_locked(state, at, piece, results));
+                }
+            }
+            // The caller may be cancelled while it waits.
+            inode.client.release(length);
+            turn = Some(inode.flushing.write().await);
+            inode.client.reserve_bytes(length).await?;
+        }
     }
 
     /// Writes a piece, and waits until the datanodes have it. If they have no room for it, the file stays as it was
@@ -80,7 +92,7 @@ impl File {
         // Earlier writes were acknowledged, and must not fail with this one.
         self.inode.push_out(false);
         let (results, mut appends) = mpsc::unbounded_channel();
-        self.buffer(at, piece, Some(results))?;
+        self.buffer(at, piece, Some(results)).await?;
         // Ends when the last append has dropped its sender.
         while let Some(result) = appends.recv().await {
             result?;
