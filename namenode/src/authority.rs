@@ -29,6 +29,7 @@ use crate::config::Config;
 use crate::membership::member::{Member, STORE};
 use crate::membership::node_state::NodeState;
 use crate::propose::own;
+use crate::raft::StoredGroup;
 use crate::repeated_log::RepeatedLog;
 use crate::run::lock_directory;
 use crate::store::RedbStore;
@@ -245,7 +246,15 @@ pub fn reissue_expired(config: &Config, dir: &Path) -> Result<(), Error> {
 
 /// Returns the first certificates for the machine of a namenode that was restored, and does not run yet.
 pub fn enroll_restored(config: &Config, request: &EnrollRequest) -> Result<CertificateReply, Error> {
-    read_stopped(config, |view| enrollment::enroll_restored(view, request, config.host.clock.now_ns()))
+    read_stopped(config, |view| {
+        let members = Vec::from_iter(StoredGroup::of(view).map_err(failed)?.members.into_values());
+        if !members.contains(&config.advertise) {
+            let (known, own) = (members.join(" or "), &config.advertise);
+            let why = format!("it is of a namenode at {known}, not {own}; give --address and --port");
+            return Err(ErrorCode::Invalid.because(why));
+        }
+        enrollment::enroll_restored(view, request, config.host.clock.now_ns())
+    })
 }
 
 fn read_stopped<T>(config: &Config, read: impl Fn(&dyn View) -> Result<T, Error>) -> Result<T, Error> {

@@ -135,7 +135,8 @@ pub async fn enroll(token: &JoinToken, machine: &Machine, dry_run: bool) -> Resu
 
 /// Gives a new machine its certificates from the authority in `namenode`, the restored directory of a namenode with this address.
 pub fn enroll_restored(namenode: &Path, address: &str, machine: &Machine, dry_run: bool) -> Result<()> {
-    let config = cairn_namenode::Config { dir: namenode.to_owned(), ..cairn_namenode::Config::default() };
+    let (dir, advertise) = (namenode.to_owned(), address.to_owned());
+    let config = cairn_namenode::Config { dir, advertise, ..cairn_namenode::Config::default() };
     let ask = |dry_run| {
         let reply =
             cairn_namenode::enroll_restored(&config, &request(machine, TokenRole::Namenode, dry_run)?);

@@ -22,8 +22,6 @@ pub struct Survey {
     pub new_disks: Vec<PathBuf>,
     /// The directories that belong to a cluster, with its id.
     pub clusters: Vec<(PathBuf, String)>,
-    /// The address that the namenode's directory was made for, if it says so.
-    pub namenode_address: Option<String>,
     /// What is allowed, and may be a mistake.
     pub warnings: Vec<String>,
 }
@@ -31,12 +29,10 @@ pub struct Survey {
 impl Survey {
     /// Examines the directory of a namenode.
     pub fn add_namenode(&mut self, places: &Places, dir: &Path) -> Result<()> {
-        let mut examine = || match fs::read(dir.join("identity.json")) {
+        let examine = || match fs::read(dir.join("identity.json")) {
             Ok(text) => {
                 let identity: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
                 let cluster_id = identity["cluster_id"].as_str().context("its identity.json is damaged")?;
-                let address = &identity["first_members"][identity["id"].to_string()];
-                self.namenode_address = address.as_str().map(String::from);
                 places.check_usable(dir, false).map(|()| Some(cluster_id.to_owned()))
             }
             Err(_) => require_empty(dir).and_then(|()| places.check_usable(dir, true)).map(|()| None),

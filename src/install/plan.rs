@@ -169,11 +169,6 @@ impl Plan {
     pub fn check(&mut self, cluster_id: Option<&str>) -> Result<()> {
         self.survey.require_cluster(cluster_id)?;
         let own = self.setup.namenode_address();
-        let known = self.survey.namenode_address.as_ref().filter(|_| self.existing.is_none());
-        if let Some(known) = known.filter(|known| **known != own) {
-            let dir = self.places.namenode();
-            bail!("{} is of a namenode at {known}, not {own}; give --address and --port", dir.display());
-        }
         if self.setup.has_namenode && !self.setup.namenodes.contains(&own) {
             self.setup.namenodes.push(own);
         }
