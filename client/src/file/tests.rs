@@ -395,7 +395,7 @@ async fn attributes_of_an_own_file_follow_what_is_set_after_its_last_name_went()
 }
 
 #[tokio::test]
-async fn a_sync_commits_a_range_that_is_overwritten_meanwhile() {
+async fn a_flush_commits_a_range_that_is_overwritten_meanwhile() {
     let (group, _datanodes, _cluster, file) = one_file().await;
     file.write_at(0, Bytes::from_static(b"old")).await.unwrap();
     let overwrite = async {
@@ -404,8 +404,8 @@ async fn a_sync_commits_a_range_that_is_overwritten_meanwhile() {
         }
         file.write_at(0, Bytes::from_static(b"new")).await
     };
-    let (synced, written) = tokio::join!(file.sync(), overwrite);
-    synced.and(written).unwrap();
+    let (flushed, written) = tokio::join!(file.flush(), overwrite);
+    flushed.and(written).unwrap();
     let seen = seen_by_others(&group, file.attr().inode).await;
     assert!(seen == b"old" || seen == b"new", "{seen:?}");
 }
