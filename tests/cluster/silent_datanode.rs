@@ -69,12 +69,17 @@ fn a_datanode_that_vanishes_during_a_sync_is_not_taken_for_a_slow_disk() {
         let _stop = Stop(&stop);
         scope.spawn(|| record(&path, &stop, &written));
         reach("records", 20);
-        let frozen = Frozen::node(&cluster, &cluster.busiest_datanode());
-        reach("records without it", written.load(Ordering::Relaxed) + 20);
-        drop(frozen);
+        // One of the datanodes is not in the chain, and the writer does not miss it.
+        for name in ["dn1", "dn2", "dn3", "dn4"] {
+            let _frozen = Frozen::node(&cluster, name);
+            reach("records without it", written.load(Ordering::Relaxed) + 20);
+            if !failures(&cluster).is_empty() {
+                break;
+            }
+        }
     });
     let failed = failures(&cluster);
-    assert!(!failed.is_empty(), "it was in the chain");
+    assert!(!failed.is_empty(), "one of them was in the chain");
     // A slow disk would have had 15 s for its sync.
     assert!(failed.iter().all(|line| !line.contains("15000 ms")), "{failed:?}");
     let lines = fs::read_to_string(&path).expect("the file").lines().count() as u64;
