@@ -10,7 +10,7 @@ use cairn_proto::fs::{Authority, ChangeAuthority, Holder, NamenodeInfo, Signer, 
 use cairn_proto::{ErrorCode, Result};
 
 use crate::certificate::Certificate;
-use crate::holder::{MACHINE_SUFFIX, awaited, is_valid, machine_user, needs_signer};
+use crate::holder::{MACHINE_SUFFIX, awaited, is_machine_user, is_valid, machine_user, needs_signer};
 use crate::signer::{self, SIGNER_LIFE};
 use crate::token::{self, JoinToken, role_name};
 use crate::{Decision, authority, change, current, invalid, nanoseconds, records, refused, renewal, stored};
@@ -91,9 +91,7 @@ fn create_token(
         return Err(invalid("a token lives for up to 366 days, and has at least one use"));
     }
     let person = CertificateIdentity::parse(&request.user).filter(|user| {
-        matches!(user.kind, Kind::User(_))
-            && !user.name.ends_with(MACHINE_SUFFIX)
-            && role == TokenRole::Client
+        matches!(user.kind, Kind::User(_)) && !is_machine_user(&user.name) && role == TokenRole::Client
     });
     if person.is_none() && !request.user.is_empty() {
         return Err(invalid(format!(

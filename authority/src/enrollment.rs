@@ -10,7 +10,7 @@ use cairn_proto::control::{CertificateReply, EnrollRequest};
 use cairn_proto::fs::{Holder, Token, TokenRole};
 use rustls_pki_types::ServerName;
 
-use crate::holder::{self, MACHINE_SUFFIX, is_valid, machine_user};
+use crate::holder::{self, MACHINE_SUFFIX, is_machine_user, is_valid, machine_user};
 use crate::token::{digest, role_name};
 use crate::{Decision, authority, change, common_files, current, invalid, records, refused, stored};
 
@@ -21,7 +21,7 @@ const NOBODY: u32 = 65_534;
 
 /// Returns the identities of a machine: its node, unless it is a client, and the user of its commands.
 pub fn identities(name: &str, role: TokenRole) -> Result<(Option<CertificateIdentity>, CertificateIdentity)> {
-    if !is_name(&machine_user(name)) || !is_name(name) || name.ends_with(MACHINE_SUFFIX) {
+    if !is_name(&machine_user(name)) || !is_name(name) || is_machine_user(name) {
         return Err(invalid(format!(
             "{name:?} is no name of a machine: up to 59 letters, digits, dots, dashes and underscores, without {MACHINE_SUFFIX} at the end"
         )));
