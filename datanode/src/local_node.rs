@@ -111,6 +111,7 @@ impl LocalNode for Arc<NamenodeSession> {
 
     fn acknowledged(&self, cluster_id: &str, ack: &HeartbeatAck) {
         self.store.set_leaving(ack.leaving);
+        self.store.allow_journals(ack.feature_level >= cairn_proto::limits::JOURNALS);
         if let Some(keys) = &ack.keys {
             self.trust.set_keys(cluster_id, keys);
         }

@@ -132,6 +132,8 @@ pub const TAILS: u32 = 10;
 pub const CHUNK_INDEX: u32 = 10;
 /// Feature level from which on a datanode can be forgotten; see [`FEATURE_LEVEL`].
 pub const FORGOTTEN_DATANODES: u32 = 10;
+/// Feature level from which on datanodes keep copies of small appends in their checksum files; see [`FEATURE_LEVEL`].
+pub const JOURNALS: u32 = 10;
 /// Feature level from which on the wait of repair for a dead datanode is a setting; see [`FEATURE_LEVEL`].
 pub const REPAIR_WAITS: u32 = 10;
 /// Feature level from which on a command leaves work on many extents to the leader; see [`FEATURE_LEVEL`].

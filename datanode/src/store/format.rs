@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! open:    header (32) | record (16) | record | ...        appended as the chunk grows, with commit records (`commits.rs`)
+//!                                                          and copies of small appends (`journal.rs`)
 //! sealed:  header (32) | seal (64) | record (16) a block   written once
 //! ```
 //!
@@ -17,8 +18,10 @@ pub const HEADER: usize = 32;
 pub const RECORD: usize = 16;
 /// Bytes of a seal.
 pub const SEAL: usize = 64;
-/// The only version that this program writes and reads.
+/// The version of all files but journals.
 pub const VERSION: u32 = 1;
+/// The version of a [`Kind::Journal`]. Programs that would overlook its bytes refuse to start with it.
+pub const JOURNAL_VERSION: u32 = 2;
 
 const HEADER_MAGIC: [u8; 8] = *b"CAIRNCRC";
 const SEAL_MAGIC: [u8; 8] = *b"CAIRNSEL";
@@ -30,6 +33,8 @@ pub enum Kind {
     Open = 0,
     /// A seal and one record a block.
     Sealed = 1,
+    /// A log of records that may have bytes which the data file lacks.
+    Journal = 2,
 }
 
 /// Why a header cannot be used.
@@ -55,7 +60,8 @@ impl Header {
     pub fn encode(&self) -> [u8; HEADER] {
         let mut out = [0; HEADER];
         out[0..8].copy_from_slice(&HEADER_MAGIC);
-        out[8..12].copy_from_slice(&VERSION.to_le_bytes());
+        let version = if self.kind == Kind::Journal { JOURNAL_VERSION } else { VERSION };
+        out[8..12].copy_from_slice(&version.to_le_bytes());
         out[12..16].copy_from_slice(&(BLOCK_SIZE as u32).to_le_bytes());
         out[16..24].copy_from_slice(&self.chunk.to_le_bytes());
         out[24..28].copy_from_slice(&(self.kind as u32).to_le_bytes());
@@ -73,7 +79,7 @@ impl Header {
             return Err(Refused::Damaged("the header's checksum does not hold"));
         }
         let version = u32_at(bytes, 8);
-        if version != VERSION {
+        if version != VERSION && version != JOURNAL_VERSION {
             return Err(Refused::Newer(version));
         }
         if u32_at(bytes, 12) != BLOCK_SIZE as u32 {
@@ -82,9 +88,11 @@ impl Header {
         if u64_at(bytes, 16) != chunk {
             return Err(Refused::Damaged("it belongs to another chunk"));
         }
-        let kind = match u32_at(bytes, 24) {
-            0 => Kind::Open,
-            1 => Kind::Sealed,
+        let kind = match (version, u32_at(bytes, 24)) {
+            (VERSION, 0) => Kind::Open,
+            (VERSION, 1) => Kind::Sealed,
+            (JOURNAL_VERSION, 2) => Kind::Journal,
+            (JOURNAL_VERSION, _) => return Err(Refused::Newer(version)),
             _ => return Err(Refused::Damaged("unknown kind")),
         };
         Ok(Header { chunk, kind })
@@ -186,7 +194,7 @@ pub(super) fn salted(chunk: u64, bytes: &[u8]) -> u32 {
     crc32c_append(crc32c(&chunk.to_le_bytes()), bytes)
 }
 
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
+pub(super) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
@@ -225,7 +233,10 @@ mod tests {
         let header = Header { chunk: 7, kind: Kind::Sealed };
         let record = Record { block: 1, length: 5, crc: 9 };
         let seal = Seal { length: 99, blake3: [3; 32] };
-        assert_eq!(Header::decode(&header.encode(), 7), Ok(header));
+        for kind in [Kind::Open, Kind::Sealed, Kind::Journal] {
+            let header = Header { kind, ..header };
+            assert_eq!(Header::decode(&header.encode(), 7), Ok(header));
+        }
         assert_eq!(Record::decode(&record.encode(7), 7), Some(record));
         assert_eq!(Seal::decode(&seal.encode(7), 7), Some(seal));
         for bit in 0..HEADER * 8 {
@@ -255,9 +266,9 @@ mod tests {
     #[test]
     fn a_later_version_is_told_from_damage() {
         let mut bytes = Header { chunk: 7, kind: Kind::Open }.encode();
-        bytes[8] = 2;
+        bytes[8] = 3;
         let crc = crc32c(&bytes[..28]);
         bytes[28..].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(Header::decode(&bytes, 7), Err(Refused::Newer(2)));
+        assert_eq!(Header::decode(&bytes, 7), Err(Refused::Newer(3)));
     }
 }

@@ -19,8 +19,10 @@ mod incarnation;
 mod incoming;
 mod index;
 mod inventory;
+mod journal;
 mod lookup;
 mod open;
+mod open_log;
 mod open_shared;
 mod pending_reports;
 mod prewritten;
@@ -61,7 +63,8 @@ use directory::SpaceUsage;
 use duplicates::DuplicateReplicas;
 use identity::Identity;
 use lookup::Replicas;
-use replica::{OpenLog, State};
+use open_log::OpenLog;
+use replica::State;
 
 /// Time for which an operation waits for another one on the same chunk.
 const CHUNK_LOCK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -107,6 +110,8 @@ pub struct Store {
     released: Condvar,
     /// The datanode is being decommissioned: it accepts no appends.
     leaving: AtomicBool,
+    /// No earlier version has to read the files any more: new chains may use journals.
+    may_journal: AtomicBool,
 }
 
 /// Creates the files of an open replica.
@@ -173,6 +178,11 @@ impl Store {
         }
     }
 
+    /// Sets whether chains that open from now on may keep [journals](journal).
+    pub(crate) fn allow_journals(&self, is_allowed: bool) {
+        self.may_journal.store(is_allowed, Ordering::Relaxed);
+    }
+
     /// Fails while the datanode is being decommissioned: a chunk that is open here could never be copied
     /// elsewhere.
     pub fn check_accepts_appends(&self) -> Result<()> {
@@ -203,7 +213,8 @@ impl Store {
         if let Some(writer) = replica.writer() {
             wait_for_dead_writer(&replica, &writer)?;
         }
-        let appender = replica.take_writer(Arc::<U>::downgrade(upstream))?;
+        let may_journal = self.may_journal.load(Ordering::Relaxed);
+        let appender = replica.take_writer(Arc::<U>::downgrade(upstream), may_journal)?;
         if appender.length() != length {
             let had = appender.length();
             return Err(
@@ -526,7 +537,7 @@ fn close_directory(dir: &Arc<Directory>, replicas: &[Arc<Replica>]) {
             }
             // A failed sync may be the cause: the content of its files must not be trusted.
             ReplicaState::Damaged => Err(ErrorCode::Corrupt.because(format!("chunk {}", replica.chunk()))),
-            ReplicaState::Sealed | ReplicaState::Gone => Ok(0),
+            ReplicaState::Sealed | ReplicaState::Gone => Ok(()),
         };
         if let Err(error) = synced {
             tracing::warn!(

@@ -120,6 +120,7 @@ impl Store {
             locked_chunks: Mutex::new(HashSet::new()),
             released: Condvar::new(),
             leaving: AtomicBool::new(false),
+            may_journal: AtomicBool::new(false),
         })
     }
 

@@ -16,7 +16,7 @@ const SMALL_WRITE: u64 = 64 << 10;
 const SMALL_WRITES: u32 = 4;
 /// Number of zeros written at a time to the data file.
 const DATA_STEP: u64 = 1 << 20;
-/// Number of zeros written at a time to the checksum file.
+/// Minimum number of zeros written at a time to the checksum file. The steps grow with it, up to those of the data file.
 const LOG_STEP: u64 = 64 << 10;
 
 static ZEROS: [u8; DATA_STEP as usize] = [0; DATA_STEP as usize];
@@ -30,6 +30,8 @@ pub(super) struct Prewritten {
     data_end: u64,
     /// The same for the checksum file.
     log_end: u64,
+    /// Number of zeros in the last step of the checksum file.
+    log_step: u64,
 }
 
 impl Prewritten {
@@ -38,25 +40,38 @@ impl Prewritten {
         self.small_writes = if bytes <= SMALL_WRITE { self.small_writes.saturating_add(1) } else { 0 };
     }
 
+    /// Whether more small synced writes are expected.
+    pub fn expects_small_writes(&self) -> bool {
+        self.small_writes >= SMALL_WRITES
+    }
+
+    /// Records that the checksum file is a new one, without zeros.
+    pub fn note_new_log(&mut self) {
+        self.log_end = 0;
+    }
+
     /// Writes zeros behind the data, up to `allocated` at most, and behind the log, if small synced writes are expected
-    /// and the earlier zeros are used up.
+    /// and the earlier zeros are used up. `data` is `None` if the next sync leaves that file out.
     pub fn extend(
         &mut self,
         dir: &Directory,
-        (data, data_end, allocated): (&dyn DiskFile, u64, u64),
+        data: Option<(&dyn DiskFile, u64, u64)>,
         (log, log_end): (&dyn DiskFile, u64),
     ) -> Result<()> {
-        if self.small_writes < SMALL_WRITES {
+        if !self.expects_small_writes() {
             return Ok(());
         }
-        if data_end >= self.data_end {
+        if let Some((data, data_end, allocated)) = data
+            && data_end >= self.data_end
+        {
             let step = allocated.saturating_sub(data_end).min(DATA_STEP);
             dir.write_at(data, &ZEROS[..step as usize], data_end)?;
             self.data_end = data_end + step;
         }
         if log_end >= self.log_end {
-            dir.write_at(log, &ZEROS[..LOG_STEP as usize], log_end)?;
-            self.log_end = log_end + LOG_STEP;
+            self.log_step = log_end.max(self.log_step).clamp(LOG_STEP, DATA_STEP);
+            dir.write_at(log, &ZEROS[..self.log_step as usize], log_end)?;
+            self.log_end = log_end + self.log_step;
         }
         Ok(())
     }

@@ -17,8 +17,9 @@ use cairn_proto::{ErrorCode, Result};
 use super::commits::{self, Commits};
 use super::directory::Directory;
 use super::format::{HEADER, Header, Kind, RECORD, Record, Refused, SEAL, Seal};
-use super::index;
-use super::replica::{OpenLog, Replica, ReplicaState, Sealed, State, short_log};
+use super::open_log::{OpenLog, short_log};
+use super::replica::{Replica, ReplicaState, Sealed, State};
+use super::{index, journal};
 
 const BLOCK: u64 = BLOCK_SIZE as u64;
 /// Maximum size of a log, in bytes. A log is rewritten long before it is this long; a longer file is not this
@@ -206,6 +207,10 @@ fn load_replica(dir: &Arc<Directory>, chunk: u64, clean: bool) -> Result<Replica
         Err(reason) => return damaged(reason),
     };
     let (claimed, crcs) = log.claim();
+    if kind == Kind::Journal {
+        let journaled = log.journal.last().map_or(0, |last| last.offset + last.bytes.len() as u64);
+        return replica(State::Unchecked, claimed.min(data_size.max(journaled)));
+    }
     if clean && log.torn == 0 && data_size >= claimed {
         let data = dir.open_writable(&dir.data_path(chunk))?;
         let sums = dir.open_writable(&dir.sums_path(chunk))?;
@@ -259,10 +264,13 @@ fn seal_by_records(sums: &dyn DiskFile, size: u64, chunk: u64) -> Option<Seal> {
 }
 
 /// The valid records of an open chunk's checksum file.
+#[derive(Default)]
 struct Log {
     /// By block: `(length, crc)` in order of the file.
     blocks: BTreeMap<u32, Vec<(u32, u32)>>,
     commits: Commits,
+    /// Copies of appends, in order.
+    journal: Vec<journal::Entry>,
     /// Number of records in the file, valid or not.
     slots: u64,
     /// Number of records that are not valid.
@@ -275,11 +283,17 @@ fn read_log(sums: &dyn DiskFile, size: u64, chunk: u64) -> Result<Log, String> {
     }
     let mut bytes = vec![0; (size as usize).saturating_sub(HEADER)];
     sums.read_exact_at(&mut bytes, HEADER as u64).map_err(|error| format!("checksum file: {error}"))?;
-    let mut log = Log { blocks: BTreeMap::new(), commits: Commits::default(), slots: 0, torn: 0 };
+    let mut log = Log::default();
     // Zeros at the end were written ahead of the records.
     let end = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let mut at = 0;
     while let Some(slot) = bytes.get(at..).filter(|_| at < end) {
+        if let Some((entry, slots)) = journal::decode(slot, chunk) {
+            at += slots * RECORD;
+            log.slots += slots as u64;
+            log.journal.push(entry);
+            continue;
+        }
         if let Some(commit) = commits::decode(slot, chunk) {
             at += (1 + commit.slots) * RECORD;
             log.slots += 1 + commit.slots as u64;
@@ -368,7 +382,7 @@ fn read_up_to(file: &dyn DiskFile, buffer: &mut [u8], offset: u64) -> std::io::R
     Ok(at)
 }
 
-/// Verifies an unchecked replica, truncates it to the bytes that match its records, and opens it.
+/// Completes an unchecked replica from its journal, verifies it, truncates it to the bytes that match its records, and opens it.
 pub(super) fn check(replica: &Replica) -> Result<()> {
     if !matches!(*replica.lock(), State::Unchecked) {
         return Ok(());
@@ -381,12 +395,15 @@ pub(super) fn check(replica: &Replica) -> Result<()> {
     dir.read_from(data.reread().and_then(|()| sums.reread()), "fsync")?;
     let size = dir.read_from(sums.length(), "stat")?;
     let log = read_log(&*sums, size, chunk).map_err(|reason| ErrorCode::Corrupt.because(reason))?;
+    for entry in &log.journal {
+        dir.write_at(&*data, &entry.bytes, entry.offset)?;
+    }
     let (length, crcs) = dir.read_from(log.verify(&*data), "read")?;
     // A new log: records must not be appended behind torn ones, and old records must not stay that a later
     // append would make true by accident.
     dir.truncate(&*data, length)?;
     dir.sync_file(&*data)?;
-    let (content, records) = short_log(chunk, length, &crcs, &log.commits);
+    let (content, records) = short_log(Header { chunk, kind: Kind::Open }, length, &crcs, &log.commits);
     let sums = dir.replace(&dir.sums_path(chunk), &content)?;
     if length < claimed {
         tracing::warn!(chunk, claimed, length, "replica truncated after an unclean shutdown");

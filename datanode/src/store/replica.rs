@@ -13,14 +13,12 @@ use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::choose_directory::{Purpose, Writing};
-use super::commits::{self, Commits};
+use super::commits;
 use super::directory::Directory;
-use super::format::{HEADER, RECORD, Record, Seal, encode_file};
+use super::format::{HEADER, RECORD, Record, Seal};
+use super::journal;
+use super::open_log::OpenLog;
 use super::prewritten::Prewritten;
-
-/// Maximum number of records beyond one a block in an open chunk's log before it is rewritten. Bounds the log
-/// of a chunk that grows by a few bytes at a time.
-const SPARE_RECORDS: u64 = 64 << 10;
 
 /// Number of bytes allocated for an open chunk's data file beyond its length; a seal releases the rest.
 const ALLOCATED_AHEAD: u64 = 4 << 20;
@@ -62,31 +60,6 @@ pub(super) enum State {
     Sealed(Sealed),
     Damaged(String),
     Gone,
-}
-
-/// An open chunk's files and the checksums of what they hold.
-#[derive(Debug)]
-pub(super) struct OpenLog {
-    pub data: Handle,
-    pub sums: Handle,
-    pub tail: BlockCrc,
-    /// One CRC for each block, the last over the bytes that it has so far.
-    pub crcs: Vec<u32>,
-    /// Records in the checksum file.
-    pub records: u64,
-    /// Commit records among them that may still be needed.
-    pub commits: Commits,
-    /// Number of bytes known to be on the disk.
-    pub synced: u64,
-    /// Whether the files' names are on the disk.
-    pub named: bool,
-    /// Whether this process has made the files, so that they have every byte that it has acknowledged.
-    pub is_original: bool,
-    /// A seal is under way: appends are rejected.
-    pub sealing: bool,
-    /// Length up to which the data file has blocks allocated.
-    pub allocated: u64,
-    pub prewritten: Prewritten,
 }
 
 /// A sealed chunk; its files are open while it is being read.
@@ -282,7 +255,11 @@ impl Replica {
     }
 
     /// Makes `upstream` the writer, unless there is one.
-    pub(super) fn take_writer(self: &Arc<Self>, upstream: Weak<dyn Upstream>) -> Result<Appender> {
+    pub(super) fn take_writer(
+        self: &Arc<Self>,
+        upstream: Weak<dyn Upstream>,
+        may_journal: bool,
+    ) -> Result<Appender> {
         let mut slot = self.writer.lock();
         if slot.is_some() {
             return Err(ErrorCode::ChunkBusy.because(format!("chunk {}", self.chunk)));
@@ -298,6 +275,7 @@ impl Replica {
             replica: self.clone(),
             tail,
             writer,
+            may_journal,
             _writing: Writing::begin(&self.dir, Purpose::Chain),
         })
     }
@@ -310,15 +288,21 @@ impl Replica {
         let _guard = self.lock_syncs();
         let (data, sums, length, named) = match &*self.lock() {
             State::Open(log) if log.synced == log.tail.length() && log.named => return Ok(log.synced),
-            State::Open(log) => (log.data.clone(), log.sums.clone(), log.tail.length(), log.named),
+            State::Open(log) => {
+                let data = (log.unjournaled > log.synced || !log.named).then(|| log.data.clone());
+                (data, log.sums.clone(), log.tail.length(), log.named)
+            }
             State::Sealed(sealed) => return Ok(sealed.seal.length),
             other => return Err(other.rejection(self.chunk)),
         };
         // Without the lock: readers must not wait for the disk.
         let dir = &self.dir;
-        // So that the disk writes both files at the same time.
-        sums.start_writeback(0, 0);
-        let mut done = dir.sync_file(&*data).and_then(|()| dir.sync_file(&*sums));
+        let data_synced = data.map_or(Ok(()), |data| {
+            // So that the disk writes both files at the same time.
+            sums.start_writeback(0, 0);
+            dir.sync_file(&*data)
+        });
+        let mut done = data_synced.and_then(|()| dir.sync_file(&*sums));
         if done.is_ok() && !named {
             done = dir.sync_names(&dir.subdirectory(self.chunk));
         }
@@ -340,21 +324,24 @@ impl Replica {
         Ok(length)
     }
 
-    /// Replaces a long checksum file by a file with one record a block.
-    fn shorten_log(&self) -> Result<()> {
-        let _guard = self.lock_syncs();
-        let mut state = self.lock();
-        // A seal writes a file of its own.
-        let State::Open(log) = &mut *state else { return Ok(()) };
-        if log.sealing || !log.is_long() {
+    /// Replaces the checksum file by a file with one record a block, if that `is_due`.
+    fn rewrite_log(&self, is_journal: bool, is_due: impl Fn(&OpenLog) -> bool) -> Result<()> {
+        // Most calls end here, and must not wait for a sync.
+        if !matches!(&*self.lock(), State::Open(log) if is_due(log)) {
             return Ok(());
         }
+        let _guard = self.lock_syncs();
+        let mut state = self.lock();
+        let log = match &mut *state {
+            State::Open(log) if is_due(log) => log,
+            _ => return Ok(()),
+        };
         // The new file is durable at once; its records must not cover bytes that are not.
         if let Err(error) = self.dir.sync_file(&*log.data) {
             self.fail_sync(&mut state, &error);
             return Err(error);
         }
-        rewrite(self.chunk, &self.dir, log)
+        log.rewrite(self.chunk, &self.dir, is_journal)
     }
 
     /// Marks the replica as bad: after a failed sync the content of the disk is unknown, and a later sync
@@ -374,8 +361,14 @@ impl Replica {
         self.set_state(state, State::Damaged(reason));
     }
 
-    /// Ends all appending and syncs the replica, for a clean stop.
-    pub(super) fn close(&self) -> Result<u64> {
+    /// Ends all appending and leaves every byte in the data file, for a clean stop.
+    pub(super) fn close(&self) -> Result<()> {
+        self.end_appends()?;
+        self.rewrite_log(false, |log| log.is_journal)
+    }
+
+    /// Ends all appending and syncs the replica.
+    fn end_appends(&self) -> Result<u64> {
         if let State::Open(log) = &mut *self.lock() {
             log.sealing = true;
         }
@@ -384,7 +377,7 @@ impl Replica {
 
     /// Ends all appending, and returns the commit records whose bytes are on disk.
     pub(super) fn end_writes(&self) -> Result<OrderResult> {
-        let length = self.close()?;
+        let length = self.end_appends()?;
         match &*self.lock() {
             State::Open(log) => {
                 Ok(OrderResult { is_original: log.is_original, ..log.commits.report(length) })
@@ -407,53 +400,6 @@ impl State {
     }
 }
 
-impl OpenLog {
-    /// Creates the state for empty files.
-    pub fn empty(data: Handle, sums: Handle) -> OpenLog {
-        OpenLog {
-            data,
-            sums,
-            tail: BlockCrc::default(),
-            crcs: Vec::new(),
-            records: 0,
-            commits: Commits::default(),
-            synced: 0,
-            named: false,
-            is_original: true,
-            sealing: false,
-            allocated: 0,
-            prewritten: Prewritten::default(),
-        }
-    }
-
-    /// Whether its checksum file has many more records than blocks.
-    fn is_long(&self) -> bool {
-        self.records > self.crcs.len() as u64 + SPARE_RECORDS
-    }
-
-    /// Creates the state for files with known content: `crcs` has one entry for each block of `length` bytes.
-    pub fn loaded(
-        (data, sums): (Handle, Handle),
-        length: u64,
-        crcs: Vec<u32>,
-        commits: Commits,
-        records: u64,
-    ) -> Box<OpenLog> {
-        let tail = BlockCrc::at(length, crcs.last().copied().unwrap_or(0));
-        Box::new(OpenLog {
-            tail,
-            crcs,
-            commits,
-            records,
-            synced: length,
-            named: true,
-            is_original: false,
-            allocated: length,
-            ..OpenLog::empty(data, sums)
-        })
-    }
-}
-
 /// How to proceed with a valid append.
 #[derive(Debug)]
 pub enum AppendDecision {
@@ -472,6 +418,7 @@ pub struct Appender {
     replica: Arc<Replica>,
     tail: BlockCrc,
     writer: Arc<Writer>,
+    may_journal: bool,
     _writing: Writing,
 }
 
@@ -526,6 +473,9 @@ impl Appender {
         if data.is_empty() {
             return Ok(());
         }
+        let suits_journal = |log: &OpenLog| self.may_journal && log.suits_journal(data.len() as u64);
+        // A seal writes a file of its own.
+        replica.rewrite_log(true, |log| !log.sealing && !log.is_journal && suits_journal(log))?;
         let mut state = replica.lock();
         let log = match &mut *state {
             State::Open(log) if !log.sealing && log.tail == self.tail => log,
@@ -537,6 +487,11 @@ impl Appender {
         dir.reserve_for_clients(data.len() as u64)?;
         let first = before / BLOCK_SIZE as u64;
         let mut records = Vec::with_capacity(crcs.len() * RECORD);
+        let is_journaled = log.is_journal && suits_journal(log);
+        if is_journaled {
+            // First, so that the next append overwrites its head if this one fails.
+            journal::encode(&mut records, chunk, before, data);
+        }
         for (block, &crc) in (first..).zip(crcs) {
             let length = (after - block * BLOCK_SIZE as u64).min(BLOCK_SIZE as u64);
             let record = Record { block: block as u32, length: length as u32, crc };
@@ -554,7 +509,7 @@ impl Appender {
             .write_at(&*log.data, data, before)
             .and_then(|()| dir.write_at(&*log.sums, &records, at))
             .and_then(|()| {
-                let data = (&*log.data, after, log.allocated);
+                let data = (!is_journaled).then_some((&*log.data, after, log.allocated));
                 log.prewritten.extend(dir, data, (&*log.sums, log_end))
             });
         if let Err(error) = put {
@@ -569,12 +524,14 @@ impl Appender {
         log.crcs.truncate(first as usize);
         log.crcs.extend_from_slice(crcs);
         log.tail = tail;
+        if !is_journaled {
+            log.unjournaled = after;
+        }
         self.tail = tail;
         dir.gained(data.len() as u64);
         replica.length.store(after, Ordering::Release);
-        let is_long = log.is_long();
         drop(state);
-        if is_long { replica.shorten_log() } else { Ok(()) }
+        replica.rewrite_log(is_journaled, |log| !log.sealing && log.is_long())
     }
 
     /// Syncs everything appended so far and returns the synced length.
@@ -590,23 +547,6 @@ impl Drop for Appender {
             *slot = None;
         }
     }
-}
-
-/// Replaces a long log by a checksum file with one record a block. The data must be synced.
-fn rewrite(chunk: u64, dir: &Directory, log: &mut OpenLog) -> Result<()> {
-    let (content, records) = short_log(chunk, log.tail.length(), &log.crcs, &log.commits);
-    log.sums = dir.replace(&dir.sums_path(chunk), &content)?;
-    log.records = records;
-    log.prewritten = Prewritten::default();
-    Ok(())
-}
-
-/// Returns a log with one record a block and the commit records, and its number of records.
-pub(super) fn short_log(chunk: u64, length: u64, crcs: &[u32], commits: &Commits) -> (Vec<u8>, u64) {
-    let mut content = encode_file(chunk, length, crcs, None);
-    content.extend_from_slice(&commits.encode(chunk));
-    let records = (content.len() - HEADER) / RECORD;
-    (content, records as u64)
 }
 
 /// Returns whether an error shows that the replica is damaged; a full disk, for example, does not.

@@ -281,7 +281,7 @@ async fn handle_message(
     kind: datanode_message::Kind,
     outgoing: &Outgoing,
 ) -> Result<(), Error> {
-    let leaving = shared
+    let (leaving, feature_level) = shared
         .with(Some(registration.generation), |leader, now_ms| {
             if is_current(leader, registration)
                 && let Some(entry) = leader.replicas.registry.datanodes.get_mut(&registration.node)
@@ -298,12 +298,13 @@ async fn handle_message(
                     entry.disks = registry::truncate_disks(heartbeat.disks.clone());
                 }
             }
-            leader.replicas.registry.nodes.get(&registration.node).is_some_and(Node::is_leaving)
+            let node = leader.replicas.registry.nodes.get(&registration.node);
+            (node.is_some_and(Node::is_leaving), leader.meta.feature_level)
         })
         .ok_or_else(not_leading)?;
     let acknowledge = || {
-        let kind =
-            Some(namenode_message::Kind::Ack(HeartbeatAck { leaving, keys: shared.capabilities.keys() }));
+        let ack = HeartbeatAck { leaving, keys: shared.capabilities.keys(), feature_level };
+        let kind = Some(namenode_message::Kind::Ack(ack));
         // If the stream is full, its messages show that the leader is alive.
         let _ = outgoing.try_send(Ok(NamenodeMessage { kind, ..NamenodeMessage::default() }));
     };
