@@ -1,5 +1,6 @@
 # The read-only gate: everything that must hold before a change lands.
 verify:
+    bench/compare/check.sh
     cargo fmt --all -- --check
     cargo clippy --workspace --all-targets -- -D warnings
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps

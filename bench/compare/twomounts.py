@@ -37,7 +37,7 @@ ABSENT_WORD = "zzyzxzzyzx"
 
 
 class Round:
-    """The figures of one round, under the names that fsbench.py gives its runs, so that report.py reads both."""
+    """The figures of one round, under the names that fsbench.py gives its runs, so that compare.py reads both."""
 
     def __init__(self, daemons: set[str]) -> None:
         self.daemons = daemons

@@ -1,0 +1,61 @@
+"""What a wrong table would rest on: the relay's counts, and the arithmetic."""
+
+import os
+import tempfile
+import time
+import unittest
+from contextlib import ExitStack
+from pathlib import Path
+
+from network import Route, Traffic, build_relay, server_host
+from tables import Figure, Results, Sample, report
+from workloads import percentile
+
+DISTANCE_MS = 20
+CAN_RELAY = os.geteuid() == 0 and os.path.exists("/dev/net/tun")
+
+
+@unittest.skipUnless(CAN_RELAY or "CI" in os.environ, "needs root and /dev/net/tun")
+class Relay(unittest.TestCase):
+    def setUp(self) -> None:
+        stack = self.enterContext(ExitStack())
+        relay = build_relay(Path(stack.enter_context(tempfile.TemporaryDirectory())))
+        self.route = Route(stack, server_host(stack), DISTANCE_MS, 0, relay)
+
+    def round_trips(self) -> int:
+        return (self.route.traffic() or Traffic(-1, -1)).round_trips
+
+    def test_requests_one_after_the_other_each_wait_for_a_round_trip(self) -> None:
+        start = time.monotonic()
+        self.route.round_trip_ms(samples=5)
+        self.assertGreaterEqual(time.monotonic() - start, 5 * DISTANCE_MS / 1e3)
+        self.assertEqual(self.round_trips(), 5)
+
+    def test_requests_that_travel_together_count_once(self) -> None:
+        connections = [self.enterContext(self.route.connection()) for _ in range(4)]
+        for _ in range(3):
+            for client, _ in connections:
+                client.sendall(b"?")
+            for _, server in connections:
+                self.assertEqual(server.recv(1), b"?")
+            for client, server in connections:
+                server.sendall(b"!")
+                self.assertEqual(client.recv(1), b"!")
+        self.assertEqual(self.round_trips(), 3)
+
+
+class Tables(unittest.TestCase):
+    def test_ratios_compare_the_medians_of_the_last_build_with_the_fastest_peer(self) -> None:
+        rounds = {"old": [1, 2, 9], "new": [8, 100, 7], "slow": [3, 3, 3], "fast": [4, 4, 4], "local": [50, 50, 50]}
+        samples = [
+            Sample(system, 1, 1.1, [Figure("rate", value), Figure("time", value, is_time=True)])
+            for system, values in rounds.items()
+            for value in values
+        ]
+        lines = report(Results(["old", "new"], ["slow", "fast", "local"], samples=samples)).splitlines()
+        self.assertIn("| rate | 2.00 | 8.00 | 3.00 | 4.00 | 50.0 | 4.00× | 2.00× |", lines)
+        self.assertIn("| time | 2.00 | 8.00 | 3.00 | 4.00 | 50.0 | 0.25× | 0.38× |", lines)
+
+    def test_a_percentile_is_the_smallest_value_that_so_many_do_not_exceed(self) -> None:
+        self.assertEqual([percentile(range(200, 0, -1), percent) for percent in (50, 99)], [100, 198])
+        self.assertEqual(percentile([7], 99), 7)

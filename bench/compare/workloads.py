@@ -1,0 +1,383 @@
+"""The rows of compare.py. Each has files of its own, so that none finds in the client's caches what another has read."""
+
+import contextlib
+import io
+import itertools
+import os
+import random
+import subprocess
+import tarfile
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TypeVar
+
+from network import BenchError, Route, run
+from systems import System
+from tables import Figure
+
+MIB = 1 << 20
+SMALL_BYTES = 4096
+WORKERS = 8
+FILES_PER_DIRECTORY = 100
+SHARED_GROUP = 4242
+# Random, since some systems compress.
+NOISE = memoryview(random.Random(1).randbytes(9 * MIB))
+
+Item = TypeVar("Item")
+
+
+@dataclass(frozen=True)
+class Sizes:
+    mib: int
+    overwrites: int
+    files: int
+    loader_files: int
+    seconds: float
+
+    @property
+    def listed_files(self) -> int:
+        return (self.files + 1) // 2
+
+
+@dataclass
+class Count:
+    done: float = 0
+
+
+@dataclass
+class Turn:
+    """One system at one distance in one round, on a new mount."""
+
+    root: Path
+    name: str
+    sizes: Sizes
+    route: Route
+    figures: list[Figure] = field(default_factory=list)
+
+    def new_directory(self, row: str) -> Path:
+        directory = self.root / f"{self.name}-{row}"
+        directory.mkdir()
+        return directory
+
+    def deadline(self, factor: int = 1) -> float:
+        return time.monotonic() + factor * self.sizes.seconds
+
+    @contextlib.contextmanager
+    def rate(self, title: str, unit: str) -> Iterator[Count]:
+        """Records how many of `unit` the body does in a second, and what each costs."""
+        count, before, cpu_s, start = Count(), self.route.traffic(), busy_s(), time.perf_counter()
+        yield count
+        seconds, cpu_s, after = time.perf_counter() - start, busy_s() - cpu_s, self.route.traffic()
+        figure = Figure(f"{title}, {unit}/s", count.done / seconds, seconds=seconds, cpu_ms=cpu_s * 1e3 / count.done)
+        if before and after:
+            figure.round_trips = (after.round_trips - before.round_trips) / count.done
+            figure.packets = (after.packets - before.packets) / count.done
+        self.figures.append(figure)
+
+
+def busy_s() -> float:
+    """The CPU time of the whole machine."""
+    with open("/proc/stat") as file:
+        user, nice, system, _idle, _waiting, interrupts, soft_interrupts = map(int, file.readline().split()[1:8])
+    return (user + nice + system + interrupts + soft_interrupts) / os.sysconf("SC_CLK_TCK")
+
+
+def until(deadline: float, items: Iterable[Item]) -> Iterator[Item]:
+    """At least one item."""
+    for item in items:
+        yield item
+        if time.monotonic() >= deadline:
+            return
+
+
+@contextlib.contextmanager
+def workers() -> Iterator[ProcessPoolExecutor]:
+    with ProcessPoolExecutor(WORKERS) as pool:
+        list(pool.map(time.sleep, [0.01] * WORKERS))  # so that their start is not measured
+        yield pool
+
+
+def content(number: int, length: int) -> memoryview:
+    start = number * 4099 % (len(NOISE) - length)
+    return NOISE[start : start + length]
+
+
+def write_large(path: Path, mib: int) -> None:
+    with path.open("xb") as file:
+        for number in range(mib):
+            file.write(content(number, MIB))
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def read_large(path: Path, mib: int, deadline: float = float("inf"), *, is_aged: bool = False) -> int:
+    buffer, done = bytearray(MIB), 0
+    with path.open("rb") as file:
+        for number in until(deadline, range(mib)):
+            # Comparing all bytes would be measured, too.
+            if file.readinto(buffer) != MIB or not (is_aged or buffer[-64:] == content(number, MIB)[-64:]):
+                raise BenchError(f"{path} is wrong in MiB {number}")
+            done += 1
+    return done
+
+
+def overwrite(path: Path, mib: int, numbers: Iterable[int], sync_every: int) -> int:
+    """Writes 4 KiB at a random place for each number."""
+    chance, done = random.Random(2), 0
+    with path.open("r+b", buffering=0) as file:
+        for done, number in enumerate(numbers, 1):
+            os.pwrite(file.fileno(), content(number, SMALL_BYTES), chance.randrange(mib * MIB // SMALL_BYTES) * SMALL_BYTES)
+            if done % sync_every == 0:
+                os.fsync(file.fileno())
+        os.fsync(file.fileno())
+    return done
+
+
+def create_small(directory: Path, numbers: Iterable[int], deadline: float = float("inf")) -> int:
+    done = 0
+    for number in until(deadline, numbers):
+        file = os.open(f"{directory}/{number:07}", os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o644)
+        os.write(file, content(number, SMALL_BYTES))
+        os.close(file)
+        done += 1
+    return done
+
+
+def read_small(paths: Iterable[str], deadline: float) -> int:
+    done = 0
+    for path in until(deadline, paths):
+        file = os.open(path, os.O_RDONLY)
+        found = os.read(file, 2 * SMALL_BYTES)
+        os.close(file)
+        if found != bytes(content(int(path[-7:]), SMALL_BYTES)):
+            raise BenchError(f"{path} has the wrong content")
+        done += 1
+    return done
+
+
+def make_tree(root: Path, files: int) -> None:
+    root.mkdir()
+    for first in range(0, files, FILES_PER_DIRECTORY):
+        directory = root / f"{first:07}"
+        directory.mkdir()
+        create_small(directory, range(first, min(first + FILES_PER_DIRECTORY, files)))
+
+
+def walk(root: Path) -> Iterator[str]:
+    for directory in sorted(os.listdir(root)):
+        for name in sorted(os.listdir(root / directory)):
+            yield f"{root}/{directory}/{name}"
+
+
+def sync_directory(directory: Path) -> None:
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def archive(files: int) -> list[bytes]:
+    """A tar archive in one piece for each file: 20 files in a directory, with sizes as in source code."""
+    chance, pieces = random.Random(3), []
+    for number in range(files):
+        piece, directory = io.BytesIO(), tarfile.TarInfo(f"d{number // 20}")
+        if number % 20 == 0:
+            directory.type, directory.mode = tarfile.DIRTYPE, 0o755
+            piece.write(directory.tobuf())
+        member = tarfile.TarInfo(f"{directory.name}/f{number}")
+        member.size, member.mtime = min(400_000, int(chance.lognormvariate(8.4, 1.3))), 1_700_000_000
+        piece.writelines([member.tobuf(), content(number, member.size), bytes(-member.size % tarfile.BLOCKSIZE)])
+        pieces.append(piece.getvalue())
+    return pieces
+
+
+def unpack(turn: Turn, title: str, directory: Path) -> None:
+    pieces = archive(turn.sizes.files)
+    # As for a user other than root, the files get the group that the directory gives them.
+    command = ["tar", "-x", "--no-same-owner", "--no-same-permissions", "-f", "-", "-C", str(directory)]
+    with turn.rate(title, "files") as count:
+        with subprocess.Popen(command, stdin=subprocess.PIPE) as tar:
+            assert tar.stdin
+            for piece in until(turn.deadline(), pieces):
+                tar.stdin.write(piece)
+                count.done += 1
+            tar.stdin.write(bytes(2 * tarfile.BLOCKSIZE))
+        if tar.returncode:
+            raise BenchError(f"tar failed in {directory}; see its message above")
+        sync_directory(directory)
+
+
+def percentile(values: Sequence[float], percent: int) -> float:
+    return sorted(values)[(len(values) * percent - 1) // 100]
+
+
+def write(turn: Turn) -> None:
+    """write a file of --mib, and fsync; then --files random overwrites of 4 KiB in it, with an fsync after each hundred"""
+    path = turn.new_directory("write") / "file"
+    with turn.rate("write a large file, with `fsync`", "MiB") as count:
+        write_large(path, turn.sizes.mib)
+        count.done = turn.sizes.mib
+    with turn.rate("overwrite 4 KiB at random", "writes") as count:
+        count.done = overwrite(path, turn.sizes.mib, until(turn.deadline(), range(turn.sizes.files)), sync_every=100)
+    path.unlink()
+
+
+def save_shard(path: Path, mib: int) -> None:
+    write_large(path.with_suffix(".part"), mib)
+    path.with_suffix(".part").rename(path)
+
+
+def checkpoint(turn: Turn) -> None:
+    """8 processes each write an eighth of --mib to a file, fsync it and rename it"""
+    directory, mib = turn.new_directory("checkpoint"), max(1, turn.sizes.mib // WORKERS)
+    shards = [directory / f"shard{number}" for number in range(WORKERS)]
+    with workers() as pool, turn.rate("checkpoint of 8 writers", "MiB") as count:
+        list(pool.map(save_shard, shards, itertools.repeat(mib)))
+        count.done = mib * WORKERS
+    for shard in shards:
+        shard.unlink()
+
+
+def stream(turn: Turn, title: str, name: str) -> None:
+    with turn.rate(title, "MiB") as count:
+        count.done = read_large(turn.root / name, turn.sizes.mib, turn.deadline(2), is_aged=name == "aged")
+    if count.done < turn.sizes.mib:
+        time.sleep(0.5)  # what is still being read ahead would count for the next row
+
+
+def read(turn: Turn) -> None:
+    """read a file of --mib"""
+    stream(turn, "read a large file", "read")
+
+
+def aged(turn: Turn) -> None:
+    """read a file of --mib that has had --overwrites random overwrites of 4 KiB"""
+    stream(turn, "read an aged file", "aged")
+
+
+def random_read(turn: Turn) -> None:
+    """read --files different pieces of 4 KiB of a file of --mib"""
+    pieces = turn.sizes.mib * MIB // SMALL_BYTES
+    places = random.Random(4).sample(range(pieces), min(pieces, turn.sizes.files))
+    with (turn.root / "random").open("rb", buffering=0) as file, turn.rate("read 4 KiB at random", "reads") as count:
+        for place in until(turn.deadline(), places):
+            if len(os.pread(file.fileno(), SMALL_BYTES, place * SMALL_BYTES)) != SMALL_BYTES:
+                raise BenchError(f"{file.name} is too short")
+            count.done += 1
+
+
+def long_listing(turn: Turn) -> None:
+    """ls -l of a directory with half of --files"""
+    with turn.rate("`ls -l`", "files") as count:
+        count.done = len(run("ls", "-l", turn.root / "ls").splitlines()) - 1
+        if count.done != turn.sizes.listed_files:
+            raise BenchError(f"ls -l shows {count.done} of {turn.sizes.listed_files} files")
+
+
+def tree(turn: Turn) -> None:
+    """list and read a tree of --files files of 4 KiB, in the order in which they were written"""
+    with turn.rate("read a tree of small files in order", "files") as count:
+        count.done = read_small(walk(turn.root / "tree"), turn.deadline())
+
+
+def loader(turn: Turn) -> None:
+    """list a tree of --loader-files files of 4 KiB; then 8 processes read them in random order"""
+    with turn.rate("data loader: list the files", "files") as count:
+        paths = list(walk(turn.root / "loader"))
+        count.done = len(paths)
+        if len(paths) != turn.sizes.loader_files:
+            raise BenchError(f"the listing shows {len(paths)} of {turn.sizes.loader_files} files")
+    random.Random(5).shuffle(paths)
+    shares = [paths[number::WORKERS] for number in range(WORKERS)]
+    with workers() as pool, turn.rate("data loader: 8 workers read at random", "files") as count:
+        count.done = sum(pool.map(read_small, shares, itertools.repeat(turn.deadline(2))))
+
+
+def create(turn: Turn) -> None:
+    """create --files files of 4 KiB in a new directory; rename them; delete them"""
+    directory = turn.new_directory("create")
+    with turn.rate("create files of 4 KiB", "files") as count:
+        count.done = files = create_small(directory, range(turn.sizes.files), turn.deadline())
+        sync_directory(directory)
+    paths = [f"{directory}/{number:07}" for number in range(files)]
+    with turn.rate("rename them", "files") as count:
+        for number in until(turn.deadline(), range(files)):
+            os.rename(paths[number], paths[number] + "~")
+            paths[number] += "~"
+            count.done += 1
+        sync_directory(directory)
+    with turn.rate("delete them", "files") as count:
+        for path in until(turn.deadline(), paths):
+            os.unlink(path)
+            count.done += 1
+        sync_directory(directory)
+
+
+def untar(turn: Turn) -> None:
+    """tar unpacks --files files into a new directory"""
+    unpack(turn, "untar", turn.new_directory("untar"))
+
+
+def shared(turn: Turn) -> None:
+    """the same below a directory with a quota and the set-group-id bit, which another mount made"""
+    directory = turn.root / "shared" / turn.name
+    directory.mkdir()
+    unpack(turn, "untar in a shared directory", directory)
+
+
+def fsync(turn: Turn) -> None:
+    """append 100 bytes and fsync, --files times"""
+    times_ms = []
+    with (turn.new_directory("fsync") / "log").open("ab", buffering=0) as file:
+        os.fsync(file.fileno())
+        with turn.rate("append 100 bytes and `fsync`", "appends") as count:
+            for number in until(turn.deadline(3), range(turn.sizes.files)):
+                start = time.perf_counter()
+                file.write(content(number, 100))
+                os.fsync(file.fileno())
+                times_ms.append((time.perf_counter() - start) * 1e3)
+            count.done = len(times_ms)
+    for title, percent in (("median", 50), ("99th percentile", 99)):
+        turn.figures.append(Figure(f"the same, {title}, ms", percentile(times_ms, percent), is_time=True))
+
+
+# Reads come first: what a system still does after writes would slow them down.
+ROWS: dict[str, Callable[[Turn], None]] = {
+    "read": read,
+    "aged": aged,
+    "random": random_read,
+    "ls": long_listing,
+    "tree": tree,
+    "loader": loader,
+    "fsync": fsync,
+    "create": create,
+    "untar": untar,
+    "shared": shared,
+    "write": write,
+    "checkpoint": checkpoint,
+}
+
+
+def prepare(system: System, rows: list[str], sizes: Sizes) -> None:
+    """Makes the files that `rows` expect, through a mount that is gone before they run."""
+    with system.mounted(system.host) as root:
+        for row in ("aged", "read", "random"):
+            if row in rows:
+                write_large(root / row, sizes.mib)
+        if "aged" in rows:
+            overwrite(root / "aged", sizes.mib, range(sizes.overwrites), sync_every=1000)
+        if "ls" in rows:
+            (root / "ls").mkdir()
+            create_small(root / "ls", range(sizes.listed_files))
+        for row, files in (("tree", sizes.files), ("loader", sizes.loader_files)):
+            if row in rows:
+                make_tree(root / row, files)
+        if "shared" in rows:
+            (root / "shared").mkdir()
+            os.chown(root / "shared", 0, SHARED_GROUP)
+            (root / "shared").chmod(0o2775)
+            system.set_quota("shared")
