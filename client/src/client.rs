@@ -15,6 +15,7 @@ use crate::durable_chunks::DurableChunks;
 use crate::metrics::Counters;
 use crate::open_files::OpenFiles;
 use crate::read::{Pool, Reader, ShortCircuitReader};
+use crate::read_ahead::ReadAhead;
 use crate::registrations::{CLOSE_DELAY, Registrations};
 use crate::write::{DirectoryPolicies, LanePools, NamenodeAllocator, ReplicaSync, WriteConfig};
 
@@ -28,6 +29,7 @@ pub(crate) struct Client {
     pub(crate) channel: Channel,
     pub(crate) lanes: Arc<LanePools>,
     pub(crate) reader: Reader,
+    pub(crate) read_ahead: ReadAhead,
     pub(crate) replica_sync: Arc<ReplicaSync>,
     pub(crate) namespace: Arc<Namespace>,
     pub(crate) open_files: Arc<OpenFiles>,
@@ -76,6 +78,7 @@ impl Client {
                 Arc::clone(pool.suspects()),
             ),
             reader: Reader::new(pool, local, config.host.clone(), channel.clone(), Arc::clone(&counters)),
+            read_ahead: ReadAhead::default(),
             replica_sync,
             namespace,
             open_files,
@@ -168,12 +171,13 @@ impl Client {
 }
 
 /// Commits writes before they get old: chunks without a committed byte are purged, and a crash loses
-/// uncommitted writes. Also closes replica files that were cached for long enough.
+/// uncommitted writes. Also drops replica files and bytes that were cached for long enough.
 async fn tend(client: Weak<Client>) {
     loop {
         tokio::time::sleep(COMMIT_CHECK_INTERVAL).await;
         let Some(client) = client.upgrade() else { return };
         client.reader.sweep();
+        client.read_ahead.sweep();
         let mut due = client.open_files.dirty();
         due.retain(|file| file.dirty_for() >= client.config.commit_after);
         // All bytes are sent before the first sync, so that one covers them.

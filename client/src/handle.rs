@@ -39,6 +39,7 @@ impl Cluster {
             None => self.stat(&root(), by_number(inode), false).await?,
         };
         let handle = self.handle(hold, attr);
+        let layout = layout.filter(|layout| layout.end).or_else(|| self.client().listed_layout(&attr));
         handle.learn_layout(layout.unwrap_or_default());
         Ok(handle)
     }

@@ -39,6 +39,7 @@ mod namespace;
 mod open_files;
 mod probe;
 mod read;
+mod read_ahead;
 mod registrations;
 mod released_chunks;
 mod repeated_call;

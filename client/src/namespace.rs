@@ -1,7 +1,9 @@
 //! The typed operations on the namespace: each one query or one mutation.
 
 use bytes::Bytes;
-use cairn_proto::limits::{FILE_DISCARDS, MAX_LAYOUT_PAGE, SETTINGS, SNAPSHOT_RENAMES, USER_LIMITS};
+use cairn_proto::limits::{
+    FILE_DISCARDS, MAX_LAYOUT_PAGE, MAX_NAME, SETTINGS, SNAPSHOT_RENAMES, USER_LIMITS,
+};
 use cairn_proto::{ErrorCode, Result, fs};
 use fs::answer::Result as Answered;
 use fs::mutation::Op as Mutate;
@@ -45,7 +47,7 @@ impl Cluster {
         after: Bytes,
         limit: u32,
     ) -> Result<fs::Listing> {
-        let ask = fs::ListDirectory { at: Some(at), after, limit };
+        let ask = fs::ListDirectory { at: Some(at), after, limit, details: false };
         extract!(self.query(cred, Ask::List(ask)).await?, Answered::Listing, "list")
     }
 
@@ -125,12 +127,18 @@ impl Cluster {
 
     /// Returns the value of an extended attribute.
     pub async fn get_xattr(&self, cred: &fs::Cred, at: fs::NodeRef, name: Bytes) -> Result<Bytes> {
+        if is_xattr_name(&name) && self.client().lacks_xattrs(cred, &at) {
+            return Err(ErrorCode::NoAttribute.because(cairn_proto::path::shown(&name)));
+        }
         let ask = fs::GetXattr { at: Some(at), name };
         extract!(self.query(cred, Ask::GetXattr(ask)).await?, Answered::Bytes, "getxattr")
     }
 
     /// Returns the names of all extended attributes.
     pub async fn list_xattr(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<Vec<Bytes>> {
+        if self.client().lacks_xattrs(cred, &at) {
+            return Ok(Vec::new());
+        }
         let ask = fs::ListXattr { at: Some(at) };
         let names = extract!(self.query(cred, Ask::ListXattr(ask)).await?, Answered::Names, "listxattr")?;
         Ok(names.names)
@@ -445,6 +453,14 @@ impl Cluster {
     pub async fn close_inodes(&self, inodes: Vec<u64>) -> Result<()> {
         self.mutate(&root(), Mutate::Close(fs::CloseInodes { inodes })).await.map(drop)
     }
+}
+
+/// Returns whether an extended attribute can have this name. For others, the namenode has the error.
+fn is_xattr_name(name: &[u8]) -> bool {
+    let is_in = |space: &str| name.strip_prefix(space.as_bytes()).is_some_and(|rest| !rest.is_empty());
+    name.len() <= MAX_NAME
+        && !name.contains(&0)
+        && ["user.", "trusted.", "security.", "system."].into_iter().any(is_in)
 }
 
 fn attr_of(outcome: Outcome, what: &str) -> Result<fs::Attr> {

@@ -161,7 +161,7 @@ mod tests {
                 name: (*name).clone(),
                 attr: Some(Attr { inode: 7, ..Attr::default() }),
             });
-            Listing { entries: entries.collect(), end: rest.len() <= self.1, directory: None }
+            Listing { entries: entries.collect(), end: rest.len() <= self.1, ..Listing::default() }
         }
     }
 
@@ -273,7 +273,7 @@ mod tests {
     fn an_empty_page_ends_the_listing() {
         let mut stream = DirectoryStream::default();
         let fetch = stream.next_fetch(DOTS).unwrap();
-        stream.store_page(&fetch, Listing { entries: Vec::new(), end: false, directory: None });
+        stream.store_page(&fetch, Listing { end: false, ..Listing::default() });
         assert_eq!(stream.next_fetch(DOTS), None);
     }
 }

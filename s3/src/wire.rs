@@ -57,7 +57,7 @@ pub async fn page(
     limit: u32,
     attribute: &'static [u8],
 ) -> Result<Page> {
-    let list = fs::ListDirectory { at: Some(at), after: after.to_vec().into(), limit };
+    let list = fs::ListDirectory { at: Some(at), after: after.to_vec().into(), limit, details: false };
     let found = files.cluster().list_with_xattr(files.cred(), list, attribute.into()).await?;
     let fs::Listing { entries, end, .. } = found.listing.unwrap_or_default();
     let next = entries.last().filter(|_| !end).map(|last| last.name.to_vec());

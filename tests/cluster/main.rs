@@ -46,6 +46,7 @@ mod power_cut;
 mod quotas;
 mod ranges;
 mod raw_connection;
+mod read_ahead;
 mod released;
 mod repair;
 mod rolling;

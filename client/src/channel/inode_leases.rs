@@ -6,6 +6,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,6 +30,8 @@ const RECENT_INVALIDATIONS: usize = 16 << 10;
 pub(super) struct InodeLeases {
     cache: Mutex<Cache>,
     pub(super) inodes: Arc<InodeTable>,
+    /// Number of times that all leases have ended.
+    ends: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -214,7 +217,13 @@ impl InodeLeases {
 
     /// Ends all leases: the next stream may lead to another leader. Returns the time at which their loans lapse.
     pub(super) fn end(&self) -> Option<Instant> {
+        self.ends.fetch_add(1, Ordering::AcqRel);
         std::mem::take(&mut *self.lock()).loans.last_lapse()
+    }
+
+    /// Returns the number of calls of [`InodeLeases::end`].
+    pub(super) fn ends(&self) -> u64 {
+        self.ends.load(Ordering::Acquire)
     }
 }
 
@@ -316,7 +325,8 @@ mod tests {
             attr: Some(Attr { inode, ..Attr::default() }),
         };
         let entries = vec![entry("a", 7), entry(".snapshot", 8)];
-        let listing = Listing { entries, end: true, directory: Some(Attr { inode: 1, ..Attr::default() }) };
+        let directory = Some(Attr { inode: 1, ..Attr::default() });
+        let listing = Listing { entries, end: true, directory, ..Listing::default() };
         let ask = query::Op::List(ListDirectory { at: Some(at(1, "")), ..ListDirectory::default() });
         assert!(wants_lease(&ask) && !wants_lease(&stat(1, "a/b")) && !wants_lease(&stat(1, "..")));
         leases.learn(&ask, &answer::Result::Listing(listing), 0);

@@ -48,6 +48,8 @@ pub(crate) const NO_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for which a client without a session waits at its end, so that the leader gets its last counts.
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_millis(300);
+/// Time for which a listing waits for a session: a new leader answers no mutation for about half of it.
+const OPENING_WAIT: Duration = Duration::from_secs(1);
 
 /// A handle to the stream to the leader. Clones share one stream.
 #[derive(Clone)]
@@ -202,6 +204,11 @@ impl Channel {
         self.shared.leases.stat(at)
     }
 
+    /// Returns a number that grows before any answer comes from another leader, or from a restored group.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.shared.leases.ends()
+    }
+
     /// Lends leased attributes, and their name in `parent`.
     pub(crate) fn lend(&self, attr: &fs::Attr, parent: Option<u64>) -> bool {
         self.shared.leases.lend(attr, parent)
@@ -328,6 +335,13 @@ impl Channel {
         if self.live_session().is_none() && self.shared.opening.try_lock().is_ok() {
             let channel = self.clone();
             tokio::spawn(async move { channel.session_in_time().await });
+        }
+    }
+
+    /// Waits a moment for a session that is being opened, so that the next answer comes with its leases.
+    pub(crate) async fn wait_for_opening(&self) {
+        if self.shared.config.leases && self.live_session().is_none() {
+            drop(tokio::time::timeout(OPENING_WAIT, self.shared.opening.lock()).await);
         }
     }
 

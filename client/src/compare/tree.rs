@@ -134,8 +134,12 @@ impl Tree {
 
     /// Returns one page of a directory; with `only`, of the names that lead to these inodes.
     pub async fn page(&self, place: &Place, only: Option<&BTreeSet<u64>>) -> Result<Page> {
-        let list =
-            fs::ListDirectory { at: Some(self.node(place.directory)), after: place.after.clone(), limit: 0 };
+        let list = fs::ListDirectory {
+            at: Some(self.node(place.directory)),
+            after: place.after.clone(),
+            limit: 0,
+            details: false,
+        };
         let ask = match only {
             Some(only) => {
                 Ask::ListInodes(fs::ListInodes { list: Some(list), inodes: only.iter().copied().collect() })

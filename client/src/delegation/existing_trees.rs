@@ -114,7 +114,12 @@ impl Namespace {
         let mut entries: Vec<(DirectoryEntry, Bytes)> = Vec::new();
         loop {
             let after = entries.last().map(|(entry, _)| entry.name.clone()).unwrap_or_default();
-            let ask = fs::ListDirectory { at: Some(by_number(attr.inode)), after, limit: MAX_LIST_PAGE };
+            let ask = fs::ListDirectory {
+                at: Some(by_number(attr.inode)),
+                after,
+                limit: MAX_LIST_PAGE,
+                details: false,
+            };
             let page = self.channel.query(&root(), query::Op::List(ask)).await?;
             let page = extract!(page, answer::Result::Listing, "list")?;
             let is_end = page.end || page.entries.is_empty();

@@ -134,6 +134,7 @@ impl Inode {
         let start = if self.state().layout.view(start, start + 1).is_ok() { at } else { start };
         let end = (start / WINDOW + 1) * WINDOW;
         let layout = self.layout_page(cred, start, end).await?;
+        self.client.read_ahead.confirm(&layout.chunks);
         let Some(attr) = layout.attr else {
             return Err(ErrorCode::Malformed.because("a layout without attributes"));
         };
@@ -173,7 +174,7 @@ impl Client {
     async fn fetch_read(&self, read: ChunkRead) -> Result<Bytes> {
         let ChunkRead { span, replicas, committed } = read;
         let bytes = match replicas {
-            Some(replicas) => self.reader.read(span, &replicas, committed).await?,
+            Some(replicas) => self.read_committed(span, &replicas).await?,
             None => {
                 let replicas = match self.lanes.replicas(span.chunk) {
                     Some(replicas) => replicas,

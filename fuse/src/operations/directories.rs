@@ -50,7 +50,7 @@ impl MountState {
         while let Some(fetch) = stream.next_fetch(offset) {
             fetched = Some(Instant::now());
             stream.request = Some(PageRequest { at: Instant::now(), changes: self.cluster.changes() });
-            let listing = self.cluster.list(&ROOT, node(inode), fetch.after.clone(), PAGE_ENTRIES).await?;
+            let listing = self.cluster.list_ahead(inode, fetch.after.clone(), PAGE_ENTRIES).await?;
             stream.store_page(&fetch, listing);
         }
         let own = stream.attr().cloned().unwrap_or(Attr { inode, ..Attr::default() });

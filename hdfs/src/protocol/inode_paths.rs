@@ -52,8 +52,12 @@ async fn path_of(gateway: &Gateway, inode: u64) -> cairn_proto::Result<Option<St
     if is_directory {
         return Ok(Some(above));
     }
-    let mut list =
-        ListDirectory { at: Some(paths::by_inode(directory.inode)), after: Bytes::new(), limit: 0 };
+    let mut list = ListDirectory {
+        at: Some(paths::by_inode(directory.inode)),
+        after: Bytes::new(),
+        limit: 0,
+        details: false,
+    };
     loop {
         let ask = match cluster.has_feature_level(MIRRORS).await {
             true => Op::ListInodes(ListInodes { list: Some(list.clone()), inodes: vec![inode] }),

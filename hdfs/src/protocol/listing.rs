@@ -55,7 +55,7 @@ impl Hdfs<'_> {
     /// before the end, because clients take it for the end.
     async fn page(self, at: NodeRef, mut after: Bytes) -> cairn_proto::Result<(Vec<Entry>, bool)> {
         loop {
-            let Listing { entries, end, directory } =
+            let Listing { entries, end, directory, .. } =
                 self.cluster.list(self.cred, at.clone(), after, PAGE).await?;
             let directory = directory.unwrap_or_default().inode;
             after = entries.last().map(|entry| entry.name.clone()).unwrap_or_default();

@@ -9,6 +9,7 @@ mod commit_records;
 mod compact;
 mod delegation;
 mod fsck;
+mod listing_details;
 mod locks;
 mod model;
 mod namespace;

@@ -73,8 +73,12 @@ pub fn list(member: &Member, path: &[u8], after: &[u8], order: Option<Order>) ->
     let (mut owners, mut entries, mut end) = (Owners::load(member), Vec::<Entry>::new(), false);
     let (mut next, wanted) = (Bytes::copy_from_slice(after), order.map_or(MAX_ENTRIES, |_| SLICE));
     while !end && entries.len() < wanted {
-        let page =
-            ListDirectory { at: at(path), after: next.clone(), limit: (wanted - entries.len()) as u32 };
+        let page = ListDirectory {
+            at: at(path),
+            after: next.clone(),
+            limit: (wanted - entries.len()) as u32,
+            details: false,
+        };
         let answer::Result::Listing(listing) = ask(member, query::Op::List(page))? else {
             return Err(unreadable());
         };

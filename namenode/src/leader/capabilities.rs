@@ -12,7 +12,7 @@ use cairn_metadata::store::Store;
 use cairn_proto::capability::{Grant, Keyring, Rights};
 use cairn_proto::coding::signed_id;
 use cairn_proto::control::{CapabilityKey, CapabilityKeys};
-use cairn_proto::fs::{Answer, ChunkInfo, Outcome, answer, outcome};
+use cairn_proto::fs::{Answer, ChunkInfo, Layout, Listing, Outcome, answer, outcome};
 use parking_lot::Mutex;
 
 /// Time for which derived keys are reused, in seconds; the current key is valid for longer.
@@ -74,8 +74,11 @@ impl Capabilities {
     /// by id does not give that right, unless the chunk is the session's own open one, or the caller is root.
     pub fn sign_answer(&self, answer: &mut Answer, session: u64, uid: u32) {
         match &mut answer.result {
-            Some(answer::Result::Layout(layout)) => {
-                self.sign(&mut layout.chunks, Rights::READ.and(Rights::STAT), session);
+            Some(
+                answer::Result::Layout(Layout { chunks, .. })
+                | answer::Result::Listing(Listing { chunks, .. }),
+            ) => {
+                self.sign(chunks, Rights::READ.and(Rights::STAT), session);
             }
             Some(answer::Result::Chunk(chunk)) => {
                 let is_own = uid == 0 || session != 0 && chunk.session == session;

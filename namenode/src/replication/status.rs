@@ -33,8 +33,11 @@ pub(super) fn complete_answer(
     configured: &Settings,
 ) {
     match &mut answer.result {
-        Some(answer::Result::Layout(layout)) => {
-            for chunk in &mut layout.chunks {
+        Some(
+            answer::Result::Layout(fs::Layout { chunks, .. })
+            | answer::Result::Listing(fs::Listing { chunks, .. }),
+        ) => {
+            for chunk in chunks {
                 complete_chunk(leader, chunk);
                 chunk.others.clear();
             }

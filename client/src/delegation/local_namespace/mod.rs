@@ -198,7 +198,7 @@ impl LocalNamespace {
         });
         let entries = entries.collect();
         let attr = self.nodes.get(&directory).map(|node| node.attr());
-        Ok(Listing { entries, end: rest.next().is_none(), directory: attr })
+        Ok(Listing { entries, end: rest.next().is_none(), directory: attr, ..Listing::default() })
     }
 
     /// Fails if a directory has this name.

@@ -110,7 +110,7 @@ fn list_snapshot_dir(
             entries.push(DirectoryEntry { name: name.into(), attr: Some(attr(&top)) });
         }
     }
-    Ok(Listing { entries, end, directory: Some(attr(dir)) })
+    Ok(Listing { entries, end, directory: Some(attr(dir)), ..Listing::default() })
 }
 
 /// Replaces the inode numbers in an answer by those of the snapshot, all but that of a mirror's directory.

@@ -1,5 +1,6 @@
 //! Queries of the namespace. They change nothing and are answered from any consistent view.
 
+mod details;
 mod in_snapshot;
 mod one_state;
 mod with_xattr;

@@ -19,9 +19,10 @@ use crate::error::ApplyResult;
 use crate::namespace::permission::{READ, SEARCH, require, require_at};
 use crate::namespace::resolve::resolve;
 use crate::namespace::xattr;
-use crate::query::with_xattr;
+use crate::query::{details, with_xattr};
 use crate::records::{self, InodeRef};
 use crate::sessions::{lock, repeated_call, session};
+use crate::snapshot::lookup::LookupScope;
 use crate::snapshot::{lookup, mirror};
 use crate::store::{StoreError, Table, View};
 use crate::{events, key, schedule, settings, snapshot, trash, user_limits};
@@ -158,7 +159,7 @@ fn list(
         }
         ControlFlow::Continue(())
     })?;
-    let mut entries = Vec::with_capacity(rows.len());
+    let (mut entries, mut detailed) = (Vec::with_capacity(rows.len()), Vec::new());
     for (name, dentry) in rows {
         let dentry = dentry?;
         let inode = match records::inode(view, dentry.inode)? {
@@ -170,11 +171,15 @@ fn list(
                 return Err(StoreError::Damaged(detail).into());
             }
         };
-        let attr = lookup::attr(&lookup::visible(view, InodeRef { id: dentry.inode, inode })?);
-        entries.push(DirectoryEntry { name: name.into(), attr: Some(attr) });
+        let shown = lookup::visible(view, InodeRef { id: dentry.inode, inode })?;
+        entries.push(DirectoryEntry { name: name.into(), attr: Some(lookup::attr(&shown)) });
+        if request.details && shown.scope == LookupScope::Present && view.snapshot().is_none() {
+            detailed.push(shown.found);
+        }
     }
     let attr = records::attr(directory.id, &directory.inode);
-    Ok(Listing { entries, end, directory: Some(attr) })
+    let (details, chunks) = details::of(view, cred, detailed)?;
+    Ok(Listing { entries, end, directory: Some(attr), details, chunks })
 }
 
 fn layout(view: &dyn View, cred: &Cred, request: &GetLayout) -> ApplyResult<answer::Result> {

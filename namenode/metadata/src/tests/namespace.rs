@@ -130,7 +130,7 @@ fn listings_come_in_pages_in_order() {
     let mut after = Vec::new();
     let mut names = Vec::new();
     loop {
-        let request = ListDirectory { at: at(""), after: after.clone().into(), limit: 10 };
+        let request = ListDirectory { at: at(""), after: after.clone().into(), limit: 10, details: false };
         let answer::Result::Listing(page) = cluster.query(query::Op::List(request)).unwrap() else {
             panic!()
         };

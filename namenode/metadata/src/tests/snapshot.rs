@@ -42,7 +42,7 @@ impl TestCluster {
     }
 
     pub(super) fn list_at(&self, at: Option<NodeRef>, after: &[u8], limit: u32) -> Result<Listing, Error> {
-        let request = ListDirectory { at, after: after.to_vec().into(), limit };
+        let request = ListDirectory { at, after: after.to_vec().into(), limit, details: false };
         match self.query(query::Op::List(request))? {
             answer::Result::Listing(listing) => Ok(listing),
             other => panic!("{other:?}"),
