@@ -40,7 +40,7 @@ impl File {
                 return Ok(inode.attr().size);
             }
             let class = lane_class(&inode.state().entry.attr());
-            let places = inode.client.place(class, data).await?;
+            let places = inode.client.place(class, Some(inode.number()), data).await?;
             inode.state().note_unsynced(&places);
             let extents = consecutive_extents(&places);
             inode.client.persist(&extents).await?;
@@ -118,12 +118,12 @@ impl Client {
         let traffic = self.channel.traffic();
         traffic.admit_write(traffic.user(cred), content.len()).await;
         let class = if content.is_empty() { 0 } else { lane_class(&self.policy_for(&ask).await?) };
-        let mut places = self.place(class, content.clone()).await?;
+        let mut places = self.place(class, None, content.clone()).await?;
         let mut extents = consecutive_extents(&places);
         if let Err(error) = self.persist(&extents).await {
             // The datanodes are gone, or a disk failed to sync these bytes: append them to another chunk.
             tracing::debug!(%error, "small file not committed; appending it again");
-            places = self.place(class, content).await?;
+            places = self.place(class, None, content).await?;
             extents = consecutive_extents(&places);
             self.persist(&extents).await?;
         }
@@ -138,9 +138,13 @@ impl Client {
     }
 
     /// Appends bytes to a shared lane, to be synced at once, and waits until all replicas have them.
-    async fn place(&self, class: u32, mut data: Bytes) -> Result<Vec<ChunkRange>> {
-        let is_short = data.len() <= ONE_LANE_BYTES;
-        let lane = if is_short { self.lanes.shared_at(class, 0) } else { self.lanes.shared(class) };
+    /// `inode`: the file that they continue.
+    async fn place(&self, class: u32, inode: Option<u64>, mut data: Bytes) -> Result<Vec<ChunkRange>> {
+        let lane = match inode {
+            _ if data.len() <= ONE_LANE_BYTES => self.lanes.shared_at(class, 0),
+            Some(inode) => self.lanes.shared_at(class, inode as usize),
+            None => self.lanes.shared(class),
+        };
         let deadline = Instant::now() + self.config.operation_timeout;
         let mut waiting = Vec::new();
         while !data.is_empty() {

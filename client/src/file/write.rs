@@ -200,10 +200,12 @@ impl Inode {
         if state.sequential_bytes >= SEQUENTIAL_THRESHOLD && state.own_lane.is_none() {
             state.own_lane = self.client.lanes.own(class, MAX_STREAM_LANES);
         }
+        let is_at_end = jobs[0].ranges.first().is_some_and(|&(start, _)| start >= state.kept().size);
+        let continues = state.is_sequential || state.sequential_bytes > 0 || is_at_end;
         let lane = match &state.own_lane {
             Some(own) => Arc::clone(own.lane()),
             // In one lane, appends that follow each other become one extent.
-            None if state.is_sequential => self.client.lanes.shared_at(class, self.number() as usize),
+            None if continues => self.client.lanes.shared_at(class, self.number() as usize),
             None => self.client.lanes.shared(class),
         };
         state.in_flight.extend(jobs.iter().map(|job| (job.id, Arc::clone(&lane))));

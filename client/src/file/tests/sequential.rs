@@ -36,3 +36,24 @@ async fn flushed_records_share_their_extents() {
     let layout = cluster.layout(&root(), file.inode.node(), false, 0, 20).await.unwrap();
     assert!(layout.extents.len() <= 2, "{:?}", layout.extents);
 }
+
+#[tokio::test]
+async fn the_synced_lines_of_a_log_extend_its_extent() {
+    let (group, _datanodes) = small_cluster().await;
+    for (name, config) in [("shared", Config::default()), ("delegated", delegating())] {
+        let cluster = connect(&group, config).await;
+        let directory = if name == "delegated" { mkdir(&cluster).await } else { ROOT_INODE };
+        let file = make_in(&cluster, directory, name).await;
+        for line in 0..30 {
+            file.write_at(line * 5, Bytes::from_static(b"line\n")).await.unwrap();
+            file.sync().await.unwrap();
+        }
+        for _ in 0..10 {
+            file.append(vec![7; 20_000].into()).await.unwrap();
+            file.sync().await.unwrap();
+        }
+        let layout = cluster.layout(&root(), file.inode.node(), false, 0, 1 << 20).await.unwrap();
+        // The first line may start the second lane.
+        assert!((1..=2).contains(&layout.extents.len()), "{name}: {:?}", layout.extents);
+    }
+}
