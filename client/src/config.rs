@@ -17,9 +17,11 @@ pub struct Config {
     pub user: u32,
     /// Timeout of an operation, through leader changes and failing datanodes.
     pub operation_timeout: Duration,
-    /// Maximum number of bytes that a lane has sent and that are not acknowledged.
+    /// Maximum number of bytes that a lane has sent and that are not acknowledged; up to four times as many if the round
+    /// trip is long. A file that is written sequentially changes its lane after half as many at the earliest.
     pub window_bytes: usize,
-    /// Maximum number of bytes that a sequential reader has in flight ahead of its consumer.
+    /// Maximum number of bytes that a sequential reader has in flight ahead of its consumer, from a datanode that is near. From
+    /// several or far ones it reads up to 8 times as many more, and all readers together 16 times as many.
     pub read_ahead_bytes: usize,
     /// Number of lanes that small writes share, for each replication factor in use.
     pub lanes: usize,

@@ -27,6 +27,8 @@ pub(crate) struct Connection {
     pub(crate) node: u32,
     /// Path of the socket for short-circuit reads on its host; empty: none.
     pub(crate) short_circuit_socket: String,
+    /// Duration of the greeting.
+    pub(crate) round_trip: Duration,
 }
 
 /// The receiving half.
@@ -63,12 +65,15 @@ async fn greet(network: &dyn Network, address: &str, cluster_id: &str) -> Result
         writer: FrameWriter { stream: write },
         node: 0,
         short_circuit_socket: String::new(),
+        round_trip: Duration::ZERO,
     };
+    let begun = tokio::time::Instant::now();
     let hello = Hello { version: PROTOCOL_VERSION, cluster_id: cluster_id.to_owned(), is_datanode: false };
     connection.writer.send(request::Kind::Hello(hello)).await?;
     match connection.reader.next().await?.0 {
         response::Kind::Hello(reply) if reply.version == PROTOCOL_VERSION => {
             connection.node = reply.node;
+            connection.round_trip = begun.elapsed();
             connection.short_circuit_socket = reply.short_circuit_socket;
             Ok(connection)
         }

@@ -8,7 +8,7 @@ use cairn_proto::{Error, Result};
 use futures::StreamExt;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::file::Inode;
+use crate::file::{Inode, WindowBudget};
 use crate::inode_table::WeakMap;
 
 /// Maximum number of files that are committed at the same time.
@@ -17,6 +17,8 @@ const COMMITS_AT_ONCE: usize = 256;
 /// The open files of a client.
 #[derive(Default)]
 pub(crate) struct OpenFiles {
+    /// The memory and the reads of all that is read ahead in them.
+    pub(crate) windows: WindowBudget,
     pub(crate) files: WeakMap<Inode>,
     /// Files with uncommitted writes, kept alive for them.
     dirty: Mutex<BTreeMap<u64, Arc<Inode>>>,

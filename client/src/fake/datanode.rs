@@ -62,6 +62,8 @@ pub(crate) struct Datanode {
     pub(crate) commits: Commits,
     /// Number of frames with appends that arrived.
     pub(crate) frames: Arc<AtomicU64>,
+    /// Number of reads that arrived.
+    pub(crate) reads: Arc<AtomicU64>,
 }
 
 impl Datanode {
@@ -81,10 +83,12 @@ impl Datanode {
             on_disk: Arc::default(),
             commits: Arc::default(),
             frames: Arc::default(),
+            reads: Arc::default(),
         };
         let shared = node.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
+                let _ = stream.set_nodelay(true);
                 tokio::spawn(serve(stream, shared.clone()));
             }
         });
@@ -145,7 +149,7 @@ async fn send_range(stream: &mut TcpStream, read: Read, held: Option<Vec<u8>>, f
 }
 
 async fn serve(mut stream: TcpStream, node: Datanode) {
-    let Datanode { fault, chunks, sealed, recovered, on_disk, commits, frames, .. } = node;
+    let Datanode { fault, chunks, sealed, recovered, on_disk, commits, frames, reads, .. } = node;
     let mut chunk = 0;
     let mut crc = BlockCrc::default();
     let mut synced = 0;
@@ -206,6 +210,7 @@ async fn serve(mut stream: TcpStream, node: Datanode) {
                 reply(&mut stream, response::Kind::Ack(Ack { length: synced, synced })).await;
             }
             request::Kind::Read(read) => {
+                reads.fetch_add(1, Ordering::Relaxed);
                 let held = chunks.lock().get(&read.chunk).filter(|_| now != FaultMode::Empty).cloned();
                 send_range(&mut stream, read, held, now).await;
             }

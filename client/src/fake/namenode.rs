@@ -48,6 +48,8 @@ struct State {
     /// No datanode has room for another chunk.
     full: bool,
     available: Option<u64>,
+    /// Chunks get as many datanodes as they want replicas, not all.
+    places_as_wanted: bool,
     /// Datanodes that count as dead, and get no chunks.
     dead: Vec<u32>,
     /// Number of queries of the status.
@@ -124,6 +126,11 @@ impl Group {
 
     pub(crate) fn fill(&self, full: bool) {
         self.shared.state().full = full;
+    }
+
+    /// Puts each new chunk on as many datanodes as it wants replicas: the first that are not excluded.
+    pub(crate) fn place_as_wanted(&self) {
+        self.shared.state().places_as_wanted = true;
     }
 
     /// Counts these datanodes as dead, and all others as live.
@@ -240,6 +247,9 @@ impl Shared {
                     let (avoid, mut targets): (Vec<u32>, Vec<u32>) =
                         all.into_iter().partition(|node| ask.exclude.contains(node));
                     targets.extend(avoid);
+                    if self.state().places_as_wanted {
+                        targets.truncate(ask.replication as usize);
+                    }
                     ask.targets = targets;
                 }
                 let (cred, mutation) = (Some(cred), Some(fs::Mutation { op }));

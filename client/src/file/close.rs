@@ -29,7 +29,7 @@ impl File {
         let committed =
             if inode.reserve_place(Some(&self.descriptor)) { Ok(()) } else { inode.commit_now().await };
         let mut state = inode.state();
-        state.own_lane = None;
+        state.own_lanes = None;
         let lost = self.descriptor.check(&state).cloned();
         if lost.is_some() {
             // The program gets the error now, and again until it syncs.

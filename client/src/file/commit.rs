@@ -35,7 +35,7 @@ impl File {
             let flushed = inode.flush(&descriptor, durable).await;
             inode.end_empty_tail().await;
             let mut state = inode.state();
-            state.own_lane = None;
+            state.own_lanes = None;
             let earlier = descriptor.check_and_advance(&mut state);
             flushed?;
             earlier.map_or(Ok(state.shown()), Err)
@@ -119,11 +119,12 @@ impl Inode {
         let mut state = self.state();
         let until =
             if state.is_sequential { state.overlay.placed_end(state.entry.attr().size) } else { u64::MAX };
-        let (number, extents) = state.overlay.start_commit(MAX_COMMIT_EXTENTS, until)?;
+        let pending = state.in_flight.keys().next().copied().unwrap_or(u64::MAX);
+        let (number, extents) = state.overlay.start_commit(MAX_COMMIT_EXTENTS, until, pending)?;
         state.last_unrecorded = number;
         let (mut file, truncates) =
             (state.commit_of(self.number(), extents), state.overlay.truncates(number));
-        let lanes = state.own_lane.as_ref().map(|_| &*self.client.lanes);
+        let lanes = state.own_lanes.as_ref().map(|_| &*self.client.lanes);
         state.tail.prepare(&mut file, self.number(), lanes);
         state.is_half_rewritten |= truncates;
         let queued = QueuedCommit { file, time_ns: state.written_ns, truncates };

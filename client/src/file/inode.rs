@@ -17,7 +17,7 @@ use crate::client::Client;
 use crate::errseq::ErrSeq;
 use crate::inode_table::{Entry, Source};
 use crate::read::{LayoutCache, WINDOW};
-use crate::write::{Lane, OwnLane};
+use crate::write::{Lane, OwnLanes};
 
 /// The open state of one inode.
 pub(crate) struct Inode {
@@ -47,8 +47,8 @@ pub(super) struct State {
     /// Spans of the overlay that the client has counted.
     counted: usize,
     pub(super) layout: LayoutCache,
-    /// Appends in flight, each with its lane.
-    pub(super) in_flight: BTreeMap<u64, Arc<Lane>>,
+    /// Appends in flight, each with its lane and its length.
+    pub(super) in_flight: BTreeMap<u64, (Arc<Lane>, u64)>,
     /// Modification time of own writes, for their commit; set while they are uncommitted.
     pub(super) mtime_ns: Option<i64>,
     /// Owner of the lock on which commits depend; 0: none.
@@ -83,8 +83,8 @@ pub(super) struct State {
     pub(super) unconfirmed_updates: u64,
     /// Write-back errors; every descriptor that is open at the time has to report them.
     pub(super) losses: ErrSeq,
-    /// The lane reserved for this file, and the run of sequential writes that earned it.
-    pub(super) own_lane: Option<OwnLane>,
+    /// The lanes reserved for this file, and the sequential writes that earned them.
+    pub(super) own_lanes: Option<OwnLanes>,
     pub(super) sequential_bytes: u64,
     pub(super) sequential_end: u64,
 }
@@ -252,7 +252,7 @@ impl State {
             unconfirmed: None,
             unconfirmed_updates: 0,
             losses: ErrSeq::default(),
-            own_lane: None,
+            own_lanes: None,
             sequential_bytes: 0,
             sequential_end: 0,
         }

@@ -15,9 +15,11 @@ mod overlay;
 mod persist;
 mod ranges;
 mod read;
+mod read_window;
 mod recorded_sync;
 mod stream;
 mod tail;
+mod task;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -35,6 +37,8 @@ pub(crate) use commit::committed_file;
 use descriptor::Descriptor;
 pub(crate) use inode::Inode;
 pub(crate) use overlay::push_merged;
+use read_window::ReadWindow;
+pub(crate) use read_window::WindowBudget;
 pub(crate) use stream::stream;
 
 /// One file of a cluster. Clones, and all files of one inode, share their state. Dropping flushes nothing.
@@ -47,12 +51,19 @@ pub struct File {
     /// For whom its bytes are counted: who has opened it.
     user: u32,
     descriptor: Descriptor,
+    window: Arc<ReadWindow>,
 }
 
 impl File {
     pub(crate) fn new(inode: Arc<Inode>, cred: fs::Cred) -> File {
         let descriptor = Descriptor::new(&inode);
-        File { user: inode.client.channel.traffic().user(&cred), inode, cred, descriptor }
+        File {
+            user: inode.client.channel.traffic().user(&cred),
+            inode,
+            cred,
+            descriptor,
+            window: ReadWindow::until(u64::MAX),
+        }
     }
 
     /// Opens the same file once more: both descriptors report errors from now on.
@@ -144,7 +155,7 @@ impl File {
 
     /// Reads `length` bytes, at most 64 MiB; fewer only at the end of the file.
     pub async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes> {
-        let bytes = for_user(self.user, self.inode.read_at(&self.cred, offset, length as u64)).await?;
+        let bytes = for_user(self.user, self.inode.read_at(self, offset, length as u64)).await?;
         // Afterwards, when their number is known.
         self.inode.client.channel.traffic().admit_read(self.user, bytes.len()).await;
         Ok(bytes)

@@ -37,6 +37,8 @@ struct Span {
     held: u64,
     /// Number of the commit under way that names it, or 0.
     commit: u64,
+    /// Number of the append that has placed it.
+    placed_by: u64,
 }
 
 /// One append made of buffered spans, with their ranges in the file.
@@ -147,7 +149,10 @@ impl Overlay {
         let before = self.buffered;
         self.cut(offset, offset + length);
         let replaced = before - self.buffered;
-        self.put(offset, Span { length, content: Content::Buffered(data), held: length, commit: 0 });
+        self.put(
+            offset,
+            Span { length, content: Content::Buffered(data), held: length, commit: 0, placed_by: 0 },
+        );
         replaced
     }
 
@@ -218,7 +223,7 @@ impl Overlay {
                 let content = Content::Placed { chunk: extent.chunk, offset: extent.chunk_offset, hold };
                 self.put(
                     extent.file_offset,
-                    Span { length: extent.length, content, held: 0, commit: span.commit },
+                    Span { length: extent.length, content, held: 0, commit: span.commit, placed_by: job },
                 );
             }
         }
@@ -245,11 +250,18 @@ impl Overlay {
     }
 
     /// Starts a commit of the truncation and of the placed spans before `until`, if there are any. Returns its number, and
-    /// their merged extents, at most `most`.
-    pub(crate) fn start_commit(&mut self, most: usize, until: u64) -> Option<(u64, Vec<fs::Extent>)> {
+    /// their merged extents, at most `most`. Leaves out the appends from number `pending` on: lanes acknowledge in any order, and
+    /// a crash must not leave later bytes of a file without the earlier ones.
+    pub(crate) fn start_commit(
+        &mut self,
+        most: usize,
+        until: u64,
+        pending: u64,
+    ) -> Option<(u64, Vec<fs::Extent>)> {
         let number = self.last_commit + 1;
         let mut extents: Vec<fs::Extent> = Vec::new();
-        for (&file_offset, span) in self.spans.range_mut(..until) {
+        for (&file_offset, span) in self.spans.range_mut(..until).filter(|(_, span)| span.placed_by < pending)
+        {
             let (Content::Placed { chunk, offset, hold }, 0) = (&span.content, span.commit) else { continue };
             let extent =
                 fs::Extent { file_offset, chunk: *chunk, chunk_offset: *offset, length: span.length };

@@ -9,8 +9,9 @@ use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
-use super::Inode;
 use super::overlay::{Content, joined};
+use super::read_window::ReadWindow;
+use super::{File, Inode};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::inode_table;
@@ -46,15 +47,21 @@ struct ChunkRead {
 }
 
 impl Inode {
-    pub(crate) async fn read_at(&self, cred: &fs::Cred, offset: u64, length: u64) -> Result<Bytes> {
+    pub(super) async fn read_at(&self, reader: &File, offset: u64, length: u64) -> Result<Bytes> {
+        let mut is_noted = false;
         let deadline = Instant::now() + self.client.config.operation_timeout;
         let length = length.min(MAX_READ);
         let mut backoff = Backoff::new();
         let mut failed: Option<Error> = None;
         let mut missing_since = None;
         loop {
-            let error = match self.plan(offset, length) {
-                Ok(sources) => match self.client.fetch(sources).await {
+            let planned = self.plan(offset, length);
+            // Not earlier: the window needs the layout.
+            if planned.is_ok() && !std::mem::replace(&mut is_noted, true) {
+                reader.window.advance(reader, offset, length);
+            }
+            let error = match planned {
+                Ok(sources) => match self.client.fetch(sources, &reader.window).await {
                     Ok(bytes) => return Ok(bytes),
                     // Chunks are moved and deleted; a new layout has their current places.
                     Err(error) => {
@@ -68,7 +75,7 @@ impl Inode {
                     }
                 },
                 Err(at) => {
-                    self.fetch_layout(cred, at).await?;
+                    self.fetch_layout(&reader.cred, at).await?;
                     if Instant::now() < deadline {
                         continue;
                     }
@@ -128,7 +135,7 @@ impl Inode {
     }
 
     /// Fetches the layout around `at`, as far as one page goes.
-    async fn fetch_layout(&self, cred: &fs::Cred, at: u64) -> Result<()> {
+    pub(super) async fn fetch_layout(&self, cred: &fs::Cred, at: u64) -> Result<()> {
         let start = at / WINDOW * WINDOW;
         // If a window has more extents than a page, the next page continues where the last one ended.
         let start = if self.state().layout.view(start, start + 1).is_ok() { at } else { start };
@@ -149,10 +156,10 @@ impl Inode {
 
 impl Client {
     /// Fetches the bytes that are not in memory, and joins all parts.
-    async fn fetch(&self, sources: Vec<Source>) -> Result<Bytes> {
+    async fn fetch(&self, sources: Vec<Source>, window: &ReadWindow) -> Result<Bytes> {
         let (reads, read_of) = coalesce(&sources);
         let fetched: Vec<Bytes> = futures::stream::iter(reads.clone())
-            .map(|read| self.fetch_read(read))
+            .map(|read| self.fetch_read(read, window))
             .buffered(MAX_PARALLEL_READS)
             .try_collect()
             .await?;
@@ -171,10 +178,10 @@ impl Client {
         Ok(joined(parts))
     }
 
-    async fn fetch_read(&self, read: ChunkRead) -> Result<Bytes> {
+    async fn fetch_read(&self, read: ChunkRead, window: &ReadWindow) -> Result<Bytes> {
         let ChunkRead { span, replicas, committed } = read;
         let bytes = match replicas {
-            Some(replicas) => self.read_committed(span, &replicas).await?,
+            Some(replicas) => window.read(self, span, &replicas).await?,
             None => {
                 let replicas = match self.lanes.replicas(span.chunk) {
                     Some(replicas) => replicas,

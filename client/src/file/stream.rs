@@ -1,26 +1,17 @@
 //! A file as an ordered stream, read ahead in parallel.
 
 use bytes::Bytes;
-use cairn_host::trace::RequestId;
 use cairn_proto::{ErrorCode, Result};
 use futures::{Stream, StreamExt};
-use tokio::task::JoinHandle;
 
-use crate::file::File;
+use super::File;
+use super::read_window::ReadWindow;
+use super::task::Task;
 
 /// Length of one read, in bytes: a frame's payload, so that frames need not be joined.
 const READ_BYTES: u64 = 1 << 20;
 
-/// A read in a task of its own, so that it continues while the consumer is busy; aborted with the stream.
-struct ReadAhead(JoinHandle<Result<Bytes>>);
-
-impl Drop for ReadAhead {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
-/// Streams `[offset, offset + length)` of `file`, with at most `ahead` bytes in flight.
+/// Streams `[offset, offset + length)` of `file`, with at most `ahead` bytes in flight beside those of its window.
 pub(crate) fn stream(
     file: File,
     offset: u64,
@@ -28,6 +19,7 @@ pub(crate) fn stream(
     ahead: usize,
 ) -> impl Stream<Item = Result<Bytes>> + Send + 'static {
     let end = offset.saturating_add(length);
+    let file = File { window: ReadWindow::until(end), ..file };
     let pieces = std::iter::successors(Some(offset), |at| Some((at / READ_BYTES + 1) * READ_BYTES))
         .take_while(move |&at| at < end)
         .map(move |at| (at, ((at / READ_BYTES + 1) * READ_BYTES).min(end) - at));
@@ -37,9 +29,9 @@ pub(crate) fn stream(
         .map(move |(at, length)| {
             let file = file.clone();
             let read = async move { file.read_at(at, length as usize).await };
-            let mut ahead = ReadAhead(tokio::spawn(RequestId::current().scope(read)));
+            let ahead = Task::spawn(read);
             async move {
-                let read = (&mut ahead.0).await;
+                let read = ahead.join().await;
                 let read = read
                     .unwrap_or_else(|error| Err(ErrorCode::Io.because(format!("reading ahead: {error}"))));
                 (length, read)

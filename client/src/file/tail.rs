@@ -76,6 +76,11 @@ impl Tail {
         (self.chain, self.is_granted, self.is_open) = (None, false, false);
     }
 
+    /// Returns whether the writer publishes its bytes, so that it has a tail or may get one.
+    pub(super) fn is_in_use(&self) -> bool {
+        self.flushes > 0
+    }
+
     /// Has the next commit end the tail, and begin none.
     pub(super) fn stop(&mut self) {
         (self.flushes, self.is_open) = (0, false);
@@ -123,8 +128,8 @@ impl Inode {
                 return Ok(None);
             }
             state.tail.flushes = state.tail.flushes.saturating_add(1);
-            if state.tail.flushes > FLUSHES_BEFORE && state.own_lane.is_none() {
-                state.own_lane = self.client.lanes.own(self.lane_class(&state), MAX_TAIL_LANES);
+            if state.tail.flushes > FLUSHES_BEFORE && state.own_lanes.is_none() {
+                state.own_lanes = self.client.lanes.own(self.lane_class(&state), MAX_TAIL_LANES);
             }
             if !state.tail.is_open {
                 return Ok(None);

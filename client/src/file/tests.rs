@@ -21,6 +21,7 @@ mod replicas;
 mod room;
 mod sequential;
 mod short_chains;
+mod wide;
 mod write_back_errors;
 
 fn root() -> fs::Cred {

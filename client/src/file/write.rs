@@ -1,5 +1,6 @@
 //! Buffering writes and sending them into chunks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,8 +21,6 @@ use crate::write::{Append, ChunkRange, FilePosition, Lane, UnplacedCommit, lane_
 
 /// Number of buffered bytes of one file at which they are sent.
 const FLUSH_THRESHOLD: u64 = MAX_PAYLOAD as u64;
-/// Number of sequential bytes after which a file gets a lane of its own.
-const SEQUENTIAL_THRESHOLD: u64 = 4 << 20;
 /// Number of files of one class with a lane of their own beyond which a stream gets none.
 const MAX_STREAM_LANES: usize = 8;
 /// Interval at which a wait for appends checks whether there is space for them.
@@ -52,6 +51,9 @@ impl File {
             let piece = data.split_to(data.len().min(MAX_PAYLOAD));
             let length = piece.len() as u64;
             inode.client.channel.traffic().admit_write(self.user, piece.len()).await;
+            if inode.is_streaming() {
+                inode.client.lanes.count_datanodes().await;
+            }
             inode.client.reserve_bytes(length).await?;
             if is_space_scarce {
                 self.write_through(at, piece).await?;
@@ -113,7 +115,7 @@ impl File {
         state.sequential_bytes = if at == state.sequential_end { state.sequential_bytes + length } else { 0 };
         state.sequential_end = at + length;
         if state.sequential_bytes == 0 {
-            state.own_lane = None;
+            state.own_lanes = None;
             state.tail.stop();
         }
         state.end_hold(&self.descriptor);
@@ -162,6 +164,12 @@ impl Inode {
         }
     }
 
+    /// Returns whether the file has been written sequentially for so long that it may get more lanes.
+    fn is_streaming(&self) -> bool {
+        let state = self.state();
+        state.own_lanes.is_some() && !state.tail.is_in_use()
+    }
+
     /// Returns the class of the file's lanes, and prepares them for commit records if the file is delegated.
     pub(super) fn lane_class(&self, state: &State) -> u32 {
         let class = lane_class(&state.entry.attr());
@@ -175,7 +183,7 @@ impl Inode {
     async fn lane_ready(&self) -> Result<()> {
         let (own, class) = {
             let state = self.state();
-            (state.own_lane.as_ref().map(|own| Arc::clone(own.lane())), self.lane_class(&state))
+            (state.own_lanes.as_ref().map(|own| Arc::clone(own.lane())), self.lane_class(&state))
         };
         match own {
             // The lane allocates chunks while bytes arrive, and reports soon enough if there is no space.
@@ -197,19 +205,33 @@ impl Inode {
             return Vec::new();
         }
         let class = self.lane_class(state);
-        if state.sequential_bytes >= SEQUENTIAL_THRESHOLD && state.own_lane.is_none() {
-            state.own_lane = self.client.lanes.own(class, MAX_STREAM_LANES);
+        let lanes = &self.client.lanes;
+        if state.sequential_bytes >= lanes.run_bytes() && state.own_lanes.is_none() {
+            state.own_lanes = lanes.own(class, MAX_STREAM_LANES);
         }
-        let is_at_end = jobs[0].ranges.first().is_some_and(|&(start, _)| start >= state.kept().size);
-        let continues = state.is_sequential || state.sequential_bytes > 0 || is_at_end;
-        let lane = match &state.own_lane {
-            Some(own) => Arc::clone(own.lane()),
-            // In one lane, appends that follow each other become one extent.
-            None if continues => self.client.lanes.shared_at(class, self.number() as usize),
-            None => self.client.lanes.shared(class),
-        };
-        state.in_flight.extend(jobs.iter().map(|job| (job.id, Arc::clone(&lane))));
-        jobs.into_iter().map(|job| (job, Arc::clone(&lane))).collect()
+        let start = |job: &PendingAppend| job.ranges.first().map_or(0, |&(start, _)| start);
+        let continues =
+            state.is_sequential || state.sequential_bytes > 0 || start(&jobs[0]) >= state.kept().size;
+        let (mut shared, mut assigned) = (None, Vec::with_capacity(jobs.len()));
+        for job in jobs {
+            let lane = Arc::clone(match &mut state.own_lanes {
+                Some(own) => {
+                    // A tail continues the file in one chunk.
+                    if !state.tail.is_in_use() {
+                        own.advance(start(&job), |lane| backlog(&state.in_flight, lane));
+                    }
+                    own.lane()
+                }
+                // In one lane, appends that follow each other become one extent.
+                None if continues => {
+                    shared.get_or_insert_with(|| lanes.shared_at(class, self.number() as usize))
+                }
+                None => shared.get_or_insert_with(|| lanes.shared(class)),
+            });
+            state.in_flight.insert(job.id, (Arc::clone(&lane), job.data.len() as u64));
+            assigned.push((job, lane));
+        }
+        assigned
     }
 
     /// Sends appends; `to_disk`: the datanodes sync them as they arrive. `commit`: of the only append.
@@ -307,7 +329,7 @@ impl Inode {
     /// Returns whether an append before `until` is in a lane that has no chunk for its latest appends.
     fn waits_for_chunk(&self, until: u64) -> bool {
         let lanes: Vec<Arc<Lane>> =
-            self.state().in_flight.range(..until).map(|(_, lane)| Arc::clone(lane)).collect();
+            self.state().in_flight.range(..until).map(|(_, (lane, _))| Arc::clone(lane)).collect();
         lanes.iter().any(|lane| lane.waits_for_chunk())
     }
 
@@ -322,6 +344,11 @@ impl Inode {
         }
         Ok(())
     }
+}
+
+/// Returns the number of bytes that are in flight in a lane.
+fn backlog(in_flight: &BTreeMap<u64, (Arc<Lane>, u64)>, lane: &Arc<Lane>) -> u64 {
+    in_flight.values().filter(|(other, _)| Arc::ptr_eq(other, lane)).map(|(_, length)| length).sum()
 }
 
 impl State {

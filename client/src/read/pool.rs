@@ -1,5 +1,6 @@
 //! Idle connections to datanodes, and reads over them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ use crate::suspects::Suspects;
 
 /// Maximum number of idle connections to all datanodes.
 const MAX_IDLE: usize = 2048;
+/// Maximum number of round trips remembered; all are forgotten when there are more.
+const MAX_ROUND_TRIPS: usize = 4096;
 
 /// Connections to datanodes by address.
 pub(crate) struct Pool {
@@ -32,6 +35,8 @@ pub(crate) struct Pool {
     counters: Arc<Counters>,
     idle: Mutex<IdleConnections<Connection>>,
     suspects: Arc<Suspects>,
+    /// The shortest greeting with each address.
+    round_trips: Mutex<BTreeMap<String, Duration>>,
 }
 
 /// Result of a request.
@@ -49,7 +54,15 @@ impl Pool {
         counters: Arc<Counters>,
     ) -> Pool {
         let idle = Mutex::new(IdleConnections::new(MAX_IDLE));
-        Pool { cluster_id, network, timeout, counters, idle, suspects: Arc::default() }
+        Pool {
+            cluster_id,
+            network,
+            timeout,
+            counters,
+            idle,
+            suspects: Arc::default(),
+            round_trips: Mutex::default(),
+        }
     }
 
     /// Closes connections that were idle for long enough.
@@ -124,11 +137,28 @@ impl Pool {
         // Each handshake reports the socket.
         let connection = match self.take(address) {
             Some(connection) => connection,
-            None => data_connection::dial(&*self.network, address, &self.cluster_id, self.timeout).await?,
+            None => self.dial(address).await?,
         };
         let socket = connection.short_circuit_socket.clone();
         self.keep(address, connection);
         Ok(socket)
+    }
+
+    /// Returns the round trip to the datanode at `address`; zero before the first connection.
+    pub(crate) fn round_trip(&self, address: &str) -> Duration {
+        self.round_trips.lock().get(address).copied().unwrap_or_default()
+    }
+
+    async fn dial(&self, address: &str) -> Result<Connection> {
+        let connection =
+            data_connection::dial(&*self.network, address, &self.cluster_id, self.timeout).await?;
+        let mut round_trips = self.round_trips.lock();
+        if round_trips.len() >= MAX_ROUND_TRIPS {
+            round_trips.clear();
+        }
+        let shortest = round_trips.entry(address.to_owned()).or_insert(Duration::MAX);
+        *shortest = connection.round_trip.min(*shortest);
+        Ok(connection)
     }
 
     /// Sends one request. A connection from the pool may have died there: then a new one is tried.
@@ -142,8 +172,7 @@ impl Pool {
                 }
             }
         }
-        let mut connection =
-            data_connection::dial(&*self.network, address, &self.cluster_id, self.timeout).await?;
+        let mut connection = self.dial(address).await?;
         let result = self.exchange(&mut connection, ask).await;
         self.return_connection(address, connection, &result);
         result

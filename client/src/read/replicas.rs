@@ -1,6 +1,7 @@
 //! Reading a range of a chunk from any replica that has it.
 
 use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -16,7 +17,6 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -157,12 +157,45 @@ impl Reader {
         replicas: &[fs::ReplicaInfo],
         committed: bool,
     ) -> Result<Bytes> {
+        self.read_seeded(span, replicas, committed, rand::random()).await
+    }
+
+    /// As [`Reader::read`], for committed bytes. All reads of a chunk with one `seed` prefer the same replica, so that a single
+    /// disk reads sequentially for them.
+    pub(crate) async fn read_in_stream(
+        &self,
+        span: ChunkSpan,
+        replicas: &[fs::ReplicaInfo],
+        seed: u64,
+    ) -> Result<Bytes> {
+        self.read_seeded(span, replicas, true, seed).await
+    }
+
+    /// Returns the datanode that [`Reader::read_in_stream`] would ask first, with its round trip, unless it has to compute the
+    /// bytes.
+    pub(crate) fn stream_source(
+        &self,
+        chunk: u64,
+        replicas: &[fs::ReplicaInfo],
+        seed: u64,
+    ) -> Option<(u32, Duration)> {
+        let first = self.in_order(chunk, replicas, seed).into_iter().next()?;
+        first.stripe.is_none().then(|| (first.node, self.pool.round_trip(&first.address)))
+    }
+
+    async fn read_seeded(
+        &self,
+        span: ChunkSpan,
+        replicas: &[fs::ReplicaInfo],
+        committed: bool,
+        seed: u64,
+    ) -> Result<Bytes> {
         let (timer, begun) = (SpanTimer::begin(), Instant::now());
         let read = timer
             .request
             .scope(async {
                 let _slot = self.slots.acquire().await;
-                self.read_any(span, replicas, committed).await
+                self.read_any(span, replicas, committed, seed).await
             })
             .await;
         timer.done("read_chunk", begun.elapsed(), read.is_err());
@@ -174,14 +207,15 @@ impl Reader {
         span: ChunkSpan,
         replicas: &'a [fs::ReplicaInfo],
         committed: bool,
+        seed: u64,
     ) -> BoxFuture<'a, Result<Bytes>> {
         async move {
-            let failed = match self.race(span, replicas, committed).await {
+            let failed = match self.race(span, replicas, committed, seed).await {
                 Ok(bytes) => return Ok(bytes),
                 Err(failed) => failed,
             };
             if failed.in_parts && span.crosses_blocks() {
-                return self.read_blocks(span, replicas, committed).await;
+                return self.read_blocks(span, replicas, committed, seed).await;
             }
             Err(failed.into_error(span.chunk, replicas.len()))
         }
@@ -195,8 +229,9 @@ impl Reader {
         span: ChunkSpan,
         replicas: &[fs::ReplicaInfo],
         committed: bool,
+        seed: u64,
     ) -> Result<Bytes, ReadFailures> {
-        let mut others = self.in_order(replicas).into_iter();
+        let mut others = self.in_order(span.chunk, replicas, seed).into_iter();
         let mut reads = FuturesUnordered::new();
         let mut failed = ReadFailures::default();
         let mut hedged = false;
@@ -278,6 +313,7 @@ impl Reader {
         span: ChunkSpan,
         replicas: &[fs::ReplicaInfo],
         committed: bool,
+        seed: u64,
     ) -> Result<Bytes> {
         let mut whole = BytesMut::with_capacity(span.length as usize);
         let end = span.offset + span.length;
@@ -285,16 +321,20 @@ impl Reader {
         while at < end {
             let next = ((at / BLOCK_SIZE as u64 + 1) * BLOCK_SIZE as u64).min(end);
             let block = ChunkSpan { chunk: span.chunk, offset: at, length: next - at };
-            whole.extend_from_slice(&self.read_any(block, replicas, committed).await?);
+            whole.extend_from_slice(&self.read_any(block, replicas, committed, seed).await?);
             at = next;
         }
         Ok(whole.freeze())
     }
 
-    /// Orders replicas: this host first, then live ones at random, then datanodes that compute the bytes, then those that may
+    /// Orders replicas: this host first, then live ones as the seed has it, then datanodes that compute the bytes, then those that may
     /// be gone or were slow.
-    fn in_order<'a>(&self, replicas: &'a [fs::ReplicaInfo]) -> Vec<&'a fs::ReplicaInfo> {
-        let mut rng = rand::rng();
+    fn in_order<'a>(
+        &self,
+        chunk: u64,
+        replicas: &'a [fs::ReplicaInfo],
+        seed: u64,
+    ) -> Vec<&'a fs::ReplicaInfo> {
         let (now, hedge) = (Instant::now(), self.hedge());
         let mut ranked: Vec<_> = replicas
             .iter()
@@ -309,7 +349,9 @@ impl Reader {
                 let far = self.host.is_empty() || replica.host != self.host;
                 // To compute the bytes, a datanode reads several others.
                 let is_computed = replica.stripe.is_some();
-                ((doubtful, is_computed, far, rng.random::<u32>()), replica)
+                let mut lot = DefaultHasher::new();
+                (seed, chunk, replica.node).hash(&mut lot);
+                ((doubtful, is_computed, far, lot.finish()), replica)
             })
             .collect();
         ranked.sort_by_key(|(rank, _)| *rank);

@@ -347,9 +347,10 @@ impl Chain {
         counters: &Counters,
         write_config: WriteConfig,
     ) -> ChainEnd {
-        let Connection { reader, writer, .. } = connection;
+        let Connection { reader, writer, round_trip, .. } = connection;
+        let window = write_config.window(round_trip);
         let ended = tokio::select! {
-            ended = self.send(writer, allocator, &write_config) => ended,
+            ended = self.send(writer, allocator, window, write_config.idle) => ended,
             error = self.receive(reader, counters) => Err(error),
             error = self.watch(&write_config) => Err(error),
         };
@@ -369,13 +370,14 @@ impl Chain {
         &self,
         mut writer: FrameWriter,
         allocator: &dyn ChunkAllocator,
-        write_config: &WriteConfig,
+        window: u64,
+        idle: Duration,
     ) -> Result<(), BlamedError> {
         let blame_head = |error: Error| (error, self.head());
         let mut crc = BlockCrc::default();
         let mut idle_since = Instant::now();
         loop {
-            match self.step(write_config.window_bytes) {
+            match self.step(window) {
                 Step::Append(offset, request, parts, commits) => {
                     self.wait_while_fenced(allocator).await?;
                     let crcs = gathered_crcs(&mut crc, &parts);
@@ -394,11 +396,9 @@ impl Chain {
                 }
                 Step::Finished => return Ok(()),
                 Step::Wait => {
-                    if timeout(write_config.idle, self.wake.notified()).await.is_err() {
+                    if timeout(idle, self.wake.notified()).await.is_err() {
                         let mut state = self.state();
-                        if state.unacked.is_empty()
-                            && state.unsent.is_empty()
-                            && idle_since.elapsed() >= write_config.idle
+                        if state.unacked.is_empty() && state.unsent.is_empty() && idle_since.elapsed() >= idle
                         {
                             state.finishing = true;
                         }
@@ -547,7 +547,7 @@ impl Chain {
     }
 
     /// Returns the first datanode.
-    fn head(&self) -> u32 {
+    pub(super) fn head(&self) -> u32 {
         self.replicas.first().map_or(0, |replica| replica.node)
     }
 

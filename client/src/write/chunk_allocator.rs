@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::OnceCell;
 
-use super::{Allocated, ChunkAllocator, Durable, ReplicaSync};
+use super::{Allocated, ChunkAllocator, ChunkRequest, Durable, ReplicaSync};
 use crate::channel::Channel;
 use crate::credentials::root;
 use crate::delegation::Delegations;
@@ -32,32 +32,28 @@ impl NamenodeAllocator {
     ) -> NamenodeAllocator {
         NamenodeAllocator { channel, replica_sync, delegations, host, chunk_size: OnceCell::new() }
     }
+}
 
-    async fn chunk_size(&self) -> Result<u64> {
-        let ask = || async {
+impl ChunkAllocator for NamenodeAllocator {
+    fn chunk_size(&self) -> BoxFuture<'_, Result<u64>> {
+        let ask = move || async move {
             match self.channel.query(&root(), fs::query::Op::StatFs(fs::StatFs::default())).await? {
                 fs::answer::Result::Fs(stats) if stats.chunk_size > 0 => Ok(stats.chunk_size),
                 fs::answer::Result::Fs(_) => Ok(CHUNK_SIZE),
                 _ => Err(ErrorCode::Malformed.because("the namenode's answer to statfs")),
             }
         };
-        self.chunk_size.get_or_try_init(ask).await.copied()
+        async move { self.chunk_size.get_or_try_init(ask).await.copied() }.boxed()
     }
-}
 
-impl ChunkAllocator for NamenodeAllocator {
-    fn allocate(
-        &self,
-        replication: u32,
-        exclude: Vec<u32>,
-        with_records: bool,
-    ) -> BoxFuture<'_, Result<Allocated>> {
+    fn allocate(&self, request: ChunkRequest) -> BoxFuture<'_, Result<Allocated>> {
+        let ChunkRequest { replication, exclude, with_records, prefers_host } = request;
         async move {
             let capacity = self.chunk_size().await?;
             let ask = fs::AllocateChunk {
                 replication,
                 exclude,
-                client_host: self.host.clone(),
+                client_host: if prefers_host { self.host.clone() } else { String::new() },
                 targets: Vec::new(),
                 without_records: !with_records,
             };

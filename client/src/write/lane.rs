@@ -19,6 +19,7 @@ use super::chain::{Chain, ChainEnd, NO_NODE, OfferResult};
 use super::lane_context::LaneContext;
 use super::piece::Piece;
 use super::short_chain::{self, Pace};
+use super::spread::Member;
 use crate::backoff::Backoff;
 use crate::metrics::Counters;
 
@@ -48,6 +49,8 @@ struct State {
     waiters: Vec<oneshot::Sender<Result<()>>>,
     /// The last such wait timed out; further writes do not wait until a chunk was allocated or denied.
     timed_out: bool,
+    /// Its place among the lanes of the file that has reserved it last.
+    member: Option<Member>,
     closed: bool,
 }
 
@@ -120,6 +123,17 @@ impl Lane {
     /// Returns whether appends wait for a chunk.
     pub(crate) fn waits_for_chunk(&self) -> bool {
         !self.state().waiting.is_empty()
+    }
+
+    /// Returns the first datanode of the latest chunk that the lane has open.
+    pub(super) fn head(&self) -> Option<u32> {
+        let state = self.state();
+        state.next.as_ref().or(state.current.as_ref()).map(|chain| chain.head())
+    }
+
+    /// Has the next chunks allocated away from those of a file's other lanes.
+    pub(super) fn set_member(&self, member: Member) {
+        self.state().member = Some(member);
     }
 
     /// Closes the lane; appends that are not acknowledged yet fail.
@@ -250,13 +264,13 @@ impl Supervisor {
     /// Tries once to open a chain, and runs it in a task of its own.
     fn open(&self) -> Opening {
         let context = Arc::clone(&self.lane.context);
-        let replication = self.lane.replication;
+        let (replication, member) = (self.lane.replication, self.lane.state().member.clone());
         let (ends, not_before, pace) = (self.ends_in.clone(), self.not_before, Arc::clone(&self.pace));
         async move {
             if let Some(at) = not_before {
                 tokio::time::sleep_until(at).await;
             }
-            let (chain, connection) = context.open_chain(replication).await?;
+            let (chain, connection) = context.open_chain(replication, member).await?;
             let running = Arc::clone(&chain);
             tokio::spawn(async move {
                 let LaneContext { allocator, counters, write_config, .. } = &*context;

@@ -12,7 +12,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::chain::{Chain, NO_NODE};
-use super::{ChunkAllocator, LanePools, WriteConfig};
+use super::spread::Member;
+use super::{ChunkAllocator, ChunkRequest, LanePools, WriteConfig};
 use crate::backoff::Backoff;
 use crate::data_connection::{self, Connection};
 use crate::metrics::Counters;
@@ -89,10 +90,18 @@ impl LaneContext {
     }
 
     /// Tries once to allocate a chunk and open its chain. The error code tells the two failures apart.
-    pub(super) async fn open_chain(self: &Arc<Self>, replication: u32) -> Result<(Arc<Chain>, Connection)> {
+    pub(super) async fn open_chain(
+        self: &Arc<Self>,
+        replication: u32,
+        member: Option<Member>,
+    ) -> Result<(Arc<Chain>, Connection)> {
         let with_records = self.recording.load(Ordering::Relaxed) & 1u64.rotate_left(replication) != 0;
-        let chain =
-            Chain::new(self.allocator.allocate(replication, self.excluded_now(), with_records).await?);
+        let request =
+            ChunkRequest { replication, exclude: self.excluded_now(), with_records, prefers_host: true };
+        let chain = Chain::new(match member {
+            Some(member) => member.allocate(&*self.allocator, request).await?,
+            None => self.allocator.allocate(request).await?,
+        });
         if !with_records {
             chain.forbid_records();
         }

@@ -1,8 +1,8 @@
 //! The lanes of a client, shared among its files.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
 
 use cairn_host::net::Network;
 use cairn_proto::{Error, Result, fs};
@@ -11,12 +11,15 @@ use tokio::time::Instant;
 
 use super::lane::Lane;
 use super::lane_context::LaneContext;
-use super::{Chain, ChunkAllocator, WriteConfig};
+use super::spread::DatanodeCount;
+use super::{Chain, ChunkAllocator, OwnLanes, WriteConfig};
 use crate::metrics::Counters;
 use crate::suspects::Suspects;
 
 /// Number of bits of a class that hold the replication.
 const REPLICATION_BITS: u32 = 8;
+/// Number of lanes among which the sequentially written files of one class divide their runs.
+const MAX_WIDTH: usize = 8;
 
 /// Returns the class of the chunks that a file's bytes go to. Files that want different replicas, or another erasure coding,
 /// share no chunk.
@@ -33,21 +36,15 @@ pub(crate) struct LanePools {
     pub(super) context: Arc<LaneContext>,
     pools: Mutex<BTreeMap<u32, LanePool>>,
     turn: AtomicUsize,
+    datanodes: Arc<DatanodeCount>,
 }
 
 #[derive(Default)]
 struct LanePool {
     shared: Vec<Arc<Lane>>,
     free: Vec<Arc<Lane>>,
-    own: usize,
-}
-
-/// A lane reserved for one file while it streams, so that its bytes are contiguous. Dropping it returns the
-/// lane to the pool.
-pub(crate) struct OwnLane {
-    lane: Arc<Lane>,
-    class: u32,
-    lanes: Weak<LanePools>,
+    /// Number of files with lanes of their own.
+    streams: usize,
 }
 
 impl LanePools {
@@ -62,6 +59,7 @@ impl LanePools {
             context: Arc::new(LaneContext::new(allocator, network, write_config, counters, suspects)),
             pools: Mutex::default(),
             turn: AtomicUsize::new(0),
+            datanodes: Arc::default(),
         })
     }
 
@@ -102,18 +100,58 @@ impl LanePools {
         self.context.expect_records(replication_of(class));
     }
 
-    /// Reserves a lane for one file, unless `most` of its class are reserved.
-    pub(crate) fn own(self: &Arc<LanePools>, class: u32, most: usize) -> Option<OwnLane> {
-        let mut pools = self.pools();
-        let pool = pools.entry(class).or_default();
-        if pool.own - pool.free.len() >= most {
-            return None;
+    /// Reserves a lane for one file, unless `most` files of its class have lanes of their own.
+    pub(crate) fn own(self: &Arc<LanePools>, class: u32, most: usize) -> Option<OwnLanes> {
+        {
+            let mut pools = self.pools();
+            let pool = pools.entry(class).or_default();
+            if pool.streams >= most {
+                return None;
+            }
+            pool.streams += 1;
         }
-        let lane = pool.free.pop().unwrap_or_else(|| {
-            pool.own += 1;
-            Lane::start(replication_of(class), Arc::clone(&self.context))
-        });
-        Some(OwnLane { lane, class, lanes: Arc::downgrade(self) })
+        Some(OwnLanes::new(self.take_lane(class, &[]), class, self))
+    }
+
+    /// Returns a free or a new lane, if possible none whose open chunk begins on one of the datanodes `taken`.
+    pub(super) fn take_lane(&self, class: u32, taken: &[u32]) -> Arc<Lane> {
+        let mut pools = self.pools();
+        let free = &mut pools.entry(class).or_default().free;
+        let apart = free.iter().rposition(|lane| lane.head().is_none_or(|head| !taken.contains(&head)));
+        let lane = apart.map(|index| free.remove(index)).or_else(|| free.pop());
+        lane.unwrap_or_else(|| Lane::start(replication_of(class), Arc::clone(&self.context)))
+    }
+
+    /// Takes back the lanes of a file. They go on with the appends that they have.
+    pub(super) fn end_stream(&self, class: u32, lanes: Vec<Arc<Lane>>) {
+        match self.pools().get_mut(&class) {
+            Some(pool) => {
+                pool.streams = pool.streams.saturating_sub(1);
+                // The first lane is taken first again: its chunk may be on this machine.
+                pool.free.extend(lanes.into_iter().rev());
+            }
+            None => lanes.iter().for_each(|lane| lane.close()),
+        }
+    }
+
+    /// Returns the length of a run: the bytes of a file that go into one lane at least.
+    pub(crate) fn run_bytes(&self) -> u64 {
+        (self.context.write_config.window_bytes / 2).max(1)
+    }
+
+    /// Updates the number of datanodes on which [`LanePools::width`] rests.
+    pub(crate) async fn count_datanodes(&self) {
+        self.datanodes.refresh(&self.context.allocator, self.run_bytes()).await;
+    }
+
+    /// Returns the number of lanes that a file may have: chains that share datanodes are no faster than one.
+    pub(crate) fn width(&self, class: u32) -> usize {
+        if self.was_full() {
+            return 1;
+        }
+        let chains = self.datanodes.get().checked_div(replication_of(class) as usize).unwrap_or(0);
+        let streams = self.pools().get(&class).map_or(1, |pool| pool.streams.max(1));
+        chains.min(MAX_WIDTH / streams).max(1)
     }
 
     /// Waits until the first `length` bytes of a chunk written here are on the disks of its whole chain.
@@ -155,22 +193,6 @@ impl LanePools {
 
     fn pools(&self) -> MutexGuard<'_, BTreeMap<u32, LanePool>> {
         self.pools.lock()
-    }
-}
-
-impl OwnLane {
-    pub(crate) fn lane(&self) -> &Arc<Lane> {
-        &self.lane
-    }
-}
-
-impl Drop for OwnLane {
-    fn drop(&mut self) {
-        let Some(lanes) = self.lanes.upgrade() else { return self.lane.close() };
-        match lanes.pools().get_mut(&self.class) {
-            Some(pool) => pool.free.push(Arc::clone(&self.lane)),
-            None => self.lane.close(),
-        }
     }
 }
 

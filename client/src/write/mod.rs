@@ -2,8 +2,8 @@
 //!
 //! A [`chain`] is one open chunk with the connection to its first datanode. A [`lane`] always has a chain to
 //! write into: it opens the next one before the current is full, abandons one that fails, and ends a [`short_chain`]
-//! early. [`lane_pools`] shares
-//! lanes among files.
+//! early. [`lane_pools`] shares lanes among files. A large file has [`own_lanes`], which are [`spread`] over the
+//! datanodes.
 
 mod chain;
 mod chunk_allocator;
@@ -11,11 +11,13 @@ mod file_run;
 mod lane;
 mod lane_context;
 mod lane_pools;
+mod own_lanes;
 mod piece;
 mod policies;
 mod record;
 mod replica_sync;
 mod short_chain;
+mod spread;
 #[cfg(test)]
 mod tests;
 
@@ -31,7 +33,8 @@ pub(crate) use chain::Chain;
 pub(crate) use chunk_allocator::NamenodeAllocator;
 pub(crate) use file_run::FilePosition;
 pub(crate) use lane::Lane;
-pub(crate) use lane_pools::{LanePools, OwnLane, lane_class};
+pub(crate) use lane_pools::{LanePools, lane_class};
+pub(crate) use own_lanes::OwnLanes;
 pub(crate) use piece::Append;
 pub(crate) use policies::DirectoryPolicies;
 pub(crate) use record::UnplacedCommit;
@@ -57,15 +60,24 @@ pub(crate) struct Allocated {
     pub(crate) session: u64,
 }
 
+/// What a lane wants of a new chunk.
+#[derive(Clone, Debug)]
+pub(crate) struct ChunkRequest {
+    pub(crate) replication: u32,
+    /// Datanodes to avoid if possible.
+    pub(crate) exclude: Vec<u32>,
+    /// The chunk may get commit records.
+    pub(crate) with_records: bool,
+    /// The first replica should be on this machine.
+    pub(crate) prefers_host: bool,
+}
+
 /// Interface of the lanes to the namenode.
 pub(crate) trait ChunkAllocator: Send + Sync + 'static {
-    /// Allocates a chunk, not on the datanodes `exclude` if possible. `with_records`: it may get commit records.
-    fn allocate(
-        &self,
-        replication: u32,
-        exclude: Vec<u32>,
-        with_records: bool,
-    ) -> BoxFuture<'_, Result<Allocated>>;
+    /// Allocates a chunk.
+    fn allocate(&self, request: ChunkRequest) -> BoxFuture<'_, Result<Allocated>>;
+    /// Returns the maximum length of a chunk, in bytes.
+    fn chunk_size(&self) -> BoxFuture<'_, Result<u64>>;
     /// Seals a chunk of the given session at `length`, or at the length that is left if no datanode has that
     /// much any more. `synced`: bytes that are known to be on disk.
     fn seal(&self, session: u64, chunk: u64, length: u64, synced: u64) -> BoxFuture<'_, Result<()>>;
@@ -94,7 +106,16 @@ pub(crate) struct WriteConfig {
     pub(crate) exclude_for: Duration,
 }
 
+/// The longest round trip for which the configured window is enough, and the factor by which it grows at most.
+const WINDOW_GROWTH: (Duration, f64) = (Duration::from_millis(2), 4.0);
+
 impl WriteConfig {
+    /// Maximum number of unacknowledged bytes of a chain whose first datanode is so far away. They are in memory anyway.
+    fn window(&self, round_trip: Duration) -> u64 {
+        let (near, most) = WINDOW_GROWTH;
+        (self.window_bytes as f64 * round_trip.div_duration_f64(near).clamp(1.0, most)) as u64
+    }
+
     /// Time for a datanode of a stalled chain to complete a handshake before it is blamed for the stall.
     fn probe_timeout(&self) -> Duration {
         self.connect_timeout / 4

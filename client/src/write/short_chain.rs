@@ -41,7 +41,7 @@ impl Pace {
 }
 
 /// Returns whether the leader would place a chunk of `capacity` bytes on the datanode.
-fn takes_chunks(datanode: &DatanodeInfo, capacity: u64) -> bool {
+pub(super) fn takes_chunks(datanode: &DatanodeInfo, capacity: u64) -> bool {
     datanode.liveness() == Liveness::Live
         && datanode.admin() == AdminState::Normal
         && datanode.available >= capacity.saturating_add(SPARE_BYTES)

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::lane_context::LaneContext;
-use super::{Allocated, Append, ChunkAllocator, ChunkRange, LanePools, WriteConfig};
+use super::{Allocated, Append, ChunkAllocator, ChunkRange, ChunkRequest, LanePools, WriteConfig};
 use crate::fake::{Datanode, FaultMode};
 
 /// A fake namenode that allocates chunks on the given datanodes, in turn.
@@ -61,7 +61,11 @@ impl Chunks {
 }
 
 impl ChunkAllocator for Chunks {
-    fn allocate(&self, _replication: u32, exclude: Vec<u32>, _: bool) -> BoxFuture<'_, Result<Allocated>> {
+    fn chunk_size(&self) -> BoxFuture<'_, Result<u64>> {
+        async { Ok(self.capacity) }.boxed()
+    }
+
+    fn allocate(&self, ChunkRequest { exclude, .. }: ChunkRequest) -> BoxFuture<'_, Result<Allocated>> {
         async move {
             if let Some(code) = *self.refusal.lock() {
                 return Err(code.because("test"));
@@ -386,4 +390,10 @@ async fn appends_of_tasks_that_are_ready_together_share_frames() {
     }
     let frames = chunks.nodes[0].frames.load(Ordering::Relaxed);
     assert!(frames <= 4, "{frames} frames for 33 appends");
+}
+
+#[test]
+fn the_window_grows_with_the_round_trip_up_to_a_limit() {
+    let windows = [0, 2, 4, 8, 500].map(|ms| write_config().window(Duration::from_millis(ms)) >> 10);
+    assert_eq!(windows, [64, 64, 128, 256, 256]);
 }

@@ -69,7 +69,7 @@ impl TestFile {
             Step::StartCommit(most)
                 if self.closed.is_empty() && !self.committing.iter().any(|commit| commit.2) =>
             {
-                let commit = self.overlay.start_commit(most, u64::MAX);
+                let commit = self.overlay.start_commit(most, u64::MAX, u64::MAX);
                 self.committing.extend(
                     commit.map(|(number, extents)| (number, extents, self.overlay.truncates(number))),
                 );
@@ -212,6 +212,6 @@ fn a_sequential_writer_commits_one_extent() {
         offset += place.length;
         overlay.placed(job.id, &job.ranges, &[place]);
     }
-    let (_, extents) = overlay.start_commit(100, u64::MAX).unwrap();
+    let (_, extents) = overlay.start_commit(100, u64::MAX, u64::MAX).unwrap();
     assert_eq!(extents, vec![fs::Extent { file_offset: 0, chunk: 9, chunk_offset: 5000, length: 1600 }]);
 }

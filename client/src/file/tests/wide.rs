@@ -1,0 +1,236 @@
+//! Large files, which are written to several datanodes at once and read from them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::*;
+
+/// Length of a run, and of one write.
+const RUN: usize = 32 << 10;
+
+/// Returns settings under which a file of 1 MiB is a large one.
+fn small_windows() -> Config {
+    let hour = Duration::from_secs(3600);
+    Config {
+        window_bytes: 2 * RUN,
+        read_ahead_bytes: 2 * RUN,
+        commit_after: hour,
+        stall_timeout: hour,
+        read_timeout: hour,
+        ..Config::default()
+    }
+}
+
+fn content(runs: usize) -> Bytes {
+    (0..runs * RUN).map(|at| (at / 251) as u8).collect()
+}
+
+async fn six_datanodes(config: Config) -> (Group, Vec<Datanode>, Cluster) {
+    let (group, datanodes) = cluster_of(&[FaultMode::Well; 6]).await;
+    set_sealed(&datanodes, true);
+    group.place_as_wanted();
+    let cluster = connect(&group, config).await;
+    while cluster.client().lanes.width(1) < 6 {
+        cluster.client().lanes.count_datanodes().await;
+        tokio::task::yield_now().await;
+    }
+    (group, datanodes, cluster)
+}
+
+async fn make_with(cluster: &Cluster, replication: u32) -> File {
+    let created = cluster.create(&root(), fs::CreateFile { replication, ..ask("f") }).await;
+    cluster.open(&root(), created.unwrap().attr.unwrap())
+}
+
+/// Sends each run by itself, and faster than any datanode acknowledges: no other task runs meanwhile.
+fn send_runs(file: &File, content: &Bytes) {
+    for at in (0..content.len()).step_by(RUN) {
+        assert!(file.inode.client.dirty_limit().try_take(RUN as u64));
+        file.buffer_locked(file.inode.state(), at as u64, content.slice(at..at + RUN), None);
+        file.inode.push_out(false);
+    }
+}
+
+async fn layout(cluster: &Cluster, file: &File) -> fs::Layout {
+    cluster.layout(&root(), file.inode.node(), false, 0, 1 << 30).await.unwrap()
+}
+
+/// Returns the number of bytes of a file for which each datanode is the first of the chain.
+async fn bytes_by_datanode(cluster: &Cluster, file: &File) -> BTreeMap<u32, u64> {
+    let mut bytes = BTreeMap::new();
+    for extent in layout(cluster, file).await.extents {
+        let head = cluster.client().lanes.replicas(extent.chunk).unwrap()[0].node;
+        *bytes.entry(head).or_default() += extent.length;
+    }
+    bytes
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    let met = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), met).await.expect("the condition is never met");
+}
+
+/// Returns a file of 49 runs on six datanodes.
+async fn wide_file() -> (Group, Vec<Datanode>, Cluster, File, Bytes) {
+    let (group, datanodes, cluster) = six_datanodes(small_windows()).await;
+    let (file, content) = (make_with(&cluster, 1).await, content(49));
+    send_runs(&file, &content);
+    file.sync().await.unwrap();
+    (group, datanodes, cluster, file, content)
+}
+
+#[tokio::test]
+async fn a_fast_writer_uses_all_datanodes_in_whole_runs() {
+    let (group, _datanodes, cluster, file, content) = wide_file().await;
+    let bytes = bytes_by_datanode(&cluster, &file).await;
+    assert!(bytes.len() == 6 && bytes.values().all(|&bytes| bytes >= 8 * RUN as u64), "{bytes:?}");
+    assert!(layout(&cluster, &file).await.extents.iter().all(|extent| extent.length >= RUN as u64));
+    assert!(seen_by_others(&group, file.inode()).await == content);
+}
+
+#[tokio::test]
+async fn a_writer_that_one_lane_keeps_up_with_gets_one_extent() {
+    let (_group, _datanodes, cluster) = six_datanodes(small_windows()).await;
+    let (file, content) = (make_with(&cluster, 1).await, content(20));
+    for at in (0..content.len()).step_by(RUN) {
+        file.write_at(at as u64, content.slice(at..at + RUN)).await.unwrap();
+        file.inode.push_and_wait().await.unwrap();
+    }
+    file.flush().await.unwrap();
+    assert_eq!(layout(&cluster, &file).await.extents.len(), 1);
+}
+
+#[tokio::test]
+async fn a_file_gets_no_more_lanes_than_there_are_separate_chains() {
+    for (replication, lanes) in [(2, 3), (3, 2), (4, 1)] {
+        let (_group, _datanodes, cluster) = six_datanodes(small_windows()).await;
+        let file = make_with(&cluster, replication).await;
+        send_runs(&file, &content(20));
+        file.flush().await.unwrap();
+        let chunks = layout(&cluster, &file).await.chunks;
+        assert_eq!(chunks.len(), lanes, "{replication} replicas");
+        assert!(chunks.iter().all(|chunk| chunk.replicas.len() == replication as usize), "{chunks:?}");
+    }
+}
+
+#[tokio::test]
+async fn runs_are_not_committed_before_an_earlier_one_that_is_on_its_way() {
+    let (group, datanodes, cluster) = six_datanodes(small_windows()).await;
+    *datanodes[3].fault.lock() = FaultMode::StallsAt(0);
+    let (file, content) = (make_with(&cluster, 1).await, content(7));
+    send_runs(&file, &content);
+    until(|| datanodes[3].frames.load(Ordering::Relaxed) == 1 && file.inode.state().in_flight.len() == 1)
+        .await;
+    let stalled = *file.inode.state().in_flight.keys().next().unwrap() as usize;
+    assert!((1..6).contains(&stalled), "run {stalled} has no others before and behind it");
+    // As a commit does that began before the stalled run was written.
+    let commit = file.inode.start_commit().unwrap();
+    let committed = cluster.client().commit_file(&root(), commit.queued.file.clone(), 0).await;
+    file.inode.end_commit(commit, committed.map(|(attr, _)| attr)).unwrap();
+    assert!(seen_by_others(&group, file.inode()).await == content[..stalled * RUN]);
+    assert!(file.read_at(0, content.len()).await.unwrap() == content);
+}
+
+#[tokio::test]
+async fn the_runs_of_a_failed_datanode_go_to_another() {
+    let (group, datanodes, cluster) = six_datanodes(small_windows()).await;
+    *datanodes[3].fault.lock() = FaultMode::FailsAt(RUN, 4);
+    let (file, content) = (make_with(&cluster, 1).await, content(25));
+    send_runs(&file, &content);
+    file.flush().await.unwrap();
+    assert!(cluster.metrics().chain_failures >= 1);
+    assert!(seen_by_others(&group, file.inode()).await == content);
+}
+
+#[tokio::test]
+async fn a_run_that_finds_no_space_is_reported_although_others_have_a_chunk() {
+    let (group, _datanodes, cluster) = six_datanodes(small_windows()).await;
+    let (file, content) = (make_with(&cluster, 1).await, content(10));
+    send_runs(&file, &content.slice(..RUN));
+    file.flush().await.unwrap();
+    group.fill(true);
+    send_runs(&file, &content);
+    assert_eq!(file.flush().await.unwrap_err().code, ErrorCode::NoSpace);
+}
+
+fn reads(datanodes: &[Datanode]) -> Vec<u64> {
+    datanodes.iter().map(|datanode| datanode.reads.load(Ordering::Relaxed)).collect()
+}
+
+#[tokio::test]
+async fn a_sequential_reader_has_all_datanodes_read_ahead_and_no_byte_twice() {
+    let (group, datanodes, _writer, written, content) = wide_file().await;
+    let cluster = connect(&group, small_windows()).await;
+    let file = cluster.open(&root(), written.attr());
+    // Not aligned with the reads of the window.
+    let mut pieces = content.chunks(5000).enumerate();
+    let mut read = async |count: usize| {
+        for (index, piece) in pieces.by_ref().take(count) {
+            assert!(file.read_at(index as u64 * 5000, 5000).await.unwrap() == piece, "piece {index}");
+            assert!(cluster.client().open_files.windows.reserved() <= 17 * RUN as u64);
+        }
+    };
+    // Less than three runs.
+    read(19).await;
+    until(|| !reads(&datanodes).contains(&0)).await;
+    read(usize::MAX).await;
+    assert_eq!(cluster.metrics().bytes_read, content.len() as u64);
+    assert_eq!(cluster.client().open_files.windows.reserved(), 0);
+}
+
+#[tokio::test]
+async fn bytes_that_were_read_ahead_do_not_hide_later_writes() {
+    let (group, _datanodes, _writer, written, content) = wide_file().await;
+    let cluster = connect(&group, small_windows()).await;
+    let (file, mut content) = (cluster.open(&root(), written.attr()), content.to_vec());
+    file.read_at(0, 4 * RUN).await.unwrap();
+    assert!(cluster.client().open_files.windows.reserved() > 4 * RUN as u64);
+    for (at, is_committed) in [(5 * RUN + 7, true), (7 * RUN - 3, false)] {
+        file.write_at(at as u64, Bytes::from_static(b"changed")).await.unwrap();
+        content[at..at + 7].copy_from_slice(b"changed");
+        if is_committed {
+            file.flush().await.unwrap();
+        }
+    }
+    assert!(file.read_at(4 * RUN as u64, 8 * RUN).await.unwrap() == content[4 * RUN..12 * RUN]);
+    drop(file);
+    assert_eq!(cluster.client().open_files.windows.reserved(), 0);
+}
+
+#[tokio::test]
+async fn a_failed_read_ahead_is_repeated_and_a_stream_reads_nothing_past_its_range() {
+    let (group, datanodes, _writer, written, content) = wide_file().await;
+    let cluster = connect(&group, small_windows()).await;
+    let mut range = Box::pin(cluster.read_stream(&written.attr(), 0, 9 * RUN as u64));
+    assert!(range.try_next().await.unwrap().unwrap() == content[..9 * RUN]);
+    assert_eq!(cluster.client().open_files.windows.reserved(), 0);
+
+    let file = cluster.open(&root(), written.attr());
+    *datanodes[5].fault.lock() = FaultMode::Empty;
+    file.read_at(0, 3 * RUN).await.unwrap();
+    until(|| cluster.metrics().retries > 0).await;
+    *datanodes[5].fault.lock() = FaultMode::Well;
+    assert!(file.read_at(3 * RUN as u64, 9 * RUN).await.unwrap() == content[3 * RUN..12 * RUN]);
+}
+
+#[tokio::test]
+async fn a_stream_stays_with_one_replica_and_other_streams_use_the_others() {
+    let (group, datanodes) = cluster_of(&[FaultMode::Well; 3]).await;
+    let content = content(24);
+    let attr = group.client().await.put_small(&root(), ask("f"), content.clone(), None, false).await.unwrap();
+    let cluster = connect(&group, small_windows()).await;
+    let file = cluster.open(&root(), attr);
+    for at in (0..content.len()).step_by(RUN) {
+        assert!(file.read_at(at as u64, RUN).await.unwrap() == content[at..at + RUN]);
+    }
+    // On a busy machine, a hedged read brings in one more.
+    let used = reads(&datanodes).into_iter().filter(|&reads| reads > 0).count() as u64;
+    assert!(used <= 1 + cluster.metrics().hedged_reads, "{:?}", reads(&datanodes));
+
+    let (other, chunk) = (group.client().await, layout(&cluster, &file).await.chunks.remove(0));
+    let source = |seed| other.client().reader.stream_source(chunk.chunk, &chunk.replicas, seed).unwrap().0;
+    assert_eq!((0..100).map(source).collect::<BTreeSet<u32>>().len(), 3);
+}
