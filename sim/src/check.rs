@@ -84,6 +84,7 @@ pub async fn run(setup: Setup) {
     invariants::registers::check(&cluster, &history).await;
     invariants::exactly_once::check(&cluster, &history).await;
     invariants::turns::check(&cluster, &history).await;
+    invariants::streams::check(&cluster, &history).await;
     invariants::tails::check(&cluster, &history).await;
     crate::delegation_workload::check(&cluster, &history).await;
     if !setup.silence.datanodes.is_empty() && history.records().violations.is_empty() {

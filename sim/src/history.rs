@@ -53,6 +53,8 @@ pub struct Records {
     pub written_in_turn: BTreeMap<u64, Bytes>,
     /// The turns at each log whose writers publish.
     pub published: [Vec<Turn>; LOGS],
+    /// Number of synced bytes of each file that was written in several lanes, by path.
+    pub streams: BTreeMap<String, u64>,
     /// Delegated directories, by name.
     pub delegated_dirs: BTreeMap<String, DirectoryRecord>,
     /// The backup of the metadata, once it is taken.

@@ -15,6 +15,7 @@ mod open_files;
 mod private_dir;
 pub mod publishing;
 pub mod snapshots;
+pub mod streams;
 pub mod turns;
 mod verify;
 

@@ -348,7 +348,8 @@ impl Cluster {
                     tokio::join!(
                         client::run(setup.clone()),
                         crate::programs::run(&setup),
-                        client::publishing::run(&setup)
+                        client::publishing::run(&setup),
+                        client::streams::run(&setup)
                     );
                     "done".into()
                 }

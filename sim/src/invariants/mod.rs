@@ -11,6 +11,7 @@ pub mod protection;
 pub mod registers;
 pub mod replicas;
 pub mod silence;
+pub mod streams;
 pub mod tails;
 pub mod turns;
 
