@@ -313,6 +313,25 @@ fn a_small_append_is_durable_without_a_sync_of_the_data_file() {
 }
 
 #[test]
+fn neither_a_journal_that_cannot_start_nor_a_failed_write_back_beside_one_loses_a_line() {
+    for (path, operation, errno) in [
+        ("/data/tmp", Operation::Write, libc::ENOSPC),
+        ("/data/chunks/01/0000000000000001.data", Operation::Sync, libc::EIO),
+    ] {
+        let mut machine = Machine::new(1);
+        let store = machine.open().unwrap();
+        let (mut appender, mut model) = (machine.appender(&store, 1, 0).unwrap(), Vec::new());
+        log_lines(&mut appender, &mut model, if operation == Operation::Sync { 9 } else { 1 }, b"a\n")
+            .unwrap();
+        machine.disk.fail(path, operation, errno, Some(1));
+        log_lines(&mut appender, &mut model, 200, b"another line\n").unwrap();
+        drop((appender, store));
+        machine.disk.kill();
+        assert!(read_all(&machine.open().unwrap().get(1).unwrap()).unwrap() == model, "{path}");
+    }
+}
+
+#[test]
 fn a_journal_stays_bounded_and_loses_nothing_when_it_is_replaced() {
     let mut machine = Machine::new(3);
     let store = machine.open().unwrap();

@@ -392,9 +392,15 @@ pub(super) fn check(replica: &Replica) -> Result<()> {
     let open = |path: &Path| dir.read_from(dir.disk().open(path, Access::Write), "open");
     let (data, sums) = (open(&dir.data_path(chunk))?, open(&dir.sums_path(chunk))?);
     // Bytes that an earlier process failed to write must not be trusted, though they may still be cached.
-    dir.read_from(data.reread().and_then(|()| sums.reread()), "fsync")?;
+    dir.read_from(sums.reread(), "fsync")?;
     let size = dir.read_from(sums.length(), "stat")?;
     let log = read_log(&*sums, size, chunk).map_err(|reason| ErrorCode::Corrupt.because(reason))?;
+    let mut reread = data.reread();
+    if reread.is_err() && !log.journal.is_empty() {
+        // The journal has what a failed write-back has lost; the second call drops that from the cache.
+        reread = data.reread();
+    }
+    dir.read_from(reread, "fsync")?;
     for entry in &log.journal {
         dir.write_at(&*data, &entry.bytes, entry.offset)?;
     }

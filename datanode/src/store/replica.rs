@@ -473,9 +473,7 @@ impl Appender {
         if data.is_empty() {
             return Ok(());
         }
-        let suits_journal = |log: &OpenLog| self.may_journal && log.suits_journal(data.len() as u64);
-        // A seal writes a file of its own.
-        replica.rewrite_log(true, |log| !log.sealing && !log.is_journal && suits_journal(log))?;
+        self.start_journal(data.len() as u64)?;
         let mut state = replica.lock();
         let log = match &mut *state {
             State::Open(log) if !log.sealing && log.tail == self.tail => log,
@@ -487,7 +485,7 @@ impl Appender {
         dir.reserve_for_clients(data.len() as u64)?;
         let first = before / BLOCK_SIZE as u64;
         let mut records = Vec::with_capacity(crcs.len() * RECORD);
-        let is_journaled = log.is_journal && suits_journal(log);
+        let is_journaled = self.may_journal && log.is_journal && log.suits_journal(data.len() as u64);
         if is_journaled {
             // First, so that the next append overwrites its head if this one fails.
             journal::encode(&mut records, chunk, before, data);
@@ -532,6 +530,23 @@ impl Appender {
         replica.length.store(after, Ordering::Release);
         drop(state);
         replica.rewrite_log(is_journaled, |log| !log.sealing && log.is_long())
+    }
+
+    /// Makes the log a journal, if an append of `bytes` suits one.
+    fn start_journal(&mut self, bytes: u64) -> Result<()> {
+        // A seal writes a file of its own.
+        let is_due = |log: &OpenLog| !log.sealing && !log.is_journal && log.suits_journal(bytes);
+        if self.may_journal
+            && let Err(error) = self.replica.rewrite_log(true, is_due)
+        {
+            if self.replica.phase() != ReplicaState::Open || self.replica.dir.is_fenced() {
+                return Err(error);
+            }
+            // The old log is still in its place.
+            tracing::info!(chunk = self.replica.chunk, %error, "no journal started; syncing both files instead");
+            self.may_journal = false;
+        }
+        Ok(())
     }
 
     /// Syncs everything appended so far and returns the synced length.
