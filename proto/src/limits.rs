@@ -138,6 +138,9 @@ pub const JOURNALS: u32 = 10;
 pub const REPAIR_WAITS: u32 = 10;
 /// Feature level from which on a command leaves work on many extents to the leader; see [`FEATURE_LEVEL`].
 pub const BACKLOGS: u32 = 10;
+/// Feature level from which on fragmented files are rewritten, and a swap merges extents that no snapshot has; see
+/// [`FEATURE_LEVEL`].
+pub const REWRITES: u32 = 10;
 /// Feature level from which on a user can have a limit; see [`FEATURE_LEVEL`].
 pub const USER_LIMITS: u32 = 10;
 /// Feature level from which on kept records are indexed by snapshot; see [`FEATURE_LEVEL`].

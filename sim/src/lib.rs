@@ -6,6 +6,7 @@
 //! checked. Two runs of a seed are the same, to the last event. `docs/decisions/0009-simulation.md` lists
 //! what is simulated and what is not.
 
+pub mod aging;
 pub mod archive;
 pub mod check;
 pub mod client;

@@ -72,7 +72,7 @@ impl LayoutCache {
     }
 
     /// Adds the layout of `[start, end)`. A layout of an older version than the known one is dropped.
-    pub(crate) fn learn(&mut self, start: u64, end: u64, layout: fs::Layout) {
+    pub(crate) fn learn(&mut self, start: u64, end: u64, mut layout: fs::Layout) {
         let version = layout.attr.as_ref().map_or(0, |attr| attr.version);
         if version < self.version {
             return;
@@ -96,6 +96,13 @@ impl LayoutCache {
         let chunks =
             layout.chunks.into_iter().map(|info| (info.chunk, super::sources(info).into())).collect();
         self.remove(start);
+        // The extents of a rewritten file stay apart while a snapshot has them, but one request can read them.
+        layout.extents.dedup_by(|after, before| {
+            let continues = after.file_offset == before.file_offset + before.length
+                && (after.chunk, after.chunk_offset) == (before.chunk, before.chunk_offset + before.length);
+            before.length += if continues { after.length } else { 0 };
+            continues
+        });
         let window = Window { end: covered, extents: layout.extents, chunks };
         self.memory.fetch_add(window.bytes(), Ordering::Relaxed);
         self.windows.insert(start, window);
@@ -192,6 +199,18 @@ mod tests {
 
     fn shape(pieces: Vec<Piece>) -> Vec<Shape> {
         pieces.into_iter().map(|p| (p.offset, p.length, p.at.map(|(chunk, at, _)| (chunk, at)))).collect()
+    }
+
+    #[test]
+    fn extents_that_continue_each_other_are_one_piece() {
+        let mut rewritten = layout(1, true, &[(0, 7, 10), (10, 7, 10), (20, 7, 10), (40, 7, 10)]);
+        rewritten.extents[1].chunk_offset = 1010;
+        rewritten.extents[3].chunk_offset = 1010;
+        let mut cache = LayoutCache::default();
+        cache.learn(0, 50, rewritten);
+        let expected =
+            [(0, 20, Some((7, 1000))), (20, 10, Some((7, 1000))), (30, 10, None), (40, 10, Some((7, 1010)))];
+        assert_eq!(shape(cache.view(0, 50).unwrap()), expected);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The pure core of a namenode: the namespace and its chunks as a deterministic state machine.
 //!
 //! [`apply`] takes commands and a store and returns outcomes; [`answer`] takes a view and returns answers;
-//! [`trash_expiry`], [`snapshot_purge`], [`backlog`] and [`live_pieces`] take views and return what the leader purges or
-//! compacts next. The crate uses no clock, socket, file or random
+//! [`trash_expiry`], [`snapshot_purge`], [`backlog`], [`live_pieces`] and [`fragments`] take views and return what the
+//! leader purges, compacts or rewrites next. The crate uses no clock, socket, file or random
 //! number that is not passed in, and never iterates over an unordered map.
 //!
 //! An operation comes in through `apply`, belongs to one area (`namespace`, `data`, `accounting`, `sessions`,
@@ -37,7 +37,7 @@ pub mod user_limits;
 
 pub use accounting::migrate::migrate;
 pub use apply::{apply, apply_and_report};
-pub use data::{backlog, chunk_index, live_pieces, stripe, tail};
+pub use data::{backlog, chunk_index, fragments, live_pieces, stripe, tail};
 pub use feature_level::require_level;
 pub use namespace::open::unlinked;
 pub use namespace::resolve::path_of;

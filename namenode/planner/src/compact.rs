@@ -9,8 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_metadata::chunk_index::SMALL_PART;
+use cairn_metadata::fragments::Rewrite;
 use cairn_metadata::stripe::wanted_replicas;
-use cairn_proto::fs::{ChunkState, Liveness};
+use cairn_proto::fs::{ChunkPiece, ChunkState, Liveness};
+use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::store::Chunk;
 
 use super::Nodes;
@@ -71,6 +73,19 @@ struct Candidate {
 }
 
 impl Candidate {
+    fn of(chunk: &Chunk) -> Candidate {
+        Candidate {
+            length: chunk.length,
+            live: chunk.live_bytes,
+            replication: chunk.replication,
+            wanted: wanted_replicas(chunk),
+            coding: chunk.coding,
+            replicas: chunk.replicas.clone(),
+            first_ms: 0,
+            changed_ms: 0,
+        }
+    }
+
     /// Maximum number of bytes to copy: `live` counts a byte once for each clone.
     fn weight(&self) -> u64 {
         self.live.min(self.length)
@@ -115,14 +130,9 @@ impl Candidates {
         }
         let unchanged = before.filter(|before| before.live == chunk.live_bytes);
         let candidate = Candidate {
-            length: chunk.length,
-            live: chunk.live_bytes,
-            replication: chunk.replication,
-            wanted: wanted_replicas(chunk),
-            coding: chunk.coding,
-            replicas: chunk.replicas.clone(),
             first_ms: before.map_or(now_ms, |before| before.first_ms),
             changed_ms: unchanged.map_or(now_ms, |before| before.changed_ms),
+            ..Candidate::of(chunk)
         };
         self.0.insert(id, candidate);
     }
@@ -229,6 +239,26 @@ pub fn plan(candidates: &Candidates, policy: Policy, context: PlanContext<'_>) -
         }
     }
     groups
+}
+
+/// Returns the group of a rewrite, with the replicas of its sources. `None`: a source needs repair or has just failed, or the
+/// new chunk does not fit on the datanodes.
+pub fn plan_rewrite(rewrite: &Rewrite, context: PlanContext<'_>) -> Option<(Group, Candidates)> {
+    let sources = Candidates(rewrite.sources.iter().map(|(id, chunk)| (*id, Candidate::of(chunk))).collect());
+    let taken: Vec<(u64, &Candidate)> = sources.0.iter().map(|(id, candidate)| (*id, candidate)).collect();
+    let group = Group { bytes: rewrite.pieces.iter().map(|piece| piece.length).sum(), ..group(&taken) };
+    let may_begin = group.bytes <= room(context.nodes, group.replication)
+        && taken.iter().all(|(id, candidate)| is_fit(*id, candidate, context));
+    may_begin.then_some((group, sources))
+}
+
+/// Returns the bytes that a datanode reads to gather pieces that lie anywhere: whole blocks, for their checksums.
+pub fn bytes_read(pieces: &[ChunkPiece]) -> u64 {
+    let block = BLOCK_SIZE as u64;
+    let blocks = pieces.iter().flat_map(|piece| {
+        (piece.offset / block..(piece.offset + piece.length).div_ceil(block)).map(|at| (piece.chunk, at))
+    });
+    blocks.collect::<BTreeSet<_>>().len() as u64 * block
 }
 
 /// Returns the bytes that fit on as many datanodes as a chunk wants replicas, or on all if there are fewer.
@@ -456,6 +486,28 @@ mod tests {
             now_ms: 100,
         };
         assert!(plan(&candidates, POLICY, context).is_empty());
+    }
+
+    #[test]
+    fn a_rewrite_needs_sound_sources_and_room_and_pays_for_whole_blocks() {
+        let piece = |chunk, offset, length| ChunkPiece { chunk, offset, length, new_offset: 0 };
+        let pieces = vec![piece(1, 0, 100), piece(2, 65_500, 100), piece(1, 500, 100)];
+        assert_eq!(bytes_read(&pieces), 3 * 65_536);
+        let elsewhere = Chunk { replicas: vec![2, 3, 4], ..sealed(70_000, 70_000) };
+        let rewrite = Rewrite { pieces, sources: [(1, sealed(1000, 1000)), (2, elsewhere)].into() };
+        let (mut nodes, failures) = (nodes(4), Backoff::default());
+        let planned = |nodes: &Nodes, bad: (u64, u32)| {
+            let is_bad = &|chunk, node| (chunk, node) == bad;
+            let context =
+                PlanContext { nodes, is_bad, is_busy: &|_| false, failures: &failures, groups: 1, now_ms: 0 };
+            plan_rewrite(&rewrite, context).map(|(group, _)| group)
+        };
+        let expected =
+            Group { sources: vec![1, 2], holders: vec![1, 2, 3, 4], bytes: 300, replication: 3, needed: 3 };
+        assert_eq!(planned(&nodes, (0, 0)), Some(expected));
+        assert_eq!(planned(&nodes, (2, 4)), None);
+        nodes.values_mut().for_each(|node| node.available = FULL_BELOW + 299);
+        assert_eq!(planned(&nodes, (0, 0)), None);
     }
 
     #[test]

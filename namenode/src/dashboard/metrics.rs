@@ -254,4 +254,9 @@ fn repair(status: &fs::ClusterStatus, page: &mut MetricsWriter<'_>) {
     );
     page.counter("cairn_compaction_copied_bytes", "Bytes moved to new chunks", compaction.bytes_copied);
     page.counter("cairn_compaction_source_chunks", "Chunks emptied by compaction", compaction.chunks_emptied);
+    page.counter(
+        "cairn_compaction_rewritten_bytes",
+        "Bytes of fragmented files that were moved to new chunks in file order",
+        compaction.bytes_rewritten,
+    );
 }

@@ -5,12 +5,18 @@
 //! move the extents to it (`SwapExtents`). If a step fails, the run ends: moved extents stay, a new chunk
 //! without live bytes is garbage, and the old chunks become candidates again.
 //! `docs/decisions/0010-compaction.md` says why.
+//!
+//! A *rewrite* is a run whose pieces are the fragments of a file, in the order of the file
+//! (`docs/decisions/0039-rewrites.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use cairn_metadata::fragments::{Position, Step};
 use cairn_planner::backoff::Backoff;
-use cairn_planner::compact::{Candidates, Group, PlanContext, Policy, choose_gatherer, plan};
+use cairn_planner::compact::{
+    Candidates, Group, PlanContext, Policy, bytes_read, choose_gatherer, plan, plan_rewrite,
+};
 use cairn_planner::placement::Target;
 use cairn_planner::repair::free_targets;
 use cairn_planner::scheduler::{Role, Task, TaskId, Work};
@@ -18,15 +24,17 @@ use cairn_planner::space::Scarcity;
 use cairn_proto::Error;
 use cairn_proto::control::{GatherPiece, GatherReplica, GatherSource, OrderResult, order};
 use cairn_proto::fs::{ChunkPiece, CompactionInfo, Liveness, Outcome, outcome};
+use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::store::{Chunk, ChunkIndex};
 
+use super::fragment_search::FragmentSearch;
 use super::orders::{Making, OrderKind, doubts_sources};
 use super::proposal::{Change, Proposal};
 use super::registry::DatanodeRegistry;
 use super::replicas::Replicas;
 use super::settings::{Settings, millis};
 
-/// Number of concurrent runs in a small cluster; a larger one has one for two disks.
+/// Number of concurrent runs in a small cluster; a larger one has one for two disks. Half as many rewrites come on top.
 const MIN_RUNS: usize = 4;
 /// Maximum number of runs whose pieces one round reads.
 const READS_PER_ROUND: usize = 8;
@@ -61,6 +69,17 @@ struct Run {
     chunk: u64,
     targets: BTreeMap<u32, Making>,
     failed: BTreeSet<u32>,
+    /// `None`: it empties its chunks.
+    rewrite: Option<Rewriting>,
+}
+
+/// What a run has only if it is a rewrite.
+#[derive(Debug)]
+struct Rewriting {
+    /// The chunks that it reads from, which need not be worth compacting.
+    sources: Candidates,
+    /// What a datanode reads from the disks for it.
+    bytes_read: u64,
 }
 
 /// A leader's compactions.
@@ -75,9 +94,40 @@ pub(super) struct Compactor {
     planned_ms: u64,
     bytes_copied: u64,
     chunks_emptied: u64,
+    search: FragmentSearch,
+    /// The sources of a rewrite that waits for compactions to end. No further ones begin with them.
+    awaited: BTreeSet<u64>,
+    bytes_rewritten: u64,
 }
 
 impl Run {
+    fn new(group: Group) -> Run {
+        Run {
+            group,
+            stage: Stage::Read,
+            pieces: Vec::new(),
+            length: 0,
+            chunk: 0,
+            targets: BTreeMap::new(),
+            failed: BTreeSet::new(),
+            rewrite: None,
+        }
+    }
+
+    /// Returns the length of a source, and the datanodes that hold its replicas.
+    fn source<'a>(&'a self, candidates: &'a Candidates, id: u64) -> Option<(u64, &'a [u32])> {
+        self.rewrite.as_ref().map_or(candidates, |rewrite| &rewrite.sources).replicas(id)
+    }
+
+    /// Returns the bytes that a gather takes from the budgets, and those for which it gets time. Each piece of a rewrite
+    /// may need a seek or a round trip.
+    fn cost(&self) -> (u64, u64) {
+        match &self.rewrite {
+            Some(rewrite) => (rewrite.bytes_read, self.length + (self.pieces.len() * BLOCK_SIZE) as u64),
+            None => (self.length, self.length),
+        }
+    }
+
     /// Builds the order to gather the chunk.
     fn order(
         &self,
@@ -93,8 +143,9 @@ impl Run {
             let source = *numbers.entry(piece.chunk).or_insert(next);
             if source == next {
                 // Of a chunk that is no candidate any more, the replicas are probably where they were.
-                let holders =
-                    candidates.replicas(piece.chunk).map_or(&self.group.holders[..], |(_, holders)| holders);
+                let holders = self
+                    .source(candidates, piece.chunk)
+                    .map_or(&self.group.holders[..], |(_, holders)| holders);
                 let alive = holders.iter().filter(|node| registry.liveness(**node) != Liveness::Dead);
                 let addresses = alive.filter_map(|node| registry.datanodes.get(node));
                 let addresses = addresses.map(|entry| entry.record.address.clone()).collect();
@@ -164,6 +215,7 @@ impl Compactor {
             in_flight: self.runs.len() as u64,
             bytes_copied: self.bytes_copied,
             chunks_emptied: self.chunks_emptied,
+            bytes_rewritten: self.bytes_rewritten,
         }
     }
 
@@ -203,9 +255,8 @@ impl Compactor {
         if !replicas.settings.compaction || now_ms < self.planned_ms + PLAN_EVERY_MS {
             return;
         }
-        let most = MIN_RUNS.max(replicas.scheduler.capacity(Work::Compaction) / 2);
         let free = free_targets(&replicas.registry.nodes, &replicas.scheduler, Work::Compaction);
-        let room = most.saturating_sub(self.runs.len()).min(free * MIN_RUNS);
+        let room = most_runs(replicas).saturating_sub(self.runs.len() - self.rewrites()).min(free * MIN_RUNS);
         if room == 0 {
             return;
         }
@@ -217,25 +268,72 @@ impl Compactor {
         let context = PlanContext {
             nodes: &replicas.registry.nodes,
             is_bad: &|chunk, node| replicas.is_bad(chunk, node),
-            is_busy: &|chunk| busy.contains(&chunk),
+            is_busy: &|chunk| busy.contains(&chunk) || self.awaited.contains(&chunk),
             failures: &self.failures,
             groups: room,
             now_ms,
         };
         for group in plan(&self.candidates, policy, context) {
             tracing::debug!(sources = ?group.sources, bytes = group.bytes, "compaction started");
-            let run = Run {
-                group,
-                stage: Stage::Read,
-                pieces: Vec::new(),
-                length: 0,
-                chunk: 0,
-                targets: BTreeMap::new(),
-                failed: BTreeSet::new(),
-            };
-            self.runs.insert(self.next_run, run);
-            self.next_run += 1;
+            self.add(Run::new(group));
         }
+    }
+
+    fn add(&mut self, run: Run) {
+        self.runs.insert(self.next_run, run);
+        self.next_run += 1;
+    }
+
+    fn rewrites(&self) -> usize {
+        self.runs.values().filter(|run| run.rewrite.is_some()).count()
+    }
+
+    /// Returns where the search for fragmented files goes on, if it is time for that and another rewrite could begin.
+    pub fn next_search(&mut self, replicas: &Replicas, first_inode: u64, now_ms: u64) -> Option<Position> {
+        let (rewrites, settings) = (self.rewrites(), &replicas.settings);
+        if rewrites >= most_runs(replicas) / 2 {
+            return None;
+        }
+        let interval_ms = millis(settings.compaction_after.max(settings.scan_interval));
+        self.search.next(first_inode, rewrites > 0, interval_ms, now_ms)
+    }
+
+    /// Keeps no chunk from compaction for a rewrite that may not begin.
+    pub fn pause_search(&mut self) {
+        self.awaited.clear();
+    }
+
+    /// Begins the rewrite that a step of the search has found. One whose sources are not fit is left to the next pass.
+    pub fn searched(&mut self, replicas: &Replicas, step: &Step, now_ms: u64) {
+        self.awaited.clear();
+        if let Some(found) = &step.found {
+            // Bytes that move meanwhile would be gathered in vain. Other rewrites move other bytes.
+            let is_moving = |run: &Run| {
+                let emptied = run.group.sources.iter().filter(|_| run.rewrite.is_none());
+                emptied.chain([&run.chunk]).any(|chunk| found.sources.contains_key(chunk))
+            };
+            let context = PlanContext {
+                nodes: &replicas.registry.nodes,
+                is_bad: &|chunk, node| replicas.is_bad(chunk, node),
+                is_busy: &|_| false,
+                failures: &self.failures,
+                groups: 1,
+                now_ms,
+            };
+            if self.runs.values().any(is_moving) {
+                self.awaited.extend(found.sources.keys());
+            } else if let Some((group, sources)) = plan_rewrite(found, context) {
+                tracing::debug!(pieces = found.pieces.len(), bytes = group.bytes, "rewrite started");
+                self.add(Run {
+                    stage: Stage::Begin,
+                    pieces: found.pieces.clone(),
+                    length: group.bytes,
+                    rewrite: Some(Rewriting { sources, bytes_read: bytes_read(&found.pieces) }),
+                    ..Run::new(group)
+                });
+            }
+        }
+        self.search.stepped(step, self.awaited.is_empty(), now_ms);
     }
 
     /// Proposes the gathered replicas to the log, and continues once enough are recorded.
@@ -291,15 +389,16 @@ impl Compactor {
                     break;
                 }
             };
-            let far_source = source.filter(|_| !is_near(target)).map(|source| (source, Role::Source, length));
-            let shares = far_source.into_iter().chain([(target, Role::Target, length)]).collect();
+            let (share, timed_bytes) = run.cost();
+            let far_source = source.filter(|_| !is_near(target)).map(|source| (source, Role::Source, share));
+            let shares = far_source.into_iter().chain([(target, Role::Target, share)]).collect();
             let request = run.order(&self.candidates, &replicas.registry, pace);
             if replicas.send_request(
                 target,
                 chunk,
                 OrderKind::Gather { run: id, length },
                 request,
-                length,
+                timed_bytes,
                 now_ms,
             ) {
                 replicas
@@ -414,10 +513,14 @@ impl Compactor {
             chunk = run.chunk,
             length = run.length,
             sources = run.group.sources.len(),
+            rewrite = run.rewrite.is_some(),
             "compaction finished"
         );
         self.bytes_copied += run.length;
-        self.chunks_emptied += run.group.sources.len() as u64;
+        match run.rewrite {
+            Some(_) => self.bytes_rewritten += run.length,
+            None => self.chunks_emptied += run.group.sources.len() as u64,
+        }
         replicas.rechecks.insert(run.chunk);
         replicas.rechecks.extend(run.group.sources);
     }
@@ -447,7 +550,7 @@ impl Compactor {
             .sources
             .iter()
             .filter_map(|source| {
-                let (length, holders) = self.candidates.replicas(*source)?;
+                let (length, holders) = run.source(&self.candidates, *source)?;
                 Some((*source, length, holders.to_vec()))
             })
             .collect();
@@ -457,6 +560,11 @@ impl Compactor {
             }
         }
     }
+}
+
+/// Returns the number of compactions that may run at a time.
+fn most_runs(replicas: &Replicas) -> usize {
+    MIN_RUNS.max(replicas.scheduler.capacity(Work::Compaction) / 2)
 }
 
 /// Returns the policy at the given scarcity of space.
@@ -481,13 +589,11 @@ mod tests {
     fn a_run_does_not_wait_for_the_end_of_a_maintenance() {
         let mut leader = LeaderState::new(1, 1, 0, Settings::default());
         let run = Run {
-            group: Group::default(),
             stage: Stage::Gather,
-            pieces: Vec::new(),
             length: 7,
             chunk: 9,
             targets: [(4, Making::Recorded), (5, Making::Recorded)].into(),
-            failed: BTreeSet::new(),
+            ..Run::new(Group::default())
         };
         leader.compactor.runs.insert(0, run);
         let admin = AdminState::Maintenance.into();

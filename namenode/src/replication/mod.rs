@@ -21,6 +21,7 @@ mod datanode_stream;
 mod decommission;
 mod deletes;
 mod dissolution;
+mod fragment_search;
 mod health_map;
 mod inventory;
 mod inventory_calls;

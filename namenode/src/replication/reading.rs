@@ -4,6 +4,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use cairn_metadata::fragments::{self, Position, Step};
 use cairn_metadata::live_pieces;
 use cairn_metadata::store::{Store, StoreError, Table, View};
 use cairn_metadata::{key, records};
@@ -63,6 +64,8 @@ pub(super) struct Request {
     pub slices: Vec<Slice>,
     /// Compaction runs, each with its chunks.
     pub pieces: Vec<(u64, Vec<u64>)>,
+    /// Where the search for fragmented files goes on, and the time since which a quiet file has not changed.
+    pub search: Option<(Position, i64)>,
     /// Runs that form a stripe, each with its chunks and the coding that all their files must have.
     pub stripes: Vec<(u64, Vec<u64>, u32)>,
     /// Datanodes that the balancer takes chunks from, each with the chunk id to continue from and the number to read.
@@ -81,6 +84,8 @@ pub(super) struct Reading {
     pub ranges: Vec<(Purpose, ScannedRange)>,
     /// Compaction runs, and the pieces that each gathers.
     pub pieces: Vec<(u64, Vec<ChunkPiece>)>,
+    /// What the search for fragmented files has found.
+    pub search: Option<Step>,
     /// Runs that form a stripe, and whether all files with bytes in their chunks have its coding.
     pub stripes: Vec<(u64, bool)>,
     /// The chunks of each datanode that the balancer takes from.
@@ -115,6 +120,9 @@ pub(super) fn read(store: &dyn Store, request: &Request) -> Result<Reading, Stor
         }
         for (run, chunks) in &request.pieces {
             read.pieces.push((*run, live_pieces::pieces(view, chunks, read.meta.chunk_size)?));
+        }
+        if let Some((from, quiet_since_ns)) = request.search {
+            read.search = Some(fragments::search(view, from, quiet_since_ns)?);
         }
         for (run, chunks, coding) in &request.stripes {
             let mut agree = true;

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use cairn_metadata::chunk_index::{self, List};
+use cairn_metadata::fragments::Position;
 use cairn_planner::repair_queue::Problem;
 use cairn_planner::scheduler::Work;
 use cairn_planner::space::{GarbageKind, Scarcity};
+use cairn_proto::limits::REWRITES;
 
 use super::leader_state::LeaderState;
 use super::orders::OrderKind;
@@ -17,6 +19,8 @@ use super::settings::millis;
 
 /// Maximum number of touched chunks read in one round.
 const RECHECKS_PER_ROUND: usize = 4096;
+/// Factor that turns consecutive numbers into ones that lie far apart.
+const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// First part of a round: updates the datanodes and selects the records to read. `due` is false if an event started it.
 pub(super) fn begin(
@@ -36,6 +40,7 @@ pub(super) fn begin(
             .collect(),
         slices: Purpose::ALL.into_iter().filter_map(|purpose| slice(leader, purpose, due, now_ms)).collect(),
         pieces: leader.compactor.pieces_to_read().collect(),
+        search: if due { search(leader, now_ms, now_ns) } else { None },
         stripes: leader.stripes.to_read().collect(),
         move_sources: if due { leader.balancer.next_sources(&leader.replicas, now_ms) } else { Vec::new() },
     };
@@ -116,6 +121,23 @@ fn slice(leader: &mut LeaderState, purpose: Purpose, due: bool, now_ms: u64) -> 
     Some(Slice { purpose, from, limit, sources })
 }
 
+/// Returns what the search for fragmented files reads in this round, if anything.
+fn search(leader: &mut LeaderState, now_ms: u64, now_ns: i64) -> Option<(Position, i64)> {
+    let LeaderState { compactor, replicas, meta, .. } = leader;
+    // A rewrite takes space until the old chunks are compacted.
+    let is_allowed = replicas.settings.compaction
+        && meta.feature_level >= REWRITES
+        && leader.reclaim.scarcity < Scarcity::greatest();
+    if !is_allowed {
+        compactor.pause_search();
+        return None;
+    }
+    let first_inode = leader.term.wrapping_mul(SCATTER) % meta.next_inode.max(1);
+    let from = compactor.next_search(replicas, first_inode, now_ms)?;
+    let quiet_ns = i64::try_from(replicas.settings.compaction_after.as_nanos()).unwrap_or(i64::MAX);
+    Some((from, now_ns.max(meta.time_ns).saturating_sub(quiet_ns)))
+}
+
 /// Returns the share of live bytes below which a chunk is compacted when space runs out, in percent.
 fn reclaimed_below(leader: &LeaderState) -> u64 {
     if leader.replicas.settings.compaction {
@@ -151,6 +173,9 @@ pub(super) fn end(
     }
     for (run, pieces) in read.pieces {
         leader.compactor.set_pieces(run, pieces);
+    }
+    if let Some(step) = read.search {
+        leader.compactor.searched(&leader.replicas, &step, now_ms);
     }
     for run in read.stripes {
         leader.stripes.set_records(&mut leader.replicas, run, &read.records, now_ms);

@@ -348,6 +348,7 @@ impl Cluster {
                     tokio::join!(
                         client::run(setup.clone()),
                         crate::programs::run(&setup),
+                        crate::aging::run(&setup),
                         client::publishing::run(&setup),
                         client::streams::run(&setup)
                     );

@@ -11,13 +11,14 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::{
     BeginCompaction, ChunkAllocated, ChunkPiece, ChunkState, Extent, ExtentsSwapped, SwapExtents, outcome,
 };
-use cairn_proto::limits::MAX_REPLICATION;
-use cairn_proto::store::Chunk;
+use cairn_proto::limits::{MAX_REPLICATION, REWRITES};
+use cairn_proto::store::{Chunk, Inode};
 
 use crate::accounting::usage;
 use crate::data::{chunk, extents, policy, spans};
 use crate::error::ApplyResult;
 use crate::records::{self, InodeRef};
+use crate::snapshot::coverage;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{backup_hold, key};
@@ -144,6 +145,12 @@ fn references(view: &dyn View, piece: &ChunkPiece, limit: usize) -> Result<Vec<R
     Ok(found)
 }
 
+/// Whether a snapshot may read extents of this file, which therefore keep their keys.
+fn may_be_in_snapshot(batch: &mut Batch, id: u64, inode: &Inode) -> Result<bool, StoreError> {
+    Ok(batch.meta.snapshots > 0
+        && (batch.meta.feature_level < REWRITES || coverage::of_inode(batch, id, inode, 0)? != 0))
+}
+
 /// Moves the part of an extent that lies in the piece. Returns its length.
 fn repoint_extent(
     batch: &mut Batch,
@@ -177,7 +184,7 @@ fn repoint_extent(
     let skipped = reference.chunk_offset - piece.offset;
     let length = reference.length.min(piece.length - skipped);
     policy::carry_over(batch, (piece.chunk, into), &inode)?;
-    if batch.meta.snapshots > 0 && length == reference.length {
+    if length == reference.length && may_be_in_snapshot(batch, id, &inode)? {
         // Snapshots that have the current extent read it from the new chunk, too.
         extents::relocate(batch, id, inode, &named, (into, piece.new_offset + skipped))?;
         return Ok(length);

@@ -7,6 +7,7 @@ pub(crate) mod commit;
 pub(crate) mod compact;
 pub(crate) mod datanode;
 pub(crate) mod extents;
+pub mod fragments;
 pub mod live_pieces;
 pub(crate) mod policy;
 pub(crate) mod ranges;

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{self, ClearRange, GetLayout, answer, query};
+use cairn_proto::limits::REWRITES;
 
 use super::*;
+use crate::propose::own;
 
 fn compacting() -> Settings {
     Settings { compaction: true, compaction_after: Duration::from_millis(60), ..settings() }
@@ -169,6 +171,70 @@ async fn a_leader_may_die_at_any_moment_and_nothing_is_left_behind() {
         .await;
     let live: u64 = chunks.iter().flat_map(|chunk| cluster.extents(*chunk)).map(|extent| extent.length).sum();
     assert_eq!(live, 9 * LENGTH);
+    cluster.assert_sound();
+}
+
+impl TestLeader {
+    fn allow_rewrites(&self) {
+        apply_one(&self.store, own(Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level: REWRITES })));
+    }
+
+    /// Writes a file of 100 extents that alternate between two chunks. Returns the first of these.
+    fn write_fragmented(&mut self) -> u64 {
+        let chunks = [self.write(), self.write()];
+        let extent = |number: u64| Extent {
+            file_offset: number * 20,
+            chunk: chunks[number as usize % 2],
+            chunk_offset: number / 2 * 20,
+            length: 20,
+        };
+        let target = Some(file_commit::Target::Inode(self.inode_of(chunks[0])));
+        let file = FileCommit { target, extents: (0..100).map(extent).collect(), ..FileCommit::default() };
+        self.run(Op::Commit(CommitExtents { files: vec![file] }));
+        let inode = self.inode_of(chunks[1]);
+        self.run(Op::ClearRange(ClearRange { inode, length: LENGTH, ..ClearRange::default() }));
+        chunks[0]
+    }
+
+    fn has_healed(&self, file: u64, nodes: &[u32]) -> bool {
+        matches!(self.extents(file)[..], [one] if one.length == 2 * LENGTH) && self.is_clean(nodes)
+    }
+}
+
+#[tokio::test]
+async fn a_fragmented_file_is_rewritten_once_although_a_gatherer_fails() {
+    let (mut cluster, fakes) = TestLeader::with_settings(4, compacting()).await;
+    *fakes[1].failing.lock() = 1;
+    cluster.allow_rewrites();
+    let file = cluster.write_fragmented();
+    cluster.until("healed", |cluster| cluster.has_healed(file, &[1, 2, 3, 4])).await;
+    cluster.until("ended", |cluster| cluster.info().in_flight == 0).await;
+    let info = cluster.info();
+    assert_eq!((info.bytes_rewritten, info.bytes_copied, info.chunks_emptied), (2 * LENGTH, 2 * LENGTH, 0));
+    cluster.assert_sound();
+}
+
+#[tokio::test]
+async fn a_rewrite_waits_for_the_budget_and_the_next_leader_finds_the_file_again() {
+    let (mut cluster, mut fakes) = TestLeader::with_settings(3, compacting()).await;
+    cluster.allow_rewrites();
+    let set_rate = |cluster: &mut TestLeader, value| {
+        let name = "compaction_bytes_per_second".into();
+        cluster.run(Op::ChangeSetting(fs::ChangeSetting { name, value: Some(value), uid: None }));
+    };
+    set_rate(&mut cluster, 1);
+    let file = cluster.write_fragmented();
+    cluster.until("a chunk is allocated", |cluster| cluster.all_chunks().len() > 2).await;
+    cluster.replication.follow().await;
+    assert_eq!(cluster.extents(file).len(), 100);
+    assert!(cluster.all_chunks()[2..].iter().all(|(_, new)| new.replicas.is_empty()));
+    set_rate(&mut cluster, 0);
+    cluster.replication.lead(2).await;
+    fakes.clear();
+    for number in 1..=3 {
+        fakes.push(cluster.start(number).await.unwrap());
+    }
+    cluster.until("healed", |cluster| cluster.has_healed(file, &[1, 2, 3])).await;
     cluster.assert_sound();
 }
 
