@@ -32,6 +32,7 @@ fn main() {
         .boxed(".cairn.fs.v1.ClusterStatus.work")
         .boxed(".cairn.fs.v1.ClusterStatus.compaction")
         .boxed(".cairn.fs.v1.Mutation.op.change_authority")
+        .boxed(".cairn.fs.v1.Outcome.result.delegated_tree")
         .compile_fds(descriptors)
         .expect("code is generated from the descriptors");
     let out = env::var_os("OUT_DIR").expect("cargo sets OUT_DIR");

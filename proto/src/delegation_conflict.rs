@@ -3,11 +3,25 @@
 use crate::error::{Error, ErrorCode};
 pub use crate::fs::DelegationConflict;
 
+/// Set in a recalled directory: the recall is for the portion of its quota. No delegated inode has such a number.
+const PORTION: u64 = 1 << 63;
+
 impl DelegationConflict {
+    /// Returns the conflict with a session's portion of a quota.
+    pub fn with_portion(session: u64, quota: u64) -> DelegationConflict {
+        DelegationConflict { directory: quota | PORTION, session, tail_chunk: 0 }
+    }
+
+    /// Returns the quota, if a recall is for a portion.
+    pub fn recalled_portion(recalled: u64) -> Option<u64> {
+        (recalled & PORTION != 0).then_some(recalled & !PORTION)
+    }
+
     /// Returns the error that other sessions get.
     pub fn error(self) -> Error {
         let DelegationConflict { directory: inode, session, tail_chunk } = self;
         ErrorCode::Delegated.because(match tail_chunk {
+            0 if inode & PORTION != 0 => format!("session {session} has a portion of the quota"),
             0 => format!("inode {inode} of session {session}"),
             chunk => {
                 format!("inode {inode} waits for the datanodes of chunk {chunk}, which have its last bytes")

@@ -29,6 +29,11 @@ pub fn check_name(name: &[u8]) -> Result<()> {
     Ok(())
 }
 
+/// Returns the hash of a name in [`crate::fs::NameHashes`].
+pub fn name_hash(name: &[u8]) -> u32 {
+    crate::checksum::crc32c(name)
+}
+
 /// Returns whether a path is a single name that users can create: no `.`, `..` or `.snapshot`.
 pub fn is_plain_name(path: &[u8]) -> bool {
     let is_special = matches!(path, b"." | b".." | SNAPSHOT_DIR_NAME);

@@ -2,13 +2,16 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::path::Path;
 
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
 
+use crate::http::{metrics, servers};
 use crate::mounting::mounted;
 use crate::support::{Cluster, make_file, text};
+use crate::two_mounts::TwoMounts;
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
@@ -104,4 +107,44 @@ fn a_mount_tells_its_programs() {
     let get: Value = json(&cluster.ok(&["quota", "get", "/team", "--json"]));
     assert_eq!((&get[0]["names"], &get[0]["bytes"]), (&2.into(), &1.into()), "{get}");
     assert!(cluster.ok(&["fsck"]).contains("HEALTHY"));
+}
+
+/// Writes and closes a file. Returns false if the quota has no room for its name or its bytes.
+fn fits(path: &Path, length: usize) -> bool {
+    let put = File::create_new(path).and_then(|mut file| {
+        file.write_all(&vec![7; length])?;
+        Ok(nix::unistd::close(file)?)
+    });
+    put.inspect_err(|error| assert!(is_over_quota(error), "{}: {error}", path.display())).is_ok()
+}
+
+#[test]
+fn mounts_work_locally_below_a_quota_and_fill_it_exactly() {
+    let Some(mounts) = TwoMounts::up("20") else { return };
+    let cluster = &mounts.cluster;
+    cluster.ok(&["mkdir", "/team"]);
+    cluster.ok(&["quota", "set", "/team", "--names", "1000", "--bytes", "260000"]);
+    fs::set_permissions(mounts.first.join("team"), PermissionsExt::from_mode(0o2775)).unwrap();
+    let own = [mounts.first.join("team/a"), mounts.second.join("team/b")];
+    own.iter().for_each(|directory| fs::create_dir(directory).unwrap());
+    assert_ne!(fs::metadata(&own[0]).unwrap().mode() & 0o2000, 0);
+    let put = |directory: &Path, number: usize| fits(&directory.join(format!("f{number}")), 1000);
+    assert!((0..100).all(|number| own.iter().all(|directory| put(directory, number))));
+    let creates = "cairn_namenode_mutation_duration_seconds_count{operation=\"create\",result=\"ok\"}";
+    let single = metrics(&servers(cluster)[&cluster.leader()]).get(creates).copied().unwrap_or(0.0);
+    assert!(single < 20.0, "the leader has made {single} of 200 files one by one");
+
+    // The portions have to outlast their leader, and each mount has to recall that of the other.
+    cluster.kill(&cluster.leader());
+    let fill = |directory: &Path| (100..).take_while(|&number| put(directory, number)).count();
+    let filled = std::thread::scope(|scope| {
+        let other = scope.spawn(|| fill(&own[1]));
+        fill(&own[0]) + other.join().unwrap()
+    });
+    assert_eq!(filled, 60);
+    fs::remove_file(own[0].join("f0")).unwrap();
+    assert!(fits(&own[1].join("last"), 1000), "the other mount has made room");
+    own.iter().for_each(|directory| File::open(directory).unwrap().sync_all().unwrap());
+    let usage = json(&cluster.ok(&["quota", "get", "/team", "--json"]));
+    assert_eq!(usage[0]["bytes"], 260_000);
 }

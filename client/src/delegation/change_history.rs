@@ -26,6 +26,8 @@ pub(super) struct Change {
     pub inodes: Vec<u64>,
     /// The directory in which it changes names, if it changes nothing elsewhere.
     pub directory: Option<u64>,
+    /// It creates an inode.
+    pub creates: bool,
 }
 
 /// The latest changes that the namenode had to make.
@@ -33,6 +35,8 @@ pub(super) struct Change {
 pub(super) struct ChangeHistory {
     inodes: Vec<u64>,
     latest: Option<Instant>,
+    /// The first inode of the last change that has created one.
+    created_in: Option<u64>,
     /// The directory that was delegated last, while the changes go on next to it.
     tree: Option<Tree>,
     rejected_until: Option<Instant>,
@@ -72,12 +76,25 @@ impl ChangeHistory {
                 self.tree.filter(|tree| tree.directory == directory || tree.parent == Some(directory));
         }
         self.latest = Some(now);
+        self.created_in = self.created_in.filter(|inode| self.inodes.contains(inode));
+        self.created_in = change.creates.then_some(changed).or(self.created_in);
         self.inodes.push(changed);
         if self.tree.is_none() && self.inodes.len() < SUCCESSIVE_CHANGES {
             return None;
         }
         let tree = self.tree.map(|tree| tree.directory);
         Some(std::mem::take(&mut self.inodes).into_iter().chain(tree).collect())
+    }
+
+    /// Returns whether one of the changes behind the last request has created an inode. Only then does a directory help
+    /// without its entries.
+    pub fn has_created(&self) -> bool {
+        self.created_in.is_some()
+    }
+
+    /// Makes no request for a while.
+    pub fn pause(&mut self, now: Instant) {
+        (self.tree, self.rejected_until) = (None, Some(now + REJECTION_DELAY));
     }
 
     fn is_contended(&self, directory: u64, now: Instant) -> bool {
@@ -91,7 +108,7 @@ impl ChangeHistory {
     pub fn record_rejection(&mut self, now: Instant) {
         // A directory next to the last one may be delegated, even if the one around both is not.
         if self.tree.take().is_none() {
-            self.rejected_until = Some(now + REJECTION_DELAY);
+            self.pause(now);
         }
     }
 
@@ -126,11 +143,11 @@ mod tests {
     const TOP: u64 = 10;
 
     fn name_in(directory: u64) -> Change {
-        Change { inodes: vec![directory], directory: Some(directory) }
+        Change { inodes: vec![directory], directory: Some(directory), creates: false }
     }
 
     fn content_of(inode: u64) -> Change {
-        Change { inodes: vec![inode], directory: None }
+        Change { inodes: vec![inode], directory: None, creates: false }
     }
 
     /// Records changes one after the other, and returns the last request.

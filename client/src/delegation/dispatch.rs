@@ -1,15 +1,17 @@
 //! Decides for each operation whether it is applied locally, and what must be done first if not.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cairn_proto::acl::is_list;
 use cairn_proto::fs::{RenameMode, answer, mutation, outcome, query};
-use cairn_proto::limits::XATTR_OPS;
+use cairn_proto::limits::{SHARED_DELEGATIONS, XATTR_OPS};
 use cairn_proto::pace::Urgency;
 use cairn_proto::{ErrorCode, Result, fs, safe_mode};
+use tokio::time::Instant;
 
 use super::effects::{Effects, LocalUpdate, Scope, effects, number, place};
-use super::local_namespace::{LocalError, Place};
+use super::local_namespace::{Lists, LocalError, Place};
 use super::{Delegations, Namespace};
 use crate::inode_table::Source;
 use crate::session::Session;
@@ -79,6 +81,8 @@ impl Namespace {
                 return Ok(done);
             }
             self.prepare(op, effects, on_return).await?;
+            let delegates = matches!(effects.update, LocalUpdate::Made(_)) && cred.uid == 0;
+            let shared = delegates && self.channel.supports_now(SHARED_DELEGATIONS).await;
             let session = self.channel.session_in_time().await?;
             let changing = self.delegations.changing.read().await;
             if self.delegations.lock().trees != trees {
@@ -88,14 +92,19 @@ impl Namespace {
             // After all waits, in which the delegation may have ended.
             self.delegations.check_complete(op)?;
             let mut sent = op.clone();
-            if let (mutation::Op::Mkdir(ask), LocalUpdate::Made(_)) = (&mut sent, &effects.update) {
-                ask.delegate |= cred.uid == 0;
+            if let mutation::Op::Mkdir(ask) = &mut sent {
+                (ask.delegate, ask.delegate_shared) = (ask.delegate || delegates, shared);
             }
             let done = self.channel.mutate_in(&session, cred, sent).await?;
             self.apply_update(&session, &effects.update, &done).await;
             drop(changing);
-            self.record_change(cred, effects).await;
-            return Ok(done);
+            self.record_change(cred, op, effects).await;
+            return Ok(match &done {
+                outcome::Result::DelegatedTree(made) if shared => {
+                    made.directory.map_or(done, outcome::Result::Attr)
+                }
+                _ => done,
+            });
         }
     }
 
@@ -126,8 +135,11 @@ impl Namespace {
 
     /// Answers a query about inodes that this client has a lease on, and that are not delegated.
     fn leased(&self, cred: &fs::Cred, op: &query::Op) -> Option<Result<fs::Attr>> {
-        let query::Op::Stat(fs::Stat { at: Some(at), follow: false }) = op else { return None };
-        if cred.uid != 0 || !self.leases || self.delegations.has(at.inode) {
+        let query::Op::Stat(fs::Stat { at: named @ Some(at), follow: false }) = op else { return None };
+        if cred.uid != 0
+            || !self.leases
+            || (self.delegations.has(at.inode) && !self.delegations.is_old_name(named))
+        {
             return None;
         }
         self.channel.leased(at)
@@ -167,6 +179,16 @@ impl Namespace {
                 Err(LocalError::NotLocal) => return Ok(None),
                 Err(LocalError::NoNumbers) => {
                     self.reserve_inodes().await?;
+                    continue;
+                }
+                Err(LocalError::NoPortion { quota, names }) => {
+                    match delegations.renew_portion(quota, names).await? {
+                        true => continue,
+                        false => return Ok(None),
+                    }
+                }
+                Err(LocalError::Unlisted(place)) => {
+                    self.fetch_hashes(&place).await?;
                     continue;
                 }
             };
@@ -220,7 +242,7 @@ impl Namespace {
             match self.answer_locally(op) {
                 Ok(found) => return Ok(Some(found)),
                 Err(LocalError::Rejected(error)) => return Err(error),
-                Err(LocalError::NotLocal | LocalError::NoNumbers) => {}
+                Err(_) => {}
             }
         }
         if number(at).is_some() {
@@ -232,6 +254,7 @@ impl Namespace {
         // A name in another directory leads to nothing delegated, unless it is that of a root.
         let is_lookup = matches!(op, query::Op::Stat(fs::Stat { follow: false, .. }))
             && place(at).is_some_and(|place| delegations.lock().tree.root_at(&place).is_none());
+        let is_own = is_own && !(is_lookup && delegations.is_old_name(at));
         if is_own || (number(at).is_none() && !is_lookup) || cred.uid != 0 {
             match is_shown {
                 true => delegations.wait_for_changes().await?,
@@ -262,6 +285,7 @@ impl Namespace {
         }
         let directories = delegations.directories_to_return(op, &effects.paths);
         if !directories.is_empty() {
+            delegations.note_partial_returns(&directories);
             self.start_return(&directories, false);
             delegations.await_return(&directories, on_return).await?;
         }
@@ -280,6 +304,7 @@ impl Namespace {
         let attr = match done {
             outcome::Result::Attr(attr) => Some(*attr),
             outcome::Result::Created(created) => created.attr,
+            outcome::Result::DelegatedTree(tree) => tree.directory,
             outcome::Result::Range(range) => range.attr,
             outcome::Result::Commit(commit) => {
                 match commit.files.first().and_then(|file| file.result.as_ref()) {
@@ -291,7 +316,7 @@ impl Namespace {
         };
         match (after, attr) {
             (LocalUpdate::Made(place), Some(attr)) if attr.delegated => {
-                self.delegations.add_delegated(session, place.clone(), attr);
+                self.delegations.add_delegated(session, place.clone(), attr, done);
             }
             (LocalUpdate::Removed(place), _) => {
                 let mut state = self.delegations.lock();
@@ -388,6 +413,16 @@ impl Delegations {
         directories
     }
 
+    /// Delays the next request for those of these directories that are partial: more changes of old names may follow.
+    fn note_partial_returns(&self, directories: &[u64]) {
+        let mut state = self.lock();
+        let is_partial = |&inode: &u64| state.tree.is_partial(inode) && !state.tree.is_returning(inode);
+        let partial: BTreeSet<u64> = directories.iter().copied().filter(is_partial).collect();
+        if !partial.is_empty() {
+            state.history.record_contention(&partial, Instant::now());
+        }
+    }
+
     /// Returns the local inode that would replace a file that is not local, if there is one.
     fn may_replace(&self, ask: &fs::Rename) -> Option<u64> {
         let from = place(&ask.from).filter(|_| ask.mode() == RenameMode::Replace)?;
@@ -395,7 +430,7 @@ impl Delegations {
     }
 
     /// Adds a delegated directory to the session, unless its delegation was already recalled.
-    fn add_delegated(&self, session: &Arc<Session>, place: Place, attr: fs::Attr) {
+    fn add_delegated(&self, session: &Arc<Session>, place: Place, attr: fs::Attr, done: &outcome::Result) {
         let mut state = self.lock();
         if session.expired() || state.recalled_early.remove(&attr.inode).is_some() {
             return;
@@ -405,6 +440,10 @@ impl Delegations {
             _ => state.session = Some(Arc::clone(session)),
         }
         state.tree.add_root(place, attr);
+        if let outcome::Result::DelegatedTree(tree) = done {
+            let lists = Lists { access: tree.access_acl.clone(), default: tree.default_acl.clone() };
+            state.tree.set_inherited(attr.inode, tree.quota, lists);
+        }
         state.tree.record_use(attr.inode, self.seconds());
     }
 }

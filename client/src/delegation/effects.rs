@@ -154,6 +154,7 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         | Op::AcceptRestore(_)
         | Op::ApplyDelegatedOps(_)
         | Op::ReturnDelegations(_)
+        | Op::ChangePortion(_)
         | Op::DelegateTree(_)
         // Only the leader proposes the rest.
         | Op::InitializeCluster(_)

@@ -3,22 +3,25 @@
 //!
 //! [`super::change_history`] decides when to ask for one. The namenode chooses the smallest directory around the latest
 //! changes, so `rm -rf` of a tree gets its first directory, then the one around that, and soon the whole tree.
-//! The client fetches the content before it applies anything locally; until then, it makes no other change.
+//! The client fetches the content before it applies anything locally; until then, it makes no other change. Of a directory
+//! that is too large for that, it fetches only the hashes of the names, as it needs them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_proto::acl::{ACCESS, DEFAULT};
 use cairn_proto::fs::{DirectoryEntry, FileKind, answer, mutation, outcome, query};
-use cairn_proto::limits::{DELEGATED_TREES, MAX_LIST_PAGE};
+use cairn_proto::limits::{DELEGATED_TREES, MAX_LIST_PAGE, SHARED_DELEGATIONS};
 use cairn_proto::path::is_plain_name;
-use cairn_proto::{Result, fs};
+use cairn_proto::{ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, timeout};
 
 use super::change_history::Change;
 use super::effects::{Effects, Scope};
-use super::local_namespace::{ExistingDirectory, Place};
+use super::local_namespace::{ExistingDirectory, Lists, Place, Terms};
+use super::op_queue::creates;
 use super::{Delegations, Namespace};
 use crate::credentials::root;
 use crate::messages::{by_number, extract, malformed};
@@ -35,18 +38,19 @@ struct ExistingTree {
     /// The count of returns before the request. A later one may have ended a part of the delegation.
     returns: u64,
     place: Place,
+    terms: Terms,
     directories: Vec<ExistingDirectory>,
 }
 
 /// Returns what an operation changes, if existing directories are delegated for more of its kind.
-fn change_of(effects: &Effects) -> Change {
+fn change_of(op: &mutation::Op, effects: &Effects) -> Change {
     match effects.scope {
         Scope::Entry => {
             let first = effects.paths.first().map(|at| at.inode);
             let is_one = effects.paths.iter().all(|at| Some(at.inode) == first && is_plain_name(&at.path));
-            Change { inodes: effects.starts(), directory: first.filter(|_| is_one) }
+            Change { inodes: effects.starts(), directory: first.filter(|_| is_one), creates: creates(op) }
         }
-        Scope::Attributes | Scope::Commit => Change { inodes: effects.inodes.clone(), directory: None },
+        Scope::Attributes | Scope::Commit => Change { inodes: effects.inodes.clone(), ..Change::default() },
         Scope::Range | Scope::Other | Scope::Bookkeeping => Change::default(),
     }
 }
@@ -54,23 +58,29 @@ fn change_of(effects: &Effects) -> Change {
 impl Namespace {
     /// Records a change that the namenode has made, and has the directory around it delegated if this client makes
     /// many. Only root's changes count: those of other users are never local.
-    pub(super) async fn record_change(self: &Arc<Namespace>, cred: &fs::Cred, effects: &Effects<'_>) {
-        let change = if self.delegates_existing && cred.uid == 0 { change_of(effects) } else { return };
-        let around = {
+    pub(super) async fn record_change(
+        self: &Arc<Namespace>,
+        cred: &fs::Cred,
+        op: &mutation::Op,
+        effects: &Effects<'_>,
+    ) {
+        let change = if self.delegates_existing && cred.uid == 0 { change_of(op, effects) } else { return };
+        let (around, or_partial) = {
             let mut state = self.delegations.lock();
             if change.inodes.iter().any(|&inode| state.tree.node(inode).is_some()) {
                 return;
             }
-            state.history.record(&change, Instant::now())
+            (state.history.record(&change, Instant::now()), state.history.has_created())
         };
         let Some(around) = around else { return };
         if !self.channel.supports_now(DELEGATED_TREES).await {
             return self.delegations.lock().history.record_rejection(Instant::now());
         }
+        let shared = self.channel.supports_now(SHARED_DELEGATIONS).await;
         let exclusive = timeout(EXCLUSIVE_TIMEOUT, self.delegations.changing.write());
         let Ok(_exclusive) = exclusive.await else { return };
         let began = Instant::now();
-        match self.fetch_tree(around).await {
+        match self.fetch_tree(fs::DelegateTree { inodes: around, shared, or_partial }).await {
             Ok(tree) => self.adopt_tree(tree, began).await,
             Err(error) => {
                 tracing::debug!(%error, "existing directory not delegated");
@@ -81,20 +91,22 @@ impl Namespace {
 
     /// Has a tree delegated, and fetches its content. After an error, directories may stay delegated that are not
     /// known here: they are returned when another client needs them.
-    async fn fetch_tree(&self, around: Vec<u64>) -> Result<ExistingTree> {
+    async fn fetch_tree(&self, ask: fs::DelegateTree) -> Result<ExistingTree> {
         let session = self.channel.session_in_time().await?;
         let returns = self.delegations.lock().returns;
         // The request must not overtake a return.
         self.delegations.wait_until_applied().await?;
-        let op = mutation::Op::DelegateTree(fs::DelegateTree { inodes: around });
-        let done = self.channel.mutate_in(&session, &root(), op).await?;
-        let outcome::Result::DelegatedTree(fs::DelegatedTree { directory: Some(top), parent, name, .. }) =
-            done
-        else {
-            return malformed("a request for a delegation");
-        };
-        let (place, mut level) = ((parent, name), vec![top]);
-        let mut directories = Vec::new();
+        let done = self.channel.mutate_in(&session, &root(), mutation::Op::DelegateTree(ask)).await?;
+        let tree = extract!(done, outcome::Result::DelegatedTree, "a request for a delegation")?;
+        let Some(top) = tree.directory else { return malformed("a request for a delegation") };
+        let (place, terms) =
+            ((tree.parent, tree.name), Terms { quota: tree.quota, is_partial: tree.is_partial });
+        if terms.is_partial {
+            let lists = Lists { access: tree.access_acl, default: tree.default_acl };
+            let directories = vec![ExistingDirectory { attr: top, lists, entries: Vec::new() }];
+            return Ok(ExistingTree { session, returns, place, terms, directories });
+        }
+        let (mut level, mut directories) = (vec![top], Vec::new());
         while !level.is_empty() {
             let listings = stream::iter(level).map(|attr| self.fetch_directory(attr));
             let fetched: Vec<ExistingDirectory> =
@@ -107,10 +119,46 @@ impl Namespace {
                 .collect();
             directories.extend(fetched);
         }
-        Ok(ExistingTree { session, returns, place, directories })
+        Ok(ExistingTree { session, returns, place, terms, directories })
+    }
+
+    /// Fetches the hashes of the old names around a name in a partial directory.
+    pub(super) async fn fetch_hashes(&self, place: &Place) -> Result<()> {
+        let (ask, trees) = {
+            let state = self.delegations.lock();
+            (state.tree.missing_range(place), state.trees)
+        };
+        let Some(ask) = ask else { return Ok(()) };
+        let found = self.channel.query(&root(), query::Op::HashNames(ask.clone())).await?;
+        let range = extract!(found, answer::Result::NameHashes, "hashing names")?;
+        if !range.before.is_empty() && range.before <= ask.from {
+            return malformed("hashing names");
+        }
+        let mut state = self.delegations.lock();
+        // Others may have added names before the directory was delegated again.
+        if state.trees == trees {
+            state.tree.add_range(ask, range);
+        }
+        Ok(())
+    }
+
+    /// Fetches an access control list; empty: there is none.
+    async fn fetch_list(&self, inode: u64, name: &'static [u8]) -> Result<Bytes> {
+        let ask = fs::GetXattr { at: Some(by_number(inode)), name: Bytes::from_static(name) };
+        match self.channel.query(&root(), query::Op::GetXattr(ask)).await {
+            Err(error) if error.code == ErrorCode::NoAttribute => Ok(Bytes::new()),
+            found => extract!(found?, answer::Result::Bytes, "getxattr"),
+        }
     }
 
     async fn fetch_directory(&self, attr: fs::Attr) -> Result<ExistingDirectory> {
+        let mut lists = Lists::default();
+        if attr.acl {
+            (lists.access, lists.default) = futures::try_join!(
+                self.fetch_list(attr.inode, ACCESS),
+                self.fetch_list(attr.inode, DEFAULT)
+            )?;
+        }
         let mut entries: Vec<(DirectoryEntry, Bytes)> = Vec::new();
         loop {
             let after = entries.last().map(|(entry, _)| entry.name.clone()).unwrap_or_default();
@@ -133,7 +181,7 @@ impl Namespace {
                 entries.push((entry, target));
             }
             if is_end {
-                return Ok(ExistingDirectory { attr, entries });
+                return Ok(ExistingDirectory { attr, lists, entries });
             }
         }
     }
@@ -141,7 +189,15 @@ impl Namespace {
     /// Starts to apply changes in a tree locally, or returns its delegation if a part was recalled or returned since
     /// `began`, or is local already.
     async fn adopt_tree(self: &Arc<Namespace>, tree: ExistingTree, began: Instant) {
-        let directories: Vec<u64> = tree.directories.iter().map(|directory| directory.attr.inode).collect();
+        let mut directories: Vec<u64> =
+            tree.directories.iter().map(|directory| directory.attr.inode).collect();
+        // A partial directory keeps the tree around it from being adopted, now and the next time.
+        let children = tree.directories.iter().flat_map(|directory| &directory.entries);
+        let children =
+            children.filter_map(|(entry, _)| entry.attr).filter(|attr| attr.kind() == FileKind::Directory);
+        directories.extend(
+            children.map(|attr| attr.inode).filter(|&inode| self.delegations.lock().tree.is_partial(inode)),
+        );
         let Some(&top) = directories.first() else { return };
         if !self.delegations.adopt(tree, began) {
             tracing::debug!(
@@ -172,7 +228,7 @@ impl Delegations {
         }
         let Some(top) = tree.directories.first().map(|directory| directory.attr.inode) else { return false };
         let parent = tree.place.0;
-        if !state.tree.add_existing(tree.place, tree.directories, now) {
+        if !state.tree.add_existing(tree.place, tree.directories, tree.terms, now) {
             return false;
         }
         state.session = Some(tree.session);

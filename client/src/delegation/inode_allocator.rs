@@ -27,7 +27,7 @@ pub(super) struct InodeAllocator {
 }
 
 impl InodeAllocator {
-    fn remaining(&self) -> u64 {
+    pub(super) fn remaining(&self) -> u64 {
         self.ranges.iter().map(|range| range.end - range.start).sum()
     }
 

@@ -1,9 +1,9 @@
 //! Mutations that are applied locally.
 
 use bytes::Bytes;
-use cairn_proto::acl::is_list;
+use cairn_proto::acl::{DEFAULT, is_list};
 use cairn_proto::fs::{FileKind, NodeRef, RenameMode, mutation, outcome};
-use cairn_proto::limits::{DELEGATED_TREES, XATTR_OPS};
+use cairn_proto::limits::{DELEGATED_TREES, SHARED_DELEGATIONS, XATTR_OPS};
 use cairn_proto::{Result, fs};
 
 use super::effects::{number, place};
@@ -19,7 +19,7 @@ impl Namespace {
     pub(super) fn apply_locally(&self, op: &mutation::Op) -> LocalResult {
         use mutation::Op;
         let delegations = &self.delegations;
-        let now = self.clock.now_ns();
+        let (now, shared) = (self.clock.now_ns(), self.channel.supports(SHARED_DELEGATIONS));
         match op {
             Op::Create(ask) => {
                 let (directory, name) = place(&ask.at).ok_or(NotLocal)?;
@@ -31,24 +31,24 @@ impl Namespace {
                     // The result depends on the feature level.
                     return Err(NotLocal);
                 }
-                let mut new = new_inode(FileKind::File, ask.mode & !ask.umask, ask.uid, ask.gid);
+                let mut new = new_inode(FileKind::File, ask.mode, ask.uid, ask.gid);
                 new.replication = ask.replication;
-                let attr = Some(delegations.create(&ask.at, new, now, op)?);
+                let attr = Some(delegations.create(&ask.at, new, ask.umask, now, op)?);
                 Ok(outcome::Result::Created(fs::Created { attr, ..fs::Created::default() }))
             }
-            Op::Mkdir(ask) if !ask.parents && ask.mode & SETGID == 0 => {
-                let new = new_inode(FileKind::Directory, ask.mode & !ask.umask, ask.uid, ask.gid);
-                let op = Op::Mkdir(fs::Mkdir { delegate: true, ..ask.clone() });
-                delegations.create(&ask.at, new, now, &op).map(outcome::Result::Attr)
+            Op::Mkdir(ask) if !ask.parents && (shared || ask.mode & SETGID == 0) => {
+                let new = new_inode(FileKind::Directory, ask.mode, ask.uid, ask.gid);
+                let op = Op::Mkdir(fs::Mkdir { delegate: true, delegate_shared: shared, ..ask.clone() });
+                delegations.create(&ask.at, new, ask.umask, now, &op).map(outcome::Result::Attr)
             }
             Op::Mknod(ask) => {
-                let mut new = new_inode(ask.kind(), ask.mode & !ask.umask, ask.uid, ask.gid);
+                let mut new = new_inode(ask.kind(), ask.mode, ask.uid, ask.gid);
                 new.rdev = ask.rdev;
-                delegations.create(&ask.at, new, now, op).map(outcome::Result::Attr)
+                delegations.create(&ask.at, new, ask.umask, now, op).map(outcome::Result::Attr)
             }
             Op::Symlink(ask) => {
                 let new = new_inode(FileKind::Symlink, 0o777, ask.uid, ask.gid);
-                delegations.create(&ask.at, new, now, op).map(outcome::Result::Attr)
+                delegations.create(&ask.at, new, 0, now, op).map(outcome::Result::Attr)
             }
             Op::Unlink(ask) => delegations.change(&[&ask.at], now, op, |tree, places| {
                 let inode = tree.unlink(&places[0], now)?;
@@ -64,6 +64,9 @@ impl Namespace {
                 })
             }
             Op::SetAttr(ask) => self.set_attr_locally(ask, now),
+            Op::SetXattr(ask) if &ask.name[..] == DEFAULT && !ask.value.is_empty() && !shared => {
+                Err(NotLocal)
+            }
             Op::SetXattr(ask) => self.change_xattr_locally(&ask.at, &ask.name, now, |tree, inode| {
                 tree.set_xattr(inode, ask, self.channel.supports(XATTR_OPS), now)
             }),
@@ -99,9 +102,13 @@ impl Namespace {
     fn link_locally(&self, ask: &fs::Link, now: i64) -> LocalResult {
         let (inode, place) = number(&ask.from).zip(place(&ask.at)).ok_or(NotLocal)?;
         let mut state = self.delegations.lock();
-        if !state.tree.may_link(inode, place.0) {
+        let quota = state.tree.quota_of(place.0);
+        if !state.tree.may_link(inode, place.0) || state.tree.quota_of(inode) != quota {
             return Err(NotLocal);
         }
+        state.tree.check_known(&place)?;
+        state.tree.check_free(&place)?;
+        state.portions.take(quota, 1, 0)?;
         let attr = state.tree.link(inode, &place, now)?;
         state.tree.record_use(place.0, self.delegations.seconds());
         state.push(now, 0, mutation::Op::Link(ask.clone()));
@@ -113,12 +120,18 @@ impl Namespace {
         let inode = number(&ask.at).ok_or(NotLocal)?;
         let mut state = self.delegations.lock();
         let kind = state.tree.delegated(inode).ok_or(NotLocal)?.attr().kind();
-        // Only the namenode handles the inheritance of the group.
-        let special = kind == FileKind::Directory && ask.mode.is_some_and(|mode| mode & SETGID != 0);
+        // Earlier namenodes delegate no directory whose entries inherit its group.
+        let special = kind == FileKind::Directory
+            && ask.mode.is_some_and(|mode| mode & SETGID != 0)
+            && !self.channel.supports(SHARED_DELEGATIONS);
         let truncates =
             ask.size == Some(0) && kind == FileKind::File && self.channel.supports(DELEGATED_TREES);
         if (ask.size.is_some() && !truncates) || special {
             return Err(NotLocal);
+        }
+        if truncates {
+            let quota = state.tree.quota_of(inode);
+            state.portions.take(quota, 0, 0)?;
         }
         // Exact times, so that both sides set the same.
         let mut ask = ask.clone();
@@ -169,15 +182,22 @@ impl Delegations {
         &self,
         at: &Option<NodeRef>,
         mut new: fs::Attr,
+        umask: u32,
         now: i64,
         op: &mutation::Op,
     ) -> Result<fs::Attr, LocalError> {
         let place = place(at).ok_or(NotLocal)?;
         let mut state = self.lock();
-        if !state.tree.is_delegated_directory(place.0) {
+        if !state.tree.is_delegated_directory(place.0) || !state.tree.can_inherit(place.0) {
             return Err(NotLocal);
         }
+        state.tree.check_known(&place)?;
         state.tree.check_free(&place)?;
+        if state.numbers.remaining() == 0 {
+            return Err(NoNumbers);
+        }
+        let quota = state.tree.quota_of(place.0);
+        state.portions.take(quota, 1, 0)?;
         new.inode = state.numbers.next().ok_or(NoNumbers)?;
         let policy =
             state.tree.node(place.0).map_or((0, 0), |node| (node.attr().replication, node.attr().coding));
@@ -190,7 +210,7 @@ impl Delegations {
             _ => {}
         }
         let target = if let mutation::Op::Symlink(ask) = op { ask.target.clone() } else { Bytes::new() };
-        let attr = state.tree.create(&place, new, target, now)?;
+        let attr = state.tree.create(&place, new, umask, target, now)?;
         state.tree.record_use(place.0, self.seconds());
         state.push(now, attr.inode, op.clone());
         Ok(attr)
@@ -214,6 +234,15 @@ impl Delegations {
         if places.len() < at.len() || !places.iter().all(is_local) || places.iter().any(is_child_returning) {
             return Err(NotLocal);
         }
+        // The namenode checks a move to another quota.
+        let quota = state.tree.quota_of(places[0].0);
+        if state.tree.check_known(&places[0]).is_err()
+            || places.iter().any(|place| state.tree.quota_of(place.0) != quota)
+        {
+            return Err(NotLocal);
+        }
+        places[1..].iter().try_for_each(|place| state.tree.check_known(place))?;
+        state.portions.take(quota, 0, 0)?;
         let pending = change(&mut state.tree, &places)?;
         let seconds = self.seconds();
         places.iter().for_each(|place| state.tree.record_use(place.0, seconds));

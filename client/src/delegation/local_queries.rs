@@ -41,8 +41,9 @@ impl Namespace {
 
     fn list_locally(&self, ask: &fs::ListDirectory) -> Result<fs::Listing, LocalError> {
         let mut state = self.delegations.lock();
-        let inode =
-            number(&ask.at).filter(|&inode| state.tree.is_delegated_directory(inode)).ok_or(NotLocal)?;
+        let is_known =
+            |&inode: &u64| state.tree.is_delegated_directory(inode) && !state.tree.is_partial(inode);
+        let inode = number(&ask.at).filter(is_known).ok_or(NotLocal)?;
         state.tree.record_use(inode, self.delegations.seconds());
         let limit = if ask.limit == 0 { MAX_LIST_PAGE } else { ask.limit.min(MAX_LIST_PAGE) };
         let mut listing = state.tree.list(inode, &ask.after, limit as usize)?;
@@ -60,11 +61,21 @@ impl Delegations {
         self.lock().tree.node(inode).map(|node| node.attr())
     }
 
+    /// Returns whether `at` may be an old name in a partial directory, which no delegated operation concerns.
+    pub(super) fn is_old_name(&self, at: &Option<NodeRef>) -> bool {
+        place(at).is_some_and(|place| {
+            let state = self.lock();
+            state.tree.check_known(&place).is_err() && state.tree.root_at(&place).is_none()
+        })
+    }
+
     /// Finds the inode that `at` names, if it is local for certain.
     fn find(&self, at: &Option<NodeRef>) -> Result<fs::Attr, LocalError> {
         let mut state = self.lock();
         let inode = match place(at) {
-            Some(place) if state.tree.is_directory(place.0) => state.tree.child(place.0, &place.1)?,
+            Some(place) if state.tree.is_directory(place.0) && state.tree.check_known(&place).is_ok() => {
+                state.tree.child(place.0, &place.1)?
+            }
             // No other client moves or removes a delegated directory.
             Some(place) => state.tree.root_at(&place).ok_or(NotLocal)?,
             None => number(at).ok_or(NotLocal)?,

@@ -5,7 +5,7 @@
 //! [`local_namespace`] holds the content of delegated directories. Every local operation is applied there at once
 //! and joins the [`op_queue`] of delegated operations, which sends it to the namenode. [`return_delegation`] gives
 //! other clients access: when a delegation is recalled, when a directory is not used, or when an operation needs
-//! it.
+//! it. Below a quota, an operation is local if one of the [`portions`] covers it.
 //!
 //! A delegated operation is on no disk until the namenode has acknowledged it: `fsync` waits for that, and so
 //! does any other client that accesses the directory. If this client dies before, the latest delegated
@@ -23,6 +23,7 @@ mod local_namespace;
 mod local_queries;
 mod namespace;
 mod op_queue;
+mod portions;
 mod reserved_commit;
 mod return_delegation;
 mod revocation;
@@ -50,6 +51,7 @@ use inode_allocator::InodeAllocator;
 use local_namespace::LocalNamespace;
 pub(crate) use namespace::Namespace;
 use op_queue::QueuedOp;
+use portions::Portions;
 use reserved_commit::ClosedFile;
 pub(crate) use reserved_commit::{CommitPath, QueuedCommit, ReservedCommit};
 use revocation::IncompleteFiles;
@@ -84,6 +86,7 @@ struct State {
     session: Option<Arc<Session>>,
     tree: LocalNamespace,
     numbers: InodeAllocator,
+    portions: Portions,
     queue: VecDeque<QueuedOp>,
     /// Number of delegated operations so far, and of those that are done.
     submitted: u64,

@@ -62,8 +62,12 @@ pub(super) fn delegated(time_ns: i64, inode: u64, op: fs::mutation::Op) -> fs::D
     fs::DelegatedOp { time_ns, inode, mutation: Some(fs::Mutation { op: Some(op) }) }
 }
 
+fn first_op(ops: &[fs::DelegatedOp]) -> Option<&fs::mutation::Op> {
+    ops.first()?.mutation.as_ref()?.op.as_ref()
+}
+
 /// Returns whether an operation creates an inode.
-fn creates(op: &fs::mutation::Op) -> bool {
+pub(super) fn creates(op: &fs::mutation::Op) -> bool {
     use fs::mutation::Op;
     matches!(op, Op::Create(_) | Op::Mkdir(_) | Op::Mknod(_) | Op::Symlink(_))
 }
@@ -103,9 +107,8 @@ impl State {
         // The session may have ended since the caller's check. The operation would never be sent, and all
         // waiters would wait for it. Dropping `reply` tells its receiver that there is no outcome.
         self.session.as_ref()?;
-        let first = ops.first().and_then(|op| op.mutation.as_ref()?.op.as_ref());
         self.submitted += 1;
-        if let Some(fs::mutation::Op::ReturnDelegations(_)) = first {
+        if let Some(fs::mutation::Op::ReturnDelegations(_)) = first_op(&ops) {
             // The leader relies on it that no commit is recorded while a return is pending.
             (self.returns, self.last_change) = (self.returns + 1, self.submitted);
         }
@@ -189,6 +192,9 @@ impl State {
                 Some(result) => Ok(result),
                 None => Err(ErrorCode::Malformed.because("a delegated operation without an outcome")),
             };
+            if let Some(fs::mutation::Op::ChangePortion(ask)) = first_op(&queued.ops) {
+                self.portions.record(ask.quota, queued.number, &result, Instant::now());
+            }
             if let (2.., Ok(done)) = (queued.ops.len(), &result) {
                 // A truncation whose bytes are rejected leaves a size that this client does not know.
                 all_done &= committed_file(done.clone()).is_ok();

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_proto::limits::MAX_COMMIT_RECORDS;
 use cairn_proto::{ErrorCode, Result, fs};
@@ -20,6 +21,8 @@ use crate::file::Inode;
 
 /// Maximum number of pending operations with which another commit is recorded: a replica keeps no more records.
 const MAX_PENDING: u64 = MAX_COMMIT_RECORDS as u64;
+/// Time in which a recalled portion is usually returned.
+const RECALL_DELAY: Duration = Duration::from_millis(20);
 
 type Outcome = oneshot::Receiver<Result<fs::outcome::Result>>;
 
@@ -88,7 +91,9 @@ impl State {
             let is_pending = self.pending_inodes.contains_key(&inode);
             return if is_pending { CommitPath::Queue } else { CommitPath::Mutation };
         }
+        // A record may get more bytes than were there when it got its place, so no portion can cover it.
         let can_record = self.defers(inode)
+            && self.tree.quota_of(inode) == 0
             && self.last_change.max(self.last_closed) <= self.completed
             && self.submitted - self.completed < MAX_PENDING
             && cursor.is_some_and(|cursor| cursor.check(&self.losses).is_none());
@@ -108,9 +113,28 @@ impl Delegations {
         self.lock().commit_path(inode, cursor)
     }
 
-    /// Adds a commit whose bytes are on disk, and waits for its outcome.
-    pub(crate) async fn commit(&self, commit: QueuedCommit) -> Result<fs::outcome::Result> {
-        self.perform(commit.into_ops()).await
+    /// Adds a commit whose bytes are on disk, and waits for its outcome. Below a quota, the namenode decides whether they
+    /// have room, perhaps after it has recalled portions.
+    pub(crate) async fn commit(&self, mut commit: QueuedCommit) -> Result<fs::outcome::Result> {
+        if let Some(fs::file_commit::Target::Inode(inode)) = commit.file.target {
+            commit.file.checks_quota = self.is_below_quota(inode);
+        }
+        if !commit.file.checks_quota {
+            return self.perform(commit.into_ops()).await;
+        }
+        let (session, deadline) = (self.lock().session.clone(), Instant::now() + self.timeout);
+        loop {
+            match self.perform(commit.clone().into_ops()).await {
+                Err(error) if error.code == ErrorCode::Delegated && Instant::now() >= deadline => {
+                    return Err(ErrorCode::Timeout.because(error.detail));
+                }
+                Err(error) if error.code == ErrorCode::Delegated => tokio::time::sleep(RECALL_DELAY).await,
+                done => return done,
+            }
+            if session.as_ref().is_none_or(|session| session.expired()) {
+                return Err(ErrorCode::SessionExpired.because("its delegated operations are lost"));
+            }
+        }
     }
 
     /// Reserves the next place for a commit of this file, if it may be recorded now.
@@ -128,21 +152,27 @@ impl Delegations {
         Some(self.reserved(&state, number, outcome))
     }
 
-    /// Reserves the next place for a closed file, if `close` has a commit for that number. False: the commits of the file
-    /// cannot wait.
-    pub(crate) fn reserve_closed(&self, file: &Arc<Inode>, close: impl FnOnce(u64) -> bool) -> bool {
+    /// Reserves the next place for a closed file, if `close` has a commit for that number. It first has its bytes covered by the
+    /// function that it gets, and returns `None` if they are not. False: the commits of the file cannot wait.
+    pub(crate) fn reserve_closed(
+        &self,
+        file: &Arc<Inode>,
+        close: impl FnOnce(u64, &mut dyn FnMut(u64) -> bool) -> Option<bool>,
+    ) -> bool {
         let mut state = self.lock();
         if !state.defers(file.number()) {
             return false;
         }
-        if close(state.submitted + 1)
+        let (place, quota) = (state.submitted + 1, state.tree.quota_of(file.number()));
+        let closed = close(place, &mut |bytes| state.take_bytes(quota, bytes, Instant::now()));
+        if closed == Some(true)
             && let Some((number, outcome)) = state.reserve()
         {
             state.last_closed = number;
             state.closed.push_back(ClosedFile { number, file: Arc::clone(file), outcome });
         }
         self.wake_sender(&mut state);
-        true
+        closed.is_some()
     }
 
     fn reserved(self: &Arc<Self>, state: &State, number: u64, outcome: Outcome) -> ReservedCommit {

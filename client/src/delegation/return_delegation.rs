@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_proto::limits::MAX_DELEGATED_OPS;
-use cairn_proto::{ErrorCode, Result, fs};
+use cairn_proto::{DelegationConflict, ErrorCode, Result, fs};
 use tokio::time::Instant;
 
 use super::op_queue::delegated;
@@ -62,8 +62,15 @@ impl Namespace {
     pub(crate) fn recalled(self: &Arc<Namespace>, mut wanted: Vec<u64>) {
         wanted.sort_unstable();
         wanted.dedup();
-        let state = self.delegations.lock();
-        wanted.retain(|&directory| !state.tree.is_returning(directory));
+        let mut state = self.delegations.lock();
+        wanted.retain(|&recalled| match DelegationConflict::recalled_portion(recalled) {
+            Some(quota) => {
+                state.return_recalled_portion(quota, Instant::now());
+                false
+            }
+            None => !state.tree.is_returning(recalled),
+        });
+        self.delegations.wake_sender(&mut state);
         drop(state);
         if wanted.is_empty() {
             return;
@@ -118,6 +125,8 @@ impl Namespace {
         let mut state = self.delegations.lock();
         state.returns += 1;
         state.tree.forget(directories);
+        drop(state);
+        self.delegations.return_unused_portions();
         self.delegations.returned.notify_waiters();
     }
 
@@ -198,7 +207,7 @@ impl Delegations {
                 state.tree.record_use(directory, now);
             }
         }
-        let idle = match state.tree.len() / MAX_INODES {
+        let idle = match (state.tree.len() + state.tree.weight_of_hashes()) / MAX_INODES {
             0 => IDLE_SECONDS,
             1 => IDLE_SECONDS / 10,
             // Limiting memory comes before speed.
@@ -213,6 +222,7 @@ pub(super) async fn tidy(namespace: Weak<Namespace>) {
     loop {
         tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
         let Some(namespace) = namespace.upgrade() else { return };
+        namespace.delegations.return_unused_portions();
         let idle = namespace.delegations.idle();
         let directories = idle.len();
         if let Err(error) = namespace.return_delegations(idle).await {

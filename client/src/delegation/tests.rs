@@ -16,6 +16,7 @@ use steps::step;
 
 mod local_namespace;
 mod pair;
+mod shared;
 mod steps;
 
 proptest! {

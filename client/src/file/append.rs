@@ -64,7 +64,7 @@ impl File {
     /// Appends locally if no other client can append: then this client knows where the file ends.
     async fn append_here(&self, data: &Bytes) -> Result<Option<u64>> {
         let (client, length) = (&self.inode.client, data.len() as u64);
-        let is_local = !data.is_empty() && data.len() <= MAX_PAYLOAD && self.inode.can_wait();
+        let is_local = !data.is_empty() && data.len() <= MAX_PAYLOAD && self.inode.can_promise();
         if !is_local || client.channel.is_space_scarce().await {
             return Ok(None);
         }

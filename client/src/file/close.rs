@@ -56,7 +56,7 @@ impl File {
         let inode = &self.inode;
         let (channel, lanes) = (&inode.client.channel, &inode.client.lanes);
         let is_local = self.cred.uid == 0
-            && inode.can_wait()
+            && inode.can_promise()
             && channel.supports(DELEGATED_TREES)
             && !channel.is_in_safe_mode();
         // The new content may need the space of the old one.
@@ -99,6 +99,11 @@ impl Inode {
         self.client.namespace.delegations.defers(self.number()) && self.client.lanes.full().is_none()
     }
 
+    /// As [`Inode::can_wait`], for a change that later bytes rest on: no quota may reject its commit.
+    pub(super) fn can_promise(&self) -> bool {
+        self.can_wait() && !self.client.namespace.delegations.is_below_quota(self.number())
+    }
+
     /// Gives the changes so far their place before all later ones. `closer`: a descriptor that may still write. False: they
     /// have to be committed now.
     pub(crate) fn reserve_place(self: &Arc<Inode>, closer: Option<&Descriptor>) -> bool {
@@ -114,7 +119,11 @@ impl Inode {
         let Client { lanes, namespace, .. } = &*self.client;
         is_plain
             && lanes.full().is_none()
-            && namespace.delegations.reserve_closed(self, |place| self.state().close(place, closer))
+            && namespace.delegations.reserve_closed(self, |place, cover| {
+                let mut state = self.state();
+                (!state.overlay.needs_commit() || cover(state.overlay.bytes()))
+                    .then(|| state.close(place, closer))
+            })
     }
 
     /// Returns the time since which `place` is held.

@@ -238,7 +238,7 @@ impl FileSystem {
     /// Creates a directory with `mode`, less the umask, and returns it. `parents`: as [`FileSystem::create_dir_all`].
     pub async fn mkdir(&self, at: impl Into<Location>, mode: u32, parents: bool) -> Result<Metadata> {
         let fs::CreateFile { at, mode, umask, uid, gid, .. } = self.new_file(&at.into(), mode)?;
-        let ask = fs::Mkdir { at, mode, umask, uid, gid, parents, delegate: false };
+        let ask = fs::Mkdir { at, mode, umask, uid, gid, parents, ..Default::default() };
         Ok(Metadata::from(&self.cluster.mkdir(&self.cred, ask).await?))
     }
 

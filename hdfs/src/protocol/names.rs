@@ -89,7 +89,7 @@ impl Hdfs<'_> {
     pub async fn mkdirs(self, path: &str, masked: u32, unmasked: Option<u32>, parents: bool) -> Result<()> {
         let (mode, umask) = mode_and_umask(masked, unmasked);
         let (at, uid, gid) = (Some(paths::new_node(path)?), self.cred.uid, self.group_of_new().await);
-        let mkdir = Mkdir { at, mode: mode | SETGID, uid, gid, parents, umask, delegate: false };
+        let mkdir = Mkdir { at, mode: mode | SETGID, uid, gid, parents, umask, ..Mkdir::default() };
         if parents && mode & OWNER_WRITE_EXECUTE != OWNER_WRITE_EXECUTE {
             let at = Some(paths::node(paths::parent(path))?);
             self.mkdir(path, Mkdir { at, mode: mkdir.mode | OWNER_WRITE_EXECUTE, ..mkdir.clone() }).await?;

@@ -50,7 +50,7 @@ pub enum Table {
     DirUsage = 18,
     /// (inode, directory) -> count of the file's names in the directory, for files with several names.
     HardLinkParent = 19,
-    /// directory -> `""`: directories with a quota.
+    /// directory -> `Portions`: directories with a quota.
     Quota = 20,
     /// directory -> `Trash`: the directories that hold the items of the trash.
     Trash = 21,

@@ -344,6 +344,9 @@ async fn propose(
                 Some(conflict) => recalls.resolve(conflict, &sessions, &replication),
                 None => log_change(audit, &outcome),
             }
+            if let Some(conflict) = conflict_in_series(&outcome) {
+                recalls.send(conflict, &sessions);
+            }
             if ends {
                 recalls.changed();
             }
@@ -423,6 +426,12 @@ fn conflict_in(outcome: &Outcome) -> Option<DelegationConflict> {
         Some(outcome::Result::Error(error)) => error.delegation,
         _ => None,
     }
+}
+
+/// Returns the portion of a quota that a commit among delegated operations has met. Its client sends it again.
+fn conflict_in_series(outcome: &Outcome) -> Option<DelegationConflict> {
+    let Some(outcome::Result::DelegatedOps(done)) = &outcome.result else { return None };
+    done.outcomes.iter().filter_map(conflict_in).find(|conflict| conflict.tail_chunk == 0)
 }
 
 #[cfg(test)]

@@ -135,7 +135,7 @@ fn check(op: &mutation::Op) -> Result<()> {
         }
         Op::ApplyDelegatedOps(request) => series(request),
         Op::Transaction(request) => transaction(request),
-        Op::ReturnDelegations(_) => {
+        Op::ReturnDelegations(_) | Op::ChangePortion(_) => {
             Err(ErrorCode::NotPermitted.because("directories are handed back in order"))
         }
         Op::ClearRange(_)
@@ -185,6 +185,7 @@ fn series(request: &ApplyDelegatedOps) -> Result<()> {
             Some(mutation::Op::ReturnDelegations(request)) => {
                 at_most(request.directories.len(), MAX_DELEGATED_OPS, ErrorCode::TooLarge, "directories")?;
             }
+            Some(mutation::Op::ChangePortion(_)) => {}
             Some(op) => check(op)?,
         }
     }

@@ -1,11 +1,13 @@
 //! The content of delegated directories: all of it, since they were empty when they were delegated, or their content
-//! was fetched then.
+//! was fetched then. [`partial`] has the exception.
 //!
 //! Pure: every change gets its time as a parameter, and has the same effect and the same errors as later at
 //! the namenode (`namenode/metadata/src/namespace/`).
 
 mod existing;
+mod inherit;
 mod links;
+mod partial;
 mod returning;
 mod xattrs;
 
@@ -18,7 +20,9 @@ use cairn_proto::fs::{Attr, DirectoryEntry, FileKind, Listing, RenameMode, SetAt
 use cairn_proto::{Error, ErrorCode, Result, path};
 
 use crate::inode_table::{Authority, Grant, InodeTable};
-pub(crate) use existing::ExistingDirectory;
+pub(crate) use existing::{ExistingDirectory, Terms};
+pub(crate) use inherit::Lists;
+use partial::OldNames;
 use xattrs::Xattrs;
 
 const SETUID: u32 = 0o4000;
@@ -29,7 +33,7 @@ pub(crate) type Place = (u64, Bytes);
 
 /// Delegated directories and their entries, by inode.
 ///
-/// While a directory is delegated, so are its subdirectories.
+/// While a directory is delegated, so are the subdirectories among its entries.
 #[derive(Debug, Default)]
 pub(crate) struct LocalNamespace {
     nodes: HashMap<u64, Node>,
@@ -60,6 +64,10 @@ struct Directory {
     entries: BTreeMap<Bytes, u64>,
     /// Time of the last use, on the caller's clock.
     last_used: u64,
+    /// The nearest directory with a quota; 0: there is none.
+    quota: u64,
+    /// `None`: all entries are here.
+    old_names: Option<OldNames>,
 }
 
 /// Why an operation has no local result.
@@ -69,6 +77,10 @@ pub(crate) enum LocalError {
     NotLocal,
     /// The reserved inode numbers are used up.
     NoNumbers,
+    /// It needs a portion of this quota, with so many names.
+    NoPortion { quota: u64, names: u64 },
+    /// The hashes of the old names around this one are not fetched yet.
+    Unlisted(Place),
     /// The namenode would return this error.
     Rejected(Error),
 }
@@ -209,14 +221,24 @@ impl LocalNamespace {
         }
     }
 
-    /// Creates an inode with a name. `attr` lacks the size, the links and the times; `target` is that of a symbolic link.
-    pub(crate) fn create(&mut self, place: &Place, mut attr: Attr, target: Bytes, now: i64) -> Result<Attr> {
+    /// Creates an inode with a name. `attr` lacks the size, the links and the times, and what it inherits; `target` is that of
+    /// a symbolic link.
+    pub(crate) fn create(
+        &mut self,
+        place: &Place,
+        mut attr: Attr,
+        umask: u32,
+        target: Bytes,
+        now: i64,
+    ) -> Result<Attr> {
         self.check_free(place)?;
+        let lists = self.inherit(place.0, &mut attr, umask);
         attr.delegated = attr.kind() == FileKind::Directory;
         attr.nlink = if attr.delegated { 2 } else { 1 };
         attr.size = target.len() as u64;
         (attr.atime_ns, attr.mtime_ns, attr.ctime_ns) = (now, now, now);
         self.nodes.insert(attr.inode, Node::new(self.inodes.delegate(&attr), place.0, target));
+        self.set_inherited(attr.inode, self.quota_of(place.0), lists);
         self.set_entry(place, Some(attr.inode), now);
         Ok(attr)
     }

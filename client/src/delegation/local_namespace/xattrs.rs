@@ -13,7 +13,7 @@ use cairn_proto::fs::{FileKind, RemoveXattr, SetAttr, SetXattr, XattrMode};
 use cairn_proto::limits::MAX_NAME;
 use cairn_proto::{Error, ErrorCode, Result, path};
 
-use super::{LocalError, LocalNamespace, SETGID};
+use super::{Lists, LocalError, LocalNamespace, SETGID};
 use crate::messages::by_number;
 
 /// Maximum length of an attribute that is kept here, with its name, in bytes.
@@ -26,22 +26,22 @@ const MAX_BYTES: usize = 32 << 20;
 /// The known extended attributes of an inode.
 #[derive(Debug, Default)]
 pub(super) struct Xattrs {
-    /// The encoded access control list, if there is one.
-    list: Bytes,
+    /// Of an existing inode that is no directory, only the namenode knows the list that its attributes tell of.
+    pub(super) lists: Lists,
     values: BTreeMap<Bytes, Bytes>,
     /// There may be other attributes, which only the namenode knows.
     incomplete: bool,
 }
 
 impl Xattrs {
-    /// Returns those of an inode without an access control list of which only the namenode knows the others.
+    /// Returns those of an existing inode, which only the namenode knows.
     pub(super) fn unknown() -> Xattrs {
         Xattrs { incomplete: true, ..Xattrs::default() }
     }
 
     /// Returns the length of all values with their names.
     pub(super) fn bytes(&self) -> usize {
-        self.list.len() + self.values.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+        self.lists.bytes() + self.values.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
     }
 }
 
@@ -59,10 +59,36 @@ impl LocalNamespace {
         }
         match Acl::decode(&ask.value)? {
             None => self.remove_list(inode, &ask.name, now),
-            // Only the namenode handles the inheritance of lists.
-            Some(_) if &ask.name[..] == DEFAULT => Err(LocalError::NotLocal),
+            Some(list) if &ask.name[..] == DEFAULT => self.set_default_list(inode, ask, &list, now).map(Some),
             Some(list) => self.set_list(inode, ask, &list, as_delegated_ops, now).map(Some),
         }
+    }
+
+    fn set_default_list(
+        &mut self,
+        inode: u64,
+        ask: &SetXattr,
+        list: &Acl,
+        now: i64,
+    ) -> Result<Op, LocalError> {
+        if !self.is_directory(inode) || self.xattr_bytes + ask.value.len() > MAX_BYTES {
+            return Err(LocalError::NotLocal);
+        }
+        self.nodes[&inode].change(now, |attr| attr.acl = true);
+        self.update_xattrs(inode, |xattrs| xattrs.lists.default = list.encode().into());
+        Ok(Op::SetXattr(ask.clone()))
+    }
+
+    /// Returns the list that the entries of a directory inherit; empty: none.
+    pub(super) fn default_list(&self, directory: u64) -> Bytes {
+        let xattrs = self.nodes.get(&directory).and_then(|node| node.xattrs.as_deref());
+        xattrs.map(|xattrs| xattrs.lists.default.clone()).unwrap_or_default()
+    }
+
+    /// Returns whether the lists that a new entry of a directory inherits can be kept here.
+    pub(crate) fn can_inherit(&self, directory: u64) -> bool {
+        let length = self.default_list(directory).len();
+        length == 0 || self.xattr_bytes + 2 * length <= MAX_BYTES
     }
 
     fn set_list(
@@ -73,6 +99,7 @@ impl LocalNamespace {
         as_delegated_ops: bool,
         now: i64,
     ) -> Result<Op, LocalError> {
+        let has_default = !self.default_list(inode).is_empty();
         let node = self.nodes.get_mut(&inode).ok_or(LocalError::NotLocal)?;
         if node.attr().kind() == FileKind::Symlink {
             return Err(ErrorCode::NotSupported.because("a symbolic link").into());
@@ -86,10 +113,10 @@ impl LocalNamespace {
             true if as_delegated_ops => Op::SetXattr(ask.clone()),
             true => return Err(LocalError::NotLocal),
         };
-        node.change(now, |attr| (attr.mode, attr.acl) = (mode, is_extended));
+        node.change(now, |attr| (attr.mode, attr.acl) = (mode, is_extended || has_default));
         if !matches!(op, Op::SetAttr(_)) {
             let list = if is_extended { list.encode().into() } else { Bytes::new() };
-            self.update_xattrs(inode, |xattrs| xattrs.list = list);
+            self.update_xattrs(inode, |xattrs| xattrs.lists.access = list);
         }
         Ok(op)
     }
@@ -152,25 +179,29 @@ impl LocalNamespace {
 
     /// Removes an access control list; the mode stays. A missing list is no error.
     fn remove_list(&mut self, inode: u64, name: &Bytes, now: i64) -> Result<Option<Op>, LocalError> {
-        let node = self.nodes.get_mut(&inode).ok_or(LocalError::NotLocal)?;
-        if &name[..] == DEFAULT || !node.attr().acl {
+        let node = self.nodes.get(&inode).ok_or(LocalError::NotLocal)?;
+        if self.xattr(inode, name).is_some_and(|known| known.is_err()) {
             return Ok(None);
         }
-        node.change(now, |attr| attr.acl = false);
-        self.update_xattrs(inode, |xattrs| xattrs.list = Bytes::new());
+        let mut lists = node.xattrs.as_deref().map(|xattrs| xattrs.lists.clone()).unwrap_or_default();
+        let removed = if &name[..] == DEFAULT { &mut lists.default } else { &mut lists.access };
+        removed.clear();
+        node.change(now, |attr| attr.acl = lists.bytes() > 0);
+        self.update_xattrs(inode, |xattrs| xattrs.lists = lists);
         Ok(Some(Op::RemoveXattr(RemoveXattr { at: Some(by_number(inode)), name: name.clone() })))
     }
 
     /// Adapts the access control list to a new mode.
     pub(super) fn update_acl_mode(&mut self, inode: u64, mode: u32) {
-        let list = self.nodes.get(&inode).and_then(|node| node.xattrs.as_deref()).map(|xattrs| &xattrs.list);
+        let list =
+            self.nodes.get(&inode).and_then(|node| node.xattrs.as_deref()).map(|xattrs| &xattrs.lists.access);
         if let Some(Ok(Some(mut list))) = list.map(|list| Acl::decode(list)) {
             list.follow_mode(mode);
-            self.update_xattrs(inode, |xattrs| xattrs.list = list.encode().into());
+            self.update_xattrs(inode, |xattrs| xattrs.lists.access = list.encode().into());
         }
     }
 
-    fn update_xattrs(&mut self, inode: u64, change: impl FnOnce(&mut Xattrs)) {
+    pub(super) fn update_xattrs(&mut self, inode: u64, change: impl FnOnce(&mut Xattrs)) {
         let Some(node) = self.nodes.get_mut(&inode) else { return };
         let xattrs = node.xattrs.get_or_insert_default();
         self.xattr_bytes -= xattrs.bytes();
@@ -188,21 +219,27 @@ impl LocalNamespace {
 
     /// Returns the value of an attribute; `None`: only the namenode knows it.
     pub(crate) fn xattr(&self, inode: u64, name: &[u8]) -> Option<Result<Bytes>> {
-        let xattrs = self.nodes.get(&inode)?.xattrs.as_deref();
+        let node = self.nodes.get(&inode)?;
+        let xattrs = node.xattrs.as_deref();
         let found = match name {
-            ACCESS => xattrs.map(|xattrs| &xattrs.list).filter(|list| !list.is_empty()),
-            DEFAULT => None,
+            ACCESS if node.attr().acl && xattrs.is_none_or(|xattrs| xattrs.lists.bytes() == 0) => {
+                return None;
+            }
+            ACCESS => xattrs.map(|xattrs| &xattrs.lists.access).filter(|list| !list.is_empty()),
+            DEFAULT => xattrs.map(|xattrs| &xattrs.lists.default).filter(|list| !list.is_empty()),
             _ if xattrs.is_some_and(|xattrs| xattrs.incomplete) => return None,
             _ => xattrs.and_then(|xattrs| xattrs.values.get(name)),
         };
         Some(found.cloned().ok_or_else(|| no_attribute(name)))
     }
 
-    /// Returns the names of all attributes, a list first; `None`: only the namenode knows them.
+    /// Returns the names of all attributes, the lists first; `None`: only the namenode knows them.
     pub(crate) fn xattr_names(&self, inode: u64) -> Option<Vec<Bytes>> {
         let Some(xattrs) = self.nodes.get(&inode)?.xattrs.as_deref() else { return Some(Vec::new()) };
-        let list = (!xattrs.list.is_empty()).then_some(Bytes::from_static(ACCESS));
-        (!xattrs.incomplete).then(|| list.into_iter().chain(xattrs.values.keys().cloned()).collect())
+        let lists = [(ACCESS, &xattrs.lists.access), (DEFAULT, &xattrs.lists.default)];
+        let lists =
+            lists.into_iter().filter(|(_, list)| !list.is_empty()).map(|(name, _)| Bytes::from_static(name));
+        (!xattrs.incomplete).then(|| lists.chain(xattrs.values.keys().cloned()).collect())
     }
 }
 

@@ -13,7 +13,7 @@ fn name(directory: u64, name: &'static str) -> Place {
 
 fn create(tree: &mut LocalNamespace, place: Place, inode: u64, kind: FileKind) {
     let attr = fs::Attr { inode, kind: kind.into(), ..Default::default() };
-    tree.create(&place, attr, Bytes::new(), 1).unwrap();
+    tree.create(&place, attr, 0, Bytes::new(), 1).unwrap();
 }
 
 fn tree_of(directories: &[(u64, u64, &'static str)]) -> LocalNamespace {

@@ -2,13 +2,15 @@
 
 use bytes::Bytes;
 use cairn_metadata::memory::MemoryStore;
-use cairn_proto::acl::ACCESS;
+use cairn_proto::acl::{ACCESS, DEFAULT};
 use cairn_proto::fs::{FileKind, NodeRef, RenameMode, mutation::Op, outcome};
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::{ErrorCode, ROOT_INODE, Result, fs};
 
 use super::steps::Step;
-use crate::delegation::local_namespace::{ExistingDirectory, LocalError, LocalNamespace, Place};
+use crate::delegation::local_namespace::{
+    ExistingDirectory, Lists, LocalError, LocalNamespace, Place, Terms,
+};
 use crate::delegation::op_queue::delegated;
 use crate::fake::store;
 use crate::messages::by_number;
@@ -88,7 +90,7 @@ impl Pair {
         self.now += 7;
         let now = self.now;
         let (here, there): (Result<()>, Option<u32>) = match step {
-            Step::Make { kind, at, mode } => {
+            Step::Make { kind, at, mode, umask } => {
                 let place = self.place(at);
                 let inode = self.next;
                 let target =
@@ -98,20 +100,28 @@ impl Pair {
                 let (at, uid, gid) = (node(&place), 7, 8);
                 let mut new = fs::Attr { inode, mode: shown, uid, gid, replication, ..Default::default() };
                 new.set_kind(kind);
-                let created = self.tree.create(&place, new, target.clone(), now);
+                let created = self.tree.create(&place, new, umask, target.clone(), now);
                 let op = match kind {
-                    FileKind::Directory => {
-                        Op::Mkdir(fs::Mkdir { at, mode, uid, gid, delegate: true, ..Default::default() })
-                    }
+                    FileKind::Directory => Op::Mkdir(fs::Mkdir {
+                        at,
+                        mode,
+                        uid,
+                        gid,
+                        umask,
+                        delegate: true,
+                        delegate_shared: true,
+                        parents: false,
+                    }),
                     FileKind::Symlink => Op::Symlink(fs::Symlink { at, target, uid, gid }),
                     FileKind::Fifo => {
-                        Op::Mknod(fs::Mknod { at, kind: kind.into(), mode, uid, gid, ..Default::default() })
+                        Op::Mknod(fs::Mknod { at, kind: kind.into(), mode, uid, gid, umask, rdev: 0 })
                     }
                     _ => Op::Create(fs::CreateFile {
                         at,
                         mode,
                         uid,
                         gid,
+                        umask,
                         exclusive: true,
                         ..Default::default()
                     }),
@@ -188,7 +198,7 @@ impl Pair {
 
     fn delegate_existing(&mut self) {
         let inodes = vec![self.directories[self.now as usize % self.directories.len()], self.root];
-        match self.apply(Op::DelegateTree(fs::DelegateTree { inodes })) {
+        match self.apply(Op::DelegateTree(fs::DelegateTree { inodes, shared: true, or_partial: false })) {
             outcome::Result::DelegatedTree(tree) => {
                 let mut listed: Vec<ExistingDirectory> = Vec::new();
                 let mut rest = vec![tree.directory.unwrap()];
@@ -203,10 +213,16 @@ impl Pair {
                     };
                     let entries =
                         entries.into_iter().map(|entry| (entry.clone(), target(entry.attr.unwrap())));
-                    listed.push(ExistingDirectory { attr, entries: entries.collect() });
+                    let [access, default] =
+                        [ACCESS, DEFAULT].map(|name| self.xattr(attr.inode, name).unwrap_or_default());
+                    listed.push(ExistingDirectory {
+                        attr,
+                        lists: Lists { access, default },
+                        entries: entries.collect(),
+                    });
                 }
                 self.tree = LocalNamespace::default();
-                assert!(self.tree.add_existing((tree.parent, tree.name), listed, 0));
+                assert!(self.tree.add_existing((tree.parent, tree.name), listed, Terms::default(), 0));
             }
             outcome::Result::Error(error) => assert_eq!(error.code, ErrorCode::NotSupported as u32),
             other => panic!("{other:?}"),
@@ -226,11 +242,11 @@ impl Pair {
         match changed {
             Ok(Some(sent)) => assert_eq!(self.send(0, sent), None),
             Ok(None) | Err(LocalError::NotLocal) => {}
-            Err(LocalError::NoNumbers) => panic!("an attribute needs no inode number"),
             Err(LocalError::Rejected(error)) => match self.apply(op) {
                 outcome::Result::Error(there) => assert_eq!(there.code, error.code as u32),
                 other => panic!("{error} here, and there {other:?}"),
             },
+            Err(other) => panic!("an attribute needs nothing: {other:?}"),
         }
     }
 
@@ -251,17 +267,28 @@ impl Pair {
         store::answer(&self.store, self.session, &fs::Cred::default(), &query).result.unwrap()
     }
 
+    /// Returns the namenode's value of an attribute, or the code of its error.
+    fn xattr(&self, inode: u64, name: &'static [u8]) -> Result<Bytes, u32> {
+        let ask = fs::GetXattr { at: Some(by_number(inode)), name: Bytes::from_static(name) };
+        match self.ask(fs::query::Op::GetXattr(ask)) {
+            fs::answer::Result::Bytes(value) => Ok(value),
+            fs::answer::Result::Error(error) => Err(error.code),
+            other => panic!("{other:?}"),
+        }
+    }
+
     /// Compares all extended attributes of an inode with the namenode's.
     fn compare_xattrs(&self, inode: u64) {
         let at = Some(by_number(inode));
         let there = self.ask(fs::query::Op::ListXattr(fs::ListXattr { at: at.clone() }));
         let Some(names) = self.tree.xattr_names(inode) else {
-            let there =
-                self.ask(fs::query::Op::GetXattr(fs::GetXattr { at, name: Bytes::from_static(ACCESS) }));
-            match (self.tree.xattr(inode, ACCESS).unwrap(), there) {
-                (Ok(here), there) => assert_eq!(fs::answer::Result::Bytes(here), there),
-                (Err(here), fs::answer::Result::Error(there)) => assert_eq!(here.code as u32, there.code),
-                (here, there) => panic!("{here:?} here, and there {there:?}"),
+            for name in [ACCESS, DEFAULT] {
+                match self.tree.xattr(inode, name) {
+                    Some(here) => {
+                        assert_eq!(here.map_err(|error| error.code as u32), self.xattr(inode, name))
+                    }
+                    None => assert!(name == ACCESS && !self.tree.is_directory(inode)),
+                }
             }
             return;
         };

@@ -13,6 +13,7 @@ pub(super) enum Step {
         kind: FileKind,
         at: (usize, u8),
         mode: u32,
+        umask: u32,
     },
     Link {
         inode: usize,
@@ -48,7 +49,7 @@ pub(super) enum Step {
     DelegateExisting,
 }
 
-const NAMES: [&[u8]; 5] = [ACCESS, ACCESS, DEFAULT, b"user.a", b"security.b"];
+const NAMES: [&[u8]; 6] = [ACCESS, ACCESS, DEFAULT, DEFAULT, b"user.a", b"security.b"];
 
 /// Returns an encoded access control list: equivalent to a mode, or with an additional user and mask.
 fn list(bits: u32, longer: bool) -> Bytes {
@@ -101,7 +102,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => Just(FileKind::Fifo)
     ];
     let times = (any::<bool>(), any::<bool>(), prop::option::of(0i64..9_000), prop::option::of(0i64..9_000));
-    let owners = (prop::option::of(0u32..3), prop::option::of(0u32..3), prop::option::of(0u32..0o2000));
+    let owners = (prop::option::of(0u32..3), prop::option::of(0u32..3), prop::option::of(0u32..0o10000));
     let size = prop_oneof![3 => Just(None), 1 => Just(Some(0))];
     let ask = (times, owners, size).prop_map(
         |((atime_now, mtime_now, atime_ns, mtime_ns), (uid, gid, mode), size)| {
@@ -119,7 +120,7 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         },
     );
     prop_oneof![
-        6 => (kind, place(), 0u32..0o2000).prop_map(|(kind, at, mode)| Step::Make { kind, at, mode }),
+        6 => (kind, place(), 0u32..0o10000, 0u32..0o1000).prop_map(|(kind, at, mode, umask)| Step::Make { kind, at, mode, umask }),
         2 => (0usize..8, place()).prop_map(|(inode, at)| Step::Link { inode, at }),
         2 => place().prop_map(|at| Step::Unlink { at }),
         2 => place().prop_map(|at| Step::Rmdir { at }),

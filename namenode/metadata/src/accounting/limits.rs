@@ -4,7 +4,7 @@ use cairn_proto::fs::{FileKind, TreeUsage};
 use cairn_proto::store::DirUsage;
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
-use crate::accounting::dir_usage;
+use crate::accounting::{dir_usage, portion};
 use crate::error::ApplyResult;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -22,7 +22,8 @@ pub(crate) fn is_limited(tree: &DirUsage) -> bool {
 
 /// Refuses a directory that grew by `change` beyond its limit. One that shrinks, only inherits bytes, or was
 /// over its limit before and did not grow, is never refused.
-pub(crate) fn check(view: &dyn View, id: u64, grown: &DirUsage, change: UsageDelta) -> ApplyResult<()> {
+pub(crate) fn check(batch: &Batch, id: u64, grown: &DirUsage, change: UsageDelta) -> ApplyResult<()> {
+    portion::check(batch, id, grown, (change.names > 0, change.bytes > change.inherited))?;
     let detail = match (grown.max_inodes, grown.max_bytes) {
         (Some(most), _) if change.names > 0 && grown.inodes > most => {
             format!("would have {} names of at most {most}", grown.inodes)
@@ -32,23 +33,34 @@ pub(crate) fn check(view: &dyn View, id: u64, grown: &DirUsage, change: UsageDel
         }
         _ => return Ok(()),
     };
-    let shown = path::shown(&dir_usage::path_of(view, id)?);
+    let shown = path::shown(&dir_usage::path_of(batch, id)?);
     Err(ErrorCode::QuotaExceeded.because(format!("{shown} {detail}")).into())
 }
 
 /// Returns the limits that hold in a directory: its own and those further up, the nearest first.
 pub(crate) fn above(view: &dyn View, id: u64) -> Result<Vec<TreeUsage>, StoreError> {
+    directories_above(view, id)?.iter().map(|(id, tree)| dir_usage::describe(view, *id, tree)).collect()
+}
+
+/// Returns the first directory of [`above`]; 0: there is none.
+pub(crate) fn nearest(view: &dyn View, id: u64) -> Result<u64, StoreError> {
+    Ok(directories_above(view, id)?.first().map_or(0, |(id, _)| *id))
+}
+
+/// As [`above`], with the records of the directories.
+pub(crate) fn directories_above(view: &dyn View, id: u64) -> Result<Vec<(u64, DirUsage)>, StoreError> {
     let mut found = Vec::new();
     let mut at = id;
     loop {
         let tree = dir_usage::tree(view, at)?;
+        let parent = tree.parent;
         if is_limited(&tree) {
-            found.push(dir_usage::describe(view, at, &tree)?);
+            found.push((at, tree));
         }
         if at == ROOT_INODE {
             return Ok(found);
         }
-        at = tree.parent;
+        at = parent;
     }
 }
 

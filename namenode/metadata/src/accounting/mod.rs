@@ -4,5 +4,6 @@ pub(crate) mod accounting_dir;
 pub(crate) mod dir_usage;
 pub(crate) mod limits;
 pub(crate) mod migrate;
+pub(crate) mod portion;
 pub(crate) mod quota;
 pub(crate) mod usage;

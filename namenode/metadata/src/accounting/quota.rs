@@ -7,7 +7,7 @@ use cairn_proto::fs::{
     Cred, FileKind, GetUsage, ListQuotas, NodeRef, QuotaList, SetQuota, Usage, answer, outcome,
 };
 
-use crate::accounting::{dir_usage, limits};
+use crate::accounting::{dir_usage, limits, portion};
 use crate::error::ApplyResult;
 use crate::namespace::inode;
 use crate::namespace::resolve::resolve_with_mirror;
@@ -28,11 +28,17 @@ pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetQuota) -> ApplyRe
         return Err(ErrorCode::NotPermitted.because("only root sets quotas").into());
     }
     let mut tree = dir_usage::tree(batch, found.id)?;
+    let before = (tree.max_inodes.unwrap_or(u64::MAX), tree.max_bytes.unwrap_or(u64::MAX));
     tree.max_inodes = if request.clear_names { None } else { request.max_names.or(tree.max_inodes) };
     tree.max_bytes = if request.clear_bytes { None } else { request.max_bytes.or(tree.max_bytes) };
     dir_usage::set_tree(batch, found.id, &tree);
     if limits::is_limited(&tree) {
-        batch.set(Table::Quota, &key::one(found.id), Vec::new());
+        // A lower limit has to hold for what was handed out under the higher one.
+        let is_lower = |most: Option<u64>, before| most.is_some_and(|most| most < before);
+        let lowered = (is_lower(tree.max_inodes, before.0), is_lower(tree.max_bytes, before.1));
+        let held = portion::of(batch, found.id)?;
+        portion::recall_beyond(&tree, &held, lowered)?;
+        portion::store(batch, found.id, held);
     } else {
         batch.remove(Table::Quota, &key::one(found.id));
     }

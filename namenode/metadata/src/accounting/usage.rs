@@ -11,11 +11,13 @@ use std::collections::btree_map::Entry;
 
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::FileKind;
+use cairn_proto::limits::SHARED_DELEGATIONS;
 use cairn_proto::store::DirUsage;
 
-use crate::accounting::{accounting_dir, dir_usage, limits};
+use crate::accounting::{accounting_dir, dir_usage, limits, portion};
 use crate::error::ApplyResult;
 use crate::records::{self, InodeRef};
+use crate::sessions::delegation;
 use crate::snapshot::coverage;
 use crate::txn::batch::Batch;
 use crate::txn::usage_deltas::UsageDelta;
@@ -33,6 +35,7 @@ pub(crate) fn add_child(
     }
     let moved = records::tree(batch, child.id)?.unwrap_or_default();
     if moved.parent != 0 {
+        delegation::check_move(batch, child, directory)?;
         batch.coverage.forget();
     }
     batch.usage_deltas.names(directory, moved.inodes as i64);
@@ -113,15 +116,27 @@ fn apply(batch: &mut Batch, has_limits: bool) -> ApplyResult<()> {
         }
         tree.inodes = tree.inodes.saturating_add_signed(sum.names);
         tree.bytes = tree.bytes.saturating_add_signed(sum.bytes);
-        match &mut batch.client_assigned {
-            // The client has already acknowledged the operation.
-            Some(client_assigned) if !client_assigned.held => {
-                client_assigned.limited |= limits::is_limited(&tree)
+        if limits::is_limited(&tree) {
+            match batch.client_assigned.as_ref().filter(|client_assigned| !client_assigned.held) {
+                Some(client_assigned) => note_acknowledged(batch, id, client_assigned.quota, sum)?,
+                None if has_limits => limits::check(batch, id, &tree, sum)?,
+                None => {}
             }
-            _ if has_limits => limits::check(batch, id, &tree, sum)?,
-            _ => {}
         }
         dir_usage::set_tree(batch, id, &tree);
+    }
+    Ok(())
+}
+
+/// Accepts a change of a directory with limits that its client has acknowledged. If the portion of `quota` does not count
+/// there, the limit came after the delegation, and the client has to return it.
+fn note_acknowledged(batch: &mut Batch, id: u64, quota: u64, change: UsageDelta) -> ApplyResult<()> {
+    let session = batch.caller_session.unwrap_or(0);
+    let grows = change.names > 0 || change.bytes > 0;
+    let is_covered = batch.meta.feature_level >= SHARED_DELEGATIONS
+        && (!grows || portion::is_held(batch, id, session, quota)?);
+    if let Some(client_assigned) = &mut batch.client_assigned {
+        client_assigned.limited |= !is_covered;
     }
     Ok(())
 }

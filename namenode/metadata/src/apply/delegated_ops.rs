@@ -10,9 +10,10 @@ use cairn_proto::fs::{
     FileCommit, FileKind, Link, Mkdir, Mknod, NodeRef, RemoveXattr, ReturnDelegations, Rmdir, SetAttr,
     SetXattr, Symlink, Unlink, file_commit, outcome,
 };
-use cairn_proto::limits::{COMMIT_RECORDS, MAX_DELEGATED_OPS};
+use cairn_proto::limits::{COMMIT_RECORDS, MAX_DELEGATED_OPS, SHARED_DELEGATIONS};
 use prost::Message;
 
+use crate::accounting::portion;
 use crate::apply::operation;
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::resolve::node_ref;
@@ -43,6 +44,7 @@ pub(crate) fn series(
         if let Some(client_assigned) = &mut batch.client_assigned {
             (client_assigned.time_ns, client_assigned.inode, client_assigned.held) =
                 (delegated_op.time_ns, delegated_op.inode, false);
+            client_assigned.quota = 0;
         }
         outcomes.push(operation::attempt(batch, |batch| perform(batch, cred, session, delegated_op))?);
     }
@@ -114,11 +116,12 @@ fn perform(
             check_delegated(batch, session, &request.to)?;
         }
         Op::SetAttr(SetAttr { size: None | Some(0), .. }) | Op::Open(_) | Op::Close(_) => {}
-        // A directory whose entries inherit an access control list is not delegated.
+        // Earlier namenodes delegate no directory whose entries inherit an access control list.
         Op::SetXattr(SetXattr { name, .. }) | Op::RemoveXattr(RemoveXattr { name, .. })
-            if &name[..] != DEFAULT => {}
+            if &name[..] != DEFAULT || batch.meta.feature_level >= SHARED_DELEGATIONS => {}
         Op::Commit(request) if request.files.iter().all(is_plain) => {}
         Op::ReturnDelegations(request) => return return_delegations(batch, session, request),
+        Op::ChangePortion(request) => return portion::change(batch, cred, session, request),
         _ => return Err(ErrorCode::Invalid.because("this is never done as a delegated operation").into()),
     }
     match operation::operate(batch, cred, session, op)? {
@@ -133,11 +136,14 @@ fn is_plain(file: &FileCommit) -> bool {
 }
 
 /// Refuses names outside of the directories that are delegated to the session.
-fn check_delegated(batch: &Batch, session: u64, at: &Option<NodeRef>) -> ApplyResult<()> {
+fn check_delegated(batch: &mut Batch, session: u64, at: &Option<NodeRef>) -> ApplyResult<()> {
     let at = node_ref(at)?;
     let parent = batch.inode(at.inode)?;
     if parent.kind() != FileKind::Directory || parent.delegated_to != session || at.path.contains(&b'/') {
         return Err(ErrorCode::NotPermitted.because(format!("inode {} is not delegated", at.inode)).into());
+    }
+    if let Some(client_assigned) = &mut batch.client_assigned {
+        client_assigned.quota = parent.delegated_quota;
     }
     Ok(())
 }
@@ -154,7 +160,7 @@ fn return_delegations(
         if let Some(mut inode) = records::inode(batch, id)?
             && inode.delegated_to == session
         {
-            inode.delegated_to = 0;
+            (inode.delegated_to, inode.delegated_quota) = (0, 0);
             batch.set_inode(id, &inode);
         }
     }

@@ -69,7 +69,7 @@ pub(crate) fn operate(batch: &mut Batch, cred: &Cred, session: u64, op: &Op) -> 
         Op::Close(request) => namespace::open::close(batch, session, &request.inodes),
         Op::SetLock(request) => lock::set(batch, session, request),
         Op::ReserveInodes(request) => delegation::reserve(batch, session, request),
-        Op::DelegateTree(request) => delegated_tree::delegate(batch, cred, session, &request.inodes),
+        Op::DelegateTree(request) => delegated_tree::delegate(batch, cred, session, request),
         Op::CloseSession(_) => session::end(batch, session),
         Op::Transaction(request) => transaction::apply(batch, cred, session, request),
         _ => Err(ErrorCode::NotPermitted.because("only the leader does this").into()),

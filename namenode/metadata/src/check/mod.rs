@@ -286,6 +286,11 @@ fn check_usage(
             problems.push(format!("an item of the trash lies in {at:?}, which is no directory"));
         }
     }
+    crate::accounting::portion::check_all(
+        view,
+        limited.iter().filter_map(|at| key::number(at, 0)),
+        problems,
+    )?;
     if keys(view, Table::Quota)? != limited {
         problems.push("the index of quotas does not match the directories".into());
     }

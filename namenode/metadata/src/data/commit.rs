@@ -71,7 +71,7 @@ fn commit_file(
             .because(format!("inode {id}: another writer has changed its size"))
             .into());
     }
-    delegation::enforce_quotas(batch, session, &inode)?;
+    delegation::enforce_quotas(batch, session, &inode, request)?;
     let allocated = inode.allocated;
     let base = if request.mode() == CommitMode::Append { inode.size } else { 0 };
     let mut size = inode.size.max(request.size.unwrap_or(0));

@@ -146,7 +146,7 @@ pub(crate) fn mkdir(
     if !request.delegate {
         return Ok(outcome::Result::Attr(made));
     }
-    Ok(outcome::Result::Attr(delegation::grant(batch, session, made.inode)?))
+    delegation::grant(batch, session, made.inode, request.delegate_shared && cred.uid == 0)
 }
 
 /// Returns the policy of a new file: the request's, else the directory's, else the cluster's default.

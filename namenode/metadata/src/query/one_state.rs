@@ -89,6 +89,7 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
         Op::Usage(request) => quota::usage(view, cred, request),
         Op::ListTrash(request) => trash::list(view, cred, request),
         Op::ListQuotas(request) => quota::list(view, cred, request),
+        Op::HashNames(request) => crate::sessions::name_hashes::page(view, cred, request),
         Op::ListSnapshots(request) => snapshot::list(view, cred, request),
         Op::ListChanged(request) => snapshot::changed::list(view, cred, request),
         Op::ListInodes(request) => list_inodes(view, cred, request),

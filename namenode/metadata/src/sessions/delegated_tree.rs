@@ -2,11 +2,14 @@
 //!
 //! Other clients may have leases on its inodes. So the command reports everything in the tree as changed, which
 //! invalidates them. From then on, it is a delegation like any other ([`super::delegation`]).
+//!
+//! A *partial* delegation has one directory without the entries that it has now. Its client changes these through the
+//! leader, so their leases stay, and the command costs the same at any size.
 
 use std::ops::ControlFlow;
 
-use cairn_proto::fs::{Cred, DelegatedTree, FileKind, outcome};
-use cairn_proto::limits::{DELEGATED_TREES, MAX_DELEGATED_TREE};
+use cairn_proto::fs::{Cred, DelegateTree, DelegatedTree, FileKind, outcome};
+use cairn_proto::limits::{DELEGATED_TREES, MAX_DELEGATED_TREE, SHARED_DELEGATIONS};
 use cairn_proto::store::{Dentry, Inode};
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 
@@ -24,7 +27,7 @@ pub(crate) fn delegate(
     batch: &mut Batch,
     cred: &Cred,
     session: u64,
-    around: &[u64],
+    request: &DelegateTree,
 ) -> ApplyResult<outcome::Result> {
     if cred.uid != 0 {
         // Others could keep everybody from directories in which they may change nothing.
@@ -33,18 +36,28 @@ pub(crate) fn delegate(
     if batch.meta.feature_level < DELEGATED_TREES {
         return Err(refused("a namenode does not support it").into());
     }
-    let top = common_ancestor(batch, around)?;
-    let usage = dir_usage::tree(batch, top)?;
-    if top == ROOT_INODE || usage.inodes > MAX_DELEGATED_TREE {
+    let shared = request.shared && batch.meta.feature_level >= SHARED_DELEGATIONS;
+    let top = common_ancestor(batch, &request.inodes)?;
+    if top == ROOT_INODE {
         return Err(refused("the tree is too large").into());
     }
+    let quota = limits::nearest(batch, top)?;
     // The leader empties the trash.
-    if dir_usage::is_in_trash(&dir_usage::path_of(batch, top)?) || !limits::above(batch, top)?.is_empty() {
+    if dir_usage::is_in_trash(&dir_usage::path_of(batch, top)?) || (quota != 0 && !shared) {
         return Err(refused("the trash and directories with a quota are not delegated").into());
     }
-    let (directories, files) = content(batch, session, top)?;
+    let terms = Terms { session, shared, quota };
+    let (Content { directories, files }, is_partial) = match content(batch, &terms, top)? {
+        Ok(content) => (content, false),
+        Err(_) if shared && request.or_partial && is_one_directory(batch, top, &request.inodes)? => {
+            let inode = batch.inode(top)?;
+            check_directory(batch, &terms, &inode)?;
+            (Content { directories: vec![(top, inode)], files: Vec::new() }, true)
+        }
+        Err(reason) => return Err(refused(reason).into()),
+    };
     for (id, mut inode) in directories {
-        inode.delegated_to = session;
+        (inode.delegated_to, inode.delegated_quota) = (session, quota);
         batch.set_inode(id, &inode);
     }
     batch.changed_inodes.extend(files);
@@ -53,9 +66,20 @@ pub(crate) fn delegate(
         record.has_trees = true;
         batch.set_record(Table::Session, &key::one(session), &record);
     }
-    let directory = records::attr(top, &batch.inode(top)?);
-    let tree = DelegatedTree { parent: usage.parent, name: usage.name, directory: Some(directory) };
-    Ok(outcome::Result::DelegatedTree(tree))
+    Ok(outcome::Result::DelegatedTree(
+        DelegatedTree { is_partial, ..delegation::describe(batch, top)? }.into(),
+    ))
+}
+
+/// Whether the inodes are this directory, and files in it.
+fn is_one_directory(batch: &Batch, directory: u64, inodes: &[u64]) -> ApplyResult<bool> {
+    for &id in inodes.iter().filter(|&&id| id != directory) {
+        let inode = batch.inode(id)?;
+        if inode.kind() == FileKind::Directory || inode.parent != directory {
+            return Ok(false);
+        }
+    }
+    Ok(inodes.contains(&directory))
 }
 
 fn refused(reason: &str) -> Error {
@@ -94,39 +118,68 @@ fn ancestors(view: &dyn View, directory: u64) -> ApplyResult<Vec<u64>> {
     Ok(path)
 }
 
-type Directories = Vec<(u64, Inode)>;
+/// Who gets a delegation, and on which terms.
+struct Terms {
+    session: u64,
+    /// The client knows the rules of set-group-id bits, access control lists and quotas.
+    shared: bool,
+    /// The nearest directory with a quota; 0: none.
+    quota: u64,
+}
 
-/// Returns the directories of a tree and the numbers of its other inodes. Fails if it cannot be delegated.
-fn content(batch: &Batch, session: u64, top: u64) -> ApplyResult<(Directories, Vec<u64>)> {
-    let mut directories: Directories = vec![(top, batch.inode(top)?)];
+/// The directories of a tree, and the numbers of its other inodes.
+struct Content {
+    directories: Vec<(u64, Inode)>,
+    files: Vec<u64>,
+}
+
+/// Fails if a directory cannot be delegated, with or without its entries.
+fn check_directory(batch: &Batch, terms: &Terms, inode: &Inode) -> ApplyResult<()> {
+    let owner = inode.delegated_to;
+    if !terms.shared && !delegation::is_plain(inode) {
+        return Err(refused("a set-group-id bit, an access control list or a quota is in it").into());
+    }
+    if mirror::of(batch, inode)?.is_some() {
+        return Err(refused("a mirror is in it").into());
+    }
+    if owner != 0 && owner != terms.session && records::session(batch, owner)?.is_some() {
+        return Err(refused("another client has a part of it").into());
+    }
+    if owner == terms.session && inode.delegated_quota != terms.quota {
+        return Err(refused("a part of it was delegated below another quota").into());
+    }
+    Ok(())
+}
+
+/// Returns the content of a tree, or the reason why its top can only be delegated without that.
+fn content(batch: &Batch, terms: &Terms, top: u64) -> ApplyResult<Result<Content, &'static str>> {
+    if dir_usage::tree(batch, top)?.inodes > MAX_DELEGATED_TREE {
+        return Ok(Err("the tree is too large"));
+    }
+    let mut directories = vec![(top, batch.inode(top)?)];
     let mut files = Vec::new();
     let mut next = 0;
     while let Some((id, inode)) = directories.get(next) {
-        let (id, owner) = (*id, inode.delegated_to);
-        if !delegation::is_plain(inode) || limits::is_limited(&dir_usage::tree(batch, id)?) {
-            return Err(refused("a set-group-id bit, an access control list or a quota is in it").into());
+        let id = *id;
+        if id != top && limits::is_limited(&dir_usage::tree(batch, id)?) {
+            return Ok(Err("a set-group-id bit, an access control list or a quota is in it"));
         }
-        if mirror::of(batch, inode)?.is_some() {
-            return Err(refused("a mirror is in it").into());
-        }
-        if owner != 0 && owner != session && records::session(batch, owner)?.is_some() {
-            return Err(refused("another client has a part of it").into());
-        }
+        check_directory(batch, terms, inode)?;
         for child in children(batch, id)? {
             let inode = batch.inode(child.inode)?;
             if child.kind() == FileKind::Directory {
                 directories.push((child.inode, inode));
             } else if tail::of(&inode).is_some() {
-                return Err(refused("a file in it has a tail").into());
-            } else if inode.nlink == 1 && inode.access_acl.is_empty() {
+                return Ok(Err("a file in it has a tail"));
+            } else if inode.nlink == 1 && (terms.shared || inode.access_acl.is_empty()) {
                 files.push(child.inode);
             } else {
-                return Err(refused("a file in it has several names or an access control list").into());
+                return Ok(Err("a file in it has several names or an access control list"));
             }
         }
         next += 1;
     }
-    Ok((directories, files))
+    Ok(Ok(Content { directories, files }))
 }
 
 pub(super) fn children(view: &dyn View, directory: u64) -> Result<Vec<Dentry>, StoreError> {

@@ -12,17 +12,20 @@
 //! meets the delegation, too ([`check_file`]), and a file that the session removes is left to the leader, which knows
 //! who has it open (`namespace::open`).
 //!
+//! Below a quota, the session acknowledges only what its portion covers (`accounting::portion`).
+//!
 //! A delegation ends with its session and needs no cleanup: the record names a session that does not exist
 //! any more, and session numbers are never reused.
 
-use cairn_proto::fs::{Attr, InodesReserved, Outcome, ReserveInodes, outcome};
-use cairn_proto::limits::MAX_RESERVED_INODES;
+use cairn_proto::fs::{DelegatedTree, FileCommit, InodesReserved, Outcome, ReserveInodes, outcome};
+use cairn_proto::limits::{MAX_RESERVED_INODES, SHARED_DELEGATIONS};
 use cairn_proto::store::{Inode, InodeRange, Session};
 use cairn_proto::{DelegationConflict, ErrorCode};
 
-use crate::accounting::limits;
+use crate::accounting::{dir_usage, limits};
 use crate::error::{ApplyError, ApplyResult};
 use crate::namespace::permission::SETGID;
+use crate::records::InodeRef;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};
@@ -71,15 +74,51 @@ pub(crate) fn must_wait(outcome: &Outcome) -> bool {
     matches!(&outcome.result, Some(outcome::Result::Error(error)) if error.code == ErrorCode::Delegated as u32)
 }
 
-/// Delegates a new directory to the session that created it, unless a set-group-id bit, an access control
-/// list or a quota affects what is created in it.
-pub(crate) fn grant(batch: &mut Batch, session: u64, id: u64) -> ApplyResult<Attr> {
+/// Delegates a new directory to the session that created it. If a set-group-id bit, an access control list or a quota
+/// affects what is created in it, its client has to know their rules: `shared`.
+pub(crate) fn grant(batch: &mut Batch, session: u64, id: u64, shared: bool) -> ApplyResult<outcome::Result> {
+    let shared = shared && batch.meta.feature_level >= SHARED_DELEGATIONS;
     let mut inode = batch.inode(id)?;
-    if is_plain(&inode) && (batch.client_assigned.is_some() || limits::above(batch, id)?.is_empty()) {
-        inode.delegated_to = session;
+    let quota = match &batch.client_assigned {
+        Some(client_assigned) => client_assigned.quota,
+        None => limits::nearest(batch, id)?,
+    };
+    if shared || (is_plain(&inode) && quota == 0) {
+        (inode.delegated_to, inode.delegated_quota) = (session, quota);
         batch.set_inode(id, &inode);
     }
-    Ok(records::attr(id, &inode))
+    Ok(match shared && batch.client_assigned.is_none() {
+        true => outcome::Result::DelegatedTree(describe(batch, id)?.into()),
+        false => outcome::Result::Attr(records::attr(id, &inode)),
+    })
+}
+
+/// Returns what a client has to know of a directory that is delegated to it.
+pub(crate) fn describe(batch: &Batch, id: u64) -> ApplyResult<DelegatedTree> {
+    let (inode, usage) = (batch.inode(id)?, dir_usage::tree(batch, id)?);
+    Ok(DelegatedTree {
+        parent: usage.parent,
+        name: usage.name,
+        directory: Some(records::attr(id, &inode)),
+        quota: inode.delegated_quota,
+        is_partial: false,
+        access_acl: inode.access_acl,
+        default_acl: inode.default_acl,
+    })
+}
+
+/// Has a delegated directory recalled before it moves below another quota, of which its client takes no portion.
+pub(crate) fn check_move(batch: &Batch, moved: &InodeRef, into: u64) -> ApplyResult<()> {
+    let (session, own) = (moved.inode.delegated_to, moved.inode.delegated_quota);
+    if session == 0 || batch.client_assigned.is_some() || batch.meta.feature_level < SHARED_DELEGATIONS {
+        return Ok(());
+    }
+    let quota = limits::nearest(batch, into)?;
+    let stays = quota == own || (own == moved.id && quota == limits::nearest(batch, moved.inode.parent)?);
+    if stays || records::session(batch, session)?.is_none() {
+        return Ok(());
+    }
+    Err(DelegationConflict { directory: moved.id, session, tail_chunk: 0 }.into())
 }
 
 /// Whether neither a set-group-id bit nor an access control list affects what is created in a directory.
@@ -108,14 +147,21 @@ pub(crate) fn reserve(
 }
 
 /// Makes a write subject to quotas as if it were no delegated operation, unless the file lies in a directory
-/// that is delegated to the session.
-pub(crate) fn enforce_quotas(batch: &mut Batch, session: u64, file: &Inode) -> Result<(), StoreError> {
+/// that is delegated to the session, and the write may have been acknowledged.
+pub(crate) fn enforce_quotas(
+    batch: &mut Batch,
+    session: u64,
+    file: &Inode,
+    request: &FileCommit,
+) -> Result<(), StoreError> {
     if batch.client_assigned.is_none() {
         return Ok(());
     }
-    let parent = records::inode(batch, file.parent)?;
+    let own = records::inode(batch, file.parent)?.filter(|parent| parent.delegated_to == session);
+    let is_asked = request.checks_quota && batch.meta.feature_level >= SHARED_DELEGATIONS;
     if let Some(client_assigned) = &mut batch.client_assigned {
-        client_assigned.held = parent.is_none_or(|parent| parent.delegated_to != session);
+        client_assigned.held = own.is_none() || is_asked;
+        client_assigned.quota = own.map_or(0, |parent| parent.delegated_quota);
     }
     Ok(())
 }

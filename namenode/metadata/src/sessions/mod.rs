@@ -4,5 +4,6 @@ pub mod commit_records;
 pub(crate) mod delegated_tree;
 pub(crate) mod delegation;
 pub(crate) mod lock;
+pub(crate) mod name_hashes;
 pub(crate) mod repeated_call;
 pub(crate) mod session;

@@ -10,6 +10,7 @@ use cairn_proto::limits::MAX_CLIENT_NAME;
 use cairn_proto::store::Session;
 use cairn_proto::{Error, ErrorCode};
 
+use crate::accounting::portion;
 use crate::data::chunk;
 use crate::error::{ApplyResult, NOTHING, refusal};
 use crate::namespace::open;
@@ -40,9 +41,8 @@ pub(crate) fn begin(batch: &mut Batch, request: &OpenSession) -> ApplyResult<out
 
 /// Ends a session. Its chunks are sealed before anything is released that other clients may wait for.
 pub(crate) fn end(batch: &mut Batch, id: u64) -> ApplyResult<outcome::Result> {
-    if records::session(batch, id)?.is_none() {
-        return Ok(NOTHING);
-    }
+    let Some(record) = records::session(batch, id)? else { return Ok(NOTHING) };
+    record.portions.iter().try_for_each(|places| portion::release(batch, id, places))?;
     chunk::seal_all_of(batch, id)?;
     lock::release_all_of(batch, id)?;
     open::close_all_of(batch, id)?;

@@ -102,7 +102,7 @@ fn only_a_session_with_delegated_files_and_an_open_chunk_may_have_some() {
     let inodes = vec![cluster.mkdir("existing").unwrap().inode];
     cluster.allocate();
     assert!(recording(&cluster).is_empty(), "a client without delegations answers no recall");
-    cluster.run(Op::DelegateTree(cairn_proto::fs::DelegateTree { inodes })).unwrap();
+    cluster.run(Op::DelegateTree(cairn_proto::fs::DelegateTree { inodes, ..Default::default() })).unwrap();
     assert_eq!(recording(&cluster), BTreeMap::from([(cluster.session, 0)]));
     expire(&mut cluster, Vec::new());
     assert!(recording(&cluster).is_empty());

@@ -13,6 +13,8 @@ use super::acl::list_of;
 use super::*;
 use crate::sessions::delegation::UNIFORM_DELEGATIONS;
 
+mod shared;
+
 /// A cluster with a directory `d` that is delegated to its session, and reserved inode numbers.
 pub(super) struct DelegatedDir {
     pub(super) cluster: TestCluster,
@@ -333,7 +335,7 @@ fn a_file_stored_whole_waits_like_anybody() {
 /// Has the directory around these paths delegated. Returns its name.
 fn delegate_around(cluster: &mut TestCluster, paths: &[&str]) -> Result<Bytes, Error> {
     let inodes = paths.iter().map(|path| cluster.stat(path).unwrap().inode).collect();
-    match cluster.run(Op::DelegateTree(DelegateTree { inodes }))? {
+    match cluster.run(Op::DelegateTree(DelegateTree { inodes, ..Default::default() }))? {
         outcome::Result::DelegatedTree(tree) => Ok(tree.name),
         other => panic!("{other:?}"),
     }
@@ -441,7 +443,7 @@ fn a_directory_with_content_of_others_is_not_delegated() {
     assert!(delegate_around(&mut cluster, &["a", ""]).is_err(), "the root is everybody's");
     let inodes = vec![cluster.stat("a").unwrap().inode];
     cluster.cred = user(7);
-    let by_user = cluster.run(Op::DelegateTree(DelegateTree { inodes })).unwrap_err();
+    let by_user = cluster.run(Op::DelegateTree(DelegateTree { inodes, ..Default::default() })).unwrap_err();
     assert_eq!(by_user.code, ErrorCode::NotPermitted);
 }
 

@@ -15,7 +15,9 @@ pub(crate) struct ClientAssigned {
     pub has_private_files: bool,
     /// Whether the current operation is subject to quotas all the same.
     pub held: bool,
-    /// Whether quotas hold where delegated operations were done.
+    /// The quota whose portion the client has used for the current operation; 0: none.
+    pub quota: u64,
+    /// Whether delegated operations were done below a quota without a portion of it.
     pub limited: bool,
 }
 

@@ -98,7 +98,10 @@ fn not_even_root_changes_a_mirror_until_it_is_promoted() {
             ErrorCode::Busy
         );
         let inodes = vec![cluster.stat(path).unwrap().inode];
-        assert_eq!(code(cluster.run(Op::DelegateTree(DelegateTree { inodes }))), ErrorCode::NotSupported);
+        assert_eq!(
+            code(cluster.run(Op::DelegateTree(DelegateTree { inodes, ..Default::default() }))),
+            ErrorCode::NotSupported
+        );
     }
     assert_eq!(code(cluster.snapshot("/up", "s")), ErrorCode::Busy, "it would have half of a round");
 

@@ -1,0 +1,69 @@
+//! What a new inode gets from its directory: the group, access control lists, and the quota.
+
+use bytes::Bytes;
+use cairn_proto::acl::Acl;
+use cairn_proto::fs::{Attr, FileKind};
+
+use super::{LocalNamespace, SETGID};
+
+/// The encoded access control lists of an inode; empty: it has no such list.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Lists {
+    pub(crate) access: Bytes,
+    pub(crate) default: Bytes,
+}
+
+impl Lists {
+    pub(super) fn bytes(&self) -> usize {
+        self.access.len() + self.default.len()
+    }
+}
+
+impl LocalNamespace {
+    /// Gives the attributes of a new inode their group and mode, and returns its lists. A default list replaces the umask.
+    pub(super) fn inherit(&self, directory: u64, new: &mut Attr, umask: u32) -> Lists {
+        let is_directory = new.kind() == FileKind::Directory;
+        if let Some(parent) =
+            self.node(directory).map(|node| node.attr()).filter(|attr| attr.mode & SETGID != 0)
+        {
+            new.gid = parent.gid;
+            new.mode |= if is_directory { SETGID } else { 0 };
+        }
+        if new.kind() == FileKind::Symlink {
+            return Lists::default();
+        }
+        let default = self.default_list(directory);
+        let Ok(Some(mut list)) = Acl::decode(&default) else {
+            new.mode &= !(umask & 0o777);
+            return Lists::default();
+        };
+        list.restrict(new.mode);
+        new.mode = new.mode & !0o777 | list.mode_bits();
+        let access = if list.is_minimal() { Bytes::new() } else { list.encode().into() };
+        let lists = Lists { access, default: if is_directory { default } else { Bytes::new() } };
+        new.acl = lists.bytes() > 0;
+        lists
+    }
+
+    /// Records the nearest quota and the lists of a directory that was just delegated.
+    pub(crate) fn set_inherited(&mut self, inode: u64, quota: u64, lists: Lists) {
+        if let Some(directory) = self.nodes.get_mut(&inode).and_then(|node| node.directory.as_mut()) {
+            directory.quota = quota;
+        }
+        if lists.bytes() > 0 {
+            self.update_xattrs(inode, |xattrs| xattrs.lists = lists);
+        }
+    }
+
+    /// Returns the nearest directory with a quota above a local inode; 0: there is none, or the inode is not local.
+    pub(crate) fn quota_of(&self, inode: u64) -> u64 {
+        let directory =
+            self.directory_of(inode).and_then(|directory| self.node(directory)?.directory.as_ref());
+        directory.map_or(0, |directory| directory.quota)
+    }
+
+    /// Returns whether any directory is below this quota.
+    pub(crate) fn has_quota(&self, quota: u64) -> bool {
+        self.directories().any(|(_, directory)| directory.quota == quota)
+    }
+}

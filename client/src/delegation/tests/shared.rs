@@ -1,0 +1,190 @@
+//! A client below a quota, and in a directory of which it knows only a part.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use cairn_proto::fs::FileKind;
+use cairn_proto::fs::mutation::Op;
+use cairn_proto::limits::FEATURE_LEVEL;
+use cairn_proto::path::name_hash;
+use cairn_proto::{ErrorCode, ROOT_INODE, Result, fs};
+use proptest::prelude::*;
+
+use crate::credentials::root;
+use crate::delegation::local_namespace::{ExistingDirectory, Lists, LocalError, LocalNamespace, Terms};
+use crate::fake::{Datanode, FaultMode, Group, at};
+use crate::{Cluster, Config, File};
+
+/// A client with delegations, one without, and the directory `team` with the set-group-id bit of group 50.
+struct Team {
+    group: Group,
+    _datanode: Datanode,
+    cluster: Cluster,
+    other: Cluster,
+    directory: u64,
+}
+
+impl Team {
+    async fn new() -> Team {
+        let datanode = Datanode::start(FaultMode::Well).await;
+        let group = Group::start(1, std::slice::from_ref(&datanode)).await;
+        group.upgrade(FEATURE_LEVEL);
+        let namenodes = group.addresses.clone();
+        let config = Config { namenodes, delegate: true, delegate_existing: true, ..Config::default() };
+        let (cluster, other) = (Cluster::connect(config).await.unwrap(), group.client().await);
+        let ask = fs::Mkdir { at: Some(at(ROOT_INODE, "team")), mode: 0o2775, gid: 50, ..Default::default() };
+        let directory = other.mkdir(&root(), ask).await.unwrap().inode;
+        Team { group, _datanode: datanode, cluster, other, directory }
+    }
+
+    async fn set_quota(&self, names: u64, bytes: u64) {
+        let (at, max_names, max_bytes) = (Some(at(self.directory, "")), Some(names), Some(bytes));
+        self.other
+            .mutate(&root(), Op::SetQuota(fs::SetQuota { at, max_names, max_bytes, ..Default::default() }))
+            .await
+            .unwrap();
+    }
+
+    async fn mkdir(&self, parent: u64) -> u64 {
+        let ask = fs::Mkdir { at: Some(at(parent, "d")), mode: 0o755, ..Default::default() };
+        self.cluster.mkdir(&root(), ask).await.unwrap().inode
+    }
+
+    async fn create(&self, directory: u64, name: &str) -> Result<File> {
+        let created = self.cluster.create(&root(), creation(directory, name)).await?;
+        Ok(self.cluster.open(&root(), created.attr.unwrap()))
+    }
+
+    async fn put(&self, directory: u64, name: &str, length: usize) -> Result<File> {
+        let file = self.create(directory, name).await?;
+        file.write_at(0, vec![1; length].into()).await?;
+        file.close().await.map(|()| file)
+    }
+}
+
+fn creation(directory: u64, name: &str) -> fs::CreateFile {
+    fs::CreateFile { at: Some(at(directory, name)), mode: 0o644, exclusive: true, ..Default::default() }
+}
+
+#[tokio::test]
+async fn files_below_a_quota_get_their_group_and_need_no_mutations_of_their_own() {
+    let team = Team::new().await;
+    team.set_quota(400, 40_000).await;
+    let directory = team.mkdir(team.mkdir(team.directory).await).await;
+    for number in 0..200 {
+        let file = team.put(directory, &format!("f{number}"), 100).await.unwrap();
+        assert_eq!(file.attr().gid, 50);
+    }
+    team.cluster.write_back().await.unwrap();
+    let series = team.group.take_series();
+    let count = |is: fn(&Op) -> bool| series.iter().flatten().filter(|op| is(op)).count();
+    assert_eq!(count(|op| matches!(op, Op::Create(_))), 200);
+    assert!((3..=6).contains(&count(|op| matches!(op, Op::ChangePortion(_)))), "a quarter of the room each");
+    assert!(
+        count(|op| matches!(op, Op::Commit(commit) if commit.files.iter().any(|file| file.checks_quota)))
+            <= 3
+    );
+    team.group.purge_and_check();
+}
+
+#[tokio::test]
+async fn the_quota_is_filled_exactly_and_the_portion_goes_with_the_delegation() {
+    let team = Team::new().await;
+    team.set_quota(10, 1000).await;
+    let directory = team.mkdir(team.directory).await;
+    let file = team.create(directory, "large").await.unwrap();
+    file.write_at(0, vec![1; 1001].into()).await.unwrap();
+    assert_eq!(file.close().await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    for number in 0..8 {
+        team.create(directory, &format!("f{number}")).await.unwrap();
+    }
+    assert_eq!(team.create(directory, "more").await.err().unwrap().code, ErrorCode::QuotaExceeded);
+    team.other.unlink(&root(), at(directory, "f0")).await.unwrap();
+    team.other.create(&root(), creation(directory, "last")).await.unwrap();
+    team.group.purge_and_check();
+}
+
+#[tokio::test]
+async fn a_link_to_another_quota_is_checked_by_the_namenode() {
+    let team = Team::new().await;
+    team.set_quota(100, 1000).await;
+    let (inside, outside) = (team.mkdir(team.directory).await, team.mkdir(ROOT_INODE).await);
+    let file = team.put(outside, "f", 1001).await.unwrap();
+    let ask = fs::Link { from: Some(at(file.inode(), "")), at: Some(at(inside, "f")) };
+    assert_eq!(team.cluster.link(&root(), ask).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+}
+
+#[tokio::test]
+async fn a_move_to_another_quota_is_checked_by_the_namenode() {
+    let team = Team::new().await;
+    team.set_quota(100, 1000).await;
+    let (inside, outside) = (team.mkdir(team.directory).await, team.mkdir(ROOT_INODE).await);
+    team.put(outside, "f", 1001).await.unwrap();
+    let ask = fs::Rename { from: Some(at(outside, "f")), to: Some(at(inside, "f")), ..Default::default() };
+    assert_eq!(team.cluster.rename(&root(), ask).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+}
+
+#[tokio::test]
+async fn new_names_in_a_partial_directory_are_local_and_old_ones_are_the_namenodes() {
+    let team = Team::new().await;
+    let (cluster, directory, cred) = (&team.cluster, team.directory, &root());
+    // A file with two names keeps the tree from being delegated as a whole.
+    let old = team.other.create(cred, creation(directory, "old")).await.unwrap().attr.unwrap();
+    let ask = fs::Link { from: Some(at(old.inode, "")), at: Some(at(directory, "link")) };
+    team.other.link(cred, ask).await.unwrap();
+    let mut created = 0;
+    while !cluster.is_own(directory) {
+        team.create(directory, &format!("f{created}")).await.unwrap();
+        created += 1;
+    }
+    for number in 0..50 {
+        assert!(cluster.is_own(team.create(directory, &format!("g{number}")).await.unwrap().inode()));
+    }
+    cluster.unlink(cred, at(directory, "g0")).await.unwrap();
+    assert_eq!(cluster.stat(cred, at(directory, "g0"), false).await.unwrap_err().code, ErrorCode::NotFound);
+    assert_eq!(cluster.stat(cred, at(directory, "old"), false).await.unwrap().nlink, 2);
+    let ask = fs::ListDirectory { at: Some(at(directory, "")), ..Default::default() };
+    let Ok(fs::answer::Result::Listing(listing)) = cluster.query(cred, fs::query::Op::List(ask)).await else {
+        panic!("no listing");
+    };
+    assert_eq!(listing.entries.len(), 2 + created + 49);
+    assert_eq!(cluster.rmdir(cred, at(ROOT_INODE, "team")).await.unwrap_err().code, ErrorCode::NotEmpty);
+    assert!(cluster.is_own(directory));
+    assert_eq!(team.create(directory, "old").await.err().unwrap().code, ErrorCode::Exists);
+    for entry in listing.entries {
+        cluster.unlink(cred, fs::NodeRef { inode: directory, path: entry.name }).await.unwrap();
+    }
+    cluster.rmdir(cred, at(ROOT_INODE, "team")).await.unwrap();
+    cluster.write_back().await.unwrap();
+    team.group.purge_and_check();
+}
+
+proptest! {
+    /// Ranges have three names. Several may be asked for before the first answer arrives.
+    #[test]
+    fn a_name_is_taken_for_free_exactly_if_it_is_no_old_one(
+        old in prop::collection::btree_set("[a-e]{1,2}", 0..20),
+        rounds in prop::collection::vec(prop::collection::vec("[a-e]{1,2}", 1..4), 1..20),
+    ) {
+        let old: BTreeSet<Bytes> = old.into_iter().map(Bytes::from).collect();
+        let mut tree = LocalNamespace::default();
+        let attr = fs::Attr { inode: 7, kind: FileKind::Directory.into(), ..Default::default() };
+        let directories = vec![ExistingDirectory { attr, lists: Lists::default(), entries: Vec::new() }];
+        tree.add_existing((1, "d".into()), directories, Terms { quota: 0, is_partial: true }, 0);
+        for names in rounds {
+            let places: Vec<_> = names.into_iter().map(|name| (7, Bytes::from(name))).collect();
+            for _ in 0..=places.len() {
+                for ask in places.iter().filter_map(|place| tree.missing_range(place)).collect::<Vec<_>>() {
+                    let mut rest = old.range(ask.from.clone()..).filter(|name| ask.before.is_empty() || **name < ask.before);
+                    let hashes = rest.by_ref().take(3).map(|name| name_hash(name)).collect();
+                    let before = rest.next().unwrap_or(&ask.before).clone();
+                    tree.add_range(ask, fs::NameHashes { hashes, before });
+                }
+            }
+            for place in places {
+                let expected = if old.contains(&place.1) { Err(LocalError::NotLocal) } else { Ok(()) };
+                prop_assert_eq!(tree.check_known(&place), expected);
+            }
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Portions: room below a quota that is set aside for what a session acknowledges in its delegated directories.
+//!
+//! A portion is recorded with each limit that holds where it is used, and counts there against everybody else. It does not
+//! shrink while it is used. The session replaces it by a delegated operation, behind all that it has acknowledged, so
+//! the usage is exact at that point.
+
+use cairn_proto::fs::{ChangePortion, Cred, Portion, outcome};
+use cairn_proto::limits::SHARED_DELEGATIONS;
+use cairn_proto::store::{DirUsage, HeldPortion, PortionPlaces, Portions};
+use cairn_proto::{DelegationConflict, ErrorCode};
+
+use crate::accounting::limits;
+use crate::error::ApplyResult;
+use crate::store::{StoreError, Table, View};
+use crate::txn::batch::Batch;
+use crate::{key, records};
+
+/// Maximum size of a portion, in names and in bytes.
+const MAX_NAMES: u64 = 16 << 10;
+const MAX_BYTES: u64 = 1 << 30;
+/// A portion has one of so many parts of the room that is left, so that others seldom have to recall it.
+const PARTS: u64 = 4;
+/// Maximum number of portions of one session, and of one limit.
+const MAX_PORTIONS: usize = 1024;
+
+/// Returns the portions of a directory's limits.
+pub(crate) fn of(view: &dyn View, directory: u64) -> Result<Vec<HeldPortion>, StoreError> {
+    let Some(value) = view.get(Table::Quota, &key::one(directory))? else { return Ok(Vec::new()) };
+    Ok(records::decode::<Portions>(Table::Quota, &value)?.held)
+}
+
+/// Stores the record of a directory that has limits.
+pub(crate) fn store(batch: &mut Batch, directory: u64, held: Vec<HeldPortion>) {
+    batch.set_record(Table::Quota, &key::one(directory), &Portions { held });
+}
+
+/// Returns the names and the bytes that a directory has with all portions used up.
+fn with_portions(tree: &DirUsage, held: &[HeldPortion]) -> (u64, u64) {
+    held.iter().fold((tree.inodes, tree.bytes), |(names, bytes), portion| {
+        (names.saturating_add(portion.names), bytes.saturating_add(portion.bytes))
+    })
+}
+
+/// Replaces a session's portion.
+pub(crate) fn change(
+    batch: &mut Batch,
+    cred: &Cred,
+    session: u64,
+    request: &ChangePortion,
+) -> ApplyResult<outcome::Result> {
+    if batch.meta.feature_level < SHARED_DELEGATIONS || cred.uid != 0 {
+        // Other users could hold up the writers of directories in which they may change nothing.
+        return Err(ErrorCode::NotPermitted
+            .because("only root has portions, from feature level 10 on")
+            .into());
+    }
+    let mut record = batch.session(session)?;
+    for places in record.portions.extract_if(.., |places| places.quota == request.quota) {
+        release(batch, session, &places)?;
+    }
+    let mut portion = Portion::default();
+    if request.renew && record.portions.len() < MAX_PORTIONS && records::tree(batch, request.quota)?.is_some()
+    {
+        let limited = limits::directories_above(batch, request.quota)?;
+        portion =
+            fair_portion(batch, &limited)?.filter(|fair| fair.names >= request.names).unwrap_or_default();
+        if portion.is_held {
+            let (quota, directories) = (request.quota, limited.into_iter().map(|(id, _)| id).collect());
+            let places = PortionPlaces { quota, directories };
+            for &directory in &places.directories {
+                let mut held = of(batch, directory)?;
+                held.push(HeldPortion { session, quota, names: portion.names, bytes: portion.bytes });
+                store(batch, directory, held);
+            }
+            record.portions.push(places);
+        }
+    }
+    batch.set_record(Table::Session, &key::one(session), &record);
+    Ok(outcome::Result::Portion(portion))
+}
+
+/// Returns a portion that all of these limits have room for; `None`: one has too many portions.
+fn fair_portion(view: &dyn View, limited: &[(u64, DirUsage)]) -> Result<Option<Portion>, StoreError> {
+    let mut fair = Portion { is_held: true, names: MAX_NAMES, bytes: MAX_BYTES };
+    for (id, tree) in limited {
+        let held = of(view, *id)?;
+        if held.len() >= MAX_PORTIONS {
+            return Ok(None);
+        }
+        let (names, bytes) = with_portions(tree, &held);
+        let part = |most: Option<u64>, used| most.unwrap_or(u64::MAX).saturating_sub(used).div_ceil(PARTS);
+        fair.names = fair.names.min(part(tree.max_inodes, names));
+        fair.bytes = fair.bytes.min(part(tree.max_bytes, bytes));
+    }
+    Ok(Some(fair))
+}
+
+/// Removes a portion from the limits that still have it.
+pub(crate) fn release(batch: &mut Batch, session: u64, places: &PortionPlaces) -> Result<(), StoreError> {
+    for &directory in &places.directories {
+        let mut held = of(batch, directory)?;
+        if held.extract_if(.., |held| (held.session, held.quota) == (session, places.quota)).count() > 0 {
+            store(batch, directory, held);
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the limits of a directory have set room aside for what the session does below `quota`.
+pub(crate) fn is_held(view: &dyn View, directory: u64, session: u64, quota: u64) -> Result<bool, StoreError> {
+    Ok(of(view, directory)?.iter().any(|held| (held.session, held.quota) == (session, quota)))
+}
+
+/// Returns whether these names and bytes exceed a directory's limits; `which`: that of names counts, and that of bytes.
+fn exceeds(tree: &DirUsage, (names, bytes): (u64, u64), which: (bool, bool)) -> bool {
+    which.0 && tree.max_inodes.is_some_and(|most| names > most)
+        || which.1 && tree.max_bytes.is_some_and(|most| bytes > most)
+}
+
+/// Has a portion recalled if a directory's limits have no room for all of them.
+pub(crate) fn recall_beyond(tree: &DirUsage, held: &[HeldPortion], which: (bool, bool)) -> ApplyResult<()> {
+    recall(held.first().filter(|_| exceeds(tree, with_portions(tree, held), which)))
+}
+
+fn recall(held: Option<&HeldPortion>) -> ApplyResult<()> {
+    held.map_or(Ok(()), |held| Err(DelegationConflict::with_portion(held.session, held.quota).into()))
+}
+
+/// Has a portion recalled while it is not known whether a directory has room; `grows`: in names, and in bytes.
+pub(crate) fn check(batch: &Batch, id: u64, grown: &DirUsage, grows: (bool, bool)) -> ApplyResult<()> {
+    let held = of(batch, id)?;
+    if !exceeds(grown, (grown.inodes, grown.bytes), grows) {
+        return recall_beyond(grown, &held, grows);
+    }
+    // Other sessions may have acknowledged removals. Those of the caller are applied.
+    recall(held.iter().find(|held| Some(held.session) != batch.caller_session))
+}
+
+/// Reports the portions of which a limit has a record, and their session has none.
+pub(crate) fn check_all(
+    view: &dyn View,
+    limited: impl Iterator<Item = u64>,
+    problems: &mut Vec<String>,
+) -> Result<(), StoreError> {
+    for directory in limited {
+        for HeldPortion { session, quota, .. } in of(view, directory)? {
+            let known = records::session(view, session)?.unwrap_or_default().portions;
+            if !known.iter().any(|places| places.quota == quota && places.directories.contains(&directory)) {
+                problems.push(format!("directory {directory} has a portion that session {session} lacks"));
+            }
+        }
+    }
+    Ok(())
+}
