@@ -268,6 +268,9 @@ words! {
         "watch" Watch(path: Path, pause_ms: u64),
         /// `chmod`: the owner has all rights, the group and others have these (0 to 7).
         "chmod" Chmod(path: Path, rights: u8),
+        /// Makes a directory a team's: sets its set-group-id bit, and as root its group. An odd number also sets a default
+        /// access control list.
+        "share" Share(path: Path, team: u8),
         /// Sets the modification time, in seconds since 1970.
         "touch" Touch(path: Path, seconds: u16),
         /// Sets the extended attribute `user.KEY`.
@@ -341,6 +344,7 @@ impl Call {
             | List(path)
             | Watch(path, _)
             | Chmod(path, _)
+            | Share(path, _)
             | Touch(path, _)
             | SetXattr(path, ..)
             | RemoveXattr(path, _)

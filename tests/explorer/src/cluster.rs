@@ -289,6 +289,11 @@ impl Site for Cluster {
         Ok(self.mounts[0].point.join(format!("{case}/.snapshot/{name}/top")))
     }
 
+    fn set_quota(&mut self, names: u64, bytes: u64) -> Result<()> {
+        let (top, names, bytes) = (format!("/{}/top", self.case), names.to_string(), bytes.to_string());
+        self.output(&["quota", "set", &top, "--names", &names, "--bytes", &bytes]).map(drop)
+    }
+
     fn end(&mut self) -> Vec<Finding> {
         let mut mounts = std::mem::take(&mut self.mounts);
         mounts.iter_mut().for_each(MountProcess::finish_pause);

@@ -128,6 +128,7 @@ impl Process {
             }
             Call::List(path) | Call::Watch(path, _) => list(&at(path)),
             Call::Chmod(path, rights) => done(fs::set_permissions(at(path), permissions(*rights))),
+            Call::Share(path, team) => done(share(&at(path), *team)),
             Call::Touch(path, seconds) => done(sys::set_times(&at(path), (*seconds).into())),
             Call::SetXattr(path, key, value) => {
                 done(sys::set_xattr(&at(path), &format!("user.{key}"), &value.bytes()))
@@ -218,6 +219,25 @@ fn flags(access: &Access) -> i32 {
         Access::Direct => O_RDWR | O_CREAT | O_DIRECT,
         Access::Path => O_PATH,
     }
+}
+
+fn share(directory: &std::path::Path, team: u8) -> Result<()> {
+    match std::os::unix::fs::chown(directory, None, Some(5000 + u32::from(team))) {
+        // Only root may.
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EPERM | libc::EINVAL)) => {}
+        changed => changed?,
+    }
+    fs::set_permissions(directory, Permissions::from_mode(0o2775))?;
+    if team.is_multiple_of(2) {
+        return Ok(());
+    }
+    // The owner, the group, the mask and others, each with its tag and its rights.
+    let entries = [(1u16, 7u16), (4, 7), (0x10, u16::from(team & 7)), (0x20, 0)];
+    let entries = entries
+        .iter()
+        .flat_map(|(tag, rights)| [tag.to_le_bytes(), rights.to_le_bytes(), [0xff; 2], [0xff; 2]]);
+    let list: Vec<u8> = 2u32.to_le_bytes().into_iter().chain(entries.flatten()).collect();
+    sys::set_xattr(directory, "system.posix_acl_default", &list)
 }
 
 fn permissions(rights: u8) -> Permissions {

@@ -27,6 +27,8 @@ words! {
         "pause" Pause(mount: Mount, ms: u64),
         /// Takes a snapshot of the directory above the tree, and reads it.
         "snapshot" Snapshot,
+        /// Sets a quota on the tree, with room for so many more names than the program ever has.
+        "quota" Quota(spare: u64),
         /// Kills a mount's process, reads what is left, and ends the program.
         "kill" Kill(mount: Mount),
         /// Stops a mount's process until its session has expired, reads what is left, appends to each file, wakes
@@ -71,7 +73,7 @@ impl Step {
             Step::Call(actor, _) | Step::Concurrent(actor, _) => vec![actor.mount],
             Step::Race(actors, _) => actors.iter().map(|actor| actor.mount).collect(),
             Step::Event(Event::Pause(mount, _) | Event::Kill(mount) | Event::Expire(mount)) => vec![*mount],
-            Step::Event(Event::Settle | Event::Snapshot) => Vec::new(),
+            Step::Event(Event::Settle | Event::Snapshot | Event::Quota(_)) => Vec::new(),
         }
     }
 }

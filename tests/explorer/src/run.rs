@@ -25,6 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const INSPECTOR: u8 = u8::MAX;
 /// What is appended to each file while a mount is fenced.
 const MARK: Data = Data { length: 24, pattern: 60_000 };
+/// Room in a quota for the files that threads have at the same time, and the reference one after the other.
+const SPARE_BYTES: u64 = 4 << 20;
 
 struct Run<'a> {
     site: &'a mut dyn Site,
@@ -36,6 +38,8 @@ struct Run<'a> {
     wants: &'a dyn Fn(&Finding) -> bool,
     /// Findings after which the mounts are still in the expected state.
     passing: Vec<Finding>,
+    /// See [`Plan::peak`].
+    peak: (u64, u64),
 }
 
 /// Runs a plan until the state of the mounts is no longer the expected one. Returns the findings in their order.
@@ -46,8 +50,15 @@ pub fn run(
     wants: &dyn Fn(&Finding) -> bool,
 ) -> std::io::Result<Vec<Finding>> {
     let tops = site.begin(&plan.program.mounts)?;
-    let mut run =
-        Run { site, workers: Workers::new(tops.clone()), tops, patience, wants, passing: Vec::new() };
+    let mut run = Run {
+        site,
+        workers: Workers::new(tops.clone()),
+        tops,
+        patience,
+        wants,
+        passing: Vec::new(),
+        peak: plan.peak,
+    };
     let mut findings = Vec::new();
     for (step, action) in &plan.actions {
         let last = run.act(action).err();
@@ -122,6 +133,10 @@ impl Run<'_> {
             Action::Pause(mount, time) => {
                 self.site.pause(*mount, *time);
                 Ok(())
+            }
+            Action::Quota(spare) => {
+                let set = self.site.set_quota(self.peak.0 + spare, 2 * self.peak.1 + SPARE_BYTES);
+                set.map_err(|error| Finding::new("error", "quota", error.to_string()))
             }
             Action::Snapshot(window) => {
                 let top = self

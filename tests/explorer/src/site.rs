@@ -32,6 +32,11 @@ pub trait Site {
     /// Takes a snapshot. Returns the top of the tree in it, on the first mount.
     fn snapshot(&mut self) -> Result<PathBuf>;
 
+    /// Limits the names and the bytes in the tree.
+    fn set_quota(&mut self, _names: u64, _bytes: u64) -> Result<()> {
+        Ok(())
+    }
+
     /// Unmounts. Returns what has failed, and the errors in the logs since the last call.
     fn end(&mut self) -> Vec<Finding>;
 }

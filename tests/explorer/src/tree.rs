@@ -14,6 +14,7 @@ use crate::sys;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Attributes {
     pub mode: u32,
+    pub group: u32,
     /// 0 for a directory.
     pub links: u64,
     /// 0 for a directory.
@@ -28,7 +29,13 @@ impl From<libc::stat> for Attributes {
             libc::S_IFDIR => (0, 0),
             _ => (stat.st_nlink as _, stat.st_size as u64),
         };
-        Attributes { mode: stat.st_mode, links, size, touched: stat.st_mtime.try_into().ok() }
+        Attributes {
+            mode: stat.st_mode,
+            group: stat.st_gid,
+            links,
+            size,
+            touched: stat.st_mtime.try_into().ok(),
+        }
     }
 }
 
@@ -40,7 +47,7 @@ impl Attributes {
 
 impl Display for Attributes {
     fn fmt(&self, out: &mut Formatter) -> fmt::Result {
-        write!(out, "mode {:o}, {} links, size {}", self.mode, self.links, self.size)?;
+        write!(out, "mode {:o}, group {}, {} links, size {}", self.mode, self.group, self.links, self.size)?;
         self.touched.map_or(Ok(()), |seconds| write!(out, ", time {seconds}"))
     }
 }

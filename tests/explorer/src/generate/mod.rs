@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::call::{Access, Call, Data, Fd, Path, Reading};
-use crate::program::{Actor, Mount, Program, Step};
+use crate::program::{Actor, Event, Mount, Program, Step};
 
 /// Number of steps after which no further idiom starts.
 const STEPS: usize = 70;
@@ -46,6 +46,8 @@ const ORDERED: &[(&str, Idiom)] = &[
 /// The idioms of several threads or mounts.
 const SHARED: &[(&str, Idiom)] = &[
     ("claim", names::claim),
+    ("share", names::share),
+    ("quota", names::quota),
     ("locked", descriptors::locked),
     ("follow", descriptors::follow),
     ("hold", descriptors::hold),
@@ -84,7 +86,14 @@ pub fn generate(seed: u64, idioms: &[&str]) -> Program {
     };
     generator.ordered = generator.some_of(&named(ORDERED), 4);
     let drawn = [generator.some_of(&named(SHARED), 2), generator.ordered.clone()].concat();
+    if idioms.contains(&"quota") && generator.chance(40) {
+        let spare = generator.pick(&[0, 0, 10, 1000]);
+        generator.steps.push(Step::Event(Event::Quota(spare)));
+    }
     names::populate(&mut generator);
+    if idioms.contains(&"share") && generator.chance(40) {
+        names::share(&mut generator);
+    }
     while !drawn.is_empty() && generator.steps.len() < STEPS {
         generator.next_turn();
         generator.pick(&drawn)(&mut generator);

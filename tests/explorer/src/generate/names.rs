@@ -2,6 +2,7 @@
 
 use super::Generator;
 use crate::call::{Access, Call, Path, Reading};
+use crate::program::{Event, Step};
 
 /// Makes the tree that the program starts with.
 pub fn populate(g: &mut Generator) {
@@ -124,7 +125,7 @@ pub fn publish(g: &mut Generator) {
     g.here = here;
     if to.starts_with(&from) {
         // It fails, so the names stay.
-        return g.steps.push(crate::program::Step::Call(g.me, Call::Rename(from, to)));
+        return g.steps.push(Step::Call(g.me, Call::Rename(from, to)));
     }
     let moved = to.join(inside.name());
     g.observed(&[&inside, &moved, &to, &from], |g| g.call(Call::Rename(from.clone(), to.clone())));
@@ -165,6 +166,18 @@ pub fn attributes(g: &mut Generator) {
         let reader = if g.is_alone || g.chance(30) { g.me } else { g.peer() };
         g.call_by(reader, Call::Xattrs(path.clone()));
     });
+}
+
+/// Has a directory hand down its group, and perhaps an access control list.
+pub fn share(g: &mut Generator) {
+    let team = g.below(8) as u8;
+    g.call(Call::Share(g.here.clone(), team));
+    burst(g);
+}
+
+/// Sets a quota while directories may be delegated. It has ample room, as it knows nothing of their pending removals.
+pub fn quota(g: &mut Generator) {
+    g.steps.push(Step::Event(Event::Quota(1000)));
 }
 
 /// Copies a file that another mount may just have written.

@@ -49,6 +49,7 @@ pub enum Action {
     Race(Vec<Expectation>),
     Settle(Tree),
     Pause(Mount, Duration),
+    Quota(u64),
     Snapshot(Window),
     Kill(Mount, Window),
     Expire {
@@ -64,6 +65,8 @@ pub struct Plan {
     pub program: Program,
     /// Each action with the index of its last step in `program`; `None` for those that end every program.
     pub actions: Vec<(Option<usize>, Action)>,
+    /// The most names that the tree can have, and the most bytes that it has had, for a program that sets a quota.
+    pub peak: (u64, u64),
 }
 
 struct Reference {
@@ -88,6 +91,7 @@ pub fn plan(program: &Program, top: PathBuf) -> Plan {
         plan: Plan {
             program: Program { mounts: program.mounts.clone(), steps: Vec::new() },
             actions: Vec::new(),
+            peak: (0, 0),
         },
     };
     reference.run(&program.steps);
@@ -99,6 +103,18 @@ pub fn plan(program: &Program, top: PathBuf) -> Plan {
 fn needs_window(steps: &[Step]) -> bool {
     let mut unsettled = steps.iter().take_while(|step| **step != Step::Event(Event::Settle));
     unsettled.any(|step| matches!(step, Step::Event(Event::Snapshot | Event::Kill(_) | Event::Expire(_))))
+}
+
+/// Returns the number of names below a directory, and the sum of their sizes.
+fn usage(directory: &std::path::Path) -> (u64, u64) {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.fold((0, 0), |(names, bytes), entry| {
+        let below = match entry.metadata() {
+            Ok(found) if found.is_dir() => usage(&entry.path()),
+            found => (0, found.map_or(0, |file| file.len())),
+        };
+        (names + 1 + below.0, bytes + below.1)
+    })
 }
 
 fn subject(stat: libc::stat) -> Subject {
@@ -127,7 +143,11 @@ fn has_base(process: &mut Process, path: &Path) -> bool {
 
 impl Reference {
     fn run(&mut self, steps: &[Step]) {
+        let has_quota = steps.iter().any(|step| matches!(step, Step::Event(Event::Quota(_))));
         for (index, step) in steps.iter().enumerate() {
+            if has_quota {
+                self.record_peak();
+            }
             let action = match step {
                 Step::Concurrent(actor, call) => {
                     if self.concurrent_call(*actor, call).is_some() {
@@ -151,6 +171,7 @@ impl Reference {
                 return;
             }
         }
+        self.record_peak();
         self.end_phase();
         for (actor, fd) in self.visibility.open_descriptors() {
             let close = self.call(actor, &Call::Close(fd), true);
@@ -243,6 +264,12 @@ impl Reference {
         }
     }
 
+    fn record_peak(&mut self) {
+        let ((names, bytes), peak) = (usage(&self.top), &mut self.plan.peak);
+        // In another order, each call of a phase may leave a name more.
+        *peak = (peak.0.max(names + self.phase.len() as u64), peak.1.max(bytes));
+    }
+
     fn event(&mut self, event: &Event, later: &[Step]) -> Option<Action> {
         Some(match *event {
             Event::Settle => {
@@ -255,6 +282,7 @@ impl Reference {
                 Action::Settle(tree)
             }
             Event::Pause(mount, ms) => Action::Pause(mount, Duration::from_millis(ms)),
+            Event::Quota(spare) => Action::Quota(spare),
             Event::Snapshot => Action::Snapshot(self.window.clone()?),
             Event::Kill(mount) => Action::Kill(mount, self.window.take()?.for_end_of(mount)),
             Event::Expire(mount) => {

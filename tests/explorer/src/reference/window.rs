@@ -123,7 +123,7 @@ mod tests {
     fn tree(files: &str) -> Tree {
         let file = |word: &str| {
             let (name, content) = word.split_once('=').unwrap();
-            let attributes = Attributes { mode: libc::S_IFREG, links: 1, size: 0, touched: None };
+            let attributes = Attributes { mode: libc::S_IFREG, group: 0, links: 1, size: 0, touched: None };
             let (inode, content) = (name.as_bytes()[0].into(), Some(content.into()));
             (Path(name.into()), Entry { inode, attributes, xattrs: Vec::new(), content })
         };
