@@ -1,10 +1,11 @@
-//! Replicas of a sealed chunk are identical, and every live chunk has one.
+//! Replicas of a sealed chunk are identical, and every live chunk has one, or a stripe that makes up for a rotten one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cairn_datanode::store::{ReadBuffers, Store};
 use cairn_host::disk::simulated::SimulatedDisk;
+use cairn_proto::coding::Coding;
 use cairn_proto::fs::ChunkState;
 use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::store::Chunk;
@@ -15,6 +16,7 @@ use crate::nodes::datanode;
 /// Reads all replicas of all sealed chunks and compares them.
 pub fn check(history: &History, chunks: &BTreeMap<u64, Chunk>, disks: &[(String, SimulatedDisk)]) {
     let mut found: BTreeMap<u64, Vec<(String, Vec<u8>)>> = BTreeMap::new();
+    let mut rotten = BTreeSet::new();
     for (name, disk) in disks {
         let store = match Store::open(&datanode::store_config(Arc::new(disk.mount()))) {
             Ok(store) => store,
@@ -28,7 +30,10 @@ pub fn check(history: &History, chunks: &BTreeMap<u64, Chunk>, disks: &[(String,
             match content(&store, report.chunk, report.length) {
                 Ok(bytes) => found.entry(report.chunk).or_default().push((name.clone(), bytes)),
                 // A replica damaged on disk is detected when it is read. The others must still agree.
-                Err(error) => crate::event!("{name}: chunk {} cannot be read: {error}", report.chunk),
+                Err(error) => {
+                    crate::event!("{name}: chunk {} cannot be read: {error}", report.chunk);
+                    rotten.insert(report.chunk);
+                }
             }
         }
     }
@@ -46,7 +51,14 @@ pub fn check(history: &History, chunks: &BTreeMap<u64, Chunk>, disks: &[(String,
                 history.violation(format!("chunk {id} differs between {name} and {}", replicas[0].0));
             }
         }
-        if replicas.is_empty() && (chunk.live_bytes > 0 || chunk.kept_bytes > 0) {
+        // The only replica of a coded chunk may rot just before the end, and nobody has read it since.
+        let is_computable = rotten.contains(id)
+            && chunk.stripe.as_ref().is_some_and(|stripe| {
+                let intact = stripe.chunks.iter().filter(|part| found.contains_key(part)).count();
+                Coding::from_number(stripe.coding)
+                    .is_some_and(|coding| intact + coding.parity() >= stripe.chunks.len())
+            });
+        if replicas.is_empty() && !is_computable && (chunk.live_bytes > 0 || chunk.kept_bytes > 0) {
             history.violation(format!("chunk {id} has no sealed replica"));
         }
     }
