@@ -237,6 +237,14 @@ impl Overlay {
         self.remove_job(job, ranges);
     }
 
+    /// Drops the spans from `offset` on that no commit names. Returns how many of their bytes were buffered.
+    pub(crate) fn drop_from(&mut self, offset: u64) -> u64 {
+        let later = self.spans.range(offset..).filter(|(_, span)| span.commit == 0);
+        let (starts, before) = (later.map(|(&start, _)| start).collect::<Vec<_>>(), self.buffered);
+        starts.into_iter().for_each(|start| drop(self.take(start)));
+        before - self.buffered
+    }
+
     /// Returns the end of the placed spans that follow a file of `size` committed bytes without a gap.
     pub(crate) fn placed_end(&self, size: u64) -> u64 {
         let mut end = size;

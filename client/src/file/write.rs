@@ -266,7 +266,7 @@ impl Inode {
         }
     }
 
-    fn finish_append(
+    pub(super) fn finish_append(
         &self,
         job: u64,
         ranges: &[(u64, u64)],
@@ -284,6 +284,14 @@ impl Inode {
                 state.overlay.failed(job, ranges);
                 if !is_reported && state.overlay.truncates(0) {
                     return self.revoke_writes(state, error);
+                }
+                let size = state.entry.attr().size;
+                if let Some(&(start, _)) = ranges.iter().find(|(start, length)| start + length > size)
+                    && !is_reported
+                    && state.own_lanes.is_some()
+                {
+                    // Other lanes may have later runs. A program that resumes at the file's size would not see the hole.
+                    self.client.release(state.overlay.drop_from(start.max(size)));
                 }
                 state.update_dirty_since();
                 if !is_reported {

@@ -135,6 +135,22 @@ async fn runs_are_not_committed_before_an_earlier_one_that_is_on_its_way() {
 }
 
 #[tokio::test]
+async fn a_run_that_fails_for_good_leaves_a_prefix_and_no_hole() {
+    let (group, datanodes, cluster) = six_datanodes(small_windows()).await;
+    *datanodes[3].fault.lock() = FaultMode::StallsAt(0);
+    let (file, content) = (make_with(&cluster, 1).await, content(7));
+    send_runs(&file, &content);
+    until(|| datanodes[3].frames.load(Ordering::Relaxed) == 1 && file.inode.state().in_flight.len() == 1)
+        .await;
+    let stalled = *file.inode.state().in_flight.keys().next().unwrap();
+    assert!((1..6).contains(&stalled), "run {stalled} has no others before and behind it");
+    let range = (stalled * RUN as u64, RUN as u64);
+    file.inode.finish_append(stalled, &[range], Err(ErrorCode::NoSpace.because("a run")), false);
+    assert_eq!(file.flush().await.unwrap_err().code, ErrorCode::NoSpace);
+    assert!(seen_by_others(&group, file.inode()).await == content[..range.0 as usize]);
+}
+
+#[tokio::test]
 async fn the_runs_of_a_failed_datanode_go_to_another() {
     let (group, datanodes, cluster) = six_datanodes(small_windows()).await;
     *datanodes[3].fault.lock() = FaultMode::FailsAt(RUN, 4);
