@@ -15,11 +15,11 @@ use cairn_proto::fs::{ChunkPiece, ChunkState, Liveness};
 use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::store::Chunk;
 
-use super::Nodes;
 use super::backoff::Backoff;
 use super::chunk_health::{ChunkView, evaluate};
 use super::placement::{FULL_BELOW, Filter, Target, choose_for_compaction, choose_target, crowding};
 use super::space::Scarcity;
+use super::{Node, Nodes};
 
 /// Maximum number of candidates that are remembered; the scan brings more as these are done.
 const MAX_CANDIDATES: usize = 32_768;
@@ -248,6 +248,8 @@ pub fn plan_rewrite(rewrite: &Rewrite, context: PlanContext<'_>) -> Option<(Grou
     let taken: Vec<(u64, &Candidate)> = sources.0.iter().map(|(id, candidate)| (*id, candidate)).collect();
     let group = Group { bytes: rewrite.pieces.iter().map(|piece| piece.length).sum(), ..group(&taken) };
     let may_begin = group.bytes <= room(context.nodes, group.replication)
+        // With fewer, the copies would be made in vain, in each pass.
+        && takers(context.nodes).count() >= group.needed
         && taken.iter().all(|(id, candidate)| is_fit(*id, candidate, context));
     may_begin.then_some((group, sources))
 }
@@ -261,10 +263,13 @@ pub fn bytes_read(pieces: &[ChunkPiece]) -> u64 {
     blocks.collect::<BTreeSet<_>>().len() as u64 * block
 }
 
+fn takers(nodes: &Nodes) -> impl Iterator<Item = &Node> {
+    nodes.values().filter(|node| node.takes_replicas() && node.liveness == Liveness::Live)
+}
+
 /// Returns the bytes that fit on as many datanodes as a chunk wants replicas, or on all if there are fewer.
 fn room(nodes: &Nodes, replication: u32) -> u64 {
-    let takers = nodes.values().filter(|node| node.takes_replicas() && node.liveness == Liveness::Live);
-    let mut room: Vec<u64> = takers.map(|node| node.available.saturating_sub(FULL_BELOW)).collect();
+    let mut room: Vec<u64> = takers(nodes).map(|node| node.available.saturating_sub(FULL_BELOW)).collect();
     room.sort_unstable_by_key(|room| std::cmp::Reverse(*room));
     room.truncate(replication.max(1) as usize);
     room.last().copied().unwrap_or(0)
@@ -352,7 +357,6 @@ pub fn choose_gatherer(
 mod tests {
 
     use super::*;
-    use crate::Node;
 
     const POLICY: Policy = Policy { live_percent: 50, chunk_size: 1000, quiet_ms: 100 };
 
@@ -506,6 +510,9 @@ mod tests {
             Group { sources: vec![1, 2], holders: vec![1, 2, 3, 4], bytes: 300, replication: 3, needed: 3 };
         assert_eq!(planned(&nodes, (0, 0)), Some(expected));
         assert_eq!(planned(&nodes, (2, 4)), None);
+        let mut two = nodes.clone();
+        [1, 4].iter().for_each(|node| two.get_mut(node).unwrap().liveness = Liveness::Dead);
+        assert_eq!(planned(&two, (0, 0)), None);
         nodes.values_mut().for_each(|node| node.available = FULL_BELOW + 299);
         assert_eq!(planned(&nodes, (0, 0)), None);
     }
