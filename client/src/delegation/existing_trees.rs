@@ -114,8 +114,9 @@ impl Namespace {
             let children = fetched.iter().flat_map(|directory| &directory.entries);
             level = children
                 .filter_map(|(entry, _)| entry.attr)
-                // The content of directories that were delegated before is known.
-                .filter(|attr| attr.kind() == FileKind::Directory && !self.delegations.has(attr.inode))
+                .filter(|attr| {
+                    attr.kind() == FileKind::Directory && !self.delegations.knows_content(attr.inode)
+                })
                 .collect();
             directories.extend(fetched);
         }
@@ -189,15 +190,7 @@ impl Namespace {
     /// Starts to apply changes in a tree locally, or returns its delegation if a part was recalled or returned since
     /// `began`, or is local already.
     async fn adopt_tree(self: &Arc<Namespace>, tree: ExistingTree, began: Instant) {
-        let mut directories: Vec<u64> =
-            tree.directories.iter().map(|directory| directory.attr.inode).collect();
-        // A partial directory keeps the tree around it from being adopted, now and the next time.
-        let children = tree.directories.iter().flat_map(|directory| &directory.entries);
-        let children =
-            children.filter_map(|(entry, _)| entry.attr).filter(|attr| attr.kind() == FileKind::Directory);
-        directories.extend(
-            children.map(|attr| attr.inode).filter(|&inode| self.delegations.lock().tree.is_partial(inode)),
-        );
+        let directories: Vec<u64> = tree.directories.iter().map(|directory| directory.attr.inode).collect();
         let Some(&top) = directories.first() else { return };
         if !self.delegations.adopt(tree, began) {
             tracing::debug!(
@@ -215,6 +208,13 @@ impl Namespace {
 }
 
 impl Delegations {
+    /// Returns whether a directory was delegated before, with its entries. A partial one keeps the tree around it from being
+    /// adopted, and has to be returned with it; so have its old subdirectories, which only a listing shows.
+    fn knows_content(&self, directory: u64) -> bool {
+        let state = self.lock();
+        state.tree.is_directory(directory) && !state.tree.is_partial(directory)
+    }
+
     fn adopt(&self, tree: ExistingTree, began: Instant) -> bool {
         let now = self.seconds();
         let mut state = self.lock();

@@ -138,8 +138,7 @@ impl State {
             portion.left.is_held || portion.pending.is_some() || is_recent
         });
         let claimed = self.portions.0.iter().filter(|(_, portion)| portion.is_claimed());
-        let unused: Vec<u64> =
-            claimed.map(|(&quota, _)| quota).filter(|&quota| !self.tree.has_quota(quota)).collect();
+        let unused = self.tree.unused_quotas(claimed.map(|(&quota, _)| quota).collect());
         for quota in unused {
             self.change_portion(ChangePortion { quota, ..ChangePortion::default() });
         }

@@ -1,5 +1,7 @@
 //! What a new inode gets from its directory: the group, access control lists, and the quota.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use cairn_proto::acl::Acl;
 use cairn_proto::fs::{Attr, FileKind};
@@ -62,8 +64,14 @@ impl LocalNamespace {
         directory.map_or(0, |directory| directory.quota)
     }
 
-    /// Returns whether any directory is below this quota.
-    pub(crate) fn has_quota(&self, quota: u64) -> bool {
-        self.directories().any(|(_, directory)| directory.quota == quota)
+    /// Returns those of these quotas that no directory is below.
+    pub(crate) fn unused_quotas(&self, mut quotas: BTreeSet<u64>) -> BTreeSet<u64> {
+        let mut directories = self.directories();
+        while !quotas.is_empty()
+            && let Some((_, directory)) = directories.next()
+        {
+            quotas.remove(&directory.quota);
+        }
+        quotas
     }
 }
