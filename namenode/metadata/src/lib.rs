@@ -36,6 +36,7 @@ mod txn;
 pub mod user_limits;
 
 pub use accounting::migrate::migrate;
+pub use accounting::portion::recalls_for as portion_recalls;
 pub use apply::{apply, apply_and_report};
 pub use data::{backlog, chunk_index, fragments, live_pieces, stripe, tail};
 pub use feature_level::require_level;

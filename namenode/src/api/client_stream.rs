@@ -9,7 +9,7 @@ use cairn_host::clock::Clock;
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_host::trace::RequestId;
 use cairn_metadata::store::Store;
-use cairn_metadata::{records, user_limits};
+use cairn_metadata::{portion_recalls, records, user_limits};
 use cairn_proto::control::{Call, CallBatch, OpenFilesReport, ReplyBatch, call, reply};
 use cairn_proto::fs::{self, Command, Cred, Outcome, mutation, outcome};
 use cairn_proto::limits::{MAX_BATCH_CALLS, MAX_COUNTED_USERS};
@@ -27,6 +27,7 @@ use crate::api::validate;
 use crate::leader::commit_barrier::{self, Return, Scope};
 use crate::leader::inode_leases::LeaseStream;
 use crate::leader::open_files::OpenFiles;
+use crate::leader::open_recalls;
 use crate::leader::recalls::Recalls;
 use crate::leader::users::Meter;
 use crate::membership::member::Member;
@@ -325,13 +326,15 @@ async fn propose(
     let audit = audit.map(|entry| (entry, member.store.clone()));
     let may_unlink = op.is_some_and(may_unlink).then(|| member.open_files.clone());
     let ends = matches!(op, Some(mutation::Op::ApplyDelegatedOps(_) | mutation::Op::CloseSession(_)));
-    let returned = match op {
-        Some(mutation::Op::ApplyDelegatedOps(series)) => Return::of(command.session, series),
-        _ => None,
+    let (returned, portions) = match op {
+        Some(mutation::Op::ApplyDelegatedOps(series)) => {
+            (Return::of(command.session, series), open_recalls::portions_in(command.session, series))
+        }
+        _ => (None, Vec::new()),
     };
     let returned = returned.map(|returned| (returned, member.commit_barrier.clone()));
     let (recalls, sessions) = (Arc::clone(recalls), member.sessions.clone());
-    let replication = member.replication.clone();
+    let (replication, store) = (member.replication.clone(), member.store.clone());
     let changes_setting = matches!(op, Some(mutation::Op::ChangeSetting(_)));
     let limits_user = matches!(op, Some(mutation::Op::SetUserLimit(_))).then(|| member.users.clone());
     let allocating = matches!(op, Some(mutation::Op::Allocate(_))).then_some(command.session);
@@ -340,12 +343,16 @@ async fn propose(
             if let Some(session) = allocating {
                 replication.capabilities().sign_outcome(&mut outcome, session);
             }
-            match conflict_in(&outcome) {
-                Some(conflict) => recalls.resolve(conflict, &sessions, &replication),
-                None => log_change(audit, &outcome),
+            if let Some(outcome::Result::DelegatedOps(_)) = &outcome.result {
+                portions.into_iter().for_each(|portion| sessions.answered(portion));
             }
-            if let Some(conflict) = conflict_in_series(&outcome) {
-                recalls.send(conflict, &sessions);
+            if conflict_in(&outcome).is_none() {
+                log_change(audit, &outcome);
+            }
+            if let Some(met) = conflict_in(&outcome).or_else(|| conflict_in_series(&outcome)) {
+                for conflict in all_conflicts(&store, met) {
+                    recalls.resolve(conflict, &sessions, &replication);
+                }
             }
             if ends {
                 recalls.changed();
@@ -426,6 +433,18 @@ fn conflict_in(outcome: &Outcome) -> Option<DelegationConflict> {
         Some(outcome::Result::Error(error)) => error.delegation,
         _ => None,
     }
+}
+
+/// Returns all that a change waits for: a conflict with a portion stands for all portions of its limit. A store that fails
+/// stops the namenode at the next request.
+fn all_conflicts(store: &RedbStore, met: DelegationConflict) -> Vec<DelegationConflict> {
+    let Some(limit) = DelegationConflict::recalled_portion(met.directory) else { return vec![met] };
+    let mut all = Vec::new();
+    let _ = store.read(&mut |view| {
+        all = portion_recalls(view, limit)?;
+        Ok(())
+    });
+    all
 }
 
 /// Returns the portion of a quota that a commit among delegated operations has met. Its client sends it again.

@@ -4,7 +4,7 @@ pub mod capabilities;
 pub mod commit_barrier;
 pub mod inode_leases;
 pub mod open_files;
-mod open_recalls;
+pub mod open_recalls;
 pub mod recalls;
 pub mod sessions;
 pub mod users;

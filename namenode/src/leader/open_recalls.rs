@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_planner::commit_recovery::{Connected, Deadline};
 use cairn_proto::DelegationConflict;
-use cairn_proto::fs::{SessionWait, session_wait};
+use cairn_proto::fs::{ApplyDelegatedOps, SessionWait, mutation, session_wait};
 use tokio::time::Instant;
 
 use crate::leader::commit_barrier::NO_DIRECTORY;
@@ -29,6 +29,16 @@ struct OpenRecall {
     deadline: Deadline,
 }
 
+/// Returns the recalls of portions that a session answers with a series of delegated operations.
+pub fn portions_in(session: u64, series: &ApplyDelegatedOps) -> Vec<DelegationConflict> {
+    let ops = series.ops.iter().filter_map(|op| op.mutation.as_ref()?.op.as_ref());
+    ops.filter_map(|op| match op {
+        mutation::Op::ChangePortion(change) => Some(DelegationConflict::with_portion(session, change.quota)),
+        _ => None,
+    })
+    .collect()
+}
+
 impl OpenRecalls {
     /// Notes a recall, or its repetition.
     pub fn sent(&mut self, conflict: DelegationConflict, now: Instant) {
@@ -47,6 +57,11 @@ impl OpenRecalls {
         for &directory in directories.iter().chain([&NO_DIRECTORY]) {
             self.0.remove(&(session, directory));
         }
+    }
+
+    /// Notes the answer to one recall. Unlike a return of directories, it is none to the commit barrier.
+    pub fn answered(&mut self, recall: DelegationConflict) {
+        self.0.remove(&(recall.session, recall.directory));
     }
 
     /// Forgets the recalls that no request waits for, and returns the longest wait for each session that takes long.
@@ -74,6 +89,7 @@ impl OpenRecalls {
 #[cfg(test)]
 mod tests {
     use cairn_planner::commit_recovery::WAIT_MS;
+    use cairn_proto::fs::{ChangePortion, DelegatedOp, Mutation};
 
     use super::*;
 
@@ -103,6 +119,26 @@ mod tests {
     #[test]
     fn a_directory_that_is_returned_and_recalled_again_and_again_is_no_wait() {
         assert_eq!(repeat(WAIT_MS / 1000, Connected::Most, |recalls| recalls.returned(5, &[77])), None);
+    }
+
+    #[test]
+    fn a_returned_portion_ends_the_wait_for_it_and_no_other() {
+        let op = Some(mutation::Op::ChangePortion(ChangePortion { quota: 77, ..ChangePortion::default() }));
+        let ops = vec![DelegatedOp { mutation: Some(Mutation { op }), ..DelegatedOp::default() }];
+        let series = ApplyDelegatedOps { ops, last: 1 };
+        for (recall, waits) in [
+            (DelegationConflict::with_portion(5, 77), 0),
+            (DelegationConflict::with_portion(5, 78), 1),
+            (CONFLICT, 1),
+            (DelegationConflict { directory: NO_DIRECTORY, ..CONFLICT }, 1),
+        ] {
+            let (mut recalls, start) = (OpenRecalls::default(), Instant::now());
+            for now in [start, start + REPORT_AFTER] {
+                recalls.sent(recall, now);
+                portions_in(5, &series).into_iter().for_each(|portion| recalls.answered(portion));
+            }
+            assert_eq!(recalls.waits(&[5], Connected::Most, start + REPORT_AFTER).len(), waits, "{recall:?}");
+        }
     }
 
     #[test]

@@ -149,6 +149,13 @@ impl Sessions {
         }
     }
 
+    /// Notes that a session has answered the recall of a portion.
+    pub fn answered(&self, recall: DelegationConflict) {
+        if let Some(leases) = self.lock().as_mut() {
+            leases.recalls.answered(recall);
+        }
+    }
+
     /// Rejects the renewals of a session from now on. Returns what its end waits for; `None` if this namenode follows.
     fn end(&self, request: &EndSessionRequest, now: Instant) -> Option<SessionWait> {
         let EndSessionRequest { session, force, uid } = *request;

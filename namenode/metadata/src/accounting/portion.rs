@@ -54,6 +54,9 @@ pub(crate) fn change(
             .because("only root has portions, from feature level 10 on")
             .into());
     }
+    if let Some(client_assigned) = &mut batch.client_assigned {
+        client_assigned.covered.clear();
+    }
     let mut record = batch.session(session)?;
     for places in record.portions.extract_if(.., |places| places.quota == request.quota) {
         release(batch, session, &places)?;
@@ -107,8 +110,21 @@ pub(crate) fn release(batch: &mut Batch, session: u64, places: &PortionPlaces) -
 }
 
 /// Returns whether the limits of a directory have set room aside for what the session does below `quota`.
-pub(crate) fn is_held(view: &dyn View, directory: u64, session: u64, quota: u64) -> Result<bool, StoreError> {
-    Ok(of(view, directory)?.iter().any(|held| (held.session, held.quota) == (session, quota)))
+pub(crate) fn covers(
+    batch: &mut Batch,
+    directory: u64,
+    session: u64,
+    quota: u64,
+) -> Result<bool, StoreError> {
+    // The record has the portions of all sessions: too much to decode for each operation of a series.
+    if batch.client_assigned.as_ref().is_some_and(|series| series.covered.contains(&(directory, quota))) {
+        return Ok(true);
+    }
+    let is_held = of(batch, directory)?.iter().any(|held| (held.session, held.quota) == (session, quota));
+    if is_held && let Some(series) = &mut batch.client_assigned {
+        series.covered.insert((directory, quota));
+    }
+    Ok(is_held)
 }
 
 /// Returns whether these names and bytes exceed a directory's limits; `which`: that of names counts, and that of bytes.
@@ -117,23 +133,36 @@ fn exceeds(tree: &DirUsage, (names, bytes): (u64, u64), which: (bool, bool)) -> 
         || which.1 && tree.max_bytes.is_some_and(|most| bytes > most)
 }
 
-/// Has a portion recalled if a directory's limits have no room for all of them.
-pub(crate) fn recall_beyond(tree: &DirUsage, held: &[HeldPortion], which: (bool, bool)) -> ApplyResult<()> {
-    recall(held.first().filter(|_| exceeds(tree, with_portions(tree, held), which)))
+/// Has the portions recalled if a directory's limits have no room for all of them.
+pub(crate) fn recall_beyond(
+    id: u64,
+    tree: &DirUsage,
+    held: &[HeldPortion],
+    which: (bool, bool),
+) -> ApplyResult<()> {
+    recall(id, held.first().filter(|_| exceeds(tree, with_portions(tree, held), which)))
 }
 
-fn recall(held: Option<&HeldPortion>) -> ApplyResult<()> {
-    held.map_or(Ok(()), |held| Err(DelegationConflict::with_portion(held.session, held.quota).into()))
+/// The conflict names the directory with the limit, in which [`recalls_for`] finds the other portions.
+fn recall(id: u64, held: Option<&HeldPortion>) -> ApplyResult<()> {
+    held.map_or(Ok(()), |held| Err(DelegationConflict::with_portion(held.session, id).into()))
 }
 
-/// Has a portion recalled while it is not known whether a directory has room; `grows`: in names, and in bytes.
+/// Returns the recalls for a change that has met the portions of a directory's limits: one for each. One at a time, the
+/// first would be renewed before the last is returned, and a dead client would hide those behind it.
+pub fn recalls_for(view: &dyn View, directory: u64) -> Result<Vec<DelegationConflict>, StoreError> {
+    let held = of(view, directory)?;
+    Ok(held.iter().map(|held| DelegationConflict::with_portion(held.session, held.quota)).collect())
+}
+
+/// Has the portions recalled while it is not known whether a directory has room; `grows`: in names, and in bytes.
 pub(crate) fn check(batch: &Batch, id: u64, grown: &DirUsage, grows: (bool, bool)) -> ApplyResult<()> {
     let held = of(batch, id)?;
     if !exceeds(grown, (grown.inodes, grown.bytes), grows) {
-        return recall_beyond(grown, &held, grows);
+        return recall_beyond(id, grown, &held, grows);
     }
     // Other sessions may have acknowledged removals. Those of the caller are applied.
-    recall(held.iter().find(|held| Some(held.session) != batch.caller_session))
+    recall(id, held.iter().find(|held| Some(held.session) != batch.caller_session))
 }
 
 /// Reports the portions of which a limit has a record, and their session has none.

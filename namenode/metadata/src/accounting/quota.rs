@@ -37,7 +37,7 @@ pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetQuota) -> ApplyRe
         let is_lower = |most: Option<u64>, before| most.is_some_and(|most| most < before);
         let lowered = (is_lower(tree.max_inodes, before.0), is_lower(tree.max_bytes, before.1));
         let held = portion::of(batch, found.id)?;
-        portion::recall_beyond(&tree, &held, lowered)?;
+        portion::recall_beyond(found.id, &tree, &held, lowered)?;
         portion::store(batch, found.id, held);
     } else {
         batch.remove(Table::Quota, &key::one(found.id));

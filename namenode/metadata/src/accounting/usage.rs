@@ -134,7 +134,7 @@ fn note_acknowledged(batch: &mut Batch, id: u64, quota: u64, change: UsageDelta)
     let session = batch.caller_session.unwrap_or(0);
     let grows = change.names > 0 || change.bytes > 0;
     let is_covered = batch.meta.feature_level >= SHARED_DELEGATIONS
-        && (!grows || portion::is_held(batch, id, session, quota)?);
+        && (!grows || portion::covers(batch, id, session, quota)?);
     if let Some(client_assigned) = &mut batch.client_assigned {
         client_assigned.limited |= !is_covered;
     }

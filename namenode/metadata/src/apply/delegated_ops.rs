@@ -114,6 +114,10 @@ fn perform(
         Op::Rename(request) => {
             check_delegated(batch, session, &request.from)?;
             check_delegated(batch, session, &request.to)?;
+            // A move takes nothing from a portion, so none covers what it adds below a limit.
+            if let Some(client_assigned) = &mut batch.client_assigned {
+                client_assigned.quota = 0;
+            }
         }
         Op::SetAttr(SetAttr { size: None | Some(0), .. }) | Op::Open(_) | Op::Close(_) => {}
         // Earlier namenodes delegate no directory whose entries inherit an access control list.
@@ -142,10 +146,7 @@ fn check_delegated(batch: &mut Batch, session: u64, at: &Option<NodeRef>) -> App
     if parent.kind() != FileKind::Directory || parent.delegated_to != session || at.path.contains(&b'/') {
         return Err(ErrorCode::NotPermitted.because(format!("inode {} is not delegated", at.inode)).into());
     }
-    if let Some(client_assigned) = &mut batch.client_assigned {
-        client_assigned.quota = parent.delegated_quota;
-    }
-    Ok(())
+    Ok(delegation::note_quota(batch, at.inode, parent.delegated_quota)?)
 }
 
 fn return_delegations(

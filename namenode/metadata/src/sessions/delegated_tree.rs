@@ -38,7 +38,8 @@ pub(crate) fn delegate(
     }
     let shared = request.shared && batch.meta.feature_level >= SHARED_DELEGATIONS;
     let top = common_ancestor(batch, &request.inodes)?;
-    if top == ROOT_INODE {
+    // Earlier namenodes test the size first, and a group has to store the same outcome.
+    if top == ROOT_INODE || (!shared && dir_usage::tree(batch, top)?.inodes > MAX_DELEGATED_TREE) {
         return Err(refused("the tree is too large").into());
     }
     let quota = limits::nearest(batch, top)?;

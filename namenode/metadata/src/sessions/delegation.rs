@@ -161,7 +161,22 @@ pub(crate) fn enforce_quotas(
     let is_asked = request.checks_quota && batch.meta.feature_level >= SHARED_DELEGATIONS;
     if let Some(client_assigned) = &mut batch.client_assigned {
         client_assigned.held = own.is_none() || is_asked;
-        client_assigned.quota = own.map_or(0, |parent| parent.delegated_quota);
+    }
+    note_quota(batch, file.parent, own.map_or(0, |parent| parent.delegated_quota))
+}
+
+/// Notes the quota that a directory was delegated below, for an operation in it. If that is no longer its nearest one, the
+/// client has to return it: it would take a move from there into the quota for one within the quota.
+pub(crate) fn note_quota(batch: &mut Batch, directory: u64, quota: u64) -> Result<(), StoreError> {
+    let Some(client_assigned) = &mut batch.client_assigned else { return Ok(()) };
+    client_assigned.quota = quota;
+    // Once in a series is enough: a move in it that changes the nearest quota is noticed by itself.
+    if quota == 0 || !client_assigned.compared.insert(directory) {
+        return Ok(());
+    }
+    let has_left = records::tree(batch, directory)?.is_some() && limits::nearest(batch, directory)? != quota;
+    if let Some(client_assigned) = &mut batch.client_assigned {
+        client_assigned.limited |= has_left;
     }
     Ok(())
 }

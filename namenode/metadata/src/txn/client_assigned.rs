@@ -1,5 +1,7 @@
 //! Values that a client has already assigned to what its delegated operations create.
 
+use std::collections::BTreeSet;
+
 use cairn_proto::ErrorCode;
 use cairn_proto::store::InodeRange;
 
@@ -17,8 +19,12 @@ pub(crate) struct ClientAssigned {
     pub held: bool,
     /// The quota whose portion the client has used for the current operation; 0: none.
     pub quota: u64,
-    /// Whether delegated operations were done below a quota without a portion of it.
+    /// Whether delegated operations were done below a quota without a portion of it, or with a portion of another one.
     pub limited: bool,
+    /// The directories whose `delegated_quota` was compared with their nearest quota in this series.
+    pub compared: BTreeSet<u64>,
+    /// The limits that are known to have the session's portion of a quota, each with that quota.
+    pub covered: BTreeSet<(u64, u64)>,
 }
 
 impl ClientAssigned {

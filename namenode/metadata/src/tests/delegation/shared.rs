@@ -142,6 +142,63 @@ fn a_delegation_ends_below_a_quota_that_its_portion_does_not_count_in() {
 }
 
 #[test]
+fn a_delegation_ends_once_its_directory_was_moved_out_of_its_quota() {
+    let (mut dir, quota) = below_quotas();
+    let inside = dir.directory;
+    dir.cluster.mkdir("outer/q/u").unwrap();
+    let ask = Mkdir { at: at("outer/q/u/d"), delegate: true, delegate_shared: true, ..Mkdir::default() };
+    dir.directory = delegated_tree(dir.cluster.run(Op::Mkdir(ask))).directory.unwrap().inode;
+    dir.change_portion(quota, true);
+    let (file, chunk) = (dir.create("f"), dir.cluster.allocate());
+    let must_return = |dir: &mut DelegatedDir, op| {
+        let op = dir.delegated_op(op);
+        let mut done = dir.send(vec![op]);
+        opened(done.outcomes.remove(0)).unwrap();
+        done.must_return
+    };
+    let rename = |from, to| Op::Rename(Rename { from, to, ..Rename::default() });
+    let (there, here) = (child(dir.directory, "f"), child(inside, "f"));
+    assert!(!must_return(&mut dir, rename(there.clone(), here.clone())), "a move within the quota");
+    assert!(!must_return(&mut dir, rename(here.clone(), there.clone())));
+    dir.cluster.run(rename(at("outer/q/u"), at("u"))).unwrap();
+    assert!(dir.must_return_after("g"));
+    let (target, extents) = (Some(file_commit::Target::Inode(file)), vec![extent(0, chunk, 0, 10)]);
+    let files = vec![FileCommit { target, extents, ..FileCommit::default() }];
+    assert!(must_return(&mut dir, Op::Commit(CommitExtents { files })));
+    assert!(must_return(&mut dir, rename(there, here)));
+    dir.cluster.assert_sound();
+}
+
+#[test]
+fn all_portions_of_the_limit_that_lacks_room_are_recalled_at_once() {
+    let (mut dir, inner) = below_quotas();
+    let outer = dir.cluster.stat("outer").unwrap().inode;
+    let mut portions = Vec::new();
+    for quota in [inner, inner, outer] {
+        dir.cluster.session = dir.cluster.begin();
+        assert!(dir.change_portion(quota, true).is_held);
+        portions.push(DelegationConflict::with_portion(dir.cluster.session, quota));
+    }
+    for (path, recalled) in [("outer/q", &portions[..2]), ("outer", &portions[..])] {
+        let lower = Op::SetQuota(SetQuota { at: at(path), max_names: Some(2), ..SetQuota::default() });
+        let refused = dir.as_other(|other| other.submit(other.session, 1, 0, lower));
+        let Some(outcome::Result::Error(error)) = refused.result else { panic!("{refused:?}") };
+        let limit = DelegationConflict::recalled_portion(error.delegation.unwrap().directory).unwrap();
+        assert_eq!(dir.cluster.view(|view| crate::portion_recalls(view, limit).unwrap()), recalled);
+    }
+}
+
+#[test]
+fn a_portion_covers_nothing_behind_its_return_in_the_same_series() {
+    let (mut dir, quota) = below_quotas();
+    dir.change_portion(quota, true);
+    let create = |name| Op::Create(CreateFile { at: child(dir.directory, name), ..CreateFile::default() });
+    let ops = [create("f"), Op::ChangePortion(ChangePortion { quota, renew: false, names: 0 }), create("g")];
+    let ops = ops.into_iter().map(|op| dir.delegated_op(op)).collect();
+    assert!(dir.send(ops).must_return);
+}
+
+#[test]
 fn a_commit_that_no_portion_covers_is_checked() {
     let (mut dir, quota) = below_quotas();
     dir.change_portion(quota, true);
