@@ -127,8 +127,11 @@ impl Cluster {
 
     /// Returns the value of an extended attribute.
     pub async fn get_xattr(&self, cred: &fs::Cred, at: fs::NodeRef, name: Bytes) -> Result<Bytes> {
-        if is_xattr_name(&name) && self.client().lacks_xattrs(cred, &at) {
-            return Err(ErrorCode::NoAttribute.because(cairn_proto::path::shown(&name)));
+        if is_xattr_name(&name)
+            && let Some(all) = self.client().listed_xattrs(cred, &at)
+        {
+            let found = all.into_iter().find(|(known, _)| *known == &name[..]).map(|(_, value)| value);
+            return found.ok_or_else(|| ErrorCode::NoAttribute.because(cairn_proto::path::shown(&name)));
         }
         let ask = fs::GetXattr { at: Some(at), name };
         extract!(self.query(cred, Ask::GetXattr(ask)).await?, Answered::Bytes, "getxattr")
@@ -136,8 +139,8 @@ impl Cluster {
 
     /// Returns the names of all extended attributes.
     pub async fn list_xattr(&self, cred: &fs::Cred, at: fs::NodeRef) -> Result<Vec<Bytes>> {
-        if self.client().lacks_xattrs(cred, &at) {
-            return Ok(Vec::new());
+        if let Some(all) = self.client().listed_xattrs(cred, &at) {
+            return Ok(all.into_iter().map(|(name, _)| Bytes::from_static(name)).collect());
         }
         let ask = fs::ListXattr { at: Some(at) };
         let names = extract!(self.query(cred, Ask::ListXattr(ask)).await?, Answered::Names, "listxattr")?;

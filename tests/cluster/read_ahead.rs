@@ -68,6 +68,18 @@ fn a_listing_saves_the_requests_for_each_file_and_hides_no_change() {
         setxattr(directory.join(name), "user.colour", b"red", XattrFlags::empty()).unwrap();
         assert_eq!(getxattr(read.join(name), "user.colour", &mut [0u8; 8]), Ok(3), "{name}");
     }
+    let list_of = |directory: &Path| {
+        let shown = Command::new("getfacl").args(["-n", "002"]).current_dir(directory).output().unwrap();
+        String::from_utf8(shown.stdout).unwrap()
+    };
+    for entry in ["user:61000:r--", "user:61000:rw-"] {
+        assert!(
+            Command::new("setfacl").args(["-m", entry]).arg(written.join("002")).status().unwrap().success()
+        );
+        assert!(list_of(&read).contains(entry), "before a listing");
+        assert_eq!(fs::read_dir(&read).unwrap().count(), FILES + 2);
+        assert_eq!(list_of(&read), list_of(&written));
+    }
     assert_eq!(getxattr(read.join("001"), "colour", &mut [0u8; 8]), Err(Errno::OPNOTSUPP));
 }
 

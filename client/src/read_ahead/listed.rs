@@ -3,11 +3,13 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use bytes::Bytes;
+use cairn_proto::acl;
 use cairn_proto::fs::{Attr, ChunkInfo, InodeDetails, Layout};
 use prost::Message;
 use tokio::time::Instant;
 
-/// Number of inodes at which the table is full, as many as a session has leases. Each takes some 150 bytes.
+/// Number of inodes at which the table is full, as many as a session has leases. Each takes some 200 bytes, and its lists.
 const MAX_INODES: usize = 64 << 10;
 /// Size of the chunks' messages at which the table is full, in bytes. In memory they take about four times as much.
 const MAX_CHUNK_BYTES: usize = 1 << 20;
@@ -31,7 +33,13 @@ impl Listed {
 
     /// Adds the details of one page.
     pub(super) fn learn(&mut self, details: Vec<InodeDetails>, chunks: Vec<ChunkInfo>, now: Instant) {
-        self.inodes.extend(details.into_iter().map(|details| (details.inode, details)));
+        for mut details in details {
+            // As slices of the whole answer, they would keep that in memory.
+            for list in [&mut details.access_acl, &mut details.default_acl] {
+                *list = Bytes::copy_from_slice(list);
+            }
+            self.inodes.insert(details.inode, details);
+        }
         chunks.iter().for_each(|info| self.add_chunk(info, now));
     }
 
@@ -68,8 +76,17 @@ impl Listed {
         self.inodes.get(&attr.inode).filter(|details| details.version == attr.version)
     }
 
-    pub(super) fn lacks_xattrs(&self, attr: &Attr) -> bool {
-        self.details(attr).is_some_and(|details| details.no_xattrs)
+    /// Returns the names and values of all extended attributes of the inode, if they are known.
+    pub(super) fn xattrs(&self, attr: &Attr) -> Option<Vec<(&'static [u8], Bytes)>> {
+        let details = self.details(attr).filter(|details| details.no_xattrs)?;
+        let lists = [(acl::ACCESS, &details.access_acl), (acl::DEFAULT, &details.default_acl)];
+        Some(
+            lists
+                .into_iter()
+                .filter(|(_, list)| !list.is_empty())
+                .map(|(name, list)| (name, list.clone()))
+                .collect(),
+        )
     }
 
     /// Returns the whole layout of the file with these attributes.
@@ -99,7 +116,7 @@ mod tests {
         let extents = vec![Extent { chunk: 1, length: 10, ..Extent::default() }];
         let mut listed = Listed::default();
         listed.learn(
-            vec![InodeDetails { inode: 7, version: 3, no_xattrs: true, extents }],
+            vec![InodeDetails { inode: 7, version: 3, no_xattrs: true, extents, ..InodeDetails::default() }],
             vec![chunk(1)],
             now,
         );
@@ -110,9 +127,9 @@ mod tests {
     fn details_are_of_one_version() {
         let now = Instant::now();
         let (mut listed, attr) = listed(now);
-        assert!(listed.lacks_xattrs(&attr) && listed.layout(&attr, now).is_some());
+        assert!(listed.xattrs(&attr) == Some(Vec::new()) && listed.layout(&attr, now).is_some());
         for other in [Attr { version: 2, ..attr }, Attr { version: 4, ..attr }, Attr { inode: 8, ..attr }] {
-            assert!(!listed.lacks_xattrs(&other) && listed.layout(&other, now).is_none());
+            assert!(listed.xattrs(&other).is_none() && listed.layout(&other, now).is_none());
         }
         listed.learn(vec![InodeDetails { inode: 7, version: 3, ..InodeDetails::default() }], Vec::new(), now);
         assert_eq!(listed.layout(&attr, now), None, "no extents do not mean that the file is all hole");

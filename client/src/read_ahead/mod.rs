@@ -89,12 +89,17 @@ impl Client {
         (!self.namespace.delegations.has(attr.inode)).then_some(layout)
     }
 
-    /// Returns whether an inode certainly has no extended attributes: it was listed so, and is leased in that version.
-    pub(crate) fn lacks_xattrs(&self, cred: &fs::Cred, at: &fs::NodeRef) -> bool {
-        cred.uid == 0
-            && at.path.is_empty()
-            && !self.namespace.delegations.has(at.inode)
-            && matches!(self.channel.leased(at), Some(Ok(attr)) if self.known().listed.lacks_xattrs(&attr))
+    /// Returns all extended attributes of an inode, if a listing has told them, and the inode is leased in that version.
+    pub(crate) fn listed_xattrs(
+        &self,
+        cred: &fs::Cred,
+        at: &fs::NodeRef,
+    ) -> Option<Vec<(&'static [u8], Bytes)>> {
+        if cred.uid != 0 || !at.path.is_empty() || self.namespace.delegations.has(at.inode) {
+            return None;
+        }
+        let attr = self.channel.leased(at)?.ok()?;
+        self.known().listed.xattrs(&attr)
     }
 
     /// Returns bytes that a layout names.

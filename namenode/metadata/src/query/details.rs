@@ -1,4 +1,5 @@
-//! The details of a listing, which save a client a query for each entry: small layouts, and the absence of extended attributes.
+//! The details of a listing, which save a client a query for each entry: small layouts, access control lists, and the
+//! absence of other extended attributes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -9,6 +10,7 @@ use prost::Message;
 
 use crate::data::chunk;
 use crate::key;
+use crate::namespace::acl::List;
 use crate::namespace::permission::{READ, permits};
 use crate::records::{self, InodeRef};
 use crate::store::{StoreError, Table, View};
@@ -19,6 +21,8 @@ const MAX_FILE_BYTES: u64 = 4 << 20;
 /// signature, and a coded one takes kilobytes.
 const MAX_CHUNKS: usize = 256;
 const MAX_CHUNK_BYTES: usize = 256 << 10;
+/// Maximum size of an access control list that is listed, in bytes: twelve entries. In a shared directory, each file has one.
+const MAX_LIST_BYTES: usize = 100;
 
 /// Returns the details of inodes of the present state, and the chunks that they name.
 pub(super) fn of(
@@ -34,6 +38,12 @@ pub(super) fn of(
         let is_listed = has_small_layout(&inode)
             && permits(cred, &inode, READ)
             && (has_room || inode.extents.iter().all(|extent| chunks.contains_key(&extent.chunk)));
+        let [access_acl, default_acl] = List::ALL.map(|list| list.of(&inode).unwrap_or_default());
+        // Only a client that acts as root has the leases to use lists.
+        let list_bytes = if cred.uid == 0 { MAX_LIST_BYTES } else { 0 };
+        let no_xattrs = access_acl.len().max(default_acl.len()) <= list_bytes && !with_xattrs.contains(&id);
+        let [access_acl, default_acl] =
+            [access_acl, default_acl].map(|list| if no_xattrs { list.into() } else { Default::default() });
         let mut extents = if is_listed { inode.extents } else { Vec::new() };
         for chunk_id in extents.iter().map(|extent| extent.chunk).collect::<Vec<_>>() {
             if chunks.contains_key(&chunk_id) {
@@ -48,10 +58,15 @@ pub(super) fn of(
             chunk_bytes += info.encoded_len();
             chunks.insert(chunk_id, info);
         }
-        let no_xattrs =
-            inode.access_acl.is_empty() && inode.default_acl.is_empty() && !with_xattrs.contains(&id);
         if no_xattrs || !extents.is_empty() {
-            details.push(InodeDetails { inode: id, version: inode.version, no_xattrs, extents });
+            details.push(InodeDetails {
+                inode: id,
+                version: inode.version,
+                no_xattrs,
+                extents,
+                access_acl,
+                default_acl,
+            });
         }
     }
     Ok((details, chunks.into_values().collect()))

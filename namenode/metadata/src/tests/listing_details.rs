@@ -98,9 +98,12 @@ fn a_listing_tells_which_inodes_have_no_extended_attributes() {
         .into_iter()
         .zip([7, 5, 5])
         .flat_map(|(tag, bits)| [tag, 0, bits, 0, 255, 255, 255, 255]);
-    let value = [2, 0, 0, 0].into_iter().chain(entries).collect();
+    let value: bytes::Bytes = [2, 0, 0, 0].into_iter().chain(entries).collect();
+    let expected = value.clone();
     let name = "system.posix_acl_default".into();
     cluster.run(Op::SetXattr(SetXattr { at: at("d/inherits"), name, value, ..Default::default() })).unwrap();
-    let details = list(&cluster, "d", true).details;
+    let mut details = list(&cluster, "d", true).details;
+    let inherits = details.pop().unwrap();
+    assert!(inherits.no_xattrs && inherits.access_acl.is_empty() && inherits.default_acl == expected);
     assert_eq!(Vec::from_iter(details.iter().filter(|it| it.no_xattrs).map(|it| it.inode)), plain);
 }
