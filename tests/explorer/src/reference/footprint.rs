@@ -13,6 +13,8 @@ pub struct Footprint {
     toggles: Vec<Path>,
     /// The name that it gives to another file, without a moment in which it does not exist.
     replaces: Option<Path>,
+    /// The directory whose new entries get another group or mode afterwards.
+    hands_down: Option<Path>,
     inodes: Vec<u64>,
     changes_inodes: bool,
 }
@@ -26,6 +28,9 @@ impl Footprint {
             changes_inodes: !call.only_looks(),
             ..Footprint::default()
         };
+        if let Call::Chmod(path, _) | Call::Share(path, _) = call {
+            footprint.hands_down = Some(path.clone());
+        }
         match call {
             Call::List(path) | Call::Watch(path, _) => footprint.lists = Some(path.clone()),
             _ if call.only_looks() => {}
@@ -49,6 +54,7 @@ impl Footprint {
             Rule::NoFailure
         } else if other.replaces.iter().any(passes)
             || other.toggles.iter().any(|name| Some(name.parent()) == self.lists)
+            || self.toggles.iter().any(|name| Some(name.parent()) == other.hands_down)
             || other.changes_inodes && other.inodes.iter().any(|inode| self.inodes.contains(inode))
         {
             Rule::Status

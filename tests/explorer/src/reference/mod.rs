@@ -329,6 +329,8 @@ mod tests {
         for (steps, rule) in [
             ("& a put d/g 1x2; & b put d/h 1x3", Some(Rule::Exact)),
             ("& a put d/g 1x2; & b put d/g 1x3", None),
+            ("& a chmod d 6; & b put d/g 1x3", None),
+            ("& a put d/g 1x2; & b share d 0", None),
             ("& a rename d e; & b put d/g 1x3", None),
             ("& a put d/g 1x2; & b list d", Some(Rule::Status)),
             ("& a put d/g 1x2; & a rename d/g d/f; & b get pread d/f", Some(Rule::Status)),
