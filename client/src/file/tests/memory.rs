@@ -56,5 +56,10 @@ async fn pieces_and_layouts_of_many_files_take_bounded_memory() {
     }
     assert!(largest <= 20_000, "layouts took {largest} bytes");
     drop(files);
-    assert_eq!(known(), 0);
+    // A task in the background may still have a file for a moment.
+    let deadline = tokio::time::Instant::now() + Duration::from_secs(20);
+    while known() > 0 {
+        assert!(tokio::time::Instant::now() < deadline, "{} bytes of layouts are left", known());
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
 }
