@@ -85,6 +85,12 @@ def busy_s() -> float:
     return (user + nice + system + interrupts + soft_interrupts) / os.sysconf("SC_CLK_TCK")
 
 
+def disk_writes() -> int:
+    """The requests to write or to flush that the machine's disks have completed."""
+    disks = (disk for disk in Path("/sys/block").iterdir() if (disk / "device").exists())
+    return sum(int((disk / "stat").read_text().split()[4]) for disk in disks)
+
+
 def until(deadline: float, items: Iterable[Item]) -> Iterator[Item]:
     """At least one item."""
     for item in items:
@@ -334,6 +340,7 @@ def fsync(turn: Turn) -> None:
     times_ms = []
     with (turn.new_directory("fsync") / "log").open("ab", buffering=0) as file:
         os.fsync(file.fileno())
+        writes = disk_writes()
         with turn.rate("append 100 bytes and `fsync`", "appends") as count:
             for number in until(turn.deadline(3), range(turn.sizes.files)):
                 start = time.perf_counter()
@@ -341,8 +348,10 @@ def fsync(turn: Turn) -> None:
                 os.fsync(file.fileno())
                 times_ms.append((time.perf_counter() - start) * 1e3)
             count.done = len(times_ms)
+        writes = disk_writes() - writes
     for title, percent in (("median", 50), ("99th percentile", 99)):
         turn.figures.append(Figure(f"the same, {title}, ms", percentile(times_ms, percent), is_time=True))
+    turn.figures.append(Figure("the same, requests to the disk", writes / len(times_ms), is_time=True))
 
 
 # Reads come first: what a system still does after writes would slow them down.
