@@ -10,6 +10,7 @@ pub mod coding;
 mod datanode_name;
 mod delegation_conflict;
 pub mod error;
+mod extent;
 pub mod frame;
 pub mod inventory;
 pub mod limits;

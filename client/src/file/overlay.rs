@@ -447,19 +447,14 @@ fn extents_in(
 
 /// Adds an extent, to the last one if it continues that. False: there are `most` already.
 pub(crate) fn push_merged(extents: &mut Vec<fs::Extent>, next: fs::Extent, most: usize) -> bool {
-    let is_full = extents.len() >= most;
-    match extents.last_mut() {
-        Some(last)
-            if last.chunk == next.chunk
-                && last.chunk_offset + last.length == next.chunk_offset
-                && last.file_offset + last.length == next.file_offset =>
-        {
-            last.length += next.length;
-        }
-        _ if is_full => return false,
-        _ => extents.push(next),
+    if extents.last_mut().is_some_and(|last| last.absorb(&next)) {
+        return true;
     }
-    true
+    let has_room = extents.len() < most;
+    if has_room {
+        extents.push(next);
+    }
+    has_room
 }
 
 /// Returns the parts as one; a single part is not copied.

@@ -97,12 +97,7 @@ impl LayoutCache {
             layout.chunks.into_iter().map(|info| (info.chunk, super::sources(info).into())).collect();
         self.remove(start);
         // The extents of a rewritten file stay apart while a snapshot has them, but one request can read them.
-        layout.extents.dedup_by(|after, before| {
-            let continues = after.file_offset == before.file_offset + before.length
-                && (after.chunk, after.chunk_offset) == (before.chunk, before.chunk_offset + before.length);
-            before.length += if continues { after.length } else { 0 };
-            continues
-        });
+        layout.extents.dedup_by(|after, before| before.absorb(after));
         let window = Window { end: covered, extents: layout.extents, chunks };
         self.memory.fetch_add(window.bytes(), Ordering::Relaxed);
         self.windows.insert(start, window);

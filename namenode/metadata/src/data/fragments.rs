@@ -131,12 +131,7 @@ fn examine(
     step.records += page.len();
     let mut rest = page.get(MAX_EXTENTS).map(|left_out| left_out.file_offset);
     page.truncate(MAX_EXTENTS);
-    page.dedup_by(|after, before| {
-        let continues = after.file_offset == end_of(before)
-            && (after.chunk, after.chunk_offset) == (before.chunk, before.chunk_offset + before.length);
-        before.length += if continues { after.length } else { 0 };
-        continues
-    });
+    page.dedup_by(|after, before| before.absorb(after));
     let (mut chunks, mut movable, mut bytes) = (BTreeMap::new(), Vec::new(), 0);
     for fragment in rule.select(page) {
         let is_one_too_many = chunks.len() == MAX_SOURCES && !chunks.contains_key(&fragment.chunk);
