@@ -25,9 +25,14 @@ impl ErrSeq {
         self.latest = Some(error);
     }
 
+    /// Whether the latest error was not reported yet.
+    pub(crate) fn has_unreported(&self) -> bool {
+        self.count > self.reported
+    }
+
     /// Returns the latest error if it was not reported yet, and marks it as reported.
     pub(crate) fn take_unreported(&mut self) -> Option<Error> {
-        let is_unreported = self.count > self.reported;
+        let is_unreported = self.has_unreported();
         self.reported = self.count;
         self.latest.clone().filter(|_| is_unreported)
     }

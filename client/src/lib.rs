@@ -45,6 +45,7 @@ mod released_chunks;
 mod repeated_call;
 mod response_timer;
 mod session;
+mod succession;
 mod suspects;
 mod traffic;
 mod transaction;
@@ -64,6 +65,7 @@ pub use locks::Locked;
 pub use metadata::{FileType, Metadata, User};
 pub use metrics::Metrics;
 pub use probe::Probe;
+pub use succession::Succession;
 pub use traffic::for_user;
 
 /// The name of [`NamespaceSync`] in the first release.

@@ -76,6 +76,11 @@ impl OpenFiles {
         *self.lost.lock() = Some(error);
     }
 
+    /// Whether a file that is not open any more has lost bytes, and that was not reported.
+    pub(crate) fn has_unreported_error(&self) -> bool {
+        self.lost.lock().is_some()
+    }
+
     /// Returns a loss of written bytes that was not reported: the latest in open files, or else in closed ones.
     pub(crate) fn take_unreported_error(&self) -> Option<Error> {
         let files = self.files.all();

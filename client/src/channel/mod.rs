@@ -269,6 +269,12 @@ impl Channel {
         )
     }
 
+    /// Has the next message to the leader report these files as open, until [`Channel::close_file`].
+    pub(crate) fn report_open(&self, inodes: &[u64]) {
+        inodes.iter().for_each(|&inode| self.shared.open_files.open(inode));
+        self.shared.open_files.begin_stream();
+    }
+
     /// Closes a file that [`Channel::open_file`] has opened. The leader learns of it within a second.
     pub(crate) fn close_file(&self, inode: u64) {
         self.shared.open_files.close(inode, false);

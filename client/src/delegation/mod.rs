@@ -213,10 +213,17 @@ impl Delegations {
         self.lock().losses.take_unreported()
     }
 
-    #[cfg(test)]
-    /// Simulates the rejection of an acknowledged operation.
-    pub(crate) fn lose(&self, error: cairn_proto::Error) {
-        self.lock().losses.record(error);
+    /// Whether a change was lost, and that was not reported yet.
+    pub(crate) fn has_unreported_error(&self) -> bool {
+        self.lock().losses.has_unreported()
+    }
+
+    /// Records the loss of an acknowledged operation. False: this client has no delegations, and no sync would report it.
+    pub(crate) fn lose(&self, error: cairn_proto::Error) -> bool {
+        if self.enabled {
+            self.lock().losses.record(error);
+        }
+        self.enabled
     }
 
     /// Returns the number of local inodes, of delegated operations that are not done, and of all so far.

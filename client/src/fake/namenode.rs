@@ -185,7 +185,7 @@ impl Group {
 
     /// Expires a session, with the commits that the datanodes have on record.
     pub(crate) fn expire(&self, session: u64, commits: Vec<fs::CommitRecord>) {
-        let expire = fs::ExpireSession { session, commits };
+        let expire = fs::ExpireSession { session, commits, successor: 0 };
         self.shared.propose(fs::mutation::Op::ExpireSession(expire));
     }
 }
@@ -394,6 +394,13 @@ impl Namenode for Server {
         _: Request<cairn_proto::control::ForgetDatanodeRequest>,
     ) -> Result<Response<cairn_proto::control::ForgetDatanodeReply>, Status> {
         Err(Status::unimplemented("test"))
+    }
+
+    async fn succeed_session(
+        &self,
+        _: Request<cairn_proto::control::SucceedSessionRequest>,
+    ) -> Result<Response<cairn_proto::control::SucceedSessionReply>, Status> {
+        Err(Status::unimplemented("succeed_session"))
     }
 
     async fn end_session(

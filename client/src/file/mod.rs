@@ -172,7 +172,7 @@ impl File {
     }
 
     /// Records the loss of a write that was accepted, for the next flush to report.
-    pub(crate) fn record_loss(&self, error: Error) {
+    pub fn record_loss(&self, error: Error) {
         self.inode.state().fail(error);
     }
 
@@ -184,6 +184,11 @@ impl File {
     /// Fails if written bytes were lost that this descriptor has not reported, and does not count that as a report.
     pub(crate) fn check_losses(&self) -> Result<()> {
         self.descriptor.check(&self.inode.state()).cloned().map_or(Ok(()), Err)
+    }
+
+    /// Whether all writes are committed, and this descriptor has reported those that were lost.
+    pub fn is_flushed(&self) -> bool {
+        !self.inode.is_dirty() && self.check_losses().is_ok()
     }
 
     /// Returns the number of bytes that are written and not committed yet.

@@ -92,6 +92,13 @@ impl Namenode for Script {
         Err(Status::unimplemented("test"))
     }
 
+    async fn succeed_session(
+        &self,
+        _: Request<cairn_proto::control::SucceedSessionRequest>,
+    ) -> Result<Response<cairn_proto::control::SucceedSessionReply>, Status> {
+        Err(Status::unimplemented("succeed_session"))
+    }
+
     async fn end_session(
         &self,
         _: Request<cairn_proto::control::EndSessionRequest>,

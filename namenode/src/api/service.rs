@@ -17,7 +17,8 @@ use cairn_proto::control::{
     DashboardReply, DatanodeMessage, EndSessionReply, EndSessionRequest, ForgetDatanodeReply,
     ForgetDatanodeRequest, GetLeaderReply, GetLeaderRequest, MembershipReply, MembershipRequest,
     MetadataPart, NamenodeMessage, ReplyBatch, ScrubReply, ScrubRequest, SetDatanodeReply,
-    SetDatanodeRequest, SnapshotMetadataRequest, namenode_message,
+    SetDatanodeRequest, SnapshotMetadataRequest, SucceedSessionReply, SucceedSessionRequest,
+    namenode_message,
 };
 use cairn_proto::fs::AdminState;
 use cairn_proto::limits::FEATURE_LEVEL;
@@ -264,6 +265,20 @@ impl Namenode for NamenodeService {
     ) -> Result<Response<DashboardReply>, Status> {
         NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
         Ok(Response::new(dashboard::answer_peer(&self.node_state, self.leader(), request.into_inner()).await))
+    }
+
+    async fn succeed_session(
+        &self,
+        request: Request<SucceedSessionRequest>,
+    ) -> Result<Response<SucceedSessionReply>, Status> {
+        let caller = NamenodeService::authorize(&request, auth::may_query)?;
+        let reply =
+            async { sessions::succeed(&*self.leader()?, &auth::owner(&caller), request.into_inner()).await };
+        Ok(Response::new(reply.await.unwrap_or_else(|error| SucceedSessionReply {
+            error: Some(error.into()),
+            leader_address: self.node_state.leader_info().leader_address,
+            ..SucceedSessionReply::default()
+        })))
     }
 
     async fn end_session(

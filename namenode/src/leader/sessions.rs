@@ -6,6 +6,7 @@
 //!
 //! An administrator ends a session by having its renewals rejected, and so does the leader if the client ignores a recall
 //! for too long. The session still lasts until its lease is over, because its client may rely on the lease until then.
+//! Only a successor does not wait for that: it knows that the client has ended.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,12 +15,14 @@ use std::time::Duration;
 use cairn_metadata::records;
 use cairn_metadata::store::{Store, View};
 use cairn_planner::commit_recovery::Connected;
-use cairn_proto::control::EndSessionRequest;
+use cairn_proto::control::{EndSessionRequest, SucceedSessionReply, SucceedSessionRequest};
 use cairn_proto::fs::session_wait::Reason;
 use cairn_proto::fs::{ExpireSession, SessionWait, mutation};
+use cairn_proto::limits::SUCCESSORS;
 use cairn_proto::{DelegationConflict, Error, ErrorCode};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 
 use crate::fatal::FatalSignal;
 use crate::leader::open_recalls::OpenRecalls;
@@ -42,6 +45,8 @@ const MAX_LISTED_WAITS: usize = 64;
 pub struct Sessions {
     leases: Arc<Mutex<Option<Leases>>>,
     length: Duration,
+    /// A session has got a successor, which waits for its end.
+    succeeded: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
@@ -51,6 +56,8 @@ struct Leases {
     expiring: BTreeMap<u64, bool>,
     /// Sessions that are being ended; their renewals are rejected, too.
     ending: BTreeMap<u64, Ending>,
+    /// Sessions whose clients have ended, each with the session that gets its locks.
+    successors: BTreeMap<u64, u64>,
     recalls: OpenRecalls,
     /// The sessions that held up other clients at the last check.
     waits: BTreeMap<u64, SessionWait>,
@@ -89,7 +96,7 @@ impl Leases {
 impl Sessions {
     /// Creates leases of `length`.
     pub fn new(length: Duration) -> Sessions {
-        Sessions { leases: Arc::default(), length }
+        Sessions { leases: Arc::default(), length, succeeded: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Leases>> {
@@ -169,6 +176,21 @@ impl Sessions {
         Some(for_records.cloned().unwrap_or_else(|| leases.lease_wait(session, self.length, now)))
     }
 
+    /// Has a session end now. One that is being ended passes nothing on: its client was to be excluded.
+    fn succeed(&self, session: u64, successor: u64) -> Option<()> {
+        let mut guard = self.lock();
+        let leases = guard.as_mut()?;
+        let successor = if leases.ending.contains_key(&session) { 0 } else { successor };
+        if leases.successors.insert(session, successor).is_none() {
+            self.succeeded.notify_one();
+        }
+        Some(())
+    }
+
+    fn successor_of(&self, session: u64) -> u64 {
+        self.lock().as_ref().and_then(|leases| leases.successors.get(&session).copied()).unwrap_or(0)
+    }
+
     fn is_forced(&self, session: u64) -> bool {
         self.lock().as_ref().and_then(|leases| leases.ending.get(&session)).is_some_and(|ending| ending.force)
     }
@@ -215,12 +237,16 @@ impl Sessions {
         leases.renewed.retain(|session, _| existing.binary_search(session).is_ok());
         leases.expiring.retain(|session, _| existing.binary_search(session).is_ok());
         leases.ending.retain(|session, _| existing.binary_search(session).is_ok());
+        leases.successors.retain(|session, _| existing.binary_search(session).is_ok());
         for &session in existing {
             leases.renewed.entry(session).or_insert(now);
         }
-        let over = |renewed: &Instant| now.saturating_duration_since(*renewed) >= length;
-        let due: Vec<u64> =
-            leases.renewed.iter().filter(|(_, renewed)| over(renewed)).map(|(&session, _)| session).collect();
+        let is_due = |(session, renewed): &(&u64, &Instant)| {
+            let is_succeeded =
+                leases.successors.contains_key(session) && !leases.expiring.contains_key(session);
+            is_succeeded || now.saturating_duration_since(**renewed) >= length
+        };
+        let due: Vec<u64> = leases.renewed.iter().filter(is_due).map(|(&session, _)| session).collect();
         for &session in &due {
             // If the proposal is lost, it is repeated only after another lease.
             leases.renewed.insert(session, now);
@@ -266,7 +292,8 @@ impl Sessions {
         let mut recovering: BTreeMap<u64, Instant> = BTreeMap::new();
         loop {
             let is_fast = recovering.values().any(|since| since.elapsed() < FAST_RECOVERY);
-            tokio::time::sleep(if is_fast { RECOVERY_INTERVAL } else { interval }).await;
+            let _ =
+                timeout(if is_fast { RECOVERY_INTERVAL } else { interval }, self.succeeded.notified()).await;
             if !self.leads() {
                 recovering.clear();
                 continue;
@@ -292,7 +319,10 @@ impl Sessions {
             existing.sort_unstable();
             for session in self.overdue(&existing, now) {
                 recovering.entry(session).or_insert_with(|| {
-                    tracing::info!(session, "session lease expired");
+                    match self.successor_of(session) {
+                        0 => tracing::info!(session, "session lease expired"),
+                        successor => tracing::info!(session, successor, "session passes to a successor"),
+                    }
                     now
                 });
             }
@@ -312,7 +342,8 @@ impl Sessions {
                     tracing::info!(session, commits = commits.len(), "commits of a dead client recovered");
                 }
                 recovering.remove(&session);
-                let command = own(mutation::Op::ExpireSession(ExpireSession { session, commits }));
+                let successor = self.successor_of(session);
+                let command = own(mutation::Op::ExpireSession(ExpireSession { session, commits, successor }));
                 if let Err(error) = proposer.propose(command).await {
                     tracing::debug!(session, %error, "expiring the session failed; retrying");
                     match error.code {
@@ -355,6 +386,39 @@ pub async fn end(member: &Member, request: &EndSessionRequest) -> Result<Option<
     let Some(record) = member.view(|view| records::session(view, request.session))? else { return Ok(None) };
     let wait = member.sessions.end(request, Instant::now()).ok_or(ErrorCode::NoLeader)?;
     Ok(Some(SessionWait { client: record.client, ..wait }))
+}
+
+/// Has a session end at once, and its locks pass to another. Both have to belong to `owner`.
+pub async fn succeed(
+    member: &Member,
+    owner: &str,
+    SucceedSessionRequest { session, successor }: SucceedSessionRequest,
+) -> Result<SucceedSessionReply, Error> {
+    member.group.ensure_readable().await?;
+    let (level, old, new) = member.view(|view| {
+        let level = records::meta(view)?.unwrap_or_default().feature_level;
+        Ok((level, records::session(view, session)?, records::session(view, successor)?))
+    })?;
+    if level < SUCCESSORS {
+        return Err(ErrorCode::NotSupported
+            .because("the upgrade is not finalized; run `cairn admin finalize-upgrade`"));
+    }
+    let Some(new) = new.filter(|new| new.owner == owner) else {
+        return Err(ErrorCode::SessionExpired.because(format!("session {successor}")));
+    };
+    if let Some(old) = &old {
+        if old.owner != owner || session == successor {
+            return Err(
+                ErrorCode::NotPermitted.because(format!("session {session} is of another certificate"))
+            );
+        }
+        member.sessions.succeed(session, successor).ok_or(ErrorCode::NoLeader)?;
+    }
+    Ok(SucceedSessionReply {
+        is_over: old.is_none(),
+        inherited: new.inherited,
+        ..SucceedSessionReply::default()
+    })
 }
 
 /// Returns the sessions that hold up other clients, the longest wait first.
@@ -463,5 +527,17 @@ mod tests {
         assert!(!sessions.renew(1, back), "its end may be in the log");
         assert!(sessions.renew(2, back), "nobody has asked for its end");
         assert_eq!(sessions.overdue(&[1, 2, 3], back + LEASE), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_session_with_a_successor_is_due_at_once_and_one_that_is_excluded_passes_nothing_on() {
+        let (sessions, now) = (Sessions::new(LEASE), Instant::now());
+        sessions.lead();
+        sessions.end(&EndSessionRequest { session: 2, ..EndSessionRequest::default() }, now);
+        sessions.succeed(1, 3).and(sessions.succeed(2, 3)).unwrap();
+        assert_eq!(sessions.overdue(&[1, 2, 3], now), [1, 2]);
+        assert_eq!(sessions.overdue(&[1, 2, 3], now), [0; 0], "their expiry is under way");
+        assert_eq!([1, 2].map(|session| sessions.successor_of(session)), [3, 0]);
+        assert_eq!([1, 3].map(|session| sessions.renew(session, now)), [false, true]);
     }
 }

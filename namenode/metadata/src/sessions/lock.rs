@@ -173,6 +173,20 @@ pub(crate) fn release_all_of(batch: &mut Batch, session: u64) -> ApplyResult<()>
     Ok(())
 }
 
+/// Gives all locks of a session to another, under the same owners. They replace those that an owner has there.
+pub(crate) fn pass_all(batch: &mut Batch, from: u64, to: u64) -> ApplyResult<()> {
+    for inode in records::seconds(batch, Table::SessionLock, from)? {
+        let held = on_file(batch, inode)?;
+        for (old, ranges) in held.iter().filter(|(holder, _)| holder.session == from) {
+            let new = LockOwner { session: to, ..*old };
+            let replaced = held.iter().find(|(holder, _)| *holder == new).map_or(0, |(_, own)| own.len());
+            keep(batch, inode, *old, ranges.len(), &[])?;
+            keep(batch, inode, new, replaced, ranges)?;
+        }
+    }
+    Ok(())
+}
+
 /// Releases all locks on a file that is deleted.
 pub(crate) fn release_all_on(batch: &mut Batch, inode: u64) -> ApplyResult<()> {
     for (holder, held) in on_file(batch, inode)? {

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use cairn_proto::fs::{
     Command, ListSessions, OpenSession, Outcome, SessionInfo, SessionList, SessionOpened, answer, outcome,
 };
-use cairn_proto::limits::MAX_CLIENT_NAME;
+use cairn_proto::limits::{MAX_CLIENT_NAME, SUCCESSORS};
 use cairn_proto::store::Session;
 use cairn_proto::{Error, ErrorCode};
 
@@ -21,6 +21,8 @@ use crate::{key, records};
 
 /// Maximum number of sessions in one page.
 const MAX_LISTED: usize = 1000;
+/// Maximum number of predecessors that a session remembers. More than one matter if a successor ends while it takes over.
+const MAX_INHERITED: usize = 16;
 
 pub(crate) fn begin(batch: &mut Batch, request: &OpenSession) -> ApplyResult<outcome::Result> {
     if request.client.len() > MAX_CLIENT_NAME {
@@ -37,6 +39,21 @@ pub(crate) fn begin(batch: &mut Batch, request: &OpenSession) -> ApplyResult<out
     };
     batch.set_record(Table::Session, &key::one(id), &session);
     Ok(outcome::Result::Session(SessionOpened { session: id }))
+}
+
+/// Gives the locks of a session that is about to end to its successor, if both exist.
+pub(crate) fn pass_locks(batch: &mut Batch, from: u64, to: u64) -> ApplyResult<()> {
+    if to == 0 || to == from || batch.meta.feature_level < SUCCESSORS {
+        return Ok(());
+    }
+    let (Some(old), Some(mut new)) = (records::session(batch, from)?, records::session(batch, to)?) else {
+        return Ok(());
+    };
+    lock::pass_all(batch, from, to)?;
+    new.inherited.extend(old.inherited.into_iter().chain([from]));
+    new.inherited.drain(..new.inherited.len().saturating_sub(MAX_INHERITED));
+    batch.set_record(Table::Session, &key::one(to), &new);
+    Ok(())
 }
 
 /// Ends a session. Its chunks are sealed before anything is released that other clients may wait for.

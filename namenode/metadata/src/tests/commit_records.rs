@@ -37,7 +37,7 @@ fn record(number: u64, op: Op) -> CommitRecord {
 
 fn expire(cluster: &mut TestCluster, commits: Vec<CommitRecord>) {
     let session = cluster.session;
-    cluster.leader(Op::ExpireSession(ExpireSession { session, commits })).unwrap();
+    cluster.leader(Op::ExpireSession(ExpireSession { session, commits, successor: 0 })).unwrap();
 }
 
 #[test]

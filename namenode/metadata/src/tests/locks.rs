@@ -117,6 +117,26 @@ fn the_locks_of_a_session_end_with_it() {
 }
 
 #[test]
+fn a_successor_gets_the_locks_of_a_session_and_of_its_predecessors() {
+    let mut cluster = TestCluster::new();
+    let file = cluster.create("f").unwrap().inode;
+    assert!(cluster.lock(file, 1, Fcntl, range(0, 9, Exclusive)).unwrap());
+    assert!(cluster.lock(file, 2, Flock, range(0, 0, Shared)).unwrap());
+    let (first, second, third, other) = (cluster.session, cluster.begin(), cluster.begin(), cluster.begin());
+    let mut expire = |session, successor| {
+        cluster.leader(Op::ExpireSession(ExpireSession { session, successor, commits: Vec::new() })).unwrap();
+        cluster.assert_sound();
+        [Fcntl, Flock]
+            .map(|kind| cluster.get_lock(file, other, 1, kind, range(5, 5, Exclusive)))
+            .map(|it| (it.session, it.owner))
+    };
+    assert_eq!(expire(first, second), [(second, 1), (second, 2)]);
+    assert_eq!(expire(second, third), [(third, 1), (third, 2)]);
+    assert_eq!(expire(first, other), [(third, 1), (third, 2)], "a late repetition");
+    assert_eq!(expire(third, first), [(0, 0), (0, 0)], "a successor that has ended gets nothing");
+}
+
+#[test]
 fn the_locks_of_a_file_end_with_it() {
     let mut cluster = TestCluster::new();
     let file = cluster.create("f").unwrap().inode;

@@ -109,7 +109,7 @@ fn all_that_depends_on_the_size_waits_until_the_seal_has_committed_the_tail() {
     ] {
         assert_eq!(log.cluster.run(op.clone()).unwrap_err().code, ErrorCode::Delegated, "{op:?}");
     }
-    let expire = Op::ExpireSession(ExpireSession { session, commits: Vec::new() });
+    let expire = Op::ExpireSession(ExpireSession { session, ..Default::default() });
     assert_eq!(log.cluster.leader(expire.clone()).unwrap_err().code, ErrorCode::Delegated);
     assert_eq!(log.cluster.commit(inode, Vec::new()).unwrap_err().code, ErrorCode::Delegated);
     let dropped = log.commit(10, &[], false).unwrap_err();

@@ -1,0 +1,96 @@
+//! A process that goes on where another has ended: it takes over the open files and the locks of that one's sessions
+//! (`docs/protocols.md`, "Successors").
+
+use std::time::Duration;
+
+use cairn_proto::control::SucceedSessionRequest;
+use cairn_proto::limits::SUCCESSORS;
+use cairn_proto::{Error, Result, fs};
+
+use crate::Cluster;
+use crate::channel::RpcClient;
+use crate::credentials::root;
+
+/// Delay between two questions whether a session is over: it grows from the first value to the last.
+const POLL_DELAY: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
+
+/// The takeover of other sessions. Until it is dropped, the cluster keeps the files that they had open.
+pub struct Succession {
+    cluster: Cluster,
+    open: Vec<u64>,
+}
+
+impl Cluster {
+    /// Begins a takeover of sessions that had these files open.
+    pub fn succession(&self, open: Vec<u64>) -> Succession {
+        self.client().channel.report_open(&open);
+        Succession { cluster: self.clone(), open }
+    }
+
+    /// Fails unless the cluster can pass this client's locks to a successor.
+    pub async fn check_succession(&self) -> Result<()> {
+        self.client().channel.require(SUCCESSORS).await
+    }
+
+    /// Whether changes in delegated directories are acknowledged and not applied yet.
+    pub fn has_pending_changes(&self) -> bool {
+        self.client().namespace.delegations.has_pending()
+    }
+
+    /// Whether the end of this process would lose changes of names or of closed files, or the report that some are lost.
+    pub fn has_unsettled_changes(&self) -> bool {
+        let client = self.client();
+        self.has_pending_changes()
+            || client.namespace.delegations.has_unreported_error()
+            || client.open_files.has_unreported_error()
+            || client.open_files.dirty().iter().any(|file| self.opened(file.number()).is_none())
+    }
+
+    /// Records that a predecessor has lost such changes. They are reported as those of this client would be.
+    pub fn inherit_loss(&self, error: Error) {
+        let client = self.client();
+        if !client.namespace.delegations.lose(error.clone()) {
+            client.open_files.record_unreported_error(error);
+        }
+    }
+}
+
+impl Succession {
+    /// Returns this client's session, once the leader knows that it has the files open.
+    pub async fn session(&self) -> Result<u64> {
+        let channel = &self.cluster.client().channel;
+        let session = channel.session_in_time().await?;
+        // A mutation without effect, whose message brings the report of open files.
+        channel.mutate_in(&session, &root(), fs::mutation::Op::Close(fs::CloseInodes::default())).await?;
+        Ok(session.id())
+    }
+
+    /// Ends sessions whose clients have ended, and waits until their synced writes are committed. Returns the sessions whose
+    /// locks `successor` has now: not those that had expired before. Below feature level 10, they are left to expire.
+    pub async fn take_over(&self, successor: u64, predecessors: &[u64]) -> Result<Vec<u64>> {
+        let (channel, mut inherited) = (&self.cluster.client().channel, Vec::new());
+        if channel.stats().await?.feature_level < SUCCESSORS {
+            return Ok(inherited);
+        }
+        for &session in predecessors {
+            let ask = SucceedSessionRequest { session, successor };
+            let call = |mut stub: RpcClient| async move { stub.succeed_session(ask).await };
+            let mut delay = POLL_DELAY.0;
+            inherited = loop {
+                let reply = channel.call_leader(call, |reply| (&reply.error, &reply.leader_address)).await?;
+                if reply.is_over {
+                    break reply.inherited;
+                }
+                tokio::time::sleep(delay).await;
+                delay = POLL_DELAY.1.min(delay + delay / 4);
+            };
+        }
+        Ok(inherited)
+    }
+}
+
+impl Drop for Succession {
+    fn drop(&mut self) {
+        self.open.iter().for_each(|&inode| self.cluster.client().channel.close_file(inode));
+    }
+}
