@@ -12,6 +12,7 @@ pub mod connection_limit;
 pub mod disk;
 pub mod fd_passing;
 pub mod idle_connections;
+pub mod keeper;
 pub mod log_rate_limit;
 pub mod mountinfo;
 pub mod net;
