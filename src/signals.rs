@@ -28,6 +28,11 @@ impl Signals {
         Ok(Signals { interrupt, terminate, hangup })
     }
 
+    /// Leaves SIGHUP to another listener.
+    pub fn without_hangup(self) -> Signals {
+        Signals { hangup: None, ..self }
+    }
+
     /// Waits for the next signal, and returns the exit code for it.
     pub async fn recv(&mut self) -> u8 {
         tokio::select! {

@@ -52,6 +52,30 @@ pub(crate) struct DirectoryStream {
 }
 
 impl DirectoryStream {
+    /// Returns a stream that goes on at a [`DirectoryStream::position`] of another.
+    pub(crate) fn after(end: u64, names: &[Bytes]) -> DirectoryStream {
+        if names.is_empty() || end < names.len() as u64 {
+            return DirectoryStream::default();
+        }
+        DirectoryStream {
+            loaded: true,
+            page_start: end,
+            trail: names.iter().cloned().collect(),
+            ..DirectoryStream::default()
+        }
+    }
+
+    /// Returns the names after which the offsets from `from` to `to` go on, and the number of entries up to the last.
+    pub(crate) fn position(&self, from: u64, to: u64) -> (u64, Vec<Bytes>) {
+        let trail_start = self.page_start - self.trail.len() as u64;
+        let end = to.saturating_sub(DOTS).min(self.page_start + self.page.len() as u64);
+        let name = |entry: u64| match entry.checked_sub(self.page_start) {
+            Some(at) => self.page[at as usize].name.clone(),
+            None => self.trail[(entry - trail_start) as usize].clone(),
+        };
+        (end, (from.saturating_sub(DOTS + 1).max(trail_start)..end).map(name).collect())
+    }
+
     /// Returns the page that has to be listed to serve `offset`, or `None` if the offset can be served.
     ///
     /// To be called again after [`DirectoryStream::store_page`]: going far back takes several pages.
@@ -65,7 +89,7 @@ impl DirectoryStream {
             return match self.page.last() {
                 _ if self.ended => None,
                 Some(last) => Some(Fetch { after: last.name.clone(), start: page_end }),
-                None => None,
+                None => Some(self.fetch_before(page_end)),
             };
         }
         if entry >= self.page_start {
@@ -221,6 +245,27 @@ mod tests {
             offset = next;
         }
         assert_eq!((seen, names.0.len()), (1000, 0));
+    }
+
+    #[test]
+    fn a_successor_goes_on_anywhere_in_the_last_reply_although_the_listed_entries_are_removed() {
+        for (page, step, taken) in [(16, 5, 5), (16, 5, 2), (4, 100, 3), (7, 1, 1)] {
+            let mut names = Names::of(100, page);
+            let (mut stream, mut offset, mut seen) = (DirectoryStream::default(), DOTS, Vec::new());
+            while let (mut some, next) = read(&mut stream, &names, offset, step)
+                && !some.is_empty()
+            {
+                let (end, last) = stream.position(offset, next);
+                stream = DirectoryStream::after(end, &last);
+                // The reply was lost, and the request comes again.
+                assert_eq!(read(&mut DirectoryStream::after(end, &last), &names, offset, 1).0, some[..1]);
+                some.truncate(taken);
+                offset += some.len() as u64;
+                some.iter().for_each(|gone| _ = names.0.remove(gone));
+                seen.extend(some);
+            }
+            assert_eq!(seen, (0..100).map(name).collect::<Vec<_>>(), "{page} {step} {taken}");
+        }
     }
 
     #[test]

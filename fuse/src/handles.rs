@@ -9,6 +9,11 @@ use parking_lot::RwLock;
 use tokio::sync::Mutex;
 
 use crate::directory::DirectoryStream;
+use crate::succession::entries::{DirectoryEntry, FileEntry};
+use crate::succession::ledger::Recorded;
+
+/// Each process of a mount has 2 to this power numbers of its own.
+const NUMBER_BITS: u32 = 44;
 
 /// An open file description.
 pub(crate) struct FileHandle {
@@ -24,8 +29,10 @@ pub(crate) struct FileHandle {
     pub sync: bool,
     /// The session in which a lock was last taken through the handle, or 0.
     pub locked_in: AtomicU64,
-    /// Locks taken through the handle were lost: it must not be used any more.
-    pub lost: AtomicBool,
+    /// What a successor needs of it.
+    pub entry: Recorded<FileEntry>,
+    /// Number of changes through the handle that were not committed when they were acknowledged.
+    pub changes: AtomicU64,
     /// Number of expired sessions whose changed pages the kernel may still have. They must not be written.
     pub expired_pages: AtomicU64,
     /// A descriptor has been closed, so only a mapping may be left.
@@ -38,6 +45,13 @@ pub(crate) struct FileHandle {
     pub failed_end: AtomicU64,
 }
 
+impl FileHandle {
+    /// Whether locks taken through the handle were lost: it must not be used any more.
+    pub(crate) fn has_lost_locks(&self) -> bool {
+        self.entry.get().has_lost_locks
+    }
+}
+
 /// An open directory.
 pub(crate) struct DirectoryHandle {
     /// Its content, as it is read.
@@ -46,6 +60,8 @@ pub(crate) struct DirectoryHandle {
     pub names: NamespaceSync,
     /// The directory is read for the name of its `.snapshot`, which is not listed otherwise.
     pub for_snapshots: bool,
+    /// What a successor needs of it.
+    pub entry: Recorded<DirectoryEntry>,
 }
 
 /// Open files or directories by number.
@@ -54,18 +70,22 @@ pub(crate) struct Handles<T> {
     next: AtomicU64,
 }
 
-impl<T> Default for Handles<T> {
-    fn default() -> Handles<T> {
-        Handles { open: RwLock::default(), next: AtomicU64::new(1) }
-    }
-}
-
 impl<T> Handles<T> {
+    /// Returns an empty table for a process that has had so many predecessors.
+    pub(crate) fn after(predecessors: u64) -> Handles<T> {
+        Handles { open: RwLock::default(), next: AtomicU64::new((predecessors << NUMBER_BITS) + 1) }
+    }
+
     /// Stores a newly opened file or directory, and returns its number. Numbers are never reused.
-    pub(crate) fn insert(&self, thing: T) -> u64 {
+    pub(crate) fn insert(&self, make: impl FnOnce(u64) -> T) -> u64 {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        self.open.write().insert(number, Arc::new(thing));
+        self.insert_as(number, make(number));
         number
+    }
+
+    /// Stores a file or directory under the number that it has.
+    pub(crate) fn insert_as(&self, number: u64, thing: T) {
+        self.open.write().insert(number, Arc::new(thing));
     }
 
     /// Returns the file or directory with this number, while it is open.
@@ -90,11 +110,12 @@ mod tests {
 
     #[test]
     fn a_number_is_gone_once_closed_and_never_comes_back() {
-        let handles = Handles::default();
-        let first = handles.insert('a');
+        let handles = Handles::after(0);
+        let first = handles.insert(|_| 'a');
         assert_eq!(handles.get(first).as_deref(), Some(&'a'));
         handles.remove(first);
         assert!(handles.get(first).is_none());
-        assert_ne!(handles.insert('b'), first);
+        assert_ne!(handles.insert(|_| 'b'), first);
+        assert_ne!(Handles::after(1).insert(|_| 'c'), first);
     }
 }

@@ -16,6 +16,15 @@ const ATIME_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two checks of the open files for changes: under leases, and without, where each is a query.
 const FOLLOW_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
+/// Interval between two updates of the ledger.
+const LEDGER_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Takes the marks of changes out of the ledger that have become safe.
+pub(crate) async fn update_ledger(mount: Weak<MountState>) {
+    while mount.upgrade().map(|mount| mount.update_ledger()).is_some() {
+        tokio::time::sleep(LEDGER_INTERVAL).await;
+    }
+}
 
 /// Lets the record of the kernel's names age.
 pub(crate) async fn age_dentries(mount: Weak<MountState>) {

@@ -36,11 +36,30 @@ pub(crate) enum Effect {
 #[derive(Debug, Default)]
 pub(crate) struct Signal {
     raised: AtomicBool,
+    /// It is no signal of the program: the wait is to go on in the successor.
+    is_passing: AtomicBool,
     changed: Notify,
 }
 
 impl Signal {
+    /// Whether the wait was ended only so that it can be begun again.
+    pub(crate) fn is_passing(&self) -> bool {
+        self.is_passing.load(Ordering::Acquire)
+    }
+
     pub(crate) fn raise(&self) {
+        self.is_passing.store(false, Ordering::Release);
+        self.wake();
+    }
+
+    fn pass_on(&self) {
+        if !self.raised.load(Ordering::Acquire) {
+            self.is_passing.store(true, Ordering::Release);
+            self.wake();
+        }
+    }
+
+    fn wake(&self) {
         self.raised.store(true, Ordering::Release);
         self.changed.notify_waiters();
     }
@@ -101,7 +120,7 @@ impl Interrupts {
     ) -> RequestGuard {
         let since = Instant::now();
         self.0.lock().waiting.insert(unique, Waiting { pid, since, effect, interrupted: false, signal });
-        RequestGuard { interrupts: self.clone(), unique }
+        RequestGuard { interrupts: self.clone(), unique, since }
     }
 
     /// To be called just before the reply. Returns whether the request is unanswered, and prevents its abort.
@@ -156,6 +175,16 @@ impl Interrupts {
         }
     }
 
+    /// Ends the waits for locks, without an answer to their programs.
+    pub(crate) fn pass_on_lock_waits(&self) {
+        self.0
+            .lock()
+            .waiting
+            .values()
+            .filter_map(|waiting| waiting.signal.as_ref())
+            .for_each(|signal| signal.pass_on());
+    }
+
     /// Aborts the requests that have waited for `longest`, except for locks. The caller has to answer them.
     pub(crate) fn abort_overdue(&self, longest: Duration) -> Vec<u64> {
         let is_overdue = |waiting: &Waiting| waiting.signal.is_none() && waiting.since.elapsed() >= longest;
@@ -189,12 +218,16 @@ impl Interrupts {
 pub(crate) struct RequestGuard {
     interrupts: Interrupts,
     unique: u64,
+    since: Instant,
 }
 
 impl Drop for RequestGuard {
     fn drop(&mut self) {
         let mut requests = self.interrupts.0.lock();
-        requests.waiting.remove(&self.unique);
+        // A wait for a lock may have been begun again by now.
+        if requests.waiting.get(&self.unique).is_some_and(|waiting| waiting.since == self.since) {
+            requests.waiting.remove(&self.unique);
+        }
         requests.abandoned.remove(&self.unique);
     }
 }

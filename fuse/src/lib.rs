@@ -4,7 +4,8 @@
 //! permissions are checked, what is cached for how long) are in `docs/decisions/0005-mount.md`.
 //!
 //! A request comes from the `device`, arrives in `requests`, and is executed by one of `operations`, which share the
-//! `mount_state`. A part of that state is a record of what the kernel has cached (`kernel_cache`).
+//! `mount_state`. A part of that state is a record of what the kernel has cached (`kernel_cache`). With `succession`, another
+//! process goes on with the mount.
 
 mod atime;
 mod attr;
@@ -29,6 +30,7 @@ mod options;
 mod request_timeout;
 mod requests;
 mod sparse;
+mod succession;
 mod system_call;
 
 /// Limits of a mount, as `docs/limits.md` lists them.
@@ -42,3 +44,6 @@ pub use mount::{MountHandle, mount};
 pub use mount_point::{Unmounting, is_dead_soon, real_path, unmount, unmount_as, users_may_allow_other};
 pub use options::{Atime, MountOptions};
 pub use request_timeout::max_request_duration;
+pub use succession::KEPT_FILES;
+pub use succession::leave::Leaving;
+pub use succession::resume::{Claim, Inheritance};

@@ -13,6 +13,9 @@ use cairn_proto::lock;
 use parking_lot::{Mutex as StdMutex, MutexGuard};
 use tokio::sync::{Mutex, Notify};
 
+use crate::succession::entries::{FCNTL_LOCKS, FLOCK_LOCKS, LocksEntry};
+use crate::succession::ledger::{Key, Ledger};
+
 /// Maximum number of lock requests in flight. Requests of one owner are sent one after another.
 const MAX_CONCURRENT: usize = 64;
 /// Time after the close of a descriptor in which the kernel may still report that it was the last one.
@@ -27,6 +30,17 @@ pub(crate) struct LockOwner {
     pub kind: LockKind,
     /// The kernel's number for a process or an open file description.
     pub id: u64,
+}
+
+impl LockOwner {
+    fn key(self) -> Key {
+        [if self.kind == LockKind::Flock { FLOCK_LOCKS } else { FCNTL_LOCKS }, self.inode, self.id]
+    }
+
+    /// Returns the owner whose locks the ledger has under this key.
+    pub(crate) fn of_key([kind, inode, id]: Key) -> LockOwner {
+        LockOwner { inode, kind: if kind == FLOCK_LOCKS { LockKind::Flock } else { LockKind::Fcntl }, id }
+    }
 }
 
 /// Locks of one owner on one file.
@@ -78,19 +92,52 @@ pub(crate) struct Locks {
     held: StdMutex<BTreeMap<LockOwner, OwnerLocks>>,
     queue: StdMutex<WaitQueue>,
     owner_mutexes: [Mutex<()>; MAX_CONCURRENT],
+    ledger: Arc<Ledger>,
 }
 
-impl Default for Locks {
-    fn default() -> Locks {
+impl Locks {
+    /// Returns an empty table, which keeps a copy in `ledger`.
+    pub(crate) fn new(ledger: Arc<Ledger>) -> Locks {
         Locks {
             held: StdMutex::default(),
             queue: StdMutex::default(),
             owner_mutexes: std::array::from_fn(|_| Mutex::default()),
+            ledger,
         }
     }
-}
 
-impl Locks {
+    /// Adds locks of a predecessor.
+    pub(crate) fn restore(&self, owner: LockOwner, entry: LocksEntry) {
+        let LocksEntry { session, ranges, handles, is_releasing: releasing } = entry;
+        let locks = OwnerLocks {
+            session,
+            ranges,
+            handles: handles.into_iter().collect(),
+            releasing,
+            closed_at: None,
+        };
+        let mut held = self.held();
+        self.record(owner, Some(&locks));
+        held.insert(owner, locks);
+    }
+
+    /// Puts the locks that an owner has now into the ledger.
+    fn record(&self, owner: LockOwner, held: Option<&OwnerLocks>) {
+        let Some(OwnerLocks { session, ranges, handles, releasing, .. }) = held else {
+            return self.ledger.remove(owner.key());
+        };
+        let (ranges, handles) = (ranges.clone(), handles.iter().copied().collect());
+        self.ledger
+            .put(owner.key(), &LocksEntry { session: *session, ranges, handles, is_releasing: *releasing });
+    }
+
+    /// Waits until the requests that are under way have their answers.
+    pub(crate) async fn until_no_request(&self) {
+        for mutex in &self.owner_mutexes {
+            drop(mutex.lock().await);
+        }
+    }
+
     fn held(&self) -> MutexGuard<'_, BTreeMap<LockOwner, OwnerLocks>> {
         self.held.lock()
     }
@@ -130,6 +177,7 @@ impl Locks {
         if !entry.ranges.is_empty() {
             held.insert(owner, entry);
         }
+        self.record(owner, held.get(&owner));
         drop(held);
         if range.mode() != LockMode::Exclusive {
             self.released(owner);
@@ -155,6 +203,7 @@ impl Locks {
         let changes = |held: &OwnerLocks| held.ranges.iter().any(|held| held.mode != range.mode);
         if owner.kind == LockKind::Flock && held.get(&owner).is_some_and(changes) {
             held.remove(&owner);
+            self.record(owner, None);
             drop(held);
             self.released(owner);
             self.wake(owner.inode);
@@ -168,7 +217,11 @@ impl Locks {
 
     /// Marks all locks of the owner for release, because it has closed the file. False if there are none.
     pub(crate) fn mark_for_release(&self, owner: LockOwner) -> bool {
-        self.held().get_mut(&owner).map(|held| held.releasing = true).is_some()
+        let mut held = self.held();
+        let Some(held) = held.get_mut(&owner) else { return false };
+        held.releasing = true;
+        self.record(owner, Some(held));
+        true
     }
 
     /// Whether the owner's locks are still marked for release.
@@ -228,6 +281,7 @@ impl Locks {
             .into_iter()
             .filter_map(|owner| Some((owner, held.remove(&owner)?.handles.into_iter().collect())))
             .collect();
+        gone.iter().for_each(|(owner, _)| self.record(*owner, None));
         drop(held);
         gone.iter().for_each(|(owner, _)| self.released(*owner));
         gone
@@ -362,7 +416,7 @@ mod tests {
 
     #[test]
     fn released_ranges_are_not_recorded() {
-        let locks = Locks::default();
+        let locks = Locks::new(Ledger::for_tests());
         locks.update(owner(1), 7, 3, range(0, 9, LockMode::Exclusive));
         locks.update(owner(1), 7, 3, range(5, 9, LockMode::Unlocked));
         assert!(locks.overlaps(owner(1), &range(4, 8, LockMode::Shared)));
@@ -373,7 +427,7 @@ mod tests {
 
     #[test]
     fn the_last_close_of_a_handle_releases_its_locks_and_no_others() {
-        let locks = Locks::default();
+        let locks = Locks::new(Ledger::for_tests());
         locks.update(owner(1), 7, 3, all(LockMode::Shared));
         locks.update(owner(1), 8, 3, all(LockMode::Shared));
         locks.update(owner(2), 7, 3, all(LockMode::Shared));
@@ -385,7 +439,7 @@ mod tests {
 
     #[test]
     fn locks_may_be_released_shortly_after_a_close() {
-        let locks = Locks::default();
+        let locks = Locks::new(Ledger::for_tests());
         let open = |_| true;
         assert_eq!(locks.release_state(owner(1), open), ReleaseState::Released);
         locks.update(owner(1), 7, 3, all(LockMode::Exclusive));
@@ -403,7 +457,7 @@ mod tests {
 
     #[test]
     fn a_lost_session_loses_only_its_own_locks() {
-        let locks = Locks::default();
+        let locks = Locks::new(Ledger::for_tests());
         locks.update(owner(1), 7, 3, all(LockMode::Shared));
         locks.update(owner(2), 8, 4, all(LockMode::Shared));
         assert_eq!(locks.remove_session(3), [(owner(1), vec![7])]);
@@ -413,7 +467,7 @@ mod tests {
 
     #[test]
     fn a_rejected_change_of_an_flock_releases_the_old_one() {
-        let locks = Locks::default();
+        let locks = Locks::new(Ledger::for_tests());
         let flock = LockOwner { kind: LockKind::Flock, ..owner(1) };
         locks.update(flock, 7, 3, all(LockMode::Shared));
         locks.rejected(flock, &all(LockMode::Shared));
@@ -427,7 +481,7 @@ mod tests {
 
     #[test]
     fn the_oldest_of_conflicting_requests_is_first() {
-        let locks = Locks::default();
+        let locks = Locks::new(Ledger::for_tests());
         let first = locks.enqueue(owner(1), range(0, 9, LockMode::Exclusive));
         let second = locks.enqueue(owner(2), range(5, 5, LockMode::Shared));
         let beside = locks.enqueue(owner(3), range(10, 19, LockMode::Exclusive));
@@ -439,7 +493,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_waiter_is_woken_by_a_release() {
-        let locks = Locks::default();
+        let locks = Locks::new(Ledger::for_tests());
         locks.update(owner(1), 7, 3, all(LockMode::Exclusive));
         let waiter = locks.enqueue(owner(2), all(LockMode::Exclusive));
         locks.update(owner(1), 7, 3, all(LockMode::Unlocked));
@@ -450,7 +504,7 @@ mod tests {
     fn a_released_lock_makes_no_deadlock() {
         let held_by = |owner| LockConflict { range: None, session: 9, owner, attr: None };
         let byte = |at, mode| range(at, at, mode);
-        let locks = Locks::default();
+        let locks = Locks::new(Ledger::for_tests());
         // Each owner locks the next byte before it releases the last one, around and around.
         locks.update(owner(1), 7, 9, byte(0, LockMode::Exclusive));
         let two = locks.enqueue(owner(2), byte(0, LockMode::Exclusive));
@@ -471,7 +525,7 @@ mod tests {
 
     #[test]
     fn a_cycle_of_waiters_is_a_deadlock_and_a_chain_is_none() {
-        let locks = Locks::default();
+        let locks = Locks::new(Ledger::for_tests());
         let held_by = |owner, session| LockConflict { range: None, session, owner, attr: None };
         let one = locks.enqueue(owner(1), all(LockMode::Exclusive));
         let two = locks.enqueue(LockOwner { inode: 6, ..owner(2) }, all(LockMode::Exclusive));

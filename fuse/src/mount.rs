@@ -1,50 +1,94 @@
 //! Mounting: the session with the kernel, and its end.
 
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::{io, thread};
 
+use bytes::Bytes;
 use cairn_client::Cluster;
+use cairn_host::sd_notify::Stored;
 use cairn_ops::http::StatusSource;
-use cairn_proto::{Error, ErrorCode, Result};
+use cairn_proto::fs::{FileKind, NodeRef};
+use cairn_proto::{Error, ErrorCode, ROOT_INODE, Result};
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::Handle;
 
-use crate::device::attach::attach;
+use crate::credentials::ROOT;
+use crate::device::Device;
+use crate::device::attach::{attach, fixed_options};
 use crate::device::init::Terms;
-use crate::housekeeping::{abort_overdue_requests, age_dentries, follow_open_files, report_atimes};
+use crate::housekeeping::{
+    abort_overdue_requests, age_dentries, follow_open_files, report_atimes, update_ledger,
+};
 use crate::http_status::HttpStatus;
 use crate::mount_point;
 use crate::mount_state::MountState;
 use crate::options::MountOptions;
 use crate::request_timeout::RequestTimeout;
 use crate::requests::dispatch;
+use crate::succession::entries::{MOUNT, MountEntry};
+use crate::succession::leave::Leaving;
+use crate::succession::ledger::Ledger;
 
-/// Mounts `cluster`. Requests that have to wait run on `runtime`, which must live as long as the mount.
-///
-/// Returns as soon as the mount exists. Blocks for a short time only, so it may be called from anywhere.
-pub fn mount(cluster: Cluster, runtime: Handle, mut options: MountOptions) -> Result<MountHandle> {
+/// Mounts `cluster`, and returns as soon as the mount exists. Requests that have to wait run on the caller's runtime, which
+/// must live as long as the mount.
+pub async fn mount(cluster: Cluster, options: MountOptions) -> Result<MountHandle> {
+    let root = find_root(&cluster, &options.subdir).await?;
+    let mounted = tokio::task::spawn_blocking(move || mount_at(cluster, options, root)).await;
+    mounted.map_err(|error| ErrorCode::Io.because(format!("mounting: {error}")))?
+}
+
+/// Returns the inode of the directory to mount. The mount stays with it, wherever it is moved.
+async fn find_root(cluster: &Cluster, subdir: &str) -> Result<u64> {
+    let at = NodeRef {
+        inode: ROOT_INODE,
+        path: Bytes::copy_from_slice(subdir.trim_start_matches('/').as_bytes()),
+    };
+    let failed = |error: Error| error.code.because(format!("subdir {subdir:?}: {error}"));
+    let attr = cluster.stat(&ROOT, at, true).await.map_err(failed)?;
+    match attr.kind() {
+        FileKind::Directory => Ok(attr.inode),
+        _ => {
+            Err(ErrorCode::NotDirectory
+                .because(format!("subdir {subdir:?}: only a directory can be mounted")))
+        }
+    }
+}
+
+fn mount_at(cluster: Cluster, mut options: MountOptions, root: u64) -> Result<MountHandle> {
     options.mount_point = mount_point::real_path(&options.mount_point)?;
     mount_point::check(&options)?;
-    let path = options.mount_point.clone();
-    let device = attach(&options).map_err(|error| mount_error(&path, &error))?;
-    // From here on, an error drops the handle, which unmounts.
-    let mut handle = MountHandle { mount_point: path.clone(), ended: Arc::default(), mount: Weak::new() };
+    let (path, read_ahead_kib) = (options.mount_point.clone(), options.read_ahead_kib);
     let failed = |error: io::Error| ErrorCode::Io.because(format!("mounting on {}: {error}", path.display()));
-    let kernel_minor = device.init(terms(&options)).map_err(failed)?;
-    let mount = Arc::new(MountState::new(cluster, options, device, kernel_minor));
-    let weak = Arc::downgrade(&mount);
-    mount.cluster.on_session_lost(move |session| {
-        if let Some(mount) = weak.upgrade() {
-            let changed = mount.session_lost(session);
-            mount.discard_changed_pages();
-            tokio::spawn(async move {
-                for inode in changed {
-                    mount.refresh_changed_pages(inode).await;
-                }
-            });
-        }
+    let ledger = Arc::new(Ledger::create().map_err(failed)?);
+    let device = Device::new(attach(&options).map_err(|error| mount_error(&path, &error))?, root);
+    let started = device.init(terms(&options)).map_err(failed).and_then(|offer| {
+        let fixed = MountEntry {
+            mount_point: path.as_os_str().as_bytes().to_vec(),
+            cluster_id: cluster.cluster_id(),
+            root,
+            kernel_minor: offer.minor,
+            can_resend: offer.can_resend(),
+            default_permissions: options.default_permissions,
+            allow_other: options.allow_other,
+            fixed_options: fixed_options(&options),
+            successors: 0,
+        };
+        ledger.put([MOUNT, 0, 0], &fixed);
+        start(MountState::new(cluster, options, (device, &fixed), ledger, false), &[])
     });
+    let handle = started.inspect_err(|_| drop(mount_point::unmount(&path, true)))?;
+    mount_point::raise_read_ahead(&path, read_ahead_kib);
+    tracing::info!(mount_point = %path.display(), "mounted");
+    Ok(handle)
+}
+
+/// Serves a mount, beginning with the requests that a predecessor has passed on.
+pub(crate) fn start(mount: Arc<MountState>, passed_on: &[Bytes]) -> Result<MountHandle> {
+    let runtime = Handle::current();
+    passed_on.iter().for_each(|message| dispatch::begin_again(&mount, &runtime, message));
+    runtime.spawn(update_ledger(Arc::downgrade(&mount)));
     runtime.spawn(age_dentries(Arc::downgrade(&mount)));
     runtime.spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
     runtime.spawn(report_atimes(Arc::downgrade(&mount)));
@@ -53,8 +97,9 @@ pub fn mount(cluster: Cluster, runtime: Handle, mut options: MountOptions) -> Re
         runtime.spawn(abort_overdue_requests(Arc::downgrade(&mount), within));
     }
 
-    let (read_ahead_kib, ended) = (mount.options.read_ahead_kib, handle.ended.clone());
-    handle.mount = Arc::downgrade(&mount);
+    let (mount_point, weak) = (mount.options.mount_point.clone(), Arc::downgrade(&mount));
+    let end = Arc::<SessionEnd>::default();
+    let ended = end.clone();
     let session = move || {
         let served = serve(&mount, &runtime);
         if !mount.is_idle() {
@@ -63,10 +108,9 @@ pub fn mount(cluster: Cluster, runtime: Handle, mut options: MountOptions) -> Re
         drop(mount);
         ended.set(served.map_err(|error| ErrorCode::Io.because(format!("the FUSE session: {error}"))));
     };
-    thread::Builder::new().name("cairn-mount".into()).spawn(session).map_err(failed)?;
-    mount_point::raise_read_ahead(&path, read_ahead_kib);
-    tracing::info!(mount_point = %path.display(), "mounted");
-    Ok(handle)
+    let started = thread::Builder::new().name("cairn-mount".into()).spawn(session);
+    started.map_err(|error| ErrorCode::Io.because(format!("starting the mount's threads: {error}")))?;
+    Ok(MountHandle { mount_point, ended: end, mount: weak })
 }
 
 fn terms(options: &MountOptions) -> Terms {
@@ -147,6 +191,16 @@ impl MountHandle {
     /// Returns the mount point.
     pub fn mount_point(&self) -> &Path {
         &self.mount_point
+    }
+
+    /// Returns the files that a keeper has to have, so that the mount outlives this process.
+    pub fn kept_files(&self) -> io::Result<Stored> {
+        self.mount.upgrade().map_or(Ok(Stored::new()), |mount| mount.kept_files())
+    }
+
+    /// Commits everything, and makes programs wait for a successor. After an error, the mount goes on as before.
+    pub async fn leave(&self) -> Result<Leaving> {
+        self.mount.upgrade().ok_or_else(|| ErrorCode::Invalid.because("it is unmounted"))?.leave().await
     }
 
     /// Returns the number of requests so far, or `None` while a file or directory is open. Nobody has used the mount

@@ -30,13 +30,24 @@ use crate::operations::xattrs::DirectoryAcls;
 use crate::options::MountOptions;
 use crate::request_timeout::RequestTimeout;
 use crate::sparse::is_all_hole;
+use crate::succession::entries::{FileEntry, MountEntry};
+use crate::succession::leave::Activity;
+use crate::succession::ledger::{Ledger, Recorded};
+use crate::succession::readers::Readers;
+use crate::succession::unsynced::UnsyncedNames;
 
 /// One mount's view of a cluster.
 pub(crate) struct MountState {
     pub cluster: Cluster,
     pub options: MountOptions,
     pub files: Handles<FileHandle>,
+    /// Files that a predecessor had open, and that were lost with it or deleted since.
+    pub gone_files: Handles<Recorded<FileEntry>>,
     pub directories: Handles<DirectoryHandle>,
+    pub ledger: Arc<Ledger>,
+    pub unsynced_names: UnsyncedNames,
+    pub activity: Activity,
+    pub readers: Readers,
     pub kernel_cache: KernelCache,
     pub dentries: Dentries,
     pub aliases: Aliases,
@@ -73,26 +84,31 @@ pub(crate) fn child((parent, name): Name<'_>) -> Result<NodeRef> {
 }
 
 impl MountState {
-    /// Returns the state of a mount that serves no requests yet.
+    /// Returns the state of a mount that serves no requests yet. `has_lost_names`: a predecessor has lost changes of names.
     pub(crate) fn new(
         cluster: Cluster,
         options: MountOptions,
-        device: Device,
-        kernel_minor: u32,
-    ) -> MountState {
+        (device, fixed): (Device, &MountEntry),
+        ledger: Arc<Ledger>,
+        has_lost_names: bool,
+    ) -> Arc<MountState> {
         let entry_ttl = Ttl::new(options.entry_ttl, cluster.uses_leases());
-        MountState {
+        let mount = Arc::new(MountState {
             attr_ttl: Ttl::new(options.attr_ttl, cluster.uses_leases()),
             entry_ttl,
             generation: generation_of(&cluster.cluster_id()),
             cluster,
-            files: Handles::default(),
-            directories: Handles::default(),
+            files: Handles::after(fixed.successors),
+            gone_files: Handles::after(fixed.successors),
+            directories: Handles::after(fixed.successors),
+            unsynced_names: UnsyncedNames::new(&ledger, has_lost_names),
+            activity: Activity::default(),
+            readers: Readers::default(),
             kernel_cache: KernelCache::default(),
             dentries: Dentries::new(entry_ttl.longest()),
-            aliases: Aliases::default(),
+            aliases: Aliases::new(ledger.clone()),
             pending_reads: PendingReads::default(),
-            locks: Locks::default(),
+            locks: Locks::new(ledger.clone()),
             interrupts: Interrupts::default(),
             atimes: AtimeTracker::default(),
             directory_acls: DirectoryAcls::default(),
@@ -100,11 +116,25 @@ impl MountState {
             request_timeout: RequestTimeout::of_this_kernel(),
             searches: Searches::default(),
             device: Arc::new(device),
-            kernel_minor,
+            kernel_minor: fixed.kernel_minor,
             indirect_change: Mutex::new(Instant::now()),
             times: AtomicU64::new(0),
             options,
-        }
+            ledger,
+        });
+        let weak = Arc::downgrade(&mount);
+        mount.cluster.on_session_lost(move |session| {
+            if let Some(mount) = weak.upgrade() {
+                let changed = mount.session_lost(session);
+                mount.discard_changed_pages();
+                tokio::spawn(async move {
+                    for inode in changed {
+                        mount.refresh_changed_pages(inode).await;
+                    }
+                });
+            }
+        });
+        mount
     }
 
     /// Returns the credentials that the namenode gets for the caller.

@@ -24,6 +24,8 @@ pub enum Atime {
 pub struct MountOptions {
     /// The directory to mount on.
     pub mount_point: PathBuf,
+    /// The directory of the cluster that is mounted.
+    pub subdir: String,
     /// Reject every change.
     pub read_only: bool,
     /// Let other users than the mounting one access the mount.
@@ -69,6 +71,7 @@ impl MountOptions {
         let cores = thread::available_parallelism().map_or(2, usize::from);
         MountOptions {
             mount_point: mount_point.into(),
+            subdir: "/".into(),
             read_only: false,
             allow_other: false,
             default_permissions: true,

@@ -33,18 +33,31 @@ pub const DEFAULT_LOG_FILTER: &str = "info,openraft=error,s3s=off";
 /// Returns a channel that becomes true at the first SIGTERM, SIGINT or SIGHUP. Another SIGTERM or SIGINT ends
 /// the process at once.
 fn shutdown() -> Result<watch::Receiver<bool>> {
-    let mut signals = Signals::listen()?;
+    Ok(shutdown_by(Signals::listen()?, std::future::pending()))
+}
+
+/// As [`shutdown`], also when `asked` is ready. That does not count as a signal: both may have one cause.
+fn shutdown_by(
+    mut signals: Signals,
+    asked: impl Future<Output = ()> + Send + 'static,
+) -> watch::Receiver<bool> {
     let (send, receive) = watch::channel(false);
     tokio::spawn(async move {
-        signals.recv().await;
+        let was_asked = tokio::select! {
+            _ = signals.recv() => false,
+            () = asked => true,
+        };
         tracing::info!("shutting down; signal again to exit immediately");
         sd_notify::stopping();
         let _ = send.send(true);
+        if was_asked {
+            signals.recv().await;
+        }
         signals.insisted().await;
         tracing::warn!("second signal: exiting immediately");
         std::process::exit(i32::from(exit::FAILED));
     });
-    Ok(receive)
+    receive
 }
 
 /// Does `work` in a new runtime. Tasks that are left, such as a blocked read of stdin or the open files of a detached mount,

@@ -61,6 +61,12 @@ fn programs_that_have_shown_faults_behave_as_on_a_local_disk() {
         &mut explorer,
         "mounts defaults defaults; a put f 18x1; a stat f; b put f 7597x2; a copy range f g",
     );
+    // Open files, and what is written and delegated, outlive a restart.
+    replay(
+        &mut explorer,
+        "mounts defaults defaults; a mkdir d; a open 1 creat d/f; a put d/g 9x1; restart a; a put d/h 9x2; restart a
+         a unlink d/f; restart a; a fchmod 1 6; b stat d/g; settle",
+    );
     // A name from before a delegation is not trusted.
     replay(
         &mut explorer,

@@ -60,6 +60,7 @@ mod slow_links;
 mod snapshots;
 mod status;
 mod status_lines;
+mod succession;
 mod support;
 mod synced_writes;
 mod top;

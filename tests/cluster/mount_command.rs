@@ -63,6 +63,11 @@ fn mounted_with(directory: &Path) -> Option<String> {
 
 /// Returns the process that serves `directory`.
 fn server_of(directory: &Path) -> Option<Pid> {
+    process_of(directory, false)
+}
+
+/// Returns the process that serves `directory`, or its keeper.
+fn process_of(directory: &Path, is_keeper: bool) -> Option<Pid> {
     for entry in fs::read_dir("/proc").unwrap().flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else {
             continue;
@@ -70,17 +75,23 @@ fn server_of(directory: &Path) -> Option<Pid> {
         let arguments = fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let mut arguments = arguments.split(|&byte| byte == 0);
         let ours = arguments.next().is_some_and(|name| name.ends_with(b"mount.fuse.cairn"));
-        if ours && arguments.any(|argument| argument == text(directory).as_bytes()) {
+        let keeps = fs::read(entry.path().join("comm")).is_ok_and(|name| name == b"cairn-keeper\n");
+        if ours && keeps == is_keeper && arguments.any(|argument| argument == text(directory).as_bytes()) {
             return Some(Pid::from_raw(pid));
         }
     }
     None
 }
 
-/// Kills the process that serves `directory`, and only that.
+/// Kills the process that serves `directory`, and its keeper.
 fn kill_server(directory: &Path) {
     let server = server_of(directory).unwrap_or_else(|| panic!("nobody serves {}", directory.display()));
-    nix::sys::signal::kill(server, nix::sys::signal::Signal::SIGKILL).unwrap();
+    let status = fs::read_to_string(format!("/proc/{server}/status")).unwrap();
+    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok()).unwrap();
+    assert_eq!(fs::read_to_string(format!("/proc/{parent}/comm")).unwrap(), "cairn-keeper\n");
+    for process in [Pid::from_raw(parent), server] {
+        nix::sys::signal::kill(process, nix::sys::signal::Signal::SIGKILL).unwrap();
+    }
 }
 
 fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -169,6 +180,7 @@ fn a_mount_whose_process_was_killed_is_taken_away(cluster: &Cluster, point: &Pat
     assert_eq!(fs::read_to_string(point.join("kept")).unwrap(), "kept", "mounted over what was left behind");
     unmount(cluster, point);
     assert!(mounted_with(point).is_none());
+    wait_until("the keeper's end", || process_of(point, true).is_none());
 }
 
 fn the_options_uid_gid_and_umask_override_attributes(cluster: &Cluster, point: &Path) {

@@ -12,21 +12,21 @@ use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::unistd::{getgid, getuid};
 
-use super::{Device, PATH};
+use super::PATH;
 use crate::options::{Atime, MountOptions};
 
 /// The set-user-id program that mounts and unmounts for ordinary users.
 pub(crate) const HELPER: &str = "fusermount3";
 
 /// Mounts a new device as `options` say. Its first request is that of [`super::init`].
-pub(crate) fn attach(options: &MountOptions) -> io::Result<Device> {
+pub(crate) fn attach(options: &MountOptions) -> io::Result<File> {
     let device = File::options().read(true).write(true).open(PATH)?;
     let (fd, user, group) = (device.as_raw_fd(), getuid(), getgid());
     let own = format!("fd={fd},rootmode={:o},user_id={user},group_id={group}", libc::S_IFDIR);
     let data = fuse_options(options).fold(own, |list, option| format!("{list},{option}"));
     let flags = flags(options).into_iter().filter(|flag| flag.is_set).map(|flag| flag.bit).collect();
     match mount(Some(&*options.fs_name), &options.mount_point, Some("fuse.cairn"), flags, Some(&*data)) {
-        Ok(()) => Ok(Device(device)),
+        Ok(()) => Ok(device),
         Err(Errno::EPERM) => attach_by_helper(&options.mount_point, &helper_options(options)),
         Err(error) => Err(error.into()),
     }
@@ -58,6 +58,11 @@ fn fuse_options(options: &MountOptions) -> impl Iterator<Item = &'static str> {
     all.into_iter().filter_map(|(is_set, word)| is_set.then_some(word))
 }
 
+/// Returns the options that are fixed once the kernel has mounted.
+pub(crate) fn fixed_options(options: &MountOptions) -> String {
+    format!("{},subdir={}", helper_options(options), options.subdir)
+}
+
 fn helper_options(options: &MountOptions) -> String {
     // The helper takes a comma as the end of an option.
     let name = options.fs_name.replace('\\', "\\\\").replace(',', "\\,");
@@ -67,7 +72,7 @@ fn helper_options(options: &MountOptions) -> String {
 }
 
 /// The helper sends the device through the socket that `_FUSE_COMMFD` names, and ends.
-fn attach_by_helper(point: &Path, options: &str) -> io::Result<Device> {
+fn attach_by_helper(point: &Path, options: &str) -> io::Result<File> {
     let (ours, theirs) = UnixStream::pair()?;
     let ended = Command::new(HELPER)
         .args(["-o", options, "--"])
@@ -81,7 +86,7 @@ fn attach_by_helper(point: &Path, options: &str) -> io::Result<Device> {
     if !ended.status.success() {
         return Err(said());
     }
-    fd_passing::receive(&ours, &mut [0])?.1.map(Device).ok_or_else(said)
+    fd_passing::receive(&ours, &mut [0])?.1.ok_or_else(said)
 }
 
 #[cfg(test)]

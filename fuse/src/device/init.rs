@@ -5,7 +5,7 @@ use std::io;
 use bytes::BufMut;
 
 use super::request::{self, Operation};
-use super::{Device, MAX_WRITE, REQUEST_BYTES};
+use super::{Device, MAX_WRITE, REQUEST_BYTES, Received};
 
 const MAJOR: u32 = 7;
 /// The version that this code was written for, and the oldest whose messages have the same form.
@@ -42,6 +42,8 @@ const WANTED: &[(u32, &str)] = &[
 ];
 /// The request has a second word of capabilities.
 pub(super) const INIT_EXT: u32 = 30;
+/// The kernel can send requests again. It says so unasked.
+const HAS_RESEND: u32 = 39;
 const POSIX_ACL: (u32, &str) = (20, "POSIX_ACL");
 const REQUEST_TIMEOUT: (u32, &str) = (42, "REQUEST_TIMEOUT");
 
@@ -52,6 +54,13 @@ pub(crate) struct Offer {
     pub minor: u32,
     pub max_read_ahead: u32,
     pub capabilities: u64,
+}
+
+impl Offer {
+    /// Whether the kernel can send the requests again that a process has read and not answered.
+    pub(crate) fn can_resend(&self) -> bool {
+        self.capabilities >> HAS_RESEND & 1 == 1
+    }
 }
 
 /// What depends on the options of a mount.
@@ -65,10 +74,16 @@ pub(crate) struct Terms {
 }
 
 impl Device {
-    /// Answers the first request, and returns the minor version of the kernel's protocol.
-    pub(crate) fn init(&self, terms: Terms) -> io::Result<u32> {
+    /// Answers the first request, and returns what the kernel has offered.
+    pub(crate) fn init(&self, terms: Terms) -> io::Result<Offer> {
         let mut buffer = vec![0; REQUEST_BYTES];
-        let first = self.receive(&mut buffer)?.and_then(request::decode);
+        let first = loop {
+            match self.receive(&mut buffer)? {
+                Received::Request(message) => break request::decode(message),
+                Received::Nothing => {}
+                Received::Unmounted => break None,
+            }
+        };
         let Some((header, Operation::Init(offer))) = first else {
             return Err(io::Error::other("the kernel has ended the mount before it began"));
         };
@@ -85,7 +100,7 @@ impl Device {
             tracing::info!("older kernel: FUSE lacks {missing}; see \"Older kernels\" in docs/mounting.md");
         }
         self.answer(header.unique, Ok(&reply));
-        Ok(offer.minor)
+        Ok(offer)
     }
 }
 

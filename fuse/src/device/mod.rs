@@ -1,7 +1,8 @@
 //! The kernel's FUSE device, as `linux/fuse.h` and fuse(4) define it.
 //!
 //! [`attach`] mounts a device, [`init`] agrees on the protocol, [`request`] decodes what the kernel asks, and [`reply`]
-//! encodes the answers. Nothing here knows the cluster. Apart from the agreement, a device has no state in this process.
+//! encodes the answers. Nothing here knows the cluster. Apart from the agreement, a device has no state in this process,
+//! so another process can go on with it.
 
 pub(crate) mod attach;
 pub(crate) mod init;
@@ -11,8 +12,11 @@ pub(crate) mod request;
 
 use std::fs::File;
 use std::io::{self, IoSlice, Read, Write};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
 use bytes::BufMut;
+
+use self::request::{Header, Operation};
 
 /// Path of the device.
 pub(crate) const PATH: &str = "/dev/fuse";
@@ -27,24 +31,79 @@ const REPLY_HEADER_BYTES: usize = 16;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Node(pub u64);
 
+/// The node of a mount's root.
+const ROOT: Node = Node(1);
+
 /// The connection to the kernel of one mount.
 #[derive(Debug)]
-pub(crate) struct Device(File);
+pub(crate) struct Device {
+    file: File,
+    /// The inode that the kernel knows as [`ROOT`].
+    root: u64,
+}
+
+/// The end of a wait for a request.
+pub(crate) enum Received<'a> {
+    Request(&'a [u8]),
+    /// A signal has ended the wait.
+    Nothing,
+    Unmounted,
+}
 
 impl Device {
-    /// Waits for a request. Returns `None` once the file system is unmounted.
-    pub(crate) fn receive<'a>(&self, buffer: &'a mut [u8]) -> io::Result<Option<&'a [u8]>> {
-        loop {
-            match (&self.0).read(buffer) {
-                Ok(length) => return Ok(Some(&buffer[..length])),
-                Err(error) => match error.raw_os_error() {
-                    // ENOENT: the request was interrupted while it was being read.
-                    Some(libc::ENOENT | libc::EINTR | libc::EAGAIN) => {}
-                    Some(libc::ENODEV | libc::ECONNABORTED) => return Ok(None),
-                    _ => return Err(error),
-                },
-            }
+    /// Returns the device of a mount whose root is the inode `root`.
+    pub(crate) fn new(file: File, root: u64) -> Device {
+        Device { file, root }
+    }
+
+    /// Returns the descriptor. The mount lasts as long as any process has it open.
+    pub(crate) fn file(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
+    }
+
+    /// Returns the inode that is the mount's root.
+    pub(crate) fn root(&self) -> u64 {
+        self.root
+    }
+
+    /// Returns the node that a number in a request stands for.
+    fn node(&self, number: Node) -> Node {
+        if number == ROOT { Node(self.root) } else { number }
+    }
+
+    /// Returns the number by which the kernel knows a node.
+    pub(crate) fn number(&self, node: Node) -> Node {
+        if node.0 == self.root { ROOT } else { node }
+    }
+
+    /// Waits for a request.
+    pub(crate) fn receive<'a>(&self, buffer: &'a mut [u8]) -> io::Result<Received<'a>> {
+        match (&self.file).read(buffer) {
+            Ok(length) => Ok(Received::Request(&buffer[..length])),
+            Err(error) => match error.raw_os_error() {
+                // ENOENT: the request was interrupted while it was being read.
+                Some(libc::ENOENT | libc::EINTR | libc::EAGAIN) => Ok(Received::Nothing),
+                Some(libc::ENODEV | libc::ECONNABORTED) => Ok(Received::Unmounted),
+                _ => Err(error),
+            },
         }
+    }
+
+    /// Decodes a request; `None` if it has no header.
+    pub(crate) fn decode(&self, message: &[u8]) -> Option<(Header, Operation)> {
+        let (mut header, mut operation) = request::decode(message)?;
+        header.node = self.node(header.node);
+        if let Operation::Rename { to: other, .. } | Operation::Link { file: other, .. } = &mut operation {
+            *other = self.node(*other);
+        }
+        Some((header, operation))
+    }
+
+    /// Whether the file system is unmounted. Reads no request.
+    pub(crate) fn is_disconnected(&self) -> bool {
+        let mut watched = libc::pollfd { fd: self.file.as_raw_fd(), events: 0, revents: 0 };
+        // SAFETY: one entry is passed, which outlives the call.
+        unsafe { libc::poll(&mut watched, 1, 0) > 0 }
     }
 
     /// Answers a request with a body, or with an error number.
@@ -68,6 +127,6 @@ impl Device {
         fields.put_u32_ne((REPLY_HEADER_BYTES + body.len()) as u32);
         fields.put_i32_ne(status);
         fields.put_u64_ne(unique);
-        (&self.0).write_vectored(&[IoSlice::new(&header), IoSlice::new(body)]).map(drop)
+        (&self.file).write_vectored(&[IoSlice::new(&header), IoSlice::new(body)]).map(drop)
     }
 }

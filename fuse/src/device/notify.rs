@@ -9,6 +9,7 @@ use super::{Device, Node};
 
 const NOTIFY_INVAL_INODE: i32 = 2;
 const NOTIFY_STORE: i32 = 4;
+const NOTIFY_RESEND: i32 = 7;
 
 impl Device {
     /// Invalidates the attributes of a node, and replies with attributes that are on their way. Waits for no lock.
@@ -27,7 +28,7 @@ impl Device {
     /// Stores a byte in the page cache. A size that ends before it is raised, which no other notification does.
     pub(crate) fn store(&self, node: Node, offset: u64, byte: u8) -> io::Result<()> {
         let mut body = Vec::new();
-        body.put_u64_ne(node.0);
+        body.put_u64_ne(self.number(node).0);
         body.put_u64_ne(offset);
         body.put_u32_ne(1);
         body.put_u32_ne(0);
@@ -35,9 +36,14 @@ impl Device {
         self.notify(NOTIFY_STORE, &body)
     }
 
+    /// Has the kernel send the requests again that were read and not answered.
+    pub(crate) fn resend(&self) -> io::Result<()> {
+        self.notify(NOTIFY_RESEND, &[])
+    }
+
     fn invalidate(&self, node: Node, offset: i64, length: i64) -> io::Result<()> {
         let mut body = Vec::new();
-        body.put_u64_ne(node.0);
+        body.put_u64_ne(self.number(node).0);
         body.put_i64_ne(offset);
         body.put_i64_ne(length);
         self.notify(NOTIFY_INVAL_INODE, &body)

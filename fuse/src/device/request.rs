@@ -26,6 +26,13 @@ pub(crate) struct Header {
     pub caller: Caller,
 }
 
+impl Header {
+    /// Whether an earlier process of the mount has read the request, and has ended without an answer.
+    pub(crate) fn is_resent(&self) -> bool {
+        self.unique >> 63 == 1
+    }
+}
+
 /// The mode of a new inode: the requested one, and the umask that an access control list may override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NewMode {

@@ -9,11 +9,14 @@
 //! nodes are the cluster's inode numbers, and an alias contains the number, so no request needs a table.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use cairn_proto::snapshot::is_inside;
 use parking_lot::Mutex;
 
 use crate::device::Node;
+use crate::succession::entries::ALIAS;
+use crate::succession::ledger::Ledger;
 
 /// Inode numbers are far below 2 to this power. The highest bit marks those in snapshots, which need no alias.
 const INODE_BITS: u32 = 50;
@@ -34,10 +37,30 @@ struct State {
 }
 
 /// The aliases that the kernel of one mount knows.
-#[derive(Default)]
-pub(crate) struct Aliases(Mutex<State>);
+pub(crate) struct Aliases(Mutex<State>, Arc<Ledger>);
 
 impl Aliases {
+    /// Returns an empty table, which keeps a copy in `ledger`.
+    pub(crate) fn new(ledger: Arc<Ledger>) -> Aliases {
+        Aliases(Mutex::default(), ledger)
+    }
+
+    /// Adds the aliases of a predecessor, the oldest first, each with the number of the kernel's references.
+    pub(crate) fn restore(&self, aliases: impl Iterator<Item = (Node, u64)>) {
+        let mut state = self.0.lock();
+        for (node, references) in aliases {
+            state.aliases.entry(node.inode()).or_default().push((node, references));
+            state.made = state.made.max(node.0 >> INODE_BITS);
+        }
+    }
+
+    fn record(&self, node: Node, references: u64) {
+        match references {
+            0 => self.1.remove([ALIAS, node.0, 0]),
+            _ => self.1.put([ALIAS, node.0, 0], &references),
+        }
+    }
+
     /// Returns the node that names of the inode lead to.
     pub(crate) fn current(&self, inode: u64) -> Node {
         self.0.lock().aliases.get(&inode).and_then(|all| all.last()).map_or(Node(inode), |(node, _)| *node)
@@ -64,8 +87,14 @@ impl Aliases {
         let mut state = self.0.lock();
         let all = state.aliases.entry(node.inode()).or_default();
         match all.iter_mut().find(|(alias, _)| *alias == node) {
-            Some((_, references)) => *references += 1,
-            None => all.push((node, 1)),
+            Some((_, references)) => {
+                *references += 1;
+                self.record(node, *references);
+            }
+            None => {
+                all.push((node, 1));
+                self.record(node, 1);
+            }
         }
     }
 
@@ -76,6 +105,7 @@ impl Aliases {
             let Some(all) = state.aliases.get_mut(&node.inode()) else { continue };
             all.retain_mut(|(alias, references)| {
                 *references = references.saturating_sub(if *alias == node { dropped } else { 0 });
+                self.record(*alias, *references);
                 *references > 0
             });
             if all.is_empty() {
@@ -93,7 +123,7 @@ mod tests {
 
     #[test]
     fn an_alias_stands_for_its_inode_while_the_kernel_has_it() {
-        let aliases = Aliases::default();
+        let aliases = Aliases::new(Ledger::for_tests());
         let alias = aliases.create(7);
         assert!(alias != Node(7) && alias != aliases.create(7) && alias.inode() == 7);
         aliases.referenced(alias);
@@ -107,7 +137,7 @@ mod tests {
 
     #[test]
     fn aliases_and_inodes_in_snapshots_stay_apart() {
-        let aliases = Aliases::default();
+        let aliases = Aliases::new(Ledger::for_tests());
         assert!((0..2 * MAX_ALIAS).map(|_| aliases.create(7)).all(|alias| alias.0 > 7 && alias.inode() == 7));
         let inside = number(MAX_SNAPSHOTS - 1, 7);
         assert_eq!(Node(inside).inode(), inside);

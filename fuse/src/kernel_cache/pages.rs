@@ -143,7 +143,11 @@ impl MountState {
     ) -> Result<()> {
         self.pending_reads.until_prompt(inode).await;
         let (device, mut nodes) = (self.device.clone(), self.aliases.all(inode));
-        let all = move || nodes.try_for_each(|node| notify(&device, node));
+        let notifying = Arc::clone(&self.activity.notifying).read_owned().await;
+        let all = move || {
+            let _notifying = notifying;
+            nodes.try_for_each(|node| notify(&device, node))
+        };
         let notified = tokio::task::spawn_blocking(all).await.unwrap_or_else(|error| Err(error.into()));
         notified
             .map_err(|error| ErrorCode::Io.because(format!("the kernel's pages of inode {inode}: {error}")))

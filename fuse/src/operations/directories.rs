@@ -2,17 +2,19 @@
 
 use std::time::Instant;
 
+use cairn_proto::Result;
 use cairn_proto::fs::{Attr, DirectoryEntry};
 use cairn_proto::snapshot::{SNAPSHOT_DIR_NAME, is_inside, number};
-use cairn_proto::{ROOT_INODE, Result};
 use tokio::sync::Mutex;
 
 use crate::credentials::{Caller, ROOT};
 use crate::device::Node;
 use crate::device::reply::Listing;
-use crate::directory::{DOTS, PageRequest};
+use crate::directory::{DOTS, DirectoryStream, PageRequest};
 use crate::handles::DirectoryHandle;
 use crate::mount_state::{MountState, node};
+use crate::succession::entries;
+use crate::succession::ledger::Recorded;
 
 /// Entries requested at a time: more than one reply holds, and little memory for a thousand open directories.
 const PAGE_ENTRIES: u32 = 512;
@@ -26,8 +28,18 @@ impl MountState {
         self.check_path(caller, directory, Some(&attr)).await?;
         self.require(caller, inode, libc::R_OK).await?;
         let for_snapshots = self.searches.end(caller.pid, inode);
-        let handle = DirectoryHandle { stream: Mutex::default(), names: self.cluster.names(), for_snapshots };
-        Ok(self.directories.insert(handle))
+        let entry = entries::DirectoryEntry { for_snapshots, ..Default::default() };
+        Ok(self.directories.insert(|number| self.directory_handle(number, entry)))
+    }
+
+    /// Returns the handle with this number of a directory that has been read as far as `entry` says.
+    pub(crate) fn directory_handle(&self, number: u64, entry: entries::DirectoryEntry) -> DirectoryHandle {
+        DirectoryHandle {
+            stream: Mutex::new(DirectoryStream::after(entry.end, &entry.names)),
+            names: self.cluster.names(),
+            for_snapshots: entry.for_snapshots,
+            entry: Recorded::new(&self.ledger, [entries::DIRECTORY, number, 0], entry),
+        }
     }
 
     /// Adds the entries from `offset` on to `reply`, as long as it has room.
@@ -36,7 +48,7 @@ impl MountState {
     pub(crate) async fn readdir(
         &self,
         directory: Node,
-        DirectoryHandle { stream, for_snapshots, .. }: &DirectoryHandle,
+        DirectoryHandle { stream, for_snapshots, entry: recorded, .. }: &DirectoryHandle,
         offset: u64,
         reply: &mut Listing,
     ) -> Result<()> {
@@ -70,6 +82,7 @@ impl MountState {
         }
         // After a change through this mount, the page's attributes may be outdated.
         let request = stream.request.filter(|request| request.changes == self.cluster.changes());
+        let mut end = offset;
         for (next, DirectoryEntry { name, attr }) in stream.entries(offset.max(DOTS)) {
             let Some(attr) = attr else { continue };
             let open = self.cluster.opened(attr.inode);
@@ -82,9 +95,11 @@ impl MountState {
             self.atimes.apply(&mut shown);
             let entry = || self.listed_entry((directory, name), &shown, request?.at.elapsed());
             if !reply.add(name, &self.kernel_attr(&shown), next, entry) {
-                return Ok(());
+                break;
             }
+            end = next;
         }
+        recorded.update(|entry| (entry.end, entry.names) = stream.position(offset, end));
         Ok(())
     }
 
@@ -92,7 +107,7 @@ impl MountState {
     async fn parent_in_listing(&self, directory: Node, own: Attr) -> Attr {
         let names = self.dentries.of(directory, |_| !is_inside(own.inode));
         match names.first() {
-            _ if own.inode == ROOT_INODE => own,
+            _ if own.inode == self.device.root() => own,
             Some(dentry) => Attr { inode: dentry.parent.inode(), ..own },
             None => self.parent_of(own.inode).await.unwrap_or(own),
         }

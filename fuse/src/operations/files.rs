@@ -19,6 +19,8 @@ use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::pages::ALL;
 use crate::mount_state::{MountState, child};
 use crate::sparse::is_all_hole;
+use crate::succession::entries::{FILE, FileEntry};
+use crate::succession::ledger::Recorded;
 
 /// Maximum number of attempts to create a file whose name is taken at each create and free at each lookup.
 const MAX_CREATE_ATTEMPTS: usize = 8;
@@ -27,7 +29,7 @@ const MAX_PROTECTED_SIZE: u64 = 8 << 20;
 
 impl Write {
     /// Whether the data goes to the end of the file, wherever that is.
-    fn is_append(self) -> bool {
+    pub(crate) fn is_append(self) -> bool {
         self.flags & libc::O_APPEND != 0 && !self.from_cache
     }
 
@@ -152,7 +154,7 @@ impl MountState {
         // must not find pages there.
         let sets_atime = !wanted.no_atime && self.read_updates_atime(&attr);
         let current = self.kernel_cache.keep_pages(inode, attr.version) && !sets_atime;
-        Ok(self.opened(file, wanted, current))
+        Ok(self.opened(file, flags, current))
     }
 
     /// An open returns no attributes to the kernel, which would go on with its old size.
@@ -225,26 +227,37 @@ impl MountState {
         }
         let attr = file.attr();
         let current = self.kernel_cache.keep_pages(inode, attr.version);
-        Ok((self.created_entry(caller, name, &attr), self.opened(file, wanted, current)))
+        Ok((self.created_entry(caller, name, &attr), self.opened(file, flags, current)))
     }
 
-    fn opened(&self, file: Handle, wanted: OpenFlags, pages_are_current: bool) -> Opened {
-        let handle = FileHandle {
+    fn opened(&self, file: Handle, flags: i32, pages_are_current: bool) -> Opened {
+        let wanted = OpenFlags::from(flags);
+        // The truncation may wait for the file's next commit.
+        let is_unsynced = wanted.truncate && !file.is_flushed();
+        let entry = FileEntry { inode: file.inode(), flags, is_unsynced, has_lost_locks: false };
+        let handle = self.files.insert(|number| self.file_handle(number, file, entry));
+        Opened { handle, flags: wanted.kernel_flags(pages_are_current) }
+    }
+
+    /// Returns the handle with this number of a file that this process has opened.
+    pub(crate) fn file_handle(&self, number: u64, file: Handle, entry: FileEntry) -> FileHandle {
+        let wanted = OpenFlags::from(entry.flags);
+        FileHandle {
             opened_at: file.attr().version,
             file,
             readable: wanted.readable,
             writable: wanted.writable,
             failed_end: AtomicU64::new(0),
             locked_in: AtomicU64::new(0),
-            lost: AtomicBool::new(false),
+            entry: Recorded::new(&self.ledger, [FILE, number, 0], entry),
+            changes: AtomicU64::new(0),
             was_closed: AtomicBool::new(false),
             expired_pages: AtomicU64::new(0),
             // For cached files, the kernel requests a sync after each write by itself.
             sync: (wanted.sync || self.options.sync) && wanted.writable && wanted.uncached(),
             no_atime: wanted.no_atime,
             uncached: wanted.uncached(),
-        };
-        Opened { handle: self.files.insert(handle), flags: wanted.kernel_flags(pages_are_current) }
+        }
     }
 
     /// Truncates the file to zero bytes, after all earlier writes of this mount. Fails if there is no space to write as
@@ -274,6 +287,7 @@ impl MountState {
         let length = u32::try_from(data.len()).map_err(|_| ErrorCode::TooLarge.because("a write"))?;
         let end = write.offset.saturating_add(length.into());
         let written = self.write_data(caller, handle, write, data).await;
+        handle.note_change();
         match written {
             Ok(()) => self.kernel_cache.resized(handle.file.inode(), |size| size.max(end)),
             Err(_) if write.is_direct() => _ = handle.failed_end.fetch_max(end, Ordering::AcqRel),
@@ -362,12 +376,18 @@ impl MountState {
 
     /// Executes an `fsync`.
     pub(crate) async fn sync(&self, handle: &FileHandle) -> Result<()> {
+        let changes = handle.changes();
         let synced = handle.file.sync().await;
+        if synced.is_ok() {
+            handle.note_synced(changes);
+            self.settle_names();
+        }
         synced.map(drop).inspect_err(|_| self.kernel_cache.mark_pages_invalid(handle.file.inode()))
     }
 
     /// Closes a handle whose last descriptor is closed and whose mappings are gone.
     pub(crate) async fn release(self: &Arc<MountState>, number: u64) {
+        self.gone_files.remove(number);
         let Some(handle) = self.files.remove(number) else { return };
         let inode = handle.file.inode();
         // Mappings may have written after the last close.
@@ -380,7 +400,16 @@ impl MountState {
             );
         }
         self.unlock_closed(&handle, number).await;
+        // Its writes are those of a closed file from now on.
+        let is_unsynced = handle.entry.get().is_unsynced && handle.file.dirty_bytes() > 0;
+        if is_unsynced {
+            self.unsynced_names.set();
+        }
         drop(handle);
+        if is_unsynced {
+            // The mark may have been removed while the file still counted as open.
+            self.unsynced_names.set();
+        }
         // It may have been removed while it was open.
         self.free_space().await;
     }

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use cairn_proto::fs::{Attr, NodeRef};
 use cairn_proto::snapshot::parts;
-use cairn_proto::{ErrorCode, ROOT_INODE, Result};
+use cairn_proto::{ErrorCode, Result};
 
 use crate::credentials::{Caller, ROOT};
 use crate::device::reply::Entry;
@@ -21,7 +21,7 @@ impl MountState {
     pub(crate) fn generation(&self, inode: u64) -> u64 {
         // The kernel created the root before its first request, and another generation means
         // another inode to it.
-        if inode == ROOT_INODE { 0 } else { self.generation }
+        if inode == self.device.root() { 0 } else { self.generation }
     }
 
     /// Looks up `.` or `..` in an inode that the kernel knows from a handle; `None` for an ordinary name.
@@ -37,6 +37,7 @@ impl MountState {
             }
             _ => return Ok(None),
         };
+        let node = self.device.number(node);
         Ok(Some(Entry { attr_ttl: self.attr_ttl(&attr), ..self.entry_without_name(node, &attr) }))
     }
 
@@ -57,7 +58,7 @@ impl MountState {
 
     /// Asks the namenode for the parent of a directory.
     pub(super) async fn parent_of(&self, inode: u64) -> Result<Attr> {
-        let parent = NodeRef { inode, path: "..".into() };
+        let parent = NodeRef { inode, path: if inode == self.device.root() { "" } else { ".." }.into() };
         match self.cluster.stat(&ROOT, parent, false).await {
             // A namenode of an older version cannot look up `..`.
             Err(error) if error.code == ErrorCode::Invalid => Err(ErrorCode::Stale.because(error.detail)),

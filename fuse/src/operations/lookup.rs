@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use cairn_proto::fs::{Attr, FileKind};
-use cairn_proto::{ErrorCode, ROOT_INODE, Result};
+use cairn_proto::{ErrorCode, Result};
 
 use crate::credentials::{Caller, ROOT};
 use crate::device::Node;
@@ -102,7 +102,9 @@ impl MountState {
                 }
             }
             match names.first() {
-                Some(dentry) if dentry.parent.0 != ROOT_INODE => (at, version) = (dentry.parent, None),
+                Some(dentry) if dentry.parent.0 != self.device.root() => {
+                    (at, version) = (dentry.parent, None)
+                }
                 _ => break,
             }
         }

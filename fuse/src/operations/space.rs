@@ -6,7 +6,7 @@ use cairn_client::File;
 use cairn_proto::fs::{FsStats, GetLayout, Layout, answer, query};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;
-use cairn_proto::{ErrorCode, ROOT_INODE, Result};
+use cairn_proto::{ErrorCode, Result};
 
 use crate::credentials::ROOT;
 use crate::device::reply::{BLOCK_BYTES, Space};
@@ -22,7 +22,7 @@ impl MountState {
     /// mount point, pending writes are included: umount(8) calls `statfs` before it
     /// unmounts, and does not wait for a FUSE server.
     pub(crate) async fn statfs(&self, inode: u64) -> Result<Space> {
-        if inode == ROOT_INODE
+        if inode == self.device.root()
             && let Err(error) = self.cluster.write_back().await
         {
             tracing::error!(%error, "write-back failed: the latest writes are not committed");

@@ -7,16 +7,18 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
+use bytes::Bytes;
 use cairn_host::trace;
 use tokio::runtime::Handle;
 
 use super::execute::{effect, execute};
-use crate::device::REQUEST_BYTES;
 use crate::device::reply::Reply;
-use crate::device::request::{Header, Operation, decode};
+use crate::device::request::{Header, Operation};
+use crate::device::{REQUEST_BYTES, Received};
 use crate::interrupts::{InterruptTarget, RequestGuard, Signal};
 use crate::mount_state::MountState;
 
@@ -26,10 +28,12 @@ struct Unanswered {
     header: Header,
     since: Instant,
     result: Result<Reply, i32>,
+    /// Of a request that waits for a lock: the message, with which it can be begun again, and its signal.
+    lock_wait: Option<(Bytes, Arc<Signal>)>,
 }
 
-impl Drop for Unanswered {
-    fn drop(&mut self) {
+impl Unanswered {
+    fn answer(&mut self) {
         let result = std::mem::replace(&mut self.result, Ok(Reply::Empty)).map(Reply::encode);
         let errno = result.as_ref().err().copied().unwrap_or(0);
         // Before the reply, so that a program finds its own call in the metrics.
@@ -38,24 +42,62 @@ impl Drop for Unanswered {
     }
 }
 
-/// Serves requests until the file system is unmounted. Several threads do so at once.
-pub(crate) fn run(mount: &Arc<MountState>, runtime: &Handle) -> io::Result<()> {
-    let mut buffer = vec![0; REQUEST_BYTES];
-    while let Some(message) = mount.device.receive(&mut buffer)? {
-        match decode(message).ok_or_else(|| io::Error::other("a request of the kernel has no header"))? {
-            (_, Operation::Forget(nodes)) => mount.aliases.forget(&nodes),
-            (header, Operation::Interrupt { unique }) => interrupt(mount, runtime, header, unique),
-            (header, operation) => begin(mount, runtime, header, operation),
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        match &self.lock_wait {
+            Some((message, signal)) if signal.is_passing() && matches!(self.result, Err(libc::EINTR)) => {
+                if !self.mount.activity.pass_on(message) {
+                    begin_again(&self.mount, &Handle::current(), message);
+                }
+            }
+            _ => self.answer(),
         }
+        self.mount.activity.requests(self.lock_wait.is_some()).fetch_sub(1, Ordering::SeqCst);
     }
-    Ok(())
 }
 
-fn begin(mount: &Arc<MountState>, runtime: &Handle, header: Header, operation: Operation) {
+/// Serves requests until the file system is unmounted. Several threads do so at once.
+pub(crate) fn run(mount: &Arc<MountState>, runtime: &Handle) -> io::Result<()> {
+    let (mut buffer, reader) = (vec![0; REQUEST_BYTES], mount.readers.join());
+    loop {
+        reader.wait_for_turn();
+        let message = match mount.device.receive(&mut buffer)? {
+            Received::Request(message) => message,
+            Received::Nothing => continue,
+            Received::Unmounted => return Ok(()),
+        };
+        match mount
+            .device
+            .decode(message)
+            .ok_or_else(|| io::Error::other("a request of the kernel has no header"))?
+        {
+            (_, Operation::Forget(nodes)) => mount.aliases.forget(&nodes),
+            (header, Operation::Interrupt { unique }) => interrupt(mount, runtime, header, unique),
+            (header, operation) => begin(mount, runtime, (header, operation), message),
+        }
+    }
+}
+
+/// Begins a request whose wait for a lock was ended without an answer.
+pub(crate) fn begin_again(mount: &Arc<MountState>, runtime: &Handle, message: &[u8]) {
+    if let Some(request) = mount.device.decode(message) {
+        begin(mount, runtime, request, message);
+    }
+}
+
+fn begin(
+    mount: &Arc<MountState>,
+    runtime: &Handle,
+    (header, operation): (Header, Operation),
+    message: &[u8],
+) {
     let (effect, is_close) = (effect(&operation), matches!(operation, Operation::Flush { .. }));
     let signal = matches!(operation, Operation::SetLock { .. }).then(Arc::<Signal>::default);
+    let lock_wait = signal.clone().filter(|_| matches!(operation, Operation::SetLock { wait: true, .. }));
+    let lock_wait = lock_wait.map(|signal| (Bytes::copy_from_slice(message), signal));
+    mount.activity.requests(lock_wait.is_some()).fetch_add(1, Ordering::SeqCst);
     let mut request =
-        Unanswered { mount: mount.clone(), header, since: Instant::now(), result: Err(libc::EIO) };
+        Unanswered { mount: mount.clone(), header, since: Instant::now(), result: Err(libc::EIO), lock_wait };
     let executed = {
         let signal = signal.clone();
         async move {

@@ -53,6 +53,17 @@ pub(super) fn effect(operation: &Operation) -> Effect {
     }
 }
 
+/// Whether an operation may have another result or effect if it has been executed before.
+fn is_unrepeatable(operation: &Operation) -> bool {
+    use Operation::*;
+    match operation {
+        Write { write, .. } => write.is_append(),
+        SetXattr { flags, .. } => *flags != 0,
+        Unlink { .. } | Rmdir { .. } | Rename { .. } | RemoveXattr { .. } => true,
+        _ => false,
+    }
+}
+
 /// Executes a request, and returns its reply or its error number. A request for a lock has a `signal`.
 pub(super) async fn execute(
     mount: &Arc<MountState>,
@@ -61,7 +72,28 @@ pub(super) async fn execute(
     signal: Option<&Signal>,
 ) -> Result<Reply, i32> {
     let is_lookup = matches!(operation, Operation::Lookup { .. });
-    let error = match reply(mount, header, operation, signal).await {
+    let name = OP_NAMES.get(header.opcode as usize).copied().unwrap_or_default();
+    let in_doubt = || {
+        tracing::warn!(
+            inode = header.node.inode(),
+            "{name} fails: the mount's process crashed during it; it may have been done"
+        );
+        Err(libc::EIO)
+    };
+    if header.is_resent() && is_unrepeatable(&operation) {
+        return in_doubt();
+    }
+    let may_change_names = effect(&operation) == Effect::Some
+        && !matches!(operation, Operation::Write { .. } | Operation::Sync { .. } | Operation::SyncDir { .. });
+    let replied = reply(mount, header, operation, signal).await;
+    if may_change_names {
+        mount.note_changed_names();
+    }
+    let error = match replied {
+        // The name may be the one that this request has made, or another client's.
+        Err(Failure::Error(error)) if header.is_resent() && error.code == ErrorCode::Exists => {
+            return in_doubt();
+        }
         Ok(reply) => return Ok(reply),
         Err(Failure::Errno(errno)) => return Err(errno),
         Err(Failure::Error(error)) => error,
@@ -69,7 +101,6 @@ pub(super) async fn execute(
     if error.code == ErrorCode::Stale {
         mount.dentries.contest(header.node);
     }
-    let name = OP_NAMES.get(header.opcode as usize).copied().unwrap_or_default();
     match errno(name, header.node.inode(), &error) {
         // After any other error, such a kernel takes the name to be gone, and unmounts what is mounted below it.
         libc::ETIMEDOUT | libc::EIO if is_lookup && mount.kernel_minor < KEEPS_NAMES => Err(libc::EINTR),
@@ -85,7 +116,9 @@ async fn reply(
 ) -> Result<Reply, Failure> {
     use Operation::*;
     let inode = node.inode();
-    let file = |handle| mount.files.get(handle).ok_or(Failure::Errno(libc::EBADF));
+    let missing =
+        |handle| Failure::Errno(if mount.gone_files.get(handle).is_some() { libc::EIO } else { libc::EBADF });
+    let file = |handle| mount.files.get(handle).ok_or_else(|| missing(handle));
     let directory = |handle| mount.directories.get(handle).ok_or(Failure::Errno(libc::EBADF));
     let done = |()| Reply::Empty;
     Ok(match operation {
@@ -96,7 +129,9 @@ async fn reply(
         }
         SetAttr { handle, change } => {
             let handle = handle.and_then(|handle| mount.files.get(handle));
-            let (stat, ttl) = mount.setattr(caller, inode, handle.as_deref(), change).await?;
+            let changed = mount.setattr(caller, inode, handle.as_deref(), change).await;
+            handle.inspect(|handle| handle.note_change());
+            let (stat, ttl) = changed?;
             Reply::Attr(stat, ttl)
         }
         ReadLink => Reply::Data(mount.readlink(inode).await?),
@@ -150,7 +185,11 @@ async fn reply(
             listing.finish()
         }
         // Only for delegated directories: other changes of names are in a majority's log when acknowledged.
-        SyncDir { handle } => done(directory(handle)?.names.sync().await?),
+        SyncDir { handle } => {
+            directory(handle)?.names.sync().await?;
+            mount.settle_names();
+            Reply::Empty
+        }
         ReleaseDir { handle } => {
             mount.releasedir(handle);
             Reply::Empty
@@ -177,7 +216,10 @@ async fn reply(
             is_granted.then_some(Reply::Empty).ok_or(Failure::Errno(libc::EAGAIN))?
         }
         Fallocate { handle, offset, length, mode } => {
-            done(mount.fallocate(caller, &*file(handle)?, offset, length, mode).await?)
+            let handle = file(handle)?;
+            let allocated = mount.fallocate(caller, &handle, offset, length, mode).await;
+            handle.note_change();
+            done(allocated?)
         }
         Seek { handle, offset, whence } => {
             let offset = u64::try_from(offset).map_err(|_| Failure::Errno(libc::ENXIO))?;
@@ -186,7 +228,9 @@ async fn reply(
         }
         CopyRange { from, to, length } => {
             let (source, target) = (file(from.0)?, file(to.0)?);
-            Reply::Size(mount.copy_file_range(caller, (&source, from.1), (&target, to.1), length).await?)
+            let copied = mount.copy_file_range(caller, (&source, from.1), (&target, to.1), length).await;
+            target.note_change();
+            Reply::Size(copied?)
         }
         Destroy => Reply::Empty,
         Unsupported(errno) => return Err(Failure::Errno(errno)),

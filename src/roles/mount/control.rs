@@ -6,7 +6,8 @@
 //! another mount once this one has ended, so the process accepts no connection from then on.
 //!
 //! The protocol is lines of text. The reply to `commit` is `ok`, `failed CAUSE` if changes are still to be
-//! committed, or `lost CAUSE` if some never can be; that to `options` is `options LIST`. At the end of the
+//! committed, or `lost CAUSE` if some never can be; that to `options` is `options LIST`. `restart PROGRAM`
+//! ends the connection when that program replaces the process's own, or else fails. At the end of the
 //! mount, the process sends `ended` or one of the latter two; the connection then lasts as long as the
 //! process.
 
@@ -14,7 +15,7 @@ use std::fmt;
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use cairn_client::Cluster;
 use cairn_host::mountinfo::{self, MountRecord};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
 
 /// Beginning of the socket's name.
@@ -43,6 +44,12 @@ const ENDED: &str = "ended";
 const FAILED: &str = "failed ";
 const LOST: &str = "lost ";
 const OPTIONS: &str = "options ";
+const RESTART: &str = "restart ";
+/// The cause with which a request of a later version fails.
+pub const UNKNOWN_REQUEST: &str = "unknown request";
+
+/// A request to go on with another program, and the channel for the reason why not.
+pub type Restart = (PathBuf, oneshot::Sender<String>);
 
 /// The control socket of this process.
 pub struct ControlSocket {
@@ -63,11 +70,17 @@ enum Stage {
 struct Served {
     cluster: Cluster,
     options: String,
+    restarts: mpsc::Sender<Restart>,
 }
 
 impl ControlSocket {
     /// Opens the socket for the mount at `mount_point`, which serves `cluster` with `options`.
-    pub fn open(mount_point: &Path, cluster: Cluster, options: String) -> io::Result<ControlSocket> {
+    pub fn open(
+        mount_point: &Path,
+        cluster: Cluster,
+        options: String,
+        restarts: mpsc::Sender<Restart>,
+    ) -> io::Result<ControlSocket> {
         let mount = mountinfo::mounted_at(mount_point)
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the mount is gone"))?;
         let name = format!("{NAME}/{}/{}", mount.device, uuid::Uuid::new_v4().simple());
@@ -76,7 +89,7 @@ impl ControlSocket {
         listener.set_nonblocking(true)?;
         let listener = UnixListener::from_std(listener)?;
         let (stage, watched) = watch::channel(Stage::Mounted);
-        let served = Arc::new(Served { cluster, options });
+        let served = Arc::new(Served { cluster, options, restarts });
         Ok(ControlSocket { stage, serving: tokio::spawn(serve(listener, served, watched)) })
     }
 
@@ -175,9 +188,19 @@ impl Served {
                 Err(error) => format!("{FAILED}{}", one_line(&error.to_string())),
             },
             "options" => format!("{OPTIONS}{}", one_line(&self.options)),
-            // A newer program may send other requests.
-            _ => format!("{FAILED}unknown request"),
+            _ => match request.strip_prefix(RESTART) {
+                Some(program) => format!("{FAILED}{}", one_line(&self.restart(program).await)),
+                // A newer program may send other requests.
+                None => format!("{FAILED}{UNKNOWN_REQUEST}"),
+            },
         }
+    }
+
+    /// Returns only why the program was not replaced.
+    async fn restart(&self, program: &str) -> String {
+        let (failed, cause) = oneshot::channel();
+        let _ = self.restarts.send((program.into(), failed)).await;
+        cause.await.unwrap_or_else(|_| "the mount is ending".into())
     }
 }
 
@@ -241,6 +264,15 @@ impl MountProcess {
     pub async fn options(&mut self, limit: Duration) -> Result<String, NoAnswer> {
         let answer = self.request("options", limit).await?;
         answer.strip_prefix(OPTIONS).map(str::to_owned).ok_or(NoAnswer::Failed(answer))
+    }
+
+    /// Has the process replace its program, and returns when it does.
+    pub async fn restart(&mut self, program: &str, limit: Duration) -> Result<(), NoAnswer> {
+        match self.request(&format!("{RESTART}{program}"), limit).await {
+            Err(NoAnswer::Gone) => Ok(()),
+            Err(cause) => Err(cause),
+            Ok(_) => Err(NoAnswer::Failed("the mount has ended".into())),
+        }
     }
 
     /// Waits until the mount has ended, everything is committed, and the process has ended.

@@ -1,25 +1,40 @@
 //! Serves a mount in the background: the command returns when the mount can be used.
 //!
-//! The program starts itself again with the same arguments. The background process leaves the terminal,
-//! mounts, and writes the result to its standard output, for which the first process waits.
+//! The program starts itself again with the same arguments. That process leaves the terminal, and is the mount's keeper: it
+//! starts the process that mounts, and a successor if that one crashes. It writes the result of the mount to its standard
+//! output, for which the first process waits.
 
 use std::env;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
+use cairn_host::keeper::Keeper;
+use cairn_host::sd_notify::Stored;
 
-use super::{Plan, log};
+use super::{Keeping, Plan, log, succession};
 use crate::exit;
+use crate::roles::block_on;
+use crate::signals::Signals;
 
-/// Environment variable that is set for the background process.
+/// Environment variable that is set for both processes in the background.
 const SERVING: &str = "CAIRN_MOUNT_SERVE";
+/// Its value for the one that mounts.
+const KEPT: &str = "kept";
+/// The signal with which the keeper passes on that it was asked to stop. Whoever stops both processes must not seem to insist.
+pub const STOP: i32 = libc::SIGUSR1;
 /// Output of the background process when the mount can be used; any other text is the reason why not.
 const MOUNTED: &str = "mounted\n";
 
-/// Whether this is the background process.
+/// Whether this is the process that a keeper has started.
+pub fn is_kept() -> bool {
+    env::var_os(SERVING).is_some_and(|value| value == KEPT)
+}
+
+/// Whether this is a process in the background.
 pub fn is_serving() -> bool {
     env::var_os(SERVING).is_some()
 }
@@ -52,12 +67,15 @@ pub fn launch(further: &[&str]) -> Result<()> {
     }
 }
 
-/// Mounts and serves, and reports on standard output when the mount can be used or why it cannot.
+/// Keeps or serves the mount, and reports on standard output when it can be used or why it cannot.
 pub fn serve(plan: Plan) -> u8 {
-    // Fails only for the leader of a session, which has left its terminal already.
-    let _ = nix::unistd::setsid();
     log::start(plan.connection.log.as_deref(), plan.other_options.log_file.as_deref());
-    match crate::roles::block_on(super::serve(plan, announce)) {
+    let leave_directory = || drop(env::set_current_dir("/"));
+    let ended = match is_kept() {
+        true => block_on(super::serve(Plan { keeping: Keeping::InBackground, ..plan }, leave_directory)),
+        false => block_on(keep(plan)),
+    };
+    match ended {
         Ok(()) => 0,
         Err(error) => {
             tracing::error!("{error:#}");
@@ -66,6 +84,36 @@ pub fn serve(plan: Plan) -> u8 {
             exit::FAILED
         }
     }
+}
+
+async fn keep(plan: Plan) -> Result<()> {
+    // Fails only for the leader of a session, which has left its terminal already.
+    let _ = nix::unistd::setsid();
+    let _ = nix::sys::prctl::set_name(c"cairn-keeper");
+    let (mut signals, program) = (Signals::listen()?, env::current_exe().context("finding this program")?);
+    let mount_point = cairn_fuse::real_path(&plan.options.mount_point)?;
+    succession::note_start_directory();
+    let command = move || {
+        let mut command = succession::same_command(&program, &mount_point);
+        command.env(SERVING, KEPT).stdout(Stdio::null());
+        command
+    };
+    let keeper = Arc::new(Keeper::start(command, Stored::new()).context("starting the mount's process")?);
+    let stopped = Arc::clone(&keeper);
+    tokio::spawn(async move {
+        signals.recv().await;
+        stopped.stop(STOP);
+        signals.insisted().await;
+        stopped.stop(libc::SIGKILL);
+    });
+    let keep = move || {
+        keeper.wait_until_ready(None).map_err(|status| anyhow!(status))?;
+        announce();
+        // The mount's process has logged how it ended.
+        keeper.wait(None);
+        Ok(())
+    };
+    tokio::task::spawn_blocking(keep).await.context("keeping the mount")?
 }
 
 /// Reports that the mount can be used, and releases the output and the directory of the calling process.

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 use cairn_fuse::MountOptions;
 
-use super::{Plan, caller, daemon, helper_call, options, remount, unmount_helper};
+use super::{Keeping, Plan, caller, daemon, helper_call, options, remount, unmount_helper};
 use crate::addresses::{check_address, split_addresses};
 use crate::config::File;
 use crate::connection::Connection;
 use crate::exit::Usage;
-use crate::roles::block_on;
+use crate::roles::{block_on, set};
 
 /// Sources that mean "the cluster that the configuration names".
 const CONFIGURED: [&str; 3] = ["cairn", "none", "-"];
@@ -50,7 +50,8 @@ fn run(arguments: Vec<OsString>) -> u8 {
         for word in &kept {
             invocation.options = format!("{},{word}", invocation.options);
         }
-        helper_call::enter_namespace(invocation.namespace.as_deref())?;
+        // A keeper is in the namespace already, and its file may be gone.
+        helper_call::enter_namespace(invocation.namespace.as_deref().filter(|_| !daemon::is_kept()))?;
         match plan(&invocation)? {
             Some(plan) if daemon::is_serving() => return Ok(daemon::serve(plan)),
             Some(plan) if plan.other_options.remount => {
@@ -81,7 +82,7 @@ fn parse(arguments: Vec<OsString>) -> Result<Invocation> {
         Ok(())
     })?;
     let Ok([source, dir]) = <[OsString; 2]>::try_from(places) else {
-        bail!(Usage("usage: mount.cairn HOST:PORT[,HOST:PORT...] DIR [-sfnv] [-o OPTIONS]".into()));
+        bail!(Usage("usage: mount.cairn HOST:PORT[,HOST:PORT...][:/PATH] DIR [-sfnv] [-o OPTIONS]".into()));
     };
     let Ok(source) = source.into_string() else { bail!(Usage("the source is not text".into())) };
     Ok(Invocation { source, dir: dir.into(), ..found })
@@ -94,8 +95,12 @@ fn plan(invocation: &Invocation) -> Result<Option<Plan>> {
     // The name of the mount in `df`, findmnt and `mount -a`.
     mount.fs_name = invocation.source.clone();
     mount.allow_other = nix::unistd::geteuid().is_root();
-    if !CONFIGURED.contains(&invocation.source.as_str()) {
-        connection.namenodes = split_addresses(&invocation.source);
+    // As NFS has it: `HOST:PORT:/DIRECTORY`. A source with `://` is a mistaken address.
+    let subdir_at = invocation.source.find(":/").filter(|at| !invocation.source[*at..].starts_with("://"));
+    let cluster = &invocation.source[..subdir_at.unwrap_or(invocation.source.len())];
+    set(&mut mount.subdir, subdir_at.map(|at| invocation.source[at + 1..].into()));
+    if !CONFIGURED.contains(&cluster) {
+        connection.namenodes = split_addresses(cluster);
         for address in &connection.namenodes {
             if let Err(error) = check_address(address) {
                 bail!(Usage(format!("source {}: {error}", invocation.source)));
@@ -111,7 +116,7 @@ fn plan(invocation: &Invocation) -> Result<Option<Plan>> {
         return Ok(None);
     }
     let trace = File::of(&connection)?.trace;
-    Ok(Some(Plan { connection, options: mount, other_options, trace }))
+    Ok(Some(Plan { connection, options: mount, other_options, trace, keeping: Keeping::None }))
 }
 
 #[cfg(test)]

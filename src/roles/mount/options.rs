@@ -61,6 +61,8 @@ const IGNORED_PREFIXES: &[&str] = &[
 pub struct OtherOptions {
     /// Change the options of what is mounted already.
     pub remount: bool,
+    /// Create the mount point if it is missing.
+    pub mkdir: bool,
     /// File for the log of a daemon, instead of the system log.
     pub log_file: Option<PathBuf>,
     /// Address and names for metrics over HTTP.
@@ -133,6 +135,7 @@ pub fn served(options: &MountOptions) -> String {
         named("threads", Some(options.threads.to_string())),
         named("read_ahead_kib", Some(options.read_ahead_kib.to_string())),
         named("fsname", Some(escaped(&options.fs_name))),
+        named("subdir", (options.subdir != "/").then(|| escaped(&options.subdir))),
     ];
     list.into_iter().flatten().collect::<Vec<String>>().join(",")
 }
@@ -175,6 +178,10 @@ fn valued(option: &str, options: &mut MountOptions, connection: &mut Connection)
         },
         "attr_timeout" => options.attr_ttl = timeout(name, value)?,
         "entry_timeout" => options.entry_ttl = timeout(name, value)?,
+        "subdir" if value.starts_with('/') => options.subdir = value.into(),
+        "subdir" => {
+            bail!(Usage(format!("mount option subdir={value}: a path that begins with / is expected")))
+        }
         "fsname" => options.fs_name = value.into(),
         "threads" => options.threads = (number(name, value)? as usize).clamp(1, 64),
         "read_ahead_kib" => options.read_ahead_kib = number(name, value)? as usize,
@@ -237,7 +244,10 @@ mod tests {
         assert_eq!((options.attr_ttl, options.entry_ttl), (Duration::from_millis(500), Duration::ZERO));
         assert_eq!(options.fs_name, "a:1,b:2");
         assert_eq!(connection.timeout, Some(Duration::from_secs(3)));
-        assert_eq!(other_options, OtherOptions { remount: true, log_file: Some("/l".into()), http: None });
+        assert_eq!(
+            other_options,
+            OtherOptions { mkdir: false, remount: true, log_file: Some("/l".into()), http: None }
+        );
     }
 
     #[test]

@@ -90,6 +90,7 @@ fn unsupported(now: &MountOptions, wanted: &MountOptions) -> Vec<&'static str> {
         ("attr_timeout", now.attr_ttl != wanted.attr_ttl),
         ("entry_timeout", now.entry_ttl != wanted.entry_ttl),
         ("fsname", now.fs_name != wanted.fs_name),
+        ("subdir", now.subdir != wanted.subdir),
         ("threads", now.threads != wanted.threads),
         ("read_ahead_kib", now.read_ahead_kib != wanted.read_ahead_kib),
     ];

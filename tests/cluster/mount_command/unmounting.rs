@@ -9,7 +9,7 @@ use std::process::{Child, Command, Output, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{mount, mounted_with, server_of};
+use super::{kill_server, mount, mounted_with, server_of};
 use crate::mounting::{can_mount, retry_while_busy, unmount};
 use crate::support::{Cluster, Killed, text};
 
@@ -129,7 +129,7 @@ fn a_mount_that_another_namespace_has_is_said(cluster: &Cluster, point: &Path) {
     let output = retry_while_busy(|| cluster.run(&["umount", text(point)]));
     assert!(output.status.success() && is_copied(&output), "{output:?}");
     assert_eq!(mounted_with(point), None);
-    kill(server_of(point).expect("it serves the copy"), Signal::SIGKILL).unwrap();
+    kill_server(point);
     assert_eq!(cluster.ok(&["ls", "/copied"]).lines().count(), 50);
     drop(holder.stdin.take());
     holder.wait().unwrap();

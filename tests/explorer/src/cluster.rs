@@ -57,8 +57,9 @@ struct MountProcess {
     point: PathBuf,
     log: PathBuf,
     child: Child,
-    /// The thread that ends a pause.
-    waker: Option<JoinHandle<()>>,
+    /// The thread that ends a pause, or waits for a restart.
+    interruption: Option<JoinHandle<Result<()>>>,
+    failed_restart: Option<Finding>,
     /// It was killed or fenced, so it may lose changes and say so.
     is_harmed: bool,
 }
@@ -69,6 +70,8 @@ pub struct Cluster {
     janitor: Child,
     /// Release d235845 always delegates existing directories, and has no option for it.
     knows_delegate_existing: bool,
+    /// The releases before 0.2.0 cannot restart a mount.
+    knows_restart: bool,
     mounts: Vec<MountProcess>,
     /// The number of the current program, which is the name of the directory above its tree.
     case: u64,
@@ -111,8 +114,10 @@ impl MountProcess {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    fn finish_pause(&mut self) {
-        let _ = self.waker.take().map(JoinHandle::join);
+    fn finish_interruption(&mut self) {
+        if let Some(Ok(Err(error))) = self.interruption.take().map(JoinHandle::join) {
+            self.failed_restart = Some(Finding::new("error", "restart", error.to_string()));
+        }
     }
 
     fn detach(&self) {
@@ -139,6 +144,7 @@ impl Cluster {
             directory,
             janitor,
             knows_delegate_existing: true,
+            knows_restart: true,
             mounts,
             case: 0,
             snapshots: 0,
@@ -160,6 +166,8 @@ impl Cluster {
         let refusal = succeed(mount.arg(cluster.directory.join("missing"))).err();
         cluster.knows_delegate_existing =
             !refusal.is_some_and(|error| error.to_string().contains("delegate_existing"));
+        cluster.knows_restart =
+            String::from_utf8_lossy(&cluster.output(&["mount", "--help"])?).contains("--restart");
         Ok(cluster)
     }
 
@@ -187,7 +195,7 @@ impl Cluster {
         let mut command = self.command(&["mount", "-o", &options.join(",")]);
         command.arg(&point).process_group(self.janitor.id() as i32);
         let child = command.stdout(Stdio::null()).stderr(File::create(&log)?).spawn()?;
-        Ok(MountProcess { point, log, child, waker: None, is_harmed: false })
+        Ok(MountProcess { point, log, child, interruption: None, failed_restart: None, is_harmed: false })
     }
 
     fn unmount(&self, mount: &mut MountProcess) -> Option<Finding> {
@@ -255,17 +263,34 @@ impl Site for Cluster {
     fn pause(&mut self, mount: Mount, time: Duration) {
         let mount = &mut self.mounts[mount.0];
         let pid = mount.child.id();
-        mount.finish_pause();
+        mount.finish_interruption();
         sys::signal(pid, libc::SIGSTOP);
-        mount.waker = Some(std::thread::spawn(move || {
+        mount.interruption = Some(std::thread::spawn(move || {
             sleep(time);
             sys::signal(pid, libc::SIGCONT);
+            Ok(())
+        }));
+    }
+
+    fn restart(&mut self, mount: Mount) {
+        if !self.knows_restart {
+            return;
+        }
+        let mut restart = self.command(&["mount", "--restart"]);
+        let mount = &mut self.mounts[mount.0];
+        mount.finish_interruption();
+        restart.arg(&mount.point);
+        let log = mount.log.clone();
+        mount.interruption = Some(std::thread::spawn(move || {
+            // The kernel shows a mount before its process takes requests of commands.
+            wait_until(|| fs::read_to_string(&log).is_ok_and(|text| text.contains("mount ready")));
+            succeed(&mut restart).map(drop)
         }));
     }
 
     fn fence(&mut self, mount: Mount) {
         let mount = &mut self.mounts[mount.0];
-        mount.finish_pause();
+        mount.finish_interruption();
         mount.is_harmed = true;
         sys::signal(mount.child.id(), libc::SIGSTOP);
         sleep(Duration::from_secs(self.settings.lease_s + 1));
@@ -277,7 +302,7 @@ impl Site for Cluster {
 
     fn kill(&mut self, mount: Mount) {
         let mount = &mut self.mounts[mount.0];
-        mount.finish_pause();
+        mount.finish_interruption();
         mount.is_harmed = true;
         let _ = mount.child.kill();
     }
@@ -296,7 +321,7 @@ impl Site for Cluster {
 
     fn end(&mut self) -> Vec<Finding> {
         let mut mounts = std::mem::take(&mut self.mounts);
-        mounts.iter_mut().for_each(MountProcess::finish_pause);
+        mounts.iter_mut().for_each(MountProcess::finish_interruption);
         let mut findings = Vec::new();
         for mut mount in mounts {
             let failure = if mount.is_harmed { None } else { self.unmount(&mut mount) };
@@ -309,7 +334,7 @@ impl Site for Cluster {
             }
             let logged = self.check_log(&mount.log, &fs::read(&mount.log).unwrap_or_default());
             findings.extend(logged.filter(|error| !mount.is_harmed || error.matches(":panic")));
-            findings.extend(failure);
+            findings.extend(failure.into_iter().chain(mount.failed_restart));
         }
         findings.extend(self.check_node_logs());
         findings
@@ -318,7 +343,7 @@ impl Site for Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.mounts.iter_mut().for_each(MountProcess::finish_pause);
+        self.mounts.iter_mut().for_each(MountProcess::finish_interruption);
         // Waiting closes the janitor's input.
         let _ = self.janitor.wait();
         self.mounts.iter_mut().for_each(|mount| drop(mount.child.try_wait()));

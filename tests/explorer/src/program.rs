@@ -25,6 +25,8 @@ words! {
         "settle" Settle,
         /// Stops a mount's process for so many milliseconds, while the program goes on.
         "pause" Pause(mount: Mount, ms: u64),
+        /// Has a mount's process replaced by a successor, while the program goes on.
+        "restart" Restart(mount: Mount),
         /// Takes a snapshot of the directory above the tree, and reads it.
         "snapshot" Snapshot,
         /// Sets a quota on the tree, with room for so many more names than the program ever has.
@@ -72,7 +74,9 @@ impl Step {
         match self {
             Step::Call(actor, _) | Step::Concurrent(actor, _) => vec![actor.mount],
             Step::Race(actors, _) => actors.iter().map(|actor| actor.mount).collect(),
-            Step::Event(Event::Pause(mount, _) | Event::Kill(mount) | Event::Expire(mount)) => vec![*mount],
+            Step::Event(
+                Event::Pause(mount, _) | Event::Restart(mount) | Event::Kill(mount) | Event::Expire(mount),
+            ) => vec![*mount],
             Step::Event(Event::Settle | Event::Snapshot | Event::Quota(_)) => Vec::new(),
         }
     }

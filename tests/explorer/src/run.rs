@@ -134,6 +134,10 @@ impl Run<'_> {
                 self.site.pause(*mount, *time);
                 Ok(())
             }
+            Action::Restart(mount) => {
+                self.site.restart(*mount);
+                Ok(())
+            }
             Action::Quota(spare) => {
                 let set = self.site.set_quota(self.peak.0 + spare, 2 * self.peak.1 + SPARE_BYTES);
                 set.map_err(|error| Finding::new("error", "quota", error.to_string()))

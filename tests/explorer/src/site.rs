@@ -20,6 +20,9 @@ pub trait Site {
     /// Stops a mount, and lets it go on after a time. Returns at once.
     fn pause(&mut self, mount: Mount, time: Duration);
 
+    /// Has a mount's process replaced by a successor. Returns at once.
+    fn restart(&mut self, _mount: Mount) {}
+
     /// Stops a mount, and returns when its session must have expired.
     fn fence(&mut self, mount: Mount);
 

@@ -84,7 +84,7 @@ impl MountState {
     ) -> Result<bool> {
         let handle =
             self.files.get(request.handle).ok_or_else(|| ErrorCode::Invalid.because("a closed handle"))?;
-        if handle.lost.load(Ordering::Acquire) {
+        if handle.has_lost_locks() {
             return Err(lost());
         }
         if is_inside(request.owner.inode) {
@@ -195,8 +195,7 @@ impl MountState {
                 Ok(Some(conflict)) => self.wait_until_free(&waiter, request, conflict, signal).await?,
                 Err(error) if error.code == ErrorCode::Interrupted => return Err(error),
                 Err(error) if is_in_doubt(&error) || error.code == ErrorCode::SessionExpired => {
-                    if self.files.get(request.handle).is_none_or(|handle| handle.lost.load(Ordering::Acquire))
-                    {
+                    if self.files.get(request.handle).is_none_or(|handle| handle.has_lost_locks()) {
                         return Err(lost());
                     }
                     sleep_or_signal(MAX_QUERY_DELAY, signal).await?;
@@ -358,7 +357,8 @@ impl MountState {
         }
     }
 
-    async fn unlock_all(self: &Arc<MountState>, owner: LockOwner) {
+    /// Releases all locks of an owner, in the background if the cluster does not answer.
+    pub(crate) async fn unlock_all(self: &Arc<MountState>, owner: LockOwner) {
         if !self.locks.mark_for_release(owner) {
             return;
         }
@@ -394,19 +394,19 @@ impl MountState {
     /// Fails if the handle's locks are lost; waits while it is unknown whether they are.
     pub(crate) async fn check_locks(&self, handle: &FileHandle) -> Result<()> {
         let session = handle.locked_in.load(Ordering::Acquire);
-        if session != 0 && !handle.lost.load(Ordering::Acquire) {
+        if session != 0 && !handle.has_lost_locks() {
             match self.cluster.confirm_session(session).await {
                 Err(error) if error.code != ErrorCode::SessionExpired => return Err(error),
                 // Handles with lost locks are marked by now.
                 _ => {}
             }
         }
-        if handle.lost.load(Ordering::Acquire) { Err(lost()) } else { Ok(()) }
+        if handle.has_lost_locks() { Err(lost()) } else { Ok(()) }
     }
 
     /// To be called after a write: discards the write if the locks were lost meanwhile.
     pub(crate) fn check_locks_after_write(&self, handle: &FileHandle) -> Result<()> {
-        if !handle.lost.load(Ordering::Acquire) {
+        if !handle.has_lost_locks() {
             return Ok(());
         }
         handle.file.abandon(lost());
@@ -447,7 +447,7 @@ impl MountState {
         let open: Vec<_> = handles.iter().filter_map(|&number| self.files.get(number)).collect();
         for handle in &open {
             // In this order, so that a write in between discards itself.
-            handle.lost.store(true, Ordering::Release);
+            handle.entry.update(|entry| entry.has_lost_locks = true);
             handle.file.abandon(lost());
             self.kernel_cache.mark_pages_invalid(handle.file.inode());
         }

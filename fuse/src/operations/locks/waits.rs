@@ -120,6 +120,7 @@ mod tests {
 
     use super::*;
     use crate::locks::{LockOwner, Locks};
+    use crate::succession::ledger::Ledger;
 
     fn owner(owner: u64) -> LockOwner {
         LockOwner { inode: 5, kind: LockKind::Fcntl, id: owner }
@@ -131,7 +132,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_query_without_an_answer_makes_no_deadlock_of_an_earlier_conflict() {
-        let locks = Locks::default();
+        let locks = Locks::new(Ledger::for_tests());
         let held_by = |owner| LockConflict { range: None, session: 9, owner, attr: None };
         locks.update(owner(1), 7, 9, byte(0, LockMode::Exclusive));
         let two = locks.enqueue(owner(2), byte(0, LockMode::Exclusive));

@@ -34,6 +34,17 @@ pub fn pause(g: &mut Generator) {
     g.work();
 }
 
+/// Restarts a mount, and keeps working for as long as that takes.
+pub fn restart(g: &mut Generator) {
+    let mount = g.any_mount();
+    g.steps.push(Step::Event(Event::Restart(mount)));
+    for _ in 0..g.between(1, 4) {
+        let ms = g.pick(&[0, 20, 70]);
+        g.call(Call::Sleep(ms));
+        g.work();
+    }
+}
+
 pub fn snapshot(g: &mut Generator) {
     work_alone(g);
     g.steps.push(Step::Event(Event::Snapshot));

@@ -56,6 +56,7 @@ const SHARED: &[(&str, Idiom)] = &[
     ("checkpoint", threads::checkpoint),
     ("reload", threads::reload),
     ("pause", faults::pause),
+    ("restart", faults::restart),
     ("snapshot", faults::snapshot),
 ];
 

@@ -49,6 +49,7 @@ pub enum Action {
     Race(Vec<Expectation>),
     Settle(Tree),
     Pause(Mount, Duration),
+    Restart(Mount),
     Quota(u64),
     Snapshot(Window),
     Kill(Mount, Window),
@@ -282,6 +283,7 @@ impl Reference {
                 Action::Settle(tree)
             }
             Event::Pause(mount, ms) => Action::Pause(mount, Duration::from_millis(ms)),
+            Event::Restart(mount) => Action::Restart(mount),
             Event::Quota(spare) => Action::Quota(spare),
             Event::Snapshot => Action::Snapshot(self.window.clone()?),
             Event::Kill(mount) => Action::Kill(mount, self.window.take()?.for_end_of(mount)),

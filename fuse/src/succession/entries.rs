@@ -1,0 +1,104 @@
+//! The entries of the ledger. A successor of another version reads them, so fields are only added
+//! (`docs/formats/ledger.md`).
+
+use bytes::Bytes;
+use cairn_proto::fs::LockRange;
+use prost::Message;
+
+/// The kinds of entries.
+pub(crate) const MOUNT: u64 = 1;
+pub(crate) const SESSIONS: u64 = 2;
+/// By the number of the handle, as is [`DIRECTORY`].
+pub(crate) const FILE: u64 = 3;
+pub(crate) const DIRECTORY: u64 = 4;
+/// By inode and owner: of `fcntl`, and of `flock`.
+pub(crate) const FCNTL_LOCKS: u64 = 5;
+pub(crate) const FLOCK_LOCKS: u64 = 6;
+/// By its node, with the number of the kernel's references.
+pub(crate) const ALIAS: u64 = 7;
+/// Whether changes of names or of closed files would be lost with the process.
+pub(crate) const UNSYNCED_NAMES: u64 = 8;
+pub(crate) const LEFT: u64 = 9;
+
+/// What was fixed when the kernel mounted.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct MountEntry {
+    #[prost(bytes = "vec", tag = "1")]
+    pub mount_point: Vec<u8>,
+    #[prost(string, tag = "2")]
+    pub cluster_id: String,
+    /// The inode that is the mount's root.
+    #[prost(uint64, tag = "3")]
+    pub root: u64,
+    #[prost(uint32, tag = "4")]
+    pub kernel_minor: u32,
+    /// The kernel can send the requests again that a process has read and not answered.
+    #[prost(bool, tag = "5")]
+    pub can_resend: bool,
+    #[prost(bool, tag = "6")]
+    pub default_permissions: bool,
+    #[prost(bool, tag = "7")]
+    pub allow_other: bool,
+    /// The options that no successor can change, as text.
+    #[prost(string, tag = "8")]
+    pub fixed_options: String,
+    /// Number of successors so far.
+    #[prost(uint64, tag = "9")]
+    pub successors: u64,
+}
+
+/// The sessions that may still exist, the oldest first.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct SessionsEntry {
+    #[prost(uint64, repeated, tag = "1")]
+    pub sessions: Vec<u64>,
+}
+
+/// An open file.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct FileEntry {
+    #[prost(uint64, tag = "1")]
+    pub inode: u64,
+    /// Those of `open`.
+    #[prost(int32, tag = "2")]
+    pub flags: i32,
+    /// Writes would be lost with the process, or are lost and not reported yet.
+    #[prost(bool, tag = "3")]
+    pub is_unsynced: bool,
+    /// Locks that were taken through it are lost.
+    #[prost(bool, tag = "4")]
+    pub has_lost_locks: bool,
+}
+
+/// An open directory, with the names of the latest reply: the kernel goes on anywhere in them.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct DirectoryEntry {
+    #[prost(bool, tag = "1")]
+    pub for_snapshots: bool,
+    /// Number of entries up to the last of `names`.
+    #[prost(uint64, tag = "2")]
+    pub end: u64,
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub names: Vec<Bytes>,
+}
+
+/// The locks of one owner on one file.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LocksEntry {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub ranges: Vec<LockRange>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub handles: Vec<u64>,
+    #[prost(bool, tag = "4")]
+    pub is_releasing: bool,
+}
+
+/// The process has left in good order: all requests that it has read are answered, except these.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct LeftEntry {
+    /// Requests that wait for a lock, as the kernel sent them.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub waiting: Vec<Bytes>,
+}

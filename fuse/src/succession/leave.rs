@@ -1,0 +1,151 @@
+//! Leaves a mount to a successor without a loss: every request that was read is answered or passed on, and every write is
+//! committed. Meanwhile, further requests wait in the kernel.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_host::sd_notify::Stored;
+use cairn_proto::{ErrorCode, Result};
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::KEPT_FILES;
+use super::entries::{LEFT, LeftEntry};
+use crate::mount_state::MountState;
+use crate::requests::dispatch;
+
+/// Time for which requests that have begun are waited for at first. One of them may need a request that is not read, so the
+/// mount then serves again for a moment, and waits twice as long the next time.
+const FIRST_WAIT: Duration = Duration::from_millis(500);
+const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(50);
+/// Interval between two looks at the requests that have begun.
+const CHECK_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The work that has to end before the process may.
+#[derive(Default)]
+pub(crate) struct Activity {
+    /// Number of requests that have begun and are not answered: those that do not wait for a lock, and those that do.
+    requests: [AtomicUsize; 2],
+    /// The requests for locks that the successor is to answer. `None`: the process is not leaving.
+    passed_on: Mutex<Option<Vec<Bytes>>>,
+    /// Held for reading during a notification in which the kernel may wait for requests.
+    pub notifying: Arc<RwLock<()>>,
+}
+
+impl Activity {
+    /// Returns the count of the unanswered requests of one kind.
+    pub(crate) fn requests(&self, waits_for_lock: bool) -> &AtomicUsize {
+        &self.requests[usize::from(waits_for_lock)]
+    }
+
+    /// Keeps a request for the successor. False: the process stays after all.
+    pub(crate) fn pass_on(&self, message: &Bytes) -> bool {
+        self.passed_on.lock().as_mut().map(|passed| passed.push(message.clone())).is_some()
+    }
+
+    async fn until_answered(&self, waits_for_lock: bool) {
+        while self.requests(waits_for_lock).load(Ordering::SeqCst) > 0 {
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+}
+
+/// A mount that is ready for a successor: the process is to end or be replaced now. If this is dropped, it serves again.
+pub struct Leaving {
+    mount: Arc<MountState>,
+    runtime: Handle,
+    notifying: Option<OwnedRwLockWriteGuard<()>>,
+    has_left: bool,
+}
+
+impl Leaving {
+    /// Returns the files that the successor needs.
+    pub fn files(&self) -> std::io::Result<Stored> {
+        self.mount.kept_files()
+    }
+}
+
+impl Drop for Leaving {
+    fn drop(&mut self) {
+        let mount = &self.mount;
+        if self.has_left {
+            mount.ledger.remove([LEFT, 0, 0]);
+            mount.ledger.set_frozen(false);
+        }
+        self.notifying = None;
+        let passed_on = mount.activity.passed_on.lock().take();
+        for message in passed_on.unwrap_or_default() {
+            dispatch::begin_again(mount, &self.runtime, &message);
+        }
+        mount.readers.unpause();
+    }
+}
+
+impl MountState {
+    /// Returns copies of the descriptors of the device and the ledger.
+    pub(crate) fn kept_files(&self) -> std::io::Result<Stored> {
+        let files = KEPT_FILES.into_iter().zip([self.device.file(), self.ledger.file()]);
+        files.map(|(name, file)| Ok((name.to_owned(), file.try_clone_to_owned()?.into()))).collect()
+    }
+
+    /// Makes the mount ready for a successor. After an error it goes on as before.
+    pub(crate) async fn leave(self: &Arc<MountState>) -> Result<Leaving> {
+        self.cluster.check_succession().await?;
+        let (deadline, mut wait) = (Instant::now() + self.cluster.operation_timeout(), FIRST_WAIT);
+        while Instant::now() < deadline {
+            // While programs still go on, so that they wait only for what they write meanwhile.
+            self.cluster.write_back().await?;
+            self.report_atimes().await;
+            if let Some(leaving) = self.try_to_leave(wait).await? {
+                return Ok(leaving);
+            }
+            wait *= 2;
+            sleep(BETWEEN_ATTEMPTS).await;
+        }
+        Err(ErrorCode::Timeout.because("requests of programs do not end; see `cairn status`, then try again"))
+    }
+
+    async fn try_to_leave(self: &Arc<MountState>, wait: Duration) -> Result<Option<Leaving>> {
+        let mut leaving =
+            Leaving { mount: self.clone(), runtime: Handle::current(), notifying: None, has_left: false };
+        self.readers.pause().await;
+        if timeout(wait, self.activity.until_answered(false)).await.is_err() {
+            return Ok(None);
+        }
+        self.cluster.write_back().await?;
+        // Last, when the cluster has just answered: a lock request that is ended without an answer is in doubt.
+        *self.activity.passed_on.lock() = Some(Vec::new());
+        self.interrupts.pass_on_lock_waits();
+        let quiet = async {
+            self.activity.until_answered(true).await;
+            self.locks.until_no_request().await;
+            Arc::clone(&self.activity.notifying).write_owned().await
+        };
+        leaving.notifying = timeout(wait, quiet).await.ok();
+        let files = self.files.all();
+        let has_expired_pages = files.iter().any(|handle| handle.expired_pages.load(Ordering::Acquire) > 0);
+        if leaving.notifying.is_none() || has_expired_pages || !self.cluster.is_flushed() {
+            return Ok(None);
+        }
+        // What stays marked is lost already, and the successor reports it in this process's place.
+        files.iter().for_each(|handle| handle.note_change());
+        self.unsynced_names.set();
+        self.update_ledger();
+        self.ledger.put(
+            [LEFT, 0, 0],
+            &LeftEntry { waiting: self.activity.passed_on.lock().clone().unwrap_or_default() },
+        );
+        if !self.ledger.is_current() {
+            return Err(
+                ErrorCode::Io.because("the mount's ledger could not be written; unmount, and mount again")
+            );
+        }
+        self.ledger.set_frozen(true);
+        leaving.has_left = true;
+        Ok(Some(leaving))
+    }
+}

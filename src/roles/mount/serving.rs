@@ -1,0 +1,274 @@
+//! The process that serves a mount, from its start to the unmount or to its successor.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use cairn_client::Cluster;
+use cairn_fuse::{MountHandle, MountOptions};
+use cairn_host::sd_notify;
+use cairn_host::tls::Tls;
+use cairn_host::tls::peer::{CertificateIdentity, Kind};
+use cairn_ops::http::{self, AllowedHosts};
+use cairn_proto::limits::MAX_CLIENT_NAME;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::{mpsc, watch};
+
+use super::control::{ControlSocket, Restart};
+use super::options::{self, OtherOptions};
+use super::{Keeping, Plan, STOP_GRACE, daemon, succession};
+use crate::client;
+use crate::connection::Connection;
+use crate::exit::Usage;
+use crate::roles::{shutdown, shutdown_by, start_tracing};
+use crate::signals::Signals;
+
+/// Time without a request after which a mount without open files is not in use.
+const UNUSED_AFTER: Duration = Duration::from_secs(1);
+
+/// Adds the mount point to the name of the session, as far as it fits.
+fn session_name(name: &str, dir: &Path) -> String {
+    let mut name = format!("{name} {}", dir.display());
+    name.truncate(name.floor_char_boundary(MAX_CLIENT_NAME));
+    name
+}
+
+/// Mounts, calls `ready` when the mount can be used, and serves until it is unmounted or stopped by a signal.
+pub(super) async fn serve(plan: Plan, ready: impl FnOnce()) -> Result<()> {
+    // For whoever waits for the mount at a keeper.
+    serve_plan(plan, ready).await.inspect_err(|error| sd_notify::status(&format!("{error:#}")))
+}
+
+/// Returns the settings of the mount's client.
+fn client_config(
+    connection: &Connection,
+    options: &MountOptions,
+    other_options: &OtherOptions,
+) -> Result<cairn_client::Config> {
+    let mut config = client::settings("mount", connection, None)?;
+    let tls = config.machine.tls.clone();
+    config.delegate = options.delegates() && acts_for_all(tls.as_ref(), options)?;
+    config.delegate_existing = options.delegate_existing;
+    config.leases = options.default_permissions && !is_one_user(tls.as_ref());
+    config.short_circuit = options.short_circuit;
+    // A user's certificate is not valid for servers, so a mount serves its metrics on loopback only.
+    if let Some((address, _)) = &other_options.http
+        && tls.is_some()
+        && !address.ip().to_canonical().is_loopback()
+    {
+        bail!(Usage(format!("http: a mount under TLS shows its metrics on loopback only, not on {address}")));
+    }
+    Ok(config)
+}
+
+/// Returns the channel that becomes true when the process is to stop, and the signal at which it is to leave.
+fn listen(keeping: Keeping) -> Result<(watch::Receiver<bool>, Option<Signal>)> {
+    Ok(match keeping {
+        Keeping::None => (shutdown()?, None),
+        Keeping::InBackground => {
+            let mut asked = signal(SignalKind::from_raw(daemon::STOP))?;
+            (shutdown_by(Signals::listen()?, async move { _ = asked.recv().await }), None)
+        }
+        Keeping::BySupervisor => {
+            let signals = Signals::listen()?.without_hangup();
+            (shutdown_by(signals, std::future::pending()), Some(signal(SignalKind::hangup())?))
+        }
+    })
+}
+
+async fn mount_anew(config: cairn_client::Config, options: MountOptions) -> Result<(Cluster, MountHandle)> {
+    let cluster = client::connect_with(config).await?;
+    let known = cluster.clone();
+    tokio::spawn(async move {
+        // Otherwise `cairn sessions` would not list a mount that only lists directories.
+        if let Err(error) = known.open_session().await {
+            tracing::debug!(%error, "no session opened yet; the first change opens one");
+        }
+    });
+    let mounted = cairn_fuse::mount(cluster.clone(), options).await?;
+    Ok((cluster, mounted))
+}
+
+async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
+    let Plan { connection, mut options, other_options, trace, keeping } = plan;
+    if let Some(cluster_id) = succession::trial_for() {
+        return succession::try_out(client_config(&connection, &options, &other_options)?, &cluster_id).await;
+    }
+    succession::note_start_directory();
+    let (mut stop, leave) = listen(keeping)?;
+    let inheritance = succession::inheritance();
+    match &inheritance {
+        Some(inheritance) => inheritance.keep_fixed(&mut options),
+        None => {
+            if other_options.mkdir {
+                // If it is still missing, the mount says so.
+                let _ = std::fs::create_dir_all(&options.mount_point);
+            }
+            options.mount_point = cairn_fuse::real_path(&options.mount_point)?;
+        }
+    }
+    let (dir, served_options, is_new) =
+        (options.mount_point.clone(), options::served(&options), inheritance.is_none());
+    start_tracing(&trace, "mount", &dir.display().to_string())?;
+    let mut config = client_config(&connection, &options, &other_options)?;
+    config.name = session_name(&config.name, &dir);
+    let (cluster, mounted) = match inheritance {
+        None => mount_anew(config, options).await?,
+        Some(inheritance) => tokio::select! {
+            resumed = succession::resume(inheritance, config, options) => resumed?,
+            () = until_stopped(&mut stop) => bail!("mount not resumed: the process was stopped first"),
+        },
+    };
+    let _http = match other_options.http {
+        Some((address, names)) => {
+            let names = AllowedHosts::new(names.iter().map(String::as_str));
+            match http::start(address, names, None, mounted.status_source()).await {
+                Err(error) if is_new => bail!(error),
+                // Programs rely on this mount already.
+                started => {
+                    started.inspect_err(|error| tracing::error!(%error, "metrics are not served")).ok()
+                }
+            }
+        }
+        None => None,
+    };
+    if is_new && keeping != Keeping::None {
+        succession::engage_keeper(&mounted);
+    }
+    let (ask_restart, restarts) = mpsc::channel(1);
+    let control = ControlSocket::open(mounted.mount_point(), cluster.clone(), served_options, ask_restart);
+    if let Err(error) = &control {
+        tracing::warn!(%error, "cannot open the control socket; umount will not wait for write-back");
+    }
+    tracing::info!(dir = %dir.display(), "mount ready");
+    sd_notify::ready();
+    ready();
+    let mounted = Arc::new(mounted);
+    let to_stop = async {
+        tokio::select! {
+            () = until_stopped(&mut stop) => {}
+            () = hand_over(&mounted, &cluster, leave, restarts) => {}
+        }
+    };
+    let ended = until_unmounted(&mounted, to_stop).await;
+    if let Ok(control) = &control {
+        control.stop_accepting();
+    }
+    let committed = cluster.flush().await.map_err(|error| anyhow!("{error}"));
+    let closed = cluster.close().await;
+    let is_loss = closed.as_ref().is_err_and(|error| error.code == cairn_client::ErrorCode::Io);
+    let closed = closed.map_err(|error| anyhow!("{error}"));
+    if let Ok(control) = control {
+        let mut results = [&ended, &committed].into_iter().chain(is_loss.then_some(&closed));
+        let lost = results.find_map(|result| result.as_ref().err());
+        control.finish(lost.map_or(Ok(()), |error| Err(format!("{error:#}")))).await;
+    }
+    ended.and(committed).and(closed)?;
+    tracing::info!(dir = %dir.display(), "unmounted");
+    Ok(())
+}
+
+async fn until_stopped(stop: &mut watch::Receiver<bool>) {
+    if stop.wait_for(|stop| *stop).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+/// Gives the mount to a successor when that is asked for, which ends this program. Returns if it is to be unmounted instead.
+async fn hand_over(
+    mounted: &MountHandle,
+    cluster: &Cluster,
+    mut leave: Option<Signal>,
+    mut restarts: mpsc::Receiver<Restart>,
+) {
+    loop {
+        tokio::select! {
+            Some(()) = async { leave.as_mut()?.recv().await } => return succession::leave_to_keeper(mounted).await,
+            Some((program, failed)) = restarts.recv() => {
+                let error = succession::replace_program(mounted, cluster, &program).await;
+                tracing::warn!("mount not restarted: {error:#}; it goes on");
+                let _ = failed.send(format!("{error:#}"));
+            }
+            else => std::future::pending().await,
+        }
+    }
+}
+
+/// Waits until the mount has ended, or ends it when `to_stop` is ready.
+async fn until_unmounted(mounted: &Arc<MountHandle>, to_stop: impl Future<Output = ()>) -> Result<()> {
+    let waited = mounted.clone();
+    let mut ended = tokio::task::spawn_blocking(move || waited.wait());
+    tokio::select! {
+        result = &mut ended => {
+            succession::release_keeper();
+            result.context("serving the mount")??
+        }
+        () = to_stop => {
+            succession::release_keeper();
+            let unmounted = async {
+                let dir = mounted.mount_point().to_owned();
+                tokio::task::spawn_blocking(move || unmount_or_detach(&dir)).await.context("unmounting")??;
+                tokio::select! {
+                    _ = &mut ended => {}
+                    () = until_unused(mounted) => {}
+                }
+                anyhow::Ok(())
+            };
+            tokio::time::timeout(STOP_GRACE, unmounted).await.unwrap_or_else(|_| {
+                tracing::warn!("mount still in use at its stop; the programs that use it get errors");
+                Ok(())
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Waits until no program uses the mount. The kernel does not end it while another mount namespace has a copy, or a shell
+/// has its working directory there.
+async fn until_unused(mounted: &MountHandle) {
+    loop {
+        let before = mounted.requests_if_closed();
+        tokio::time::sleep(UNUSED_AFTER).await;
+        if before.is_some() && before == mounted.requests_if_closed() {
+            return;
+        }
+    }
+}
+
+/// Whether the mount's certificate may act for all users. If not, `allow_other` is rejected.
+fn acts_for_all(tls: Option<&Tls>, options: &MountOptions) -> Result<bool> {
+    match tls.map(Tls::own) {
+        Some(CertificateIdentity { name, kind: Kind::User(user) }) if !user.is_super() => {
+            if options.allow_other {
+                bail!(Usage(format!(
+                    "whatever others do in this mount would be done as {name}, whose certificate it has: mount with \
+                     noallow_other, or take a certificate that may act for all (cairn ca user --proxy)"
+                )));
+            }
+            Ok(false)
+        }
+        Some(CertificateIdentity { kind: Kind::Node(_), .. }) => {
+            bail!(Usage("a mount needs a user's certificate, not a node's".into()))
+        }
+        _ => Ok(true),
+    }
+}
+
+/// Whether the certificate lets the mount act for one user only, whose permissions the namenode checks.
+fn is_one_user(tls: Option<&Tls>) -> bool {
+    matches!(tls.map(Tls::own), Some(CertificateIdentity { kind: Kind::User(user), .. }) if !user.is_super())
+}
+
+/// Unmounts; if the mount is busy, detaches it, so that its users can finish.
+fn unmount_or_detach(dir: &Path) -> Result<()> {
+    // Somebody may have unmounted it here, while it goes on elsewhere.
+    if !cairn_host::mountinfo::mounted_at(dir).is_some_and(|mount| mount.is_ours()) {
+        return Ok(());
+    }
+    if let Err(error) = cairn_fuse::unmount(dir, false) {
+        tracing::warn!(%error, "mount point busy; detaching it");
+        cairn_fuse::unmount(dir, true)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,173 @@
+//! The mount's process as one of several in a row: it takes over from a predecessor, and leaves to a successor.
+//!
+//! A *keeper* has the mount's files between two processes: systemd, or a process of this program. For a restart on request,
+//! the process replaces its program, and needs none.
+
+use std::env;
+use std::ffi::OsString;
+use std::os::fd::AsFd;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use cairn_client::{Cluster, ErrorCode};
+use cairn_fuse::{Inheritance, KEPT_FILES, MountHandle, MountOptions};
+use cairn_host::sd_notify::{self, Stored};
+
+use crate::client;
+
+/// Environment variable with the id of a cluster: the process only checks that it could take over a mount of that.
+const TRIAL: &str = "CAIRN_MOUNT_TRIAL";
+/// Delay before the cluster is asked again after an error.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The working directory in which the arguments of this process are valid. A mount in the background leaves it.
+static START_DIRECTORY: LazyLock<Option<PathBuf>> = LazyLock::new(|| env::current_dir().ok());
+
+/// To be called before the working directory changes.
+pub fn note_start_directory() {
+    LazyLock::force(&START_DIRECTORY);
+}
+
+/// Returns the command that runs `program` as this process was run. `mount_point`: no process may serve it just now.
+pub fn same_command(program: &Path, mount_point: &Path) -> Command {
+    let (mut command, mut arguments) = (Command::new(program), env::args_os());
+    command.arg0(arguments.next().unwrap_or_else(|| OsString::from("cairn"))).args(arguments);
+    let is_usable = |directory: &&PathBuf| !directory.starts_with(mount_point) && directory.is_dir();
+    if let Some(directory) = START_DIRECTORY.as_ref().filter(is_usable) {
+        command.current_dir(directory);
+    }
+    command
+}
+
+/// Returns the mount that a predecessor has left to this process, if there is one that can go on.
+pub fn inheritance() -> Option<Inheritance> {
+    Inheritance::of(sd_notify::take_passed()).unwrap_or_else(|error| {
+        tracing::error!(
+            "mount not resumed: {error}; it is mounted anew, and programs have to open their files again"
+        );
+        // The kernel then ends the old mount.
+        release_keeper();
+        None
+    })
+}
+
+/// Goes on with an inherited mount. Its programs wait for as long as the cluster does not answer.
+pub async fn resume(
+    inheritance: Inheritance,
+    config: cairn_client::Config,
+    options: MountOptions,
+) -> Result<(Cluster, MountHandle)> {
+    let cluster = until_answered(&inheritance, || Cluster::connect(config.clone())).await?;
+    let claim = until_answered(&inheritance, || inheritance.claim(&cluster)).await?;
+    let mounted = inheritance.resume(cluster.clone(), options, claim)?;
+    Ok((cluster, mounted))
+}
+
+async fn until_answered<T, F>(inheritance: &Inheritance, call: impl Fn() -> F) -> Result<T>
+where
+    F: Future<Output = cairn_client::Result<T>>,
+{
+    let unmounted = || async {
+        while !inheritance.is_unmounted() {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        // If the cluster answers, the session of the predecessor is still ended.
+        tokio::time::sleep(RETRY_DELAY).await;
+    };
+    loop {
+        let error = tokio::select! {
+            answer = call() => match answer {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            },
+            () = unmounted() => {
+                release_keeper();
+                bail!("mount not resumed: it has been unmounted");
+            }
+        };
+        if matches!(error.code, ErrorCode::WrongCluster | ErrorCode::NotPermitted | ErrorCode::Invalid) {
+            bail!("mount not resumed: {error}");
+        }
+        tracing::warn!(%error, "mount not resumed yet: its programs wait; see `cairn status`, or give up with `umount -f`");
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Gives the keeper the files of a new mount.
+pub fn engage_keeper(mounted: &MountHandle) {
+    let store =
+        |files: Stored| files.iter().try_for_each(|(name, file)| sd_notify::store(name, file.as_fd()));
+    if let Err(error) = mounted.kept_files().and_then(store) {
+        tracing::warn!(%error, "no keeper answers: the mount ends with this process");
+    }
+}
+
+/// Tells the keeper that the mount ends with this process.
+pub fn release_keeper() {
+    KEPT_FILES.into_iter().for_each(sd_notify::unstore);
+}
+
+/// Ends this process, and leaves the mount with its keeper. Returns only if the cluster can never pass it on.
+pub async fn leave_to_keeper(mounted: &MountHandle) {
+    loop {
+        match mounted.leave().await {
+            Ok(_leaving) => {
+                tracing::info!("mount left to the next process");
+                std::process::exit(0);
+            }
+            Err(error) if error.code == ErrorCode::NotSupported => {
+                return tracing::warn!(%error, "mount not left to the next process; it is unmounted");
+            }
+            Err(error) => {
+                tracing::warn!(%error, "mount not left to the next process yet; it goes on, and tries again")
+            }
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Replaces the program of this process, which goes on with the mount. Returns only why it has not; the mount is as before.
+pub async fn replace_program(mounted: &MountHandle, cluster: &Cluster, program: &Path) -> anyhow::Error {
+    let replace = async {
+        let mut trial = same_command(program, mounted.mount_point());
+        trial.env(TRIAL, cluster.cluster_id()).env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
+        sd_notify::pass(&mut trial, &Stored::new())?;
+        let shown = || format!("running {}", program.display());
+        let tried =
+            tokio::process::Command::from(trial).kill_on_drop(true).output().await.with_context(shown)?;
+        if !tried.status.success() {
+            let said = String::from_utf8_lossy(&[tried.stderr, tried.stdout].concat()).into_owned();
+            bail!(
+                "{} could not go on with it: {}",
+                program.display(),
+                said.trim().lines().last().unwrap_or_default()
+            );
+        }
+        let mut successor = same_command(program, mounted.mount_point());
+        let leaving = mounted.leave().await?;
+        sd_notify::pass(&mut successor, &leaving.files()?)?;
+        tracing::info!(program = %program.display(), "mount restarts");
+        Err::<std::convert::Infallible, _>(anyhow!(successor.exec()).context(shown()))
+    };
+    let Err(error) = replace.await;
+    error
+}
+
+/// Returns the cluster's id, if this process is only to check that it could take over a mount.
+pub fn trial_for() -> Option<String> {
+    env::var(TRIAL).ok()
+}
+
+/// Fails unless the configuration leads to the cluster with this id, and that accepts this client.
+pub async fn try_out(config: cairn_client::Config, cluster_id: &str) -> Result<()> {
+    let cluster = client::connect_with(config).await?;
+    if cluster.cluster_id() != cluster_id {
+        bail!("the configuration names another cluster now");
+    }
+    cluster.open_session().await?;
+    Ok(cluster.close().await?)
+}

@@ -1,0 +1,274 @@
+//! A mount outlives its process: programs go on with their files and locks after a restart, and after a crash.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::Write;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use cairn_host::keeper::Keeper;
+use cairn_host::sd_notify::Stored;
+
+use crate::mounting::{can_mount, unmount};
+use crate::support::{Cluster, text};
+use crate::two_mounts::{MountPoint, TIMEOUT, open};
+
+/// A cluster with an ordinary mount, and one whose process is replaced.
+struct Mounts {
+    cluster: Cluster,
+    other: MountPoint,
+    point: MountPoint,
+}
+
+impl Mounts {
+    fn up() -> Option<Mounts> {
+        let (other, point) = can_mount().then(|| (MountPoint::new(), MountPoint::new()))?;
+        // So long that a successor which waited for the lease would fail the test.
+        let shape =
+            ["--namenodes", "1", "--datanodes", "3", "--session-lease", "600", "--mount", text(&other)];
+        Some(Mounts { cluster: Cluster::up(&shape), other, point })
+    }
+
+    /// Returns the process that serves the mount, as the namenodes know it.
+    fn server(&self) -> i32 {
+        let mut found = None;
+        wait_until("the one session of the mount", || {
+            let sessions = self.cluster.ok(&["sessions", "--json"]);
+            let clients = sessions
+                .split('"')
+                .filter(|it| it.starts_with("cairn-mount@") && it.ends_with(text(&self.point)));
+            let clients: Vec<&str> = clients.collect();
+            found = clients.first().and_then(|it| it.split(' ').next()?.rsplit(':').next()?.parse().ok());
+            clients.len() == 1
+        });
+        found.expect("a process id")
+    }
+
+    fn crash(&self) {
+        let server = self.server();
+        // SAFETY: no memory is passed.
+        assert_eq!(unsafe { libc::kill(server, libc::SIGKILL) }, 0);
+        wait_until("a successor", || self.server() != server);
+    }
+
+    fn is_locked(&self, name: &str) -> bool {
+        matches!(open(&self.other.join(name)).try_lock(), Err(TryLockError::WouldBlock))
+    }
+}
+
+impl Drop for Mounts {
+    fn drop(&mut self) {
+        let _ = Command::new("umount").args(["-f", "-l", "-c", "-i", text(&self.point)]).output();
+    }
+}
+
+#[track_caller]
+fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + 2 * TIMEOUT;
+    while !holds() {
+        assert!(Instant::now() < deadline, "waited in vain for {what}");
+        thread::sleep(Duration::from_millis(10));
+    }
+}
+
+fn content(file: &File) -> String {
+    let mut bytes = [0; 64];
+    let length = file.read_at(&mut bytes, 0).unwrap();
+    String::from_utf8_lossy(&bytes[..length]).into_owned()
+}
+
+/// Has `replace` called while files are open, removed, locked, waited for and half listed, and checks that all of it goes on.
+fn programs_go_on(mounts: &Mounts, replace: impl Fn()) {
+    let (point, other) = (&*mounts.point, &*mounts.other);
+    fs::create_dir(point.join("many")).unwrap();
+    let mut names: BTreeSet<String> = (0..700).map(|number| format!("{number:0100}")).collect();
+    names.iter().for_each(|name| drop(File::create(point.join("many").join(name)).unwrap()));
+    let mut listing = fs::read_dir(point.join("many")).unwrap();
+    let mut remove_next = || {
+        let entry = listing.next()?.unwrap();
+        assert!(names.remove(entry.file_name().to_str().unwrap()), "listed twice");
+        fs::remove_file(entry.path()).unwrap();
+        Some(())
+    };
+    (0..100).for_each(|_| remove_next().unwrap());
+    let (locked, removed, awaited) =
+        (open(&point.join("locked")), open(&point.join("removed")), open(&other.join("awaited")));
+    removed.write_all_at(b"no name", 0).unwrap();
+    removed.sync_all().unwrap();
+    fs::remove_file(other.join("removed")).unwrap();
+    locked.lock().unwrap();
+    awaited.lock().unwrap();
+    File::open(point.join("many")).unwrap().sync_all().unwrap();
+    let waiting = open(&point.join("awaited"));
+    // Not joined after a failure, which would hang.
+    let waiter = thread::spawn(move || waiting.lock().map(|()| waiting));
+    for _ in 0..2 {
+        replace();
+        assert!(mounts.is_locked("locked") && !waiter.is_finished());
+    }
+    assert_eq!(content(&removed), "no name");
+    locked.write_all_at(b"under the lock", 0).unwrap();
+    locked.sync_all().unwrap();
+    assert_eq!(fs::read_to_string(other.join("locked")).unwrap(), "under the lock");
+    while remove_next().is_some() {}
+    assert_eq!(names.len(), 0, "not listed");
+    awaited.unlock().unwrap();
+    let granted = waiter.join().unwrap().expect("the wait for the lock goes on");
+    assert!(mounts.is_locked("awaited"));
+    drop((locked, granted));
+    wait_until("the locks to end with their files", || {
+        !mounts.is_locked("locked") && !mounts.is_locked("awaited")
+    });
+}
+
+/// Has `replace` called while numbered lines are appended to `path` and synced. Returns what the file must have.
+fn under_a_writer(path: &Path, replace: impl Fn()) -> String {
+    let (lines, is_done) = (AtomicU64::new(0), AtomicBool::new(false));
+    let mut file = OpenOptions::new().append(true).create(true).open(path).unwrap();
+    thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            while !is_done.load(Ordering::Acquire) {
+                file.write_all(format!("{}\n", lines.load(Ordering::Acquire)).as_bytes()).unwrap();
+                file.sync_all().unwrap();
+                lines.fetch_add(1, Ordering::AcqRel);
+            }
+        });
+        let replaced = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            for _ in 0..3 {
+                let before = lines.load(Ordering::Acquire);
+                wait_until("further lines", || {
+                    lines.load(Ordering::Acquire) > before + 5 || writer.is_finished()
+                });
+                replace();
+            }
+        }));
+        is_done.store(true, Ordering::Release);
+        replaced.unwrap();
+    });
+    (0..lines.into_inner()).map(|line| format!("{line}\n")).collect()
+}
+
+#[test]
+fn programs_only_wait_while_a_mount_restarts() {
+    let Some(mounts) = Mounts::up() else { return };
+    let (cluster, point) = (&mounts.cluster, &*mounts.point);
+    let config = cluster.config_with_timeout(60);
+    cluster.ok(&["mount", "--daemon", "--config", text(&config), text(point)]);
+    let restart = || drop(cluster.ok(&["mount", "--restart", text(point)]));
+    programs_go_on(&mounts, restart);
+    // In a delegated directory and outside, where each append is a mutation.
+    fs::create_dir(point.join("own")).unwrap();
+    for name in ["own/log", "log"] {
+        let expected = under_a_writer(&point.join(name), restart);
+        assert_eq!(cluster.ok(&["cat", &format!("/{name}")]), expected);
+    }
+    let unsynced = open(&point.join("unsynced"));
+    unsynced.write_all_at(b"kept", 0).unwrap();
+    restart();
+    assert_eq!(cluster.ok(&["cat", "/unsynced"]), "kept");
+    fs::write(&config, "no = key").unwrap();
+    let refusal = cluster.fails(&["mount", "--restart", text(point)]);
+    assert!(refusal.contains("goes on as before") && refusal.contains("could not go on"), "{refusal}");
+    unsynced.sync_all().unwrap();
+    drop(unsynced);
+    unmount(cluster, point);
+}
+
+#[test]
+fn programs_go_on_after_a_crash_and_hear_what_is_lost() {
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    if release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).lt([6, 9]) {
+        return eprintln!("skipped: needs Linux 6.9");
+    }
+    let Some(mounts) = Mounts::up() else { return };
+    let (cluster, point) = (&mounts.cluster, &*mounts.point);
+    cluster.ok(&["mount", "--daemon", text(point)]);
+    programs_go_on(&mounts, || mounts.crash());
+
+    fs::create_dir(point.join("own")).unwrap();
+    let synced = open(&point.join("own/synced"));
+    for line in 0..20 {
+        // The commits of the last ones are only on record at the datanodes.
+        synced.write_all_at(b"x", line).unwrap();
+        synced.sync_all().unwrap();
+    }
+    let unsynced = open(&point.join("unsynced"));
+    unsynced.sync_all().unwrap();
+    unsynced.write_all_at(b"at risk", 0).unwrap();
+    mounts.crash();
+    assert_eq!(cluster.ok(&["cat", "/own/synced"]), "x".repeat(20));
+    // A slow machine may have committed the bytes before the crash.
+    if cluster.ok(&["cat", "/unsynced"]) != "at risk" {
+        assert_eq!(unsynced.sync_all().unwrap_err().raw_os_error(), Some(libc::EIO));
+        assert_eq!(content(&unsynced), "", "the kernel's pages go with the loss");
+    }
+    // Each descriptor reports a loss once, also one that may only have been.
+    drop([&synced, &unsynced].map(File::sync_all));
+    unsynced.write_all_at(b"again", 0).unwrap();
+    unsynced.sync_all().unwrap();
+
+    fs::create_dir(point.join("names")).unwrap();
+    let (directory, server) = (File::open(point.join("names")).unwrap(), mounts.server());
+    fs::write(point.join("names/closed"), "closed").unwrap();
+    // SAFETY: no memory is passed.
+    unsafe { libc::kill(server, libc::SIGKILL) };
+    let is_reported = directory.sync_all().is_err();
+    assert!(is_reported || cluster.ok(&["cat", "/names/closed"]) == "closed");
+    drop((synced, unsynced, directory));
+    unmount(cluster, point);
+}
+
+#[test]
+fn a_mount_of_a_subdirectory_passes_from_keeper_to_keeper() {
+    let Some(mounts) = Mounts::up() else { return };
+    let (cluster, point) = (&mounts.cluster, &*mounts.point);
+    cluster.ok(&["mkdir", "-p", "/teams/a/inner"]);
+    cluster.ok(&["quota", "set", "/teams/a", "--bytes", "1G"]);
+    fs::write(mounts.other.join("teams/file"), "").unwrap();
+    for (subdir, cause) in
+        [("/none", "no such file"), ("/teams/file", "only a directory"), ("teams", "begins with /")]
+    {
+        let refusal = cluster.fails(&["mount", "--subdir", subdir, text(point)]);
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+    let keep = |stored| {
+        let model = cluster.command(&["mount", "--kept", "--subdir", "/teams/a", text(point)]);
+        let command = move || {
+            let mut command = Command::new(model.get_program());
+            for (name, value) in model.get_envs() {
+                match value {
+                    Some(value) => command.env(name, value),
+                    None => command.env_remove(name),
+                };
+            }
+            command.args(model.get_args()).stderr(std::process::Stdio::null());
+            command
+        };
+        let keeper = Keeper::start(command, stored).unwrap();
+        keeper.wait_until_ready(Some(2 * TIMEOUT)).unwrap();
+        keeper
+    };
+    let first = keep(Stored::new());
+    assert_eq!(fs::metadata(point).unwrap().ino(), fs::metadata(mounts.other.join("teams/a")).unwrap().ino());
+    let space = nix::sys::statvfs::statvfs(point).unwrap();
+    assert!(space.blocks() * space.fragment_size() <= 1 << 30);
+    let file = open(&point.join("inner/file"));
+    file.write_all_at(b"unsynced", 0).unwrap();
+    // The mount stays with its directory.
+    cluster.ok(&["mv", "/teams/a", "/teams/b"]);
+    first.stop(libc::SIGHUP);
+    assert_eq!(first.wait(Some(2 * TIMEOUT)), Some(true));
+    let second = keep(first.take_stored());
+    file.sync_all().unwrap();
+    fs::rename(point.join("inner/file"), point.join("top")).unwrap();
+    fs::hard_link(point.join("top"), point.join("link")).unwrap();
+    assert_eq!(cluster.ok(&["cat", "/teams/b/link"]), "unsynced");
+    drop(file);
+    second.stop(libc::SIGTERM);
+    assert_eq!(second.wait(Some(2 * TIMEOUT)), Some(true));
+    assert!(second.take_stored().is_empty() && fs::read_dir(point).unwrap().next().is_none());
+}
