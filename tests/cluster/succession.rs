@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use cairn_host::keeper::Keeper;
 use cairn_host::sd_notify::Stored;
 
 use crate::mounting::{can_mount, unmount};
-use crate::support::{Cluster, text};
+use crate::support::{Cluster, Killed, text};
 use crate::two_mounts::{MountPoint, TIMEOUT, open};
 
 /// A cluster with an ordinary mount, and one whose process is replaced.
@@ -29,7 +29,7 @@ impl Mounts {
         let (other, point) = can_mount().then(|| (MountPoint::new(), MountPoint::new()))?;
         // So long that a successor which waited for the lease would fail the test.
         let shape =
-            ["--namenodes", "1", "--datanodes", "3", "--session-lease", "600", "--mount", text(&other)];
+            ["--namenodes", "1", "--datanodes", "3", "--session-lease", "120", "--mount", text(&other)];
         Some(Mounts { cluster: Cluster::up(&shape), other, point })
     }
 
@@ -245,7 +245,7 @@ fn a_mount_of_a_subdirectory_passes_from_keeper_to_keeper() {
                     None => command.env_remove(name),
                 };
             }
-            command.args(model.get_args()).stderr(std::process::Stdio::null());
+            command.args(model.get_args()).stderr(Stdio::null());
             command
         };
         let keeper = Keeper::start(command, stored).unwrap();
@@ -256,18 +256,21 @@ fn a_mount_of_a_subdirectory_passes_from_keeper_to_keeper() {
     assert_eq!(fs::metadata(point).unwrap().ino(), fs::metadata(mounts.other.join("teams/a")).unwrap().ino());
     let space = nix::sys::statvfs::statvfs(point).unwrap();
     assert!(space.blocks() * space.fragment_size() <= 1 << 30);
-    let file = open(&point.join("inner/file"));
-    file.write_all_at(b"unsynced", 0).unwrap();
+    // Not open in this process: the start of the successor would close a copy of it, and wait for the successor.
+    let script = r#"exec 3> "$0/inner/file"; printf un >&3; echo; read line; printf synced >&3 && sync "$0/inner/file""#;
+    let mut writer = Command::new("sh");
+    writer.args(["-c", script, text(point)]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut writer = Killed(writer.spawn().unwrap());
+    writer.0.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     // The mount stays with its directory.
     cluster.ok(&["mv", "/teams/a", "/teams/b"]);
     first.stop(libc::SIGHUP);
     assert_eq!(first.wait(Some(2 * TIMEOUT)), Some(true));
     let second = keep(first.take_stored());
-    file.sync_all().unwrap();
+    assert!(writer.0.wait().unwrap().success());
     fs::rename(point.join("inner/file"), point.join("top")).unwrap();
     fs::hard_link(point.join("top"), point.join("link")).unwrap();
     assert_eq!(cluster.ok(&["cat", "/teams/b/link"]), "unsynced");
-    drop(file);
     second.stop(libc::SIGTERM);
     assert_eq!(second.wait(Some(2 * TIMEOUT)), Some(true));
     assert!(second.take_stored().is_empty() && fs::read_dir(point).unwrap().next().is_none());
