@@ -40,6 +40,11 @@ impl NamespaceSync {
     pub async fn sync(&self) -> Result<()> {
         self.client.namespace.delegations.flush(&self.cursor).await
     }
+
+    /// Whether the next sync would report a loss.
+    pub fn has_lost_changes(&self) -> bool {
+        self.client.namespace.delegations.is_behind(&self.cursor)
+    }
 }
 
 impl Cluster {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_proto::control::SucceedSessionRequest;
 use cairn_proto::limits::SUCCESSORS;
-use cairn_proto::{Error, Result, fs};
+use cairn_proto::{Error, ErrorCode, Result, fs};
 
 use crate::Cluster;
 use crate::channel::RpcClient;
@@ -42,15 +42,29 @@ impl Cluster {
         let client = self.client();
         self.has_pending_changes()
             || client.namespace.delegations.has_unreported_error()
-            || client.open_files.has_unreported_error()
             || client.open_files.dirty().iter().any(|file| self.opened(file.number()).is_none())
     }
 
-    /// Records that a predecessor has lost such changes. They are reported as those of this client would be.
+    /// Returns the number of times that this client has lost such changes.
+    pub fn losses_of_changes(&self) -> u64 {
+        self.client().namespace.delegations.losses()
+    }
+
+    /// Whether writes to a file that is closed by now are lost, which only [`Cluster::flush`] or [`Cluster::close`] can report.
+    pub fn has_loss_of_closed_file(&self) -> bool {
+        self.client().open_files.has_unreported_error()
+    }
+
+    /// Records that a predecessor had such a loss to report.
+    pub fn inherit_loss_of_closed_file(&self, error: Error) {
+        self.client().open_files.record_unreported_error(error);
+    }
+
+    /// Records that a predecessor has lost changes of names or of closed files. They are reported as those of this client would be.
     pub fn inherit_loss(&self, error: Error) {
         let client = self.client();
         if !client.namespace.delegations.lose(error.clone()) {
-            client.open_files.record_unreported_error(error);
+            self.inherit_loss_of_closed_file(error);
         }
     }
 }
@@ -66,7 +80,8 @@ impl Succession {
     }
 
     /// Ends sessions whose clients have ended, and waits until their synced writes are committed. Returns the sessions whose
-    /// locks `successor` has now: not those that had expired before. Below feature level 10, they are left to expire.
+    /// locks `successor` has now: not those that had expired before. Those of another certificate are left to expire, and
+    /// so are all below feature level 10.
     pub async fn take_over(&self, successor: u64, predecessors: &[u64]) -> Result<Vec<u64>> {
         let (channel, mut inherited) = (&self.cluster.client().channel, Vec::new());
         if channel.stats().await?.feature_level < SUCCESSORS {
@@ -77,7 +92,16 @@ impl Succession {
             let call = |mut stub: RpcClient| async move { stub.succeed_session(ask).await };
             let mut delay = POLL_DELAY.0;
             inherited = loop {
-                let reply = channel.call_leader(call, |reply| (&reply.error, &reply.leader_address)).await?;
+                let reply = match channel
+                    .call_leader(call, |reply| (&reply.error, &reply.leader_address))
+                    .await
+                {
+                    Err(error) if error.code == ErrorCode::NotPermitted => {
+                        tracing::warn!(%error, "session not taken over: its locks are lost; keep the name of the certificate");
+                        break inherited;
+                    }
+                    reply => reply?,
+                };
                 if reply.is_over {
                     break reply.inherited;
                 }

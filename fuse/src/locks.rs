@@ -121,6 +121,21 @@ impl Locks {
         held.insert(owner, locks);
     }
 
+    /// Notes in the ledger that a request is about to be sent, or with `None` that it has its answer. If the process crashes in
+    /// between, the successor has to release what the cluster may have granted.
+    pub(crate) fn record_request(&self, owner: LockOwner, session_and_handle: Option<(u64, u64)>) {
+        let held = self.held();
+        match (held.get(&owner), session_and_handle) {
+            (None, Some((session, handle))) => {
+                self.ledger.put(
+                    owner.key(),
+                    &LocksEntry { session, handles: vec![handle], ..LocksEntry::default() },
+                );
+            }
+            (held, _) => self.record(owner, held),
+        }
+    }
+
     /// Puts the locks that an owner has now into the ledger.
     fn record(&self, owner: LockOwner, held: Option<&OwnerLocks>) {
         let Some(OwnerLocks { session, ranges, handles, releasing, .. }) = held else {

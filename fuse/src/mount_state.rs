@@ -1,7 +1,7 @@
 //! State shared by all operations of one mount.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -31,6 +31,7 @@ use crate::options::MountOptions;
 use crate::request_timeout::RequestTimeout;
 use crate::sparse::is_all_hole;
 use crate::succession::entries::{FileEntry, MountEntry};
+use crate::succession::incomplete::Incomplete;
 use crate::succession::leave::Activity;
 use crate::succession::ledger::{Ledger, Recorded};
 use crate::succession::readers::Readers;
@@ -46,6 +47,8 @@ pub(crate) struct MountState {
     pub directories: Handles<DirectoryHandle>,
     pub ledger: Arc<Ledger>,
     pub unsynced_names: UnsyncedNames,
+    /// Set after a crash that may have lost writes.
+    pub incomplete: OnceLock<Incomplete>,
     pub activity: Activity,
     pub readers: Readers,
     pub kernel_cache: KernelCache,
@@ -102,6 +105,7 @@ impl MountState {
             gone_files: Handles::after(fixed.successors),
             directories: Handles::after(fixed.successors),
             unsynced_names: UnsyncedNames::new(&ledger, has_lost_names),
+            incomplete: OnceLock::new(),
             activity: Activity::default(),
             readers: Readers::default(),
             kernel_cache: KernelCache::default(),

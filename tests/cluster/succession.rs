@@ -205,6 +205,7 @@ fn programs_go_on_after_a_crash_and_hear_what_is_lost() {
     if cluster.ok(&["cat", "/unsynced"]) != "at risk" {
         assert_eq!(unsynced.sync_all().unwrap_err().raw_os_error(), Some(libc::EIO));
         assert_eq!(content(&unsynced), "", "the kernel's pages go with the loss");
+        assert!(fs::rename(point.join("unsynced"), point.join("own/synced")).is_err());
     }
     // Each descriptor reports a loss once, also one that may only have been.
     drop([&synced, &unsynced].map(File::sync_all));
@@ -217,7 +218,14 @@ fn programs_go_on_after_a_crash_and_hear_what_is_lost() {
     // SAFETY: no memory is passed.
     unsafe { libc::kill(server, libc::SIGKILL) };
     let is_reported = directory.sync_all().is_err();
-    assert!(is_reported || cluster.ok(&["cat", "/names/closed"]) == "closed");
+    if cluster.run(&["cat", "/names/closed"]).stdout != b"closed" {
+        // Another descriptor still has the loss to report after a restart, and only that one.
+        cluster.ok(&["mount", "--restart", text(point)]);
+        assert_eq!(
+            (is_reported, synced.sync_all().is_err(), directory.sync_all().is_err()),
+            (true, true, false)
+        );
+    }
     drop((synced, unsynced, directory));
     unmount(cluster, point);
 }
@@ -265,7 +273,7 @@ fn a_mount_of_a_subdirectory_passes_from_keeper_to_keeper() {
     // The mount stays with its directory.
     cluster.ok(&["mv", "/teams/a", "/teams/b"]);
     first.stop(libc::SIGHUP);
-    assert_eq!(first.wait(Some(2 * TIMEOUT)), Some(true));
+    first.wait(Some(2 * TIMEOUT)).expect("it leaves");
     let second = keep(first.take_stored());
     assert!(writer.0.wait().unwrap().success());
     fs::rename(point.join("inner/file"), point.join("top")).unwrap();

@@ -213,6 +213,16 @@ impl Delegations {
         self.lock().losses.take_unreported()
     }
 
+    /// Returns the number of losses so far.
+    pub(crate) fn losses(&self) -> u64 {
+        self.lock().losses.count()
+    }
+
+    /// Whether this cursor has a loss to report.
+    pub(crate) fn is_behind(&self, cursor: &ErrSeqCursor) -> bool {
+        cursor.check(&self.lock().losses).is_some()
+    }
+
     /// Whether a change was lost, and that was not reported yet.
     pub(crate) fn has_unreported_error(&self) -> bool {
         self.lock().losses.has_unreported()

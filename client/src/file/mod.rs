@@ -186,6 +186,11 @@ impl File {
         self.descriptor.check(&self.inode.state()).cloned().map_or(Ok(()), Err)
     }
 
+    /// Whether the next sync would report that changes in delegated directories are lost.
+    pub fn has_lost_changes(&self) -> bool {
+        self.inode.client.namespace.delegations.is_behind(&self.descriptor.names)
+    }
+
     /// Whether all writes are committed, and this descriptor has reported those that were lost.
     pub fn is_flushed(&self) -> bool {
         !self.inode.is_dirty() && self.check_losses().is_ok()

@@ -82,6 +82,7 @@ impl MountState {
         flags: u32,
     ) -> Result<()> {
         let mode = rename_mode(flags)?;
+        self.check_complete(from).await?;
         let request = Rename { from: Some(child(from)?), to: Some(child(to)?), mode: mode.into() };
         let renamed = self.cluster.rename(&self.cred(caller), request).await;
         self.note_indirect_change();

@@ -234,7 +234,7 @@ impl MountState {
         let wanted = OpenFlags::from(flags);
         // The truncation may wait for the file's next commit.
         let is_unsynced = wanted.truncate && !file.is_flushed();
-        let entry = FileEntry { inode: file.inode(), flags, is_unsynced, has_lost_locks: false };
+        let entry = FileEntry { inode: file.inode(), flags, is_unsynced, ..FileEntry::default() };
         let handle = self.files.insert(|number| self.file_handle(number, file, entry));
         Opened { handle, flags: wanted.kernel_flags(pages_are_current) }
     }
@@ -376,13 +376,9 @@ impl MountState {
 
     /// Executes an `fsync`.
     pub(crate) async fn sync(&self, handle: &FileHandle) -> Result<()> {
-        let changes = handle.changes();
-        let synced = handle.file.sync().await;
-        if synced.is_ok() {
-            handle.note_synced(changes);
-            self.settle_names();
-        }
-        synced.map(drop).inspect_err(|_| self.kernel_cache.mark_pages_invalid(handle.file.inode()))
+        let synced = handle.sync().await;
+        self.settle_names();
+        synced.inspect_err(|_| self.kernel_cache.mark_pages_invalid(handle.file.inode()))
     }
 
     /// Closes a handle whose last descriptor is closed and whose mappings are gone.

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use cairn_proto::fs::{Attr, NodeRef};
 use cairn_proto::snapshot::parts;
-use cairn_proto::{ErrorCode, Result};
+use cairn_proto::{ErrorCode, ROOT_INODE, Result};
 
 use crate::credentials::{Caller, ROOT};
 use crate::device::reply::Entry;
@@ -37,6 +37,10 @@ impl MountState {
             }
             _ => return Ok(None),
         };
+        if attr.inode == ROOT_INODE && self.device.root() != ROOT_INODE {
+            // The kernel would take it for the root of the mount.
+            return Err(ErrorCode::Stale.because("the directory has been moved out of the mounted one"));
+        }
         let node = self.device.number(node);
         Ok(Some(Entry { attr_ttl: self.attr_ttl(&attr), ..self.entry_without_name(node, &attr) }))
     }

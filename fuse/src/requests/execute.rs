@@ -186,7 +186,7 @@ async fn reply(
         }
         // Only for delegated directories: other changes of names are in a majority's log when acknowledged.
         SyncDir { handle } => {
-            directory(handle)?.names.sync().await?;
+            directory(handle)?.sync().await?;
             mount.settle_names();
             Reply::Empty
         }

@@ -19,6 +19,8 @@ pub(crate) const ALIAS: u64 = 7;
 /// Whether changes of names or of closed files would be lost with the process.
 pub(crate) const UNSYNCED_NAMES: u64 = 8;
 pub(crate) const LEFT: u64 = 9;
+/// Whether the unmount has to report that writes to a closed file are lost.
+pub(crate) const UNREPORTED_LOSS: u64 = 10;
 
 /// What was fixed when the kernel mounted.
 #[derive(Clone, PartialEq, Message)]
@@ -68,6 +70,9 @@ pub(crate) struct FileEntry {
     /// Locks that were taken through it are lost.
     #[prost(bool, tag = "4")]
     pub has_lost_locks: bool,
+    /// Its next sync has to report that changes of names are lost.
+    #[prost(bool, tag = "5")]
+    pub has_lost_names: bool,
 }
 
 /// An open directory, with the names of the latest reply: the kernel goes on anywhere in them.
@@ -80,9 +85,12 @@ pub(crate) struct DirectoryEntry {
     pub end: u64,
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub names: Vec<Bytes>,
+    /// As for a file.
+    #[prost(bool, tag = "4")]
+    pub has_lost_names: bool,
 }
 
-/// The locks of one owner on one file.
+/// The locks of one owner on one file. Without ranges: its first request is under way.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct LocksEntry {
     #[prost(uint64, tag = "1")]

@@ -220,13 +220,14 @@ impl<T: Message + Clone + PartialEq> Recorded<T> {
     }
 
     /// Changes the value, here and in the ledger.
-    pub(crate) fn update(&self, change: impl FnOnce(&mut T)) {
+    pub(crate) fn update<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
         let mut value = self.value.lock();
         let before = value.clone();
-        change(&mut value);
+        let result = change(&mut value);
         if *value != before {
             self.ledger.put(self.key, &*value);
         }
+        result
     }
 }
 

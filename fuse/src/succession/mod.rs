@@ -5,6 +5,7 @@
 //! a restart take the same way; before a restart, the process commits everything and answers what it has begun ([`leave`]).
 
 pub(crate) mod entries;
+pub(crate) mod incomplete;
 pub(crate) mod leave;
 pub(crate) mod ledger;
 pub(crate) mod readers;

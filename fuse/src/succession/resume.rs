@@ -7,16 +7,19 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use cairn_client::{Cluster, Handle};
 use cairn_host::sd_notify::Stored;
-use cairn_proto::{Error, ErrorCode, Result};
+use cairn_proto::{ErrorCode, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::KEPT_FILES;
 use super::entries::{self, DirectoryEntry, FileEntry, LeftEntry, LocksEntry, MountEntry, SessionsEntry};
+use super::incomplete::Incomplete;
 use super::ledger::{Key, Ledger, Recorded};
+use super::unsynced::lost;
 use crate::device::attach::fixed_options;
 use crate::device::{Device, Node};
 use crate::locks::LockOwner;
@@ -38,6 +41,8 @@ pub struct Inheritance {
     aliases: Vec<(Key, u64)>,
     sessions: Vec<u64>,
     has_lost_names: bool,
+    has_unreported_loss: bool,
+    received: SystemTime,
     /// `None`: the process has crashed.
     left: Option<LeftEntry>,
 }
@@ -88,6 +93,8 @@ impl Inheritance {
             aliases: ledger.all(entries::ALIAS)?,
             sessions: sessions.into_iter().collect(),
             has_lost_names: only(ledger.all(entries::UNSYNCED_NAMES)?).unwrap_or(false),
+            has_unreported_loss: only(ledger.all(entries::UNREPORTED_LOSS)?).unwrap_or(false),
+            received: SystemTime::now(),
             left: only(ledger.all(entries::LEFT)?),
             locks,
             mount,
@@ -140,6 +147,9 @@ impl Inheritance {
         if self.has_lost_names {
             cluster.inherit_loss(lost("changes of names or of closed files"));
         }
+        if self.has_unreported_loss {
+            cluster.inherit_loss_of_closed_file(lost("writes to a closed file"));
+        }
         let open = |(key, file): (Key, FileEntry)| async move {
             match cluster.open_handle(file.inode).await {
                 Ok(handle) => Ok(Some((key[1], handle))),
@@ -166,7 +176,15 @@ impl Inheritance {
         let Claim { session, inherited, files } = claim;
         let mount =
             MountState::new(cluster, options, (self.device, &self.mount), self.ledger, self.has_lost_names);
-        let unsynced = mount.restore_files(&self.files, files);
+        self.files.iter_mut().for_each(|(_, entry)| entry.has_lost_names |= self.has_lost_names);
+        self.directories.iter_mut().for_each(|(_, entry)| entry.has_lost_names |= self.has_lost_names);
+        let incomplete = mount.restore_files(&self.files, files);
+        let unsynced = incomplete.len();
+        if let Some(guard) =
+            Incomplete::after(self.received, incomplete, self.has_lost_names && self.left.is_none())
+        {
+            let _ = mount.incomplete.set(guard);
+        }
         for (key, entry) in self.directories {
             mount.directories.insert_as(key[1], mount.directory_handle(key[1], entry));
         }
@@ -174,6 +192,10 @@ impl Inheritance {
         let mut released = Vec::new();
         for (key, mut held) in self.locks {
             let owner = LockOwner::of_key(key);
+            if held.ranges.is_empty() && !inherited.contains(&held.session) {
+                mount.ledger.remove(key);
+                continue;
+            }
             held.session = if inherited.contains(&held.session) { session } else { held.session };
             held.handles.retain(|number| mount.files.get(*number).is_some());
             for handle in held.handles.iter().filter_map(|&number| mount.files.get(number)) {
@@ -209,8 +231,12 @@ impl Inheritance {
 }
 
 impl MountState {
-    /// Puts the open files back under their handles. Returns the number of those that may have lost writes.
-    fn restore_files(&self, entries: &[(Key, FileEntry)], mut opened: BTreeMap<u64, Handle>) -> usize {
+    /// Puts the open files back under their handles. Returns the inodes of those that may have lost writes.
+    fn restore_files(
+        &self,
+        entries: &[(Key, FileEntry)],
+        mut opened: BTreeMap<u64, Handle>,
+    ) -> BTreeSet<u64> {
         let unsynced: BTreeSet<u64> =
             entries.iter().filter(|(_, file)| file.is_unsynced).map(|(_, file)| file.inode).collect();
         for &(key, entry) in entries {
@@ -231,11 +257,6 @@ impl MountState {
             handle.was_closed.store(true, Ordering::Release);
             self.files.insert_as(key[1], handle);
         }
-        unsynced.len()
+        unsynced
     }
-}
-
-fn lost(what: &str) -> Error {
-    ErrorCode::Io
-        .because(format!("{what} that were not synced may be lost with an earlier process of the mount"))
 }

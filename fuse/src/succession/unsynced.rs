@@ -6,9 +6,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::entries::{SESSIONS, SessionsEntry, UNSYNCED_NAMES};
+use cairn_proto::{Error, ErrorCode, Result};
+
+use super::entries::{SESSIONS, SessionsEntry, UNREPORTED_LOSS, UNSYNCED_NAMES};
 use super::ledger::{Ledger, Recorded};
-use crate::handles::FileHandle;
+use crate::handles::{DirectoryHandle, FileHandle};
 use crate::mount_state::MountState;
 
 /// The mark for changes of names, attributes and closed files.
@@ -16,6 +18,8 @@ pub(crate) struct UnsyncedNames {
     is_set: Recorded<bool>,
     /// Number of such changes so far.
     changes: AtomicU64,
+    /// Number of their losses that the entries of the handles know of.
+    losses: AtomicU64,
 }
 
 impl UnsyncedNames {
@@ -23,6 +27,7 @@ impl UnsyncedNames {
         UnsyncedNames {
             is_set: Recorded::new(ledger, [UNSYNCED_NAMES, 0, 0], is_set),
             changes: AtomicU64::new(0),
+            losses: AtomicU64::new(0),
         }
     }
 
@@ -33,7 +38,39 @@ impl UnsyncedNames {
     }
 }
 
+/// Returns the error for what a predecessor has lost.
+pub(super) fn lost(what: &str) -> Error {
+    ErrorCode::Io
+        .because(format!("{what} that were not synced may be lost with an earlier process of the mount"))
+}
+
+/// Returns the result of a sync by a handle that has a loss of names to report, once.
+fn with_lost_names(synced: Result<()>, has_lost_names: &mut bool) -> Result<()> {
+    // After a timeout, programs try again.
+    let is_final = synced.as_ref().err().is_none_or(|error| error.code != ErrorCode::Timeout);
+    if is_final && std::mem::take(has_lost_names) {
+        synced.and(Err(lost("changes of names")))
+    } else {
+        synced
+    }
+}
+
+impl DirectoryHandle {
+    /// Executes an `fsync`.
+    pub(crate) async fn sync(&self) -> Result<()> {
+        let synced = self.names.sync().await;
+        self.entry.update(|entry| with_lost_names(synced, &mut entry.has_lost_names))
+    }
+}
+
 impl FileHandle {
+    /// Executes an `fsync`.
+    pub(crate) async fn sync(&self) -> Result<()> {
+        let changes = self.changes();
+        let synced = self.file.sync().await.map(|_| self.note_synced(changes));
+        self.entry.update(|entry| with_lost_names(synced, &mut entry.has_lost_names))
+    }
+
     /// Marks the handle after a change through it, unless that is committed already.
     pub(crate) fn note_change(&self) {
         if !self.file.is_flushed() {
@@ -43,12 +80,12 @@ impl FileHandle {
     }
 
     /// Returns the number of changes so far, for [`FileHandle::note_synced`].
-    pub(crate) fn changes(&self) -> u64 {
+    fn changes(&self) -> u64 {
         self.changes.load(Ordering::SeqCst)
     }
 
     /// Records that so many changes are safe, and removes the mark if there are no others.
-    pub(crate) fn note_synced(&self, changes: u64) {
+    fn note_synced(&self, changes: u64) {
         self.entry.update(|entry| entry.is_unsynced &= self.changes() != changes);
     }
 }
@@ -63,9 +100,20 @@ impl MountState {
 
     /// Removes the mark for names if all their changes are safe.
     pub(crate) fn settle_names(&self) {
-        let UnsyncedNames { is_set, changes } = &self.unsynced_names;
+        let UnsyncedNames { is_set, changes, losses } = &self.unsynced_names;
         let before = changes.load(Ordering::SeqCst);
         if is_set.get() && !self.cluster.has_unsettled_changes() {
+            // One handle has reported a loss, and the others still have to.
+            let known = self.cluster.losses_of_changes();
+            if losses.load(Ordering::SeqCst) != known {
+                for handle in self.files.all() {
+                    handle.entry.update(|entry| entry.has_lost_names |= handle.file.has_lost_changes());
+                }
+                for handle in self.directories.all() {
+                    handle.entry.update(|entry| entry.has_lost_names |= handle.names.has_lost_changes());
+                }
+                losses.store(known, Ordering::SeqCst);
+            }
             is_set.update(|is_set| *is_set &= changes.load(Ordering::SeqCst) != before);
         }
     }
@@ -78,6 +126,7 @@ impl MountState {
                 handle.note_synced(changes);
             }
         }
+        self.ledger.put([UNREPORTED_LOSS, 0, 0], &self.cluster.has_loss_of_closed_file());
         self.settle_names();
         if let Some(session) = self.cluster.session_id() {
             self.ledger.put([SESSIONS, 0, 0], &SessionsEntry { sessions: vec![session] });

@@ -406,11 +406,11 @@ pub async fn succeed(
     let Some(new) = new.filter(|new| new.owner == owner) else {
         return Err(ErrorCode::SessionExpired.because(format!("session {successor}")));
     };
-    if let Some(old) = &old {
-        if old.owner != owner || session == successor {
-            return Err(
-                ErrorCode::NotPermitted.because(format!("session {session} is of another certificate"))
-            );
+    if old.is_some() {
+        // A session from before a restore has no owner: its locks are not those that its client knew.
+        if member.owner_of(session)?.as_deref() != Some(owner) || session == successor {
+            return Err(ErrorCode::NotPermitted
+                .because(format!("session {session} is of another certificate, or from before a restore")));
         }
         member.sessions.succeed(session, successor).ok_or(ErrorCode::NoLeader)?;
     }

@@ -17,11 +17,12 @@ use tokio::sync::{mpsc, watch};
 
 use super::control::{ControlSocket, Restart};
 use super::options::{self, OtherOptions};
+use super::succession::Terms;
 use super::{Keeping, Plan, STOP_GRACE, daemon, succession};
 use crate::client;
 use crate::connection::Connection;
 use crate::exit::Usage;
-use crate::roles::{shutdown, shutdown_by, start_tracing};
+use crate::roles::{set, shutdown, shutdown_by, start_tracing};
 use crate::signals::Signals;
 
 /// Time without a request after which a mount without open files is not in use.
@@ -92,12 +93,14 @@ async fn mount_anew(config: cairn_client::Config, options: MountOptions) -> Resu
 
 async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
     let Plan { connection, mut options, other_options, trace, keeping } = plan;
-    if let Some(cluster_id) = succession::trial_for() {
-        return succession::try_out(client_config(&connection, &options, &other_options)?, &cluster_id).await;
+    if let Some(terms) = succession::trial()? {
+        options.allow_other = terms.allow_other;
+        return succession::try_out(client_config(&connection, &options, &other_options)?, &terms).await;
     }
     succession::note_start_directory();
     let (mut stop, leave) = listen(keeping)?;
     let inheritance = succession::inheritance();
+    set(&mut options.mount_point, succession::known_mount_point());
     match &inheritance {
         Some(inheritance) => inheritance.keep_fixed(&mut options),
         None => {
@@ -113,6 +116,7 @@ async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
     start_tracing(&trace, "mount", &dir.display().to_string())?;
     let mut config = client_config(&connection, &options, &other_options)?;
     config.name = session_name(&config.name, &dir);
+    let (owner, allow_other) = (succession::owner(&config), options.allow_other);
     let (cluster, mounted) = match inheritance {
         None => mount_anew(config, options).await?,
         Some(inheritance) => tokio::select! {
@@ -145,10 +149,11 @@ async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
     sd_notify::ready();
     ready();
     let mounted = Arc::new(mounted);
+    let terms = Terms { cluster_id: cluster.cluster_id(), owner, allow_other };
     let to_stop = async {
         tokio::select! {
             () = until_stopped(&mut stop) => {}
-            () = hand_over(&mounted, &cluster, leave, restarts) => {}
+            () = hand_over(&mounted, &terms, leave, restarts) => {}
         }
     };
     let ended = until_unmounted(&mounted, to_stop).await;
@@ -178,7 +183,7 @@ async fn until_stopped(stop: &mut watch::Receiver<bool>) {
 /// Gives the mount to a successor when that is asked for, which ends this program. Returns if it is to be unmounted instead.
 async fn hand_over(
     mounted: &MountHandle,
-    cluster: &Cluster,
+    terms: &Terms,
     mut leave: Option<Signal>,
     mut restarts: mpsc::Receiver<Restart>,
 ) {
@@ -186,7 +191,7 @@ async fn hand_over(
         tokio::select! {
             Some(()) = async { leave.as_mut()?.recv().await } => return succession::leave_to_keeper(mounted).await,
             Some((program, failed)) = restarts.recv() => {
-                let error = succession::replace_program(mounted, cluster, &program).await;
+                let error = succession::replace_program(mounted, terms, &program).await;
                 tracing::warn!("mount not restarted: {error:#}; it goes on");
                 let _ = failed.send(format!("{error:#}"));
             }

@@ -16,10 +16,15 @@ use anyhow::{Context, Result, anyhow, bail};
 use cairn_client::{Cluster, ErrorCode};
 use cairn_fuse::{Inheritance, KEPT_FILES, MountHandle, MountOptions};
 use cairn_host::sd_notify::{self, Stored};
+use serde::{Deserialize, Serialize};
 
 use crate::client;
 
-/// Environment variable with the id of a cluster: the process only checks that it could take over a mount of that.
+/// Environment variable with the real path of the mount point: a relative one may lead elsewhere by now.
+const MOUNT_POINT: &str = "CAIRN_MOUNT_POINT";
+/// Exit code of a process that has left its mount to the keeper (`EX_TEMPFAIL`), which is to start the next one.
+const LEFT: i32 = 75;
+/// Environment variable with the [`Terms`] of a mount: the process only checks that it could take it over.
 const TRIAL: &str = "CAIRN_MOUNT_TRIAL";
 /// Delay before the cluster is asked again after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -36,11 +41,17 @@ pub fn note_start_directory() {
 pub fn same_command(program: &Path, mount_point: &Path) -> Command {
     let (mut command, mut arguments) = (Command::new(program), env::args_os());
     command.arg0(arguments.next().unwrap_or_else(|| OsString::from("cairn"))).args(arguments);
+    command.env(MOUNT_POINT, mount_point);
     let is_usable = |directory: &&PathBuf| !directory.starts_with(mount_point) && directory.is_dir();
     if let Some(directory) = START_DIRECTORY.as_ref().filter(is_usable) {
         command.current_dir(directory);
     }
     command
+}
+
+/// Returns the mount point, if a keeper or a predecessor has started this process.
+pub fn known_mount_point() -> Option<PathBuf> {
+    env::var_os(MOUNT_POINT).map(PathBuf::from)
 }
 
 /// Returns the mount that a predecessor has left to this process, if there is one that can go on.
@@ -99,8 +110,9 @@ where
 
 /// Gives the keeper the files of a new mount.
 pub fn engage_keeper(mounted: &MountHandle) {
+    // The ledger first: a keeper that had only the device would keep a mount that nobody can resume.
     let store =
-        |files: Stored| files.iter().try_for_each(|(name, file)| sd_notify::store(name, file.as_fd()));
+        |files: Stored| files.iter().rev().try_for_each(|(name, file)| sd_notify::store(name, file.as_fd()));
     if let Err(error) = mounted.kept_files().and_then(store) {
         tracing::warn!(%error, "no keeper answers: the mount ends with this process");
     }
@@ -117,7 +129,7 @@ pub async fn leave_to_keeper(mounted: &MountHandle) {
         match mounted.leave().await {
             Ok(_leaving) => {
                 tracing::info!("mount left to the next process");
-                std::process::exit(0);
+                std::process::exit(LEFT);
             }
             Err(error) if error.code == ErrorCode::NotSupported => {
                 return tracing::warn!(%error, "mount not left to the next process; it is unmounted");
@@ -131,10 +143,10 @@ pub async fn leave_to_keeper(mounted: &MountHandle) {
 }
 
 /// Replaces the program of this process, which goes on with the mount. Returns only why it has not; the mount is as before.
-pub async fn replace_program(mounted: &MountHandle, cluster: &Cluster, program: &Path) -> anyhow::Error {
+pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Path) -> anyhow::Error {
     let replace = async {
         let mut trial = same_command(program, mounted.mount_point());
-        trial.env(TRIAL, cluster.cluster_id()).env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
+        trial.env(TRIAL, serde_json::to_string(terms)?).env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
         sd_notify::pass(&mut trial, &Stored::new())?;
         let shown = || format!("running {}", program.display());
         let tried =
@@ -157,15 +169,34 @@ pub async fn replace_program(mounted: &MountHandle, cluster: &Cluster, program: 
     error
 }
 
-/// Returns the cluster's id, if this process is only to check that it could take over a mount.
-pub fn trial_for() -> Option<String> {
-    env::var(TRIAL).ok()
+/// What a successor has to go on with.
+#[derive(Serialize, Deserialize)]
+pub struct Terms {
+    pub cluster_id: String,
+    /// The holder of the certificate, to whom the session belongs.
+    pub owner: Option<String>,
+    pub allow_other: bool,
 }
 
-/// Fails unless the configuration leads to the cluster with this id, and that accepts this client.
-pub async fn try_out(config: cairn_client::Config, cluster_id: &str) -> Result<()> {
+/// Returns the holder of the client's certificate.
+pub fn owner(config: &cairn_client::Config) -> Option<String> {
+    config.machine.tls.as_ref().map(|tls| tls.own().to_string())
+}
+
+/// Returns the terms of a mount, if this process is only to check that it could take it over.
+pub fn trial() -> Result<Option<Terms>> {
+    env::var(TRIAL).ok().map(|terms| serde_json::from_str(&terms).context(TRIAL)).transpose()
+}
+
+/// Fails unless the configuration leads to the same cluster as the same user, and that accepts this client.
+pub async fn try_out(config: cairn_client::Config, terms: &Terms) -> Result<()> {
+    if owner(&config) != terms.owner {
+        bail!(
+            "the configuration names the certificate of another user now, who cannot have the mount's locks"
+        );
+    }
     let cluster = client::connect_with(config).await?;
-    if cluster.cluster_id() != cluster_id {
+    if cluster.cluster_id() != terms.cluster_id {
         bail!("the configuration names another cluster now");
     }
     cluster.open_session().await?;

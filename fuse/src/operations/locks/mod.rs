@@ -259,7 +259,11 @@ impl MountState {
         };
         match answer {
             Ok(Ok(Locked::Done { .. })) => Ok(None),
-            Ok(Ok(Locked::Refused(conflict))) => Ok(Some(conflict)),
+            Ok(Ok(Locked::Refused(conflict))) => {
+                // An earlier attempt was not granted either, or this one would be.
+                *in_doubt = false;
+                Ok(Some(conflict))
+            }
             Ok(Err(error)) => {
                 *in_doubt |= is_in_doubt(&error);
                 Err(error)
@@ -285,6 +289,10 @@ impl MountState {
                 LockMode::Unlocked => mount.locks.session_of(request.owner),
                 _ => None,
             };
+            mount.locks.record_request(
+                request.owner,
+                mount.cluster.session_id().map(|session| (session, request.handle)),
+            );
             let answer = mount.cluster.set_lock(request.to_proto(), only_in).await;
             match &answer {
                 Ok(Locked::Done { session, attr }) => {
@@ -311,6 +319,7 @@ impl MountState {
                 Ok(Locked::Refused(_)) => mount.locks.rejected(request.owner, &request.range),
                 Err(_) => {}
             }
+            mount.locks.record_request(request.owner, None);
             answer
         })
     }
