@@ -32,15 +32,16 @@ impl Cluster {
         self.client().channel.require(SUCCESSORS).await
     }
 
-    /// Whether changes in delegated directories are acknowledged and not applied yet.
-    pub fn has_pending_changes(&self) -> bool {
-        self.client().namespace.delegations.has_pending()
+    /// Returns the number of changes in delegated directories so far, and how many of them are applied or lost.
+    pub fn delegated_changes(&self) -> (u64, u64) {
+        let (_, pending, all) = self.client().namespace.delegations.counts();
+        (all, all - pending)
     }
 
     /// Whether the end of this process would lose changes of names or of closed files, or the report that some are lost.
     pub fn has_unsettled_changes(&self) -> bool {
         let client = self.client();
-        self.has_pending_changes()
+        client.namespace.delegations.has_pending()
             || client.namespace.delegations.has_unreported_error()
             || client.open_files.dirty().iter().any(|file| self.opened(file.number()).is_none())
     }

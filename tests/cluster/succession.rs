@@ -226,6 +226,19 @@ fn programs_go_on_after_a_crash_and_hear_what_is_lost() {
             (true, true, false)
         );
     }
+    drop(synced.sync_all());
+
+    // A program that never syncs must not end with success.
+    fs::create_dir(point.join("rsync")).unwrap();
+    let server = mounts.server();
+    fs::create_dir(point.join("rsync/first")).unwrap();
+    // SAFETY: no memory is passed.
+    unsafe { libc::kill(server, libc::SIGKILL) };
+    wait_until("a successor", || mounts.server() != server);
+    let is_reported = fs::create_dir(point.join("rsync/second")).is_err();
+    assert!(is_reported || mounts.other.join("rsync/first").exists());
+    drop(directory.sync_all());
+    fs::create_dir(point.join("rsync/third")).unwrap();
     drop((synced, unsynced, directory));
     unmount(cluster, point);
 }

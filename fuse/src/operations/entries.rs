@@ -66,6 +66,7 @@ impl MountState {
 
     /// Gives an inode another name.
     pub(crate) async fn link(&self, caller: Caller, file: Node, name: Name<'_>) -> Result<Entry> {
+        self.check_complete(&node(file.inode()), true).await?;
         let request = Link { from: Some(node(file.inode())), at: Some(child(name)?) };
         let attr = self.cluster.link(&self.cred(caller), request).await?;
         self.note_indirect_change();
@@ -82,7 +83,7 @@ impl MountState {
         flags: u32,
     ) -> Result<()> {
         let mode = rename_mode(flags)?;
-        self.check_complete(from).await?;
+        self.check_complete(&child(from)?, false).await?;
         let request = Rename { from: Some(child(from)?), to: Some(child(to)?), mode: mode.into() };
         let renamed = self.cluster.rename(&self.cred(caller), request).await;
         self.note_indirect_change();

@@ -64,6 +64,33 @@ fn is_unrepeatable(operation: &Operation) -> bool {
     }
 }
 
+/// What a request has to do with changes that a crash can lose.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    None,
+    /// It changes names or attributes.
+    Names,
+    Content,
+    Sync,
+    /// It may close a file, and many programs ignore its error.
+    Close,
+    /// As `Close`, and no program waits for it.
+    Background,
+}
+
+fn role(operation: &Operation) -> Role {
+    use Operation::*;
+    match operation {
+        Write { write, .. } if !write.from_cache => Role::Content,
+        Write { .. } | Release { .. } => Role::Background,
+        Sync { .. } | SyncDir { .. } => Role::Sync,
+        Flush { .. } | SetLock { .. } => Role::Close,
+        ReleaseDir { .. } | Destroy | Unsupported(_) => Role::None,
+        _ if effect(operation) == Effect::Some => Role::Names,
+        _ => Role::None,
+    }
+}
+
 /// Executes a request, and returns its reply or its error number. A request for a lock has a `signal`.
 pub(super) async fn execute(
     mount: &Arc<MountState>,
@@ -83,13 +110,24 @@ pub(super) async fn execute(
     if header.is_resent() && is_unrepeatable(&operation) {
         return in_doubt();
     }
-    let may_change_names = effect(&operation) == Effect::Some
-        && !matches!(operation, Operation::Write { .. } | Operation::Sync { .. } | Operation::SyncDir { .. });
+    let (role, caller) = (role(&operation), header.caller);
+    let has_lost_changes =
+        matches!(role, Role::Names | Role::Content | Role::Sync) && mount.take_loss_of(caller);
+    if has_lost_changes && role != Role::Sync {
+        tracing::warn!(
+            caller.pid,
+            "{name} fails: earlier changes of this program may be lost with a crash of the mount's process"
+        );
+        return Err(libc::EIO);
+    }
+    let before = matches!(role, Role::Names | Role::Close | Role::Background)
+        .then(|| mount.cluster.delegated_changes().0);
     let replied = reply(mount, header, operation, signal).await;
-    if may_change_names {
-        mount.note_changed_names();
+    if let Some(before) = before {
+        mount.note_changed_names((role != Role::Background).then_some(caller), before);
     }
     let error = match replied {
+        Ok(_) if has_lost_changes => return Err(libc::EIO),
         // The name may be the one that this request has made, or another client's.
         Err(Failure::Error(error)) if header.is_resent() && error.code == ErrorCode::Exists => {
             return in_doubt();

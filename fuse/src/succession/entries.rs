@@ -21,6 +21,8 @@ pub(crate) const UNSYNCED_NAMES: u64 = 8;
 pub(crate) const LEFT: u64 = 9;
 /// Whether the unmount has to report that writes to a closed file are lost.
 pub(crate) const UNREPORTED_LOSS: u64 = 10;
+/// By the ids of a thread and its user: it has made delegated changes that may not be applied.
+pub(crate) const UNSYNCED_THREAD: u64 = 11;
 
 /// What was fixed when the kernel mounted.
 #[derive(Clone, PartialEq, Message)]

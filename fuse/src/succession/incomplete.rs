@@ -1,44 +1,50 @@
-//! Files that may lack writes which a crash has lost. A program that has closed one without an error would go on to rename it
-//! over a good file, and need not sync before. So the first rename of such a file fails.
+//! Keeps programs from building on what a crash has lost. They live on, unlike after a power failure, and need not sync before
+//! they give a file its final name or end with success. So the next change of each thread that may have lost some fails, and so
+//! does the first rename or link of a file that may be incomplete.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant, SystemTime};
 
-use cairn_proto::fs::{Attr, FileKind};
+use cairn_proto::fs::{Attr, FileKind, NodeRef};
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
 
-use crate::credentials::ROOT;
-use crate::kernel_cache::dentries::Name;
-use crate::mount_state::{MountState, child};
+use crate::credentials::{Caller, ROOT};
+use crate::mount_state::MountState;
 
 /// A closed file that was last changed longer ago than this, when the successor started, had its commit.
 const RECENT: Duration = Duration::from_secs(30);
-/// Time for which renames are checked, at the price of a lookup.
+/// Time for which changes are checked: thread ids are reused, and a rename takes a lookup.
 const GUARD_TIME: Duration = Duration::from_secs(600);
 
-/// What a successor knows of such files.
+/// What a successor knows of such threads and files.
 pub(crate) struct Incomplete {
-    /// Those that were open.
+    /// The threads that have not heard of it yet, by their ids and those of their users.
+    threads: Mutex<BTreeSet<(u32, u32)>>,
+    /// The files that were open.
     open: BTreeSet<u64>,
     /// The times of change that closed ones have, if any may be lost.
     closed: Option<RangeInclusive<i64>>,
-    refused: Mutex<BTreeSet<u64>>,
+    /// With whether it was a link: programs that are refused one try a rename.
+    refused: Mutex<BTreeSet<(u64, bool)>>,
     since: Instant,
 }
 
 impl Incomplete {
-    /// Returns the guard for a crash before `started`. `None`: nothing was lost.
+    /// Returns the guard for a crash before `started`. `lost_names`: the threads, if changes of names may be lost.
+    /// `None`: nothing was lost.
     pub(crate) fn after(
         started: SystemTime,
         open: BTreeSet<u64>,
-        has_lost_names: bool,
+        lost_names: Option<BTreeSet<(u32, u32)>>,
     ) -> Option<Incomplete> {
+        let has_lost_names = lost_names.is_some();
         let end = started.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let closed =
             has_lost_names.then(|| end.saturating_sub(RECENT).as_nanos() as i64..=end.as_nanos() as i64);
         (has_lost_names || !open.is_empty()).then(|| Incomplete {
+            threads: Mutex::new(lost_names.unwrap_or_default()),
             open,
             closed,
             refused: Mutex::default(),
@@ -46,21 +52,28 @@ impl Incomplete {
         })
     }
 
-    fn refuses(&self, file: &Attr) -> bool {
+    fn refuses(&self, file: &Attr, is_link: bool) -> bool {
         let was_closed_lately = self.closed.as_ref().is_some_and(|times| times.contains(&file.ctime_ns));
         file.kind() == FileKind::File
             && (was_closed_lately || self.open.contains(&file.inode))
-            && self.refused.lock().insert(file.inode)
+            && self.refused.lock().insert((file.inode, is_link))
     }
 }
 
 impl MountState {
-    /// Fails the first time for the name of a file that may be incomplete.
-    pub(crate) async fn check_complete(&self, name: Name<'_>) -> Result<()> {
-        let Some(incomplete) = self.incomplete.get().filter(|it| it.since.elapsed() < GUARD_TIME) else {
-            return Ok(());
-        };
-        match incomplete.refuses(&self.cluster.stat(&ROOT, child(name)?, false).await?) {
+    fn guard(&self) -> Option<&Incomplete> {
+        self.incomplete.get().filter(|guard| guard.since.elapsed() < GUARD_TIME)
+    }
+
+    /// Returns true once for a thread whose changes may be lost.
+    pub(crate) fn take_loss_of(&self, caller: Caller) -> bool {
+        self.guard().is_some_and(|guard| guard.threads.lock().remove(&(caller.pid, caller.uid)))
+    }
+
+    /// Fails the first time for a file that may be incomplete.
+    pub(crate) async fn check_complete(&self, file: &NodeRef, is_link: bool) -> Result<()> {
+        let Some(guard) = self.guard() else { return Ok(()) };
+        match guard.refuses(&self.cluster.stat(&ROOT, file.clone(), false).await?, is_link) {
             true => Err(ErrorCode::Io.because(
                 "writes to the file may be lost with an earlier process of the mount; write it again",
             )),
@@ -82,12 +95,16 @@ mod tests {
             ctime_ns: seconds * 1_000_000_000,
             ..Attr::default()
         };
-        let guard = Incomplete::after(started, [1].into(), true).unwrap();
+        let guard = Incomplete::after(started, [1].into(), Some([].into())).unwrap();
         let directory = Attr { kind: FileKind::Directory.into(), ..file(5, 999) };
         let files =
             [file(1, 5), file(2, 999), file(3, 900), file(4, 1001), directory, file(1, 5), file(2, 999)];
-        assert_eq!(files.map(|file| guard.refuses(&file)), [true, true, false, false, false, false, false]);
-        assert!(!Incomplete::after(started, [1].into(), false).unwrap().refuses(&file(2, 999)));
-        assert!(Incomplete::after(started, [].into(), false).is_none());
+        assert_eq!(
+            files.map(|file| guard.refuses(&file, false)),
+            [true, true, false, false, false, false, false]
+        );
+        assert_eq!([true, false].map(|_| guard.refuses(&file(2, 999), true)), [true, false]);
+        assert!(!Incomplete::after(started, [1].into(), None).unwrap().refuses(&file(2, 999), false));
+        assert!(Incomplete::after(started, [].into(), None).is_none());
     }
 }

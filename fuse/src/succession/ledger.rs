@@ -264,6 +264,18 @@ mod tests {
     }
 
     #[test]
+    fn the_bytes_are_those_that_other_versions_read() {
+        let ledger = Ledger::create().unwrap();
+        ledger.put([3, 2, 1], &7_u64);
+        let body = [&[3, 2, 1].map(u64::to_le_bytes).concat()[..], &[1, 8, 7]].concat();
+        let expected =
+            [b"cairnml\x01\x10\0\0\0\0\0\0\0\x1b\0\0\0", &crc32c(&body).to_le_bytes()[..], &body].concat();
+        let mut found = [0; 100];
+        let length = ledger.file.read_at(&mut found, 0).unwrap();
+        assert_eq!(found[..length], expected);
+    }
+
+    #[test]
     fn its_memory_follows_its_entries_and_not_their_changes() {
         let ledger = Arc::new(Ledger::create().unwrap());
         let stays = Recorded::new(&ledger, [2, 0, 0], 0_u64);

@@ -41,6 +41,7 @@ pub struct Inheritance {
     aliases: Vec<(Key, u64)>,
     sessions: Vec<u64>,
     has_lost_names: bool,
+    unsynced_threads: Vec<(Key, bool)>,
     has_unreported_loss: bool,
     received: SystemTime,
     /// `None`: the process has crashed.
@@ -94,6 +95,7 @@ impl Inheritance {
             sessions: sessions.into_iter().collect(),
             has_lost_names: only(ledger.all(entries::UNSYNCED_NAMES)?).unwrap_or(false),
             has_unreported_loss: only(ledger.all(entries::UNREPORTED_LOSS)?).unwrap_or(false),
+            unsynced_threads: ledger.all(entries::UNSYNCED_THREAD)?,
             received: SystemTime::now(),
             left: only(ledger.all(entries::LEFT)?),
             locks,
@@ -180,9 +182,11 @@ impl Inheritance {
         self.directories.iter_mut().for_each(|(_, entry)| entry.has_lost_names |= self.has_lost_names);
         let incomplete = mount.restore_files(&self.files, files);
         let unsynced = incomplete.len();
-        if let Some(guard) =
-            Incomplete::after(self.received, incomplete, self.has_lost_names && self.left.is_none())
-        {
+        self.unsynced_threads.iter().for_each(|(key, _)| mount.ledger.remove(*key));
+        let threads =
+            self.unsynced_threads.iter().map(|([_, pid, uid], _)| (*pid as u32, *uid as u32)).collect();
+        let lost_names = (self.has_lost_names && self.left.is_none()).then_some(threads);
+        if let Some(guard) = Incomplete::after(self.received, incomplete, lost_names) {
             let _ = mount.incomplete.set(guard);
         }
         for (key, entry) in self.directories {

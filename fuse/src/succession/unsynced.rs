@@ -3,13 +3,16 @@
 //! A mark is set before the reply that acknowledges a change, and removed some time after the change is safe. So a successor
 //! may report a loss where there was none, and never misses one.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_proto::{Error, ErrorCode, Result};
+use parking_lot::Mutex;
 
-use super::entries::{SESSIONS, SessionsEntry, UNREPORTED_LOSS, UNSYNCED_NAMES};
+use super::entries::{SESSIONS, SessionsEntry, UNREPORTED_LOSS, UNSYNCED_NAMES, UNSYNCED_THREAD};
 use super::ledger::{Ledger, Recorded};
+use crate::credentials::Caller;
 use crate::handles::{DirectoryHandle, FileHandle};
 use crate::mount_state::MountState;
 
@@ -20,6 +23,8 @@ pub(crate) struct UnsyncedNames {
     changes: AtomicU64,
     /// Number of their losses that the entries of the handles know of.
     losses: AtomicU64,
+    /// The threads that have made delegated changes, by their ids and those of their users, each with the number of its last.
+    threads: Mutex<HashMap<(u32, u32), u64>>,
 }
 
 impl UnsyncedNames {
@@ -28,6 +33,7 @@ impl UnsyncedNames {
             is_set: Recorded::new(ledger, [UNSYNCED_NAMES, 0, 0], is_set),
             changes: AtomicU64::new(0),
             losses: AtomicU64::new(0),
+            threads: Mutex::default(),
         }
     }
 
@@ -91,16 +97,27 @@ impl FileHandle {
 }
 
 impl MountState {
-    /// Sets the mark for names after a request with an effect, if that may be a delegated operation.
-    pub(crate) fn note_changed_names(&self) {
-        if self.cluster.has_pending_changes() {
-            self.unsynced_names.set();
+    /// Sets the marks for names after a request, if it may have made a delegated change. `before`: their number at its start.
+    pub(crate) fn note_changed_names(&self, caller: Option<Caller>, before: u64) {
+        let (all, _) = self.cluster.delegated_changes();
+        if all == before {
+            return;
+        }
+        self.unsynced_names.set();
+        let Some(Caller { pid, uid, .. }) = caller else { return };
+        let mut threads = self.unsynced_names.threads.lock();
+        if threads.insert((pid, uid), all).is_none() {
+            self.ledger.put([UNSYNCED_THREAD, pid.into(), uid.into()], &true);
         }
     }
 
     /// Removes the mark for names if all their changes are safe.
     pub(crate) fn settle_names(&self) {
-        let UnsyncedNames { is_set, changes, losses } = &self.unsynced_names;
+        let UnsyncedNames { is_set, changes, losses, threads } = &self.unsynced_names;
+        let (_, done) = self.cluster.delegated_changes();
+        for ((pid, uid), _) in threads.lock().extract_if(|_, last| *last <= done) {
+            self.ledger.remove([UNSYNCED_THREAD, pid.into(), uid.into()]);
+        }
         let before = changes.load(Ordering::SeqCst);
         if is_set.get() && !self.cluster.has_unsettled_changes() {
             // One handle has reported a loss, and the others still have to.

@@ -87,7 +87,7 @@ async fn restart(mount: &MountRecord, mut process: MountProcess, program: &Path)
 }
 
 /// Returns the path that the program of a process has, or had before it was replaced.
-fn program_of(pid: i32) -> Option<PathBuf> {
+pub(super) fn program_of(pid: i32) -> Option<PathBuf> {
     let path = fs::read_link(format!("/proc/{pid}/exe")).ok()?;
     Some(
         path.to_str()
