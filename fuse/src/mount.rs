@@ -7,6 +7,7 @@ use std::{io, thread};
 
 use bytes::Bytes;
 use cairn_client::Cluster;
+use cairn_host::mountinfo::mounted_at;
 use cairn_host::sd_notify::Stored;
 use cairn_ops::http::StatusSource;
 use cairn_proto::fs::{FileKind, NodeRef};
@@ -74,6 +75,7 @@ fn mount_at(cluster: Cluster, mut options: MountOptions, root: u64) -> Result<Mo
             allow_other: options.allow_other,
             fixed_options: fixed_options(&options),
             successors: 0,
+            device_number: mounted_at(&path).map(|mount| mount.device).unwrap_or_default(),
         };
         ledger.put([MOUNT, 0, 0], &fixed);
         start(MountState::new(cluster, options, (device, &fixed), ledger, false), &[])
@@ -191,6 +193,11 @@ impl MountHandle {
     /// Returns the mount point.
     pub fn mount_point(&self) -> &Path {
         &self.mount_point
+    }
+
+    /// Returns the numbers of the file system, as `0:52`, until it has ended. Unlike the mount point, they stay with it.
+    pub fn device_number(&self) -> Option<String> {
+        self.mount.upgrade().map(|mount| mount.device_number.clone()).filter(|number| !number.is_empty())
     }
 
     /// Returns the files that a keeper has to have, so that the mount outlives this process.

@@ -151,7 +151,7 @@ pub fn unmount_as(path: impl AsRef<Path>, Unmounting { lazy, force }: Unmounting
     flags.set(MntFlags::MNT_FORCE, force);
     match umount2(path.as_path(), flags) {
         Ok(()) => Ok(()),
-        Err(Errno::EBUSY) if !lazy && is_dead(&path) => unmount(&path, true),
+        Err(Errno::EBUSY) if !lazy && is_dead_soon(&path) => unmount(&path, true),
         Err(Errno::EBUSY) => Err(ErrorCode::Busy.because(format!(
             "{shown}: files are open in it; close them (`fuser -vm {shown}` lists who has them), or unmount lazily"
         ))),

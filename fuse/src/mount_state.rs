@@ -65,6 +65,8 @@ pub(crate) struct MountState {
     pub request_timeout: RequestTimeout,
     pub searches: Searches,
     pub device: Arc<Device>,
+    /// The numbers of the file system.
+    pub device_number: String,
     /// The minor version of the kernel's protocol.
     pub kernel_minor: u32,
     /// Generation of all inodes but the root.
@@ -120,6 +122,7 @@ impl MountState {
             request_timeout: RequestTimeout::of_this_kernel(),
             searches: Searches::default(),
             device: Arc::new(device),
+            device_number: fixed.device_number.clone(),
             kernel_minor: fixed.kernel_minor,
             indirect_change: Mutex::new(Instant::now()),
             times: AtomicU64::new(0),

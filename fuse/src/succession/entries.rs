@@ -49,6 +49,9 @@ pub(crate) struct MountEntry {
     /// Number of successors so far.
     #[prost(uint64, tag = "9")]
     pub successors: u64,
+    /// The numbers of the file system, as `0:52`; empty if they are not known.
+    #[prost(string, tag = "10")]
+    pub device_number: String,
 }
 
 /// The sessions that may still exist, the oldest first.

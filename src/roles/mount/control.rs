@@ -15,12 +15,12 @@ use std::fmt;
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_client::Cluster;
-use cairn_host::mountinfo::{self, MountRecord};
+use cairn_host::mountinfo::MountRecord;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -74,16 +74,15 @@ struct Served {
 }
 
 impl ControlSocket {
-    /// Opens the socket for the mount at `mount_point`, which serves `cluster` with `options`.
+    /// Opens the socket for the mount with the numbers `device`, which serves `cluster` with `options`.
     pub fn open(
-        mount_point: &Path,
+        device: Option<String>,
         cluster: Cluster,
         options: String,
         restarts: mpsc::Sender<Restart>,
     ) -> io::Result<ControlSocket> {
-        let mount = mountinfo::mounted_at(mount_point)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the mount is gone"))?;
-        let name = format!("{NAME}/{}/{}", mount.device, uuid::Uuid::new_v4().simple());
+        let device = device.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the mount is gone"))?;
+        let name = format!("{NAME}/{device}/{}", uuid::Uuid::new_v4().simple());
         let address = SocketAddr::from_abstract_name(name)?;
         let listener = std::os::unix::net::UnixListener::bind_addr(&address)?;
         listener.set_nonblocking(true)?;

@@ -29,7 +29,7 @@ pub async fn run(dir: Option<&Path>) -> Result<u8> {
         };
         let Some(process) = MountProcess::of(&mount).await else {
             bail!(
-                "{shown}: not restarted: its process has ended, is another user's, or runs in another network namespace"
+                "{shown}: not restarted: no process answers; it has ended, still waits for the cluster, or runs in another network namespace"
             );
         };
         restart(&mount, process, &program).await?;
@@ -59,6 +59,10 @@ async fn restart(mount: &MountRecord, mut process: MountProcess, program: &Path)
     let Some(text) = program.to_str().filter(|text| !text.contains('\n')) else {
         bail!("{shown}: not restarted: the path of this program is not one line of text");
     };
+    // The end of the connection is to mean that the program is replaced.
+    if process.options(TIMEOUT).await == Err(NoAnswer::Gone) {
+        bail!("{shown}: not restarted: only root and the user who mounted it may do that");
+    }
     match process.restart(text, TIMEOUT).await {
         Ok(()) => {}
         Err(NoAnswer::Failed(cause)) if cause == UNKNOWN_REQUEST => {

@@ -141,7 +141,7 @@ async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
         succession::engage_keeper(&mounted);
     }
     let (ask_restart, restarts) = mpsc::channel(1);
-    let control = ControlSocket::open(mounted.mount_point(), cluster.clone(), served_options, ask_restart);
+    let control = ControlSocket::open(mounted.device_number(), cluster.clone(), served_options, ask_restart);
     if let Err(error) = &control {
         tracing::warn!(%error, "cannot open the control socket; umount will not wait for write-back");
     }

@@ -146,7 +146,7 @@ pub async fn leave_to_keeper(mounted: &MountHandle) {
 pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Path) -> anyhow::Error {
     let replace = async {
         let mut trial = same_command(program, mounted.mount_point());
-        trial.env(TRIAL, serde_json::to_string(terms)?).env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
+        terms.try_with(&mut trial)?.env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
         sd_notify::pass(&mut trial, &Stored::new())?;
         let shown = || format!("running {}", program.display());
         let tried =
@@ -173,9 +173,16 @@ pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Pat
 #[derive(Serialize, Deserialize)]
 pub struct Terms {
     pub cluster_id: String,
-    /// The holder of the certificate, to whom the session belongs.
+    /// The holder of the certificate, to whom the session belongs; `None`: there is none, or it is not known.
     pub owner: Option<String>,
     pub allow_other: bool,
+}
+
+impl Terms {
+    /// Has the command of a mount only check that it could go on with these terms.
+    pub fn try_with<'a>(&self, command: &'a mut Command) -> Result<&'a mut Command> {
+        Ok(command.env(TRIAL, serde_json::to_string(self)?))
+    }
 }
 
 /// Returns the holder of the client's certificate.
@@ -190,7 +197,7 @@ pub fn trial() -> Result<Option<Terms>> {
 
 /// Fails unless the configuration leads to the same cluster as the same user, and that accepts this client.
 pub async fn try_out(config: cairn_client::Config, terms: &Terms) -> Result<()> {
-    if owner(&config) != terms.owner {
+    if terms.owner.is_some() && owner(&config) != terms.owner {
         bail!(
             "the configuration names the certificate of another user now, who cannot have the mount's locks"
         );

@@ -108,14 +108,17 @@ async fn without_process(path: PathBuf, how: Unmounting) -> Result<()> {
     let shown = path.display().to_string();
     let looked_at = path.clone();
     let dead = tokio::task::spawn_blocking(move || cairn_fuse::is_dead_soon(&looked_at)).await?;
-    detach(path, how).await?;
+    detach(path, how).await.with_context(|| match dead {
+        true => "its process has ended",
+        false => "no process answers for it, as while a successor waits for the cluster (--force ends that)",
+    })?;
     exit::print_stderr(match dead {
         true => format!(
             "cairn: umount: {shown}: the mount's process had ended before; what it had not committed is lost"
         ),
         false => format!(
-            "cairn: umount: {shown}: no connection to the mount's process (an older version, or another network \
-             namespace): it may still be committing what was written last"
+            "cairn: umount: {shown}: no connection to the mount's process (an older version, another network \
+             namespace, or a successor that waits for the cluster): it may still be committing what was written last"
         ),
     });
     Ok(())
