@@ -141,6 +141,9 @@ pub enum Command {
     Hdfs(WithConnection<roles::hdfs::Hdfs>),
     /// Run an S3 gateway, and manage its access keys
     S3(WithConnection<roles::s3::S3>),
+    /// Run a part of the driver for Kubernetes
+    #[command(subcommand)]
+    Csi(roles::csi::Csi),
     /// Run a whole cluster on this machine
     #[command(subcommand)]
     Cluster(cluster::Verb),

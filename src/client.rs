@@ -22,6 +22,10 @@ use crate::waiting;
 
 /// The permission to read, in the last three bits of a mode.
 const READ: u32 = 4;
+/// Environment variable with the machine's name, for a process in a container that has a host name of its own.
+pub const HOST_VARIABLE: &str = "CAIRN_HOST";
+/// Environment variable with a word that is added to the name of the session.
+pub const LABEL_VARIABLE: &str = "CAIRN_SESSION_LABEL";
 
 /// The content of a file, in order.
 pub type Pieces = BoxStream<'static, Result<Bytes, PathError>>;
@@ -196,10 +200,13 @@ pub fn settings(
     let section = connection.section()?;
     let mut config = cairn_client::Config { namenodes: section.namenodes, ..cairn_client::Config::default() };
     config.machine = machine(section.tls.as_deref())?;
-    config.host = host_name();
+    config.host = std::env::var(HOST_VARIABLE).ok().filter(|name| !name.is_empty()).unwrap_or_else(host_name);
     let version = env!("CARGO_PKG_VERSION");
     config.name =
         format!("cairn-{}@{}:{} {version}", verb.replace(' ', "-"), config.host, std::process::id());
+    if let Ok(label) = std::env::var(LABEL_VARIABLE) {
+        config.name += &format!(" {label}");
+    }
     let configured = section.operation_timeout_seconds.map(|seconds| Duration::from_secs(seconds.max(1)));
     config.operation_timeout =
         connection.timeout.or(timeout).or(configured).unwrap_or(config.operation_timeout);

@@ -65,6 +65,7 @@ use commands::user::{self, User};
 use commands::{schedule, sessions};
 use connection::Connection;
 use roles::DEFAULT_LOG_FILTER;
+use roles::csi::Csi;
 use roles::mount::helper;
 
 /// Servers free most of their memory on another thread than the one that allocated it, where the C library is slow.
@@ -243,6 +244,9 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::Hdfs(on) => own!("hdfs", on, roles::hdfs::run, QUIET),
         Command::S3(on) if roles::s3::is_role(&on.args) => own!("s3", on, roles::s3::run, DEFAULT_LOG_FILTER),
         Command::S3(on) => own!("s3", on, roles::s3::run, QUIET),
+        Command::Csi(Csi::Controller(on)) => own!("csi", on, roles::csi::controller, DEFAULT_LOG_FILTER),
+        Command::Csi(Csi::Node(on)) => own!("csi", on, roles::csi::node, DEFAULT_LOG_FILTER),
+        Command::Csi(Csi::Mounts(on)) => own!("csi", on, roles::csi::mounts, DEFAULT_LOG_FILTER),
         Command::Cluster(verb) => {
             logged("cluster", top.log.clone(), QUIET, Box::pin(cluster::run(verb))).await
         }

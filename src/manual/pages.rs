@@ -109,6 +109,8 @@ fn environment(page: &mut Roff) {
     entry(page, "CAIRN_TLS", "The directory with a certificate, unless --tls is given.");
     entry(page, "CAIRN_CA", "The directory of the authority, unless --ca is given.");
     entry(page, "CAIRN_CLUSTER_DIR", "The directory of the local cluster, unless --dir is given.");
+    entry(page, "CAIRN_HOST", "The name of this machine, by which a client finds the datanodes on it.");
+    entry(page, "CAIRN_SESSION_LABEL", "A word that is added to the name of the session.");
     entry(page, "RUST_LOG", "Log filter for stderr, unless --log is given.");
     page.control("SH", ["FILES"]);
     entry(

@@ -1,5 +1,6 @@
 //! The long-running roles: each reads its settings, runs its crate, and shuts down cleanly.
 
+pub mod csi;
 pub mod datanode;
 mod gateways;
 pub mod hdfs;

@@ -118,7 +118,7 @@ impl Copier {
     }
 
     /// Does jobs at once, files first. Returns whether their directories may have files that the source lacks.
-    async fn all(self: &Arc<Self>, jobs: Vec<Job>) -> bool {
+    pub async fn all(self: &Arc<Self>, jobs: Vec<Job>) -> bool {
         let (directories, files): (Vec<_>, Vec<_>) = jobs.into_iter().partition(Job::is_directory);
         let (mut running, mut has_others) = (JoinSet::new(), false);
         for job in files {

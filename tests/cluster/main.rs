@@ -8,6 +8,7 @@ mod browser;
 mod coherence;
 mod compaction;
 mod concurrent_mounts;
+mod csi;
 mod damage;
 mod dashboard;
 mod datanode_identity;

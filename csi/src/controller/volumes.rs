@@ -1,0 +1,187 @@
+//! Creating, expanding and deleting volumes. Each takes effect in one step, so a controller may end at any point, and two may
+//! run at once.
+
+use std::path::{Path, PathBuf};
+
+use cairn_client::filesystem::if_exists;
+use cairn_client::{ErrorCode, Protection};
+use tonic::Status;
+
+use super::snapshots::FOR_CLONE;
+use super::store::{DATA, DRAFT, Record, Source, Store};
+use crate::arguments::{Parameters, Size};
+use crate::{Result, session_label, status_of};
+
+/// Pods run as any user. The home keeps the cluster's other users out.
+const DEFAULT_MODE: u32 = 0o777;
+
+impl Store {
+    pub async fn create(
+        &self,
+        id: &str,
+        size: Size,
+        parameters: Parameters,
+        source: Option<Source>,
+    ) -> Result<Record> {
+        if self.volume(id).await?.is_none() {
+            let draft = self.home(id).join(format!("{DRAFT}{}", uuid::Uuid::new_v4().simple()));
+            let wanted = Record { capacity: 0, parameters: parameters.clone(), source: source.clone() };
+            // After a failure, another controller may have made it, or this one without hearing of it.
+            if let Err(status) = self.make(id, &draft, size, wanted).await
+                && self.volume(id).await?.is_none()
+            {
+                if_exists(self.files.delete_tree(&draft).await).ok();
+                self.remove_snapshots(FOR_CLONE, id).await?;
+                self.remove_home_if_unused(id).await?;
+                return Err(status);
+            }
+        }
+        let record = self.existing(id).await?;
+        self.remove_leftovers(id, &record).await?;
+        let difference = match () {
+            () if !size.admits(record.capacity) => format!("a capacity of {} bytes", record.capacity),
+            () if record.parameters != parameters => "other parameters".into(),
+            () if record.source != source => "another source".into(),
+            () => return Ok(record),
+        };
+        Err(Status::already_exists(format!("volume {id} exists with {difference}")))
+    }
+
+    async fn make(&self, id: &str, draft: &Path, size: Size, mut record: Record) -> Result<()> {
+        let (origin, policy) = (self.origin(id, record.source.as_ref()).await?, record.parameters.policy());
+        record.capacity = size.capacity(origin.as_ref().map_or(0, |(_, capacity)| *capacity))?;
+        self.check_room(size.least, policy).await?;
+        self.make_home(id).await?;
+        match &origin {
+            None => drop(self.files.mkdir(draft, DEFAULT_MODE, false).await.map_err(status_of)?),
+            Some((snapshot, _)) => {
+                let before = self.files.metadata(snapshot).await.map_err(status_of)?;
+                let copied = (self.copy)(snapshot.join(DATA), draft.into(), policy).await;
+                let after = if_exists(self.files.metadata(snapshot).await).map_err(status_of)?;
+                if after.is_none_or(|after| after.inode != before.inode) {
+                    return Err(Status::aborted("the source was deleted during the copy"));
+                }
+                copied.map_err(|why| Status::unavailable(format!("the source was not copied: {why}")))?;
+            }
+        }
+        let held = self.furnish(draft, &record).await.map_err(status_of)?;
+        if held > record.capacity {
+            return Err(Status::out_of_range(format!("the source holds {held} bytes; claim at least that")));
+        }
+        self.install(id, draft, &record).await.map_err(status_of)?;
+        tracing::info!(id, capacity = record.capacity, source = ?record.source, "volume created");
+        Ok(())
+    }
+
+    /// Returns the snapshot of a home that the volume `id` is copied from, and the capacity that it has recorded.
+    async fn origin(&self, id: &str, source: Option<&Source>) -> Result<Option<(PathBuf, u64)>> {
+        let snapshot = match source {
+            None => return Ok(None),
+            Some(Source::Snapshot(snapshot)) => self.snapshot_path(snapshot).await?,
+            Some(Source::Volume(volume)) => self.snapshot_for_clone(volume, id).await?,
+        };
+        let capacity = self.record(&snapshot).await?.unwrap_or_default().capacity;
+        Ok(Some((snapshot, capacity)))
+    }
+
+    /// Gives a draft its attributes and its quota. Returns the bytes that count against that.
+    async fn furnish(&self, draft: &Path, record: &Record) -> cairn_client::Result<u64> {
+        let Parameters { mode, uid, gid, .. } = record.parameters;
+        if uid.or(gid).is_some() {
+            self.files.set_owner(draft, uid, gid).await?;
+        }
+        if let Some(mode) = mode {
+            self.files.set_permissions(draft, mode).await?;
+        }
+        if let Some(policy) = record.parameters.policy() {
+            self.files.set_policy(draft, policy).await?;
+        }
+        match record.capacity {
+            0 => Ok(0),
+            bytes => Ok(self.set_quota(draft, bytes).await?.bytes),
+        }
+    }
+
+    /// Refuses a volume that could never be filled. Quotas reserve nothing, so other volumes do not count.
+    async fn check_room(&self, bytes: u64, policy: Option<Protection>) -> Result<()> {
+        match self.room(policy).await.map_err(status_of)?.total {
+            total if bytes <= total => Ok(()),
+            0 => Err(Status::unavailable("the cluster has no space yet; see `cairn status`")),
+            total => Err(Status::out_of_range(format!(
+                "{bytes} bytes are more than {} can hold with this policy; claim at most {total}",
+                self.root.display()
+            ))),
+        }
+    }
+
+    /// Removes what attempts to create a volume have left.
+    async fn remove_leftovers(&self, id: &str, record: &Record) -> Result<()> {
+        let remove_drafts = async {
+            let mut entries = self.files.read_dir(self.home(id)).await?;
+            while let Some(entry) = entries.next_entry().await? {
+                if entry.file_name().as_encoded_bytes().starts_with(DRAFT.as_bytes()) {
+                    // In one step, so that its controller cannot install a part of it.
+                    if_exists(self.files.delete_tree(entry.path()).await)?;
+                }
+            }
+            Ok(())
+        };
+        if_exists(remove_drafts.await).map_err(status_of)?;
+        match record.source {
+            Some(Source::Volume(_)) => self.remove_snapshots(FOR_CLONE, id).await,
+            _ => Ok(()),
+        }
+    }
+
+    pub async fn delete(&self, id: &str) -> Result<()> {
+        if let Some(record) = self.record(&self.home(id)).await? {
+            if let Some(data) =
+                if_exists(self.files.symlink_metadata(self.data(id)).await).map_err(status_of)?
+            {
+                self.check_unmounted(id, data.inode).await?;
+                if_exists(self.files.delete_tree(self.data(id)).await).map_err(status_of)?;
+                tracing::info!(id, "volume deleted");
+            }
+            self.remove_leftovers(id, &record).await?;
+        }
+        // A clone that was never finished has no record of its source.
+        self.remove_snapshots(FOR_CLONE, id).await?;
+        self.remove_home_if_unused(id).await
+    }
+
+    async fn check_unmounted(&self, id: &str, directory: u64) -> Result<()> {
+        let (sessions, label) =
+            (self.files.cluster().sessions().await.map_err(status_of)?, session_label(directory));
+        match sessions.iter().find(|session| session.client.split(' ').any(|word| word == label)) {
+            None => Ok(()),
+            Some(session) => Err(Status::failed_precondition(format!(
+                "volume {id} is mounted by {}; stop its pods, or if the node is gone, wait until its session ends",
+                session.client
+            ))),
+        }
+    }
+
+    /// Returns the capacity afterwards, which is never less than before.
+    pub async fn expand(&self, id: &str, size: Size) -> Result<u64> {
+        let (mut record, data) = (self.existing(id).await?, self.data(id));
+        // The quota counts: somebody may have changed it by hand.
+        let quota = self.usage(&data).await.map_err(status_of)?.tree.and_then(|tree| tree.max_bytes);
+        if size.most > 0 && quota.is_none_or(|quota| quota > size.most) {
+            return Err(Status::out_of_range(format!(
+                "volume {id} is larger than {} bytes, and cannot shrink",
+                size.most
+            )));
+        }
+        let Some(quota) = quota else { return Ok(size.least) };
+        if quota < size.least {
+            let policy = self.files.metadata(&data).await.map_err(status_of)?.policy();
+            self.check_room(size.least, Some(policy)).await?;
+            self.set_quota(&data, size.least).await.map_err(status_of)?;
+        }
+        record.capacity = quota.max(size.least);
+        match self.set_record(id, &record).await {
+            Err(error) if error.code == ErrorCode::NotFound => Err(Status::not_found(error.to_string())),
+            set => set.map(|()| record.capacity).map_err(status_of),
+        }
+    }
+}
