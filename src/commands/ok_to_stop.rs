@@ -19,7 +19,7 @@ use crate::output;
 pub struct OkToStop {
     /// Hosts, with all their datanodes and namenodes; or single nodes, by address or a datanode's number
     #[arg(value_name = "NODE", required = true)]
-    nodes: Vec<String>,
+    pub nodes: Vec<String>,
 }
 
 /// The nodes that are to be stopped.

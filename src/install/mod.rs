@@ -32,42 +32,43 @@ const MIN_LIFE: Duration = Duration::from_secs(60);
 const LIFE: Duration = Duration::from_secs(365 * 86_400);
 
 /// Arguments of both commands. Those that are left out stay as an earlier run has set them.
-#[derive(Args)]
-struct MachineArgs {
+#[derive(Args, Clone, Default)]
+pub struct MachineArgs {
     /// Data directories, one for each disk: empty, or to be made; with them, the machine runs a datanode
     #[arg(long, value_name = "DIR,...", value_delimiter = ',', num_args = 1..)]
-    disks: Vec<PathBuf>,
+    pub disks: Vec<PathBuf>,
     /// Name of this machine, unique in the cluster (else its host name)
     #[arg(long)]
-    name: Option<String>,
+    pub name: Option<String>,
     /// Host name or IP address at which others reach this machine (else its IP address)
     #[arg(long, value_name = "HOST")]
-    address: Option<String>,
+    pub address: Option<String>,
     /// Port of the namenode (else 7400); the datanode's is 100 higher, and each serves HTTPS 80 above its own
     #[arg(long, value_parser = value_parser!(u16).range(1024..=65_355))]
-    port: Option<u16>,
+    pub port: Option<u16>,
     /// Rack of the datanode; replicas are spread over racks
     #[arg(long, value_name = "NAME")]
-    rack: Option<String>,
+    pub rack: Option<String>,
     /// Directory for certificates and the namenode's state (else /var/lib/cairn, or ~/.local/share/cairn/machine)
     #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
+    pub dir: Option<PathBuf>,
     /// Check everything and print what would be done, but change nothing
     #[arg(short = 'n', long)]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
 /// Arguments of `cairn init`.
 #[derive(Args)]
 pub struct Init {
+    /// The first machine.
     #[command(flatten)]
-    machine: MachineArgs,
+    pub machine: MachineArgs,
     /// Time for which certificates are valid, such as 90d; they are renewed after half of it (else 365d)
     #[arg(long, value_name = "TIME", value_parser = parse_life)]
-    certificate_life: Option<Duration>,
+    pub certificate_life: Option<Duration>,
     /// Replicas of a chunk (else 3)
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(MAX_REPLICATION)))]
-    replication: Option<u32>,
+    pub replication: Option<u32>,
 }
 
 /// Arguments of `cairn join`.
@@ -89,17 +90,34 @@ fn parse_life(text: &str) -> Result<Duration, String> {
 
 /// Makes this machine the first of a new cluster.
 pub async fn init(connection: Connection, args: Init) -> Result<u8> {
+    let Some(tokens) = found(&connection, args).await? else { return Ok(0) };
+    for token in &tokens {
+        let (whom, disks) = match token.role {
+            TokenRole::Namenode => {
+                ("two more machines, for the second and third namenode", " --disks DIR,...")
+            }
+            TokenRole::Datanode => ("each further machine with disks", " --disks DIR,..."),
+            TokenRole::Client => ("each client; it may then act for all users", ""),
+        };
+        print_line(format_args!("\nOn {whom}:\n  cairn join {token}{disks}"))?;
+    }
+    print_line("\nThe first tokens are valid for a day; `cairn ca token` makes others. Keep them secret.")?;
+    Ok(0)
+}
+
+/// Sets the first machine up. Returns the first tokens, unless this is a dry run or the cluster is a restored one.
+pub async fn found(connection: &Connection, args: Init) -> Result<Option<Vec<JoinToken>>> {
     if !connection.namenodes.is_empty() {
         bail!(Usage("--namenodes names a cluster that exists; `cairn join` adds a machine to it".into()));
     }
-    let mut plan = Plan::new(&connection, args.machine, Some(TokenRole::Namenode), &[])?;
+    let mut plan = Plan::new(connection, args.machine, Some(TokenRole::Namenode), &[])?;
     let authority = plan.places.authority();
     let is_repeated = authority.exists();
     if !is_repeated && plan.existing.is_none() && plan.has_namenode_state() {
         if args.certificate_life.is_some() || args.replication.is_some() {
             bail!(Usage("a restored cluster keeps its replication and its life of certificates".into()));
         }
-        return set_up_restored(plan).await;
+        return set_up_restored(plan).await.map(|()| None);
     }
     if !is_repeated {
         let certificates = [plan.places.node(), plan.places.user()].map(|dir| dir.join(CERTIFICATE));
@@ -123,7 +141,7 @@ pub async fn init(connection: Connection, args: Init) -> Result<u8> {
     };
     print_line(format_args!("{verb} the authority in {}", authority.display()))?;
     if plan.dry_run {
-        return plan.describe().map(|()| 0);
+        return plan.describe().map(|()| None);
     }
     let _lock = plan.lock()?;
     let tokens = {
@@ -132,22 +150,11 @@ pub async fn init(connection: Connection, args: Init) -> Result<u8> {
         enrollment::found(&authority, &plan.machine(), &plan.setup.namenode_address(), life)?
     };
     plan.carry_out().await?;
-    for token in &tokens {
-        let (whom, disks) = match token.role {
-            TokenRole::Namenode => {
-                ("two more machines, for the second and third namenode", " --disks DIR,...")
-            }
-            TokenRole::Datanode => ("each further machine with disks", " --disks DIR,..."),
-            TokenRole::Client => ("each client; it may then act for all users", ""),
-        };
-        print_line(format_args!("\nOn {whom}:\n  cairn join {token}{disks}"))?;
-    }
-    print_line("\nThe first tokens are valid for a day; `cairn ca token` makes others. Keep them secret.")?;
-    Ok(0)
+    Ok(Some(tokens))
 }
 
 /// Sets a new machine up around the directory of a namenode that was restored from a backup.
-async fn set_up_restored(mut plan: Plan) -> Result<u8> {
+async fn set_up_restored(mut plan: Plan) -> Result<()> {
     let (dir, address) = (plan.places.namenode(), plan.setup.namenode_address());
     let enroll = |plan: &Plan, dry_run| {
         let _owner = plan.places.act_as_owner()?;
@@ -158,7 +165,7 @@ async fn set_up_restored(mut plan: Plan) -> Result<u8> {
     enroll(&plan, true)?;
     print_line(format_args!("keeping the cluster in {}, with its authority", dir.display()))?;
     if plan.dry_run {
-        return plan.describe().map(|()| 0);
+        return plan.describe();
     }
     let _lock = plan.lock()?;
     enroll(&plan, false)?;
@@ -167,8 +174,7 @@ async fn set_up_restored(mut plan: Plan) -> Result<u8> {
     for dir in [plan.places.node(), plan.places.user()] {
         drop(crate::ca::refresh(&dir, &[], None).await);
     }
-    print_line("Revoke the lost machines (`cairn ca ls`); `cairn ca token` lets others join.")?;
-    Ok(0)
+    print_line("Revoke the lost machines (`cairn ca ls`); `cairn ca token` lets others join.")
 }
 
 /// Adds this machine to a cluster, or disks to this machine.
@@ -180,14 +186,22 @@ pub async fn join(connection: Connection, mut args: Join) -> Result<u8> {
         };
         args.token = args.machine.disks.pop_if(is_token).map(|word| word.to_string_lossy().into_owned());
     }
-    let mut token = read_token(args.token, args.token_file)?;
+    join_with(&connection, args.machine, read_token(args.token, args.token_file)?).await.map(|()| 0)
+}
+
+/// As [`join`], with a token that was read.
+pub async fn join_with(
+    connection: &Connection,
+    machine: MachineArgs,
+    mut token: Option<JoinToken>,
+) -> Result<()> {
     if !connection.namenodes.is_empty() {
         connection.namenodes.iter().try_for_each(|address| check_address(address))?;
         let without = || Usage("--namenodes replaces the addresses in a token, and there is none".into());
         token.as_mut().ok_or_else(without)?.namenodes.clone_from(&connection.namenodes);
     }
     let namenodes = token.as_ref().map_or(&[][..], |token| &token.namenodes);
-    let mut plan = Plan::new(&connection, args.machine, token.as_ref().map(|token| token.role), namenodes)?;
+    let mut plan = Plan::new(connection, machine, token.as_ref().map(|token| token.role), namenodes)?;
     let cluster_id = match &token {
         Some(token) => {
             let _owner = plan.places.act_as_owner()?;
@@ -205,7 +219,7 @@ pub async fn join(connection: Connection, mut args: Join) -> Result<u8> {
         if let (Some(_), Some(cluster_id)) = (&token, &cluster_id) {
             print_line(format_args!("would join cluster {cluster_id}, which accepts the token"))?;
         }
-        return plan.describe().map(|()| 0);
+        return plan.describe();
     }
     let _lock = plan.lock()?;
     if let Some(token) = &token {
@@ -223,7 +237,7 @@ pub async fn join(connection: Connection, mut args: Join) -> Result<u8> {
     } else if !plan.setup.is_server() {
         print_line("Commands find the cluster now; `cairn mount --daemon DIR` mounts it.")?;
     }
-    Ok(0)
+    Ok(())
 }
 
 fn read_token(argument: Option<String>, file: Option<PathBuf>) -> Result<Option<JoinToken>> {

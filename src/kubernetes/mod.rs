@@ -1,0 +1,61 @@
+//! `cairn kubernetes`: what an administrator does on machines, for the pods of the Helm chart (docs/kubernetes.md).
+
+mod api;
+mod join;
+mod rollout;
+mod steward;
+mod tokens;
+
+use anyhow::Result;
+use clap::Subcommand;
+
+use crate::connection::{Connection, WithConnection};
+
+/// `cairn kubernetes ...`.
+#[derive(Subcommand)]
+pub enum Verb {
+    /// Set the volume of a namenode or datanode up: found the cluster or join it, unless that is done
+    Join(WithConnection<join::Join>),
+    /// Beside a namenode, while it leads: keep tokens in Secrets, and restart outdated pods when that is safe
+    Steward(WithConnection<steward::Steward>),
+}
+
+impl Verb {
+    /// Returns the options that follow the verb.
+    pub fn connection(&self) -> Connection {
+        match self {
+            Verb::Join(on) => on.connection.clone(),
+            Verb::Steward(on) => on.connection.clone(),
+        }
+    }
+}
+
+/// Runs a verb until it is done, or until a signal.
+pub async fn run(connection: Connection, verb: Verb) -> Result<u8> {
+    // The first process of a container does not get the signals that it has no handler for.
+    let mut signals = crate::signals::Signals::listen()?;
+    match verb {
+        Verb::Join(on) => tokio::select! {
+            done = join::run(connection, on.args) => done.map(|()| 0),
+            code = signals.recv() => Ok(code),
+        },
+        Verb::Steward(on) => tokio::select! {
+            done = steward::run(connection, on.args) => done.map(|()| 0),
+            _ = signals.recv() => Ok(0),
+        },
+    }
+}
+
+/// Logs the outcome of a step that is repeated, but only if it differs from the last one.
+#[derive(Default)]
+struct News(String);
+
+impl News {
+    fn tell(&mut self, what: &str, outcome: &Result<()>) {
+        let text = outcome.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default();
+        if text != self.0 && !text.is_empty() {
+            tracing::warn!("{what}: {text}; retrying");
+        }
+        self.0 = text;
+    }
+}

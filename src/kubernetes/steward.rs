@@ -1,0 +1,87 @@
+//! `cairn kubernetes steward`: runs beside each namenode, with root's certificate, and acts while that namenode leads.
+//!
+//! It keeps no state, so a change of leader loses nothing.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use cairn_client::fs::ClusterStatus;
+use clap::Args;
+
+use super::api::Api;
+use super::{News, rollout, tokens};
+use crate::ca::kept;
+use crate::client::Client;
+use crate::commands::ok_to_stop::{self, OkToStop};
+use crate::connection::Connection;
+
+/// Time between two rounds.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// Arguments of `cairn kubernetes steward`.
+#[derive(Args)]
+pub struct Steward {
+    /// Name of this pod
+    #[arg(long)]
+    name: String,
+    /// The tokens go into the Secrets PREFIX-namenode, PREFIX-datanode and PREFIX-client
+    #[arg(long, value_name = "PREFIX")]
+    secrets: String,
+    /// The StatefulSets of datanodes and namenodes, in the order in which they are restarted
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', required = true)]
+    stateful_sets: Vec<String>,
+    /// Ask nothing before a restart, in a cluster that is too small to do without any of its nodes
+    #[arg(long)]
+    accept_downtime: bool,
+}
+
+/// Returns only if it cannot begin.
+pub async fn run(connection: Connection, args: Steward) -> Result<()> {
+    let api = Api::of_pod()?;
+    let [mut of_cluster, mut of_tokens, mut of_rollout] = <[News; 3]>::default();
+    let client = loop {
+        match Client::connect("kubernetes steward", &connection).await {
+            Ok(client) => break client,
+            Err(error) => of_cluster.tell("not connected", &Err(error)),
+        }
+        tokio::time::sleep(INTERVAL).await;
+    };
+    loop {
+        let round = async {
+            let status = client.cluster().status().await?;
+            if status.namenodes.iter().any(|node| node.leader && is_of(&node.address, &args.name)) {
+                let authority = kept::Cluster::new(&connection)?;
+                of_tokens.tell("tokens not kept", &tokens::keep(&api, &authority, &args.secrets).await);
+                of_rollout.tell("rolling restart waits", &args.restart_next(&api, &client, &status).await);
+            }
+            Ok(())
+        };
+        of_cluster.tell("no status", &round.await);
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Whether a node with this address runs in this pod.
+fn is_of(address: &str, pod: &str) -> bool {
+    address.split('.').next() == Some(pod)
+}
+
+impl Steward {
+    async fn restart_next(&self, api: &Api, client: &Client, status: &ClusterStatus) -> Result<()> {
+        let mut pods = Vec::new();
+        for name in &self.stateful_sets {
+            let (set, list) = api.stateful_set(name).await?;
+            pods.extend(rollout::pods(&set, &list));
+        }
+        let Some(pod) = rollout::next(&pods, &self.name)? else { return Ok(()) };
+        let addresses = status.namenodes.iter().map(|node| &node.address);
+        let addresses = addresses.chain(status.datanodes.iter().map(|node| &node.address));
+        let nodes = Vec::from_iter(addresses.filter(|address| is_of(address, &pod.name)).cloned());
+        if pod.runs && !self.accept_downtime {
+            ok_to_stop::run(client.clone(), OkToStop { nodes }).await.with_context(|| pod.name.clone())?;
+        }
+        api.evict(&pod.name, &pod.uid).await?;
+        tracing::info!(pod = pod.name, "outdated pod evicted");
+        Ok(())
+    }
+}
