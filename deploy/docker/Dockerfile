@@ -1,16 +1,16 @@
-# docker build -t cairn -f deploy/docker/Dockerfile .      (from the root of the repository)
+# docker build -t cairnfs -f deploy/docker/Dockerfile .      (from the root of the repository)
+# build.sh makes the same image without Docker: it takes the place of the first stage.
 FROM rust:1.92-bookworm AS build
+RUN apt-get update && apt-get install -y --no-install-recommends busybox fuse3
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --bin cairn
+RUN cargo build --release --locked --bin cairn && deploy/docker/assemble.sh target/release/cairn /image
 
-FROM debian:bookworm-slim
-# fusermount3 is for mounts by users other than root.
-RUN apt-get update && apt-get install -y --no-install-recommends fuse3 && rm -rf /var/lib/apt/lists/* \
-    && useradd --system --home-dir /var/lib/cairn --user-group cairn \
-    && install -d -o cairn -g cairn -m 0750 /var/lib/cairn
-COPY --from=build /src/target/release/cairn /usr/bin/cairn
-USER cairn
+FROM scratch
+COPY --from=build /image/root /
+COPY --from=build --chown=999:999 /image/home /var/lib/
+ENV PATH=/usr/bin:/bin HOME=/var/lib/cairn
+USER 999:999
 VOLUME /var/lib/cairn
 EXPOSE 7400 7480 7500 7580 8020 9000 9866 9870
 ENTRYPOINT ["/usr/bin/cairn"]

@@ -7,7 +7,7 @@
 name: cairn
 
 x-node: &node
-  image: cairn
+  image: cairnfs
   build:
     context: ../..
     dockerfile: deploy/docker/Dockerfile
