@@ -144,6 +144,9 @@ pub enum Command {
     /// Run a part of the driver for Kubernetes
     #[command(subcommand)]
     Csi(roles::csi::Csi),
+    /// Do the chores of the Helm chart's pods
+    #[command(subcommand)]
+    Kubernetes(crate::kubernetes::Verb),
     /// Run a whole cluster on this machine
     #[command(subcommand)]
     Cluster(cluster::Verb),

@@ -20,6 +20,7 @@ mod doctor;
 mod exit;
 mod habits;
 mod install;
+mod kubernetes;
 mod manual;
 mod mode;
 mod names;
@@ -247,6 +248,11 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::Csi(Csi::Controller(on)) => own!("csi", on, roles::csi::controller, DEFAULT_LOG_FILTER),
         Command::Csi(Csi::Node(on)) => own!("csi", on, roles::csi::node, DEFAULT_LOG_FILTER),
         Command::Csi(Csi::Mounts(on)) => own!("csi", on, roles::csi::mounts, DEFAULT_LOG_FILTER),
+        Command::Kubernetes(verb) => {
+            let connection = verb.connection().merged(&top);
+            let log = connection.log.clone();
+            logged("kubernetes", log, DEFAULT_LOG_FILTER, Box::pin(kubernetes::run(connection, verb))).await
+        }
         Command::Cluster(verb) => {
             logged("cluster", top.log.clone(), QUIET, Box::pin(cluster::run(verb))).await
         }

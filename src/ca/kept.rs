@@ -77,10 +77,11 @@ pub struct List {
 pub struct Renew {}
 
 /// A command's way to the cluster's authority.
-struct Cluster(cairn_client::Config);
+pub struct Cluster(cairn_client::Config);
 
 impl Cluster {
-    fn new(connection: &Connection) -> Result<Cluster> {
+    /// Refuses a connection without a certificate.
+    pub fn new(connection: &Connection) -> Result<Cluster> {
         let config = crate::client::settings("ca", connection, None)?;
         if config.machine.tls.is_none() {
             bail!(Usage("this needs a certificate of the cluster (--tls); for an authority that is kept offline, give --ca".into()));
@@ -95,7 +96,8 @@ impl Cluster {
             .map(drop)
     }
 
-    async fn ask(&self, action: Option<Action>) -> Result<AuthorityReply> {
+    /// Has the leader do this; without an action, list its records.
+    pub async fn ask(&self, action: Option<Action>) -> Result<AuthorityReply> {
         let (network, addresses) = (self.0.machine.network.clone(), self.0.namenodes.clone());
         let call = |mut client: Client| {
             let request = AuthorityRequest { action: action.clone() };

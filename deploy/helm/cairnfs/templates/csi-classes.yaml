@@ -1,0 +1,40 @@
+{{- if .Values.csi.enabled }}
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+metadata:
+  name: csi.cairnfs
+spec:
+  attachRequired: false
+  # Otherwise the kubelet changes the group of all files at each start of a pod with an fsGroup.
+  fsGroupPolicy: None
+  volumeLifecycleModes: [Persistent]
+{{- with .Values.storageClass }}
+{{- if .name }}
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: {{ quote .name }}
+  annotations:
+    storageclass.kubernetes.io/is-default-class: {{ quote .default }}
+provisioner: csi.cairnfs
+allowVolumeExpansion: true
+reclaimPolicy: {{ .reclaimPolicy }}
+{{- with .parameters }}
+parameters: {{ toJson . }}
+{{- end }}
+{{- with .mountOptions }}
+mountOptions: {{ toJson . }}
+{{- end }}
+{{- if $.Values.csi.sidecars.snapshotter.enabled }}
+---
+apiVersion: snapshot.storage.k8s.io/v1
+kind: VolumeSnapshotClass
+metadata:
+  name: {{ quote .name }}
+driver: csi.cairnfs
+deletionPolicy: {{ .reclaimPolicy }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}

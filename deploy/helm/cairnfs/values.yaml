@@ -1,0 +1,115 @@
+# docs/kubernetes.md is the manual.
+
+image:
+  # Required: where you have pushed the image of deploy/docker/.
+  repository: ""
+  # Else the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# With `namenodes`, the chart runs no namenodes and datanodes, but uses this cluster.
+external:
+  # host:port of each.
+  namenodes: []
+  # One of the following three says how pods get in.
+  # A Secret whose key `token` is from `cairn ca token client --user NAME --uid 0 --gid 0 --proxy --for 366d --uses 100000`.
+  tokenSecret: ""
+  # A Secret with ca.pem, cert.pem and key.pem from `cairn ca user NAME --uid 0 --gid 0 --proxy`.
+  tlsSecret: ""
+  # The cluster has no TLS.
+  insecure: false
+
+# Replicas of a chunk, when the cluster is founded; `cairn config set default_replication` changes it later.
+replication: 3
+
+namenodes:
+  replicas: 3
+  # Of their volumes. Kubernetes lets neither change later. Without a class, the default one.
+  storageClass: ""
+  size: 10Gi
+  # false lets several share a node, for a trial.
+  onePerNode: true
+  # Further arguments of `cairn namenode`.
+  args: []
+  resources:
+    requests: {cpu: 100m, memory: 512Mi}
+  nodeSelector: {}
+  tolerations: []
+
+datanodes:
+  replicas: 3
+  storageClass: ""
+  size: 100Gi
+  # false lets several share a node: one for each disk. Replicas are spread over nodes in any case.
+  onePerNode: true
+  args: []
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+  nodeSelector: {}
+  tolerations: []
+
+s3:
+  replicas: 0
+  # A Secret of type kubernetes.io/tls, which turns on HTTPS.
+  httpsSecret: ""
+  args: []
+  resources: {}
+  nodeSelector: {}
+  tolerations: []
+
+# Its clients are not authenticated: each pod that reaches it can be any user but root.
+hdfs:
+  replicas: 0
+  args: []
+  resources: {}
+  nodeSelector: {}
+  tolerations: []
+
+# A pod for commands, as root of the cluster.
+toolbox:
+  enabled: true
+  resources: {}
+  nodeSelector: {}
+  tolerations: []
+
+csi:
+  enabled: true
+  # Else image.tag.
+  tag: ""
+  # The directory of the cluster that has the volumes.
+  root: /volumes
+  kubeletDir: /var/lib/kubelet
+  controller:
+    resources: {}
+    nodeSelector: {}
+    tolerations: []
+  node:
+    # Of the container with all mounts of a node. If it is killed at a limit of memory, they all are lost.
+    resources:
+      requests: {cpu: 50m, memory: 256Mi}
+    nodeSelector: {}
+    tolerations:
+      - operator: Exists
+  sidecars:
+    # Required: the host of the registry of the Kubernetes project, or of your mirror of it.
+    registry: ""
+    provisioner: {enabled: true, image: "sig-storage/csi-provisioner:v5.3.0"}
+    resizer: {enabled: true, image: "sig-storage/csi-resizer:v1.14.0"}
+    # Needs the snapshot controller with its resource definitions. Also makes a VolumeSnapshotClass.
+    snapshotter: {enabled: false, image: "sig-storage/csi-snapshotter:v8.2.0"}
+
+storageClass:
+  # Empty: none is made.
+  name: cairnfs
+  default: false
+  reclaimPolicy: Delete
+  # `policy`, and `mode`, `uid` and `gid` of a new volume's directory; all as strings. Kubernetes lets none change later.
+  parameters: {}
+  mountOptions: []
+
+clusterDomain: cluster.local
+# Of all pods.
+dnsConfig: {}
+podAnnotations: {}
