@@ -212,8 +212,8 @@ async fn until_unmounted(mounted: &Arc<MountHandle>, to_stop: impl Future<Output
         () = to_stop => {
             succession::release_keeper();
             let unmounted = async {
-                let dir = mounted.mount_point().to_owned();
-                tokio::task::spawn_blocking(move || unmount_or_detach(&dir)).await.context("unmounting")??;
+                let (dir, device) = (mounted.mount_point().to_owned(), mounted.device_number());
+                tokio::task::spawn_blocking(move || unmount_or_detach(&dir, device)).await.context("unmounting")??;
                 tokio::select! {
                     _ = &mut ended => {}
                     () = until_unused(mounted) => {}
@@ -266,9 +266,9 @@ fn is_one_user(tls: Option<&Tls>) -> bool {
 }
 
 /// Unmounts; if the mount is busy, detaches it, so that its users can finish.
-fn unmount_or_detach(dir: &Path) -> Result<()> {
-    // Somebody may have unmounted it here, while it goes on elsewhere.
-    if !cairn_host::mountinfo::mounted_at(dir).is_some_and(|mount| mount.is_ours()) {
+fn unmount_or_detach(dir: &Path, device: Option<String>) -> Result<()> {
+    // Somebody may have unmounted it here, while it goes on elsewhere, and may have mounted another in its place.
+    if !cairn_host::mountinfo::mounted_at(dir).is_some_and(|mount| Some(mount.device) == device) {
         return Ok(());
     }
     if let Err(error) = cairn_fuse::unmount(dir, false) {

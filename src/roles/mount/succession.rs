@@ -26,6 +26,8 @@ const MOUNT_POINT: &str = "CAIRN_MOUNT_POINT";
 const LEFT: i32 = 75;
 /// Environment variable with the [`Terms`] of a mount: the process only checks that it could take it over.
 const TRIAL: &str = "CAIRN_MOUNT_TRIAL";
+/// Time after which a restart is given up: before its command is, so that none happens after it was refused.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(50);
 /// Delay before the cluster is asked again after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -165,8 +167,10 @@ pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Pat
         tracing::info!(program = %program.display(), "mount restarts");
         Err::<std::convert::Infallible, _>(anyhow!(successor.exec()).context(shown()))
     };
-    let Err(error) = replace.await;
-    error
+    match tokio::time::timeout(RESTART_TIMEOUT, replace).await {
+        Ok(Err(error)) => error,
+        Err(_) => anyhow!("the cluster has not taken all writes in time; see `cairn status`"),
+    }
 }
 
 /// What a successor has to go on with.
