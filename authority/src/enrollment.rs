@@ -28,7 +28,7 @@ pub fn identities(name: &str, role: TokenRole) -> Result<(Option<CertificateIden
     }
     // A namenode has the authority's key and all names anyway.
     let (id, namenode) = if role == TokenRole::Namenode { (0, true) } else { (NOBODY, false) };
-    let user = User { uid: id, gid: id, groups: Vec::new(), proxy: role == TokenRole::Client };
+    let user = User { uid: id, gid: id, groups: Vec::new(), proxy: role == TokenRole::Client, subdir: None };
     let node =
         CertificateIdentity { name: name.into(), kind: Kind::Node(Roles { namenode, datanode: true }) };
     let user = CertificateIdentity { name: machine_user(name), kind: Kind::User(user) };
@@ -132,7 +132,11 @@ fn wanted(request: &EnrollRequest, user: &str) -> Result<Vec<Holder>> {
     if let Some(node) = node {
         holders.push(holder(node, &request.node_key, checked_addresses(&request.addresses)?));
     }
-    holders.push(holder(CertificateIdentity::parse(user).unwrap_or(own_user), &request.user_key, Vec::new()));
+    // The machine's own user may have more rights than the one that a later version has put into the token.
+    let user = if user.is_empty() { Some(own_user) } else { CertificateIdentity::parse(user) };
+    let user =
+        user.ok_or_else(|| refused("the token names rights that this namenode does not know; upgrade it"))?;
+    holders.push(holder(user, &request.user_key, Vec::new()));
     Ok(holders)
 }
 
@@ -224,7 +228,7 @@ fn is_promotion(known: &Holder, holder: &Holder) -> bool {
     let has_all =
         |holder: &Holder| match CertificateIdentity::parse(&holder.uri).map(|identity| identity.kind) {
             Some(Kind::Node(roles)) => roles.namenode && roles.datanode,
-            Some(Kind::User(user)) => user.uid == 0,
+            Some(Kind::User(user)) => user.uid == 0 && user.subdir.is_none(),
             None => false,
         };
     has_all(holder) && !has_all(known)

@@ -155,6 +155,21 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T>, cause: &str) {
 }
 
 #[test]
+fn a_confinement_passes_from_the_token_to_the_certificate_and_its_renewals() {
+    let mut cluster = Cluster::new();
+    let uri = "cairn:user:team?uid=0&gid=0&groups=&subdir=/teams/a%20b";
+    let joined = cluster.enroll(&request(&cluster.token(TokenRole::Client, 1, uri), "h1")).unwrap().remove(0);
+    let offline = cluster.issue_offline(uri);
+    cluster.pass(LIFE_S * 2 / 3);
+    for first in [joined, offline] {
+        let mut renewed = first.clone();
+        cluster.renew(&mut renewed).unwrap();
+        assert_ne!(renewed, first);
+        assert_eq!([first, renewed].map(|pem| read(&pem).identity.unwrap().uri()), [uri, uri]);
+    }
+}
+
+#[test]
 fn a_token_is_good_for_its_role_its_uses_and_its_time() {
     let mut cluster = Cluster::new();
     let (once, other) =

@@ -174,6 +174,11 @@ impl Cluster {
         self.client.config.operation_timeout
     }
 
+    /// Returns the directory that the client's certificate is confined to.
+    pub(crate) fn subdir(&self) -> Option<std::path::PathBuf> {
+        self.client.config.machine.tls.as_ref()?.own().subdir().map(Into::into)
+    }
+
     /// Returns the cluster's id.
     pub fn cluster_id(&self) -> String {
         self.client.channel.namenodes().cluster_id().to_owned()

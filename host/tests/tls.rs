@@ -67,7 +67,7 @@ impl Authority {
 }
 
 fn user() -> Kind {
-    Kind::User(User { uid: 1000, gid: 100, groups: vec![], proxy: false })
+    Kind::User(User { uid: 1000, gid: 100, groups: vec![], proxy: false, subdir: None })
 }
 
 /// A connection between two sockets, tuned as the data plane does it.

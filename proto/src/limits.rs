@@ -120,6 +120,8 @@ pub const TREE_REMOVALS: u32 = 10;
 pub const SHARED_DELEGATIONS: u32 = 10;
 /// Feature level from which on the locks of a session can pass to its successor; see [`FEATURE_LEVEL`].
 pub const SUCCESSORS: u32 = 10;
+/// Feature level from which on a session can be confined to a directory; see [`FEATURE_LEVEL`].
+pub const CONFINED_SESSIONS: u32 = 10;
 /// Feature level from which on a new inode can ask for [`DIRECTORY_GID`]; see [`FEATURE_LEVEL`].
 pub const DIRECTORY_GROUPS: u32 = 10;
 /// As the group of a new inode: that of its directory. POSIX has no group with this number. Not for delegated operations.

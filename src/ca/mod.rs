@@ -145,6 +145,9 @@ struct Numbers {
     /// Allow acting on behalf of every user, as a shared mount needs
     #[arg(long)]
     proxy: bool,
+    /// Confine the certificate to this directory of the cluster; it then never administers the cluster
+    #[arg(long, value_name = "/PATH", value_parser = cairn_host::tls::peer::checked_subdir)]
+    subdir: Option<String>,
 }
 
 /// A certificate that is good no more.
@@ -246,7 +249,10 @@ fn user_identity(name: String, given: Numbers) -> Result<CertificateIdentity> {
     };
     // With a uid given, the local user of this name may be another one, whose groups do not count.
     let groups = given.groups.or(given.uid.is_none().then_some(groups)).unwrap_or_default();
-    Ok(CertificateIdentity { name, kind: Kind::User(User { uid, gid, groups, proxy: given.proxy }) })
+    Ok(CertificateIdentity {
+        name,
+        kind: Kind::User(User { uid, gid, groups, proxy: given.proxy, subdir: given.subdir }),
+    })
 }
 
 fn issue(peer: CertificateIdentity, addresses: &[String], wanted: CertificateArgs) -> Result<()> {

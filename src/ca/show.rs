@@ -48,7 +48,8 @@ pub fn rights(identity: Option<&CertificateIdentity>) -> String {
             let groups =
                 if groups.is_empty() { String::new() } else { format!(" groups {}", groups.join(",")) };
             let proxy = if user.proxy { ", acts for all" } else { "" };
-            format!("uid {} gid {}{groups}{proxy}", user.uid, user.gid)
+            let subdir = user.subdir.as_ref().map(|path| format!(", only in {path}")).unwrap_or_default();
+            format!("uid {} gid {}{groups}{proxy}{subdir}", user.uid, user.gid)
         }
     }
 }

@@ -128,7 +128,13 @@ fn gateway_client(
     if let Some(tls) = &client.machine.tls {
         crate::ca::keep(tls.dir().to_owned(), client.namenodes.clone());
     }
-    match client.machine.tls.as_ref().map(Tls::own) {
+    let own = client.machine.tls.as_ref().map(Tls::own);
+    if let Some(subdir) = own.as_ref().and_then(|own| own.subdir()) {
+        bail!(Usage(format!(
+            "the certificate is confined to {subdir}, and a gateway serves the whole cluster: take one without --subdir"
+        )));
+    }
+    match own {
         Some(CertificateIdentity { kind: Kind::User(user), .. }) if user.is_super() => Ok(client),
         Some(CertificateIdentity { name, .. }) => bail!(Usage(format!(
             "the certificate of {name} may not act for all users: take one from `cairn ca user --proxy`"

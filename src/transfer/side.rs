@@ -243,6 +243,12 @@ impl Side {
                 let Some(parent) = real.as_deref().and_then(Path::parent) else { return Ok(()) };
                 std::fs::create_dir_all(parent).at(parent)
             }
+            // A confined certificate cannot examine the parent of its directory.
+            Side::Cluster(client, path)
+                if matches!(client.stat_if_exists(path, false).await, Ok(Some(_))) =>
+            {
+                Ok(())
+            }
             Side::Cluster(client, path) => match client.stat_if_exists(&path.parent(), true).await? {
                 Some(_) => Ok(()),
                 None => client.files.create_dir_all(&path.parent()).await.at(&path.parent()),

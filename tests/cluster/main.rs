@@ -8,6 +8,7 @@ mod browser;
 mod coherence;
 mod compaction;
 mod concurrent_mounts;
+mod confinement;
 mod csi;
 mod damage;
 mod dashboard;

@@ -155,12 +155,22 @@ impl FileSystem {
             path.components().rev().map(|name| name.as_os_str().to_owned()).collect()
         };
         let (mut real, mut rest, mut links) = (PathBuf::from("/"), reversed(path), 0);
+        let subdir = self.cluster.subdir();
         while let Some(name) = rest.pop() {
             match Path::new(&name).components().next() {
                 Some(Component::ParentDir) => _ = real.pop(),
                 Some(Component::RootDir) => real = PathBuf::from("/"),
                 Some(Component::Normal(name)) => {
                     let next = real.join(name);
+                    // The leader lets a confined client pass these directories, unless they are links, but not examine them.
+                    if subdir
+                        .as_ref()
+                        .and_then(|own| own.parent())
+                        .is_some_and(|above| above.starts_with(&next))
+                    {
+                        real = next;
+                        continue;
+                    }
                     let found = self.symlink_metadata(&next).await;
                     let found = if must_exist { Some(found?) } else { if_exists(found)? };
                     if !found.is_some_and(|found| found.is_symlink()) {

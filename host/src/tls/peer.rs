@@ -1,11 +1,13 @@
 //! The identity that a certificate gives its holder.
 //!
 //! A certificate names a node or a user in an alternative name that is a URI, which no other authority uses:
-//! `cairn:node:dn1?roles=datanode` or `cairn:user:anna?uid=1000&gid=1000&groups=100,27`.
+//! `cairn:node:dn1?roles=datanode` or `cairn:user:anna?uid=1000&gid=1000&groups=100,27`. A user's may end with
+//! `&subdir=/teams/a`, which versions that cannot enforce it reject.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use rustls_pki_types::CertificateDer;
 use webpki::EndEntityCert;
 
@@ -15,6 +17,10 @@ const SCHEME: &str = "cairn:";
 const MAX_NAME: usize = 64;
 /// Maximum number of groups of a user: a certificate is sent with every connection.
 const MAX_GROUPS: usize = 256;
+/// Maximum length of the directory that a user is confined to, in bytes.
+const MAX_SUBDIR: usize = 1024;
+/// Characters of that directory which the URI has in percent-encoding.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 
 /// The holder of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +60,8 @@ pub struct User {
     pub groups: Vec<u32>,
     /// The holder may act for every user, as a mount with many users must.
     pub proxy: bool,
+    /// The directory outside of which the holder has no rights, as [`checked_subdir`] returns it.
+    pub subdir: Option<String>,
 }
 
 /// Identity of the peer of an accepted connection.
@@ -86,13 +94,18 @@ impl PeerIdentity {
     pub fn may_administer(&self) -> bool {
         self.allows(|peer| match &peer.kind {
             Kind::Node(roles) => roles.namenode,
-            Kind::User(user) => user.is_super(),
+            Kind::User(user) => user.is_super() && user.subdir.is_none(),
         })
     }
 
     /// Whether the peer has any certificate of the cluster.
     pub fn is_known(&self) -> bool {
         self.allows(|_| true)
+    }
+
+    /// Returns the directory that the peer is confined to.
+    pub fn subdir(&self) -> Option<&str> {
+        self.peer()?.subdir()
     }
 
     /// Returns the peer's identity, if it was verified.
@@ -121,7 +134,7 @@ impl fmt::Display for PeerIdentity {
 }
 
 impl User {
-    /// Whether the user has all rights.
+    /// Whether the holder may act as any user. One with a `subdir` may only there, and is no administrator.
     pub fn is_super(&self) -> bool {
         self.uid == 0 || self.proxy
     }
@@ -136,6 +149,14 @@ impl CertificateIdentity {
         names.next().is_none().then(|| CertificateIdentity::parse(name)).flatten()
     }
 
+    /// Returns the directory that the holder is confined to.
+    pub fn subdir(&self) -> Option<&str> {
+        match &self.kind {
+            Kind::User(user) => user.subdir.as_deref(),
+            Kind::Node(_) => None,
+        }
+    }
+
     /// Returns the URI for the certificate.
     pub fn uri(&self) -> String {
         match &self.kind {
@@ -148,7 +169,10 @@ impl CertificateIdentity {
                 let groups: Vec<String> = user.groups.iter().map(u32::to_string).collect();
                 let proxy = if user.proxy { "&proxy=1" } else { "" };
                 let (uid, gid, groups) = (user.uid, user.gid, groups.join(","));
-                format!("{SCHEME}user:{}?uid={uid}&gid={gid}&groups={groups}{proxy}", self.name)
+                let subdir =
+                    self.subdir().map(|path| format!("&subdir={}", utf8_percent_encode(path, ESCAPED)));
+                let subdir = subdir.unwrap_or_default();
+                format!("{SCHEME}user:{}?uid={uid}&gid={gid}&groups={groups}{proxy}{subdir}", self.name)
             }
         }
     }
@@ -182,6 +206,24 @@ pub fn is_name(name: &str) -> bool {
     (1..=MAX_NAME).contains(&name.len()) && !name.starts_with(['.', '-']) && name.bytes().all(good)
 }
 
+/// Returns the path of a directory as certificates have it, without repeated and trailing slashes, or what is wrong with it.
+pub fn checked_subdir(path: &str) -> Result<String, &'static str> {
+    let names: Vec<&str> = path.split('/').filter(|name| !name.is_empty()).collect();
+    if !path.starts_with('/') {
+        Err("it is a path in the cluster, which begins with /")
+    } else if names.is_empty() {
+        Err("that is the whole cluster; leave the option out")
+    } else if names.iter().any(|name| matches!(*name, "." | ".." | ".snapshot")) {
+        Err("the path has no `.`, `..` or `.snapshot`")
+    } else if path.len() > MAX_SUBDIR || names.iter().any(|name| name.len() > 255) {
+        Err("the path has at most 1024 bytes, a name 255")
+    } else if path.contains(char::is_control) {
+        Err("the path has no control characters")
+    } else {
+        Ok(format!("/{}", names.join("/")))
+    }
+}
+
 impl Roles {
     fn parse(query: &str) -> Option<Roles> {
         let mut roles = Roles { namenode: false, datanode: false };
@@ -200,6 +242,7 @@ impl User {
     /// Rejects unknown keys, since they may restrict the user's rights.
     fn parse(query: &str) -> Option<User> {
         let (mut uid, mut gid, mut groups, mut proxy) = (None, None, Vec::new(), false);
+        let mut subdir = None;
         for (key, value) in query.split('&').map(|pair| pair.split_once('=')).collect::<Option<Vec<_>>>()? {
             match key {
                 "uid" => uid = Some(value.parse().ok()?),
@@ -209,10 +252,13 @@ impl User {
                     groups = value.split(',').map(|group| group.parse().ok()).collect::<Option<_>>()?
                 }
                 "proxy" if value == "1" => proxy = true,
+                "subdir" if subdir.is_none() => {
+                    subdir = Some(checked_subdir(&percent_decode_str(value).decode_utf8().ok()?).ok()?)
+                }
                 _ => return None,
             }
         }
-        (groups.len() <= MAX_GROUPS).then_some(User { uid: uid?, gid: gid?, groups, proxy })
+        (groups.len() <= MAX_GROUPS).then_some(User { uid: uid?, gid: gid?, groups, proxy, subdir })
     }
 }
 
@@ -222,13 +268,15 @@ mod tests {
 
     #[test]
     fn an_identity_survives_its_encoding_and_other_uris_are_rejected() {
-        let user = User { uid: 1000, gid: 100, groups: vec![7, 8], proxy: true };
+        let user = User { uid: 1000, gid: 100, groups: vec![7, 8], proxy: true, subdir: None };
+        let confined = User { subdir: Some("/teams/ä b&proxy=1%2f".into()), proxy: false, ..user.clone() };
         let plain = User { groups: vec![], proxy: false, ..user.clone() };
         for kind in [
             Kind::Node(Roles { namenode: true, datanode: true }),
             Kind::Node(Roles { namenode: false, datanode: true }),
             Kind::User(user),
             Kind::User(plain),
+            Kind::User(confined),
         ] {
             let peer = CertificateIdentity { name: "a-1.b".into(), kind };
             assert_eq!(CertificateIdentity::parse(&peer.uri()), Some(peer));
@@ -244,10 +292,30 @@ mod tests {
             "cairn:user:x?uid=1&gid=1&super=1",
             "cairn:user:x?uid=4294967296&gid=1",
             "cairn:user:../x?uid=1&gid=1",
+            "cairn:user:x?uid=1&gid=1&subdir=",
+            "cairn:user:x?uid=1&gid=1&subdir=/",
+            "cairn:user:x?uid=1&gid=1&subdir=a",
+            "cairn:user:x?uid=1&gid=1&subdir=/a/%2e%2e",
+            "cairn:user:x?uid=1&gid=1&subdir=/a/.snapshot/s",
+            "cairn:user:x?uid=1&gid=1&subdir=/a%00",
+            "cairn:user:x?uid=1&gid=1&subdir=/a%ff",
+            "cairn:user:x?uid=1&gid=1&subdir=/a&subdir=/b",
             "http:user:x?uid=1&gid=1",
             "cairn:root:x?uid=1&gid=1",
         ] {
             assert_eq!(CertificateIdentity::parse(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_confined_root_is_no_administrator() {
+        let peer = |uri: &str| {
+            PeerIdentity::Checked(Arc::new(OnceLock::from(CertificateIdentity::parse(uri).unwrap())))
+        };
+        for root in ["cairn:user:x?uid=0&gid=0", "cairn:user:x?uid=5&gid=5&proxy=1"] {
+            let confined = peer(&format!("{root}&subdir=//teams//a/"));
+            assert!(peer(root).may_administer() && !confined.may_administer());
+            assert_eq!(confined.subdir(), Some("/teams/a"));
         }
     }
 

@@ -192,6 +192,11 @@ pub trait View {
         None
     }
 
+    /// Returns the directory that the reader is confined to.
+    fn confinement(&self) -> Option<&crate::Confinement> {
+        None
+    }
+
     /// Returns the snapshot whose state this view has; `None`: the current state.
     fn snapshot(&self) -> Option<u64> {
         None

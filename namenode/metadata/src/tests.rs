@@ -7,6 +7,7 @@ mod chunk_index;
 mod chunks;
 mod commit_records;
 mod compact;
+mod confinement;
 mod delegation;
 mod fsck;
 mod listing_details;

@@ -39,8 +39,10 @@ pub fn for_call(caller: &PeerIdentity, cred: Option<Cred>, kind: Option<&call::K
 fn is_administrator(caller: &PeerIdentity, uid: u32) -> bool {
     // SAFETY: the call only reads what the process is; it cannot fail.
     let own = unsafe { libc::geteuid() };
-    let is_root =
-        matches!(caller.peer(), Some(CertificateIdentity { kind: Kind::User(User { uid: 0, .. }), .. }));
+    let is_root = matches!(
+        caller.peer(),
+        Some(CertificateIdentity { kind: Kind::User(User { uid: 0, subdir: None, .. }), .. })
+    );
     (is_root || matches!(caller, PeerIdentity::Unchecked)) && (uid == 0 || uid == own)
 }
 
@@ -88,13 +90,24 @@ fn certificate_cred(user: &User, claimed: Option<&Cred>) -> Cred {
     Cred { uid: user.uid, gid, groups }
 }
 
-/// Makes the caller the owner of the inodes that a mutation creates: the client knows only its local user id.
+/// Makes the caller the owner of the inodes that a mutation creates: the client knows only its local user id. A session
+/// gets the confinement of the certificate.
 pub fn set_owner(caller: &PeerIdentity, cred: Option<&Cred>, mutation: Option<&mut Mutation>) {
     let is_user =
         matches!(caller.peer(), Some(CertificateIdentity { kind: Kind::User(user), .. }) if !user.is_super());
-    if let (true, Some(cred), Some(op)) = (is_user, cred, mutation.and_then(|mutation| mutation.op.as_mut()))
-    {
-        set_op_owner(cred, op);
+    match (mutation.and_then(|mutation| mutation.op.as_mut()), cred) {
+        (Some(mutation::Op::OpenSession(open)), _) => {
+            open.subdir = caller.subdir().unwrap_or_default().into();
+            // Clients are sent to the addresses that follow a gateway's name and version. A gateway acts for all users,
+            // in all directories.
+            let is_gateway = ["cairn-hdfs@", "cairn-s3@"].iter().any(|it| open.client.starts_with(it));
+            if is_gateway && (is_user || !open.subdir.is_empty()) {
+                let end = open.client.match_indices(' ').nth(1).map_or(open.client.len(), |(at, _)| at);
+                open.client.truncate(end);
+            }
+        }
+        (Some(op), Some(cred)) if is_user => set_op_owner(cred, op),
+        _ => {}
     }
 }
 
@@ -107,13 +120,6 @@ fn set_op_owner(cred: &Cred, op: &mut mutation::Op) {
         }
     };
     match op {
-        // Clients are sent to the addresses that follow a gateway's name and version. A gateway acts for all users.
-        Op::OpenSession(open)
-            if ["cairn-hdfs@", "cairn-s3@"].iter().any(|it| open.client.starts_with(it)) =>
-        {
-            let end = open.client.match_indices(' ').nth(1).map_or(open.client.len(), |(at, _)| at);
-            open.client.truncate(end);
-        }
         Op::Create(request) => own(&mut request.uid, &mut request.gid),
         Op::Mkdir(request) => own(&mut request.uid, &mut request.gid),
         Op::Mknod(request) => own(&mut request.uid, &mut request.gid),
@@ -147,9 +153,11 @@ fn set_op_owner(cred: &Cred, op: &mut mutation::Op) {
 
 /// Returns the owner of a caller's sessions. A session has own rights, such as to its chunks, so others may not use it.
 pub fn owner(caller: &PeerIdentity) -> String {
-    match caller {
-        PeerIdentity::Unchecked => String::new(),
-        PeerIdentity::Checked(peer) => peer.get().map(CertificateIdentity::to_string).unwrap_or_default(),
+    match caller.peer() {
+        None => String::new(),
+        // With all of its rights: a certificate of the same name may have others.
+        Some(peer) if peer.subdir().is_some() => peer.uri(),
+        Some(peer) => peer.to_string(),
     }
 }
 
@@ -164,7 +172,27 @@ mod tests {
     }
 
     fn user(uid: u32, proxy: bool) -> PeerIdentity {
-        caller(Kind::User(User { uid, gid: 100, groups: vec![7], proxy }))
+        caller(Kind::User(User { uid, gid: 100, groups: vec![7], proxy, subdir: None }))
+    }
+
+    fn confined(uid: u32, subdir: &str) -> PeerIdentity {
+        caller(Kind::User(User { uid, gid: 100, groups: vec![7], proxy: false, subdir: Some(subdir.into()) }))
+    }
+
+    #[test]
+    fn a_session_has_the_confinement_of_its_certificate_and_no_other_owner() {
+        let opened = |caller: &PeerIdentity| {
+            let (client, subdir) = ("cairn-s3@a:1 0.2.0 http://a:9000".into(), "/claimed".into());
+            let open = cairn_proto::fs::OpenSession { client, subdir, ..Default::default() };
+            let mut mutation = Mutation { op: Some(mutation::Op::OpenSession(open)) };
+            set_owner(caller, None, Some(&mut mutation));
+            let Some(mutation::Op::OpenSession(open)) = mutation.op else { unreachable!() };
+            (open.subdir, open.client.contains("http"))
+        };
+        assert_eq!(opened(&confined(0, "/a")), ("/a".into(), false));
+        assert_eq!(opened(&user(0, false)), (String::new(), true));
+        let callers = [user(0, false), confined(0, "/a"), confined(0, "/b"), confined(5, "/a")];
+        assert_eq!(callers.iter().map(owner).collect::<std::collections::BTreeSet<_>>().len(), callers.len());
     }
 
     #[test]

@@ -9,10 +9,10 @@ use cairn_host::clock::Clock;
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_host::trace::RequestId;
 use cairn_metadata::store::Store;
-use cairn_metadata::{portion_recalls, records, user_limits};
-use cairn_proto::control::{Call, CallBatch, OpenFilesReport, ReplyBatch, call, reply};
+use cairn_metadata::{Confinement, portion_recalls, records, require_level, user_limits};
+use cairn_proto::control::{Call, CallBatch, MutationCall, OpenFilesReport, ReplyBatch, call, reply};
 use cairn_proto::fs::{self, Command, Cred, Outcome, mutation, outcome};
-use cairn_proto::limits::{MAX_BATCH_CALLS, MAX_COUNTED_USERS};
+use cairn_proto::limits::{CONFINED_SESSIONS, MAX_BATCH_CALLS, MAX_COUNTED_USERS};
 use cairn_proto::{DelegationConflict, Error, ErrorCode, safe_mode};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -48,6 +48,7 @@ pub async fn serve(
     let (mut registration, recalled) = node_state.recalls.register();
     let mut context = CallerContext {
         owner: auth::owner(&caller),
+        confinement: caller.subdir().map(|subdir| Arc::new(Confinement::new(subdir.into()))),
         caller,
         reports_open_files: false,
         reported: None,
@@ -93,6 +94,8 @@ struct CallerContext {
     caller: PeerIdentity,
     /// Owner of the caller's sessions.
     owner: String,
+    /// Confines the caller's queries. Its mutations are confined by their session.
+    confinement: Option<Arc<Confinement>>,
     /// The client reports its open files; one of an earlier version does not.
     reports_open_files: bool,
     /// Session that has reported its open files on this stream, and the leader's era at that time.
@@ -182,7 +185,9 @@ async fn handle_batch(
         session => match member.owner_of(session) {
             Ok(owner) => {
                 // Another caller's session is treated as expired.
-                is_own = owner.as_ref().is_none_or(|owner| *owner == context.owner);
+                // A number that no session has yet may be that of an unconfined one when the command is applied.
+                is_own =
+                    owner.as_ref().map_or(context.confinement.is_none(), |owner| *owner == context.owner);
                 owner.is_none() || !is_own || !member.sessions.renew(session, Instant::now())
             }
             Err(error) => return reject_all(replies, batch, error).await.map(|()| false),
@@ -229,7 +234,7 @@ async fn handle_batch(
         let uid = cred.as_ref().map(|cred| cred.uid);
         let cred = auth::for_call(&context.caller, cred, kind.as_ref());
         match kind {
-            Some(call::Kind::Mutation(_)) if !is_own => {
+            Some(call::Kind::Mutation(write)) if !is_own && !opens_session(&write) => {
                 slot.reject(id, ErrorCode::SessionExpired.because(format!("session {}", batch.session)));
             }
             Some(call::Kind::Mutation(mut write)) => {
@@ -254,7 +259,17 @@ async fn handle_batch(
                     let cred = cred.unwrap_or_else(no_rights);
                     match queries::open(&member, if expired { 0 } else { session }, &query) {
                         Ok(()) => {
-                            pending.push(PendingQuery { request, id, session, cred, query, lease, slot })
+                            let confinement = context.confinement.clone();
+                            pending.push(PendingQuery {
+                                request,
+                                id,
+                                session,
+                                cred,
+                                confinement,
+                                query,
+                                lease,
+                                slot,
+                            })
                         }
                         Err(error) => slot.reject(id, error),
                     }
@@ -266,6 +281,10 @@ async fn handle_batch(
     }
     queries::answer_all(&member, &node_state.recalls, pending).await;
     Ok(is_own)
+}
+
+fn opens_session(write: &MutationCall) -> bool {
+    matches!(write.mutation, Some(fs::Mutation { op: Some(mutation::Op::OpenSession(_)) }))
 }
 
 /// Returns credentials without any rights, for a caller that sends none.
@@ -284,6 +303,9 @@ async fn change(
     let is_rejected = |op: &mutation::Op| member.replication.is_in_safe_mode() && safe_mode::is_rejected(op);
     if command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).is_some_and(is_rejected) {
         return slot.reject(id, ErrorCode::ReadOnly.because(safe_mode::REASON));
+    }
+    if let Err(error) = check_level(member, &command) {
+        return slot.reject(id, error);
     }
     if let Some(mutation::Op::Allocate(allocate)) =
         command.mutation.as_mut().and_then(|mutation| mutation.op.as_mut())
@@ -305,6 +327,16 @@ async fn change(
             Err(error) => slot.reject(id, error),
         }
     });
+}
+
+/// Keeps a confined session out of the log while a namenode may take it for an unconfined one.
+fn check_level(member: &Member, command: &Command) -> Result<(), Error> {
+    match command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) {
+        Some(mutation::Op::OpenSession(open)) if !open.subdir.is_empty() => {
+            require_level(&member.view(records::meta)?.unwrap_or_default(), CONFINED_SESSIONS)
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Queues a command for the log, and replies with its outcome.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_host::trace::{self, RequestId};
+use cairn_metadata::Confinement;
 use cairn_metadata::store::{StoreError, View};
 use cairn_proto::control::reply;
 use cairn_proto::fs::{Answer, Attr, Cred, FileKind, Query, answer, query};
@@ -32,6 +33,8 @@ pub struct PendingQuery {
     pub session: u64,
     /// Credentials of the caller.
     pub cred: Cred,
+    /// The directory that the caller's certificate is confined to.
+    pub confinement: Option<Arc<Confinement>>,
     /// The query.
     pub query: Query,
     /// The client wants a lease on what the answer is about.
@@ -121,12 +124,19 @@ fn answer_one(
     pending: &mut PendingQuery,
 ) -> Result<(Answer, Duration), StoreError> {
     let since = Instant::now();
-    let answer = match &pending.query.op {
-        Some(query::Op::ListTraffic(request)) => {
+    let answer = match (&pending.confinement, &pending.query.op) {
+        (Some(confinement), _) => cairn_metadata::answer_confined(
+            view,
+            pending.session,
+            confinement,
+            &pending.cred,
+            &pending.query,
+        )?,
+        (None, Some(query::Op::ListTraffic(request))) => {
             let limit = if request.limit == 0 { MAX_LISTED } else { MAX_LISTED.min(request.limit as usize) };
             Answer { result: Some(answer::Result::Traffic(member.users.list(limit))) }
         }
-        _ => cairn_metadata::answer_to(view, pending.session, &pending.cred, &pending.query)?,
+        (None, _) => cairn_metadata::answer_to(view, pending.session, &pending.cred, &pending.query)?,
     };
     let done = !matches!(answer.result, Some(answer::Result::Error(_)));
     let operation = pending.query.op.as_ref().map_or(usize::MAX, query_number);
@@ -168,6 +178,10 @@ fn reply(member: &Member, pending: PendingQuery, mut answer: Answer, lease: Opti
         member.open_files.close(pending.session, request.inode);
     }
     member.complete_answer(&mut answer);
+    if let Some(confinement) = &pending.confinement {
+        // Again, for what the leader has added.
+        confinement.hide_outside(&mut answer);
+    }
     member.replication.capabilities().sign_answer(&mut answer, pending.session, pending.cred.uid);
     pending.slot.send(pending.id, reply::Result::Answer(answer), lease);
 }

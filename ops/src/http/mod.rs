@@ -190,11 +190,11 @@ async fn respond(
     }
 }
 
-/// Whether the caller may see the path. Metrics are for all clients with a certificate; pages show every name
-/// in the cluster, so they are for administrators.
+/// Whether the caller may see the path. Metrics are for all clients with a certificate that is not confined; pages
+/// show every name in the cluster, so they are for administrators.
 fn may_see(caller: &PeerIdentity, path: &str) -> bool {
     match path {
-        "/metrics" => caller.is_known(),
+        "/metrics" => caller.is_known() && caller.subdir().is_none(),
         _ => caller.may_administer(),
     }
 }

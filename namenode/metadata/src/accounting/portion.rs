@@ -13,7 +13,7 @@ use crate::accounting::limits;
 use crate::error::ApplyResult;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
-use crate::{key, records};
+use crate::{confinement, key, records};
 
 /// Maximum size of a portion, in names and in bytes.
 const MAX_NAMES: u64 = 16 << 10;
@@ -62,7 +62,10 @@ pub(crate) fn change(
         release(batch, session, &places)?;
     }
     let mut portion = Portion::default();
-    if request.renew && record.portions.len() < MAX_PORTIONS && records::tree(batch, request.quota)?.is_some()
+    if request.renew
+        && record.portions.len() < MAX_PORTIONS
+        && records::tree(batch, request.quota)?.is_some()
+        && confinement::is_under_quota_of(batch, request.quota)?
     {
         let limited = limits::directories_above(batch, request.quota)?;
         portion =

@@ -13,7 +13,7 @@ use crate::namespace::inode;
 use crate::namespace::resolve::resolve_with_mirror;
 use crate::store::{Table, View};
 use crate::txn::batch::Batch;
-use crate::{key, records};
+use crate::{confinement, key, records};
 
 /// Maximum number of directories in one page.
 const MAX_PAGE: usize = 256;
@@ -71,7 +71,9 @@ pub(crate) fn list(view: &dyn View, cred: &Cred, request: &ListQuotas) -> ApplyR
 /// Returns the usage of a directory, and the limits that hold there.
 pub(crate) fn usage(view: &dyn View, cred: &Cred, request: &GetUsage) -> ApplyResult<answer::Result> {
     let found = match accounting_dir_of(view, &request.at)? {
-        Some(directory) => inode::load(view, directory)?,
+        Some(directory) => {
+            confinement::require(view, directory).and_then(|()| inode::load(view, directory))?
+        }
         None => resolve_with_mirror(view, cred, &request.at)?,
     };
     if found.inode.kind() != FileKind::Directory {

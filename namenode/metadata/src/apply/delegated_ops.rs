@@ -21,7 +21,7 @@ use crate::sessions::delegation;
 use crate::store::Table;
 use crate::txn::batch::Batch;
 use crate::txn::client_assigned::ClientAssigned;
-use crate::{key, records};
+use crate::{confinement, key, records};
 
 /// Applies a series of them, each completely or not at all.
 pub(crate) fn series(
@@ -39,6 +39,9 @@ pub(crate) fn series(
     let has_private_files = delegation::has_private_files(batch.meta.feature_level, &record);
     batch.client_assigned =
         Some(ClientAssigned { reserved: record.reserved, has_private_files, ..ClientAssigned::default() });
+    if let Some(confinement) = &mut batch.confinement {
+        confinement.include_delegations_of(session);
+    }
     let mut outcomes = Vec::with_capacity(request.ops.len());
     for delegated_op in &request.ops {
         if let Some(client_assigned) = &mut batch.client_assigned {
@@ -103,6 +106,7 @@ fn perform(
 ) -> ApplyResult<outcome::Result> {
     let op = delegated_op.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
     let op = op.ok_or_else(|| ErrorCode::Malformed.because("a delegated operation without an operation"))?;
+    confinement::admit_mutation(batch, cred, op)?;
     match op {
         Op::Create(CreateFile { at, .. })
         | Op::Mkdir(Mkdir { at, parents: false, .. })

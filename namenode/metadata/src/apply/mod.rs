@@ -13,6 +13,7 @@ use cairn_proto::{ErrorCode, ROOT_INODE};
 
 use crate::accounting::dir_usage;
 use crate::accounting::migrate::migrate;
+use crate::confinement::{self, Confinement};
 use crate::data::{backlog, chunk, chunk_index, compact, datanode, stripe};
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::open;
@@ -54,14 +55,14 @@ pub fn apply_and_report(
 
 fn run(batch: &mut Batch, command: &Command) -> Result<Outcome, StoreError> {
     if command.session == 0 {
-        return perform(batch, command);
+        return perform(batch, command, None);
     }
     match session::seen(batch, command)? {
         DedupResult::Settled(outcome) => Ok(outcome),
-        DedupResult::New => {
+        DedupResult::New(confinement) => {
             let outcome = match repeated_call::find(batch, command.call)? {
                 Some(outcome) => outcome,
-                None => perform(batch, command)?,
+                None => perform(batch, command, confinement)?,
             };
             // A command that met a delegation is retried, so its outcome is not recorded.
             if !delegation::must_wait(&outcome) {
@@ -72,8 +73,13 @@ fn run(batch: &mut Batch, command: &Command) -> Result<Outcome, StoreError> {
     }
 }
 
-fn perform(batch: &mut Batch, command: &Command) -> Result<Outcome, StoreError> {
+fn perform(
+    batch: &mut Batch,
+    command: &Command,
+    confinement: Option<Confinement>,
+) -> Result<Outcome, StoreError> {
     batch.caller_session = (command.session != 0).then_some(command.session);
+    batch.confinement = confinement;
     operation::attempt(batch, |batch| dispatch(batch, command))
 }
 
@@ -84,6 +90,7 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
     let Some(op) = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) else {
         return Err(ErrorCode::Malformed.because("the request has no operation").into());
     };
+    confinement::admit_mutation(batch, cred, op)?;
     if let Op::InitializeCluster(request) = op {
         return initialize_cluster(batch, request);
     }

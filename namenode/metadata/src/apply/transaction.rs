@@ -12,6 +12,7 @@ use cairn_proto::{Error, ErrorCode, path};
 
 use crate::accounting::usage;
 use crate::apply::operation;
+use crate::confinement;
 use crate::error::ApplyResult;
 use crate::namespace::inode::child;
 use crate::namespace::resolve::{node_ref, resolve, resolve_place};
@@ -37,6 +38,7 @@ pub(crate) fn apply(
     for mutation in &request.mutations {
         let op = mutation.op.as_ref().filter(|op| is_allowed(op));
         let op = op.ok_or_else(|| ErrorCode::Invalid.because("this is never part of a transaction"))?;
+        confinement::admit_mutation(batch, cred, op)?;
         let result = operation::operate(batch, cred, session, op)?;
         if let outcome::Result::Commit(done) = &result {
             check_committed(done)?;

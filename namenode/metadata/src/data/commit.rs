@@ -10,6 +10,7 @@ use cairn_proto::snapshot::is_inside;
 use cairn_proto::store::Inode;
 
 use crate::accounting::usage;
+use crate::confinement;
 use crate::data::policy::{self, Policy};
 use crate::data::{chunk, extents, tail};
 use crate::error::{ApplyError, ApplyResult, split_error};
@@ -155,6 +156,7 @@ fn committed_content_of(batch: &Batch, cred: &Cred, id: u64, wanted: u32) -> App
     if is_inside(id) {
         return Err(ErrorCode::ReadOnly.because(format!("inode {id}")).into());
     }
+    confinement::require(batch, id)?;
     let inode = batch.inode(id)?;
     delegation::check_file(batch, &inode)?;
     mirror::check_writable(batch, &inode)?;

@@ -4,13 +4,14 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::{AtimeUpdate, Cred, UpdateAtimes, outcome};
 use cairn_proto::limits::MAX_ATIME_UPDATES;
 
+use crate::confinement;
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::permission::{READ, SEARCH, permits};
 use crate::records;
 use crate::snapshot::mirror;
 use crate::txn::batch::Batch;
 
-/// Raises access times. A file that is gone, or that the caller may not read, is skipped.
+/// Raises access times. A file that is gone, or that the caller may not read or reach, is skipped.
 pub(crate) fn mark_read(
     batch: &mut Batch,
     cred: &Cred,
@@ -29,6 +30,9 @@ pub(crate) fn mark_read(
 
 fn mark(batch: &mut Batch, cred: &Cred, read: &AtimeUpdate) -> ApplyResult<()> {
     let Some(mut inode) = records::inode(batch, read.inode)? else { return Ok(()) };
+    if !confinement::allows(batch, read.inode)? {
+        return Ok(());
+    }
     let readable = permits(cred, &inode, READ) || permits(cred, &inode, SEARCH);
     // Times that were set after the read take precedence. The version shows that even if the reader's clock
     // is wrong.

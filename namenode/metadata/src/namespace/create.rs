@@ -10,6 +10,7 @@ use cairn_proto::store::Inode;
 use cairn_proto::{ErrorCode, path};
 
 use crate::accounting::usage;
+use crate::confinement;
 use crate::data::extents;
 use crate::data::policy::Policy;
 use crate::data::tail;
@@ -17,7 +18,7 @@ use crate::error::ApplyResult;
 use crate::namespace::entry::{add_entry, remove_entry};
 use crate::namespace::inode::child;
 use crate::namespace::permission::{self, WRITE, require, require_add, require_remove};
-use crate::namespace::resolve::{EntryRef, node_ref, resolve, resolve_place};
+use crate::namespace::resolve::{EntryRef, node_ref, resolve, resolve_on_way, resolve_place};
 use crate::namespace::{acl, link, open};
 use crate::records::{self, InodeRef};
 use crate::sessions::{delegation, lock};
@@ -172,15 +173,16 @@ pub(crate) fn directory(mode: u32) -> Inode {
 fn create_all(batch: &mut Batch, cred: &Cred, request: &Mkdir, creator: &Creator) -> ApplyResult<Attr> {
     let at = node_ref(&request.at)?;
     let parts = path::components(&at.path)?;
-    let mut here = resolve(batch, cred, &Some(NodeRef { inode: at.inode, path: Default::default() }), true)?;
+    let mut here = resolve_on_way(batch, cred, &Some(path::by_inode(at.inode)))?;
     for part in parts {
         let step = Some(NodeRef { inode: here.id, path: part.to_vec().into() });
         if child(batch, here.id, part)?.is_none() {
             let place = resolve_place(batch, cred, &step)?;
             make(batch, cred, place, directory(request.mode), creator)?;
         }
-        here = resolve(batch, cred, &step, true)?;
+        here = resolve_on_way(batch, cred, &step)?;
     }
+    confinement::require(batch, here.id)?;
     if here.inode.kind() != FileKind::Directory {
         return Err(ErrorCode::Exists.because(path::shown(&at.path)).into());
     }

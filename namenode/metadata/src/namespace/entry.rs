@@ -7,11 +7,11 @@ use cairn_proto::store::Dentry;
 
 use crate::accounting::usage;
 use crate::error::ApplyResult;
-use crate::key;
 use crate::records::InodeRef;
 use crate::snapshot::{index, mirror};
 use crate::store::Table;
 use crate::txn::batch::Batch;
+use crate::{confinement, key};
 
 /// Adds a name to a directory and marks the directory as changed. The caller stores the child afterwards.
 pub(crate) fn add_entry(
@@ -24,6 +24,7 @@ pub(crate) fn add_entry(
         return Err(ErrorCode::Invalid.because(".snapshot is a reserved name").into());
     }
     child.inode.mirror = mirror::of(batch, &parent.inode)?.map_or(0, |mirror| mirror.id);
+    child.inode.former_directories.clear();
     let dentry = Dentry { inode: child.id, kind: child.inode.kind };
     batch.set_record(Table::Dentry, &key::named(parent.id, name), &dentry);
     parent.inode.entries += 1;
@@ -46,6 +47,7 @@ pub(crate) fn remove_entry(
         mirror::refuse_to_move(batch, child)?;
         index::refuse_to_move(batch, child.id, name)?;
     }
+    confinement::note_last_name(batch, parent.id, &mut child.inode)?;
     batch.remove(Table::Dentry, &key::named(parent.id, name));
     parent.inode.entries = parent.inode.entries.saturating_sub(1);
     if child.inode.kind() == FileKind::Directory {

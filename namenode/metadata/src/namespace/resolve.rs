@@ -8,6 +8,7 @@ use cairn_proto::snapshot::SNAPSHOT_DIR_NAME;
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
 use crate::accounting::dir_usage;
+use crate::confinement::Way;
 use crate::error::ApplyResult;
 use crate::namespace::inode::{self, child};
 use crate::namespace::permission::{SEARCH, require_at};
@@ -63,6 +64,21 @@ pub(crate) fn reach(
     at: &Option<NodeRef>,
     follow: bool,
 ) -> ApplyResult<ScopedInode> {
+    let (reached, way) = walk_to(view, cred, at, follow)?;
+    way.end().map(|()| reached)
+}
+
+/// Like [`resolve`], but a confined caller also gets the directories above its own, in which it may do nothing.
+pub(crate) fn resolve_on_way(view: &dyn View, cred: &Cred, at: &Option<NodeRef>) -> ApplyResult<InodeRef> {
+    present(view, walk_to(view, cred, at, true)?.0, at)
+}
+
+fn walk_to<'a>(
+    view: &'a dyn View,
+    cred: &Cred,
+    at: &Option<NodeRef>,
+    follow: bool,
+) -> ApplyResult<(ScopedInode, Way<'a>)> {
     let at = node_ref(at)?;
     let parts = match &at.path[..] {
         above @ b".." => vec![above],
@@ -85,7 +101,9 @@ pub(crate) fn resolve_place(view: &dyn View, cred: &Cred, place: &Option<NodeRef
     let at = node_ref(place)?;
     let mut parts = path::components(&at.path)?;
     let name = parts.pop().ok_or_else(|| ErrorCode::Invalid.because("the request names no entry"))?;
-    let parent = present(view, walk(view, cred, at.inode, &parts, true, &at.path)?, place)?;
+    let (reached, way) = walk(view, cred, at.inode, &parts, true, &at.path)?;
+    way.end()?;
+    let parent = present(view, reached, place)?;
     if parent.inode.kind() != FileKind::Directory {
         return Err(ErrorCode::NotDirectory.because(path::shown(&at.path)).into());
     }
@@ -108,16 +126,17 @@ pub(crate) fn existing(view: &dyn View, place: &EntryRef) -> ApplyResult<InodeRe
         .ok_or_else(|| ErrorCode::NotFound.because(path::shown(&place.name)).into())
 }
 
-fn walk(
-    view: &dyn View,
+fn walk<'a>(
+    view: &'a dyn View,
     cred: &Cred,
     start: u64,
     parts: &[&[u8]],
     follow: bool,
     whole: &[u8],
-) -> ApplyResult<ScopedInode> {
+) -> ApplyResult<(ScopedInode, Way<'a>)> {
     let mut rest: VecDeque<Cow<[u8]>> = parts.iter().copied().map(Cow::Borrowed).collect();
-    let mut at = lookup::start(view, start)?;
+    let mut way = Way::new(view);
+    let mut at = way.start(start)?;
     let mut links = 0;
     let shown = || path::shown(whole);
     while let Some(name) = rest.pop_front() {
@@ -127,9 +146,12 @@ fn walk(
         require_at(cred, &at.found.inode, SEARCH, whole)?;
         if *name == *b".." {
             at = lookup::parent(view, &at)?;
+            way.jump(&at)?;
             continue;
         }
+        way.allow(&name)?;
         let next = lookup::child(view, &at, &name)?.ok_or_else(|| ErrorCode::NotFound.because(shown()))?;
+        way.descend(&next)?;
         if next.found.inode.kind() != FileKind::Symlink || (rest.is_empty() && !follow) {
             at = next;
             continue;
@@ -139,14 +161,14 @@ fn walk(
             return Err(ErrorCode::Loop.because(shown()).into());
         }
         if next.found.inode.target.starts_with(b"/") {
-            at = lookup::start(view, ROOT_INODE)?;
+            at = way.start(ROOT_INODE)?;
         }
         let target = next.found.inode.target;
         for part in target.split(|&b| b == b'/').rev().filter(|part| !part.is_empty() && *part != b".") {
             rest.push_front(Cow::Owned(part.to_vec()));
         }
     }
-    Ok(at)
+    Ok((at, way))
 }
 
 /// Returns the path that a reference stands for, as text for people. Of a file that is referred to by its number, only the

@@ -8,6 +8,7 @@ mod with_xattr;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Answer, Attr, Cred, Listing, Query, answer};
 
+use crate::confinement::{self, Confinement};
 use crate::data::tail;
 use crate::error::{ApplyError, ApplyResult, split_error};
 use crate::records;
@@ -30,7 +31,31 @@ pub fn answer(view: &dyn View, cred: &Cred, query: &Query) -> Result<Answer, Sto
 /// Like [`answer()`], but a directory that is delegated to another session than `session` (0: a client
 /// without one) is refused with `Delegated`, and so is a file with a tail, except in a listing.
 pub fn answer_to(view: &dyn View, session: u64, cred: &Cred, query: &Query) -> Result<Answer, StoreError> {
-    let mut answered = answer(&SessionView { view, session }, cred, query)?;
+    answer_session(&SessionView { view, session, confinement: None }, cred, query)
+}
+
+/// Like [`answer_to()`], for a caller that is confined to a directory.
+pub fn answer_confined(
+    view: &dyn View,
+    session: u64,
+    confinement: &Confinement,
+    cred: &Cred,
+    query: &Query,
+) -> Result<Answer, StoreError> {
+    let view = SessionView { view, session, confinement: Some(confinement) };
+    if let Some(op) = &query.op
+        && let Err(error) = split_error(confinement::admit_query(&view, confinement, op))?
+    {
+        return Ok(Answer { result: Some(answer::Result::Error(error)) });
+    }
+    let mut answered = answer_session(&view, cred, query)?;
+    confinement.hide_outside(&mut answered);
+    Ok(answered)
+}
+
+fn answer_session(caller: &SessionView, cred: &Cred, query: &Query) -> Result<Answer, StoreError> {
+    let view = caller.view;
+    let mut answered = answer(caller, cred, query)?;
     hide_ended_delegations(view, &mut answered)?;
     let file = match &answered.result {
         Some(answer::Result::Attr(attr)) => Some(*attr),
@@ -70,6 +95,7 @@ fn hide_ended_delegations(view: &dyn View, answered: &mut Answer) -> Result<(), 
 struct SessionView<'a> {
     view: &'a dyn View,
     session: u64,
+    confinement: Option<&'a Confinement>,
 }
 
 impl View for SessionView<'_> {
@@ -83,6 +109,10 @@ impl View for SessionView<'_> {
 
     fn caller_session(&self) -> Option<u64> {
         Some(self.session)
+    }
+
+    fn confinement(&self) -> Option<&Confinement> {
+        self.confinement
     }
 }
 

@@ -20,7 +20,7 @@ use crate::sessions::delegation;
 use crate::snapshot::mirror;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
-use crate::{key, records};
+use crate::{confinement, key, records};
 
 /// Delegates the smallest directory around these inodes to a session, with all directories in it.
 pub(crate) fn delegate(
@@ -38,6 +38,8 @@ pub(crate) fn delegate(
     }
     let shared = request.shared && batch.meta.feature_level >= SHARED_DELEGATIONS;
     let top = common_ancestor(batch, &request.inodes)?;
+    // A file inside may be counted in a directory outside, where it has another name.
+    confinement::require(batch, top)?;
     // Earlier namenodes test the size first, and a group has to store the same outcome.
     if top == ROOT_INODE || (!shared && dir_usage::tree(batch, top)?.inodes > MAX_DELEGATED_TREE) {
         return Err(refused("the tree is too large").into());

@@ -6,18 +6,19 @@ use std::ops::ControlFlow;
 use cairn_proto::fs::{
     Command, ListSessions, OpenSession, Outcome, SessionInfo, SessionList, SessionOpened, answer, outcome,
 };
-use cairn_proto::limits::{MAX_CLIENT_NAME, SUCCESSORS};
+use cairn_proto::limits::{CONFINED_SESSIONS, MAX_CLIENT_NAME, SUCCESSORS};
 use cairn_proto::store::Session;
 use cairn_proto::{Error, ErrorCode};
 
 use crate::accounting::portion;
+use crate::confinement::Confinement;
 use crate::data::chunk;
 use crate::error::{ApplyResult, NOTHING, refusal};
 use crate::namespace::open;
 use crate::sessions::{lock, repeated_call};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
-use crate::{key, records};
+use crate::{key, records, require_level};
 
 /// Maximum number of sessions in one page.
 const MAX_LISTED: usize = 1000;
@@ -28,12 +29,17 @@ pub(crate) fn begin(batch: &mut Batch, request: &OpenSession) -> ApplyResult<out
     if request.client.len() > MAX_CLIENT_NAME {
         return Err(ErrorCode::TooLarge.because("the client's description").into());
     }
+    if !request.subdir.is_empty() {
+        require_level(&batch.meta, CONFINED_SESSIONS)?;
+        batch.meta.confined_sessions += 1;
+    }
     let id = batch.meta.next_session;
     batch.meta.next_session += 1;
     batch.meta.sessions += 1;
     let session = Session {
         client: request.client.clone(),
         owner: request.owner.clone(),
+        subdir: request.subdir.clone(),
         opened_ns: batch.now,
         ..Session::default()
     };
@@ -66,6 +72,7 @@ pub(crate) fn end(batch: &mut Batch, id: u64) -> ApplyResult<outcome::Result> {
     repeated_call::forget(batch, id, 0..u64::MAX)?;
     batch.remove(Table::Session, &key::one(id));
     batch.meta.sessions -= 1;
+    batch.meta.confined_sessions -= u64::from(!record.subdir.is_empty());
     Ok(NOTHING)
 }
 
@@ -99,8 +106,8 @@ pub(crate) fn list(view: &dyn View, request: &ListSessions) -> ApplyResult<answe
 
 /// Result of looking up a command before it runs.
 pub(crate) enum DedupResult {
-    /// The command has not run yet: run it under this session.
-    New,
+    /// The command has not run yet: run it under this session, with its confinement.
+    New(Option<Confinement>),
     /// The command has run, or may not run: this is its outcome.
     Settled(Outcome),
 }
@@ -113,9 +120,14 @@ pub(crate) fn seen(batch: &Batch, command: &Command) -> Result<DedupResult, Stor
     if command.seq <= session.acked {
         return refuse(ErrorCode::Duplicate.because(format!("request {}", command.seq)));
     }
+    let confinement = (!session.subdir.is_empty()).then(|| Confinement::new(session.subdir));
+    if let Some(confinement) = confinement.as_ref().filter(|_| command.call != 0) {
+        // Outcomes are found by these numbers in all sessions.
+        return refuse(confinement.refusal("a call that other sessions may repeat is refused"));
+    }
     match batch.get(Table::Outcome, &key::two(command.session, command.seq))? {
         Some(bytes) => Ok(DedupResult::Settled(records::decode(Table::Outcome, &bytes)?)),
-        None => Ok(DedupResult::New),
+        None => Ok(DedupResult::New(confinement)),
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) mod coverage;
 pub(crate) mod history_index;
 pub(crate) mod index;
 pub(crate) mod lookup;
+pub(crate) mod membership;
 pub(crate) mod mirror;
 pub(crate) mod name;
 pub mod purge;

@@ -12,6 +12,7 @@ use cairn_proto::ErrorCode;
 use cairn_proto::store::{Chunk, Inode, Meta, Session};
 use prost::Message;
 
+use crate::confinement::Confinement;
 use crate::data::chunk_index;
 use crate::error::ApplyResult;
 use crate::key::Key;
@@ -50,6 +51,8 @@ pub(crate) struct Batch<'a> {
     pub now: i64,
     /// Session of the running command; `None`: the leader's own.
     pub caller_session: Option<u64>,
+    /// The directory that this session is confined to.
+    pub confinement: Option<Confinement>,
     /// Values that the client has assigned, while its delegated operations are applied.
     pub client_assigned: Option<ClientAssigned>,
     /// Newest snapshots of directories, as far as they were looked up.
@@ -88,6 +91,7 @@ impl<'a> Batch<'a> {
             meta,
             now,
             caller_session: None,
+            confinement: None,
             client_assigned: None,
             coverage: CoverageCache::default(),
             without_copy_on_write: false,
@@ -253,6 +257,10 @@ impl<'a> Batch<'a> {
 impl View for Batch<'_> {
     fn caller_session(&self) -> Option<u64> {
         self.caller_session
+    }
+
+    fn confinement(&self) -> Option<&Confinement> {
+        self.confinement.as_ref()
     }
 
     fn get_with(&self, table: Table, key: &[u8], found: Found<'_>) -> Result<(), StoreError> {

@@ -1,0 +1,208 @@
+//! What a confined caller may ask for. The matches have no wildcard, so each new kind of request needs a decision.
+//!
+//! Every `NodeRef` is checked while it is resolved ([`super::way`]). What a request names by a bare number is checked here,
+//! unless a comment says where.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use cairn_proto::ErrorCode;
+use cairn_proto::fs::{Answer, Cred, LockMode, SetLock, answer, mutation, query};
+
+use crate::confinement::{Confinement, Position, require};
+use crate::error::{ApplyError, ApplyResult};
+use crate::namespace::resolve::resolve_with_mirror;
+use crate::store::{StoreError, Table, View};
+use crate::{key, records};
+
+/// Refuses a mutation that the view's reader may not make. Each one in a series or a transaction has to be admitted by
+/// itself, when its turn has come.
+pub(crate) fn admit_mutation(view: &dyn View, cred: &Cred, op: &mutation::Op) -> ApplyResult<()> {
+    use mutation::Op;
+    let Some(confinement) = view.confinement() else { return Ok(()) };
+    match op {
+        // By `NodeRef` only. A name needs a directory inside, so the top one is neither moved nor removed.
+        Op::Create(_)
+        | Op::Mkdir(_)
+        | Op::Mknod(_)
+        | Op::Symlink(_)
+        | Op::Link(_)
+        | Op::Rename(_)
+        | Op::Unlink(_)
+        | Op::Rmdir(_)
+        | Op::RemoveTree(_)
+        | Op::MoveToTrash(_)
+        | Op::SetAttr(_)
+        | Op::SetXattr(_)
+        | Op::RemoveXattr(_)
+        | Op::SetReplication(_)
+        | Op::CreateSnapshot(_)
+        | Op::RemoveSnapshot(_)
+        | Op::RenameSnapshot(_) => Ok(()),
+        // About what the session has.
+        Op::Allocate(_)
+        | Op::Seal(_)
+        | Op::Close(_)
+        | Op::ReserveInodes(_)
+        | Op::ReturnDelegations(_)
+        | Op::CloseSession(_) => Ok(()),
+        Op::ApplyDelegatedOps(_) | Op::Transaction(_) => Ok(()),
+        // One file that was moved out does not fail the others: `data::commit` and `namespace::atime` check each.
+        Op::Commit(_) | Op::UpdateAtimes(_) => Ok(()),
+        // The old portion is returned in any case; `accounting::portion` checks the new one.
+        Op::ChangePortion(_) => Ok(()),
+        Op::ClearRange(request) => require(view, request.inode),
+        // `data::commit` checks the target.
+        Op::CloneRange(request) => require(view, request.source),
+        Op::Open(request) => require(view, request.inode),
+        Op::SetLock(request) if is_release(view, request)? => Ok(()),
+        Op::SetLock(request) => require(view, request.inode),
+        Op::DelegateTree(request) => request.inodes.iter().try_for_each(|&id| require(view, id)),
+        Op::SetQuota(request) => {
+            match confinement.of_number(view, resolve_with_mirror(view, cred, &request.at)?.id)? {
+                Position::Below => Ok(()),
+                _ => Err(confinement.refusal("this quota is set by an administrator").into()),
+            }
+        }
+        Op::SetSchedule(request) if request.at.is_some() => Ok(()),
+        Op::RestoreFromTrash(_) | Op::PurgeTrash(_) => Err(no_trash(confinement)),
+        Op::SetSchedule(_)
+        | Op::SetTrash(_)
+        | Op::ChangeMirror(_)
+        | Op::ChangeSetting(_)
+        | Op::AcceptRestore(_)
+        | Op::SetUserLimit(_)
+        | Op::OpenSession(_)
+        | Op::InitializeCluster(_)
+        | Op::RegisterDatanode(_)
+        | Op::SetDatanodeState(_)
+        | Op::ExpireSession(_)
+        | Op::AddReplica(_)
+        | Op::MarkReplicaForDeletion(_)
+        | Op::ReplicaDeleted(_)
+        | Op::PurgeChunk(_)
+        | Op::SetChunkDigest(_)
+        | Op::BeginCompaction(_)
+        | Op::SwapExtents(_)
+        | Op::PurgeSnapshot(_)
+        | Op::FreeTrash(_)
+        | Op::RaiseFeatureLevel(_)
+        | Op::RecordEvents(_)
+        | Op::BeginStripe(_)
+        | Op::FormStripe(_)
+        | Op::DissolveStripe(_)
+        | Op::RunSchedule(_)
+        | Op::RecordBackup(_)
+        | Op::SettleChunk(_)
+        | Op::IndexChunks(_)
+        | Op::ForgetDatanode(_)
+        | Op::ReduceBacklogs(_)
+        | Op::ChangeAuthority(_) => Err(whole_cluster(confinement)),
+    }
+}
+
+/// Refuses a query that the view's reader may not ask.
+pub(crate) fn admit_query(view: &dyn View, confinement: &Confinement, op: &query::Op) -> ApplyResult<()> {
+    use query::Op;
+    match op {
+        // By `NodeRef` only; further numbers select among what is below it.
+        Op::Stat(_)
+        | Op::Access(_)
+        | Op::AccessWithXattr(_)
+        | Op::ReadLink(_)
+        | Op::List(_)
+        | Op::ListWithXattr(_)
+        | Op::ListInodes(_)
+        | Op::ListChanged(_)
+        | Op::GetXattr(_)
+        | Op::ListXattr(_)
+        | Op::Layout(_)
+        | Op::FsckFile(_) => Ok(()),
+        // `accounting::quota` checks the directory that counts a file.
+        Op::Usage(_) => Ok(()),
+        // See `Confinement::hide_outside`. Writers need the datanodes of the status.
+        Op::ListSnapshots(_) | Op::ListSchedules(_) | Op::Status(_) | Op::ListSettings(_) => Ok(()),
+        Op::StatFs(request) if records::inode(view, request.inode)?.is_none() => Ok(()),
+        Op::StatFs(request) => require(view, request.inode),
+        Op::OpenFile(request) => require(view, request.inode),
+        Op::GetLock(request) => require(view, request.inode),
+        Op::HashNames(request) => require(view, request.directory),
+        Op::Chunk(request) if has_chunk(view, confinement, request.chunk)? => Ok(()),
+        // As for a purged chunk: a client that syncs a file asks for chunks that the file may have given up since.
+        Op::Chunk(request) => {
+            let detail = confinement.refusal(&format!("no file has bytes in chunk {}", request.chunk)).detail;
+            Err(ErrorCode::ChunkNotFound.because(detail).into())
+        }
+        Op::ListTrash(_) => Err(no_trash(confinement)),
+        Op::Call(_)
+        | Op::FsckChunks(_)
+        | Op::FsckNode(_)
+        | Op::ListQuotas(_)
+        | Op::ListEvents(_)
+        | Op::ListSessions(_)
+        | Op::ListTraffic(_)
+        | Op::ListUserLimits(_) => Err(whole_cluster(confinement)),
+    }
+}
+
+impl Confinement {
+    /// Removes the paths and clients outside from an answer about the cluster. Quotas above stay: they hold inside.
+    pub fn hide_outside(&self, answered: &mut Answer) {
+        match &mut answered.result {
+            Some(answer::Result::Snapshots(list)) => {
+                list.snapshots.retain(|it| self.of_path(&it.path).is_inside())
+            }
+            Some(answer::Result::Schedules(list)) => {
+                list.schedules.retain(|it| self.of_path(&it.path).is_inside())
+            }
+            Some(answer::Result::Fs(stats)) => {
+                stats.limits.retain(|it| self.of_path(&it.path) != Position::Outside)
+            }
+            Some(answer::Result::Status(status)) => {
+                status.events.clear();
+                status.mirrors.clear();
+                status.waits.clear();
+            }
+            _ => {}
+        }
+    }
+}
+
+fn whole_cluster(confinement: &Confinement) -> ApplyError {
+    confinement.refusal("this concerns the whole cluster").into()
+}
+
+fn no_trash(confinement: &Confinement) -> ApplyError {
+    confinement.refusal("the trash is out of reach, and an administrator restores from it").into()
+}
+
+/// Whether the session only gives up a lock of its own: on a file that was moved out, it would block others until its end.
+fn is_release(view: &dyn View, request: &SetLock) -> Result<bool, StoreError> {
+    let unlocks = request.replaces.is_none()
+        && request.range.is_some_and(|range| range.mode == LockMode::Unlocked as i32);
+    let session = view.caller_session().unwrap_or(0);
+    Ok(unlocks && view.get(Table::SessionLock, &key::two(session, request.inode))?.is_some())
+}
+
+/// Whether the reader's session has written a chunk, or a file inside has bytes in it.
+fn has_chunk(view: &dyn View, confinement: &Confinement, id: u64) -> Result<bool, StoreError> {
+    let Some(chunk) = records::chunk(view, id)? else { return Ok(false) };
+    if chunk.session != 0 && view.caller_session() == Some(chunk.session) {
+        return Ok(true);
+    }
+    let mut files = BTreeSet::new();
+    view.scan(Table::ChunkRef, &key::one(id), &key::after(id), &mut |at, _| {
+        files.extend(key::number(at, 2));
+        ControlFlow::Continue(())
+    })?;
+    // Thousands of small files share a chunk, and few directories.
+    let mut outside = BTreeSet::new();
+    for id in files {
+        let Some(file) = records::inode(view, id)? else { continue };
+        let is_known = file.nlink == 1 && !outside.insert(file.parent);
+        if !is_known && confinement.has_file(view, id, &file)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
