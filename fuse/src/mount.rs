@@ -46,7 +46,10 @@ async fn find_root(cluster: &Cluster, subdir: &str) -> Result<u64> {
         inode: ROOT_INODE,
         path: Bytes::copy_from_slice(subdir.trim_start_matches('/').as_bytes()),
     };
-    let failed = |error: Error| error.code.because(format!("subdir {subdir:?}: {error}"));
+    let failed = |error: Error| match error.detail.as_str() {
+        "" => error.code.because(format!("subdir {subdir:?}")),
+        detail => error.code.because(format!("subdir {subdir:?}: {detail}")),
+    };
     let attr = cluster.stat(&ROOT, at, true).await.map_err(failed)?;
     match attr.kind() {
         FileKind::Directory => Ok(attr.inode),

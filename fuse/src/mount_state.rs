@@ -49,6 +49,8 @@ pub(crate) struct MountState {
     pub unsynced_names: UnsyncedNames,
     /// Set after a crash that may have lost writes.
     pub incomplete: OnceLock<Incomplete>,
+    /// Inodes that cannot be opened, each with a handle until whose close that lasts.
+    pub barring: Mutex<Vec<(u64, u64)>>,
     pub activity: Activity,
     pub readers: Readers,
     pub kernel_cache: KernelCache,
@@ -108,6 +110,7 @@ impl MountState {
             directories: Handles::after(fixed.successors),
             unsynced_names: UnsyncedNames::new(&ledger, has_lost_names),
             incomplete: OnceLock::new(),
+            barring: Mutex::default(),
             activity: Activity::default(),
             readers: Readers::default(),
             kernel_cache: KernelCache::default(),

@@ -228,6 +228,20 @@ fn programs_go_on_after_a_crash_and_hear_what_is_lost() {
     }
     drop(synced.sync_all());
 
+    // A database must recover before it goes on.
+    let (server, database) = (mounts.server(), open(&point.join("database")));
+    database.sync_all().and_then(|()| database.lock_shared()).unwrap();
+    database.write_all_at(b"page", 0).unwrap();
+    // SAFETY: no memory is passed.
+    unsafe { libc::kill(server, libc::SIGKILL) };
+    wait_until("a successor", || mounts.server() != server);
+    if cluster.ok(&["cat", "/database"]) != "page" {
+        drop(database.sync_all());
+        assert!(database.write_all_at(b"next", 4).is_err() && File::open(point.join("database")).is_err());
+    }
+    drop((database.sync_all(), database));
+    wait_until("an open after the last close", || File::open(point.join("database")).is_ok());
+
     // A program that never syncs must not end with success.
     fs::create_dir(point.join("rsync")).unwrap();
     let server = mounts.server();

@@ -140,6 +140,7 @@ impl MountState {
         if (wanted.writable || wanted.truncate) && is_inside(inode) {
             return Err(ErrorCode::ReadOnly.because("a snapshot"));
         }
+        self.check_not_barred(inode)?;
         let asked = Instant::now();
         let file = self.cluster.open_handle(inode).await?;
         let attr = file.attr();

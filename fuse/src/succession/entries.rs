@@ -78,6 +78,9 @@ pub(crate) struct FileEntry {
     /// Its next sync has to report that changes of names are lost.
     #[prost(bool, tag = "5")]
     pub has_lost_names: bool,
+    /// Writes under a lock are lost: the file cannot be opened until this handle is closed.
+    #[prost(bool, tag = "6")]
+    pub bars_opens: bool,
 }
 
 /// An open directory, with the names of the latest reply: the kernel goes on anywhere in them.

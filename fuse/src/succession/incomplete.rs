@@ -10,6 +10,8 @@ use cairn_proto::fs::{Attr, FileKind, NodeRef};
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
 
+use super::entries::FileEntry;
+use super::ledger::Key;
 use crate::credentials::{Caller, ROOT};
 use crate::mount_state::MountState;
 
@@ -60,7 +62,33 @@ impl Incomplete {
     }
 }
 
+/// Ends the use of the `locked` files that may have lost writes, until all their handles are closed. Programs that lock a file
+/// share what they know of its content, and one error of a sync does not undo that: SQLite would drop a log whose pages it takes
+/// to be in the database. The first to open the file afterwards recovers, as after a power failure.
+pub(super) fn with_lost_locks(
+    mut files: Vec<(Key, FileEntry)>,
+    locked: BTreeSet<u64>,
+) -> Vec<(Key, FileEntry)> {
+    let unsynced = files.iter().filter(|(_, file)| file.is_unsynced).map(|(_, file)| file.inode);
+    let damaged: BTreeSet<u64> = unsynced.filter(|inode| locked.contains(inode)).collect();
+    for (_, file) in files.iter_mut().filter(|(_, file)| damaged.contains(&file.inode)) {
+        (file.has_lost_locks, file.bars_opens) = (true, true);
+    }
+    files
+}
+
 impl MountState {
+    /// Fails while handles of the file are open under whose locks writes were lost.
+    pub(crate) fn check_not_barred(&self, inode: u64) -> Result<()> {
+        let mut barring = self.barring.lock();
+        barring.retain(|(barred, handle)| *barred != inode || self.files.get(*handle).is_some());
+        match barring.iter().any(|(barred, _)| *barred == inode) {
+            true => Err(ErrorCode::Io
+                .because("writes under a lock on the file may be lost; close it in all programs first")),
+            false => Ok(()),
+        }
+    }
+
     fn guard(&self) -> Option<&Incomplete> {
         self.incomplete.get().filter(|guard| guard.since.elapsed() < GUARD_TIME)
     }

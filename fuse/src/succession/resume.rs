@@ -17,7 +17,7 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::KEPT_FILES;
 use super::entries::{self, DirectoryEntry, FileEntry, LeftEntry, LocksEntry, MountEntry, SessionsEntry};
-use super::incomplete::Incomplete;
+use super::incomplete::{Incomplete, with_lost_locks};
 use super::ledger::{Key, Ledger, Recorded};
 use super::unsynced::lost;
 use crate::device::attach::fixed_options;
@@ -180,6 +180,10 @@ impl Inheritance {
             MountState::new(cluster, options, (self.device, &self.mount), self.ledger, self.has_lost_names);
         self.files.iter_mut().for_each(|(_, entry)| entry.has_lost_names |= self.has_lost_names);
         self.directories.iter_mut().for_each(|(_, entry)| entry.has_lost_names |= self.has_lost_names);
+        self.files = with_lost_locks(
+            self.files,
+            self.locks.iter().map(|(key, _)| LockOwner::of_key(*key).inode).collect(),
+        );
         let incomplete = mount.restore_files(&self.files, files);
         let unsynced = incomplete.len();
         self.unsynced_threads.iter().for_each(|(key, _)| mount.ledger.remove(*key));
@@ -257,6 +261,7 @@ impl MountState {
             let attr = file.attr();
             self.kernel_cache.resized(entry.inode, |_| attr.size);
             self.invalidate_attributes(entry.inode, 0);
+            self.barring.lock().extend(entry.bars_opens.then_some((entry.inode, key[1])));
             let handle = self.file_handle(key[1], file, entry);
             handle.was_closed.store(true, Ordering::Release);
             self.files.insert_as(key[1], handle);
