@@ -249,7 +249,10 @@ async fn handle_batch(
                     _ => {}
                 }
                 match validate::command(batch.session, &context.owner, cred, write) {
-                    Ok(command) => change(&member, &node_state.recalls, (request, id), command, slot).await,
+                    Ok(command) => match check_reach(&member, context.confinement.as_deref(), &command) {
+                        Ok(()) => change(&member, &node_state.recalls, (request, id), command, slot).await,
+                        Err(error) => slot.reject(id, error),
+                    },
                     Err(error) => slot.reject(id, error),
                 }
             }
@@ -327,6 +330,25 @@ async fn change(
             Err(error) => slot.reject(id, error),
         }
     });
+}
+
+/// Refuses a snapshot outside of a caller's directory before its barrier would disturb the writers there.
+fn check_reach(member: &Member, confinement: Option<&Confinement>, command: &Command) -> Result<(), Error> {
+    let op = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
+    let (Some(confinement), Some(mutation::Op::CreateSnapshot(snapshot))) = (confinement, op) else {
+        return Ok(());
+    };
+    let stat =
+        fs::Query { op: Some(fs::query::Op::Stat(fs::Stat { at: snapshot.at.clone(), follow: true })) };
+    let cred = command.cred.clone().unwrap_or_else(no_rights);
+    let answer = member
+        .view(|view| cairn_metadata::answer_confined(view, command.session, confinement, &cred, &stat))?;
+    match answer.result {
+        Some(fs::answer::Result::Error(error)) if error.code == ErrorCode::PermissionDenied as u32 => {
+            Err(error.into())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Keeps a confined session out of the log while a namenode may take it for an unconfined one.

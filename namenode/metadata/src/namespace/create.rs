@@ -176,7 +176,12 @@ fn create_all(batch: &mut Batch, cred: &Cred, request: &Mkdir, creator: &Creator
     let mut here = resolve_on_way(batch, cred, &Some(path::by_inode(at.inode)))?;
     for part in parts {
         let step = Some(NodeRef { inode: here.id, path: part.to_vec().into() });
-        if child(batch, here.id, part)?.is_none() {
+        // A confined caller must not meet the delegation of a directory outside, which would be recalled.
+        let is_free = match batch.confinement {
+            Some(_) => records::dentry(batch, here.id, part)?.is_none(),
+            None => child(batch, here.id, part)?.is_none(),
+        };
+        if is_free {
             let place = resolve_place(batch, cred, &step)?;
             make(batch, cred, place, directory(request.mode), creator)?;
         }
