@@ -153,7 +153,8 @@ pub async fn mounts(connection: Connection, args: Mounts) -> Result<u8> {
     }
     let (stop, (readiness, _http)) = (shutdown()?, args.probes.start().await?);
     let path = std::env::current_exe().context("finding this program")?;
-    let program = ThisProgram { path, connection: connection.clone(), node: args.node };
+    let owner = super::mount::owner(&client::settings("csi mounts", &connection, None)?);
+    let program = ThisProgram { path, connection: connection.clone(), owner, node: args.node };
     let Some(cluster) = connect("csi mounts", connection, &readiness, stop.clone()).await? else {
         return Ok(0);
     };
@@ -211,6 +212,7 @@ async fn copy_tree(files: FileSystem, paths: [PathBuf; 2], policy: Option<Protec
 struct ThisProgram {
     path: PathBuf,
     connection: Connection,
+    owner: Option<String>,
     node: String,
 }
 
@@ -245,8 +247,13 @@ impl mounts::Program for ThisProgram {
         command
     }
 
-    fn try_out(&self, mount: &mounts::Mount, cluster_id: &str) -> Result<(), String> {
-        let terms = Terms { cluster_id: cluster_id.into(), owner: None, allow_other: true };
+    fn owner(&self) -> Option<String> {
+        self.owner.clone()
+    }
+
+    fn try_out(&self, mount: &mounts::Mount, cluster_id: &str, owner: Option<&str>) -> Result<(), String> {
+        let terms =
+            Terms { cluster_id: cluster_id.into(), owner: owner.map(String::from), allow_other: true };
         let tried = terms.try_with(&mut self.command(mount)).and_then(|trial| Ok(trial.output()?));
         let tried = tried.map_err(|error| error.to_string())?;
         let said = String::from_utf8_lossy(&tried.stderr);

@@ -122,6 +122,12 @@ impl Driver {
             .map(drop)
     }
 
+    /// As a provisioner does it: the session of a mount may end a moment after its unstage.
+    fn delete_unstaged(&self, id: &str) {
+        wait_until("the end of the mount's session", || code(&self.delete(id)) != Code::FailedPrecondition);
+        self.delete(id).unwrap();
+    }
+
     fn expand(&self, id: &str, required_bytes: i64, limit_bytes: i64) -> Result<i64, Status> {
         let capacity_range = Some(spec::CapacityRange { required_bytes, limit_bytes });
         let request = spec::ExpandRequest { volume_id: id.into(), capacity_range, volume_capability: None };
@@ -365,7 +371,7 @@ fn a_volume_is_shared_limited_copied_and_outlived_by_its_snapshot() {
     (0..2).for_each(|_| driver.detach(&volume, "pod"));
     assert!(!pod.exists());
     assert_eq!(driver.cluster.ok(&["cat", "/volumes/a/data/last"]), "not synced");
-    (0..2).for_each(|_| driver.delete("a").unwrap());
+    driver.delete_unstaged("a");
     assert_eq!(code(&driver.stage(&volume, &[])), Code::NotFound);
 
     let restore =
@@ -383,7 +389,7 @@ fn a_volume_is_shared_limited_copied_and_outlived_by_its_snapshot() {
     for (copy, content) in [(clone, "later"), (restored, "first")] {
         check_filled(&driver.attach(&copy, "pod"), content);
         driver.detach(&copy, "pod");
-        driver.delete(&copy.volume_id).unwrap();
+        driver.delete_unstaged(&copy.volume_id);
     }
     assert_eq!(driver.cluster.ok(&["find", "/volumes"]).trim(), "/volumes");
 }
@@ -516,7 +522,8 @@ fn a_writer_sees_no_error_while_the_driver_is_replaced() {
     fd_passing::send(&taker, &[&(request.len() as u32).to_be_bytes(), request.as_bytes()].concat(), None)
         .unwrap();
     (&taker).read_exact(&mut [0]).unwrap();
-    drop(taker);
+    // A child of another test may have a copy of the socket, and wait for the mount.
+    taker.shutdown(std::net::Shutdown::Both).unwrap();
     driver.wait_for_log("first", "resuming it");
     goes_on();
 
@@ -551,6 +558,7 @@ fn a_writer_sees_no_error_while_the_driver_is_replaced() {
     }
     assert!(fs::write(other.join("file"), "").is_err());
     let _fourth = driver.mounts("fourth");
+    wait_until("a new mount", || code(&driver.publish(&idle, "other", false)) != Code::Unavailable);
     fs::write(driver.publish(&idle, "other", false).unwrap().join("file"), "new").unwrap();
     driver.detach(&idle, "other");
     assert_eq!(driver.cluster.ok(&["cat", "/idle/file"]), "new");

@@ -1,5 +1,5 @@
-//! Creating, expanding and deleting volumes. Each takes effect in one step, so a controller may end at any point, and two may
-//! run at once.
+//! Creating, expanding and deleting volumes. A controller may end at any point. Two may create and delete at once, since that
+//! takes effect in one step; of two expansions, the later to arrive counts.
 
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,14 @@ use crate::{Result, session_label, status_of};
 
 /// Pods run as any user. The home keeps the cluster's other users out.
 const DEFAULT_MODE: u32 = 0o777;
+
+/// Refuses a copy of a source that holds more than its capacity; 0 is no limit.
+fn check_fits(held: u64, capacity: u64) -> Result<()> {
+    match capacity == 0 || held <= capacity {
+        true => Ok(()),
+        false => Err(Status::out_of_range(format!("the source holds {held} bytes; claim at least that"))),
+    }
+}
 
 impl Store {
     pub async fn create(
@@ -51,6 +59,11 @@ impl Store {
         let (origin, policy) = (self.origin(id, record.source.as_ref()).await?, record.parameters.policy());
         record.capacity = size.capacity(origin.as_ref().map_or(0, |(_, capacity)| *capacity))?;
         self.check_room(size.least, policy).await?;
+        if let Some(Source::Volume(source)) = &record.source {
+            // Before the copy, since each repetition of the call would leave one in the trash.
+            let usage = if_exists(self.usage(&self.data(source)).await).map_err(status_of)?;
+            check_fits(usage.and_then(|usage| usage.tree).map_or(0, |tree| tree.bytes), record.capacity)?;
+        }
         self.make_home(id).await?;
         match &origin {
             None => drop(self.files.mkdir(draft, DEFAULT_MODE, false).await.map_err(status_of)?),
@@ -65,9 +78,7 @@ impl Store {
             }
         }
         let held = self.furnish(draft, &record).await.map_err(status_of)?;
-        if held > record.capacity {
-            return Err(Status::out_of_range(format!("the source holds {held} bytes; claim at least that")));
-        }
+        check_fits(held, record.capacity)?;
         self.install(id, draft, &record).await.map_err(status_of)?;
         tracing::info!(id, capacity = record.capacity, source = ?record.source, "volume created");
         Ok(())

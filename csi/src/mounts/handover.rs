@@ -42,7 +42,7 @@ impl Mounts {
         let Some((Reply::Shown(mount), _)) = asked.as_ref().map(wire::receive).transpose()? else {
             return Ok(false);
         };
-        self.program.try_out(&mount, &other.cluster_id).map_err(io::Error::other)?;
+        self.program.try_out(&mount, &other.cluster_id, other.owner.as_deref()).map_err(io::Error::other)?;
         // Else the process would unmount when it is asked to leave.
         self.runtime.block_on(self.files.cluster().check_succession())?;
         Ok(true)

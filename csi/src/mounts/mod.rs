@@ -48,8 +48,10 @@ pub trait Program: Send + Sync + 'static {
     fn check_options(&self, options: &[String]) -> Result<(), String>;
     /// Returns the command that serves a mount under a keeper, with the volume's id as its source.
     fn command(&self, mount: &Mount) -> Command;
-    /// Checks that this command would reach the cluster with this id. The mount is not touched.
-    fn try_out(&self, mount: &Mount, cluster_id: &str) -> Result<(), String>;
+    /// Returns the holder of the certificate that this command uses, if it has one.
+    fn owner(&self) -> Option<String>;
+    /// Checks that this command would reach the cluster with this id, as this owner. The mount is not touched.
+    fn try_out(&self, mount: &Mount, cluster_id: &str, owner: Option<&str>) -> Result<(), String>;
     /// Commits and unmounts. After an error, the mount is still there, or else writes were lost.
     fn unmount(&self, dir: PathBuf) -> BoxFuture<'static, Result<(), String>>;
 }
@@ -287,6 +289,7 @@ impl Mounts {
             generation: self.generation,
             is_stopping,
             cluster_id: self.files.cluster().cluster_id(),
+            owner: self.program.owner(),
             dirs,
         }
     }

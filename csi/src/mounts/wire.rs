@@ -70,6 +70,8 @@ pub struct Description {
     pub generation: u64,
     pub is_stopping: bool,
     pub cluster_id: String,
+    /// The holder of its certificate, to whom the sessions of its mounts belong.
+    pub owner: Option<String>,
     /// The directories that it has a mount on, or is working on.
     pub dirs: Vec<PathBuf>,
 }

@@ -29,7 +29,7 @@ use crate::connection::Connection;
 use crate::exit::Usage;
 use options::OtherOptions;
 use serving::serve;
-pub use succession::Terms;
+pub use succession::{Terms, owner};
 
 /// Time for which a mount that is stopped goes on serving the programs that use it.
 pub const STOP_GRACE: Duration = Duration::from_secs(20);

@@ -268,7 +268,7 @@ fn is_one_user(tls: Option<&Tls>) -> bool {
 /// Unmounts; if the mount is busy, detaches it, so that its users can finish.
 fn unmount_or_detach(dir: &Path, device: Option<String>) -> Result<()> {
     // Somebody may have unmounted it here, while it goes on elsewhere, and may have mounted another in its place.
-    if !cairn_host::mountinfo::mounted_at(dir).is_some_and(|mount| Some(mount.device) == device) {
+    if cairn_host::mountinfo::mounted_at(dir).is_none_or(|mount| Some(mount.device) != device) {
         return Ok(());
     }
     if let Err(error) = cairn_fuse::unmount(dir, false) {

@@ -177,7 +177,7 @@ pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Pat
 #[derive(Serialize, Deserialize)]
 pub struct Terms {
     pub cluster_id: String,
-    /// The holder of the certificate, to whom the session belongs; `None`: there is none, or it is not known.
+    /// The holder of the certificate, to whom the session belongs; `None`: there is none.
     pub owner: Option<String>,
     pub allow_other: bool,
 }
@@ -201,7 +201,7 @@ pub fn trial() -> Result<Option<Terms>> {
 
 /// Fails unless the configuration leads to the same cluster as the same user, and that accepts this client.
 pub async fn try_out(config: cairn_client::Config, terms: &Terms) -> Result<()> {
-    if terms.owner.is_some() && owner(&config) != terms.owner {
+    if owner(&config) != terms.owner {
         bail!(
             "the configuration names the certificate of another user now, who cannot have the mount's locks"
         );
