@@ -89,6 +89,8 @@ struct Client {
     reader: FrameReader,
     payload: Vec<u8>,
     tail: BlockCrc,
+    /// The latest acknowledgement on the open chain. It may cover more than was waited for, and is not sent again.
+    acked: Ack,
 }
 
 impl Client {
@@ -97,7 +99,7 @@ impl Client {
         crate::tcp::tune(&stream, LONG, LONG).unwrap();
         let stream = Arc::new(Socket::plain(stream));
         let reader = FrameReader::new(stream.clone());
-        Client { stream, reader, payload: Vec::new(), tail: BlockCrc::default() }
+        Client { stream, reader, payload: Vec::new(), tail: BlockCrc::default(), acked: Ack::default() }
     }
 
     fn connect(node: &Node) -> Client {
@@ -144,6 +146,7 @@ impl Client {
     }
 
     fn ask_open(&mut self, chunk: u64, length: u64, links: &[&Node]) {
+        self.acked = Ack::default();
         let links = links.iter().map(|node| node.link()).collect();
         self.send(request::Kind::Open(OpenChain { chunk, length, links, ..OpenChain::default() }), &[]);
     }
@@ -177,17 +180,22 @@ impl Client {
 
     fn ack(&mut self) -> Ack {
         match self.receive() {
-            Some(response::Kind::Ack(ack)) => ack,
+            Some(response::Kind::Ack(ack)) => self.acked = ack,
             other => panic!("no acknowledgement but {other:?}"),
         }
+        self.acked
     }
 
     fn wait_acked(&mut self, length: u64) {
-        while length > 0 && self.ack().length < length {}
+        while self.acked.length < length {
+            self.ack();
+        }
     }
 
     fn wait_synced(&mut self, length: u64) {
-        while self.ack().synced < length {}
+        while self.acked.synced < length {
+            self.ack();
+        }
     }
 
     /// Reads a range and checks every frame of it.
