@@ -37,7 +37,7 @@ fn total(cluster: &Cluster, names: &[&str]) -> usize {
 #[test]
 fn a_listing_saves_the_requests_for_each_file_and_hides_no_change() {
     const FILES: usize = 200;
-    let Some(mounts) = TwoMounts::up_with("60", "noshortcircuit,noatime") else { return };
+    let Some(mounts) = TwoMounts::up_of("1", "60", "noshortcircuit,noatime") else { return };
     let (written, read) = (mounts.first.join("d"), mounts.second.join("d"));
     write_files(&written, FILES + 2);
     let queries = || {

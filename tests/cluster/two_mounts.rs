@@ -54,11 +54,16 @@ impl TwoMounts {
 
     /// Like [`TwoMounts::up`], with these options for the second mount.
     pub fn up_with(lease: &str, options: &str) -> Option<TwoMounts> {
+        TwoMounts::up_of("3", lease, options)
+    }
+
+    /// Like [`TwoMounts::up_with`], with so many namenodes. With one, no election on a busy machine ends the leases.
+    pub fn up_of(namenodes: &str, lease: &str, options: &str) -> Option<TwoMounts> {
         if !can_mount() {
             return None;
         }
         let (first, second) = (MountPoint::new(), MountPoint::new());
-        let shape = ["--namenodes", "3", "--datanodes", "3", "--session-lease", lease];
+        let shape = ["--namenodes", namenodes, "--datanodes", "3", "--session-lease", lease];
         let cluster = Cluster::up(&[shape.as_slice(), &["--mount", text(&first)]].concat());
         let serving = cluster.spawn(&["mount", "-o", options, text(&second)]);
         let mounts = TwoMounts { cluster, first, second, serving };

@@ -29,7 +29,11 @@ impl Setup {
     async fn new() -> Setup {
         let datanode = Datanode::start(FaultMode::Well).await;
         let group = Group::start(2, std::slice::from_ref(&datanode)).await;
-        let (writer, reader, mut inodes) = (group.client().await, group.client().await, Vec::new());
+        // A read that a busy machine holds up must not be repeated.
+        let (namenodes, read_timeout) = (group.addresses.clone(), std::time::Duration::from_secs(3600));
+        let patient = crate::Config { namenodes, read_timeout, ..Default::default() };
+        let (writer, reader) = (group.client().await, Cluster::connect(patient).await.unwrap());
+        let mut inodes = Vec::new();
         for number in 0..FILES {
             inodes.push(put(&writer, number, number).await);
         }

@@ -181,7 +181,12 @@ mod tests {
         let held = RealDisk.lock(&path).unwrap();
         assert_eq!(RealDisk.lock(&path).unwrap_err().kind(), io::ErrorKind::WouldBlock);
         drop(held);
-        RealDisk.lock(&path).unwrap();
+        // A child of another test has a copy of the descriptor until its exec.
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
+        while let Err(error) = RealDisk.lock(&path) {
+            assert!(std::time::Instant::now() < deadline, "{error}");
+            std::thread::sleep(std::time::Duration::from_millis(5));
+        }
     }
 
     #[test]

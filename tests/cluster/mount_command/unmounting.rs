@@ -182,7 +182,7 @@ fn a_mount_in_use_goes_lazily(cluster: &Cluster, point: &Path) {
 
 fn a_mount_without_a_process_is_taken_away_and_said(cluster: &Cluster, point: &Path) {
     mount(cluster, point, "rw");
-    kill(server_of(point).unwrap(), Signal::SIGKILL).unwrap();
+    kill_server(point);
     super::wait_until("the mount to be dead", || {
         fs::read_dir(point).is_err_and(|error| error.raw_os_error() == Some(libc::ENOTCONN))
     });
