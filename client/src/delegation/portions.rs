@@ -106,13 +106,18 @@ impl State {
         }
     }
 
-    /// Takes the bytes of a closed file from the portion of its quota. False: they are not covered, and a renewal for the
-    /// next files is queued if it is likely to cover more.
+    /// Takes the bytes of a commit from the portion of its quota. False: as for [`State::has_bytes`].
     pub(super) fn take_bytes(&mut self, quota: u64, bytes: u64, now: Instant) -> bool {
-        if self.portions.take(quota, 0, bytes).is_ok() {
+        self.has_bytes(quota, bytes, now) && self.portions.take(quota, 0, bytes).is_ok()
+    }
+
+    /// Returns whether the portion of a quota has these bytes left. If not, a renewal for the next commits is queued if it is
+    /// likely to cover more.
+    fn has_bytes(&mut self, quota: u64, bytes: u64, now: Instant) -> bool {
+        let held = self.portions.0.get(&quota).filter(|portion| portion.left.is_held);
+        if quota == 0 || held.is_some_and(|portion| bytes <= portion.left.bytes) {
             return true;
         }
-        let held = self.portions.0.get(&quota).filter(|portion| portion.left.is_held);
         let granted = held.and_then(|portion| portion.granted);
         if granted.is_none_or(|(granted, at)| bytes <= granted || now >= at + PAUSE) {
             self.renew_portion(quota, 0, now);
@@ -164,6 +169,17 @@ impl Delegations {
         let mut state = self.lock();
         state.return_unused_portions(Instant::now());
         self.wake_sender(&mut state);
+    }
+
+    /// Returns whether the portion for a delegated file has so many bytes left, or it is below no quota. Nothing is taken.
+    pub(crate) fn has_room(&self, inode: u64, bytes: u64) -> bool {
+        let mut state = self.lock();
+        let quota = state.tree.quota_of(inode);
+        let has_room = state.has_bytes(quota, bytes, Instant::now());
+        if !has_room {
+            self.wake_sender(&mut state);
+        }
+        has_room
     }
 
     /// Returns whether a delegated inode is below a quota.

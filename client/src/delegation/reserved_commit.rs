@@ -54,6 +54,8 @@ pub(crate) struct ReservedCommit {
     pub(crate) number: u64,
     /// Number of the last operation that is applied.
     pub(crate) applied: u64,
+    /// For a recorded commit below a quota: its directory, and the bytes that were taken from the portion.
+    cover: Option<(u64, u64)>,
     /// `None`: the commit was submitted.
     outcome: Option<Outcome>,
 }
@@ -91,9 +93,7 @@ impl State {
             let is_pending = self.pending_inodes.contains_key(&inode);
             return if is_pending { CommitPath::Queue } else { CommitPath::Mutation };
         }
-        // A record may get more bytes than were there when it got its place, so no portion can cover it.
         let can_record = self.defers(inode)
-            && self.tree.quota_of(inode) == 0
             && self.last_change.max(self.last_closed) <= self.completed
             && self.submitted - self.completed < MAX_PENDING
             && cursor.is_some_and(|cursor| cursor.check(&self.losses).is_none());
@@ -137,19 +137,27 @@ impl Delegations {
         }
     }
 
-    /// Reserves the next place for a commit of this file, if it may be recorded now.
+    /// Reserves the next place for a commit of so many bytes of this file, if it may be recorded now.
     pub(crate) fn reserve_recorded(
         self: &Arc<Self>,
         inode: u64,
+        bytes: u64,
         cursor: &ErrSeqCursor,
     ) -> Option<ReservedCommit> {
         let mut state = self.lock();
         if state.commit_path(inode, Some(cursor)) != CommitPath::Record {
             return None;
         }
+        let quota = state.tree.quota_of(inode);
+        if !state.take_bytes(quota, bytes, Instant::now()) {
+            self.wake_sender(&mut state);
+            return None;
+        }
         let (number, outcome) = state.reserve()?;
         state.last_recorded = number;
-        Some(self.reserved(&state, number, outcome))
+        let mut reserved = self.reserved(&state, number, outcome);
+        reserved.cover = (quota != 0).then_some((quota, bytes));
+        Some(reserved)
     }
 
     /// Reserves the next place for a closed file, if `close` has a commit for that number. It first has its bytes covered by the
@@ -182,6 +190,7 @@ impl Delegations {
             session,
             number,
             applied: state.completed,
+            cover: None,
             outcome: Some(outcome),
         }
     }
@@ -228,6 +237,23 @@ impl Delegations {
 }
 
 impl ReservedCommit {
+    /// Returns whether a commit of these extents may be acknowledged in this place: no quota can reject it.
+    pub(crate) fn covers(&self, extents: &[fs::Extent]) -> bool {
+        self.cover.is_none_or(|(_, bytes)| length_of(extents) <= bytes)
+    }
+
+    /// As [`ReservedCommit::covers`], after it has taken what it lacks from the portion. That is still the same one, or none:
+    /// a renewal is applied behind this place.
+    pub(crate) fn extend_cover(&mut self, extents: &[fs::Extent]) -> bool {
+        if let Some((quota, bytes)) = &mut self.cover
+            && let more @ 1.. = length_of(extents).saturating_sub(*bytes)
+            && self.delegations.lock().portions.take(*quota, 0, more).is_ok()
+        {
+            *bytes += more;
+        }
+        self.covers(extents)
+    }
+
     /// Has the commit applied in its place, and returns its outcome.
     pub(crate) fn submit(
         mut self,
@@ -251,6 +277,10 @@ impl ReservedCommit {
         }
         self.delegations.work.notify_one();
     }
+}
+
+fn length_of(extents: &[fs::Extent]) -> u64 {
+    extents.iter().map(|extent| extent.length).sum()
 }
 
 impl Drop for ReservedCommit {

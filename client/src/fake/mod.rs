@@ -29,3 +29,24 @@ impl Group {
         Cluster::connect(config).await.unwrap()
     }
 }
+
+/// Stops the runtime's clock until it is dropped, so that no time limit ends however slow the machine is.
+pub(crate) struct StoppedClock {
+    _keep_blocking: std::sync::mpsc::Sender<()>,
+}
+
+impl StoppedClock {
+    pub(crate) fn new() -> StoppedClock {
+        // A paused clock jumps to the next timer unless a blocking task runs. That ends, so that a test which hangs fails.
+        let (sender, receiver) = std::sync::mpsc::channel();
+        tokio::task::spawn_blocking(move || receiver.recv_timeout(std::time::Duration::from_secs(60)));
+        tokio::time::pause();
+        StoppedClock { _keep_blocking: sender }
+    }
+}
+
+impl Drop for StoppedClock {
+    fn drop(&mut self) {
+        tokio::time::resume();
+    }
+}

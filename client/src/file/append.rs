@@ -1,15 +1,17 @@
 //! Appends whose offset the namenode assigns, and small files that appear whole.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{ErrorCode, Result, fs};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::File;
 use super::commit::owned;
 use super::durable::chunk_ends;
 use super::overlay::push_merged;
+use super::{File, Inode};
 use crate::client::Client;
 use crate::inode_table::Source;
 use crate::write::{Append, ChunkRange, lane_class};
@@ -20,6 +22,22 @@ pub(crate) const MAX_APPEND: usize = 64 << 20;
 const MAX_SMALL: usize = 8 << 20;
 /// Length up to which synced appends all take the same lane, in bytes: the sync that they share costs more than they do.
 const ONE_LANE_BYTES: usize = 16 << 10;
+
+/// An append whose offset the namenode chooses, until it has ended. Meanwhile, the client does not know where the file ends.
+struct SentAppend(Arc<Inode>);
+
+impl SentAppend {
+    fn new(inode: &Arc<Inode>) -> SentAppend {
+        inode.state().sent_appends += 1;
+        SentAppend(Arc::clone(inode))
+    }
+}
+
+impl Drop for SentAppend {
+    fn drop(&mut self) {
+        self.0.state().sent_appends -= 1;
+    }
+}
 
 impl File {
     /// Appends where the file ends when the namenode applies it, and returns that offset. Committed on
@@ -33,8 +51,13 @@ impl File {
             return Ok(offset);
         }
         let File { inode, cred, descriptor, .. } = self.clone();
+        let sent = SentAppend::new(&inode);
         owned(async move {
-            inode.commit_all().await?;
+            let _sent = sent;
+            let committed = inode.commit_all().await;
+            // First, so that one loss fails one append.
+            descriptor.check_quota(&mut inode.state())?;
+            committed?;
             descriptor.check_append(&mut inode.state())?;
             if data.is_empty() {
                 return Ok(inode.attr().size);
@@ -64,7 +87,10 @@ impl File {
     /// Appends locally if no other client can append: then this client knows where the file ends.
     async fn append_here(&self, data: &Bytes) -> Result<Option<u64>> {
         let (client, length) = (&self.inode.client, data.len() as u64);
-        let is_local = !data.is_empty() && data.len() <= MAX_PAYLOAD && self.inode.can_promise();
+        let is_local = !data.is_empty() && data.len() <= MAX_PAYLOAD && self.inode.can_wait();
+        // Near the limit of a quota, the append that has no room is the one that fails.
+        let uncommitted = self.inode.state().overlay.bytes() + length;
+        let is_local = is_local && client.namespace.delegations.has_room(self.inode(), uncommitted);
         if !is_local || client.channel.is_space_scarce().await {
             return Ok(None);
         }
@@ -72,8 +98,12 @@ impl File {
         let mut offset = None;
         // The bytes are buffered before a return of the delegation starts, which then commits them.
         client.namespace.delegations.if_not_returning(self.inode(), || {
-            let state = self.inode.state();
+            let mut state = self.inode.state();
+            if state.sent_appends > 0 || self.descriptor.has_quota_error(&state) {
+                return;
+            }
             let end = state.shown().size;
+            state.has_own_appends = true;
             self.buffer_locked(state, end, data.clone(), None);
             offset = Some(end);
         });

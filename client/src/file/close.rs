@@ -56,7 +56,9 @@ impl File {
         let inode = &self.inode;
         let (channel, lanes) = (&inode.client.channel, &inode.client.lanes);
         let is_local = self.cred.uid == 0
-            && inode.can_promise()
+            && inode.can_wait()
+            // A quota could reject the bytes after the truncation is applied.
+            && !inode.client.namespace.delegations.is_below_quota(inode.number())
             && channel.supports(DELEGATED_TREES)
             && !channel.is_in_safe_mode();
         // The new content may need the space of the old one.
@@ -97,11 +99,6 @@ impl Inode {
     /// Returns whether the commit can wait: no other client sees the file, and its bytes should have space.
     pub(super) fn can_wait(&self) -> bool {
         self.client.namespace.delegations.defers(self.number()) && self.client.lanes.full().is_none()
-    }
-
-    /// As [`Inode::can_wait`], for a change that later bytes rest on: no quota may reject its commit.
-    pub(super) fn can_promise(&self) -> bool {
-        self.can_wait() && !self.client.namespace.delegations.is_below_quota(self.number())
     }
 
     /// Gives the changes so far their place before all later ones. `closer`: a descriptor that may still write. False: they

@@ -177,6 +177,15 @@ impl Inode {
                     self.revoke_writes(state, error.clone());
                     return Err(error);
                 }
+                let size = state.entry.attr().size;
+                let mut extents = commit.queued.file.extents.iter();
+                if let Some(lost) = extents.find(|extent| extent.file_offset + extent.length > size)
+                    && is_final
+                    && state.has_own_appends
+                {
+                    // Later appends would follow a hole.
+                    self.client.release(state.overlay.drop_from(lost.file_offset.max(size)));
+                }
                 self.recount(&mut state);
                 if is_final {
                     state.tail.give_up();

@@ -64,6 +64,17 @@ impl Descriptor {
         })
     }
 
+    /// Returns whether a quota has rejected bytes, and neither a flush nor a write has reported that.
+    pub(super) fn has_quota_error(&self, state: &State) -> bool {
+        self.check(state).is_some_and(|error| error.code == ErrorCode::QuotaExceeded)
+            && self.rejected.check(&state.losses).is_some()
+    }
+
+    /// As [`Descriptor::write_error`], for an append, whose offset the loss of a session does not concern.
+    pub(super) fn check_quota(&self, state: &mut State) -> Result<()> {
+        self.has_quota_error(state).then(|| self.write_error(state)).flatten().map_or(Ok(()), Err)
+    }
+
     /// Returns the error to reject a write with: bytes were over a quota or lost with their session, and no flush or write
     /// has reported it. A flush still reports it, but a program that never flushes must be able to continue.
     pub(super) fn write_error(&self, state: &mut State) -> Option<Error> {

@@ -69,6 +69,10 @@ pub(super) struct State {
     pub(super) held: Option<(u64, Instant)>,
     /// A truncation to zero was committed ahead of its bytes. The old content is gone, so their close waits for them.
     pub(super) is_half_rewritten: bool,
+    /// This client has chosen the offsets of appends, which rest on all earlier bytes.
+    pub(super) has_own_appends: bool,
+    /// Number of appends under way whose offset the namenode chooses.
+    pub(super) sent_appends: usize,
     /// Number of the last place that the file has reserved among the delegated operations.
     pub(super) last_place: u64,
     /// Number of the last commit that the datanodes do not have on record.
@@ -245,6 +249,8 @@ impl State {
             writer: 0,
             held: None,
             is_half_rewritten: false,
+            has_own_appends: false,
+            sent_appends: 0,
             last_place: 0,
             last_unrecorded: 0,
             dirty_since: None,

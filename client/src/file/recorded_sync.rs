@@ -45,10 +45,11 @@ impl Inode {
             return Ok(false);
         }
         let delegations = &self.client.namespace.delegations;
-        if self.state().overlay.buffered() == 0 {
+        let bytes = self.state().overlay.buffered();
+        if bytes == 0 {
             return Ok(delegations.commit_path(self.number(), Some(&descriptor.names)) == CommitPath::Record);
         }
-        let Some(reserved) = delegations.reserve_recorded(self.number(), &descriptor.names) else {
+        let Some(mut reserved) = delegations.reserve_recorded(self.number(), bytes, &descriptor.names) else {
             return Ok(false);
         };
         self.state().last_place = reserved.number;
@@ -70,6 +71,11 @@ impl Inode {
         let (recorded_ns, last_unrecorded) = (commit.time_ns, self.state().last_unrecorded);
         if let Some(commit) = self.start_commit() {
             // Bytes that were written meanwhile may be in the commit, and are not in the record.
+            if !reserved.extend_cover(&commit.queued.file.extents) {
+                // The place stays empty, and the namenode decides whether all bytes have room.
+                self.state().overlay.end_commit(commit.number, false);
+                return Ok(false);
+            }
             if is_recorded && commit.queued.time_ns == recorded_ns {
                 self.state().last_unrecorded = last_unrecorded;
             }
@@ -81,20 +87,22 @@ impl Inode {
         Ok(is_recorded)
     }
 
-    /// Sends the buffered bytes with their commit, in the reserved place. `None`: they do not fit into one append.
+    /// Sends the buffered bytes with their commit, in the reserved place. `None`: they do not fit into one append,
+    /// or into what the place has of a quota.
     fn send_with_commit(self: &Arc<Inode>, reserved: &ReservedCommit) -> Option<Arc<UnplacedCommit>> {
         let mut state = self.state();
         let jobs = self.start_appends(&mut state);
-        let commit = (jobs.len() == 1).then(|| {
+        let file = (jobs.len() == 1).then(|| {
             let mut offset = 0;
             let extents = jobs[0].0.ranges.iter().map(|&(file_offset, length)| {
                 offset += length;
                 fs::Extent { file_offset, chunk: 0, chunk_offset: offset - length, length }
             });
-            let file = state.commit_of(self.number(), extents.collect());
-            let place = (reserved.session, reserved.number, reserved.applied);
-            Arc::new(UnplacedCommit::new(place, state.written_ns, file))
+            state.commit_of(self.number(), extents.collect())
         });
+        let place = (reserved.session, reserved.number, reserved.applied);
+        let file = file.filter(|file| reserved.covers(&file.extents));
+        let commit = file.map(|file| Arc::new(UnplacedCommit::new(place, state.written_ns, file)));
         drop(state);
         self.send(jobs, true, None, commit.clone());
         commit

@@ -1,24 +1,26 @@
 //! A client below a quota, and in a directory of which it knows only a part.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::fs::FileKind;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::path::name_hash;
-use cairn_proto::{ErrorCode, ROOT_INODE, Result, fs};
+use cairn_proto::{DelegationConflict, ErrorCode, ROOT_INODE, Result, fs};
 use proptest::prelude::*;
 
 use crate::credentials::root;
 use crate::delegation::local_namespace::{ExistingDirectory, Lists, LocalError, LocalNamespace, Terms};
-use crate::fake::{Datanode, FaultMode, Group, at};
+use crate::fake::{Datanode, FaultMode, Group, StoppedClock, at};
 use crate::{Cluster, Config, File};
 
 /// A client with delegations, one without, and the directory `team` with the set-group-id bit of group 50.
 struct Team {
     group: Group,
-    _datanode: Datanode,
+    datanode: Datanode,
     cluster: Cluster,
     other: Cluster,
     directory: u64,
@@ -26,15 +28,19 @@ struct Team {
 
 impl Team {
     async fn new() -> Team {
+        Team::with_namenodes(1).await
+    }
+
+    async fn with_namenodes(count: usize) -> Team {
         let datanode = Datanode::start(FaultMode::Well).await;
-        let group = Group::start(1, std::slice::from_ref(&datanode)).await;
+        let group = Group::start(count, std::slice::from_ref(&datanode)).await;
         group.upgrade(FEATURE_LEVEL);
         let namenodes = group.addresses.clone();
         let config = Config { namenodes, delegate: true, delegate_existing: true, ..Config::default() };
         let (cluster, other) = (Cluster::connect(config).await.unwrap(), group.client().await);
         let ask = fs::Mkdir { at: Some(at(ROOT_INODE, "team")), mode: 0o2775, gid: 50, ..Default::default() };
         let directory = other.mkdir(&root(), ask).await.unwrap().inode;
-        Team { group, _datanode: datanode, cluster, other, directory }
+        Team { group, datanode, cluster, other, directory }
     }
 
     async fn set_quota(&self, names: u64, bytes: u64) {
@@ -102,6 +108,119 @@ async fn the_quota_is_filled_exactly_and_the_portion_goes_with_the_delegation() 
     team.other.unlink(&root(), at(directory, "f0")).await.unwrap();
     team.other.create(&root(), creation(directory, "last")).await.unwrap();
     team.group.purge_and_check();
+}
+
+impl Team {
+    /// Returns a new file with the first three of [`lines`], in a directory that is delegated below a quota of so many bytes.
+    async fn log_below(&self, quota: u64) -> File {
+        self.set_quota(10, quota).await;
+        let file = self.create(self.mkdir(self.directory).await, "log").await.unwrap();
+        for line in 0..3 {
+            file.append(vec![line; 100].into()).await.unwrap();
+            file.sync().await.unwrap();
+            self.cluster.flush().await.unwrap();
+        }
+        file
+    }
+
+    /// Recalls the portion whenever `work` is held up, which the fake namenodes do not.
+    async fn recalling<T>(&self, work: impl Future<Output = T>) -> T {
+        let recall = async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                let portion = DelegationConflict::with_portion(0, self.directory).directory;
+                self.cluster.client().namespace.recalled(vec![portion]);
+            }
+        };
+        tokio::select! { done = work => done, never = recall => never }
+    }
+
+    async fn content(&self, inode: u64) -> Bytes {
+        let attr = self.other.stat(&root(), at(inode, ""), false).await.unwrap();
+        self.other.open(&root(), attr).read_at(0, 1 << 20).await.unwrap()
+    }
+}
+
+fn lines(count: u8) -> Vec<u8> {
+    (0..count).flat_map(|line| [line; 100]).collect()
+}
+
+#[tokio::test]
+async fn a_synced_log_below_a_quota_needs_no_namenode_and_survives_the_client() {
+    let team = Team::with_namenodes(2).await;
+    let file = team.log_below(100_000).await;
+    let session = team.cluster.session_id().unwrap();
+    // A slow sync would turn to the namenode.
+    let clock = StoppedClock::new();
+    team.cluster.client().channel.free_space().await;
+    team.group.freeze(0);
+    for line in 3..10 {
+        file.append(vec![line; 100].into()).await.unwrap();
+        file.sync().await.unwrap();
+    }
+    drop(clock);
+    team.group.lead(1);
+    team.group.expire(session, team.datanode.commits.lock().clone());
+    assert_eq!(team.content(file.inode()).await, lines(10));
+    team.group.purge_and_check();
+}
+
+#[tokio::test]
+async fn logs_fill_a_quota_exactly_and_keep_each_line_that_was_accepted() {
+    for syncs in [true, false] {
+        let team = Team::new().await;
+        let file = team.log_below(10_000).await;
+        for line in 3..100 {
+            team.recalling(file.append(vec![line; 100].into())).await.unwrap();
+            if syncs {
+                team.recalling(file.sync()).await.unwrap();
+            }
+        }
+        let refused = team.recalling(file.append(vec![100; 1].into())).await.unwrap_err();
+        assert_eq!(refused.code, ErrorCode::QuotaExceeded);
+        file.sync().await.unwrap();
+        team.cluster.close().await.unwrap();
+        assert_eq!(team.content(file.inode()).await, lines(100));
+        team.group.purge_and_check();
+    }
+}
+
+#[tokio::test]
+async fn short_appends_do_not_overwrite_one_that_the_portion_has_no_room_for() {
+    let team = Team::new().await;
+    let file = team.log_below(100_000).await;
+    let is_done = Cell::new(false);
+    let long = async {
+        team.recalling(file.append(vec![8; 30_000].into())).await.unwrap();
+        is_done.set(true);
+    };
+    let short = async {
+        let mut count = 0;
+        while !is_done.get() && count < 20_000 {
+            team.recalling(file.append(vec![9].into())).await.unwrap();
+            count += 1;
+            tokio::task::yield_now().await;
+        }
+        count
+    };
+    let ((), count) = tokio::join!(long, short);
+    team.recalling(file.sync()).await.unwrap();
+    team.cluster.close().await.unwrap();
+    let content = team.content(file.inode()).await;
+    assert_eq!([8, 9].map(|wanted| content.iter().filter(|byte| **byte == wanted).count()), [30_000, count]);
+}
+
+#[tokio::test]
+async fn the_place_of_a_record_covers_no_more_than_the_portion_has() {
+    let team = Team::new().await;
+    let file = team.log_below(100_000).await;
+    let delegations = &team.cluster.client().namespace.delegations;
+    let of = |length| [fs::Extent { length, ..Default::default() }];
+    let mut reserved = delegations.reserve_recorded(file.inode(), 100, &delegations.error_cursor()).unwrap();
+    assert!(reserved.covers(&of(100)) && !reserved.covers(&of(101)));
+    assert!(reserved.extend_cover(&of(20_000)) && !reserved.extend_cover(&of(25_001)));
+    assert!(delegations.reserve_recorded(file.inode(), 5001, &delegations.error_cursor()).is_none());
+    assert!(!reserved.extend_cover(&of(20_001)), "the rest went with the renewal");
 }
 
 #[tokio::test]

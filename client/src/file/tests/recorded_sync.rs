@@ -24,12 +24,16 @@ async fn it_needs_no_namenode_and_survives_the_client() {
     cluster.flush().await.unwrap();
     datanode.commits.lock().clear();
     let session = file.inode.client.channel.live_session().unwrap().id();
+    // A slow sync would turn to the namenode.
+    let clock = crate::fake::StoppedClock::new();
+    cluster.client().channel.free_space().await;
     group.freeze(0);
     for (offset, words) in [(6, "second "), (13, "third"), (6, "SECOND")] {
         file.write_at(offset, Bytes::from_static(words.as_bytes())).await.unwrap();
         file.sync().await.unwrap();
     }
     file.sync().await.unwrap();
+    drop(clock);
     // The client is cut off for good, and the leader finds the commits on the datanode.
     group.lead(1);
     let commits = datanode.commits.lock().clone();
@@ -127,4 +131,23 @@ async fn a_chunk_that_was_allocated_without_records_gets_none_and_is_replaced() 
         records.push(datanode.commits.lock().len());
     }
     assert_eq!((records[0], records[2] > 0), (0, true));
+}
+
+#[tokio::test]
+async fn appends_behind_a_rejected_commit_go_with_it_and_leave_no_hole() {
+    let (group, _datanode, cluster, file) = delegated_file(1).await;
+    cluster.flush().await.unwrap();
+    let clock = crate::fake::StoppedClock::new();
+    file.append("rejected ".into()).await.unwrap();
+    file.inode.push_and_wait().await.unwrap();
+    let commit = file.inode.start_commit().unwrap();
+    assert_eq!(file.append("behind ".into()).await.unwrap(), 15);
+    file.inode.end_commit(commit, Err(ErrorCode::QuotaExceeded.into())).unwrap_err();
+    drop(clock);
+    let refused = file.append("next".into()).await.unwrap_err();
+    assert_eq!(refused.code, ErrorCode::QuotaExceeded, "for a program that never syncs");
+    assert_eq!(file.append("next".into()).await.unwrap(), 6);
+    assert_eq!(file.sync().await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    cluster.close().await.unwrap();
+    assert_eq!(seen_by_others(&group, file.inode()).await, b"first next");
 }
