@@ -13,6 +13,7 @@ use crate::device::reply::Entry;
 use crate::device::request::NewMode;
 use crate::kernel_cache::dentries::Name;
 use crate::mount_state::{MountState, child, node};
+use crate::succession::incomplete::Use;
 
 impl MountState {
     /// Returns the target of a symbolic link.
@@ -66,7 +67,7 @@ impl MountState {
 
     /// Gives an inode another name.
     pub(crate) async fn link(&self, caller: Caller, file: Node, name: Name<'_>) -> Result<Entry> {
-        self.check_complete(&node(file.inode()), true).await?;
+        self.check_complete(&node(file.inode()), Use::Link).await?;
         let request = Link { from: Some(node(file.inode())), at: Some(child(name)?) };
         let attr = self.cluster.link(&self.cred(caller), request).await?;
         self.note_indirect_change();
@@ -83,7 +84,7 @@ impl MountState {
         flags: u32,
     ) -> Result<()> {
         let mode = rename_mode(flags)?;
-        self.check_complete(&child(from)?, false).await?;
+        self.check_complete(&child(from)?, Use::Rename).await?;
         let request = Rename { from: Some(child(from)?), to: Some(child(to)?), mode: mode.into() };
         let renamed = self.cluster.rename(&self.cred(caller), request).await;
         self.note_indirect_change();

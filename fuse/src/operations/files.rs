@@ -329,8 +329,7 @@ impl MountState {
         }
         if handle.sync && !write.from_cache {
             self.sync(handle).await?;
-        } else if write.is_direct() && !write.is_append() {
-            // An append is committed already.
+        } else if write.is_direct() {
             self.commit(handle).await?;
         } else if write.from_cache && handle.was_closed.load(Ordering::Acquire) {
             // `munmap` waits for this reply, but not for the release of the handle.
@@ -356,6 +355,9 @@ impl MountState {
             self.refresh(&handle.file).await?;
         }
         let data = handle.file.read_at(offset, length).await?;
+        if data.len() < length && !handle.uncached {
+            self.check_short_read(&handle.file)?;
+        }
         if !handle.no_atime {
             self.record_read(&handle.file.attr());
         }

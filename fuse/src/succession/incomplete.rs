@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant, SystemTime};
 
+use cairn_client::File;
 use cairn_proto::fs::{Attr, FileKind, NodeRef};
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
@@ -19,6 +20,16 @@ use crate::mount_state::MountState;
 const RECENT: Duration = Duration::from_secs(30);
 /// Time for which changes are checked: thread ids are reused, and a rename takes a lookup.
 const GUARD_TIME: Duration = Duration::from_secs(600);
+/// Time within which the requests that have waited for the successor are answered.
+const WAITING_TIME: Duration = Duration::from_secs(10);
+
+/// What is refused once for a file. Each counts by itself: programs that are refused a link try a rename.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Use {
+    Rename,
+    Link,
+    ShortRead,
+}
 
 /// What a successor knows of such threads and files.
 pub(crate) struct Incomplete {
@@ -28,8 +39,7 @@ pub(crate) struct Incomplete {
     open: BTreeSet<u64>,
     /// The times of change that closed ones have, if any may be lost.
     closed: Option<RangeInclusive<i64>>,
-    /// With whether it was a link: programs that are refused one try a rename.
-    refused: Mutex<BTreeSet<(u64, bool)>>,
+    refused: Mutex<BTreeSet<(u64, Use)>>,
     since: Instant,
 }
 
@@ -54,11 +64,11 @@ impl Incomplete {
         })
     }
 
-    fn refuses(&self, file: &Attr, is_link: bool) -> bool {
+    fn refuses(&self, file: &Attr, what: Use) -> bool {
         let was_closed_lately = self.closed.as_ref().is_some_and(|times| times.contains(&file.ctime_ns));
         file.kind() == FileKind::File
             && (was_closed_lately || self.open.contains(&file.inode))
-            && self.refused.lock().insert((file.inode, is_link))
+            && self.refused.lock().insert((file.inode, what))
     }
 }
 
@@ -98,10 +108,23 @@ impl MountState {
         self.guard().is_some_and(|guard| guard.threads.lock().remove(&(caller.pid, caller.uid)))
     }
 
+    /// Fails the first read that meets the end of a file that may be incomplete. If the kernel has made the request before the
+    /// successor dropped its attributes, it keeps its size, and shows zeros for the lost bytes. It repeats a read that fails.
+    pub(crate) fn check_short_read(&self, file: &File) -> Result<()> {
+        let guard = self.guard().filter(|guard| guard.since.elapsed() < WAITING_TIME);
+        match guard.is_some_and(|guard| guard.refuses(&file.attr(), Use::ShortRead)) {
+            true => {
+                Err(ErrorCode::Io
+                    .because("the end of the file may be lost with an earlier process of the mount"))
+            }
+            false => Ok(()),
+        }
+    }
+
     /// Fails the first time for a file that may be incomplete.
-    pub(crate) async fn check_complete(&self, file: &NodeRef, is_link: bool) -> Result<()> {
+    pub(crate) async fn check_complete(&self, file: &NodeRef, what: Use) -> Result<()> {
         let Some(guard) = self.guard() else { return Ok(()) };
-        match guard.refuses(&self.cluster.stat(&ROOT, file.clone(), false).await?, is_link) {
+        match guard.refuses(&self.cluster.stat(&ROOT, file.clone(), false).await?, what) {
             true => Err(ErrorCode::Io.because(
                 "writes to the file may be lost with an earlier process of the mount; write it again",
             )),
@@ -128,11 +151,11 @@ mod tests {
         let files =
             [file(1, 5), file(2, 999), file(3, 900), file(4, 1001), directory, file(1, 5), file(2, 999)];
         assert_eq!(
-            files.map(|file| guard.refuses(&file, false)),
+            files.map(|file| guard.refuses(&file, Use::Rename)),
             [true, true, false, false, false, false, false]
         );
-        assert_eq!([true, false].map(|_| guard.refuses(&file(2, 999), true)), [true, false]);
-        assert!(!Incomplete::after(started, [1].into(), None).unwrap().refuses(&file(2, 999), false));
+        assert_eq!([true, false].map(|_| guard.refuses(&file(2, 999), Use::Link)), [true, false]);
+        assert!(!Incomplete::after(started, [1].into(), None).unwrap().refuses(&file(2, 999), Use::Rename));
         assert!(Incomplete::after(started, [].into(), None).is_none());
     }
 }
