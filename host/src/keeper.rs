@@ -8,6 +8,7 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,20 +46,26 @@ struct State {
     is_ready: bool,
     /// What the program last said of itself, or else how it ended.
     status: String,
+    /// The program that a process last said it runs: it may have replaced the one that was started.
+    program: Option<PathBuf>,
     is_stopping: bool,
     /// Set when the program is not started again: whether it ended with success.
     ended: Option<bool>,
 }
 
 impl Keeper {
-    /// Starts the program that `command` describes, with the files that an earlier keeper had of it.
-    pub fn start(command: impl Fn() -> Command + Send + 'static, stored: Stored) -> io::Result<Keeper> {
+    /// Starts the program that `command` describes, with the files that an earlier keeper had of it. `command` gets the
+    /// path that the last process has [reported](sd_notify::program).
+    pub fn start(
+        command: impl Fn(Option<&Path>) -> Command + Send + 'static,
+        stored: Stored,
+    ) -> io::Result<Keeper> {
         let (socket, name) = listen()?;
         let shared =
             Arc::new(Shared { state: Mutex::new(State { stored, ..State::default() }), ..Shared::default() });
         let kept = Arc::clone(&shared);
-        let with_socket = move || {
-            let mut command = command();
+        let with_socket = move |program: Option<&Path>| {
+            let mut command = command(program);
             command.env(sd_notify::SOCKET, format!("@{name}"));
             command
         };
@@ -115,12 +122,13 @@ impl Keeper {
 }
 
 impl Shared {
-    fn keep(&self, socket: &UnixDatagram, command: impl Fn() -> Command) {
+    fn keep(&self, socket: &UnixDatagram, command: impl Fn(Option<&Path>) -> Command) {
         let mut starts = VecDeque::new();
         loop {
             starts.retain(|at: &Instant| at.elapsed() < START_LIMIT.1);
             starts.push_back(Instant::now());
-            let ended = self.spawn(command()).and_then(|child| self.watch(socket, child));
+            let program = self.state.lock().program.clone();
+            let ended = self.spawn(command(program.as_deref())).and_then(|child| self.watch(socket, child));
             let mut state = self.state.lock();
             let how = match &ended {
                 Ok(Some(status)) => status.to_string(),
@@ -157,8 +165,11 @@ impl Shared {
             return Err(io::Error::other("it was stopped"));
         }
         sd_notify::pass(&mut command, &state.stored)?;
-        let child = command.spawn()?;
-        (state.pid, state.status) = (Some(child.id()), String::new());
+        state.status.clear();
+        let child = command.spawn().map_err(|error| {
+            io::Error::other(format!("cannot run {}: {error}", command.get_program().display()))
+        })?;
+        state.pid = Some(child.id());
         Ok(child)
     }
 
@@ -201,6 +212,9 @@ impl State {
         self.is_ready |= value("READY").is_some();
         if let Some(status) = value("STATUS") {
             self.status = status.into();
+        }
+        if let Some(program) = value("X_PROGRAM") {
+            self.program = Some(program.into());
         }
         match (value("FDNAME"), file) {
             (Some(name), _) if value("FDSTOREREMOVE").is_some() => drop(self.stored.remove(name)),
@@ -263,7 +277,7 @@ mod tests {
     use super::*;
 
     fn shell(script: &'static str, stored: Stored) -> Keeper {
-        let command = move || {
+        let command = move |_: Option<&Path>| {
             let mut command = Command::new("sh");
             command.args(["-c", script]);
             command
@@ -313,7 +327,9 @@ mod tests {
         state.note("FDSTORE=1\nFDNAME=a", tempfile::tempfile().ok());
         state.note("FDSTORE=1\nFDNAME=b", tempfile::tempfile().ok());
         state.note("FDSTOREREMOVE=1\nFDNAME=a", None);
+        state.note("X_PROGRAM=/new/program", None);
         state.note("STATUS=READY=1", None);
+        assert_eq!(state.program, Some("/new/program".into()));
         assert_eq!((state.stored.keys().collect::<Vec<_>>(), state.is_ready), (vec![&"b".to_owned()], false));
     }
 }

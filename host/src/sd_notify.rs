@@ -46,6 +46,13 @@ pub fn status(text: &str) {
     notify(&format!("STATUS={}", text.replace('\n', " ")));
 }
 
+/// Reports which program the process runs now, so that a keeper can start the same one. systemd ignores this.
+pub fn program(path: &str) {
+    if !path.contains('\n') {
+        notify(&format!("X_PROGRAM={path}"));
+    }
+}
+
 /// Has the supervisor keep a file for the next process, in place of another of this name.
 pub fn store(name: &str, file: BorrowedFd<'_>) -> io::Result<()> {
     let socket = env::var_os(SOCKET).ok_or_else(|| io::Error::other(format!("{SOCKET} is not set")))?;

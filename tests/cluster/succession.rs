@@ -228,6 +228,25 @@ fn programs_go_on_after_a_crash_and_hear_what_is_lost() {
     }
     drop(synced.sync_all());
 
+    // A read that waits for the successor gets no zeros for lost bytes.
+    let (server, path) = (mounts.server(), point.join("rear/log"));
+    fs::create_dir(point.join("rear")).unwrap();
+    let mut log = OpenOptions::new().append(true).create(true).open(&path).unwrap();
+    log.write_all(b"synced").and_then(|()| log.sync_all()).and_then(|()| log.write_all(b" or not")).unwrap();
+    let reader = File::open(&path).unwrap();
+    reader.metadata().unwrap();
+    // SAFETY: no memory is passed.
+    unsafe { libc::kill(server, libc::SIGSTOP) };
+    let read = thread::spawn(move || content(&reader));
+    // Only for the read to get there first; its result must be right in any order.
+    thread::sleep(Duration::from_millis(100));
+    // SAFETY: no memory is passed.
+    unsafe { libc::kill(server, libc::SIGKILL) };
+    let read = read.join().unwrap();
+    assert!(read == "synced" || read == "synced or not", "{read:?}");
+    wait_until("a successor", || mounts.server() != server);
+    drop(([&log, &synced, &unsynced, &directory].map(File::sync_all), log));
+
     // A database must recover before it goes on.
     let (server, database) = (mounts.server(), open(&point.join("database")));
     database.sync_all().and_then(|()| database.lock_shared()).unwrap();
@@ -272,7 +291,7 @@ fn a_mount_of_a_subdirectory_passes_from_keeper_to_keeper() {
     }
     let keep = |stored| {
         let model = cluster.command(&["mount", "--kept", "--subdir", "/teams/a", text(point)]);
-        let command = move || {
+        let command = move |_: Option<&Path>| {
             let mut command = Command::new(model.get_program());
             for (name, value) in model.get_envs() {
                 match value {

@@ -256,7 +256,7 @@ impl Mounts {
 
     fn start(&self, mount: Mount, files: Stored) -> io::Result<Kept> {
         let (program, started) = (self.program.clone(), mount.clone());
-        let command = move || {
+        let command = move |_: Option<&Path>| {
             let mut command = program.command(&started);
             // As in a container. A process without its keeper could be neither found nor passed on.
             let end_with_keeper = || Ok(nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?);

@@ -8,17 +8,15 @@ use std::env;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use cairn_host::keeper::Keeper;
 use cairn_host::sd_notify::Stored;
-use parking_lot::Mutex;
 
-use super::{Keeping, Plan, log, restart, succession};
+use super::{Keeping, Plan, log, succession};
 use crate::exit;
 use crate::roles::block_on;
 use crate::signals::Signals;
@@ -29,8 +27,6 @@ const SERVING: &str = "CAIRN_MOUNT_SERVE";
 const KEPT: &str = "kept";
 /// The signal with which the keeper passes on that it was asked to stop. Whoever stops both processes must not seem to insist.
 pub const STOP: i32 = libc::SIGUSR1;
-/// Interval at which the keeper looks which program the mount's process runs.
-const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 /// Output of the background process when the mount can be used; any other text is the reason why not.
 const MOUNTED: &str = "mounted\n";
 
@@ -98,15 +94,13 @@ async fn keep(plan: Plan) -> Result<()> {
     let (mut signals, program) = (Signals::listen()?, env::current_exe().context("finding this program")?);
     let mount_point = cairn_fuse::real_path(&plan.options.mount_point)?;
     succession::note_start_directory();
-    let program = Arc::new(Mutex::new(program));
-    let latest = Arc::clone(&program);
-    let command = move || {
-        let mut command = succession::same_command(&latest.lock(), &mount_point);
+    // A restart may have chosen a program at another path.
+    let command = move |latest: Option<&Path>| {
+        let mut command = succession::same_command(latest.unwrap_or(&program), &mount_point);
         command.env(SERVING, KEPT).stdout(Stdio::null());
         command
     };
     let keeper = Arc::new(Keeper::start(command, Stored::new()).context("starting the mount's process")?);
-    tokio::spawn(follow_program(Arc::clone(&keeper), program));
     let stopped = Arc::clone(&keeper);
     tokio::spawn(async move {
         signals.recv().await;
@@ -122,16 +116,6 @@ async fn keep(plan: Plan) -> Result<()> {
         Ok(())
     };
     tokio::task::spawn_blocking(keep).await.context("keeping the mount")?
-}
-
-/// Has successors run the program that a restart has chosen, which may be at another path.
-async fn follow_program(keeper: Arc<Keeper>, program: Arc<Mutex<PathBuf>>) {
-    loop {
-        tokio::time::sleep(FOLLOW_INTERVAL).await;
-        if let Some(path) = keeper.pid().and_then(|pid| restart::program_of(pid as i32)) {
-            *program.lock() = path;
-        }
-    }
 }
 
 /// Reports that the mount can be used, and releases the output and the directory of the calling process.

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, watch};
 use super::control::{ControlSocket, Restart};
 use super::options::{self, OtherOptions};
 use super::succession::Terms;
-use super::{Keeping, Plan, STOP_GRACE, daemon, succession};
+use super::{Keeping, Plan, STOP_GRACE, daemon, restart, succession};
 use crate::client;
 use crate::connection::Connection;
 use crate::exit::Usage;
@@ -139,6 +139,10 @@ async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
     };
     if is_new && keeping != Keeping::None {
         succession::engage_keeper(&mounted);
+    }
+    // Before the control socket, by which `--restart` sees that it is done.
+    if let Some(program) = restart::program_of(std::process::id() as i32).as_deref().and_then(Path::to_str) {
+        sd_notify::program(program);
     }
     let (ask_restart, restarts) = mpsc::channel(1);
     let control = ControlSocket::open(mounted.device_number(), cluster.clone(), served_options, ask_restart);
