@@ -560,8 +560,13 @@ fn a_writer_sees_no_error_while_the_driver_is_replaced() {
     let _fourth = driver.mounts("fourth");
     wait_until("a new mount", || code(&driver.publish(&idle, "other", false)) != Code::Unavailable);
     fs::write(driver.publish(&idle, "other", false).unwrap().join("file"), "new").unwrap();
-    driver.detach(&idle, "other");
     assert_eq!(driver.cluster.ok(&["cat", "/idle/file"]), "new");
+    driver.cluster.ok(&["rm", "-r", "--skip-trash", "/idle"]);
+    wait_until("a removed volume", || {
+        let condition = driver.stats(&idle, "other").unwrap().volume_condition;
+        condition.is_some_and(|it| it.abnormal && it.message.contains("removed"))
+    });
+    driver.detach(&idle, "other");
     driver.unpublish(&busy, "pod");
     assert_eq!([(); 2].map(|()| code(&driver.unstage(&busy))), [Code::DataLoss, Code::Ok]);
 }

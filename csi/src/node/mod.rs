@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::errno::Errno;
+use nix::sys::stat::stat;
 use nix::sys::statvfs::{Statvfs, statvfs};
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -180,7 +181,11 @@ impl Node for Service {
 }
 
 fn space_of(dir: &Path) -> Result<Statvfs> {
-    statvfs(dir).map_err(|error| match error {
+    // The usage alone does not show that the directory is gone.
+    stat(dir).and_then(|_| statvfs(dir)).map_err(|error| match error {
+        Errno::ESTALE | Errno::ENOENT => {
+            Status::unavailable("the volume's directory has been removed; delete the pods that use it")
+        }
         Errno::ENOTCONN => {
             Status::unavailable("the mount is dead: its keeper was killed; delete the pods that use it")
         }

@@ -108,6 +108,14 @@ fn plan(invocation: &Invocation) -> Result<Option<Plan>> {
         }
     }
     let other_options = options::apply(&invocation.options, invocation.sloppy, &mut mount, &mut connection)?;
+    if let Some(named) =
+        subdir_at.map(|at| &invocation.source[at + 1..]).filter(|named| *named != mount.subdir)
+    {
+        bail!(Usage(format!(
+            "the source names {named}, and the option subdir {}; leave one out",
+            mount.subdir
+        )));
+    }
     if invocation.verbose {
         let _ =
             writeln!(io::stdout(), "mount.cairn: {} on {}", invocation.source, mount.mount_point.display());
@@ -183,7 +191,7 @@ mod tests {
         assert_eq!(plan.connection.namenodes, ["a:1", "b:2"]);
         assert_eq!((plan.options.fs_name.as_str(), plan.options.read_only), ("a:1,b:2", true));
         assert!(plan_of("none", "").unwrap().unwrap().connection.namenodes.is_empty());
-        for (source, options) in [("a", ""), ("a:1,b", ""), ("a:1", "colour")] {
+        for (source, options) in [("a", ""), ("a:1,b", ""), ("a:1", "colour"), ("a:1:/b", "subdir=/a")] {
             let Err(error) = plan_of(source, options) else { panic!("{source} {options}") };
             assert!(error.downcast_ref::<Usage>().is_some());
         }
