@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use cairn_authority::signer::SIGNER_LIFE;
+use cairn_host::tls::Tls;
 use cairn_host::tls::files::CERTIFICATE;
 use cairn_proto::limits::MAX_REPLICATION;
 use clap::{Args, value_parser};
@@ -24,6 +25,7 @@ use crate::ca::enrollment::{self, JoinToken, TokenRole};
 use crate::connection::Connection;
 use crate::exit::Usage;
 use crate::output::{parse_span, print_line};
+use crate::quoting::shell_escaped;
 use plan::Plan;
 
 /// Shortest life of certificates: holders need time to renew them.
@@ -235,7 +237,13 @@ pub async fn join_with(
     if plan.setup.has_namenode && plan.setup.namenodes.len() == 2 {
         print_line("A group of two namenodes survives no failure: join a third one.")?;
     } else if !plan.setup.is_server() {
-        print_line("Commands find the cluster now; `cairn mount --daemon DIR` mounts it.")?;
+        let own = Tls::load(&plan.places.user()).ok().map(|tls| tls.own());
+        match own.as_ref().and_then(|own| own.subdir()).map(|path| shell_escaped(path.as_bytes())) {
+            Some(subdir) => print_line(format_args!(
+                "Commands reach only {subdir}; `cairn mount --daemon --subdir {subdir} DIR` mounts it."
+            ))?,
+            None => print_line("Commands find the cluster now; `cairn mount --daemon DIR` mounts it.")?,
+        }
     }
     Ok(())
 }

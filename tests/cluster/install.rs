@@ -141,6 +141,13 @@ fn revoke_a_user(hosts: &Hosts) {
         !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("revoked")
     });
     hosts.fails("anna@client", "cairn ca renew --timeout 600", "revoked");
+
+    let token =
+        hosts.ok("cairn@h3", "cairn ca token client --user guest --uid 1500 --gid 1500 --subdir /written");
+    hosts.ok("anna@client", "find /home/anna -mindepth 1 -delete");
+    let joined = hosts.ok("anna@client", &format!("echo {} | cairn join -", token.trim()));
+    assert!(joined.contains("`cairn mount --daemon --subdir /written DIR`"), "{joined}");
+    hosts.fails("anna@client", "cairn ls /", "confined to /written");
 }
 
 fn replace_a_disk(hosts: &Hosts) {
