@@ -171,7 +171,7 @@ impl Client {
         for part in data.chunks(100_000) {
             self.append(part);
         }
-        self.wait_acked(data.len() as u64);
+        self.wait_acked(self.tail.length());
     }
 
     fn sync(&mut self) {
