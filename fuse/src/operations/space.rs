@@ -114,6 +114,8 @@ fn space(stats: &FsStats) -> Space {
         let unit = u64::from(BLOCK_BYTES);
         space.free = space.free.min(free / unit);
         space.total = tree.bytes.div_ceil(unit).saturating_add(space.free);
+        // Free inodes stay those of the cluster: empty files take nothing from this quota.
+        space.inodes = tree.names.saturating_add(space.free_inodes);
     }
     let names = stats.limits.iter().filter_map(|tree| Some((left(tree.max_names?, tree.names), tree)));
     if let Some((free, tree)) = names.min_by_key(|(free, _)| *free) {
@@ -163,6 +165,11 @@ mod tests {
             ..FsStats::default()
         };
         assert_eq!(space(&stats), Space { total: 4, free: 2, inodes: 10, free_inodes: 7 });
+        let only_bytes = FsStats { limits: stats.limits[1..].to_vec(), ..stats.clone() };
+        assert_eq!(
+            space(&only_bytes),
+            Space { total: 4, free: 2, inodes: 9 + (1 << 18), free_inodes: 1 << 18 }
+        );
         let over = FsStats { limits: vec![limit(8192, 4096, 5, Some(1))], ..stats };
         assert_eq!(space(&over), Space { total: 2, free: 0, inodes: 5, free_inodes: 0 });
     }
