@@ -98,7 +98,7 @@ impl MountState {
         let (deadline, mut wait) = (Instant::now() + self.cluster.operation_timeout(), FIRST_WAIT);
         while Instant::now() < deadline {
             // While programs still go on, so that they wait only for what they write meanwhile.
-            self.cluster.write_back().await?;
+            self.commit_or_lose().await?;
             self.report_atimes().await;
             if let Some(leaving) = self.try_to_leave(wait).await? {
                 return Ok(leaving);
@@ -109,6 +109,14 @@ impl MountState {
         Err(ErrorCode::Timeout.because("requests of programs do not end; see `cairn status`, then try again"))
     }
 
+    /// Commits all writes. Those that a quota rejects are lost with or without a successor, and are reported to their writers.
+    async fn commit_or_lose(&self) -> Result<()> {
+        match self.cluster.write_back().await {
+            Err(error) if error.code == ErrorCode::QuotaExceeded => Ok(()),
+            committed => committed,
+        }
+    }
+
     async fn try_to_leave(self: &Arc<MountState>, wait: Duration) -> Result<Option<Leaving>> {
         let mut leaving =
             Leaving { mount: self.clone(), runtime: Handle::current(), notifying: None, has_left: false };
@@ -116,7 +124,7 @@ impl MountState {
         if timeout(wait, self.activity.until_answered(false)).await.is_err() {
             return Ok(None);
         }
-        self.cluster.write_back().await?;
+        self.commit_or_lose().await?;
         // Last, when the cluster has just answered: a lock request that is ended without an answer is in doubt.
         *self.activity.passed_on.lock() = Some(Vec::new());
         self.interrupts.pass_on_lock_waits();
