@@ -7,6 +7,7 @@ use std::time::Duration;
 use cairn_proto::{Error, ErrorCode, Result};
 
 use crate::Cluster;
+use crate::allowance::Allowances;
 use crate::channel::Channel;
 use crate::config::Config;
 use crate::delegation::Namespace;
@@ -39,6 +40,7 @@ pub(crate) struct Client {
     dirty_limit: DirtyLimit,
     /// Approximate memory of known layouts, in bytes.
     pub(crate) layout_bytes: Arc<AtomicUsize>,
+    pub(crate) allowances: Allowances,
     pub(crate) durable: DurableChunks,
     pub(crate) policies: DirectoryPolicies,
 }
@@ -86,6 +88,7 @@ impl Client {
             dropped_files: Arc::default(),
             dirty_limit: DirtyLimit::new(config.dirty_bytes),
             layout_bytes: Arc::default(),
+            allowances: Allowances::default(),
             durable: DurableChunks::default(),
             policies: DirectoryPolicies::default(),
             channel,

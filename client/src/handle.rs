@@ -3,6 +3,7 @@
 use std::ops::Deref;
 use std::time::Duration;
 
+use cairn_proto::path::is_plain_name;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result, fs};
 
@@ -48,12 +49,17 @@ impl Cluster {
     /// returns whether it existed.
     pub async fn create_handle(&self, cred: &fs::Cred, ask: fs::CreateFile) -> Result<(Handle, bool)> {
         let era = self.sessions_lost();
+        let directory = ask.at.as_ref().filter(|at| is_plain_name(&at.path)).map(|at| at.inode);
         let created = self.create(cred, fs::CreateFile { open: true, ..ask }).await?;
         let attr =
             created.attr.ok_or_else(|| ErrorCode::Malformed.because("a created file without attributes"))?;
         let hold = self.client().registrations.hold(attr.inode);
         hold.adopt(era).await;
-        Ok((self.handle(hold, attr), created.existed))
+        let handle = self.handle(hold, attr);
+        if let Some(directory) = directory.filter(|_| !created.existed) {
+            handle.file.note_created_in(directory);
+        }
+        Ok((handle, created.existed))
     }
 
     fn handle(&self, hold: Hold, attr: fs::Attr) -> Handle {

@@ -9,6 +9,7 @@
 //! ```
 
 pub mod admin;
+mod allowance;
 mod backoff;
 mod channel;
 mod client;

@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cairn_csi::registration::registration_client::RegistrationClient;
 use cairn_csi::spec::controller_client::ControllerClient;
@@ -27,7 +27,7 @@ use tonic::{Code, Status};
 
 use crate::mounting::can_mount;
 use crate::support::{Cluster, Killed, text};
-use crate::two_mounts::{TIMEOUT, open};
+use crate::two_mounts::{TIMEOUT, open, wait_until};
 
 const MIB: i64 = 1 << 20;
 
@@ -214,15 +214,6 @@ impl Drop for Driver {
         for log in paths.filter(|path| thread::panicking() && text(path).ends_with(".log")) {
             eprintln!("{}:\n{}", log.display(), fs::read_to_string(&log).unwrap_or_default());
         }
-    }
-}
-
-#[track_caller]
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + 4 * TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
-        thread::sleep(Duration::from_millis(10));
     }
 }
 

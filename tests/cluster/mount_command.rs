@@ -8,16 +8,15 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
 
 use nix::unistd::Pid;
 
 use crate::mounting::{can_mount, unmount};
 use crate::support::{Cluster, copy_program, over_tls, text};
+use crate::two_mounts::wait_until;
 
 /// The ordinary user `nobody`.
 const NOBODY: u32 = 65_534;
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the addresses of the namenodes, as the source of a mount.
 fn source(cluster: &Cluster) -> String {
@@ -91,14 +90,6 @@ fn kill_server(directory: &Path) {
     assert_eq!(fs::read_to_string(format!("/proc/{parent}/comm")).unwrap(), "cairn-keeper\n");
     for process in [Pid::from_raw(parent), server] {
         nix::sys::signal::kill(process, nix::sys::signal::Signal::SIGKILL).unwrap();
-    }
-}
-
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
-        std::thread::sleep(Duration::from_millis(20));
     }
 }
 

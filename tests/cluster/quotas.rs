@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
+use std::process::{Command, Stdio};
 
 use nix::sys::statvfs::statvfs;
 use serde_json::Value;
@@ -11,7 +12,7 @@ use serde_json::Value;
 use crate::http::{metrics, servers};
 use crate::mounting::mounted;
 use crate::support::{Cluster, make_file, text};
-use crate::two_mounts::TwoMounts;
+use crate::two_mounts::{TwoMounts, wait_until};
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
@@ -70,26 +71,17 @@ fn a_mount_tells_its_programs() {
     let space = statvfs(&team).unwrap();
     assert_eq!((space.blocks() * space.fragment_size(), space.files_free()), (8 << 20, 3));
 
-    // Buffered data over the quota is rejected at the latest by close or sync.
-    let mut one = File::create(team.join("one")).unwrap();
-    let whole = one.write_all(&vec![1; 9 << 20]).and_then(|()| one.sync_all());
-    assert!(is_over_quota(&whole.unwrap_err()));
-    drop(one);
-    // A writer that never syncs gets the error before it has written much more than the quota.
+    // A writer that never syncs gets the error at the limit, and keeps what it has written.
     let mut endless = File::create(team.join("one")).unwrap();
     let piece = vec![2; 1 << 20];
-    let stopped = (0..1024).find_map(|_| endless.write_all(&piece).err());
-    assert!(is_over_quota(&stopped.expect("a gibibyte does not fit")));
-    assert!(is_over_quota(&endless.sync_all().unwrap_err()));
-    endless.set_len(0).unwrap();
-
-    // The write-back error is not consumed by a program that only reads, nor by a child process that closes
-    // inherited files.
-    let reader = File::open(team.join("one")).unwrap();
-    endless.write_all_at(&vec![3; 9 << 20], 0).unwrap();
-    cluster.ok(&["quota", "get", "/team"]);
-    drop(reader);
-    assert!(is_over_quota(&endless.sync_all().unwrap_err()));
+    let (written, stopped) = (0..64).find_map(|done| Some((done, endless.write_all(&piece).err()?))).unwrap();
+    assert!(is_over_quota(&stopped) && written == 8, "{stopped} after {written} MiB");
+    // As SQLite extends its index under a lock.
+    endless.lock().unwrap();
+    assert!(is_over_quota(&endless.write_all_at(b"x", 9 << 20).unwrap_err()));
+    endless.unlock().unwrap();
+    endless.sync_all().unwrap();
+    assert!(fs::read(team.join("one")).unwrap() == vec![2; 8 << 20]);
     endless.set_len(0).unwrap();
     endless.write_all_at(&vec![3; 8 << 20], 0).unwrap();
     endless.sync_all().unwrap();
@@ -107,6 +99,28 @@ fn a_mount_tells_its_programs() {
     let get: Value = json(&cluster.ok(&["quota", "get", "/team", "--json"]));
     assert_eq!((&get[0]["names"], &get[0]["bytes"]), (&2.into(), &1.into()), "{get}");
     assert!(cluster.ok(&["fsck"]).contains("HEALTHY"));
+}
+
+#[test]
+fn bytes_that_lose_their_room_are_reported_and_hold_up_no_restart() {
+    let Some((cluster, mount)) = mounted() else { return };
+    cluster.ok(&["mkdir", "/team"]);
+    cluster.ok(&["quota", "set", "/team", "--bytes", "8M"]);
+    let path = mount.join("team/file");
+    // In a process of its own: a child of this one would close its copy of the descriptor, which commits the bytes.
+    let mut writer = Command::new("dd")
+        .args([&format!("of={}", text(&path)), "bs=1000", "conv=fsync"])
+        .stdin(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    writer.stdin.as_mut().unwrap().write_all(&[1; 1000]).unwrap();
+    wait_until("the write", || fs::metadata(&path).is_ok_and(|file| file.len() == 1000));
+    cluster.ok(&["quota", "set", "/team", "--bytes", "10"]);
+    cluster.ok(&["mount", "--restart", text(&mount)]);
+    let is_synced = writer.wait().unwrap().success();
+    // A slow machine may have committed the bytes in time.
+    assert_eq!(cluster.ok(&["cat", "/team/file"]).len(), if is_synced { 1000 } else { 0 });
 }
 
 /// Writes and closes a file. Returns false if the quota has no room for its name or its bytes.

@@ -8,14 +8,14 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cairn_host::keeper::Keeper;
 use cairn_host::sd_notify::Stored;
 
 use crate::mounting::{can_mount, unmount};
 use crate::support::{Cluster, Killed, text};
-use crate::two_mounts::{MountPoint, TIMEOUT, open};
+use crate::two_mounts::{MountPoint, TIMEOUT, open, wait_until};
 
 /// A cluster with an ordinary mount, and one whose process is replaced.
 struct Mounts {
@@ -63,15 +63,6 @@ impl Mounts {
 impl Drop for Mounts {
     fn drop(&mut self) {
         let _ = Command::new("umount").args(["-f", "-l", "-c", "-i", text(&self.point)]).output();
-    }
-}
-
-#[track_caller]
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + 2 * TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "waited in vain for {what}");
-        thread::sleep(Duration::from_millis(10));
     }
 }
 

@@ -182,6 +182,12 @@ impl Delegations {
         has_room
     }
 
+    /// Returns the nearest directory with a quota above an inode; 0: there is none. `None`: the inode is not delegated.
+    pub(crate) fn quota_of(&self, inode: u64) -> Option<u64> {
+        let state = self.lock();
+        state.tree.directory_of(inode).map(|_| state.tree.quota_of(inode))
+    }
+
     /// Returns whether a delegated inode is below a quota.
     pub(crate) fn is_below_quota(&self, inode: u64) -> bool {
         self.lock().tree.quota_of(inode) != 0

@@ -47,13 +47,16 @@ impl File {
             return Err(ErrorCode::TooLarge.because(format!("an append of {} bytes", data.len())));
         }
         self.inode.client.channel.traffic().admit_write(self.user, data.len()).await;
-        if let Some(offset) = self.append_here(&data).await? {
+        let admission = self.admit(None, data.len() as u64).await?;
+        if admission.may_buffer()
+            && let Some(offset) = self.append_here(&data).await?
+        {
             return Ok(offset);
         }
         let File { inode, cred, descriptor, .. } = self.clone();
         let sent = SentAppend::new(&inode);
         owned(async move {
-            let _sent = sent;
+            let (_sent, _admission) = (sent, admission);
             let committed = inode.commit_all().await;
             // First, so that one loss fails one append.
             descriptor.check_quota(&mut inode.state())?;
@@ -62,11 +65,7 @@ impl File {
             if data.is_empty() {
                 return Ok(inode.attr().size);
             }
-            let class = lane_class(&inode.state().entry.attr());
-            let places = inode.client.place(class, Some(inode.number()), data).await?;
-            inode.state().note_unsynced(&places);
-            let extents = consecutive_extents(&places);
-            inode.client.persist(&extents).await?;
+            let (_places, extents) = inode.store(data).await?;
             let file = fs::FileCommit {
                 target: Some(fs::file_commit::Target::Inode(inode.number())),
                 extents,
@@ -111,6 +110,19 @@ impl File {
             client.release(length);
         }
         Ok(offset)
+    }
+}
+
+impl Inode {
+    /// Puts bytes on the datanodes' disks, for a commit of their own. Returns their places, which hold the chunks until then,
+    /// and their extents from offset 0.
+    pub(super) async fn store(&self, data: Bytes) -> Result<(Vec<ChunkRange>, Vec<fs::Extent>)> {
+        let class = lane_class(&self.state().entry.attr());
+        let places = self.client.place(class, Some(self.number()), data).await?;
+        self.state().note_unsynced(&places);
+        let extents = consecutive_extents(&places);
+        self.client.persist(&extents).await?;
+        Ok((places, extents))
     }
 }
 

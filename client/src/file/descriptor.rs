@@ -70,7 +70,8 @@ impl Descriptor {
             && self.rejected.check(&state.losses).is_some()
     }
 
-    /// As [`Descriptor::write_error`], for an append, whose offset the loss of a session does not concern.
+    /// As [`Descriptor::write_error`], but only for bytes over a quota: the loss of a session does not concern the
+    /// offset of an append.
     pub(super) fn check_quota(&self, state: &mut State) -> Result<()> {
         self.has_quota_error(state).then(|| self.write_error(state)).flatten().map_or(Ok(()), Err)
     }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::durable::ChunkEnds;
 use super::overlay::Overlay;
 use super::tail::Tail;
+use crate::allowance::Report;
 use crate::client::Client;
 use crate::errseq::ErrSeq;
 use crate::inode_table::{Entry, Source};
@@ -87,6 +88,9 @@ pub(super) struct State {
     pub(super) unconfirmed_updates: u64,
     /// Write-back errors; every descriptor that is open at the time has to report them.
     pub(super) losses: ErrSeq,
+    /// The quotas above the file, and the directory to ask for them at first ([`super::admit`]).
+    pub(super) quota: Option<Report>,
+    pub(super) created_in: Option<u64>,
     /// The lanes reserved for this file, and the sequential writes that earned them.
     pub(super) own_lanes: Option<OwnLanes>,
     pub(super) sequential_bytes: u64,
@@ -258,6 +262,8 @@ impl State {
             unconfirmed: None,
             unconfirmed_updates: 0,
             losses: ErrSeq::default(),
+            quota: None,
+            created_in: None,
             own_lanes: None,
             sequential_bytes: 0,
             sequential_end: 0,
@@ -290,6 +296,10 @@ impl State {
             tracing::debug!(inode, "file deleted: its uncommitted writes are discarded");
         } else {
             tracing::warn!(inode, %error, "write-back failed: written bytes are lost");
+        }
+        if let (ErrorCode::QuotaExceeded, Some(allowance)) = (error.code, self.allowance()) {
+            // Another client has used the room.
+            allowance.clear();
         }
         self.losses.record(error);
     }

@@ -4,6 +4,7 @@
 //! ([`overlay`]), and the layout of its committed bytes. [`mod@write`] moves written bytes into chunks,
 //! [`commit`] makes them visible, [`read`] puts the two together. Each has its methods of [`File`].
 
+mod admit;
 mod append;
 mod close;
 mod commit;

@@ -34,8 +34,9 @@ const MAX_SPANS: usize = 64 << 10;
 type AppendResults = mpsc::UnboundedSender<Result<()>>;
 
 impl File {
-    /// Writes into the buffer; waits when the dirty limit is reached. Own reads see the data at once. Fails for good
-    /// once changes of the file were lost with its delegation: the file has to be opened again.
+    /// Writes into the buffer; waits when the dirty limit is reached. Own reads see the data at once. Near the limit
+    /// of a quota, the bytes are committed before this returns, or rejected. Fails for good once
+    /// changes of the file were lost with its delegation: the file has to be opened again.
     pub async fn write_at(&self, offset: u64, mut data: Bytes) -> Result<()> {
         let inode = &self.inode;
         let end = offset.checked_add(data.len() as u64).filter(|&end| end <= MAX_FILE_SIZE);
@@ -54,11 +55,16 @@ impl File {
             if inode.is_streaming() {
                 inode.client.lanes.count_datanodes().await;
             }
-            inode.client.reserve_bytes(length).await?;
-            if is_space_scarce {
-                self.write_through(at, piece).await?;
-            } else if self.buffer(at, piece, None).await? {
-                inode.limit_spans().await?;
+            let admission = self.admit(Some(at), length).await?;
+            if !admission.may_buffer() {
+                self.write_checked(at, piece, admission).await?;
+            } else {
+                inode.client.reserve_bytes(length).await?;
+                if is_space_scarce {
+                    self.write_through(at, piece).await?;
+                } else if self.buffer(at, piece, None).await? {
+                    inode.limit_spans().await?;
+                }
             }
             at += length;
         }

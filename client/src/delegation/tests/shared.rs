@@ -99,8 +99,8 @@ async fn the_quota_is_filled_exactly_and_the_portion_goes_with_the_delegation() 
     team.set_quota(10, 1000).await;
     let directory = team.mkdir(team.directory).await;
     let file = team.create(directory, "large").await.unwrap();
-    file.write_at(0, vec![1; 1001].into()).await.unwrap();
-    assert_eq!(file.close().await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    assert_eq!(file.write_at(0, vec![1; 1001].into()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    file.close().await.unwrap();
     for number in 0..8 {
         team.create(directory, &format!("f{number}")).await.unwrap();
     }

@@ -17,12 +17,94 @@ async fn set_quota(cluster: &Cluster, bytes: u64) {
     cluster.set_quota(&root(), ask).await.unwrap();
 }
 
+/// Returns a file with bytes that were acknowledged, and for which the quota has no room any more.
+async fn beyond_quota(written: usize) -> (Group, Vec<Datanode>, Cluster, File) {
+    let (group, datanodes, cluster, file) = under_quota(1 << 20).await;
+    file.write_at(0, vec![1; written].into()).await.unwrap();
+    set_quota(&cluster, written as u64 - 1).await;
+    (group, datanodes, cluster, file)
+}
+
+#[tokio::test]
+async fn the_write_without_room_fails_and_nothing_else_does() {
+    let (group, _datanodes, _cluster, file) = under_quota(100_000).await;
+    let mut size = 0;
+    let refused = loop {
+        match file.write_at(size, vec![1; 3000].into()).await {
+            Ok(()) => size += 3000,
+            Err(error) => break error,
+        }
+        assert!(size <= 100_000);
+    };
+    assert_eq!((refused.code, size, file.attr().size), (ErrorCode::QuotaExceeded, 99_000, 99_000));
+    file.write_at(size, vec![2; 1000].into()).await.expect("these have room");
+    assert_eq!(file.write_at(200_000, vec![2; 1].into()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    file.write_at(0, vec![3; 10].into()).await.expect("overwriting adds nothing");
+    file.close().await.unwrap();
+    file.sync().await.unwrap();
+    assert_eq!(seen_by_others(&group, file.inode()).await, [&[3; 10][..], &[1; 98_990], &[2; 1000]].concat());
+}
+
+#[tokio::test]
+async fn writes_far_from_the_limit_are_buffered() {
+    let (_group, _datanodes, _cluster, file) = under_quota(100_000).await;
+    for number in 0..10 {
+        file.write_at(number * 1000, vec![1; 1000].into()).await.unwrap();
+    }
+    assert_eq!(file.dirty_bytes(), 10_000);
+}
+
+/// Writers of one client fill a quota together, with appends, holes and overwrites.
+#[tokio::test]
+async fn no_acknowledged_write_of_a_client_is_lost_to_its_other_writes() {
+    const LIMIT: u64 = 300_000;
+    for seed in 0..6 {
+        let (group, _datanodes) = small_cluster().await;
+        let cluster = if seed % 2 == 0 { group.client().await } else { connect(&group, delegating()).await };
+        let top = mkdir(&cluster).await;
+        set_quota(&cluster, LIMIT).await;
+        let below = fs::Mkdir { at: Some(at(top, "own")), mode: 0o755, ..Default::default() };
+        let below = cluster.mkdir(&root(), below).await.unwrap().inode;
+        let write = async |number: u64| {
+            let file = make_in(&cluster, [top, below][number as usize % 2], &format!("f{number}")).await;
+            let (mut random, mut expected, mut refusals) =
+                (StdRng::seed_from_u64(seed * 8 + number), vec![], 0);
+            while refusals < 5 {
+                let data = vec![random.random_range(1..=255_u8); random.random_range(1..9000)];
+                let (end, kind) = (expected.len(), random.random_range(0..5));
+                let offset = [end, end, end, end + 5000, random.random_range(0..=end)][kind];
+                let written = match kind {
+                    0 => file.append(data.clone().into()).await.map(drop),
+                    _ => file.write_at(offset as u64, data.clone().into()).await,
+                };
+                if let Err(error) = written {
+                    assert_eq!(error.code, ErrorCode::QuotaExceeded, "seed {seed}");
+                    refusals += 1;
+                    continue;
+                }
+                expected.resize(end.max(offset + data.len()), 0);
+                expected[offset..][..data.len()].copy_from_slice(&data);
+                assert_eq!(file.attr().size, expected.len() as u64, "seed {seed}");
+                assert!(file.read_at(0, 1 << 20).await.unwrap() == expected, "seed {seed}");
+            }
+            (file, expected)
+        };
+        let mut used = 0;
+        for (file, expected) in futures::future::join_all((0..4).map(write)).await {
+            used += file.sync().await.unwrap_or_else(|error| panic!("seed {seed}: {error}")).allocated;
+            assert!(seen_by_others(&group, file.inode()).await == expected, "seed {seed}");
+        }
+        assert!((LIMIT - 9000..=LIMIT).contains(&used), "seed {seed}: {used}");
+    }
+}
+
 #[tokio::test]
 async fn bytes_over_a_quota_are_rejected_and_reported_once() {
-    let (group, _datanodes, _cluster, file) = under_quota(100_000).await;
+    let (group, _datanodes, cluster, file) = under_quota(1 << 20).await;
     file.write_at(0, vec![1; 60_000].into()).await.unwrap();
     file.flush().await.unwrap();
     file.write_at(60_000, vec![2; 60_000].into()).await.unwrap();
+    set_quota(&cluster, 100_000).await;
     assert_eq!(file.sync().await.unwrap_err().code, ErrorCode::QuotaExceeded);
     file.flush().await.expect("reported already");
     assert_eq!(file.attr().size, 60_000, "rejected bytes are not shown any longer");
@@ -33,8 +115,7 @@ async fn bytes_over_a_quota_are_rejected_and_reported_once() {
 
 #[tokio::test]
 async fn a_quota_error_of_a_background_commit_is_reported_to_the_writer() {
-    let (_group, _datanodes, cluster, file) = under_quota(10).await;
-    file.write_at(0, vec![1; 11].into()).await.unwrap();
+    let (_group, _datanodes, cluster, file) = beyond_quota(11).await;
     assert_eq!(file.commit().await.unwrap_err().code, ErrorCode::QuotaExceeded);
     let more = file.write_at(11, vec![1; 1].into()).await.unwrap_err();
     assert_eq!(more.code, ErrorCode::QuotaExceeded, "further writes are rejected");
@@ -51,9 +132,8 @@ async fn a_quota_error_of_a_background_commit_is_reported_to_the_writer() {
 
 #[tokio::test]
 async fn a_program_that_never_syncs_can_write_again_once_the_quota_has_space() {
-    let (group, _datanodes, cluster, file) = under_quota(10).await;
+    let (group, _datanodes, cluster, file) = beyond_quota(11).await;
     let other = file.reopened();
-    file.write_at(0, vec![1; 11].into()).await.unwrap();
     assert_eq!(file.commit().await.unwrap_err().code, ErrorCode::QuotaExceeded);
     set_quota(&cluster, 11).await;
     let refused = file.write_at(0, vec![2; 11].into()).await.unwrap_err();

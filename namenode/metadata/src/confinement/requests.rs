@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Answer, Cred, LockMode, SetLock, answer, mutation, query};
 
-use crate::confinement::{Confinement, Position, require};
+use crate::confinement::{Confinement, Position, is_under_quota_of, require};
 use crate::error::{ApplyError, ApplyResult};
 use crate::namespace::resolve::resolve_with_mirror;
 use crate::store::{StoreError, Table, View};
@@ -123,6 +123,8 @@ pub(crate) fn admit_query(view: &dyn View, confinement: &Confinement, op: &query
         // See `Confinement::hide_outside`. Writers need the datanodes of the status.
         Op::ListSnapshots(_) | Op::ListSchedules(_) | Op::Status(_) | Op::ListSettings(_) => Ok(()),
         Op::StatFs(request) if records::inode(view, request.inode)?.is_none() => Ok(()),
+        // A writer asks for the room by its nearest quota, which may be above.
+        Op::StatFs(request) if is_under_quota_of(view, request.inode)? => Ok(()),
         Op::StatFs(request) => require(view, request.inode),
         Op::OpenFile(request) => require(view, request.inode),
         Op::GetLock(request) => require(view, request.inode),
