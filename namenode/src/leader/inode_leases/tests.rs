@@ -1,0 +1,190 @@
+
+use futures::FutureExt;
+
+use super::*;
+
+/// A leader whose predecessor's leases have lapsed, and streams of sessions 1 and 2.
+async fn leader() -> (InodeLeases, LeaseStream, LeaseStream) {
+    let leases = InodeLeases::default();
+    leases.lead();
+    tokio::time::advance(LAPSE).await;
+    let streams = (leases.begin_stream(1), leases.begin_stream(2));
+    (leases, streams.0, streams.1)
+}
+
+/// Returns the invalidations for a session, the number of the last one, and whether a change waits for
+/// them.
+fn sent(stream: &LeaseStream) -> (Vec<u64>, u64, bool) {
+    let mut batch = ReplyBatch::default();
+    stream.add_to(&mut batch);
+    (batch.invalidated, batch.invalidation, batch.acknowledge)
+}
+
+fn change(leases: &InodeLeases, command: (u64, u64), inode: u64) {
+    leases.invalidate(command, &[inode]);
+    leases.committed();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_waits_until_the_other_clients_know_it() {
+    let (leases, one, two) = leader().await;
+    let now = leases.latest_change();
+    assert_eq!(leases.grant(1, now, &[7, 8]), Some(0));
+    assert_eq!(leases.grant(2, now, &[7]), Some(0));
+    change(&leases, (1, 1), 7);
+    assert!(leases.must_wait((1, 1)) && leases.is_changing(&[7]) && !leases.is_changing(&[8]));
+    assert_eq!(sent(&one), (vec![7], 1, false), "also the client that makes it");
+    assert_eq!(sent(&two), (vec![7], 1, true));
+    assert!(leases.until_known((1, 1)).now_or_never().is_none());
+    assert!(leases.grant(2, leases.latest_change(), &[7]).is_none());
+    two.record_message(1);
+    assert!(!leases.is_changing(&[7]));
+    leases.until_known((1, 1)).await;
+    assert!(!leases.must_wait((1, 1)));
+    one.record_message(1);
+    change(&leases, (2, 1), 7);
+    assert!(!leases.must_wait((2, 1)), "nobody has a lease any more");
+}
+
+/// The second change finds no lease any more, but a client that still uses the state from before the first one.
+#[tokio::test(start_paused = true)]
+async fn a_change_waits_for_the_invalidations_of_earlier_ones() {
+    let (leases, one, two) = leader().await;
+    leases.grant(1, 0, &[7]).unwrap();
+    leases.grant(2, 0, &[7]).unwrap();
+    change(&leases, (1, 1), 7);
+    change(&leases, (3, 1), 7);
+    assert_eq!((sent(&one), sent(&two)), ((vec![7], 1, true), (vec![7], 1, true)));
+    two.record_message(1);
+    assert!(leases.until_known((3, 1)).now_or_never().is_none(), "client 1 has not applied its own change");
+    leases.until_known((1, 1)).await;
+    one.record_message(1);
+    leases.until_known((3, 1)).await;
+    change(&leases, (3, 2), 7);
+    assert!(!leases.must_wait((3, 2)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_changes_ask_each_holder_once_and_wake_for_the_last_ones_only() {
+    let (leases, ..) = leader().await;
+    let mut holders = Vec::new();
+    for session in 10..110 {
+        holders.push(leases.begin_stream(session));
+        leases.grant(session, 0, &[7]).unwrap();
+        tokio::time::advance(Duration::from_millis(1)).await;
+    }
+    change(&leases, (1, 1), 7);
+    assert!(holders.iter().all(|holder| sent(holder) == (vec![7], 1, true)));
+    change(&leases, (2, 1), 7);
+    assert!(holders.iter().all(|holder| sent(holder) == (vec![], 1, false)));
+    let mut waiting = Box::pin(leases.until_known((2, 1)));
+    assert!((&mut waiting).now_or_never().is_none());
+    holders[..98].iter().for_each(|holder| holder.record_message(1));
+    assert!(leases.lock().waiters.contains_key(&7));
+    holders[98..].iter().for_each(|holder| holder.record_message(1));
+    assert!(waiting.now_or_never().is_some());
+    leases.until_known((1, 1)).await;
+    let table = leases.lock();
+    assert!(table.awaited.is_empty() && table.unasked.is_empty() && table.changing.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_change_waits_until_the_silent_client_lapses_and_no_longer() {
+    let (leases, _silent, two) = leader().await;
+    let start = Instant::now();
+    leases.grant(1, 0, &[7]).unwrap();
+    tokio::time::advance(LAPSE / 2).await;
+    two.record_message(0);
+    leases.grant(2, 0, &[7]).unwrap();
+    leases.invalidate((3, 1), &[7, 8]);
+    assert!(leases.is_changing(&[8]), "a change is known as a whole");
+    tokio::join!(leases.until_known((3, 1)), async { two.record_message(1) });
+    assert_eq!(start.elapsed(), LAPSE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_client_holds_changes_up_once() {
+    let (leases, _one, _two) = leader().await;
+    leases.grant(1, 0, &[7, 8]).unwrap();
+    let start = Instant::now();
+    change(&leases, (2, 1), 7);
+    leases.until_stable(&[7]).await;
+    leases.until_known((2, 1)).await;
+    assert_eq!(start.elapsed(), LAPSE);
+    change(&leases, (2, 2), 8);
+    assert!(!leases.must_wait((2, 2)));
+    let mut unlinked = vec![7, 8, 9];
+    leases.retain_unleased(&mut unlinked);
+    assert_eq!(unlinked, [9], "it may have them open");
+    leases.forget_ended(&[2]);
+    let mut unlinked = vec![7, 8, 9];
+    leases.retain_unleased(&mut unlinked);
+    assert_eq!(unlinked, [7, 8, 9]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_answer_from_before_a_change_gives_no_lease() {
+    let (leases, ..) = leader().await;
+    let before = leases.latest_change();
+    leases.invalidate((2, 1), &[7]);
+    assert!(leases.grant(1, leases.latest_change(), &[7]).is_none(), "no view shows the change yet");
+    leases.committed();
+    assert!(leases.grant(1, before, &[7]).is_none());
+    assert!(leases.grant(1, leases.latest_change(), &[7]).is_some());
+    for inode in 0..=RECENT_CHANGES as u64 {
+        change(&leases, (2, inode), 100 + inode);
+    }
+    assert!(leases.grant(1, before, &[8]).is_none(), "the changes since are not known any more");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_answers_no_change_before_older_leases_have_lapsed() {
+    let leases = InodeLeases::default();
+    leases.lead();
+    let start = Instant::now();
+    change(&leases, (1, 1), 7);
+    assert!(leases.must_wait((1, 1)));
+    assert!(leases.must_wait((2, 1)), "the previous leader may have applied it");
+    leases.until_known((1, 1)).await;
+    assert_eq!(start.elapsed(), LAPSE);
+    assert!(!leases.must_wait((2, 1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_steps_down_answers_no_change_before_its_leases_have_lapsed() {
+    let (leases, one, _two) = leader().await;
+    leases.grant(1, 0, &[7, 8]).unwrap();
+    change(&leases, (2, 1), 7);
+    let (start, mut waiting) = (Instant::now(), Box::pin(leases.until_known((2, 1))));
+    assert!((&mut waiting).now_or_never().is_none());
+    leases.follow();
+    change(&leases, (1, 1), 8);
+    assert!(leases.must_wait((1, 1)), "nor one of the client that has the lease");
+    let mut batch = ReplyBatch::default();
+    one.add_to(&mut batch);
+    assert_eq!(batch.trust_ms, 0);
+    waiting.await;
+    assert_eq!(start.elapsed(), LAPSE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_stream_begins_without_leases() {
+    let (leases, old, _) = leader().await;
+    leases.grant(1, 0, &[7]).unwrap();
+    let new = leases.begin_stream(1);
+    change(&leases, (2, 1), 7);
+    assert!(!leases.must_wait((2, 1)));
+    leases.grant(1, leases.latest_change(), &[8]).unwrap();
+    change(&leases, (2, 2), 8);
+    assert_eq!(sent(&old), (vec![], 0, false));
+    assert_eq!(sent(&new), (vec![8], 1, true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_oldest_lease_of_a_session_ends_when_there_are_too_many() {
+    let (leases, one, _) = leader().await;
+    let inodes: Vec<u64> = (1..=SESSION_LEASES as u64 + 1).collect();
+    leases.grant(1, 0, &inodes).unwrap();
+    assert_eq!(sent(&one), (vec![1], 1, false));
+    assert_eq!(leases.lock().leases.len(), SESSION_LEASES);
+}
