@@ -12,6 +12,8 @@ cairn_ops::settings! {
     pub struct Config {
         /// Listening address for clients.
         listen: SocketAddr = (Ipv4Addr::LOCALHOST, 9000).into(), "";
+        /// Host name under which clients reach it; else the listening address, or this host's name if that is a wildcard.
+        advertise: String = String::new(), "";
         /// Address of the HTTP server with metrics; off unless set.
         http: Option<SocketAddr> = None, "";
         /// Host names that the HTTP server with metrics accepts, besides IP addresses.
@@ -69,6 +71,12 @@ impl Config {
             ));
         }
         let is_host = |name: &String| !name.is_empty() && !name.contains([':', '/', ' ']);
+        if !self.advertise.is_empty() && !is_host(&self.advertise) {
+            return invalid(format!(
+                "advertise: {:?} is not a host name; the port is that of `listen`",
+                self.advertise
+            ));
+        }
         if let Some(name) = self.domains.iter().find(|name| !is_host(name)) {
             return invalid(format!("domains: {name:?} is not a host name; ports are left out"));
         }
@@ -89,6 +97,7 @@ mod tests {
             (Config { access_keys: vec!["anna:ID:short".into()], ..Config::default() }, "key 1"),
             (Config { access_keys: vec!["anna:ID:long enough".into(); 2], ..Config::default() }, "key 2"),
             (Config { directory: "data".into(), ..Config::default() }, "\"data\""),
+            (Config { advertise: "http://s3.example".into(), ..Config::default() }, "advertise"),
             (Config { domains: vec!["s3.example:9000".into()], ..Config::default() }, "s3.example:9000"),
         ];
         for (config, named) in cases {

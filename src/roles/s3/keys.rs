@@ -152,6 +152,7 @@ async fn numbers(client: &Client, name: Option<&str>) -> Result<(u32, u32)> {
 pub(super) fn endpoint(config: &Config) -> String {
     let scheme = if config.https.is_some() { "https" } else { "http" };
     let host = match config.listen.ip() {
+        _ if !config.advertise.is_empty() => config.advertise.clone(),
         ip if ip.is_unspecified() => client::host_name(),
         IpAddr::V6(ip) => format!("[{ip}]"),
         ip => ip.to_string(),
@@ -201,5 +202,7 @@ mod tests {
         assert_eq!(of("127.0.0.1:9000"), "http://127.0.0.1:9000");
         assert_eq!(of("[::1]:9000"), "http://[::1]:9000");
         assert_eq!(of("0.0.0.0:9000"), format!("http://{}:9000", client::host_name()));
+        let advertised = Config { advertise: "s3.example".into(), ..Config::default() };
+        assert_eq!(endpoint(&advertised), "http://s3.example:9000");
     }
 }

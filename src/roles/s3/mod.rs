@@ -34,6 +34,9 @@ struct Settings {
     /// Listening address for clients
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
+    /// Advertised host name (else the listening address, or this host's name if that is a wildcard)
+    #[arg(long, value_name = "HOST")]
+    advertise: Option<String>,
     /// Address of the HTTP server with metrics
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
@@ -63,6 +66,7 @@ async fn serve(connection: Connection, settings: Settings) -> Result<()> {
     let file = File::named(connection.config.as_deref())?;
     let mut config = file.s3.unwrap_or_default();
     config.listen = settings.listen.unwrap_or(config.listen);
+    config.advertise = settings.advertise.unwrap_or(config.advertise);
     config.http = settings.http.or(config.http);
     config.https = settings.https.or(config.https);
     config.directory = settings.directory.unwrap_or(config.directory);

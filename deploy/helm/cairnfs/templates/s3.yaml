@@ -32,6 +32,7 @@ spec:
           args:
             - s3
             - --listen=0.0.0.0:9000
+            - --advertise={{ include "cairnfs.domain" $this }}
             - --http=0.0.0.0:9080
             {{- if .Values.s3.httpsSecret }}
             - --https=/https
