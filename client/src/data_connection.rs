@@ -150,7 +150,8 @@ impl FrameWriter {
             }
             IoSlice::advance_slices(&mut left, written);
         }
-        Ok(())
+        // TLS keeps what a full socket has not taken until the next write, and none may follow before the answer.
+        self.stream.flush().await.map_err(connection_error)
     }
 }
 
@@ -163,4 +164,22 @@ pub(crate) fn encode_frame(request: RequestId, kind: request::Kind, payload: &[B
 
 fn connection_error(error: std::io::Error) -> Error {
     ErrorCode::Unavailable.because(format!("connection to the datanode: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use tokio::io::{BufWriter, duplex, split};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_frame_is_sent_whole_through_a_stream_that_buffers() {
+        let (near, mut far) = duplex(100);
+        let mut writer = FrameWriter { stream: split(Box::new(BufWriter::new(near)) as Stream).1 };
+        writer.send_encoded(&[Bytes::from_static(b"head"), Bytes::from_static(b"tail")]).await.unwrap();
+        let mut received = [0; 8];
+        far.read_exact(&mut received).now_or_never().expect("no byte is held back").unwrap();
+        assert_eq!(&received, b"headtail");
+    }
 }
