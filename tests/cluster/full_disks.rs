@@ -167,7 +167,11 @@ fn a_small_write_without_space_fails_and_the_old_content_stays() {
     }
     small.cluster.ok(&["rm", "/0", "/1"]);
     small.cluster.wait_for("space", |status| status["available"].as_u64() > Some(MIB as u64));
-    assert!(shell(&small.point, "echo 'new content' > settings"));
+    // The space stays available while the garbage is purged, deleted and reported as free.
+    small.cluster.wait_for("the deletion", |status| {
+        assert!(shell(&small.point, "echo 'new content' > settings"), "{status}");
+        status["used"].as_u64() < Some(29 * MIB as u64)
+    });
     assert_eq!(fs::read(small.point.join("settings")).expect("a file"), b"new content\n");
     small.down();
 }

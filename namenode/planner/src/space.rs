@@ -71,6 +71,24 @@ pub struct Reclaimable {
     counting: [BTreeMap<u32, u64>; 2],
     /// Results of the last complete passes.
     counted: [BTreeMap<u32, u64>; 2],
+    forecasts: BTreeMap<u32, Forecast>,
+}
+
+/// What a datanode will have free. A pass and a heartbeat learn of a deletion at different times, so the sum of their
+/// figures would count the same bytes twice, or not at all.
+#[derive(Debug, Clone, Copy)]
+struct Forecast {
+    garbage: u64,
+    /// The garbage, and the bytes that were free beside it.
+    free: u64,
+    /// Since when passes find less garbage than the datanode has yet to report as free.
+    purged_ms: Option<u64>,
+}
+
+impl Forecast {
+    fn available(&self, reported: u64) -> u64 {
+        self.free.clamp(reported, reported.saturating_add(self.garbage))
+    }
 }
 
 /// The two kinds of garbage, which are counted in passes of their own.
@@ -107,10 +125,31 @@ impl Reclaimable {
         self.counted[kind as usize] = std::mem::take(&mut self.counting[kind as usize]);
     }
 
+    /// Updates the forecasts, right after a pass over the dead chunks. `patience_ms` returns for how long purged garbage
+    /// still counts on a datanode that has not reported its space as free.
+    pub fn forecast(&mut self, nodes: &Nodes, now_ms: u64, patience_ms: impl Fn(u32) -> u64) {
+        let earlier = std::mem::take(&mut self.forecasts);
+        for (&id, node) in nodes {
+            let mut garbage = self.counted.iter().filter_map(|bytes| bytes.get(&id)).sum();
+            let mut purged_ms = None;
+            if let Some(last) = earlier.get(&id) {
+                let unreported = last.available(node.available) - node.available;
+                let since_ms = last.purged_ms.unwrap_or(now_ms);
+                if unreported > garbage && now_ms.saturating_sub(since_ms) < patience_ms(id) {
+                    (garbage, purged_ms) = (unreported, Some(since_ms));
+                }
+            }
+            if garbage > 0 {
+                let free = node.available.saturating_add(garbage);
+                self.forecasts.insert(id, Forecast { garbage, free, purged_ms });
+            }
+        }
+    }
+
     /// Returns the free bytes of a datanode once its garbage is gone.
     fn available(&self, id: u32, node: &Node) -> u64 {
-        let garbage = self.counted.iter().filter_map(|bytes| bytes.get(&id)).sum();
-        node.available.saturating_add(garbage).min(node.capacity)
+        let forecast = self.forecasts.get(&id);
+        forecast.map_or(node.available, |forecast| forecast.available(node.available)).min(node.capacity)
     }
 
     /// Returns the datanodes as they are once their garbage is gone.
@@ -303,9 +342,44 @@ mod tests {
             garbage.count(kind, &Chunk { stripe, ..chunk(0, 0, ChunkState::Sealed) }, true, 80);
         }
         let before = nodes(&[(10, 1000), (950, 1000), (5, 1000)]);
+        garbage.forecast(&before, 0, |_| 0);
         assert_eq!(garbage.without(&before), before, "the pass goes on");
         kinds.into_iter().for_each(|kind| garbage.end(kind));
+        garbage.forecast(&before, 0, |_| 0);
         assert_eq!(garbage.without(&before), nodes(&[(140, 1000), (1000, 1000), (5, 1000)]));
+    }
+
+    /// Returns the free bytes after each step, of a second: the garbage that a pass finds, if one ends, and the reported bytes.
+    fn free_bytes(steps: &[(Option<u64>, u64)]) -> Vec<u64> {
+        let mut garbage = Reclaimable::default();
+        let step = |(second, &(found, reported)): (u64, &(Option<u64>, u64))| {
+            let nodes = nodes(&[(reported, 1000)]);
+            if let Some(length) = found {
+                let state = ChunkState::Sealed.into();
+                let chunk = Chunk { state, length, replicas: vec![1], ..Chunk::default() };
+                garbage.count(GarbageKind::Dead, &chunk, true, 0);
+                garbage.end(GarbageKind::Dead);
+                garbage.forecast(&nodes, second * 1000, |_| 2000);
+            }
+            garbage.without(&nodes)[&1].available
+        };
+        (0..).zip(steps).map(step).collect()
+    }
+
+    #[test]
+    fn garbage_counts_once_while_it_is_deleted() {
+        let pass_first = [(Some(100), 10), (Some(0), 10), (Some(0), 60), (None, 110), (Some(0), 110)];
+        assert_eq!(free_bytes(&pass_first), [110; 5]);
+        let report_first = [(Some(100), 10), (None, 60), (None, 110), (Some(0), 110)];
+        assert_eq!(free_bytes(&report_first), [110; 4]);
+    }
+
+    #[test]
+    fn a_forecast_hides_no_writes_and_ends_if_nothing_is_freed() {
+        assert_eq!(free_bytes(&[(Some(100), 50), (Some(100), 20), (Some(0), 120)]), [150, 120, 120]);
+        assert_eq!(free_bytes(&[(Some(100), 10), (Some(0), 110), (None, 30)]), [110, 110, 30]);
+        let lost = [(Some(100), 10), (Some(0), 10), (Some(0), 10), (Some(0), 10), (Some(0), 10)];
+        assert_eq!(free_bytes(&lost), [110, 110, 110, 10, 10]);
     }
 
     proptest! {

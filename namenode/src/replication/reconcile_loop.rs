@@ -218,7 +218,7 @@ fn count(
             let live_percent = reclaimed_below(leader);
             leader.reclaim.count_range(
                 (kind, range, read),
-                &leader.meta,
+                (&leader.meta, &leader.replicas),
                 live_percent,
                 &leader.purges.released,
                 now,

@@ -84,7 +84,7 @@ impl SpaceReclaim {
     pub fn count_range(
         &mut self,
         (kind, range, records): (GarbageKind, &ScannedRange, &Records),
-        meta: &Meta,
+        (meta, replicas): (&Meta, &Replicas),
         live_percent: u64,
         released: &ReleasedChunks,
         (now_ms, now_ns): (u64, i64),
@@ -106,6 +106,14 @@ impl SpaceReclaim {
         }
         if range.next == 0 && kind == GarbageKind::Dead {
             self.named.1 = self.named.0;
+            let patience_ms = |node| {
+                if is_freeing(replicas, &self.deleted_ms, node, now_ms) {
+                    RECLAIM_TIMEOUT_MS
+                } else {
+                    NEWS_MS
+                }
+            };
+            self.garbage.forecast(&replicas.registry.nodes, now_ms, patience_ms);
         }
     }
 
@@ -158,13 +166,8 @@ impl SpaceReclaim {
     ) -> bool {
         let mut full = replicas.registry.nodes.iter().filter(|(_, node)| is_full(node));
         chosen < request.replicas
-            && (full.any(|(node, _)| is_deleting(replicas, *node) || self.has_deleted(*node, now_ms))
+            && (full.any(|(node, _)| is_freeing(replicas, &self.deleted_ms, *node, now_ms))
                 || self.finds_garbage_for(&replicas.registry.nodes, chosen, request))
-    }
-
-    /// Whether a datanode may have free space that it has not reported yet.
-    fn has_deleted(&self, node: u32, now_ms: u64) -> bool {
-        self.deleted_ms.get(&node).is_some_and(|at_ms| now_ms.saturating_sub(*at_ms) < NEWS_MS)
     }
 
     /// Whether more than `chosen` datanodes have space once the garbage is deleted.
@@ -210,6 +213,12 @@ fn is_full(node: &Node) -> bool {
 fn is_deleting(replicas: &Replicas, node: u32) -> bool {
     let entry = replicas.registry.datanodes.get(&node);
     replicas.orders.deletes(node) > 0 || entry.is_some_and(|entry| !entry.deletes.is_empty())
+}
+
+/// Whether a datanode is deleting replicas, or may have free space that it has not reported yet.
+fn is_freeing(replicas: &Replicas, deleted_ms: &BTreeMap<u32, u64>, node: u32, now_ms: u64) -> bool {
+    is_deleting(replicas, node)
+        || deleted_ms.get(&node).is_some_and(|at_ms| now_ms.saturating_sub(*at_ms) < NEWS_MS)
 }
 
 /// Describes the data that could be deleted to free space.

@@ -132,7 +132,7 @@ async fn a_writer_waits_for_what_was_removed_before_it_asked() {
             let read = Records(chunks.iter().map(|(id, chunk)| (*id, Some(chunk.clone()))).collect());
             reclaim.count_range(
                 (GarbageKind::Dead, &range, &read),
-                &meta,
+                (&meta, &leader.replicas),
                 0,
                 &ReleasedChunks::default(),
                 (now_ms, removed.dead_since_ns),
