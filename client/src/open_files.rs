@@ -76,9 +76,9 @@ impl OpenFiles {
         *self.lost.lock() = Some(error);
     }
 
-    /// Whether a file that is not open any more has lost bytes, and that was not reported.
-    pub(crate) fn has_unreported_error(&self) -> bool {
-        self.lost.lock().is_some()
+    /// Returns the latest loss of bytes in a file that is not open any more, if it was not reported.
+    pub(crate) fn unreported_error(&self) -> Option<Error> {
+        self.lost.lock().clone()
     }
 
     /// Returns a loss of written bytes that was not reported: the latest in open files, or else in closed ones.

@@ -51,9 +51,9 @@ impl Cluster {
         self.client().namespace.delegations.losses()
     }
 
-    /// Whether writes to a file that is closed by now are lost, which only [`Cluster::flush`] or [`Cluster::close`] can report.
-    pub fn has_loss_of_closed_file(&self) -> bool {
-        self.client().open_files.has_unreported_error()
+    /// Returns a loss of writes to a file that is closed by now, which only [`Cluster::flush`] or [`Cluster::close`] can report.
+    pub fn loss_of_closed_file(&self) -> Option<Error> {
+        self.client().open_files.unreported_error()
     }
 
     /// Records that a predecessor had such a loss to report.

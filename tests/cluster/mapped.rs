@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::ptr;
 
-use crate::mounting::mounted;
+use crate::mounting::{mounted, retry_while_busy};
 use crate::support::text;
 
 const MIB: usize = 1 << 20;
@@ -108,4 +108,22 @@ fn assert_same(one: &Path, other: &Path) {
         other.read_exact_at(&mut right, at * MIB as u64).unwrap();
         assert!(left == right, "they differ in MiB {at}");
     }
+}
+
+#[test]
+fn the_unmount_reports_why_writes_after_the_last_close_are_lost_also_after_a_restart() {
+    let Some((cluster, mount)) = mounted() else { return };
+    cluster.ok(&["mkdir", "/team"]);
+    cluster.ok(&["quota", "set", "/team", "--bytes", "10"]);
+    let file = OpenOptions::new().read(true).write(true).create_new(true).open(mount.join("team/sparse"));
+    let mut mapping = Mapping::of(&file.unwrap(), MIB);
+    mapping.write(0, &[7; 100]);
+    drop(mapping);
+    cluster.ok(&["mount", "--restart", text(&mount)]);
+    assert_eq!(cluster.ok(&["cat", "/team/sparse"]).find('\u{7}'), None);
+    let unmounted = retry_while_busy(|| cluster.run(&["umount", text(&mount)]));
+    let printed = String::from_utf8_lossy(&unmounted.stderr);
+    assert!(!unmounted.status.success() && printed.contains("quota exceeded"), "{printed}");
+    drop(cluster);
+    fs::remove_dir(&mount).expect("the mount point is free again");
 }

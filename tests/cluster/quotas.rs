@@ -110,15 +110,18 @@ fn bytes_that_lose_their_room_are_reported_and_hold_up_no_restart() {
     // In a process of its own: a child of this one would close its copy of the descriptor, which commits the bytes.
     let mut writer = Command::new("dd")
         .args([&format!("of={}", text(&path)), "bs=1000", "conv=fsync"])
+        .env("LC_ALL", "C")
         .stdin(Stdio::piped())
-        .stderr(Stdio::null())
+        .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     writer.stdin.as_mut().unwrap().write_all(&[1; 1000]).unwrap();
     wait_until("the write", || fs::metadata(&path).is_ok_and(|file| file.len() == 1000));
     cluster.ok(&["quota", "set", "/team", "--bytes", "10"]);
     cluster.ok(&["mount", "--restart", text(&mount)]);
-    let is_synced = writer.wait().unwrap().success();
+    let ended = writer.wait_with_output().unwrap();
+    let (is_synced, printed) = (ended.status.success(), String::from_utf8_lossy(&ended.stderr));
+    assert!(is_synced || printed.contains("Disk quota exceeded"), "{printed}");
     // A slow machine may have committed the bytes in time.
     assert_eq!(cluster.ok(&["cat", "/team/file"]).len(), if is_synced { 1000 } else { 0 });
 }

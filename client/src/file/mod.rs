@@ -183,7 +183,7 @@ impl File {
     }
 
     /// Fails if written bytes were lost that this descriptor has not reported, and does not count that as a report.
-    pub(crate) fn check_losses(&self) -> Result<()> {
+    pub fn check_losses(&self) -> Result<()> {
         self.descriptor.check(&self.inode.state()).cloned().map_or(Ok(()), Err)
     }
 

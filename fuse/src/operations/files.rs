@@ -318,8 +318,12 @@ impl MountState {
             if landed != write.offset && !handle.uncached {
                 self.invalidate_misplaced(handle.file.inode());
             }
-        } else {
-            handle.file.write_at(write.offset, data).await?;
+        } else if let Err(error) = handle.file.write_at(write.offset, data).await {
+            if write.from_cache && handle.was_closed.load(Ordering::Acquire) {
+                // The kernel tells only open descriptors, and the mapping may have none left.
+                handle.file.record_loss(error.clone());
+            }
+            return Err(error);
         }
         self.check_locks_after_write(handle)?;
         if write.from_cache && self.cluster.sessions_lost() != sessions_lost {

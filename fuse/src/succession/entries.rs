@@ -2,7 +2,7 @@
 //! (`docs/formats/ledger.md`).
 
 use bytes::Bytes;
-use cairn_proto::fs::LockRange;
+use cairn_proto::fs::{self, LockRange};
 use prost::Message;
 
 /// The kinds of entries.
@@ -19,7 +19,6 @@ pub(crate) const ALIAS: u64 = 7;
 /// Whether changes of names or of closed files would be lost with the process.
 pub(crate) const UNSYNCED_NAMES: u64 = 8;
 pub(crate) const LEFT: u64 = 9;
-/// Whether the unmount has to report that writes to a closed file are lost.
 pub(crate) const UNREPORTED_LOSS: u64 = 10;
 /// By the ids of a thread and its user: it has made delegated changes that may not be applied.
 pub(crate) const UNSYNCED_THREAD: u64 = 11;
@@ -81,6 +80,9 @@ pub(crate) struct FileEntry {
     /// Writes under a lock are lost: the file cannot be opened until this handle is closed.
     #[prost(bool, tag = "6")]
     pub bars_opens: bool,
+    /// A quota is why writes are lost. It counts only beside a [`LeftEntry`].
+    #[prost(bool, tag = "7")]
+    pub is_over_quota: bool,
 }
 
 /// An open directory, with the names of the latest reply: the kernel goes on anywhere in them.
@@ -109,6 +111,16 @@ pub(crate) struct LocksEntry {
     pub handles: Vec<u64>,
     #[prost(bool, tag = "4")]
     pub is_releasing: bool,
+}
+
+/// What the unmount has to report.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct UnreportedLossEntry {
+    /// Writes to a closed file are lost.
+    #[prost(bool, tag = "1")]
+    pub is_lost: bool,
+    #[prost(message, optional, tag = "2")]
+    pub cause: Option<fs::Error>,
 }
 
 /// The process has left in good order: all requests that it has read are answered, except these.

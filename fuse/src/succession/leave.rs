@@ -140,7 +140,12 @@ impl MountState {
             return Ok(None);
         }
         // What stays marked is lost already, and the successor reports it in this process's place.
-        files.iter().for_each(|handle| handle.note_change());
+        for handle in &files {
+            handle.note_change();
+            let is_over_quota =
+                handle.file.check_losses().is_err_and(|loss| loss.code == ErrorCode::QuotaExceeded);
+            handle.entry.update(|entry| entry.is_over_quota = is_over_quota);
+        }
         self.unsynced_names.set();
         self.update_ledger();
         self.ledger.put(

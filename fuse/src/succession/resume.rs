@@ -12,11 +12,13 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use cairn_client::{Cluster, Handle};
 use cairn_host::sd_notify::Stored;
-use cairn_proto::{ErrorCode, Result};
+use cairn_proto::{Error, ErrorCode, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::KEPT_FILES;
-use super::entries::{self, DirectoryEntry, FileEntry, LeftEntry, LocksEntry, MountEntry, SessionsEntry};
+use super::entries::{
+    self, DirectoryEntry, FileEntry, LeftEntry, LocksEntry, MountEntry, SessionsEntry, UnreportedLossEntry,
+};
 use super::incomplete::{Incomplete, with_lost_locks};
 use super::ledger::{Key, Ledger, Recorded};
 use super::unsynced::lost;
@@ -42,7 +44,7 @@ pub struct Inheritance {
     sessions: Vec<u64>,
     has_lost_names: bool,
     unsynced_threads: Vec<(Key, bool)>,
-    has_unreported_loss: bool,
+    unreported_loss: Option<Error>,
     received: SystemTime,
     /// `None`: the process has crashed.
     left: Option<LeftEntry>,
@@ -87,6 +89,7 @@ impl Inheritance {
         // A new session is recorded a moment after its first locks.
         let sessions: BTreeSet<u64> =
             locks.iter().map(|(_, held)| held.session).chain(recorded.sessions).collect();
+        let loss: UnreportedLossEntry = only(ledger.all(entries::UNREPORTED_LOSS)?).unwrap_or_default();
         Ok(Inheritance {
             device: Device::new(device, mount.root),
             files: ledger.all(entries::FILE)?,
@@ -94,7 +97,9 @@ impl Inheritance {
             aliases: ledger.all(entries::ALIAS)?,
             sessions: sessions.into_iter().collect(),
             has_lost_names: only(ledger.all(entries::UNSYNCED_NAMES)?).unwrap_or(false),
-            has_unreported_loss: only(ledger.all(entries::UNREPORTED_LOSS)?).unwrap_or(false),
+            unreported_loss: loss
+                .is_lost
+                .then(|| loss.cause.map_or_else(|| lost("writes to a closed file"), Into::into)),
             unsynced_threads: ledger.all(entries::UNSYNCED_THREAD)?,
             received: SystemTime::now(),
             left: only(ledger.all(entries::LEFT)?),
@@ -149,8 +154,8 @@ impl Inheritance {
         if self.has_lost_names {
             cluster.inherit_loss(lost("changes of names or of closed files"));
         }
-        if self.has_unreported_loss {
-            cluster.inherit_loss_of_closed_file(lost("writes to a closed file"));
+        if let Some(loss) = &self.unreported_loss {
+            cluster.inherit_loss_of_closed_file(loss.clone());
         }
         let open = |(key, file): (Key, FileEntry)| async move {
             match cluster.open_handle(file.inode).await {
@@ -178,7 +183,11 @@ impl Inheritance {
         let Claim { session, inherited, files } = claim;
         let mount =
             MountState::new(cluster, options, (self.device, &self.mount), self.ledger, self.has_lost_names);
-        self.files.iter_mut().for_each(|(_, entry)| entry.has_lost_names |= self.has_lost_names);
+        for (_, entry) in &mut self.files {
+            entry.has_lost_names |= self.has_lost_names;
+            // After a crash, the mark is that of an earlier restart.
+            entry.is_over_quota &= self.left.is_some();
+        }
         self.directories.iter_mut().for_each(|(_, entry)| entry.has_lost_names |= self.has_lost_names);
         self.files = with_lost_locks(
             self.files,
@@ -247,6 +256,8 @@ impl MountState {
     ) -> BTreeSet<u64> {
         let unsynced: BTreeSet<u64> =
             entries.iter().filter(|(_, file)| file.is_unsynced).map(|(_, file)| file.inode).collect();
+        let over_quota: BTreeSet<u64> =
+            entries.iter().filter(|(_, file)| file.is_over_quota).map(|(_, file)| file.inode).collect();
         for &(key, entry) in entries {
             // Every descriptor of the file has to report the loss, also after another crash.
             let entry = FileEntry { is_unsynced: unsynced.contains(&entry.inode), ..entry };
@@ -254,7 +265,9 @@ impl MountState {
                 self.gone_files.insert_as(key[1], Recorded::new(&self.ledger, key, entry));
                 continue;
             };
-            if entry.is_unsynced {
+            if over_quota.contains(&entry.inode) {
+                file.record_loss(ErrorCode::QuotaExceeded.because("writes before a restart of the mount"));
+            } else if entry.is_unsynced {
                 file.record_loss(lost("writes"));
             }
             // The kernel has a size of its own, which a byte stored at the end must not overwrite: it may be mapped.

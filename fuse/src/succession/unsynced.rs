@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::Mutex;
 
-use super::entries::{SESSIONS, SessionsEntry, UNREPORTED_LOSS, UNSYNCED_NAMES, UNSYNCED_THREAD};
+use super::entries::{
+    SESSIONS, SessionsEntry, UNREPORTED_LOSS, UNSYNCED_NAMES, UNSYNCED_THREAD, UnreportedLossEntry,
+};
 use super::ledger::{Ledger, Recorded};
 use crate::credentials::Caller;
 use crate::handles::{DirectoryHandle, FileHandle};
@@ -143,7 +145,8 @@ impl MountState {
                 handle.note_synced(changes);
             }
         }
-        self.ledger.put([UNREPORTED_LOSS, 0, 0], &self.cluster.has_loss_of_closed_file());
+        let cause = self.cluster.loss_of_closed_file().map(Into::into);
+        self.ledger.put([UNREPORTED_LOSS, 0, 0], &UnreportedLossEntry { is_lost: cause.is_some(), cause });
         self.settle_names();
         if let Some(session) = self.cluster.session_id() {
             self.ledger.put([SESSIONS, 0, 0], &SessionsEntry { sessions: vec![session] });
