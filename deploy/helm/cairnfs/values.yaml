@@ -26,6 +26,8 @@ replication: 3
 
 namenodes:
   replicas: 3
+  # To lower `replicas`, take the last ones out of the cluster, and repeat the new number here.
+  shrinkTo: 0
   # Of their volumes. Kubernetes lets neither change later. Without a class, the default one.
   storageClass: ""
   size: 10Gi
@@ -40,6 +42,7 @@ namenodes:
 
 datanodes:
   replicas: 3
+  shrinkTo: 0
   storageClass: ""
   size: 100Gi
   # false lets several share a node: one for each disk. Replicas are spread over nodes in any case.
@@ -78,7 +81,7 @@ csi:
   enabled: true
   # Else image.tag.
   tag: ""
-  # The directory of the cluster that has the volumes.
+  # The directory of the cluster that has the volumes. It cannot change while there are any.
   root: /volumes
   kubeletDir: /var/lib/kubelet
   controller:

@@ -24,6 +24,29 @@
   (and $values.storageClass.default (not (and $values.namenodes.storageClass $values.datanodes.storageClass)))) }}
 {{- fail "the cluster would be stored in itself: set namenodes.storageClass and datanodes.storageClass to a class of local volumes" }}
 {{- end }}
+{{- range $role := list "namenode" "datanode" }}
+{{- $wanted := get $values (print $role "s") }}
+{{- $present := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" $.Release.Namespace (print $.Release.Name "-" $role)) }}
+{{- if and (lt (int $wanted.replicas) (int $present)) (ne (int $wanted.shrinkTo) (int $wanted.replicas)) }}
+{{- fail (printf "%ss.replicas would fall from %v to %v: the cluster may need these pods; take them out of it first (docs/kubernetes.md), then set %ss.shrinkTo=%v" $role $present $wanted.replicas $role $wanted.replicas) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- if $values.csi.enabled }}
+{{- $controller := lookup "apps/v1" "Deployment" .Release.Namespace (print .Release.Name "-csi-controller") }}
+{{- range $container := dig "spec" "template" "spec" "containers" list $controller }}
+{{- range $argument := $container.args }}
+{{- $root := trimPrefix "--root=" $argument }}
+{{- if and (ne $root $argument) (ne $root $values.csi.root) }}
+{{- range (lookup "v1" "PersistentVolume" "" "").items }}
+{{- if and (eq (dig "spec" "csi" "driver" "" .) "csi.cairnfs") (eq (dig "spec" "csi" "volumeAttributes" "path" "" .) (printf "%s/%s/data" $root (dig "spec" "csi" "volumeHandle" "" .))) }}
+{{- fail (printf "csi.root cannot change: the volume %s is in %s, where the driver would not expand or delete it any more; keep the root" .metadata.name $root) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- end }}
 
 {{- with $values.csi.sidecars }}
