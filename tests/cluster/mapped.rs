@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::ptr;
 
-use crate::mounting::{mounted, retry_while_busy};
+use crate::mounting::{mounted, retry_while_busy, unmount};
 use crate::support::text;
 
 const MIB: usize = 1 << 20;
@@ -115,15 +115,45 @@ fn the_unmount_reports_why_writes_after_the_last_close_are_lost_also_after_a_res
     let Some((cluster, mount)) = mounted() else { return };
     cluster.ok(&["mkdir", "/team"]);
     cluster.ok(&["quota", "set", "/team", "--bytes", "10"]);
-    let file = OpenOptions::new().read(true).write(true).create_new(true).open(mount.join("team/sparse"));
-    let mut mapping = Mapping::of(&file.unwrap(), MIB);
-    mapping.write(0, &[7; 100]);
-    drop(mapping);
+    let path = mount.join("team/sparse");
+    let writer = std::thread::spawn(move || {
+        // Or a process that another test starts could get a copy of the descriptor, and the report with its close.
+        // SAFETY: this thread uses no descriptor of another, and passes none on.
+        assert_eq!(unsafe { libc::unshare(libc::CLONE_FILES) }, 0);
+        let file = OpenOptions::new().read(true).write(true).create_new(true).open(path);
+        let mut mapping = Mapping::of(&file.unwrap(), MIB);
+        mapping.write(0, &[7; 100]);
+    });
+    writer.join().unwrap();
     cluster.ok(&["mount", "--restart", text(&mount)]);
     assert_eq!(cluster.ok(&["cat", "/team/sparse"]).find('\u{7}'), None);
     let unmounted = retry_while_busy(|| cluster.run(&["umount", text(&mount)]));
     let printed = String::from_utf8_lossy(&unmounted.stderr);
     assert!(!unmounted.status.success() && printed.contains("quota exceeded"), "{printed}");
+    drop(cluster);
+    fs::remove_dir(&mount).expect("the mount point is free again");
+}
+
+#[test]
+fn a_quota_fails_the_sync_of_the_writer_of_a_mapping_once_and_no_reader() {
+    let Some((cluster, mount)) = mounted() else { return };
+    cluster.ok(&["mkdir", "/team"]);
+    cluster.ok(&["quota", "set", "/team", "--bytes", "10"]);
+    let path = mount.join("team/sparse");
+    let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path).unwrap();
+    Mapping::of(&file, MIB).write(0, &[7; 100]);
+    nix::unistd::close(File::open(&path).unwrap()).expect("a reader has lost nothing");
+    assert_eq!(file.sync_all().unwrap_err().raw_os_error(), Some(libc::EDQUOT));
+
+    // Without a sync between them, the loss of one write does not cost the next.
+    Mapping::of(&file, MIB).write(0, &[8; 100]);
+    cluster.ok(&["quota", "set", "/team", "--bytes", "8M"]);
+    Mapping::of(&file, MIB).write(MIB / 2, &[9; 100]);
+    assert_eq!(file.sync_all().unwrap_err().raw_os_error(), Some(libc::EDQUOT));
+    file.sync_all().unwrap();
+    assert_eq!(cluster.ok(&["cat", "/team/sparse"]).find('\u{9}'), Some(MIB / 2));
+    drop(file);
+    unmount(&cluster, &mount);
     drop(cluster);
     fs::remove_dir(&mount).expect("the mount point is free again");
 }

@@ -71,6 +71,19 @@ impl File {
         Ok(())
     }
 
+    /// As [`File::write_at`], for bytes from a cache, whose writer has gone on. False: they are lost, which the next flush
+    /// reports. Fails only to report the loss of a session, to which the cached bytes belong.
+    pub async fn write_back(&self, offset: u64, data: Bytes) -> Result<bool> {
+        let descriptor = self.descriptor.past_quota_error(&self.inode.state());
+        match (File { descriptor, ..self.clone() }).write_at(offset, data).await {
+            Err(error) if error.code != ErrorCode::SessionExpired => {
+                self.record_loss(error);
+                Ok(false)
+            }
+            written => written.map(|()| true),
+        }
+    }
+
     /// Buffers a piece, and sends buffered bytes if there are enough. True: a commit was due, and is started. With `results`,
     /// all buffered bytes are sent at once, and their writer waits for the results.
     async fn buffer(&self, at: u64, piece: Bytes, results: Option<AppendResults>) -> Result<bool> {

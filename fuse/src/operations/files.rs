@@ -318,12 +318,11 @@ impl MountState {
             if landed != write.offset && !handle.uncached {
                 self.invalidate_misplaced(handle.file.inode());
             }
-        } else if let Err(error) = handle.file.write_at(write.offset, data).await {
-            if write.from_cache && handle.was_closed.load(Ordering::Acquire) {
-                // The kernel tells only open descriptors, and the mapping may have none left.
-                handle.file.record_loss(error.clone());
-            }
-            return Err(error);
+        } else if !write.from_cache {
+            handle.file.write_at(write.offset, data).await?;
+        } else if !handle.file.write_back(write.offset, data).await? {
+            // Not as an error: the kernel would turn it into EIO, and tell only the next program that closes the file.
+            self.kernel_cache.mark_pages_invalid(handle.file.inode());
         }
         self.check_locks_after_write(handle)?;
         if write.from_cache && self.cluster.sessions_lost() != sessions_lost {
