@@ -26,6 +26,9 @@
 {{- end }}
 {{- range $role := list "namenode" "datanode" }}
 {{- $wanted := get $values (print $role "s") }}
+{{- if and $wanted.shrinkTo (gt (int $wanted.replicas) (int $wanted.shrinkTo)) }}
+{{- fail (printf "%ss.shrinkTo is %v, but %ss.replicas is %v: a value that stays would let a later upgrade drop pods unasked; set it to 0, or to the same number" $role $wanted.shrinkTo $role $wanted.replicas) }}
+{{- end }}
 {{- $present := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" $.Release.Namespace (print $.Release.Name "-" $role)) }}
 {{- if and (lt (int $wanted.replicas) (int $present)) (ne (int $wanted.shrinkTo) (int $wanted.replicas)) }}
 {{- fail (printf "%ss.replicas would fall from %v to %v: the cluster may need these pods; take them out of it first (docs/kubernetes.md), then set %ss.shrinkTo=%v" $role $present $wanted.replicas $role $wanted.replicas) }}
