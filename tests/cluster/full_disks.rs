@@ -180,6 +180,29 @@ fn a_small_write_without_space_fails_and_the_old_content_stays() {
 #[test]
 fn a_writer_that_fills_the_disks_loses_no_closed_file() {
     let Some(small) = Small::up(&["--datanodes", "1", "--capacity", "96M"]) else { return };
+    let closed = close_files_until_full(&small);
+    assert!((10..100).contains(&closed), "{closed} files");
+    small.down();
+}
+
+/// Half of each chunk is garbage, and there is no room to copy the other half.
+#[test]
+fn garbage_that_cannot_be_freed_costs_no_closed_file() {
+    let Some(small) = Small::up(&["--datanodes", "1", "--capacity", "64M"]) else { return };
+    let large = small.cluster.scratch("large");
+    fs::write(&large, vec![7; 4 * MIB]).expect("a file");
+    let fits =
+        |number: &u32| small.cluster.run(&["put", text(&large), &format!("/{number}")]).status.success();
+    for number in (0..20).take_while(fits).collect::<Vec<_>>() {
+        small.create(&number.to_string()).set_len(2 * MIB as u64).expect("truncated");
+    }
+    small.cluster.wait_for("the garbage", |status| status["available"].as_u64() > Some(16 * MIB as u64));
+    close_files_until_full(&small);
+    small.down();
+}
+
+/// Writes files in a new directory until one fails, and checks that the others are whole. Returns their number.
+fn close_files_until_full(small: &Small) -> usize {
     fs::create_dir(small.point.join("new")).expect("a directory");
     let content = vec![7; 3 * MIB];
     let write = |number: &usize| {
@@ -188,10 +211,9 @@ fn a_writer_that_fills_the_disks_loses_no_closed_file() {
         written.inspect_err(|error| assert_eq!(error.kind(), ErrorKind::StorageFull)).is_ok()
     };
     let closed = (0..100).take_while(write).count();
-    assert!((10..100).contains(&closed), "{closed} files");
     for number in 0..closed {
         let read = small.cluster.run(&["cat", &format!("/new/{number}")]).stdout;
         assert!(read == content, "file {number} of {closed} has {} bytes", read.len());
     }
-    small.down();
+    closed
 }

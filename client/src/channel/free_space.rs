@@ -33,6 +33,8 @@ const REPORT_LAG: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SpaceReport {
     available: u64,
+    /// The part of `available` that is not garbage. Only this is certain: a compaction can find no room, or take too long.
+    free: u64,
     capacity: u64,
     replicas: u64,
 }
@@ -40,22 +42,25 @@ pub(crate) struct SpaceReport {
 impl SpaceReport {
     fn of(stats: &fs::FsStats) -> SpaceReport {
         let replicas = u64::from(stats.default_replication.max(1));
-        SpaceReport { available: stats.available, capacity: stats.capacity, replicas }
+        let free = stats.available.saturating_sub(stats.garbage);
+        SpaceReport { available: stats.available, free, capacity: stats.capacity, replicas }
     }
 
     /// Returns the time for which the report counts: the cluster cannot be full much earlier.
     fn ttl(self) -> Duration {
         let (shortest, longest) = REPORT_TTL;
-        Duration::from_secs(self.available / FILL_RATE).clamp(shortest, longest)
+        Duration::from_secs(self.free / FILL_RATE).clamp(shortest, longest)
     }
 
     /// Returns the report after `bytes` more have been written.
     fn after(self, bytes: u64) -> SpaceReport {
-        SpaceReport { available: self.available.saturating_sub(bytes.saturating_mul(self.replicas)), ..self }
+        let [available, free] =
+            [self.available, self.free].map(|room| room.saturating_sub(bytes.saturating_mul(self.replicas)));
+        SpaceReport { available, free, ..self }
     }
 
     fn is_scarce(self) -> bool {
-        self.available < (self.capacity / SCARCE_PART).min(SCARCE_BELOW * self.replicas)
+        self.free < (self.capacity / SCARCE_PART).min(SCARCE_BELOW * self.replicas)
     }
 
     /// Returns the free space, in bytes that count each replica.
@@ -181,7 +186,7 @@ mod tests {
     const GIB: u64 = 1 << 30;
 
     fn report(available: u64, capacity: u64) -> SpaceReport {
-        SpaceReport { available, capacity, replicas: 3 }
+        SpaceReport { available, free: available, capacity, replicas: 3 }
     }
 
     #[test]
@@ -191,6 +196,13 @@ mod tests {
         assert!(!report(GIB / 2, GIB).is_scarce());
         assert!(report(GIB / 10, GIB).is_scarce());
         assert!(report(300, 3000).has_room(100) && !report(300, 3000).has_room(101));
+    }
+
+    #[test]
+    fn garbage_is_room_to_wait_for_and_none_to_rely_on() {
+        let stats = fs::FsStats { capacity: GIB, available: GIB / 2, garbage: GIB / 2, ..Default::default() };
+        let report = SpaceReport::of(&stats);
+        assert!(report.is_scarce() && report.has_room(GIB / 2));
     }
 
     #[test]

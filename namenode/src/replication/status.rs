@@ -115,6 +115,8 @@ fn complete_stats(leader: &LeaderState, stats: &mut FsStats) {
     stats.capacity = space::capacity_for_files(&nodes, stats.default_replication);
     stats.available =
         space::available_for_files(&nodes, garbage, stats.default_replication).min(stats.capacity);
+    let free = space::available_for_files(&nodes, &space::Reclaimable::default(), stats.default_replication);
+    stats.garbage = stats.available.saturating_sub(free);
     stats.used = leader.replicas.registry.used();
 }
 
