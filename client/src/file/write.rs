@@ -71,16 +71,16 @@ impl File {
         Ok(())
     }
 
-    /// As [`File::write_at`], for bytes from a cache, whose writer has gone on. False: they are lost, which the next flush
-    /// reports. Fails only to report the loss of a session, to which the cached bytes belong.
-    pub async fn write_back(&self, offset: u64, data: Bytes) -> Result<bool> {
+    /// As [`File::write_at`], for bytes from a cache, whose writer has gone on. If they are rejected, the next flush reports
+    /// their loss. Fails only to report the loss of a session, to which the cached bytes belong.
+    pub async fn write_back(&self, offset: u64, data: Bytes) -> Result<()> {
         let descriptor = self.descriptor.past_quota_error(&self.inode.state());
         match (File { descriptor, ..self.clone() }).write_at(offset, data).await {
             Err(error) if error.code != ErrorCode::SessionExpired => {
                 self.record_loss(error);
-                Ok(false)
+                Ok(())
             }
-            written => written.map(|()| true),
+            written => written,
         }
     }
 

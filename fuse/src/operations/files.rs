@@ -318,11 +318,11 @@ impl MountState {
             if landed != write.offset && !handle.uncached {
                 self.invalidate_misplaced(handle.file.inode());
             }
-        } else if !write.from_cache {
+        } else if write.from_cache {
+            // The kernel would turn an error into EIO, and tell only the next program that closes the file.
+            handle.file.write_back(write.offset, data).await?;
+        } else {
             handle.file.write_at(write.offset, data).await?;
-        } else if !handle.file.write_back(write.offset, data).await? {
-            // Not as an error: the kernel would turn it into EIO, and tell only the next program that closes the file.
-            self.kernel_cache.mark_pages_invalid(handle.file.inode());
         }
         self.check_locks_after_write(handle)?;
         if write.from_cache && self.cluster.sessions_lost() != sessions_lost {
@@ -400,6 +400,8 @@ impl MountState {
                 %error,
                 "write-back failed: bytes written through a mapping are not committed"
             );
+        } else if handle.writable && handle.file.check_losses().is_err() {
+            self.kernel_cache.mark_pages_invalid(inode);
         }
         self.unlock_closed(&handle, number).await;
         // Its writes are those of a closed file from now on.
