@@ -9,6 +9,9 @@
 
 {{- $ways := len (compact (list $values.external.tokenSecret $values.external.tlsSecret $values.external.insecure)) }}
 {{- if $values.external.namenodes }}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace (print .Release.Name "-namenode") }}
+{{- fail "external.namenodes would end the cluster that this release runs: uninstall the release first, if that is meant" }}
+{{- end }}
 {{- if ne $ways 1 }}
 {{- fail "a cluster outside needs exactly one of external.tokenSecret, external.tlsSecret and external.insecure" }}
 {{- end }}
