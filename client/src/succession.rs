@@ -56,7 +56,7 @@ impl Cluster {
         self.client().open_files.unreported_error()
     }
 
-    /// Records that a predecessor had such a loss to report.
+    /// Records such a loss that only the caller knows of, or that a predecessor had to report.
     pub fn inherit_loss_of_closed_file(&self, error: Error) {
         self.client().open_files.record_unreported_error(error);
     }

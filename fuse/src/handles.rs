@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cairn_client::{Handle, NamespaceSync};
+use cairn_proto::Error;
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
 
@@ -37,6 +38,9 @@ pub(crate) struct FileHandle {
     pub expired_pages: AtomicU64,
     /// A descriptor has been closed, so only a mapping may be left.
     pub was_closed: AtomicBool,
+    /// Why a write-back of a mapping had no room since the last `fsync`. The kernel tells the next `fsync`, but may
+    /// tell no `close`, so the unmount has to.
+    pub failed_write_back: parking_lot::Mutex<Option<Error>>,
     /// Opened with `O_NOATIME`.
     pub no_atime: bool,
     /// The kernel keeps no pages of what is read through it.

@@ -3,12 +3,14 @@
 use std::fs::{self, File, OpenOptions};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::ptr;
 
+use nix::fcntl::{Flock, FlockArg};
+
 use crate::mounting::{mounted, retry_while_busy, unmount};
-use crate::support::text;
+use crate::support::{Cluster, text};
 
 const MIB: usize = 1 << 20;
 
@@ -110,21 +112,23 @@ fn assert_same(one: &Path, other: &Path) {
     }
 }
 
-#[test]
-fn the_unmount_reports_why_writes_after_the_last_close_are_lost_also_after_a_restart() {
-    let Some((cluster, mount)) = mounted() else { return };
+/// Returns a cluster, its mount, and a sparse file in it whose mapping was written without room in a quota.
+fn written_over_quota() -> Option<(Cluster, PathBuf, File)> {
+    let (cluster, mount) = mounted()?;
     cluster.ok(&["mkdir", "/team"]);
     cluster.ok(&["quota", "set", "/team", "--bytes", "10"]);
     let path = mount.join("team/sparse");
-    let writer = std::thread::spawn(move || {
-        // Or a process that another test starts could get a copy of the descriptor, and the report with its close.
-        // SAFETY: this thread uses no descriptor of another, and passes none on.
-        assert_eq!(unsafe { libc::unshare(libc::CLONE_FILES) }, 0);
-        let file = OpenOptions::new().read(true).write(true).create_new(true).open(path);
-        let mut mapping = Mapping::of(&file.unwrap(), MIB);
-        mapping.write(0, &[7; 100]);
-    });
-    writer.join().unwrap();
+    let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path).unwrap();
+    Mapping::of(&file, MIB).write(0, &[7; 100]);
+    // The kernel gives its error to this close, and none to that of the writer.
+    drop(File::open(&path).unwrap());
+    Some((cluster, mount, file))
+}
+
+#[test]
+fn the_unmount_reports_why_writes_through_a_mapping_are_lost_also_after_a_restart() {
+    let Some((cluster, mount, file)) = written_over_quota() else { return };
+    drop(file);
     cluster.ok(&["mount", "--restart", text(&mount)]);
     assert_eq!(cluster.ok(&["cat", "/team/sparse"]).find('\u{7}'), None);
     let unmounted = retry_while_busy(|| cluster.run(&["umount", text(&mount)]));
@@ -135,21 +139,13 @@ fn the_unmount_reports_why_writes_after_the_last_close_are_lost_also_after_a_res
 }
 
 #[test]
-fn a_quota_fails_the_sync_of_the_writer_of_a_mapping_once_and_no_reader() {
-    let Some((cluster, mount)) = mounted() else { return };
-    cluster.ok(&["mkdir", "/team"]);
-    cluster.ok(&["quota", "set", "/team", "--bytes", "10"]);
-    let path = mount.join("team/sparse");
-    let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path).unwrap();
-    Mapping::of(&file, MIB).write(0, &[7; 100]);
-    nix::unistd::close(File::open(&path).unwrap()).expect("a reader has lost nothing");
-    assert_eq!(file.sync_all().unwrap_err().raw_os_error(), Some(libc::EDQUOT));
-
-    // Without a sync between them, the loss of one write does not cost the next.
-    Mapping::of(&file, MIB).write(0, &[8; 100]);
+fn the_writer_of_a_mapping_goes_on_after_a_quota_has_failed_its_sync() {
+    let Some((cluster, mount, file)) = written_over_quota() else { return };
+    // SQLite takes such locks on its shared memory, and never syncs that.
+    drop(Flock::lock(file.try_clone().unwrap(), FlockArg::LockShared).expect("a lock"));
+    file.sync_all().expect_err("the bytes are lost");
     cluster.ok(&["quota", "set", "/team", "--bytes", "8M"]);
     Mapping::of(&file, MIB).write(MIB / 2, &[9; 100]);
-    assert_eq!(file.sync_all().unwrap_err().raw_os_error(), Some(libc::EDQUOT));
     file.sync_all().unwrap();
     assert_eq!(cluster.ok(&["cat", "/team/sparse"]).find('\u{9}'), Some(MIB / 2));
     drop(file);

@@ -70,15 +70,6 @@ impl Descriptor {
             && self.rejected.check(&state.losses).is_some()
     }
 
-    /// Returns a copy whose writes do not report that a quota has rejected earlier bytes.
-    pub(super) fn past_quota_error(&self, state: &State) -> Descriptor {
-        let mut copy = self.clone();
-        if self.has_quota_error(state) {
-            copy.rejected = ErrSeqCursor::sample(&state.losses);
-        }
-        copy
-    }
-
     /// As [`Descriptor::write_error`], but only for bytes over a quota: the loss of a session does not concern the
     /// offset of an append.
     pub(super) fn check_quota(&self, state: &mut State) -> Result<()> {

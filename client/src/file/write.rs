@@ -71,19 +71,6 @@ impl File {
         Ok(())
     }
 
-    /// As [`File::write_at`], for bytes from a cache, whose writer has gone on. If they are rejected, the next flush reports
-    /// their loss. Fails only to report the loss of a session, to which the cached bytes belong.
-    pub async fn write_back(&self, offset: u64, data: Bytes) -> Result<()> {
-        let descriptor = self.descriptor.past_quota_error(&self.inode.state());
-        match (File { descriptor, ..self.clone() }).write_at(offset, data).await {
-            Err(error) if error.code != ErrorCode::SessionExpired => {
-                self.record_loss(error);
-                Ok(())
-            }
-            written => written,
-        }
-    }
-
     /// Buffers a piece, and sends buffered bytes if there are enough. True: a commit was due, and is started. With `results`,
     /// all buffered bytes are sent at once, and their writer waits for the results.
     async fn buffer(&self, at: u64, piece: Bytes, results: Option<AppendResults>) -> Result<bool> {

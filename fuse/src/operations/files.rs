@@ -253,6 +253,7 @@ impl MountState {
             entry: Recorded::new(&self.ledger, [FILE, number, 0], entry),
             changes: AtomicU64::new(0),
             was_closed: AtomicBool::new(false),
+            failed_write_back: Default::default(),
             expired_pages: AtomicU64::new(0),
             // For cached files, the kernel requests a sync after each write by itself.
             sync: (wanted.sync || self.options.sync) && wanted.writable && wanted.uncached(),
@@ -289,8 +290,14 @@ impl MountState {
         let end = write.offset.saturating_add(length.into());
         let written = self.write_data(caller, handle, write, data).await;
         handle.note_change();
-        match written {
+        match &written {
             Ok(()) => self.kernel_cache.resized(handle.file.inode(), |size| size.max(end)),
+            Err(error)
+                if write.from_cache
+                    && matches!(error.code, ErrorCode::QuotaExceeded | ErrorCode::NoSpace) =>
+            {
+                *handle.failed_write_back.lock() = Some(error.clone());
+            }
             Err(_) if write.is_direct() => _ = handle.failed_end.fetch_max(end, Ordering::AcqRel),
             Err(_) => {}
         }
@@ -318,9 +325,6 @@ impl MountState {
             if landed != write.offset && !handle.uncached {
                 self.invalidate_misplaced(handle.file.inode());
             }
-        } else if write.from_cache {
-            // The kernel would turn an error into EIO, and tell only the next program that closes the file.
-            handle.file.write_back(write.offset, data).await?;
         } else {
             handle.file.write_at(write.offset, data).await?;
         }
@@ -382,9 +386,18 @@ impl MountState {
 
     /// Executes an `fsync`.
     pub(crate) async fn sync(&self, handle: &FileHandle) -> Result<()> {
+        // The kernel sends the request only after it has reported such a failure.
+        *handle.failed_write_back.lock() = None;
         let synced = handle.sync().await;
         self.settle_names();
         synced.inspect_err(|_| self.kernel_cache.mark_pages_invalid(handle.file.inode()))
+    }
+
+    /// Leaves it to the unmount to report a failed write-back, because the handle or the process ends.
+    pub(crate) fn keep_failed_write_back(&self, handle: &FileHandle) {
+        if let Some(error) = handle.failed_write_back.lock().take() {
+            self.cluster.inherit_loss_of_closed_file(error);
+        }
     }
 
     /// Closes a handle whose last descriptor is closed and whose mappings are gone.
@@ -400,9 +413,8 @@ impl MountState {
                 %error,
                 "write-back failed: bytes written through a mapping are not committed"
             );
-        } else if handle.writable && handle.file.check_losses().is_err() {
-            self.kernel_cache.mark_pages_invalid(inode);
         }
+        self.keep_failed_write_back(&handle);
         self.unlock_closed(&handle, number).await;
         // Its writes are those of a closed file from now on.
         let is_unsynced = handle.entry.get().is_unsynced && handle.file.dirty_bytes() > 0;

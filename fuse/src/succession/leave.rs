@@ -142,6 +142,7 @@ impl MountState {
         // What stays marked is lost already, and the successor reports it in this process's place.
         for handle in &files {
             handle.note_change();
+            self.keep_failed_write_back(handle);
             let is_over_quota =
                 handle.file.check_losses().is_err_and(|loss| loss.code == ErrorCode::QuotaExceeded);
             handle.entry.update(|entry| entry.is_over_quota = is_over_quota);
