@@ -40,12 +40,14 @@ fn the_dashboard_answers_an_administrators_questions() {
         make_file(&tree.join(directory).join(file), kib << 10, 1);
     }
     cluster.ok(&["put", text(&tree), "/tree"]);
-    let follower = ["nn1", "nn2", "nn3"].into_iter().find(|name| *name != leader).unwrap();
-    // The chunks of these files leave gaps among the ids.
-    wait_for_writes(&cluster, &servers[follower], || {
-        cluster.ok(&["put", text(&tree.join("b/two")), "/gone"]);
-        cluster.ok(&["rm", "/gone"]);
-    });
+    // A namenode that starts may get its history from either.
+    for follower in ["nn1", "nn2", "nn3"].into_iter().filter(|name| *name != leader) {
+        // The chunks of these files leave gaps among the ids.
+        wait_for_writes(&cluster, &servers[follower], || {
+            cluster.ok(&["put", text(&tree.join("b/two")), "/gone"]);
+            cluster.ok(&["rm", "/gone"]);
+        });
+    }
 
     // The page comes from a namenode that has lost its memory, and the leader is another one than during the writes.
     cluster.kill(&leader);
