@@ -194,7 +194,8 @@ pub struct ChunkActions {
     pub surplus: Option<u32>,
     /// A bad replica that can be dropped: there are enough good ones, or a good one is live and only the bad
     /// one's space is left for another. Until then, it may still have blocks that turn out to be corrupt
-    /// elsewhere. One at a time.
+    /// elsewhere. One at a time. "Good" means not known to be bad, so the leader has a replica verified before it acts on
+    /// this, on `surplus` or on `delete`.
     pub drop_bad: Option<u32>,
     /// Replicas marked for deletion that can be deleted now.
     pub delete: Vec<u32>,

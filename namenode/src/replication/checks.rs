@@ -149,8 +149,10 @@ impl Replicas {
                 self.mark(chunk, node, BadReplicaCause::Unfit);
                 return;
             }
-            if matches!(order.kind, OrderKind::Seal { verify: true, .. }) {
-                self.keepers.verified(chunk, node);
+            if matches!(order.kind, OrderKind::Seal { verify: true, .. })
+                && let Some(stripe) = self.keepers.verified(chunk, node)
+            {
+                self.recheck(stripe);
             }
             if self.bad.get(&(chunk, node)) == Some(&BadReplicaCause::Unfit) {
                 self.unmark(chunk, node);

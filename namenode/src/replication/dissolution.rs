@@ -10,6 +10,7 @@ use cairn_proto::fs::Liveness;
 use cairn_proto::limits::STRONGEST_POLICY;
 use cairn_proto::store::{Chunk, Stripe};
 
+use super::keepers::Removal;
 use super::proposal::{Change, Proposal};
 use super::reading::Records;
 use super::replicas::Replicas;
@@ -69,10 +70,29 @@ impl Dissolution {
                     && !must_make_room(part, &replicas.registry.nodes)
             });
         }
-        if !is_needed || (level >= STRONGEST_POLICY && is_useless(stripe, read, replicas)) {
-            replicas.propose(Proposal { chunk: first, node: 0, change: Change::DissolveStripe }, now_ms);
+        let is_due = !is_needed || (level >= STRONGEST_POLICY && is_useless(stripe, read, replicas));
+        if is_due
+            && has_keepers(replicas, (first, stripe), read, now_ms)
+            && replicas.propose(Proposal { chunk: first, node: 0, change: Change::DissolveStripe }, now_ms)
+        {
+            stripe.chunks.iter().for_each(|part| replicas.keepers.release(*part));
         }
     }
+}
+
+/// Whether each part with bytes of files has a verified replica. Orders all verifications that are missing.
+fn has_keepers(
+    replicas: &mut Replicas,
+    (first, stripe): (u64, &Stripe),
+    read: &Records,
+    now_ms: u64,
+) -> bool {
+    let mut has_all = true;
+    for (id, part) in read.parts(stripe).filter(|(_, part)| !is_empty(part)) {
+        let view = replicas.view_of_any(id, part, read);
+        has_all &= replicas.has_keeper(id, &view, Removal::Stripe(first), now_ms);
+    }
+    has_all
 }
 
 /// Whether a stripe has lost more parts than it has parity, and all that files need has its replicas.

@@ -1,7 +1,7 @@
-//! Has a replica read from its disk before it becomes the only one of its chunk.
+//! Has a replica read from its disk before other copies of its bytes are given up.
 //!
-//! A datanode reports a replica whose files were damaged or removed behind its back until a read or a scrub meets it. That is
-//! harmless beside other replicas, but lowering the replication and forming a stripe delete those.
+//! A datanode reports a replica whose files were damaged or removed behind its back until a read or a scrub meets it. So any
+//! other replica, even a bad one, and the parity of a stripe may have the last good copy of a block.
 
 use std::collections::BTreeMap;
 
@@ -15,44 +15,86 @@ const MAX_KEEPERS: usize = 4096;
 /// Time after which a request or its result is forgotten, in milliseconds.
 const KEPT_MS: u64 = 300_000;
 
-/// Replicas that are being verified, or were lately: by (chunk, node), when that was requested and whether it is done.
+/// Replicas that are being verified, or were lately, by (chunk, node).
 #[derive(Debug, Default)]
-pub(super) struct Keepers(BTreeMap<(u64, u32), (u64, bool)>);
+pub(super) struct Keepers(BTreeMap<(u64, u32), Keeper>);
+
+#[derive(Debug)]
+struct Keeper {
+    requested_ms: u64,
+    is_verified: bool,
+    /// First chunk of the stripe whose dissolution waits for it.
+    stripe: Option<u64>,
+}
+
+/// What a chunk is about to give up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removal {
+    /// Its replica on this datanode.
+    Replica(u32),
+    /// Its stripe, which begins with this chunk.
+    Stripe(u64),
+}
 
 impl Keepers {
     /// Whether the next check of a replica has to read it.
     pub fn is_wanted(&self, chunk: u64, node: u32) -> bool {
-        self.0.get(&(chunk, node)).is_some_and(|(_, is_done)| !is_done)
+        self.0.get(&(chunk, node)).is_some_and(|keeper| !keeper.is_verified)
     }
 
-    /// Records that a replica was read, and is good.
-    pub fn verified(&mut self, chunk: u64, node: u32) {
-        self.0.entry((chunk, node)).and_modify(|(_, is_done)| *is_done = true);
+    /// Records that a replica was read, and is good. Returns the first chunk of the stripe that waits for that.
+    pub fn verified(&mut self, chunk: u64, node: u32) -> Option<u64> {
+        let keeper = self.0.get_mut(&(chunk, node))?;
+        keeper.is_verified = true;
+        keeper.stripe
+    }
+
+    /// Records that the chunk's stripe waits no longer.
+    pub fn release(&mut self, chunk: u64) {
+        self.0.range_mut((chunk, 0)..=(chunk, u32::MAX)).for_each(|(_, keeper)| keeper.stripe = None);
     }
 
     /// Forgets old entries, and those of chunks that have nothing to remove any more.
     pub fn prune(&mut self, has_removals: impl Fn(u64) -> bool, now_ms: u64) {
-        self.0.retain(|(chunk, _), (at_ms, _)| now_ms < *at_ms + KEPT_MS && has_removals(*chunk));
+        self.0.retain(|(chunk, _), keeper| {
+            now_ms < keeper.requested_ms + KEPT_MS && (keeper.stripe.is_some() || has_removals(*chunk))
+        });
     }
 }
 
 impl Replicas {
-    /// Whether a replica of the chunk beside the one on `surplus` was verified. If none was, that is ordered.
-    pub fn has_keeper(&mut self, chunk: u64, view: &ChunkView, surplus: u32, now_ms: u64) -> bool {
-        let is_other = |node: &u32| {
-            *node != surplus && self.registry.liveness(*node) == Liveness::Live && !self.is_bad(chunk, *node)
+    /// Whether a replica of the chunk that outlasts the removal was verified. If none was, that is ordered.
+    pub fn has_keeper(&mut self, chunk: u64, view: &ChunkView, removal: Removal, now_ms: u64) -> bool {
+        // Without a digest, the length may not be final after a restore, and a check would cut the replica to it.
+        if view.blake3.is_empty() {
+            return false;
+        }
+        let stays = |node: &u32| {
+            removal != Removal::Replica(*node)
+                && self.registry.liveness(*node) == Liveness::Live
+                && !self.is_bad(chunk, *node)
         };
-        let others: Vec<u32> = view.replicas.iter().copied().filter(is_other).collect();
-        let known = others.iter().find_map(|node| Some((*node, self.keepers.0.get(&(chunk, *node))?.1)));
-        let node = match (known, others.last()) {
-            (Some((node, true)), _) => return self.is_confirmed(chunk, node, now_ms),
-            (Some((node, false)), _) => node,
-            (None, Some(&node)) if self.keepers.0.len() < MAX_KEEPERS => node,
-            (None, _) => return false,
+        let rank = |node: u32| {
+            let progress = self.keepers.0.get(&(chunk, node)).map(|keeper| keeper.is_verified);
+            (progress, self.is_confirmed(chunk, node, now_ms))
         };
-        self.keepers.0.entry((chunk, node)).or_insert((now_ms, false));
+        let Some(node) = view.replicas.iter().copied().filter(stays).max_by_key(|node| rank(*node)) else {
+            return false;
+        };
+        let (progress, is_confirmed) = rank(node);
+        if progress.is_none() && self.keepers.0.len() >= MAX_KEEPERS {
+            return false;
+        }
+        let new = Keeper { requested_ms: now_ms, is_verified: false, stripe: None };
+        let keeper = self.keepers.0.entry((chunk, node)).or_insert(new);
+        if let Removal::Stripe(first) = removal {
+            keeper.stripe = Some(first);
+        }
+        if keeper.is_verified {
+            return is_confirmed;
+        }
         // Otherwise the check is queued or pending already.
-        if self.is_confirmed(chunk, node, now_ms) {
+        if is_confirmed {
             self.queue_check(node, chunk, view.length, now_ms);
         }
         false

@@ -12,6 +12,7 @@ use cairn_proto::control::OrderResult;
 use cairn_proto::store::Chunk;
 
 use super::balancer::Balancer;
+use super::keepers::Removal;
 use super::orders::{OrderKind, doubts_sources};
 use super::proposal::{Change, Proposal};
 use super::repair_rate::RepairRate;
@@ -29,7 +30,8 @@ pub(super) struct Repair {
 }
 
 impl Repair {
-    /// Drops bad and surplus replicas, and orders the deletion of dropped ones.
+    /// Drops bad and surplus replicas, and orders the deletion of dropped ones. Each step needs a verified replica that
+    /// stays: a deletion may come long after the drop, or under another leader.
     pub fn remove_replicas(&mut self, replicas: &mut Replicas, balancer: &Balancer, now_ms: u64) {
         replicas
             .keepers
@@ -49,6 +51,7 @@ impl Repair {
             // A bad replica that is being replaced in place may be good soon.
             if let Some(node) = actions.drop_bad.filter(|node| !replicas.in_flight.has(chunk, *node))
                 && replicas.confirmed_elsewhere(chunk, &view, node, now_ms) > 0
+                && replicas.has_keeper(chunk, &view, Removal::Replica(node), now_ms)
             {
                 replicas.propose(Proposal { chunk, node, change: Change::Drop { bad: true } }, now_ms);
             }
@@ -57,7 +60,7 @@ impl Repair {
                 let node = balancer.surplus(&replicas.registry.nodes, chunk, &view, node);
                 if replicas.confirmed_elsewhere(chunk, &view, node, now_ms) >= view.wanted
                     && replicas.stripe_spares(chunk, &view, node, now_ms)
-                    && (view.wanted > 1 || replicas.has_keeper(chunk, &view, node, now_ms))
+                    && replicas.has_keeper(chunk, &view, Removal::Replica(node), now_ms)
                 {
                     replicas.propose(Proposal { chunk, node, change: Change::Drop { bad: false } }, now_ms);
                 }
@@ -65,7 +68,9 @@ impl Repair {
             for node in actions.delete {
                 let is_spare = replicas.confirmed_elsewhere(chunk, &view, node, now_ms) > 0
                     && replicas.stripe_spares(chunk, &view, node, now_ms);
-                if !view.live || is_spare {
+                if !view.live
+                    || (is_spare && replicas.has_keeper(chunk, &view, Removal::Replica(node), now_ms))
+                {
                     replicas.delete(node, chunk, now_ms);
                 }
             }

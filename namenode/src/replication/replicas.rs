@@ -52,7 +52,7 @@ pub(super) struct Replicas {
     pub restoring: BTreeSet<u64>,
     /// Chunks to read again.
     pub rechecks: BTreeSet<u64>,
-    /// Replicas that are to be the only ones of their chunks.
+    /// Replicas that are verified before others are given up.
     pub keepers: Keepers,
     pub proposals: Proposals,
     pub orders: Orders,

@@ -7,12 +7,14 @@ use cairn_planner::reconcile::InventoryDiff;
 use cairn_proto::ErrorCode;
 use cairn_proto::control::OrderResult;
 use cairn_proto::fs::{AdminState, ChunkState, Liveness};
-use cairn_proto::store::Chunk;
+use cairn_proto::store::{Chunk, Stripe};
 use tokio::sync::{mpsc, oneshot};
 
 use super::*;
 use crate::replication::inventory;
+use crate::replication::keepers::Removal;
 use crate::replication::order_results::{order_done, proposal_done};
+use crate::replication::orders::OrderKind;
 use crate::replication::proposal::{Change, Proposal};
 use crate::replication::registry::Stream;
 use crate::replication::replicas::BadReplicaCause;
@@ -49,10 +51,8 @@ fn leader() -> (LeaderState, impl Sized) {
     (leader, (order, displaced))
 }
 
-#[test]
-fn nothing_is_given_up_for_a_replica_that_may_not_be_there() {
-    let (mut leader, _guards) = leader();
-    let node = Node {
+fn live_node() -> Node {
+    Node {
         liveness: Liveness::Live,
         admin: AdminState::Normal,
         host: String::new(),
@@ -62,12 +62,24 @@ fn nothing_is_given_up_for_a_replica_that_may_not_be_there() {
         capacity: 1 << 40,
         non_replica: 0,
         is_awaited: false,
-    };
-    leader.replicas.registry.nodes = [4, 5, 6].map(|id| (id, node.clone())).into();
-    let bad = ChunkView { wanted: 1, live: true, replicas: vec![4, 5], bad: vec![5], ..ChunkView::default() };
-    let surplus = ChunkView { wanted: 2, live: true, replicas: vec![4, 5, 6], ..ChunkView::default() };
+    }
+}
+
+#[test]
+fn nothing_is_given_up_for_a_replica_that_may_not_be_there() {
+    let (mut leader, _guards) = leader();
+    leader.replicas.registry.nodes = [4, 5, 6].map(|id| (id, live_node())).into();
+    let hashed = ChunkView { blake3: vec![1; 32].into(), ..ChunkView::default() };
+    let bad = ChunkView { wanted: 1, live: true, replicas: vec![4, 5], bad: vec![5], ..hashed.clone() };
+    let surplus = ChunkView { wanted: 2, live: true, replicas: vec![4, 5, 6], ..hashed };
     let dropped = ChunkView { wanted: 1, live: true, replicas: vec![5], dropping: vec![4], ..bad.clone() };
     let dropped = ChunkView { bad: vec![], ..dropped };
+    // All were read lately, which does not show that they are still there.
+    for (chunk, node) in [(9, 4), (10, 4), (10, 5), (10, 6), (11, 5)] {
+        let view = ChunkView { replicas: vec![node], ..surplus.clone() };
+        leader.replicas.has_keeper(chunk, &view, Removal::Replica(0), 0);
+        leader.replicas.keepers.verified(chunk, node);
+    }
     leader.repair.queue.update(9, bad, &leader.replicas.registry.nodes);
     leader.repair.queue.update(10, surplus, &leader.replicas.registry.nodes);
     leader.repair.queue.update(11, dropped, &leader.replicas.registry.nodes);
@@ -302,4 +314,75 @@ fn a_replica_stays_settled_until_its_chunk_is_read() {
         !leader.replicas.proposals.pending.contains(&(9_000, 4))
             && leader.replicas.orders.is_pending(9_000, 4)
     );
+}
+
+/// A leader with the full datanodes 1 to 4, which have reported their replicas.
+fn full_cluster() -> (LeaderState, impl Sized) {
+    let mut leader = LeaderState::new(1, 1, 0, Settings::default());
+    let guards = [1, 2, 3, 4].map(|id| {
+        let ((outgoing, order), (alive, displaced)) = (mpsc::channel(8), oneshot::channel());
+        let entry = leader.replicas.registry.datanodes.entry(id).or_default();
+        entry.stream = Some(Stream { id: 1, outgoing, _alive: alive });
+        entry.inventory.received(0, 0);
+        leader.replicas.registry.nodes.insert(id, Node { available: 0, ..live_node() });
+        (order, displaced)
+    });
+    (leader, guards)
+}
+
+fn used_chunk(replicas: &[u32], replication: u32) -> Chunk {
+    let (state, blake3, replicas) = (ChunkState::Sealed as i32, vec![1; 32].into(), replicas.to_vec());
+    Chunk { state, length: 7, live_bytes: 7, blake3, replicas, replication, ..Chunk::default() }
+}
+
+/// Runs rounds for chunk 9, and returns whether anything is given up. Only a read finds the damage of a replica.
+fn gives_up(leader: &mut LeaderState, read: &Records, is_intact: impl Fn(u64, u32) -> bool) -> bool {
+    for _ in 0..8 {
+        leader.update(9, read, 0, 0);
+        leader.repair.remove_replicas(&mut leader.replicas, &leader.balancer, 0);
+        dispatch(&mut leader.replicas, 0);
+        for order in [1, 2, 3, 4].map(|node| leader.replicas.orders.take_node(node)).into_iter().flatten() {
+            let error = match order.kind {
+                OrderKind::Delete => return true,
+                OrderKind::Seal { verify: true, .. } if !is_intact(order.chunk, order.node) => {
+                    Some(ErrorCode::Corrupt.because("on purpose").into())
+                }
+                _ => None,
+            };
+            let done = OrderResult { error, length: 7, blake3: vec![1; 32].into(), ..OrderResult::default() };
+            order_done(leader, order, done, read, 0);
+        }
+    }
+    !leader.replicas.proposals.pending.is_empty()
+}
+
+#[test]
+fn a_replica_goes_only_after_one_that_stays_was_read() {
+    for (what, record, bad) in [
+        ("bad, without room for a copy", used_chunk(&[1, 2, 3], 3), Some(3)),
+        ("bad, beside enough others", used_chunk(&[1, 2, 3, 4], 3), Some(3)),
+        ("surplus", used_chunk(&[1, 2, 3, 4], 3), None),
+        ("dropped earlier", Chunk { pending_deletion: vec![4], ..used_chunk(&[1, 2, 3], 3) }, None),
+    ] {
+        for intact in [None, Some(1), Some(2)] {
+            let (mut leader, _guards) = full_cluster();
+            bad.into_iter().for_each(|node| leader.replicas.mark(9, node, BadReplicaCause::Corrupt));
+            let goes = gives_up(&mut leader, &Records::one(9, Some(&record)), |_, node| intact == Some(node));
+            assert_eq!(goes, intact.is_some(), "{what}, intact: {intact:?}");
+        }
+    }
+}
+
+#[test]
+fn a_stripe_is_dissolved_only_after_its_data_was_read() {
+    let part = |index: u32| {
+        let stripe = Some(Stripe { coding: 0x201, index, chunks: vec![9, 10, 11] });
+        let live_bytes = if index < 2 { 7 } else { 0 };
+        (9 + u64::from(index), Some(Chunk { stripe, live_bytes, ..used_chunk(&[index + 1], 1) }))
+    };
+    let read = Records((0..3).map(part).collect());
+    for damaged in [None, Some(9), Some(10)] {
+        let (mut leader, _guards) = full_cluster();
+        assert_eq!(gives_up(&mut leader, &read, |chunk, _| damaged != Some(chunk)), damaged.is_none());
+    }
 }
