@@ -32,6 +32,9 @@ pub fn copy(
     if order.sources.is_empty() {
         return Err(ErrorCode::Invalid.because(format!("a copy of chunk {} without sources", order.chunk)));
     }
+    if let Some(seal) = store.rebuild(order.chunk, order.length, &order.blake3)? {
+        return Ok(seal);
+    }
     let incoming = match store.incoming(order.chunk, order.length, &order.blake3, order.replace)? {
         Ok(incoming) => incoming,
         Err(seal) => return Ok(seal),

@@ -34,6 +34,9 @@ pub fn compute(
     if order.length > MAX_CHUNK_SIZE || !matches!(order.blake3.len(), 0 | 32) {
         return Err(ErrorCode::Malformed.because(format!("computing chunk {}", order.chunk)));
     }
+    if let Some(seal) = store.rebuild(order.chunk, order.length, &order.blake3)? {
+        return Ok(seal);
+    }
     // A replica that is here and whole is as good as a computed one, unless the leader doubts it.
     let replace = order.blake3.is_empty() || order.last_resort.iter().any(|part| part.chunk == order.chunk);
     let mut incoming = match store.incoming(order.chunk, order.length, &order.blake3, replace)? {

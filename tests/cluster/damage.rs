@@ -15,7 +15,7 @@ type Kind<'a> = (&'a str, &'a dyn Fn(&Path));
 #[test]
 fn three_replicas_damaged_in_different_places_are_one_good_chunk() {
     // With as many datanodes as replicas, a bad replica is replaced in place. With one more datanode, a new
-    // replica is created there first.
+    // replica may be created there.
     for datanodes in ["3", "4"] {
         let by_way_of_them = if datanodes == "3" { &["--no-short-circuit"][..] } else { &[] };
         let shape = ["--namenodes", "1", "--datanodes", datanodes, "--dead-after", "3"];
@@ -156,6 +156,33 @@ fn the_replica_that_stays_alone_is_read_before_the_others_go() {
         cluster.ok(&["get", "-f", path, text(&cluster.scratch("back"))]);
         assert_eq!(digest(&cluster.scratch("back")), digest(&local));
     }
+}
+
+#[test]
+fn replicas_without_checksum_files_and_index_are_rebuilt() {
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "4", "--dead-after", "600"]);
+    let (local, datanodes) = (cluster.scratch("f"), ["dn1", "dn2", "dn3", "dn4"]);
+    make_file(&local, 2 * BLOCK + 9, 26);
+    cluster.ok(&["put", text(&local), "/f"]);
+    cluster.wait_healed();
+    let files = replica_files(&cluster, "/f");
+    cluster.wait_for("the digest in the log", |_| {
+        let shown: Value = serde_json::from_str(&cluster.ok(&["chunks", "--json", "/f"])).expect("JSON");
+        shown[0]["chunks"][0]["blake3"] == digest(&files[0])
+    });
+    for datanode in datanodes {
+        cluster.kill(datanode);
+    }
+    for file in &files {
+        fs::remove_file(sums(file)).unwrap();
+        fs::remove_file(file.ancestors().nth(3).unwrap().join("tmp/INDEX")).unwrap();
+    }
+    for datanode in datanodes {
+        cluster.start(datanode);
+    }
+    cluster.wait_for("a checksum file", |_| files.iter().any(|file| sums(file).exists()));
+    cluster.wait_healed();
+    assert!(cluster.run(&["cat", "/f"]).stdout == fs::read(&local).unwrap());
 }
 
 #[test]

@@ -77,13 +77,15 @@ fn damage_is_found_by_a_scrub_and_good_blocks_are_served_also_after_a_restart() 
         let store = open(&[dir.path()], None).unwrap();
         let served = served(&store, &data);
         let fewest = match what {
-            "empty data" | "missing data" | "missing checksums" => 0,
+            "empty data" | "missing data" => 0,
             "cut data" | "cut checksums" => 1,
             "flipped data" | "flipped last byte" | "flipped record" => 3,
             _ => 4,
         };
         assert!(served >= fewest, "{what}: {served} blocks");
-        if let Ok(replica) = store.get(5) {
+        if what == "missing checksums" {
+            store.verify(5).expect("rebuilt from the index");
+        } else if let Ok(replica) = store.get(5) {
             let found = store.reports().is_bad(5)
                 || replica.phase() == ReplicaState::Damaged
                 || replica.verify(&mut |_| true).is_err();

@@ -469,7 +469,7 @@ impl Directory {
         }
     }
 
-    /// Removes the files of a chunk, the checksum file first: without it the data file does not count.
+    /// Removes the files of a chunk. If a crash leaves one, the next start reports it, and the leader has it deleted.
     pub fn remove_files(&self, chunk: u64) -> Result<()> {
         self.index.erase(self, [chunk]);
         self.remove(&self.sums_path(chunk))?;

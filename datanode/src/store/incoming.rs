@@ -122,8 +122,7 @@ impl Incoming {
         }
         dir.index.revoke(&dir, chunk)?;
         // Existing files are replaced, not removed first: their good blocks are good in the new files, too,
-        // so a stop between the two renames loses none. Data first: a start removes a data file without
-        // checksums, but would take a checksum file without data for damage.
+        // so a stop between the two renames loses none. Data first: checksums can be rebuilt from it.
         if let Some(path) = &self.path {
             dir.rename(path, &dir.data_path(chunk))?;
         }

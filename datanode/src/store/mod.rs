@@ -27,6 +27,7 @@ mod open_shared;
 mod pending_reports;
 mod prewritten;
 mod read;
+mod rebuild;
 mod recover;
 mod replica;
 mod seal;

@@ -1,9 +1,11 @@
 //! Finding the replicas in a directory at the start.
 //!
-//! A replica exists if its checksum file does: a data file without one holds nothing that was ever
-//! acknowledged as durable, and is removed. Sealed chunks are trusted (they were synced before they were
-//! sealed), and their files are not read if the index has their seal. Open chunks are trusted after a clean stop; after any other they are *unchecked* until the
-//! longest prefix that matches their records has been found.
+//! A replica exists if either of its files does. A start removes no data file and cuts none but to a valid seal: it cannot
+//! tell the remains of a crash from the last copy of acknowledged bytes, and the leader can.
+//!
+//! Sealed chunks are trusted (they were synced before they were sealed), and their files are not read if the index has their
+//! seal. Open chunks are trusted after a clean stop; after any other they are *unchecked* until the longest prefix that matches
+//! their records has been found.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,8 +20,8 @@ use super::commits::{self, Commits};
 use super::directory::Directory;
 use super::format::{HEADER, Header, Kind, RECORD, Record, Refused, SEAL, Seal};
 use super::open_log::{OpenLog, short_log};
-use super::replica::{Replica, ReplicaState, Sealed, State};
-use super::{index, journal};
+use super::replica::{Replica, Sealed, State};
+use super::{index, journal, rebuild};
 
 const BLOCK: u64 = BLOCK_SIZE as u64;
 /// Maximum size of a log, in bytes. A log is rewritten long before it is this long; a longer file is not this
@@ -42,18 +44,15 @@ pub(super) fn load(dir: &Arc<Directory>, directory: &str, clean: bool) -> Result
             dir.sync_names(&dir.subdirectory(number))?;
         }
         let (data, sums) = list_chunks(dir, number)?;
-        for &chunk in data.iter().filter(|chunk| sums.binary_search(chunk).is_err()) {
-            tracing::info!(chunk, "data file without checksums removed");
-            dir.remove(&dir.data_path(chunk))?;
-        }
-        for chunk in sums {
-            match data.binary_search(&chunk).ok().and_then(|_| seals.remove(&chunk)) {
+        unknown.extend(sums.into_iter().filter(|chunk| data.binary_search(chunk).is_err()));
+        for chunk in data {
+            match seals.remove(&chunk) {
                 Some(seal) => found.push(Arc::new(Replica::indexed(chunk, dir.clone(), seal))),
                 None => unknown.push(chunk),
             }
         }
     }
-    // These have lost a file, or both.
+    // These have lost their data file.
     dir.index.erase(dir, seals.into_keys());
     if unknown.len() >= MANY_FILES {
         let (directory, replicas) = (dir.path().display(), unknown.len());
@@ -107,12 +106,11 @@ pub(super) fn confirm(replica: &Replica) -> bool {
 }
 
 /// Returns the replica that the files describe, in place of one from the index that they contradict. If they describe
-/// none, it is `indexed` itself, with its damage: blocks that match their records are still served.
+/// none, the checksum file is rebuilt. If that fails, it is `indexed` itself, with its damage:
+/// blocks that match their records are still served.
 pub(super) fn reload(indexed: &Arc<Replica>) -> Result<Arc<Replica>> {
     let (chunk, dir) = (indexed.chunk(), indexed.dir());
-    if indexed.phase() != ReplicaState::Sealed {
-        return Ok(indexed.clone());
-    }
+    let Some(seal) = indexed.seal_record() else { return Ok(indexed.clone()) };
     dir.index.revoke(dir, chunk)?;
     let damage = match load_and_index(dir, chunk, false) {
         Ok(loaded) => match &*loaded.lock() {
@@ -122,6 +120,9 @@ pub(super) fn reload(indexed: &Arc<Replica>) -> Result<Arc<Replica>> {
         Err(error) if error.code == ErrorCode::Io => error.detail,
         Err(error) => return Err(error),
     };
+    if let Some(rebuilt) = rebuild::from_data(dir, chunk, seal) {
+        return Ok(rebuilt);
+    }
     indexed.record_damage(damage);
     indexed.set_confirmed();
     Ok(indexed.clone())
@@ -147,7 +148,12 @@ fn load_replica(dir: &Arc<Directory>, chunk: u64, clean: bool) -> Result<Replica
         tracing::error!(chunk, reason, "damaged replica");
         replica(State::Damaged(reason), 0)
     };
-    let head = dir.read_from(Head::read(dir, chunk), "its checksum file");
+    let head = match Head::read(dir, chunk) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            return damaged("its checksum file is missing".into());
+        }
+        head => dir.read_from(head, "its checksum file"),
+    };
     let length = dir.read_from(dir.disk().look(&dir.data_path(chunk)), "its data file");
     let (head, data_size) = match head.and_then(|head| Ok((head, length?))) {
         // The error concerns this replica alone: the directory is in use.
@@ -214,11 +220,17 @@ fn load_replica(dir: &Arc<Directory>, chunk: u64, clean: bool) -> Result<Replica
     if clean && log.torn == 0 && data_size >= claimed {
         let data = dir.open_writable(&dir.data_path(chunk))?;
         let sums = dir.open_writable(&dir.sums_path(chunk))?;
-        dir.truncate(&*data, claimed)?;
+        release_allocation(dir, &*data)?;
         let opened = OpenLog::loaded((data, sums), claimed, crcs, log.commits, log.slots);
         return replica(State::Open(opened), claimed);
     }
     replica(State::Unchecked, claimed.min(data_size))
+}
+
+/// Frees the blocks that are allocated beyond the end of an open replica's data file. Bytes without a record stay until the
+/// seal, and are not served: it may be the records that were lost.
+fn release_allocation(dir: &Directory, data: &dyn DiskFile) -> Result<()> {
+    dir.truncate(data, dir.read_from(data.length(), "stat")?)
 }
 
 /// The beginning of a checksum file: its header, and a seal if there is one.
@@ -382,7 +394,7 @@ fn read_up_to(file: &dyn DiskFile, buffer: &mut [u8], offset: u64) -> std::io::R
     Ok(at)
 }
 
-/// Completes an unchecked replica from its journal, verifies it, truncates it to the bytes that match its records, and opens it.
+/// Completes an unchecked replica from its journal, verifies it, and opens it with the bytes that match its records.
 pub(super) fn check(replica: &Replica) -> Result<()> {
     if !matches!(*replica.lock(), State::Unchecked) {
         return Ok(());
@@ -405,10 +417,10 @@ pub(super) fn check(replica: &Replica) -> Result<()> {
         dir.write_at(&*data, &entry.bytes, entry.offset)?;
     }
     let (length, crcs) = dir.read_from(log.verify(&*data), "read")?;
+    release_allocation(dir, &*data)?;
+    dir.sync_file(&*data)?;
     // A new log: records must not be appended behind torn ones, and old records must not stay that a later
     // append would make true by accident.
-    dir.truncate(&*data, length)?;
-    dir.sync_file(&*data)?;
     let (content, records) = short_log(Header { chunk, kind: Kind::Open }, length, &crcs, &log.commits);
     let sums = dir.replace(&dir.sums_path(chunk), &content)?;
     if length < claimed {

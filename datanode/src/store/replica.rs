@@ -33,7 +33,7 @@ pub enum ReplicaState {
     Unchecked = 1,
     /// Immutable.
     Sealed = 2,
-    /// Its checksum file or its disk is unreliable; the replica only waits for being deleted.
+    /// Its checksum file or its disk is unreliable; the replica serves nothing until it is rebuilt or replaced.
     Damaged = 3,
     /// Deleted, or replaced by a copy.
     Gone = 4,

@@ -207,11 +207,16 @@ impl<'a> PlanBuilder<'a> {
             choose_free_target(nodes, &holders, chunk.length, seed ^ id, may, is_free)
         });
         // A bad replica is not dropped before there are enough good ones, so it may be replaced in place.
-        let in_place = |node| chunk.bad.contains(&node) && may(node) && is_free(node);
-        let target = match elsewhere {
-            Some(Target::Free(node)) => node,
-            _ if chunk.bad.is_empty() => return None,
-            _ => choose_target(nodes, &[], chunk.length, seed ^ id, in_place)?,
+        let is_replaceable = |node| chunk.bad.contains(&node) && may(node) && is_free(node);
+        let in_place = || {
+            chunk.bad.first()?;
+            choose_target(nodes, &[], chunk.length, seed ^ id, is_replaceable)
+        };
+        let target = match elsewhere.and_then(Target::free) {
+            // A replica that has lost only its checksums serves nobody, but its own datanode can rebuild them.
+            Some(node) if actions.salvage => in_place().unwrap_or(node),
+            Some(node) => node,
+            None => in_place()?,
         };
         let task = Task::transfer(Work::Repair, sources[0], target, chunk.length);
         let copy = Copy {
@@ -369,16 +374,19 @@ mod tests {
 
     #[test]
     fn a_bad_replica_is_made_up_for_elsewhere_and_else_replaced_where_it_is() {
-        let bad = ChunkView { bad: vec![1, 2, 3], ..chunk(&[1, 2, 3]) };
-        let copies = |count| {
+        let copies = |count, bad: &[u32]| {
+            let bad = ChunkView { bad: bad.to_vec(), ..chunk(&[1, 2, 3]) };
             let nodes = nodes(count);
-            let queue = queue(&nodes, &[(1, bad.clone()), (2, chunk(&[1]))]);
+            let queue = queue(&nodes, &[(1, bad), (2, chunk(&[1]))]);
             run(&queue, &nodes, &InFlightCopies::default(), LIMITS, None).copies
         };
-        let first = copies(4).remove(0);
+        let first = copies(4, &[1, 2]).remove(0);
         assert_eq!((first.chunk, first.target, first.sources.len()), (1, 4, 3));
-        let first = copies(3).remove(0);
-        assert!((first.chunk, first.sources.len()) == (1, 3) && first.target <= 3);
+        // Without a good replica, a holder comes first: it may lack only the checksums.
+        for count in [3, 4] {
+            let first = copies(count, &[1, 2, 3]).remove(0);
+            assert!((first.chunk, first.sources.len()) == (1, 3) && first.target <= 3);
+        }
         let nodes = nodes(3);
         let one = queue(&nodes, &[(1, ChunkView { bad: vec![2], ..chunk(&[1, 2, 3]) })]);
         let copies = run(&one, &nodes, &InFlightCopies::default(), LIMITS, None).copies;

@@ -70,6 +70,7 @@ fn an_index_that_is_lost_or_damaged_costs_one_slow_start() {
 fn a_start_sees_files_that_were_removed_or_added_by_hand() {
     let ((dir, before), (other, _)) = (stopped(1000), stopped(500));
     fs::remove_file(file(dir.path(), 1, "crc")).unwrap();
+    fs::remove_file(file(dir.path(), 1, "data")).unwrap();
     fs::remove_file(file(dir.path(), 2, "data")).unwrap();
     // In the wrong place, it is nobody's file.
     fs::write(dir.path().join("chunks/00/0000000000000003.data"), "x").unwrap();

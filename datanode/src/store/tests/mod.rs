@@ -6,6 +6,7 @@ mod disks;
 mod duplicates;
 mod identity;
 mod index;
+mod lost_checksums;
 mod model;
 mod reads;
 mod reports;

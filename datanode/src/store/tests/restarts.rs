@@ -72,7 +72,8 @@ fn torn_records_and_lost_data_cost_the_tail_only() {
     store.check_all(|| false);
     let replica = store.get(5).unwrap();
     assert_eq!(replica.length(), (2 * BLOCK_SIZE + BLOCK_SIZE / 2) as u64);
-    assert_eq!(std::fs::metadata(&data_path).unwrap().len(), replica.length());
+    assert_eq!(std::fs::metadata(&data_path).unwrap().len(), data.len() as u64, "only a seal cuts it");
+    assert_eq!(read(&replica, replica.length(), 1).unwrap_err().code, ErrorCode::OutOfRange);
     assert_eq!(store.space().used, replica.length());
     drop((replica, store));
     let data_file = std::fs::OpenOptions::new().write(true).open(&data_path).unwrap();
