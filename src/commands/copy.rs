@@ -30,7 +30,7 @@ pub struct Put {
     /// Replace files that exist
     #[arg(short, long)]
     force: bool,
-    /// Sync all files before returning
+    /// Wait for all replicas on live datanodes (files are always synced, but after a failure one replica is enough)
     #[arg(long)]
     sync: bool,
     /// Replicas of the files (else those of a replaced file, else the cluster's default)
@@ -100,8 +100,11 @@ pub struct Cp {
 /// Copies files and trees into the cluster.
 pub async fn put(client: Client, mut args: Put) -> Result<()> {
     let to = Side::Cluster(client.clone(), ClusterPath::named(&args.paths.pop().unwrap_or_default())?);
-    let sources =
-        args.paths.iter().map(|path| local::named(path).map(Side::Local)).collect::<Result<Vec<_>, _>>()?;
+    let sources = args
+        .paths
+        .iter()
+        .map(|path| local::named_source(path).map(Side::Local))
+        .collect::<Result<Vec<_>, _>>()?;
     let directory_policy = match args.policy {
         Some(policy @ Protection::Default) => {
             Some(policy.for_files(client.cluster().fs_stats().await?.default_replication))

@@ -30,7 +30,11 @@ pub struct Ln {
 
 /// Creates a link.
 pub async fn run(client: Client, args: Ln) -> Result<()> {
-    let source = ClusterPath::named(&args.target)?;
+    // A symbolic link may have any text, also a URL.
+    let source = match args.symbolic && !args.target.is_empty() {
+        true => ClusterPath::new(args.target.as_bytes()),
+        false => ClusterPath::named(&args.target)?,
+    };
     let mut link = args.link;
     if client.is_directory(&link).await? {
         link = link.join(source.name().unwrap_or(args.target.as_bytes()));

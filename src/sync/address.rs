@@ -2,11 +2,15 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::addresses::{check_address, split_addresses};
 use crate::exit::Usage;
 use crate::paths::ClusterPath;
+use crate::paths::remote::{self, Form};
+
+/// What an error offers in the place of another program's address.
+const EXPECTED: &str = "cairn:/PATH, cairn://HOST:PORT/PATH or, to `cairn sync`, a local path";
 
 /// Where a tree is.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,7 +33,12 @@ impl Address {
         if bytes.is_empty() {
             return Err(Usage("a path is empty".into()));
         }
-        let Some(rest) = bytes.strip_prefix(b"cairn:") else { return Ok(Address::Local(text.into())) };
+        let Some(rest) = bytes.strip_prefix(b"cairn:") else {
+            return match Form::of(text).is_address() {
+                true => Err(remote::refusal(text, EXPECTED)),
+                false => Ok(Address::Local(text.into())),
+            };
+        };
         let path = |text: &[u8]| ClusterPath::named(OsStr::from_bytes(text));
         let Some(rest) = rest.strip_prefix(b"//") else {
             return Ok(Address::Cluster { namenodes: Vec::new(), path: path(rest)? });
@@ -45,6 +54,15 @@ impl Address {
         }
         namenodes.iter().try_for_each(|address| check_address(address))?;
         Ok(Address::Cluster { namenodes, path: path(&rest[end..])? })
+    }
+
+    /// As [`Address::parse`], but `host:path` is local only if its first component exists.
+    pub fn parse_unambiguous(text: &OsStr) -> Result<Address, Usage> {
+        let first = Path::new(Path::new(text).iter().next().unwrap_or_default());
+        if Form::of(text) == Form::Ambiguous && first.symlink_metadata().is_err() {
+            return Err(remote::refusal(text, EXPECTED));
+        }
+        Address::parse(text)
     }
 }
 

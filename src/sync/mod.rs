@@ -59,7 +59,7 @@ pub struct Sync {
 
 /// Synchronises two trees. Returns the exit code.
 pub async fn run(connection: Connection, args: Sync) -> Result<u8> {
-    let (from, to) = (Address::parse(&args.from)?, Address::parse(&args.to)?);
+    let (from, to) = (Address::parse_unambiguous(&args.from)?, Address::parse_unambiguous(&args.to)?);
     let excluded = Excluded::new(&args.exclude)?;
     if args.delete && args.exclude.iter().any(|pattern| pattern.is_empty()) {
         bail!(Usage("a pattern of --exclude is empty, and would keep nothing from --delete".into()));

@@ -24,13 +24,23 @@ use super::content::has_holes;
 use crate::client::process_umask;
 use crate::exit::Usage;
 use crate::path_error::{At, PathError};
+use crate::paths::remote::{self, Form};
 
 /// Maximum size in bytes of an attribute's value, and of the list of names, in Linux.
 const MAX_XATTR: usize = 64 << 10;
 
-/// Parses a path argument; rejects an empty one, which an unset variable leaves.
+/// Parses a path argument; rejects an empty one, which an unset variable leaves, and a URL.
 pub fn named(text: &OsStr) -> Result<PathBuf, Usage> {
+    if Form::of(text).is_address() {
+        return Err(remote::refusal(text, "a path on this machine"));
+    }
     if text.is_empty() { Err(Usage("a path is empty".into())) } else { Ok(text.into()) }
+}
+
+/// As [`named`], for a file that is read. A pattern of the shell may have matched a name such as `image@sha256:1f`.
+pub fn named_source(text: &OsStr) -> Result<PathBuf, Usage> {
+    let is_name = Form::of(text) == Form::Remote && Path::new(text).symlink_metadata().is_ok();
+    if is_name { Ok(text.into()) } else { named(text) }
 }
 
 /// Returns what is at a path, if anything.

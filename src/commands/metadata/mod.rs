@@ -18,7 +18,7 @@ use crate::connection::WithConnection;
 use crate::output;
 use crate::path_error::At;
 use crate::signals;
-use crate::transfer::local::{Replacement, replaceable};
+use crate::transfer::local::{self, Replacement, replaceable};
 
 /// Bytes of a backup that are written between two syncs.
 const SYNC_BYTES: usize = 8 << 20;
@@ -48,6 +48,7 @@ pub struct SnapshotMetadata {
 
 /// Writes a backup of all metadata. Its readers learn the names of all files, and the keys of the cluster.
 pub async fn snapshot(client: Client, SnapshotMetadata { file: path }: SnapshotMetadata) -> Result<()> {
+    let path = local::named(path.as_os_str())?;
     let (target, _) = replaceable(&path).at(&path)?;
     signals::or_exit(async {
         let (replacement, file) = Replacement::begin(&target, "snapshot").at(&path)?;
