@@ -83,6 +83,7 @@ fn main() -> ExitCode {
     }
     let program = Cli::command();
     let parsed = Cli::try_parse_from(habits::translated(std::env::args_os().collect(), &program));
+    let parsed = parsed.map_err(|error| commands::help_flag::checked(error, std::env::args_os(), &program));
     let cli = match parsed.unwrap_or_else(|error| habits::advised(error, &program).exit()) {
         Cli { connection, command: Command::Mount(on) } if on.args.daemon => {
             let connection = on.connection.merged(&connection);

@@ -16,6 +16,7 @@ mod du_reports;
 pub mod events;
 pub mod find;
 pub mod fsck;
+pub mod help_flag;
 pub mod ln;
 pub mod ls;
 pub mod metadata;

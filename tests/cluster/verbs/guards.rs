@@ -173,3 +173,45 @@ fn a_mount_is_known_as_another_way_into_its_cluster() {
     other.ok(&["sync", "--delete", "cairn:/", mount]);
     assert_eq!(cluster.ok(&["find", "/", "/.s3"]), "/\n/site\n/site/other\n/.s3\n/.s3/keys\n");
 }
+
+#[test]
+fn addresses_and_options_of_other_programs_are_refused_and_names_with_colons_are_not() {
+    let cluster = Cluster::up(&SMALL);
+    let here = cluster.scratch("here");
+    fs::create_dir(&here).unwrap();
+    fs::write(here.join("f@g:h"), "").unwrap();
+    let run = |line: &str| cluster.command(&words(line)).current_dir(&here).output().unwrap();
+    cluster.ok(&["mkdir", "/d"]);
+    for (line, why) in [
+        ("sync cairn:/d s3://bucket/key", "remote address"),
+        ("sync cairn:/d me@host:dir", "remote address"),
+        ("sync cairn:/d host:dir", "remote address"),
+        ("get /d me@host:dir", "remote address"),
+        ("put . cairn:/d", "remote address"),
+        ("mkdir -p cairn:/x", "remote address"),
+        ("rm -rf hdfs:///d", "remote address"),
+        ("metadata backup me@host:file", "remote address"),
+        ("sync -avz . cairn:/d", "-z"),
+        ("sync -avh . cairn:/d", "nothing was done"),
+        ("chown -h 7 /d", "nothing was done"),
+    ] {
+        let output = run(line);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && said.contains(why), "{line}: {output:?}");
+    }
+    assert_eq!(fs::read_dir(&here).unwrap().count(), 1);
+    assert_eq!((cluster.ok(&["ls", "/"]), cluster.ok(&["ls", "/d"])), ("d\n".into(), String::new()));
+    for line in [
+        "sync -h",
+        "put f@g:h /d",
+        "sync cairn:/d ./a:b",
+        "sync cairn:/d a:b",
+        "sync cairn:/d at-12:30",
+        "mkdir -p a:b /s3:/x ./cairn:/x",
+        "ln -s s3://bucket/key /link",
+    ] {
+        let output = run(line);
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
+    assert!(here.join("a:b/f@g:h").exists());
+}
