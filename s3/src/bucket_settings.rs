@@ -34,7 +34,7 @@ impl Setting for Tagging {
     const NAMES: (&str, &str) = ("trusted.cairn.s3.tags", "NoSuchTagSet");
 }
 
-/// Reads a document.
+/// Reads a document that the gateway has stored, or that `strict_xml` has returned.
 pub fn parse<S: Setting>(document: &[u8]) -> Option<S> {
     S::deserialize(&mut xml::Deserializer::new(document)).ok()
 }

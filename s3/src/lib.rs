@@ -44,6 +44,7 @@ mod request_body;
 mod rights;
 mod server;
 mod signature;
+mod strict_xml;
 mod sweeper;
 mod tags;
 mod understood;

@@ -20,7 +20,7 @@ use crate::error::{Result, bail, s3_error};
 use crate::gateway::{Gateway, now_ns};
 use crate::object_record::STORED_HEADERS;
 use crate::server::{MAX_DOCUMENT, locate, resource};
-use crate::{query, receive, signature};
+use crate::{query, receive, signature, strict_xml};
 
 /// The parameters of signatures of versions 4 and 2.
 const SIGNATURE: [&str; 9] = [
@@ -107,7 +107,7 @@ impl Verified {
             let bytes = body.store_all_limited(MAX_DOCUMENT).await.map_err(|error| broken_off(&*error))?;
             // With a list of parts, a checksum is that of the object.
             receive::verify_document(&sent, &bytes, !has("uploadId"))?;
-            body = Body::from(bytes);
+            body = Body::from(strict_xml::normalized(bytes)?);
         }
         let target =
             if rest.is_empty() { head.uri.path().to_owned() } else { format!("{}?{rest}", head.uri.path()) };

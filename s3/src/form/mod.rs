@@ -18,7 +18,7 @@ use crate::object_record::STORED_HEADERS;
 use crate::query::{encoded, parameters};
 use crate::tags::pairs_of;
 use crate::verified::{Sent, Verified, header_text, set_header};
-use crate::{bucket_settings, understood};
+use crate::{bucket_settings, strict_xml, understood};
 
 /// The fields before the file, by their names in lower case.
 type Fields = BTreeMap<String, String>;
@@ -103,8 +103,9 @@ fn headers(fields: &Fields) -> Result<HeaderMap> {
             "x-amz-copy-source" => bail!(NotImplemented, "A form cannot copy."),
             "acl" => set_header(&mut headers, "x-amz-acl", value)?,
             "tagging" => {
+                let document = strict_xml::normalized(value.as_bytes().to_vec().into())?;
                 let tags: Tagging =
-                    bucket_settings::parse(value.as_bytes()).ok_or_else(|| s3_error!(MalformedXML))?;
+                    bucket_settings::parse(&document).ok_or_else(|| s3_error!(MalformedXML))?;
                 let pair = |(name, value): &(String, String)| format!("{}={}", encoded(name), encoded(value));
                 let pairs: Vec<_> = pairs_of(&tags).iter().map(pair).collect();
                 set_header(&mut headers, "x-amz-tagging", &pairs.join("&"))?;

@@ -122,3 +122,24 @@ fn the_gateway_survives_requests_of_any_form() {
     assert_eq!(s3.get("/data?analytics").error().0, 501);
     s3.put("/data/k", b"still here");
 }
+
+#[test]
+fn a_document_is_read_whole_or_refused() {
+    let (_cluster, s3) = cluster();
+    let expire = |filter: &str| {
+        let rule = format!(
+            "<Status>Enabled</Status><Filter>{filter}</Filter><Expiration><Days>1</Days></Expiration>"
+        );
+        let rules = format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>");
+        s3.send("PUT", "/data?lifecycle", &[], rules.as_bytes())
+    };
+    expire("<Prefix><![CDATA[tmp/]]></Prefix>").ok();
+    assert_eq!(expire("tmp/").error(), (400, "MalformedXML".into()));
+    assert_eq!(s3.get("/data?lifecycle").all("Prefix"), ["tmp/"]);
+
+    s3.put("/data/k", b"kept");
+    s3.put("/data/k.old", b"");
+    s3.send("POST", "/data?delete", &[], b"<Delete><Object><Key>k<![CDATA[.old]]></Key></Object></Delete>")
+        .ok();
+    assert_eq!((s3.get("/data/k").status, s3.get("/data/k.old").status), (200, 404));
+}
