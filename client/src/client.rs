@@ -110,10 +110,12 @@ impl Client {
 
     /// Drops all uncommitted writes of a session that has expired. The cluster has gone on without this client, so they
     /// would overwrite what others have written since. Open files are registered again.
+    ///
+    /// It takes the lock of every file: one that has just buffered its first bytes is not listed as dirty yet.
     fn end_session(self: Arc<Client>, session: u64) {
         self.namespace.delegations.check_session();
         let lost = ErrorCode::SessionExpired.because(format!("writes were lost with session {session}"));
-        self.open_files.dirty().into_iter().for_each(|file| file.abandon(lost.clone()));
+        self.open_files.files.all().into_iter().for_each(|file| file.abandon(lost.clone()));
         let cluster = Cluster { client: self };
         tokio::spawn(async move { cluster.client.registrations.register_again(&cluster).await });
     }

@@ -46,7 +46,12 @@ impl Cluster {
             || client.open_files.dirty().iter().any(|file| self.opened(file.number()).is_none())
     }
 
-    /// Returns the number of times that this client has lost such changes.
+    /// Whether a file, open or closed, has writes that are not committed.
+    pub fn has_uncommitted_writes(&self, inode: u64) -> bool {
+        self.client().open_files.find(inode).is_some_and(|file| file.is_dirty())
+    }
+
+    /// Returns the number of times that this client has lost changes in delegated directories.
     pub fn losses_of_changes(&self) -> u64 {
         self.client().namespace.delegations.losses()
     }

@@ -34,11 +34,9 @@ pub(crate) struct FileHandle {
     pub entry: Recorded<FileEntry>,
     /// Number of changes through the handle that were not committed when they were acknowledged.
     pub changes: AtomicU64,
-    /// Number of expired sessions whose changed pages the kernel may still have. They must not be written.
-    pub expired_pages: AtomicU64,
     /// A descriptor has been closed, so only a mapping may be left.
     pub was_closed: AtomicBool,
-    /// Why a write-back of a mapping had no room since the last `fsync`. The kernel tells the next `fsync`, but may
+    /// Why a write-back of a mapping has failed since the last `fsync`. The kernel tells the next `fsync`, but may
     /// tell no `close`, so the unmount has to.
     pub failed_write_back: parking_lot::Mutex<Option<Error>>,
     /// Opened with `O_NOATIME`.
@@ -50,6 +48,11 @@ pub(crate) struct FileHandle {
 }
 
 impl FileHandle {
+    /// Whether the file can be changed through a mapping of this handle.
+    pub(crate) fn can_change_pages(&self) -> bool {
+        self.readable && self.writable
+    }
+
     /// Whether locks taken through the handle were lost: it must not be used any more.
     pub(crate) fn has_lost_locks(&self) -> bool {
         self.entry.get().has_lost_locks
@@ -100,6 +103,11 @@ impl<T> Handles<T> {
     /// Returns all that are open.
     pub(crate) fn all(&self) -> Vec<Arc<T>> {
         self.open.read().values().cloned().collect()
+    }
+
+    /// Whether one that is open meets the condition.
+    pub(crate) fn any(&self, condition: impl Fn(&T) -> bool) -> bool {
+        self.all().iter().any(|thing| condition(thing))
     }
 
     /// Removes the file or directory with this number.

@@ -21,6 +21,7 @@ mod http_status;
 mod interrupts;
 mod kernel_cache;
 mod locks;
+mod losses;
 mod mount;
 mod mount_point;
 mod mount_state;

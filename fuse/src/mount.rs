@@ -78,6 +78,7 @@ fn mount_at(cluster: Cluster, mut options: MountOptions, root: u64) -> Result<Mo
             allow_other: options.allow_other,
             fixed_options: fixed_options(&options),
             successors: 0,
+            marks_closed_files: true,
             device_number: mounted_at(&path).map(|mount| mount.device).unwrap_or_default(),
         };
         ledger.put([MOUNT, 0, 0], &fixed);

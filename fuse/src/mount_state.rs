@@ -21,6 +21,7 @@ use crate::handles::{DirectoryHandle, FileHandle, Handles};
 use crate::interrupts::Interrupts;
 use crate::kernel_cache::aliases::Aliases;
 use crate::kernel_cache::dentries::{Dentries, Name};
+use crate::kernel_cache::page_sessions::PageSessions;
 use crate::kernel_cache::pages::PendingReads;
 use crate::kernel_cache::ttl::Ttl;
 use crate::kernel_cache::versions::KernelCache;
@@ -30,6 +31,7 @@ use crate::operations::xattrs::DirectoryAcls;
 use crate::options::MountOptions;
 use crate::request_timeout::RequestTimeout;
 use crate::sparse::is_all_hole;
+use crate::succession::bars::Bars;
 use crate::succession::entries::{FileEntry, MountEntry};
 use crate::succession::incomplete::Incomplete;
 use crate::succession::leave::Activity;
@@ -49,13 +51,13 @@ pub(crate) struct MountState {
     pub unsynced_names: UnsyncedNames,
     /// Set after a crash that may have lost writes.
     pub incomplete: OnceLock<Incomplete>,
-    /// Inodes that cannot be opened, each with a handle until whose close that lasts.
-    pub barring: Mutex<Vec<(u64, u64)>>,
+    pub bars: Bars,
     pub activity: Activity,
     pub readers: Readers,
     pub kernel_cache: KernelCache,
     pub dentries: Dentries,
     pub aliases: Aliases,
+    pub page_sessions: PageSessions,
     pub pending_reads: PendingReads,
     pub attr_ttl: Ttl,
     pub entry_ttl: Ttl,
@@ -110,12 +112,13 @@ impl MountState {
             directories: Handles::after(fixed.successors),
             unsynced_names: UnsyncedNames::new(&ledger, has_lost_names),
             incomplete: OnceLock::new(),
-            barring: Mutex::default(),
+            bars: Bars::new(ledger.clone()),
             activity: Activity::default(),
             readers: Readers::default(),
             kernel_cache: KernelCache::default(),
             dentries: Dentries::new(entry_ttl.longest()),
             aliases: Aliases::new(ledger.clone()),
+            page_sessions: PageSessions::default(),
             pending_reads: PendingReads::default(),
             locks: Locks::new(ledger.clone()),
             interrupts: Interrupts::default(),
@@ -136,7 +139,7 @@ impl MountState {
         mount.cluster.on_session_lost(move |session| {
             if let Some(mount) = weak.upgrade() {
                 let changed = mount.session_lost(session);
-                mount.discard_changed_pages();
+                mount.discard_expired_pages();
                 tokio::spawn(async move {
                     for inode in changed {
                         mount.refresh_changed_pages(inode).await;

@@ -9,6 +9,7 @@ use std::path::Path;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
+use crate::succession::{assert_eio, assert_fails_for_good};
 use crate::two_mounts::{TwoMounts, open};
 
 fn append(path: &Path) -> File {
@@ -44,6 +45,30 @@ fn a_mount_that_wakes_after_its_session_overwrites_nothing() {
         content == "NEW" || conf_synced.is_err() && ["", "old and longer"].contains(&&*content),
         "{content}"
     );
+}
+
+#[test]
+fn a_file_that_has_lost_writes_with_its_session_fails_until_it_is_closed() {
+    let Some(mounts) = TwoMounts::up_with("4", "nodelegate") else { return };
+    let ((lock, held), path) = (mounts.both("lock"), mounts.second.join("table"));
+    let table = open(&path);
+    table.write_all_at(b"old", 0).and_then(|()| table.sync_all()).and_then(|()| held.lock()).unwrap();
+    let datanodes = ["dn1", "dn2", "dn3"].map(|name| mounts.cluster.pid(name) as libc::pid_t);
+    // SAFETY: the cluster's processes live until it is dropped.
+    let send = |signal| datanodes.map(|pid| unsafe { libc::kill(pid, signal) });
+    // So that no commit comes in between.
+    send(libc::SIGSTOP);
+    let written = table.write_all_at(b"new", 0);
+    mounts.signal(libc::SIGSTOP);
+    send(libc::SIGCONT);
+    // The lock ends with the session.
+    let expired = lock.lock();
+    mounts.signal(libc::SIGCONT);
+    written.and(expired).unwrap();
+    assert_fails_for_good(&table);
+    assert_eio(File::open(&path));
+    drop(table);
+    mounts.wait_for("an open after the last close", || fs::read(&path).is_ok_and(|bytes| bytes == b"old"));
 }
 
 /// The files of a directory, and some open ones with their content, which may have lost their names.

@@ -120,6 +120,9 @@ fn changed_pages_of_a_mapping_end_with_their_session() {
     // SAFETY: the mapping has this page.
     assert_eq!(unsafe { libc::msync(mapping.0, PAGE, libc::MS_SYNC) }, -1, "the loss is reported");
     assert_eq!(fs::read(&there).unwrap(), b"NEW");
+    drop((mapping, held));
+    let output = mounts.cluster.run(&["umount", text(&mounts.second)]);
+    assert!(String::from_utf8_lossy(&output.stderr).contains("lost with their session"), "{output:?}");
 }
 
 /// The process is killed when it wants the kernel to drop pages whose read waits for a datanode.
@@ -307,10 +310,10 @@ fn splice_copies_all_after_an_open(pair: &Pair) {
 }
 
 /// Two pages of a file, which may have fewer.
-struct Mapping(*mut libc::c_void);
+pub struct Mapping(*mut libc::c_void);
 
 impl Mapping {
-    fn new(file: &File, access: i32) -> Mapping {
+    pub fn new(file: &File, access: i32) -> Mapping {
         // SAFETY: a new mapping at an address that the kernel chooses.
         let at =
             unsafe { libc::mmap(ptr::null_mut(), 2 * PAGE, access, libc::MAP_SHARED, file.as_raw_fd(), 0) };
@@ -319,7 +322,7 @@ impl Mapping {
     }
 
     /// Returns a byte, or `None` where a program would get `SIGBUS`.
-    fn byte(&self, offset: usize) -> Option<u8> {
+    pub fn byte(&self, offset: usize) -> Option<u8> {
         let (mut from, to) = std::io::pipe().unwrap();
         // SAFETY: the kernel checks the address.
         let written = unsafe { libc::write(to.as_raw_fd(), self.0.byte_add(offset), 1) };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -13,6 +13,7 @@ use std::time::Duration;
 use cairn_host::keeper::Keeper;
 use cairn_host::sd_notify::Stored;
 
+use crate::kernel_caches::Mapping;
 use crate::mounting::{can_mount, unmount};
 use crate::support::{Cluster, Killed, text};
 use crate::two_mounts::{MountPoint, TIMEOUT, open, wait_until};
@@ -31,6 +32,18 @@ impl Mounts {
         let shape =
             ["--namenodes", "1", "--datanodes", "3", "--session-lease", "120", "--mount", text(&other)];
         Some(Mounts { cluster: Cluster::up(&shape), other, point })
+    }
+
+    /// As [`Mounts::up`], with the mount under a keeper. `None` also if the kernel ends a mount at a crash.
+    fn kept() -> Option<Mounts> {
+        let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+        if release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).lt([6, 9]) {
+            eprintln!("skipped: needs Linux 6.9");
+            return None;
+        }
+        let mounts = Mounts::up()?;
+        mounts.cluster.ok(&["mount", "--daemon", text(&mounts.point)]);
+        Some(mounts)
     }
 
     /// Returns the process that serves the mount, as the namenodes know it.
@@ -55,6 +68,33 @@ impl Mounts {
         wait_until("a successor", || self.server() != server);
     }
 
+    /// Has a crash lose what `write` writes, and nothing earlier: the datanodes are stopped in between.
+    fn lose(&self, write: impl FnOnce() -> io::Result<()>) {
+        let (server, datanodes) =
+            (self.server(), ["dn1", "dn2", "dn3"].map(|name| self.cluster.pid(name) as i32));
+        File::open(&*self.point).unwrap().sync_all().unwrap();
+        // SAFETY: no memory is passed.
+        let send = |pids: &[i32], signal| pids.iter().for_each(|&pid| _ = unsafe { libc::kill(pid, signal) });
+        send(&datanodes, libc::SIGSTOP);
+        let written = write();
+        send(&[server], libc::SIGKILL);
+        send(&datanodes, libc::SIGCONT);
+        written.unwrap();
+        wait_until("a successor", || self.server() != server);
+    }
+
+    /// Runs a script in the mount, in a process that has lost nothing. Returns its output if it succeeds.
+    fn newcomer(&self, script: &str) -> Option<String> {
+        let output = Command::new("sh").args(["-c", script]).current_dir(&*self.point).output().unwrap();
+        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+    }
+
+    fn unmount_with_loss(&self) {
+        let output = self.cluster.run(&["umount", text(&self.point)]);
+        let is_reported = String::from_utf8_lossy(&output.stderr).contains("may be lost");
+        assert!(is_reported && !output.status.success(), "{output:?}");
+    }
+
     fn is_locked(&self, name: &str) -> bool {
         matches!(open(&self.other.join(name)).try_lock(), Err(TryLockError::WouldBlock))
     }
@@ -64,6 +104,28 @@ impl Drop for Mounts {
     fn drop(&mut self) {
         let _ = Command::new("umount").args(["-f", "-l", "-c", "-i", text(&self.point)]).output();
     }
+}
+
+#[track_caller]
+pub fn assert_eio<T: std::fmt::Debug>(result: io::Result<T>) {
+    assert_eq!(result.unwrap_err().raw_os_error(), Some(libc::EIO));
+}
+
+/// Checks that a descriptor still fails after it has reported a loss.
+pub fn assert_fails_for_good(file: &File) {
+    for _ in 0..2 {
+        assert_eio(file.sync_all());
+        assert_eio(file.write_all_at(b"on", 100));
+        assert_eio(file.set_len(200));
+        assert_eio(file.read_at(&mut [0; 4], 0));
+        assert_eio(file.lock());
+    }
+}
+
+fn synced(path: &Path, content: &str) -> File {
+    let file = open(path);
+    file.write_all_at(content.as_bytes(), 0).and_then(|()| file.sync_all()).unwrap();
+    file
 }
 
 fn content(file: &File) -> String {
@@ -170,101 +232,115 @@ fn programs_only_wait_while_a_mount_restarts() {
 }
 
 #[test]
-fn programs_go_on_after_a_crash_and_hear_what_is_lost() {
-    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    if release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).lt([6, 9]) {
-        return eprintln!("skipped: needs Linux 6.9");
-    }
-    let Some(mounts) = Mounts::up() else { return };
+fn programs_go_on_after_a_crash_that_loses_nothing() {
+    let Some(mounts) = Mounts::kept() else { return };
     let (cluster, point) = (&mounts.cluster, &*mounts.point);
-    cluster.ok(&["mount", "--daemon", text(point)]);
     programs_go_on(&mounts, || mounts.crash());
 
     fs::create_dir(point.join("own")).unwrap();
     let synced = open(&point.join("own/synced"));
+    File::open(point).unwrap().sync_all().unwrap();
     for line in 0..20 {
         // The commits of the last ones are only on record at the datanodes.
         synced.write_all_at(b"x", line).unwrap();
         synced.sync_all().unwrap();
     }
-    let unsynced = open(&point.join("unsynced"));
-    unsynced.sync_all().unwrap();
-    unsynced.write_all_at(b"at risk", 0).unwrap();
     mounts.crash();
     assert_eq!(cluster.ok(&["cat", "/own/synced"]), "x".repeat(20));
-    // A slow machine may have committed the bytes before the crash.
-    if cluster.ok(&["cat", "/unsynced"]) != "at risk" {
-        assert_eq!(unsynced.sync_all().unwrap_err().raw_os_error(), Some(libc::EIO));
-        assert_eq!(content(&unsynced), "", "the kernel's pages go with the loss");
-        assert!(fs::rename(point.join("unsynced"), point.join("own/synced")).is_err());
-    }
-    // Each descriptor reports a loss once, also one that may only have been.
-    drop([&synced, &unsynced].map(File::sync_all));
-    unsynced.write_all_at(b"again", 0).unwrap();
-    unsynced.sync_all().unwrap();
-
-    fs::create_dir(point.join("names")).unwrap();
-    let (directory, server) = (File::open(point.join("names")).unwrap(), mounts.server());
-    fs::write(point.join("names/closed"), "closed").unwrap();
-    // SAFETY: no memory is passed.
-    unsafe { libc::kill(server, libc::SIGKILL) };
-    let is_reported = directory.sync_all().is_err();
-    if cluster.run(&["cat", "/names/closed"]).stdout != b"closed" {
-        // Another descriptor still has the loss to report after a restart, and only that one.
-        cluster.ok(&["mount", "--restart", text(point)]);
-        assert_eq!(
-            (is_reported, synced.sync_all().is_err(), directory.sync_all().is_err()),
-            (true, true, false)
-        );
-    }
-    drop(synced.sync_all());
-
-    // A read that waits for the successor gets no zeros for lost bytes.
-    let (server, path) = (mounts.server(), point.join("rear/log"));
-    fs::create_dir(point.join("rear")).unwrap();
-    let mut log = OpenOptions::new().append(true).create(true).open(&path).unwrap();
-    log.write_all(b"synced").and_then(|()| log.sync_all()).and_then(|()| log.write_all(b" or not")).unwrap();
-    let reader = File::open(&path).unwrap();
-    reader.metadata().unwrap();
-    // SAFETY: no memory is passed.
-    unsafe { libc::kill(server, libc::SIGSTOP) };
-    let read = thread::spawn(move || content(&reader));
-    // Only for the read to get there first; its result must be right in any order.
-    thread::sleep(Duration::from_millis(100));
-    // SAFETY: no memory is passed.
-    unsafe { libc::kill(server, libc::SIGKILL) };
-    let read = read.join().unwrap();
-    assert!(read == "synced" || read == "synced or not", "{read:?}");
-    wait_until("a successor", || mounts.server() != server);
-    drop(([&log, &synced, &unsynced, &directory].map(File::sync_all), log));
-
-    // A database must recover before it goes on.
-    let (server, database) = (mounts.server(), open(&point.join("database")));
-    database.sync_all().and_then(|()| database.lock_shared()).unwrap();
-    database.write_all_at(b"page", 0).unwrap();
-    // SAFETY: no memory is passed.
-    unsafe { libc::kill(server, libc::SIGKILL) };
-    wait_until("a successor", || mounts.server() != server);
-    if cluster.ok(&["cat", "/database"]) != "page" {
-        drop(database.sync_all());
-        assert!(database.write_all_at(b"next", 4).is_err() && File::open(point.join("database")).is_err());
-    }
-    drop((database.sync_all(), database));
-    wait_until("an open after the last close", || File::open(point.join("database")).is_ok());
-
-    // A program that never syncs must not end with success.
-    fs::create_dir(point.join("rsync")).unwrap();
-    let server = mounts.server();
-    fs::create_dir(point.join("rsync/first")).unwrap();
-    // SAFETY: no memory is passed.
-    unsafe { libc::kill(server, libc::SIGKILL) };
-    wait_until("a successor", || mounts.server() != server);
-    let is_reported = fs::create_dir(point.join("rsync/second")).is_err();
-    assert!(is_reported || mounts.other.join("rsync/first").exists());
-    drop(directory.sync_all());
-    fs::create_dir(point.join("rsync/third")).unwrap();
-    drop((synced, unsynced, directory));
+    assert_eq!(content(&synced), "x".repeat(20));
+    drop(synced);
     unmount(cluster, point);
+}
+
+#[test]
+fn a_crash_that_loses_writes_ends_all_descriptors() {
+    let Some(mounts) = Mounts::kept() else { return };
+    let (cluster, point) = (&mounts.cluster, &*mounts.point);
+    let (table, log) = (synced(&point.join("table"), "old"), synced(&point.join("log"), "intact"));
+    let (reader, directory) = (File::open(point.join("table")).unwrap(), File::open(point).unwrap());
+    let mapping = Mapping::new(&reader, libc::PROT_READ);
+    log.lock().unwrap();
+    mounts.lose(|| table.write_all_at(b"new and longer", 0));
+    assert_eq!(cluster.ok(&["cat", "/table"]), "old");
+    let later = synced(&point.join("later"), "later");
+    let check = || {
+        assert_eq!(mounts.newcomer("cat table || stat table || mv table final"), None);
+        [&table, &log].into_iter().for_each(assert_fails_for_good);
+        // Beyond the size that is left, where the kernel sends no read.
+        assert_eio(reader.read_at(&mut [0; 4], 8));
+        assert_eio(directory.sync_all());
+        assert!(matches!(mapping.byte(0), None | Some(b'n')));
+        assert!(mounts.is_locked("log"));
+        assert_eq!(content(&later), "later");
+        File::open(point).unwrap().sync_all().unwrap();
+    };
+    check();
+    mounts.crash();
+    check();
+    cluster.ok(&["mount", "--restart", text(point)]);
+    check();
+
+    // As in PostgreSQL: the table is closed, the server still has its log open, and starts a new process.
+    drop((table, reader, mapping, directory));
+    assert_eq!(mounts.newcomer("cat table"), None);
+    drop(log);
+    wait_until("the recovery", || mounts.newcomer("cat table log").is_some_and(|all| all == "oldintact"));
+    assert_eio(File::open(point.join("table")));
+    assert_eq!(mounts.newcomer("mv table final"), None);
+    drop(later);
+    mounts.unmount_with_loss();
+}
+
+#[test]
+fn no_program_builds_on_a_closed_file_that_a_crash_has_lost() {
+    let Some(mounts) = Mounts::kept() else { return };
+    let (cluster, point) = (&mounts.cluster, &*mounts.point);
+    fs::create_dir(point.join("own")).unwrap();
+    let log = synced(&point.join("own/log"), "intact");
+    drop(["own/closed", "own/other"].map(|name| synced(&point.join(name), "old")));
+    mounts.lose(|| {
+        fs::write(point.join("own/closed"), "new").and_then(|()| fs::create_dir(point.join("own/first")))
+    });
+    assert_eq!(cluster.ok(&["cat", "/own/closed"]), "old");
+    assert_eq!(mounts.newcomer("sync own"), None);
+    assert_eq!(mounts.newcomer("mv own final"), None);
+    cluster.ok(&["mount", "--restart", text(point)]);
+    assert_eq!(mounts.newcomer("cat own/closed"), None);
+    assert_eq!(mounts.newcomer("sync own && cat own/other").unwrap(), "old");
+    assert_fails_for_good(&log);
+    drop(log);
+    wait_until("the recovery", || mounts.newcomer("cat own/closed").is_some_and(|all| all == "old"));
+    // A program that never syncs must not end with success, in whichever thread it goes on.
+    assert_eio(fs::create_dir(point.join("own/second")));
+    assert_eio(thread::scope(|scope| scope.spawn(|| fs::read(point.join("own/closed"))).join().unwrap()));
+    mounts.unmount_with_loss();
+}
+
+#[test]
+fn a_read_that_waits_for_the_successor_gets_no_zeros_for_lost_bytes() {
+    let Some(mounts) = Mounts::kept() else { return };
+    let (server, path) = (mounts.server(), mounts.point.join("rear/log"));
+    fs::create_dir(mounts.point.join("rear")).unwrap();
+    let mut log = OpenOptions::new().append(true).create(true).open(&path).unwrap();
+    log.write_all(b"synced").and_then(|()| log.sync_all()).unwrap();
+    let (reader, mut read) = (File::open(&path).unwrap(), None);
+    mounts.lose(|| {
+        log.write_all(b" or not")?;
+        reader.metadata()?;
+        // SAFETY: no memory is passed.
+        unsafe { libc::kill(server, libc::SIGSTOP) };
+        read = Some(thread::spawn(move || {
+            let mut bytes = [0; 64];
+            reader.read_at(&mut bytes, 0).map(|length| bytes[..length].to_vec())
+        }));
+        // Only for the read to get there first; its result must be right in any order.
+        thread::sleep(Duration::from_millis(100));
+        Ok(())
+    });
+    match read.unwrap().join().unwrap() {
+        Ok(bytes) => assert_eq!(bytes, b"synced or not"),
+        failed => assert_eio(failed),
+    }
 }
 
 #[test]

@@ -78,7 +78,7 @@ impl File {
             let now = inode.client.now_ns();
             let file = {
                 let state = inode.state();
-                descriptor.check_offsets(&state)?;
+                descriptor.check_write(&inode, &state)?;
                 fs::FileCommit { mtime_ns: Some(now), ..state.commit_of(inode.number(), extents.clone()) }
             };
             let (attr, _) = inode.client.commit_file(&cred, file, now).await?;

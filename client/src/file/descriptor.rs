@@ -17,10 +17,14 @@ pub(crate) struct Descriptor {
     bytes: ErrSeqCursor,
     /// Those of them for which a write was rejected.
     rejected: ErrSeqCursor,
+    /// The same losses, but never advanced.
+    pub(super) since_open: ErrSeqCursor,
     /// Losses of delegated operations.
     pub(super) names: ErrSeqCursor,
     /// The file's revocations when it was opened.
     revocations: u64,
+    /// See [`File::in_session`](super::File::in_session).
+    pub(super) sessions_lost: Option<u64>,
 }
 
 impl Descriptor {
@@ -33,6 +37,8 @@ impl Descriptor {
             number: state.descriptors,
             bytes: ErrSeqCursor::sample(&state.losses),
             rejected: ErrSeqCursor::sample(&state.losses),
+            since_open: ErrSeqCursor::sample(&state.losses),
+            sessions_lost: None,
             names,
             revocations: state.revocations,
         }
@@ -48,9 +54,18 @@ impl Descriptor {
         self.bytes.check_and_advance(&mut state.losses)
     }
 
+    /// Fails if a write at an offset must not be accepted. The end of a session is counted before it takes the lock of
+    /// `state` to drop the writes. So a write is refused here or dropped there, and none passes into the next session.
+    pub(super) fn check_write(&self, inode: &Inode, state: &State) -> Result<()> {
+        if self.sessions_lost.is_some_and(|lost| lost != inode.client.channel.sessions_lost()) {
+            return Err(ErrorCode::SessionExpired.because("cached writes were lost with their session"));
+        }
+        self.check_offsets(state)
+    }
+
     /// Fails if changes of the file were lost with its delegation since it was opened. The program's offsets rest on
     /// them: its next bytes would land in the old content, behind a hole, or on those of another client.
-    pub(super) fn check_offsets(&self, state: &State) -> Result<()> {
+    fn check_offsets(&self, state: &State) -> Result<()> {
         if self.revocations == state.revocations {
             return Ok(());
         }

@@ -72,6 +72,14 @@ impl File {
         File::new(Arc::clone(&self.inode), self.cred.clone())
     }
 
+    /// Returns a clone for the write-back of a cache that was filled while [`crate::Cluster::sessions_lost`] had this value.
+    /// Nothing that its [`File::write_at`] gets is committed in a later session.
+    pub fn in_session(&self, sessions_lost: u64) -> File {
+        let mut file = self.clone();
+        file.descriptor.sessions_lost = Some(sessions_lost);
+        file
+    }
+
     /// Makes all later commits depend on an exclusive lock of this owner on the whole file (`LockKind::Flock`): when another
     /// one has it, writes are refused. Older namenodes do not check.
     pub fn guard(&self, lock_owner: u64) {
@@ -185,6 +193,11 @@ impl File {
     /// Fails if written bytes were lost that this descriptor has not reported, and does not count that as a report.
     pub fn check_losses(&self) -> Result<()> {
         self.descriptor.check(&self.inode.state()).cloned().map_or(Ok(()), Err)
+    }
+
+    /// Returns the latest loss of written bytes since this descriptor was opened, also if it has been reported.
+    pub fn loss_since_open(&self) -> Option<Error> {
+        self.descriptor.since_open.check(&self.inode.state().losses).cloned()
     }
 
     /// Whether the next sync would report that changes in delegated directories are lost.

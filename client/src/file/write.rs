@@ -83,7 +83,9 @@ impl File {
                 turn = turn.or_else(|| replaces.then(|| inode.flushing.try_write().ok()).flatten());
                 if !replaces || turn.is_some() {
                     // Not earlier: the delegation may end while the write waits for a chunk or for memory.
-                    self.descriptor.check_offsets(&state).inspect_err(|_| inode.client.release(length))?;
+                    self.descriptor
+                        .check_write(inode, &state)
+                        .inspect_err(|_| inode.client.release(length))?;
                     return Ok(self.buffer_locked(state, at, piece, results));
                 }
             }

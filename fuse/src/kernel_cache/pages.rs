@@ -94,6 +94,7 @@ impl MountState {
         // First, because a larger size would show the zeros after the old end in its last page.
         self.invalidate_pages(attr.inode, ALL).await?;
         if attr.size > self.kernel_cache.least_size(attr.inode)
+            && !self.is_open_with_loss(attr.inode)
             && let Some(&byte) = file.read_at(attr.size - 1, 1).await?.first()
         {
             let last = attr.size - 1;
@@ -114,22 +115,6 @@ impl MountState {
             && let Err(error) = self.refresh_pages(&open).await
         {
             tracing::warn!(inode, %error, "cached pages not refreshed; retrying");
-        }
-    }
-
-    /// Has the kernel drop what programs have written through mappings before their session expired: a whole page would
-    /// overwrite what others have written since. The kernel reports the failure by `msync`, `fsync` and `close`.
-    pub(crate) fn discard_changed_pages(self: &Arc<MountState>) {
-        for handle in self.files.all().into_iter().filter(|handle| handle.readable && handle.writable) {
-            handle.expired_pages.fetch_add(1, Ordering::AcqRel);
-            let mount = Arc::clone(self);
-            tokio::spawn(async move {
-                if let Err(error) = mount.invalidate_pages(handle.file.inode(), ALL).await {
-                    tracing::warn!(%error, "pages of an expired session not dropped; writes through mappings fail");
-                    return;
-                }
-                handle.expired_pages.fetch_sub(1, Ordering::AcqRel);
-            });
         }
     }
 

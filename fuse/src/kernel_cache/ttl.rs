@@ -59,7 +59,9 @@ impl MountState {
     fn ttl_of_attributes(&self, attr: &Attr, is_lent: bool) -> Duration {
         // A change through one node does not reach the kernel's attributes of another.
         let has_alias = self.aliases.current(attr.inode).0 != attr.inode;
-        if has_alias || self.has_changed_pages(attr.inode) {
+        // The kernel has to ask before it uses the size that a loss has left.
+        let is_damaged = self.is_open_with_loss(attr.inode) || self.bars.has(attr.inode);
+        if has_alias || is_damaged || self.has_changed_pages(attr.inode) {
             Duration::ZERO
         } else {
             self.attr_ttl.of(attr.inode, is_lent)

@@ -67,7 +67,7 @@ impl MountState {
 
     /// Gives an inode another name.
     pub(crate) async fn link(&self, caller: Caller, file: Node, name: Name<'_>) -> Result<Entry> {
-        self.check_complete(&node(file.inode()), Use::Link).await?;
+        self.check_complete(caller, &node(file.inode()), Use::Link).await?;
         let request = Link { from: Some(node(file.inode())), at: Some(child(name)?) };
         let attr = self.cluster.link(&self.cred(caller), request).await?;
         self.note_indirect_change();
@@ -84,7 +84,7 @@ impl MountState {
         flags: u32,
     ) -> Result<()> {
         let mode = rename_mode(flags)?;
-        self.check_complete(&child(from)?, Use::Rename).await?;
+        self.check_complete(caller, &child(from)?, Use::Rename).await?;
         let request = Rename { from: Some(child(from)?), to: Some(child(to)?), mode: mode.into() };
         let renamed = self.cluster.rename(&self.cred(caller), request).await;
         self.note_indirect_change();

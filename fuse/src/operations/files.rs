@@ -19,6 +19,7 @@ use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::pages::ALL;
 use crate::mount_state::{MountState, child};
 use crate::sparse::is_all_hole;
+use crate::succession::bars::ALL_FILES;
 use crate::succession::entries::{FILE, FileEntry};
 use crate::succession::ledger::Recorded;
 
@@ -140,9 +141,9 @@ impl MountState {
         if (wanted.writable || wanted.truncate) && is_inside(inode) {
             return Err(ErrorCode::ReadOnly.because("a snapshot"));
         }
-        self.check_not_barred(inode)?;
         let asked = Instant::now();
         let file = self.cluster.open_handle(inode).await?;
+        self.check_openable(caller, inode).await?;
         let attr = file.attr();
         self.check_path(caller, file_node, Some(&attr)).await?;
         self.require(caller, inode, access_of(flags)).await?;
@@ -156,6 +157,12 @@ impl MountState {
         let sets_atime = !wanted.no_atime && self.read_updates_atime(&attr);
         let current = self.kernel_cache.keep_pages(inode, attr.version) && !sets_atime;
         Ok(self.opened(file, flags, current))
+    }
+
+    /// Fails for a barred file. To be called when the new descriptor exists, which notices later losses itself.
+    async fn check_openable(&self, caller: Caller, inode: u64) -> Result<()> {
+        self.check_not_barred(caller, ALL_FILES).await?;
+        self.check_not_barred(caller, inode).await
     }
 
     /// An open returns no attributes to the kernel, which would go on with its old size.
@@ -221,6 +228,7 @@ impl MountState {
         let inode = file.inode();
         file.confirm(asked);
         if existed {
+            self.check_openable(caller, inode).await?;
             self.require(caller, inode, access_of(flags)).await?;
             if wanted.truncate {
                 self.truncate_to_zero(caller, &file).await?;
@@ -243,7 +251,7 @@ impl MountState {
     /// Returns the handle with this number of a file that this process has opened.
     pub(crate) fn file_handle(&self, number: u64, file: Handle, entry: FileEntry) -> FileHandle {
         let wanted = OpenFlags::from(entry.flags);
-        FileHandle {
+        let handle = FileHandle {
             opened_at: file.attr().version,
             file,
             readable: wanted.readable,
@@ -254,12 +262,15 @@ impl MountState {
             changes: AtomicU64::new(0),
             was_closed: AtomicBool::new(false),
             failed_write_back: Default::default(),
-            expired_pages: AtomicU64::new(0),
             // For cached files, the kernel requests a sync after each write by itself.
             sync: (wanted.sync || self.options.sync) && wanted.writable && wanted.uncached(),
             no_atime: wanted.no_atime,
             uncached: wanted.uncached(),
+        };
+        if handle.can_change_pages() {
+            self.page_sessions.open(entry.inode, || self.cluster.sessions_lost());
         }
+        handle
     }
 
     /// Truncates the file to zero bytes, after all earlier writes of this mount. Fails if there is no space to write as
@@ -289,15 +300,10 @@ impl MountState {
         let length = u32::try_from(data.len()).map_err(|_| ErrorCode::TooLarge.because("a write"))?;
         let end = write.offset.saturating_add(length.into());
         let written = self.write_data(caller, handle, write, data).await;
-        handle.note_change();
+        handle.note_change(caller);
         match &written {
             Ok(()) => self.kernel_cache.resized(handle.file.inode(), |size| size.max(end)),
-            Err(error)
-                if write.from_cache
-                    && matches!(error.code, ErrorCode::QuotaExceeded | ErrorCode::NoSpace) =>
-            {
-                *handle.failed_write_back.lock() = Some(error.clone());
-            }
+            Err(error) if write.from_cache => *handle.failed_write_back.lock() = Some(error.clone()),
             Err(_) if write.is_direct() => _ = handle.failed_end.fetch_max(end, Ordering::AcqRel),
             Err(_) => {}
         }
@@ -311,12 +317,10 @@ impl MountState {
         write: Write,
         data: Bytes,
     ) -> Result<()> {
+        // Before any wait, during which the pages may pass to the next session.
+        let cache = if write.from_cache { Some(self.file_for_pages(handle).await?) } else { None };
         self.check_locks(handle).await?;
-        let lost = || ErrorCode::Io.because("writes through a mapping were lost with their session");
-        let sessions_lost = self.cluster.sessions_lost();
-        if write.from_cache && handle.expired_pages.load(Ordering::Acquire) > 0 {
-            return Err(lost());
-        }
+        handle.check_usable()?;
         if write.unprivileged {
             self.strip_privileges(caller, &handle.file).await?;
         }
@@ -326,14 +330,10 @@ impl MountState {
                 self.invalidate_misplaced(handle.file.inode());
             }
         } else {
-            handle.file.write_at(write.offset, data).await?;
+            cache.as_ref().unwrap_or(&handle.file).write_at(write.offset, data).await?;
         }
         self.check_locks_after_write(handle)?;
-        if write.from_cache && self.cluster.sessions_lost() != sessions_lost {
-            // The write has waited for the next session.
-            handle.file.abandon(lost());
-            return Err(lost());
-        }
+        handle.check_usable()?;
         if handle.sync && !write.from_cache {
             self.sync(handle).await?;
         } else if write.is_direct() {
@@ -343,6 +343,18 @@ impl MountState {
             handle.file.leave().await?;
         }
         Ok(())
+    }
+
+    /// Returns the file for a write-back, bound to the session of the kernel's pages.
+    async fn file_for_pages(&self, handle: &FileHandle) -> Result<File> {
+        let lost = || ErrorCode::Io.because("writes through a mapping were lost with their session");
+        let file = handle.file.in_session(self.page_sessions.of(handle.file.inode()).ok_or_else(lost)?);
+        if let Some(session) = self.cluster.session_id() {
+            // Only to wait until an expiry is known. A page that is refused leaves the file usable, unlike one that is
+            // accepted and then lost.
+            let _ = self.cluster.confirm_session(session).await;
+        }
+        Ok(file)
     }
 
     /// Invalidates the kernel's pages after an append through a cached handle that landed at another offset
@@ -362,9 +374,8 @@ impl MountState {
             self.refresh(&handle.file).await?;
         }
         let data = handle.file.read_at(offset, length).await?;
-        if data.len() < length && !handle.uncached {
-            self.check_short_read(&handle.file)?;
-        }
+        // The writes may have been lost during the read.
+        handle.check_usable()?;
         if !handle.no_atime {
             self.record_read(&handle.file.attr());
         }
@@ -374,7 +385,8 @@ impl MountState {
     /// Commits written data when a descriptor is being closed, and returns a write-back error to `close`.
     pub(crate) async fn flush(&self, handle: &FileHandle) -> Result<()> {
         let file = &handle.file;
-        let flushed = if handle.writable { file.close().await } else { file.leave().await };
+        let flushed =
+            if handle.writable { file.close().await.and(handle.check_usable()) } else { file.leave().await };
         flushed.map(drop).inspect_err(|_| self.kernel_cache.mark_pages_invalid(file.inode()))
     }
 
@@ -403,8 +415,17 @@ impl MountState {
     /// Closes a handle whose last descriptor is closed and whose mappings are gone.
     pub(crate) async fn release(self: &Arc<MountState>, number: u64) {
         self.gone_files.remove(number);
-        let Some(handle) = self.files.remove(number) else { return };
+        let Some(handle) = self.files.get(number) else { return };
         let inode = handle.file.inode();
+        if handle.has_lost_writes() {
+            // Before the file can be opened again: the kernel's pages and size may still show the lost writes.
+            self.invalidate_attributes(inode, 0);
+            self.kernel_cache.mark_pages_invalid(inode);
+        }
+        self.files.remove(number);
+        if handle.can_change_pages() {
+            self.page_sessions.close(inode);
+        }
         // Mappings may have written after the last close.
         if let Err(error) = handle.file.leave().await {
             self.kernel_cache.mark_pages_invalid(inode);
@@ -417,8 +438,9 @@ impl MountState {
         self.keep_failed_write_back(&handle);
         self.unlock_closed(&handle, number).await;
         // Its writes are those of a closed file from now on.
-        let is_unsynced = handle.entry.get().is_unsynced && handle.file.dirty_bytes() > 0;
+        let is_unsynced = handle.entry.get().is_unsynced && self.cluster.has_uncommitted_writes(inode);
         if is_unsynced {
+            self.note_unsynced_file(inode);
             self.unsynced_names.set();
         }
         drop(handle);

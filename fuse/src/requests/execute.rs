@@ -17,6 +17,7 @@ use crate::interrupts::{Effect, Signal};
 use crate::locks::LockOwner;
 use crate::mount_state::MountState;
 use crate::operations::locks::LockRequest;
+use crate::succession::bars::ALL_FILES;
 
 /// Oldest minor version of the protocol whose kernels are known to keep a cached name after a failed lookup.
 const KEEPS_NAMES: u32 = 45;
@@ -111,6 +112,11 @@ pub(super) async fn execute(
         return in_doubt();
     }
     let (role, caller) = (role(&operation), header.caller);
+    let builds_on_changes = matches!(role, Role::Names | Role::Content | Role::Sync)
+        || matches!(operation, Operation::Open { .. } | Operation::OpenDir);
+    if builds_on_changes && let Err(error) = mount.bars.check_process(ALL_FILES, caller.pid) {
+        return Err(errno(name, header.node.inode(), &error));
+    }
     let has_lost_changes =
         matches!(role, Role::Names | Role::Content | Role::Sync) && mount.take_loss_of(caller);
     if has_lost_changes && role != Role::Sync {
@@ -157,18 +163,36 @@ async fn reply(
     let missing =
         |handle| Failure::Errno(if mount.gone_files.get(handle).is_some() { libc::EIO } else { libc::EBADF });
     let file = |handle| mount.files.get(handle).ok_or_else(|| missing(handle));
+    let usable = |handle| -> Result<_, Failure> {
+        let handle = file(handle)?;
+        handle.check_usable()?;
+        Ok(handle)
+    };
     let directory = |handle| mount.directories.get(handle).ok_or(Failure::Errno(libc::EBADF));
     let done = |()| Reply::Empty;
     Ok(match operation {
         Lookup { name } => Reply::Entry(mount.lookup(caller, (node, &name)).await?),
         GetAttr { handle } => {
             let (stat, ttl) = mount.getattr(inode, handle.is_some()).await?;
+            // The kernel would end reads at an older size without asking. `fstat` names no handle.
+            match handle.and_then(|handle| mount.files.get(handle)) {
+                Some(handle) => handle.check_usable()?,
+                None => mount.check_not_barred(caller, inode).await?,
+            }
             Reply::Attr(stat, ttl)
         }
         SetAttr { handle, change } => {
             let handle = handle.and_then(|handle| mount.files.get(handle));
+            match &handle {
+                Some(handle) => handle.check_usable()?,
+                None => mount.check_not_barred(caller, inode).await?,
+            }
+            let before = change.size.map(|_| mount.cluster.delegated_changes().0);
             let changed = mount.setattr(caller, inode, handle.as_deref(), change).await;
-            handle.inspect(|handle| handle.note_change());
+            handle.inspect(|handle| handle.note_change(caller));
+            if before.is_some_and(|before| before != mount.cluster.delegated_changes().0) {
+                mount.note_unsynced_file(inode);
+            }
             let (stat, ttl) = changed?;
             Reply::Attr(stat, ttl)
         }
@@ -190,7 +214,7 @@ async fn reply(
             Reply::Created(entry, deliver(mount, unique, opened).await?)
         }
         Read { handle, offset, size } => {
-            Reply::Data(mount.read(&*file(handle)?, offset, size as usize).await?)
+            Reply::Data(mount.read(&*usable(handle)?, offset, size as usize).await?)
         }
         Write { handle, write, data } => {
             Reply::Size(mount.write(caller, &*file(handle)?, write, data).await?)
@@ -219,7 +243,9 @@ async fn reply(
         }
         ReadDir { handle, offset, size, plus } => {
             let mut listing = Listing::new(size, plus);
-            mount.readdir(node, &*directory(handle)?, offset, &mut listing).await?;
+            let handle = directory(handle)?;
+            handle.check_usable()?;
+            mount.readdir(node, &handle, offset, &mut listing).await?;
             listing.finish()
         }
         // Only for delegated directories: other changes of names are in a majority's log when acknowledged.
@@ -254,20 +280,20 @@ async fn reply(
             is_granted.then_some(Reply::Empty).ok_or(Failure::Errno(libc::EAGAIN))?
         }
         Fallocate { handle, offset, length, mode } => {
-            let handle = file(handle)?;
+            let handle = usable(handle)?;
             let allocated = mount.fallocate(caller, &handle, offset, length, mode).await;
-            handle.note_change();
+            handle.note_change(caller);
             done(allocated?)
         }
         Seek { handle, offset, whence } => {
             let offset = u64::try_from(offset).map_err(|_| Failure::Errno(libc::ENXIO))?;
-            let found = mount.lseek(&*file(handle)?, offset, whence).await?;
+            let found = mount.lseek(&*usable(handle)?, offset, whence).await?;
             Reply::Offset(found.ok_or(Failure::Errno(libc::ENXIO))?)
         }
         CopyRange { from, to, length } => {
-            let (source, target) = (file(from.0)?, file(to.0)?);
+            let (source, target) = (usable(from.0)?, usable(to.0)?);
             let copied = mount.copy_file_range(caller, (&source, from.1), (&target, to.1), length).await;
-            target.note_change();
+            target.note_change(caller);
             Reply::Size(copied?)
         }
         Destroy => Reply::Empty,

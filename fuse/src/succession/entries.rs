@@ -22,6 +22,10 @@ pub(crate) const LEFT: u64 = 9;
 pub(crate) const UNREPORTED_LOSS: u64 = 10;
 /// By the ids of a thread and its user: it has made delegated changes that may not be applied.
 pub(crate) const UNSYNCED_THREAD: u64 = 11;
+/// By inode: a change of its content may not be applied, and no handle is marked for it.
+pub(crate) const UNSYNCED_FILE: u64 = 12;
+/// By inode and process ([`super::bars`]).
+pub(crate) const BAR: u64 = 13;
 
 /// What was fixed when the kernel mounted.
 #[derive(Clone, PartialEq, Message)]
@@ -51,6 +55,9 @@ pub(crate) struct MountEntry {
     /// The numbers of the file system, as `0:52`; empty if they are not known.
     #[prost(string, tag = "10")]
     pub device_number: String,
+    /// The latest process writes [`UNSYNCED_FILE`]. One of version 0.2.0 does not, and drops this field.
+    #[prost(bool, tag = "11")]
+    pub marks_closed_files: bool,
 }
 
 /// The sessions that may still exist, the oldest first.
@@ -77,12 +84,18 @@ pub(crate) struct FileEntry {
     /// Its next sync has to report that changes of names are lost.
     #[prost(bool, tag = "5")]
     pub has_lost_names: bool,
-    /// Writes under a lock are lost: the file cannot be opened until this handle is closed.
+    /// Writes are lost: the file cannot be used until this handle is closed.
     #[prost(bool, tag = "6")]
-    pub bars_opens: bool,
+    pub has_lost_writes: bool,
     /// A quota is why writes are lost. It counts only beside a [`LeftEntry`].
     #[prost(bool, tag = "7")]
     pub is_over_quota: bool,
+    /// It was open at a crash that may have lost something.
+    #[prost(bool, tag = "8")]
+    pub is_revoked: bool,
+    /// The thread whose change has set `is_unsynced`; 0 if it is not known.
+    #[prost(uint32, tag = "9")]
+    pub writer: u32,
 }
 
 /// An open directory, with the names of the latest reply: the kernel goes on anywhere in them.
@@ -98,6 +111,9 @@ pub(crate) struct DirectoryEntry {
     /// As for a file.
     #[prost(bool, tag = "4")]
     pub has_lost_names: bool,
+    /// As for a file.
+    #[prost(bool, tag = "5")]
+    pub is_revoked: bool,
 }
 
 /// The locks of one owner on one file. Without ranges: its first request is under way.

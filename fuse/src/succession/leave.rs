@@ -134,17 +134,14 @@ impl MountState {
             Arc::clone(&self.activity.notifying).write_owned().await
         };
         leaving.notifying = timeout(wait, quiet).await.ok();
-        let files = self.files.all();
-        let has_expired_pages = files.iter().any(|handle| handle.expired_pages.load(Ordering::Acquire) > 0);
-        if leaving.notifying.is_none() || has_expired_pages || !self.cluster.is_flushed() {
+        if leaving.notifying.is_none() || self.has_expired_pages() || !self.cluster.is_flushed() {
             return Ok(None);
         }
         // What stays marked is lost already, and the successor reports it in this process's place.
-        for handle in &files {
-            handle.note_change();
+        for handle in &self.files.all() {
             self.keep_failed_write_back(handle);
             let is_over_quota =
-                handle.file.check_losses().is_err_and(|loss| loss.code == ErrorCode::QuotaExceeded);
+                handle.file.loss_since_open().is_some_and(|loss| loss.code == ErrorCode::QuotaExceeded);
             handle.entry.update(|entry| entry.is_over_quota = is_over_quota);
         }
         self.unsynced_names.set();

@@ -4,6 +4,8 @@
 //! a file in memory that is always current. A *successor* that gets both files goes on serving ([`resume`]). So a crash and
 //! a restart take the same way; before a restart, the process commits everything and answers what it has begun ([`leave`]).
 
+pub(crate) mod bars;
+mod damage;
 pub(crate) mod entries;
 pub(crate) mod incomplete;
 pub(crate) mod leave;

@@ -16,10 +16,12 @@ use cairn_proto::{Error, ErrorCode, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::KEPT_FILES;
+use super::bars::process_of;
+use super::damage::Damage;
 use super::entries::{
     self, DirectoryEntry, FileEntry, LeftEntry, LocksEntry, MountEntry, SessionsEntry, UnreportedLossEntry,
 };
-use super::incomplete::{Incomplete, with_lost_locks};
+use super::incomplete::Incomplete;
 use super::ledger::{Key, Ledger, Recorded};
 use super::unsynced::lost;
 use crate::device::attach::fixed_options;
@@ -42,8 +44,8 @@ pub struct Inheritance {
     locks: Vec<(Key, LocksEntry)>,
     aliases: Vec<(Key, u64)>,
     sessions: Vec<u64>,
-    has_lost_names: bool,
-    unsynced_threads: Vec<(Key, bool)>,
+    damage: Damage,
+    bars: Vec<(Key, bool)>,
     unreported_loss: Option<Error>,
     received: SystemTime,
     /// `None`: the process has crashed.
@@ -96,11 +98,11 @@ impl Inheritance {
             directories: ledger.all(entries::DIRECTORY)?,
             aliases: ledger.all(entries::ALIAS)?,
             sessions: sessions.into_iter().collect(),
-            has_lost_names: only(ledger.all(entries::UNSYNCED_NAMES)?).unwrap_or(false),
+            damage: Damage::read(&ledger, &mount)?,
             unreported_loss: loss
                 .is_lost
                 .then(|| loss.cause.map_or_else(|| lost("writes to a closed file"), Into::into)),
-            unsynced_threads: ledger.all(entries::UNSYNCED_THREAD)?,
+            bars: ledger.all(entries::BAR)?,
             received: SystemTime::now(),
             left: only(ledger.all(entries::LEFT)?),
             locks,
@@ -151,7 +153,7 @@ impl Inheritance {
         self.ledger.put([entries::SESSIONS, 0, 0], &SessionsEntry { sessions: sessions.clone() });
         sessions.pop();
         let inherited = succession.take_over(session, &sessions).await?;
-        if self.has_lost_names {
+        if self.damage.has_lost_names {
             cluster.inherit_loss(lost("changes of names or of closed files"));
         }
         if let Some(loss) = &self.unreported_loss {
@@ -181,24 +183,46 @@ impl Inheritance {
         self.mount.successors += 1;
         self.ledger.put([entries::MOUNT, 0, 0], &self.mount);
         let Claim { session, inherited, files } = claim;
+        let (damage, has_crashed) = (self.damage, self.left.is_none());
+        let has_lost_names = damage.has_lost_names;
         let mount =
-            MountState::new(cluster, options, (self.device, &self.mount), self.ledger, self.has_lost_names);
-        for (_, entry) in &mut self.files {
-            entry.has_lost_names |= self.has_lost_names;
-            // After a crash, the mark is that of an earlier restart.
-            entry.is_over_quota &= self.left.is_some();
+            MountState::new(cluster, options, (self.device, &self.mount), self.ledger, has_lost_names);
+        self.bars.iter().for_each(|([_, inode, process], _)| mount.bars.add(*inode, *process as u32));
+        // All consequences of a loss are in the ledger before its marks go: this process may end, too.
+        let revokes = has_crashed && !damage.is_empty();
+        if revokes {
+            damage.bars(process_of).into_iter().for_each(|(inode, process)| mount.bars.add(inode, process));
+            mount.cluster.inherit_loss_of_closed_file(lost("changes"));
+            mount.note_unreported_loss();
+            tracing::error!(
+                open_files = self.files.len(),
+                unsynced = damage.files.len(),
+                unsynced_names = has_lost_names,
+                "mount resumed after a crash: changes that were not synced may be lost, and all open files fail; restart \
+                 the programs that use the mount"
+            );
+        } else if has_crashed {
+            tracing::error!(open_files = self.files.len(), "mount resumed after a crash: nothing is lost");
         }
-        self.directories.iter_mut().for_each(|(_, entry)| entry.has_lost_names |= self.has_lost_names);
-        self.files = with_lost_locks(
-            self.files,
-            self.locks.iter().map(|(key, _)| LockOwner::of_key(*key).inode).collect(),
-        );
-        let incomplete = mount.restore_files(&self.files, files);
-        let unsynced = incomplete.len();
-        self.unsynced_threads.iter().for_each(|(key, _)| mount.ledger.remove(*key));
-        let threads =
-            self.unsynced_threads.iter().map(|([_, pid, uid], _)| (*pid as u32, *uid as u32)).collect();
-        let lost_names = (self.has_lost_names && self.left.is_none()).then_some(threads);
+        for (key, entry) in &mut self.files {
+            entry.is_revoked |= revokes;
+            entry.has_lost_names |= has_lost_names;
+            // After a crash, the mark is that of an earlier restart.
+            entry.is_over_quota &= !has_crashed;
+            mount.ledger.put(*key, &*entry);
+        }
+        for (key, entry) in &mut self.directories {
+            entry.is_revoked |= revokes;
+            entry.has_lost_names |= has_lost_names;
+            mount.ledger.put(*key, &*entry);
+        }
+        let mut incomplete = if has_crashed { damage.files } else { BTreeSet::new() };
+        let lossy = self.files.iter().filter(|(_, file)| file.is_unsynced || file.has_lost_writes);
+        incomplete.extend(lossy.map(|(_, file)| file.inode));
+        mount.restore_files(&self.files, files, &incomplete);
+        damage.marks.iter().for_each(|key| mount.ledger.remove(*key));
+        mount.ledger.put([entries::MOUNT, 0, 0], &MountEntry { marks_closed_files: true, ..self.mount });
+        let lost_names = (has_lost_names && has_crashed).then_some(damage.users);
         if let Some(guard) = Incomplete::after(self.received, incomplete, lost_names) {
             let _ = mount.incomplete.set(guard);
         }
@@ -224,7 +248,8 @@ impl Inheritance {
         let expired: Vec<u64> = self.sessions.into_iter().filter(|old| !inherited.contains(old)).collect();
         expired.iter().for_each(|&old| drop(mount.session_lost(old)));
         if !expired.is_empty() {
-            mount.discard_changed_pages();
+            mount.page_sessions.expire_all();
+            mount.discard_expired_pages();
         }
         if mount.cluster.session_id() != Some(session) {
             mount.session_lost(session);
@@ -233,14 +258,6 @@ impl Inheritance {
             let mount = mount.clone();
             tokio::spawn(async move { mount.unlock_all(owner).await });
         }
-        if self.left.is_none() {
-            tracing::error!(
-                open_files = self.files.len(),
-                unsynced,
-                unsynced_names = self.has_lost_names,
-                "mount resumed after a crash: changes that were not synced may be lost; the next fsync reports that"
-            );
-        }
         mount.ledger.remove([entries::LEFT, 0, 0]);
         let waiting: Vec<Bytes> = self.left.map(|left| left.waiting).unwrap_or_default();
         start(mount, &waiting)
@@ -248,37 +265,35 @@ impl Inheritance {
 }
 
 impl MountState {
-    /// Puts the open files back under their handles. Returns the inodes of those that may have lost writes.
+    /// Puts the open files back under their handles. `damaged`: the inodes that may have lost writes.
     fn restore_files(
         &self,
         entries: &[(Key, FileEntry)],
         mut opened: BTreeMap<u64, Handle>,
-    ) -> BTreeSet<u64> {
-        let unsynced: BTreeSet<u64> =
-            entries.iter().filter(|(_, file)| file.is_unsynced).map(|(_, file)| file.inode).collect();
+        damaged: &BTreeSet<u64>,
+    ) {
         let over_quota: BTreeSet<u64> =
             entries.iter().filter(|(_, file)| file.is_over_quota).map(|(_, file)| file.inode).collect();
         for &(key, entry) in entries {
-            // Every descriptor of the file has to report the loss, also after another crash.
-            let entry = FileEntry { is_unsynced: unsynced.contains(&entry.inode), ..entry };
+            // The kernel may have changed pages of a mapping, which a revoked handle does not take.
+            let loses_pages = entry.is_revoked && entry.flags & libc::O_ACCMODE == libc::O_RDWR;
+            let entry = FileEntry { has_lost_writes: loses_pages || damaged.contains(&entry.inode), ..entry };
             let Some(file) = opened.remove(&key[1]) else {
                 self.gone_files.insert_as(key[1], Recorded::new(&self.ledger, key, entry));
                 continue;
             };
             if over_quota.contains(&entry.inode) {
                 file.record_loss(ErrorCode::QuotaExceeded.because("writes before a restart of the mount"));
-            } else if entry.is_unsynced {
+            } else if entry.has_lost_writes {
                 file.record_loss(lost("writes"));
             }
             // The kernel has a size of its own, which a byte stored at the end must not overwrite: it may be mapped.
             let attr = file.attr();
             self.kernel_cache.resized(entry.inode, |_| attr.size);
             self.invalidate_attributes(entry.inode, 0);
-            self.barring.lock().extend(entry.bars_opens.then_some((entry.inode, key[1])));
             let handle = self.file_handle(key[1], file, entry);
             handle.was_closed.store(true, Ordering::Release);
             self.files.insert_as(key[1], handle);
         }
-        unsynced
     }
 }

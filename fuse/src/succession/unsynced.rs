@@ -11,7 +11,8 @@ use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::Mutex;
 
 use super::entries::{
-    SESSIONS, SessionsEntry, UNREPORTED_LOSS, UNSYNCED_NAMES, UNSYNCED_THREAD, UnreportedLossEntry,
+    SESSIONS, SessionsEntry, UNREPORTED_LOSS, UNSYNCED_FILE, UNSYNCED_NAMES, UNSYNCED_THREAD,
+    UnreportedLossEntry,
 };
 use super::ledger::{Ledger, Recorded};
 use crate::credentials::Caller;
@@ -27,6 +28,8 @@ pub(crate) struct UnsyncedNames {
     losses: AtomicU64,
     /// The threads that have made delegated changes, by their ids and those of their users, each with the number of its last.
     threads: Mutex<HashMap<(u32, u32), u64>>,
+    /// The files with an [`UNSYNCED_FILE`] entry, each with the number of delegated changes at that time.
+    files: Mutex<HashMap<u64, u64>>,
 }
 
 impl UnsyncedNames {
@@ -36,6 +39,7 @@ impl UnsyncedNames {
             changes: AtomicU64::new(0),
             losses: AtomicU64::new(0),
             threads: Mutex::default(),
+            files: Mutex::default(),
         }
     }
 
@@ -66,7 +70,7 @@ fn with_lost_names(synced: Result<()>, has_lost_names: &mut bool) -> Result<()> 
 impl DirectoryHandle {
     /// Executes an `fsync`.
     pub(crate) async fn sync(&self) -> Result<()> {
-        let synced = self.names.sync().await;
+        let synced = self.names.sync().await.and(self.check_usable());
         self.entry.update(|entry| with_lost_names(synced, &mut entry.has_lost_names))
     }
 }
@@ -75,15 +79,20 @@ impl FileHandle {
     /// Executes an `fsync`.
     pub(crate) async fn sync(&self) -> Result<()> {
         let changes = self.changes();
-        let synced = self.file.sync().await.map(|_| self.note_synced(changes));
+        let synced = self.file.sync().await.map(|_| self.note_synced(changes)).and(self.check_usable());
         self.entry.update(|entry| with_lost_names(synced, &mut entry.has_lost_names))
     }
 
     /// Marks the handle after a change through it, unless that is committed already.
-    pub(crate) fn note_change(&self) {
+    pub(crate) fn note_change(&self, caller: Caller) {
         if !self.file.is_flushed() {
             self.changes.fetch_add(1, Ordering::SeqCst);
-            self.entry.update(|entry| entry.is_unsynced = true);
+            self.entry.update(|entry| {
+                // Only the first, or threads that take turns would write the ledger each time.
+                if !entry.is_unsynced || entry.writer == 0 {
+                    (entry.is_unsynced, entry.writer) = (true, caller.pid);
+                }
+            });
         }
     }
 
@@ -94,7 +103,14 @@ impl FileHandle {
 
     /// Records that so many changes are safe, and removes the mark if there are no others.
     fn note_synced(&self, changes: u64) {
+        self.note_loss();
         self.entry.update(|entry| entry.is_unsynced &= self.changes() != changes);
+    }
+
+    fn note_loss(&self) {
+        if self.has_lost_writes() {
+            self.entry.update(|entry| entry.has_lost_writes = true);
+        }
     }
 }
 
@@ -113,12 +129,25 @@ impl MountState {
         }
     }
 
+    /// Marks a file for a change of its content that no handle is marked for.
+    pub(crate) fn note_unsynced_file(&self, inode: u64) {
+        let (all, _) = self.cluster.delegated_changes();
+        let mut files = self.unsynced_names.files.lock();
+        files.entry(inode).and_modify(|last| *last = all.max(*last)).or_insert(all);
+        self.ledger.put([UNSYNCED_FILE, inode, 0], &true);
+    }
+
     /// Removes the mark for names if all their changes are safe.
     pub(crate) fn settle_names(&self) {
-        let UnsyncedNames { is_set, changes, losses, threads } = &self.unsynced_names;
+        let UnsyncedNames { is_set, changes, losses, threads, files } = &self.unsynced_names;
         let (_, done) = self.cluster.delegated_changes();
         for ((pid, uid), _) in threads.lock().extract_if(|_, last| *last <= done) {
             self.ledger.remove([UNSYNCED_THREAD, pid.into(), uid.into()]);
+        }
+        let is_safe =
+            |inode: &u64, last: &mut u64| *last <= done && !self.cluster.has_uncommitted_writes(*inode);
+        for (inode, _) in files.lock().extract_if(is_safe) {
+            self.ledger.remove([UNSYNCED_FILE, inode, 0]);
         }
         let before = changes.load(Ordering::SeqCst);
         if is_set.get() && !self.cluster.has_unsettled_changes() {
@@ -139,17 +168,32 @@ impl MountState {
 
     /// Removes the marks of all changes that are safe, and records a new session.
     pub(crate) fn update_ledger(&self) {
-        for handle in self.files.all().iter().filter(|handle| handle.entry.get().is_unsynced) {
+        for handle in self.files.all() {
+            handle.note_loss();
             let changes = handle.changes();
-            if handle.file.is_flushed() {
+            if handle.entry.get().is_unsynced && handle.file.is_flushed() {
                 handle.note_synced(changes);
             }
         }
+        self.note_unreported_loss();
+        self.settle_names();
+        self.lift_bars();
+        if let Some(session) = self.cluster.session_id() {
+            let mut entry = SessionsEntry::default();
+            // An expired session tells a successor that the kernel's pages must not be written.
+            if self.has_expired_pages() {
+                let recorded = self.ledger.all::<SessionsEntry>(SESSIONS).unwrap_or_default();
+                entry.sessions.extend(recorded.into_iter().flat_map(|(_, entry)| entry.sessions));
+                entry.sessions.retain(|old| *old != session);
+            }
+            entry.sessions.push(session);
+            self.ledger.put([SESSIONS, 0, 0], &entry);
+        }
+    }
+
+    /// Records what the unmount has to report.
+    pub(super) fn note_unreported_loss(&self) {
         let cause = self.cluster.loss_of_closed_file().map(Into::into);
         self.ledger.put([UNREPORTED_LOSS, 0, 0], &UnreportedLossEntry { is_lost: cause.is_some(), cause });
-        self.settle_names();
-        if let Some(session) = self.cluster.session_id() {
-            self.ledger.put([SESSIONS, 0, 0], &SessionsEntry { sessions: vec![session] });
-        }
     }
 }

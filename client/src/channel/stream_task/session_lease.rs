@@ -45,10 +45,11 @@ impl StreamTask {
     /// Expires a session and fails its calls, which may or may not have been applied.
     pub(super) fn expire(&mut self, session: Option<Arc<Session>>) {
         let Some(session) = session.filter(|session| !session.expired()) else { return };
+        // First, so that whoever finds the session expired also finds it counted.
+        self.shared.lost.fetch_add(1, Ordering::AcqRel);
         session.expire();
         self.shared.leases.end();
         tracing::warn!(session = session.id(), "session expired");
-        self.shared.lost.fetch_add(1, Ordering::AcqRel);
         for callback in [&self.shared.on_expired, &self.shared.on_lost].into_iter().filter_map(OnceLock::get)
         {
             callback(session.id());

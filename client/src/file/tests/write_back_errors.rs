@@ -24,6 +24,21 @@ async fn losing_the_session_is_reported_once() {
 }
 
 #[tokio::test]
+async fn cached_writes_of_one_session_are_refused_in_the_next() {
+    let (group, _datanodes, cluster, file) = one_file().await;
+    let cache = file.in_session(cluster.sessions_lost());
+    cache.write_at(0, Bytes::from_static(b"committed")).await.unwrap();
+    file.flush().await.unwrap();
+    cache.write_at(0, Bytes::from_static(b"dropped")).await.unwrap();
+    group.expire(group.seen().last().unwrap().0, Vec::new());
+    assert_eq!(code(file.flush().await), ErrorCode::SessionExpired);
+    assert_eq!(code(cache.write_at(0, Bytes::from_static(b"refused")).await), ErrorCode::SessionExpired);
+    file.in_session(cluster.sessions_lost()).write_at(9, Bytes::from_static(b" again")).await.unwrap();
+    file.flush().await.unwrap();
+    assert_eq!(seen_by_others(&group, file.inode()).await, b"committed again");
+}
+
+#[tokio::test]
 async fn each_open_descriptor_reports_a_loss_once() {
     let (_group, _datanodes, _cluster, one) = one_file().await;
     let two = one.reopened();
@@ -37,6 +52,7 @@ async fn each_open_descriptor_reports_a_loss_once() {
     }
     assert_eq!(code(two.sync().await), ErrorCode::Io, "only the other descriptor has reported it");
     two.close().await.expect("reported already");
+    assert_eq!([&one, &two, &later].map(|file| file.loss_since_open().is_some()), [true, true, false]);
     later.sync().await.expect("opened after the loss");
 }
 

@@ -87,6 +87,9 @@ impl MountState {
         if handle.has_lost_locks() {
             return Err(lost());
         }
+        if request.range.mode() != LockMode::Unlocked {
+            handle.check_usable()?;
+        }
         if is_inside(request.owner.inode) {
             // Files in a snapshot never change and need no lock, but the lock must not keep a
             // program from reading.

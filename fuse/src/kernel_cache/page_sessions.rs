@@ -1,0 +1,112 @@
+//! The session to which the kernel's pages of a file belong.
+//!
+//! The kernel writes a changed page of a mapping back whole. After its session has expired, that would overwrite what
+//! others have written since. So each write-back names the session of its pages, and the client refuses it in any other.
+//! Pages pass to the next session only by being dropped. The record is by inode, because the kernel writes back through any
+//! handle, also one that was opened later.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::pages::ALL;
+use crate::mount_state::MountState;
+
+/// The files that can be changed through mappings, by inode. A session is named by the number of those lost before it.
+#[derive(Default)]
+pub(crate) struct PageSessions(Mutex<HashMap<u64, Pages>>);
+
+struct Pages {
+    handles: usize,
+    /// `None`: an expired one of a predecessor.
+    session: Option<u64>,
+}
+
+impl PageSessions {
+    /// Counts a handle. `current` is called under the lock, so that an expiry either precedes it or finds the file.
+    pub(crate) fn open(&self, inode: u64, current: impl FnOnce() -> u64) {
+        self.0
+            .lock()
+            .entry(inode)
+            .or_insert_with(|| Pages { handles: 0, session: Some(current()) })
+            .handles += 1;
+    }
+
+    /// Forgets a file with its last handle: the kernel has written its pages back by then.
+    pub(crate) fn close(&self, inode: u64) {
+        let mut files = self.0.lock();
+        match files.get_mut(&inode) {
+            Some(pages) if pages.handles > 1 => pages.handles -= 1,
+            _ => _ = files.remove(&inode),
+        }
+    }
+
+    /// Returns the only session in which the file's pages may be written.
+    pub(crate) fn of(&self, inode: u64) -> Option<u64> {
+        self.0.lock().get(&inode)?.session
+    }
+
+    /// Records that all pages are of a predecessor's session that has expired.
+    pub(crate) fn expire_all(&self) {
+        self.0.lock().values_mut().for_each(|pages| pages.session = None);
+    }
+
+    fn older_than(&self, session: u64) -> Vec<u64> {
+        self.0
+            .lock()
+            .iter()
+            .filter(|(_, pages)| pages.session < Some(session))
+            .map(|(inode, _)| *inode)
+            .collect()
+    }
+
+    fn dropped_in(&self, inode: u64, session: u64) {
+        self.0.lock().entry(inode).and_modify(|pages| pages.session = pages.session.max(Some(session)));
+    }
+}
+
+impl MountState {
+    /// Whether the kernel may still have changed pages of an expired session.
+    pub(crate) fn has_expired_pages(&self) -> bool {
+        !self.page_sessions.older_than(self.cluster.sessions_lost()).is_empty()
+    }
+
+    /// Has the kernel drop the pages of expired sessions. It reports the changed ones by `msync`, `fsync` and `close`.
+    pub(crate) fn discard_expired_pages(self: &Arc<MountState>) {
+        let session = self.cluster.sessions_lost();
+        for inode in self.page_sessions.older_than(session) {
+            let mount = Arc::clone(self);
+            tokio::spawn(async move {
+                match mount.invalidate_pages(inode, ALL).await {
+                    Ok(()) => mount.page_sessions.dropped_in(inode, session),
+                    Err(error) => {
+                        tracing::warn!(%error, "pages of an expired session not dropped; writes through mappings fail")
+                    }
+                }
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_keep_their_session_until_they_are_dropped_or_the_last_handle_is_closed() {
+        let sessions = PageSessions::default();
+        sessions.open(7, || 0);
+        sessions.open(7, || 1);
+        sessions.close(7);
+        assert_eq!((sessions.of(7), sessions.older_than(1)), (Some(0), vec![7]));
+        sessions.dropped_in(7, 2);
+        sessions.dropped_in(7, 1);
+        assert_eq!((sessions.of(7), sessions.older_than(2)), (Some(2), vec![]));
+        sessions.expire_all();
+        assert_eq!((sessions.of(7), sessions.older_than(0)), (None, vec![7]));
+        sessions.close(7);
+        sessions.open(7, || 3);
+        assert_eq!(sessions.of(7), Some(3));
+    }
+}
