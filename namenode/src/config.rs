@@ -30,6 +30,8 @@ cairn_ops::settings! {
         default_replication: u32 = DEFAULT_REPLICATION, "";
         /// Policy of the root directory when the cluster is formed, such as `2x` or `ec-4+2`; new files and directories inherit it. `cairn policy set` changes it later.
         default_policy: String = "default".into(), "";
+        /// Give the root directory to root when the cluster is formed; else it belongs to the user of the namenode. `cairn chown` changes it later.
+        owned_by_root: bool = false, "";
         /// Size of a chunk in bytes, set when the cluster is formed; 1 MiB to 1 GiB.
         chunk_size: u64 = CHUNK_SIZE, "bytes";
         /// Directory for this namenode's scheduled backups of the metadata, best on another disk or machine; else `backups` in `dir`.

@@ -99,6 +99,9 @@ codes! {
     /// The newest backup names chunks that are gone.
     BackupHoldBroken => "BACKUP_HOLD_BROKEN",
         "Free space or add disks, then run `cairn metadata backup`.";
+    /// The root directory belongs to a system account.
+    RootOwnerUnsafe => "ROOT_OWNER_UNSAFE",
+        "Run `cairn chown 0:0 /` as root on a namenode's machine.";
     // Of the way to a cluster.
     /// The addresses of the namenodes are not configured.
     NamenodesNotConfigured => "NAMENODES_NOT_CONFIGURED",

@@ -10,6 +10,7 @@ mod explain;
 mod finding;
 mod machine;
 mod port;
+mod root_owner;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -270,10 +271,15 @@ async fn cluster(connection: &Connection, findings: &mut Findings) {
     if !cluster::check_namenodes(&join_all(probes).await, findings) {
         return;
     }
-    let status =
-        async { anyhow::Ok(client::connect("doctor", connection, Some(timeout)).await?.status().await?) };
+    let status = async {
+        let connected = client::connect("doctor", connection, Some(timeout)).await?;
+        anyhow::Ok((connected.status().await?, connected))
+    };
     match status.await {
-        Ok(status) => cluster::check_cluster(&status, findings),
+        Ok((status, connected)) => {
+            cluster::check_cluster(&status, findings);
+            root_owner::check(&connected, &connection.namenodes, findings).await;
+        }
         Err(error) => findings.fail("cluster", HealthCode::ClusterUnreachable, format!("{error:#}")),
     }
 }

@@ -19,6 +19,7 @@ use cairn_host::tls::Tls;
 use cairn_host::tls::files::CERTIFICATE;
 use cairn_proto::limits::MAX_REPLICATION;
 use clap::{Args, value_parser};
+use nix::unistd::geteuid;
 
 use crate::addresses::check_address;
 use crate::ca::enrollment::{self, JoinToken, TokenRole};
@@ -26,6 +27,7 @@ use crate::connection::Connection;
 use crate::exit::Usage;
 use crate::output::{parse_span, print_line};
 use crate::quoting::shell_escaped;
+pub use places::ACCOUNT;
 use plan::Plan;
 
 /// Shortest life of certificates: holders need time to renew them.
@@ -92,7 +94,7 @@ fn parse_life(text: &str) -> Result<Duration, String> {
 
 /// Makes this machine the first of a new cluster.
 pub async fn init(connection: Connection, args: Init) -> Result<u8> {
-    let Some(tokens) = found(&connection, args).await? else { return Ok(0) };
+    let Some(tokens) = found(&connection, args, geteuid().is_root()).await? else { return Ok(0) };
     for token in &tokens {
         let (whom, disks) = match token.role {
             TokenRole::Namenode => {
@@ -108,7 +110,9 @@ pub async fn init(connection: Connection, args: Init) -> Result<u8> {
 }
 
 /// Sets the first machine up. Returns the first tokens, unless this is a dry run or the cluster is a restored one.
-pub async fn found(connection: &Connection, args: Init) -> Result<Option<Vec<JoinToken>>> {
+///
+/// `for_root`: a new cluster's `/` belongs to root. The number of the namenode's account is another account's elsewhere.
+pub async fn found(connection: &Connection, args: Init, for_root: bool) -> Result<Option<Vec<JoinToken>>> {
     if !connection.namenodes.is_empty() {
         bail!(Usage("--namenodes names a cluster that exists; `cairn join` adds a machine to it".into()));
     }
@@ -133,6 +137,8 @@ pub async fn found(connection: &Connection, args: Init) -> Result<Option<Vec<Joi
         }
     }
     plan.setup.is_first = true;
+    // A cluster that exists keeps its owner, and a configuration that its earlier release can read.
+    plan.setup.owned_by_root |= for_root && !plan.has_namenode_state();
     plan.setup.replication = args.replication.or(plan.setup.replication);
     let cluster_id = if is_repeated { plan.own_cluster().await } else { None };
     plan.check(cluster_id.as_deref())?;

@@ -38,6 +38,8 @@ pub struct Setup {
     pub has_namenode: bool,
     /// Whether its namenode brings the authority into the cluster.
     pub is_first: bool,
+    /// Whether its namenode forms the cluster with a root directory of root, and not of its own user.
+    pub owned_by_root: bool,
     /// The replicas with which its namenode forms the cluster, if not the default.
     pub replication: Option<u32>,
     /// Directories of its datanode; empty if it runs none.
@@ -84,6 +86,7 @@ impl Setup {
             text += &node(self.port);
             text += &line("peers", self.namenodes.clone().into());
             text.extend(self.is_first.then(|| line("authority", path(&places.authority()))));
+            text.extend(self.owned_by_root.then(|| line("owned_by_root", true.into())));
             text.extend(self.replication.map(|number| line("default_replication", number.into())));
         }
         if !self.disks.is_empty() {
@@ -140,6 +143,7 @@ impl Existing {
             namenodes: file.client.namenodes.clone(),
             has_namenode: namenode.is_some(),
             is_first: namenode.is_some_and(|node| node.authority.is_some()),
+            owned_by_root: namenode.is_some_and(|node| node.owned_by_root),
             replication: namenode.map(|node| node.default_replication).and_then(unusual_replication),
             disks: datanode.map(|node| node.dirs.clone()).unwrap_or_default(),
             rack: datanode.map(|node| node.rack.clone()).and_then(unusual_rack),
@@ -201,6 +205,7 @@ mod tests {
             namenodes: vec!["10.0.0.1:7400".into()],
             has_namenode: true,
             is_first: true,
+            owned_by_root: true,
             replication: Some(2),
             disks: vec!["/disk1".into(), "/disk \"2\"\\".into()],
             rack: Some("/row1".into()),
@@ -209,7 +214,13 @@ mod tests {
 
     #[test]
     fn a_written_file_gives_its_setup_back_and_its_roles_accept_it() {
-        let other = Setup { has_namenode: false, is_first: false, replication: None, ..first() };
+        let other = Setup {
+            has_namenode: false,
+            is_first: false,
+            owned_by_root: false,
+            replication: None,
+            ..first()
+        };
         let datanode = Setup { host: "fd00::1".into(), port: 9000, ..other.clone() };
         let client = Setup { host: String::new(), disks: Vec::new(), rack: None, ..other };
         for setup in [first(), datanode, client] {

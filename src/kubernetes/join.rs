@@ -130,8 +130,8 @@ impl Join {
                     [] => {
                         let init =
                             install::Init { machine, certificate_life: None, replication: self.replication };
-                        // The first tokens stay out of the log.
-                        return install::found(&without, init).await.map(drop);
+                        // The first tokens stay out of the log. Root gets `/`, because any pod may run with this one's uid.
+                        return install::found(&without, init, true).await.map(drop);
                     }
                     ref pods => format!(
                         "no cluster is founded, as these have data or do not run: {}",

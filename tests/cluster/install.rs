@@ -240,6 +240,35 @@ fn root_sets_up_units_and_a_refused_command_changes_nothing() {
 }
 
 #[test]
+fn the_root_directory_belongs_to_the_user_of_init() {
+    if !network::can_run() {
+        return;
+    }
+    let hosts = Hosts::new(&["h1", "h2"]);
+    let owner = |who| hosts.ok(who, "cairn stat -c %u:%g /");
+    let doctor = |who| hosts.ok(who, "cairn doctor; true");
+    hosts.ok("root@h1", "mkdir -p /run/systemd/system; touch /tmp/broken");
+    hosts.fails("root@h1", "cairn init", "the unit has failed");
+    hosts.ok("root@h1", "rm /tmp/broken; cairn init");
+    assert_eq!(owner("root@h1"), "0:0\n");
+
+    // As release 0.2.0 has left it.
+    hosts.ok("root@h1", "cairn chown cairn:cairn / && sed -i /owned_by_root/d /etc/cairn/cairn.toml");
+    assert!(hosts.ok("root@h1", "cairn init").contains("kept /etc/cairn/cairn.toml"));
+    let remedy = "cairn chown 0:0 /";
+    for said in ["root@h1", "cairn@h1"].map(doctor) {
+        assert!(said.contains("ROOT_OWNER_UNSAFE") && said.contains(remedy), "{said}");
+    }
+    hosts.ok("root@h1", remedy);
+    assert!(doctor("root@h1").contains("/ belongs to uid 0"));
+
+    hosts.follow("anna@h2", "cairn init");
+    hosts.wait_for("anna@h2", "the namenode", |status| has(status, 1, 0));
+    assert_eq!(owner("anna@h2"), "1500:1500\n");
+    assert!(doctor("anna@h2").contains("/ belongs to uid 1500"));
+}
+
+#[test]
 fn a_backup_gives_a_new_machine_its_certificates() {
     if !network::can_run() {
         return;
