@@ -5,7 +5,7 @@ set -eu
 cd "$(dirname "$0")/../.."
 profile=${PROFILE:-release}
 target=${CARGO_TARGET_DIR:-target}
-cargo build --profile "$profile" --bin cairn
+cargo build --profile "$profile" -p cairn
 case $profile in dev) built=$target/debug ;; *) built=$target/$profile ;; esac
 
 # Cargo.toml names these files as parts of the package.

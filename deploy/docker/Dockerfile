@@ -4,7 +4,7 @@ FROM rust:1.92-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends busybox fuse3
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --bin cairn && deploy/docker/assemble.sh target/release/cairn /image
+RUN cargo build --release --locked -p cairn && deploy/docker/assemble.sh target/release/cairn /image
 
 FROM scratch
 COPY --from=build /image/root /

@@ -5,7 +5,7 @@ set -eu
 here=$(dirname "$0")
 name=${1:-cairnfs} program=${2:-}
 if [ -z "$program" ]; then
-    program=$(cd "$here/../.." && cargo build --release --locked --bin cairn && realpath "${CARGO_TARGET_DIR:-target}/release/cairn")
+    program=$(cd "$here/../.." && cargo build --release --locked -p cairn && realpath "${CARGO_TARGET_DIR:-target}/release/cairn")
 fi
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT

@@ -24,6 +24,12 @@ use crate::transfer::{Copier, DEFAULT_JOBS, Options, Side, content};
 /// Least number of bytes that are worth a demo.
 const LEAST_BYTES: u64 = 16 << 20;
 
+/// The note below the figures of a development build.
+const UNOPTIMIZED: &str = "
+  These rates are of an unoptimized build. A release build takes longer to compile and is several
+  times faster: cargo run --release -- demo
+";
+
 /// Arguments of `cairn demo`.
 #[derive(Args)]
 pub struct Demo {
@@ -245,6 +251,9 @@ fn summary(figures: &Figures, console: &Console) -> bool {
     line("result", if good { "nothing was lost".into() } else { "SOMETHING WAS LOST".to_string() });
     for why in failed_over.lost.iter().take(10) {
         text.push_str(&format!("  {why}\n"));
+    }
+    if cfg!(debug_assertions) {
+        text.push_str(UNOPTIMIZED);
     }
     text.push('\n');
     console.print(&text);
