@@ -43,6 +43,9 @@ pub struct TimeoutArgs {
     /// Time without a change after which a chunk is compacted
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub compact_after: Option<Duration>,
+    /// Maximum election timeout, the same on all namenodes; the minimum is half of it [default: 0.3]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    pub election_timeout: Option<Duration>,
 }
 
 impl TimeoutArgs {
@@ -55,5 +58,10 @@ impl TimeoutArgs {
         config.session_lease_ms = self.session_lease.map_or(config.session_lease_ms, millis);
         config.garbage_grace_ms = self.garbage_grace.map_or(config.garbage_grace_ms, millis);
         config.compaction_after_ms = self.compact_after.map_or(config.compaction_after_ms, millis);
+        if let Some(longest) = self.election_timeout.map(millis) {
+            // The proportions of the defaults.
+            config.election_timeout_ms = (longest / 2, longest);
+            config.heartbeat_ms = longest / 6;
+        }
     }
 }

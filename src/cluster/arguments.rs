@@ -42,6 +42,7 @@ pub fn of_node(dir: &Path, layout: &ClusterSpec, node: &Node) -> Vec<OsString> {
                 ("--session-lease", shape.session_lease_ms),
                 ("--garbage-grace", shape.garbage_grace_ms),
                 ("--compact-after", shape.compact_after_ms),
+                ("--election-timeout", shape.election_timeout_ms),
             ] {
                 ms.into_iter().for_each(|ms| add(flag, (ms as f64 / 1000.0).to_string().into()));
             }

@@ -116,6 +116,9 @@ pub struct ClusterSize {
     /// Time in milliseconds without a change after which a chunk is compacted.
     #[serde(default)]
     pub compact_after_ms: Option<u64>,
+    /// Maximum election timeout in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub election_timeout_ms: Option<u64>,
     /// Whether clients use short-circuit reads.
     #[serde(default = "yes")]
     pub short_circuit: bool,
@@ -261,6 +264,7 @@ mod tests {
             session_lease_ms: None,
             garbage_grace_ms: None,
             compact_after_ms: None,
+            election_timeout_ms: None,
             short_circuit: true,
             base_port: 0,
             secure: false,
