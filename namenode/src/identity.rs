@@ -17,7 +17,7 @@ use crate::fatal::REMEDY;
 /// Name of the file in a namenode's directory.
 pub const NAME: &str = "identity.json";
 /// Highest format version of the whole directory; `docs/formats/store.md` says what each version added.
-const VERSION: u32 = 7;
+const VERSION: u32 = 8;
 
 /// Returns the format version of a directory whose cluster has this feature level: that of the earliest release that
 /// supports the level. So a release opens the directory until the upgrade from it is finalized, and not afterwards.
@@ -25,7 +25,8 @@ fn version_for(feature_level: u32) -> u32 {
     match feature_level {
         0 => 5,
         1..CHECKED_MEMBERS => 6,
-        CHECKED_MEMBERS.. => VERSION,
+        CHECKED_MEMBERS => 7,
+        _ => VERSION,
     }
 }
 
@@ -159,11 +160,11 @@ mod tests {
     fn the_format_version_follows_the_feature_level_and_never_falls() {
         let dir = tempfile::tempdir().unwrap();
         Identity::new(3, "c", Phase::Active).save(&RealDisk, dir.path()).unwrap();
-        let versions = [0, 1, 9, 0, 10, 9].map(|level| {
+        let versions = [0, 1, 9, 0, 10, 9, 11, 10].map(|level| {
             Identity::require_level(&RealDisk, dir.path(), level).unwrap();
             Identity::load(&RealDisk, dir.path()).unwrap().unwrap().version
         });
-        assert_eq!(versions, [5, 6, 6, 6, 7, 7]);
+        assert_eq!(versions, [5, 6, 6, 6, 7, 7, 8, 8]);
     }
 
     #[test]

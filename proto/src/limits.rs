@@ -88,7 +88,7 @@ pub const MAX_OPEN_FILES: usize = 1 << 20;
 /// Level of the commands that a namenode supports beyond those of the first release. A client sends such a
 /// command only if the cluster has that level. Each release has one level, which all its additions share;
 /// `docs/upgrading.md` has the table.
-pub const FEATURE_LEVEL: u32 = 10;
+pub const FEATURE_LEVEL: u32 = 11;
 /// Feature level of version 0.2.0, from which on namenodes tell each other their levels and reject a member below the
 /// cluster's; see [`FEATURE_LEVEL`].
 pub const CHECKED_MEMBERS: u32 = 10;

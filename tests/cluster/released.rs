@@ -18,7 +18,7 @@ use crate::http::{metrics, servers};
 use crate::mounting::can_mount;
 use crate::s3::client::S3;
 use crate::support::{Cluster, all_reachable, text};
-use crate::upgrade::{directory_version, versions};
+use crate::upgrade::{DIRECTORY_VERSION, directory_version, versions};
 
 /// Returns the SHA-256 of each file.
 fn sha256(root: &Path, files: &[&str]) -> BTreeMap<String, String> {
@@ -87,7 +87,9 @@ fn finalize(cluster: &Cluster, level: u32, directory: u64) {
     assert!(cluster.ok(&["admin", "finalize-upgrade"]).starts_with("nothing to finalize"));
     assert_eq!(cluster.ok(&["events"]).matches(&format!("upgrade to {VERSION} finalized")).count(), 1);
     assert_eq!(levels(), (FEATURE_LEVEL.into(), 0.0));
-    cluster.wait_for("a directory that no release opens", |_| directory_version(cluster, "nn1") == 7);
+    cluster.wait_for("a directory that no release opens", |_| {
+        directory_version(cluster, "nn1") == DIRECTORY_VERSION
+    });
 }
 
 #[test]
@@ -103,15 +105,26 @@ fn the_stored_cluster_of_6729d0d_opens_whole() {
     fs::remove_dir(&point).expect("the mount point is free again");
 }
 
+/// Checks that a command prints a line with all these words.
+#[track_caller]
+fn check_line(cluster: &Cluster, args: &[&str], words: &[&str]) {
+    let printed = cluster.ok(args);
+    let has_words = |line: &str| words.iter().all(|word| line.split_whitespace().any(|found| found == *word));
+    assert!(printed.lines().any(has_words), "no {words:?} in {args:?}:\n{printed}");
+}
+
+/// Kills `holder`, which has the only replica of a coded chunk, and checks that the stored parity replaces it.
+fn check_parity(cluster: &Cluster, point: &Path, holder: &str) {
+    let coded = fs::read_to_string(point.join("cold/large")).unwrap();
+    assert_eq!(cluster.status().unwrap()["stripes"]["stripes"], 1);
+    cluster.kill(holder);
+    assert!(cluster.ok(&["cat", "/cold/large"]) == coded);
+}
+
 /// Checks the attributes, settings and accounts that `make.sh` has stored.
 fn check_state(cluster: &Cluster, point: &Path) {
     assert_eq!(fs::read(point.join(OsStr::from_bytes(b"caf\xe9"))).unwrap(), b"latin\n");
-    let has_line = |args: &[&str], words: &[&str]| {
-        let printed = cluster.ok(args);
-        let has_words =
-            |line: &str| words.iter().all(|word| line.split_whitespace().any(|found| found == *word));
-        assert!(printed.lines().any(has_words), "no {words:?} in {args:?}:\n{printed}");
-    };
+    let has_line = |args: &[&str], words: &[&str]| check_line(cluster, args, words);
     has_line(&["dfs", "-getfattr", "-d", "/tree/big"], &["user.colour=\"blue\""]);
     has_line(&["dfs", "-getfacl", "/tree/big"], &["user:1234:r--"]);
     has_line(&["policy", "get", "/cold"], &["ec-2+1"]);
@@ -164,12 +177,25 @@ fn the_stored_cluster_of_d235845_opens_whole() {
     cluster.wait_for("a healthy cluster", |status| all_reachable(status) && status["health"] == "healthy");
     assert!(cluster.ok(&["status"]).contains("run `cairn admin finalize-upgrade`"), "with exit code 0");
     finalize(&cluster, 9, 6);
+    check_parity(&cluster, &point, "dn1");
+    drop(cluster);
+    fs::remove_dir(&point).expect("the mount point is free again");
+}
 
-    // The only replica of one of its chunks is there: the stored parity replaces it.
-    let coded = fs::read_to_string(point.join("cold/large")).unwrap();
-    assert_eq!(cluster.status().unwrap()["stripes"]["stripes"], 1);
-    cluster.kill("dn1");
-    assert!(cluster.ok(&["cat", "/cold/large"]) == coded);
+#[test]
+fn the_stored_cluster_of_c4d9b22_opens_whole() {
+    if !can_mount() {
+        return;
+    }
+    let (cluster, point) = open("c4d9b22");
+    check_state(&cluster, &point);
+    check_objects(&cluster);
+    check_line(&cluster, &["user", "limit"], &["tester", "555"]);
+    check_line(&cluster, &["snapshot", "schedule"], &["/twice", "7"]);
+    check_line(&cluster, &["snapshot", "ls"], &["/twice"]);
+    cluster.wait_for("all namenodes", all_reachable);
+    finalize(&cluster, 10, 7);
+    check_parity(&cluster, &point, "dn1");
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");
 }

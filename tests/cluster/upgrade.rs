@@ -5,12 +5,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use cairn_proto::limits::FEATURE_LEVEL;
-use cairn_proto::version::{UNREPORTED, VERSION};
+use cairn_proto::version::VERSION;
 use serde_json::Value;
 
 use crate::mounting::can_mount;
 use crate::rolling::under_load;
 use crate::support::{Cluster, all_reachable, digests, make_tree, text};
+
+/// Format version of a namenode's directory after the upgrade is finalized.
+pub const DIRECTORY_VERSION: u64 = 8;
 
 const DATANODES: [&str; 4] = ["dn1", "dn2", "dn3", "dn4"];
 
@@ -83,9 +86,9 @@ impl Mixed {
         self.cluster.wait_for("all nodes at work", is_at_work)
     }
 
-    /// Restarts all nodes with `program`, one by one, the leader last. Before that one, finalizing must fail with
-    /// `refusal`.
-    fn roll(&mut self, program: &Path, refusal: &str) {
+    /// Restarts all nodes with `program`, one by one, the leader last. Before that one, finalizing must fail
+    /// because of `old_version`.
+    fn roll(&mut self, program: &Path, old_version: &str) {
         let mut namenodes = vec!["nn1", "nn2", "nn3"];
         for datanodes in DATANODES.chunks(2) {
             datanodes.iter().for_each(|node| drop(self.restart(node, program)));
@@ -96,8 +99,11 @@ impl Mixed {
             self.exchange();
         }
         let printed = self.cluster.fails(&["admin", "finalize-upgrade"]);
-        assert!(printed.contains("not finalized") && printed.contains(refusal), "{printed}");
-        assert!(versions(&self.cluster.status().unwrap()).contains(&UNREPORTED));
+        assert!(
+            printed.contains("not finalized") && printed.contains(&format!("has version {old_version}")),
+            "{printed}"
+        );
+        assert!(versions(&self.cluster.status().unwrap()).contains(&old_version));
         self.restart(namenodes[0], program);
         self.exchange();
         assert_eq!(self.cluster.status().unwrap()["feature_level"], self.level, "it never rises by itself");
@@ -116,15 +122,17 @@ fn a_released_cluster_is_upgraded_under_load_taken_back_upgraded_again_and_final
     let mut mixed = Mixed { cluster, old: old.clone(), new: new.clone(), level: Value::Null, rounds: 0 };
     mixed.exchange();
     mixed.level = mixed.cluster.status().unwrap()["feature_level"].clone();
-    let refusal = format!("has version {UNREPORTED}");
+    let printed =
+        String::from_utf8(mixed.cluster.command_of(&old, &["--version"]).output().unwrap().stdout).unwrap();
+    let old_version = printed.split_whitespace().nth(1).expect("a version");
     under_load(&point, || {
-        mixed.roll(&new, &refusal);
+        mixed.roll(&new, old_version);
         mixed.cluster.wait_for("finalizing due", |status| {
             versions(status) == [VERSION] && status["finalize_due"] == true
         });
-        mixed.roll(&old, &refusal);
+        mixed.roll(&old, old_version);
         mixed.check_all(&old);
-        mixed.roll(&new, &refusal);
+        mixed.roll(&new, old_version);
         mixed.cluster.ok(&["admin", "finalize-upgrade"]);
         mixed.exchange();
     });
@@ -135,9 +143,11 @@ fn a_released_cluster_is_upgraded_under_load_taken_back_upgraded_again_and_final
     let leader = cluster.leader();
     let node = ["nn1", "nn2", "nn3"].into_iter().find(|node| *node != leader).unwrap();
     let (dir, log) = (cluster.dir(), cluster.dir().join(format!("logs/{node}.log")));
-    cluster.wait_for("its directory closed", |_| directory_version(cluster, node) == 7);
+    cluster.wait_for("its directory closed", |_| directory_version(cluster, node) == DIRECTORY_VERSION);
     cluster.cluster_verb(&["stop", node]);
-    for refusal in ["identity.json: version 7", "is of an earlier version than this cluster"] {
+    for refusal in
+        [&format!("identity.json: version {DIRECTORY_VERSION}"), "is of an earlier version than this cluster"]
+    {
         // It may end before or after its start is reported.
         cluster.command_of(&old, &["cluster", "start", node, "--dir", text(&dir)]).output().unwrap();
         cluster.wait_for(refusal, |_| fs::read_to_string(&log).unwrap().contains(refusal));
