@@ -7,6 +7,9 @@ mod history;
 mod nemesis;
 mod network;
 mod nodes;
+#[allow(dead_code, reason = "these tests look for no programs")]
+#[path = "../cluster/prerequisites.rs"]
+mod prerequisites;
 mod single_faults;
 mod test_env;
 #[path = "../cluster/wait.rs"]

@@ -230,8 +230,7 @@ pub fn can_run() -> bool {
         Ok(()) => true,
         Err(error) => {
             let why = format!("needs root, /dev/fuse and iproute2 (ip, tc) for networks of its own: {error}");
-            assert!(std::env::var_os("CI").is_none(), "{why}");
-            eprintln!("skipped: {why}");
+            crate::prerequisites::missing(&why);
             false
         }
     }

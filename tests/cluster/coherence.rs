@@ -359,7 +359,7 @@ fn interrupted<T>(work: impl FnOnce() -> T) -> T {
 
 #[test]
 fn a_program_with_a_timer_is_told_what_happened_however_long_the_leader_is_silent() {
-    let Some(mounts) = TwoMounts::up(LEASE) else { return };
+    let Some(mounts) = TwoMounts::for_failover(LEASE) else { return };
     let namenodes = ["nn1", "nn2", "nn3"].map(|name| mounts.cluster.pid(name) as libc::pid_t);
     let send = |signal| {
         for pid in namenodes {

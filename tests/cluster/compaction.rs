@@ -18,7 +18,7 @@ const QUICK: [&str; 8] =
     ["--chunk-size", "1M", "--session-lease", "5", "--garbage-grace", "6", "--compact-after", "1"];
 
 fn up(more: &[&str]) -> Cluster {
-    let shape = ["--namenodes", "3", "--datanodes", "4", "--dead-after", "3"];
+    let shape = ["--datanodes", "4"];
     Cluster::up(&[shape.as_slice(), &QUICK, more].concat())
 }
 
@@ -36,7 +36,7 @@ fn space_comes_back_while_clients_work_and_nodes_die() {
         return;
     }
     let point = tempfile::tempdir().expect("a mount point").keep();
-    let cluster = up(&["--mount", text(&point)]);
+    let cluster = up(&["--namenodes", "3", "--dead-after", "3", "--mount", text(&point)]);
     let tree = cluster.scratch("tree");
     make_tree(&tree, 400, 100_000, 21);
     cluster.ok(&["put", text(&tree), "/tree"]);

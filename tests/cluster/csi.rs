@@ -188,15 +188,9 @@ impl Driver {
         call!(self, NodeClient at "node", node_unpublish_volume, self.at(volume, pod)).unwrap();
     }
 
-    /// Repeats the call while the mount is busy: the children of other tests have copies of this one's files for a moment.
     fn unstage(&self, volume: &Volume) -> Result<(), Status> {
-        let mut answer = Ok(());
-        wait_until("an unstage", || {
-            let request = self.at(volume, &self.staging(volume));
-            answer = call!(self, NodeClient at "node", node_unstage_volume, request).map(drop);
-            code(&answer) != Code::Unavailable
-        });
-        answer
+        let request = self.at(volume, &self.staging(volume));
+        call!(self, NodeClient at "node", node_unstage_volume, request).map(drop)
     }
 
     fn detach(&self, volume: &Volume, pod: &str) {
@@ -513,7 +507,6 @@ fn a_writer_sees_no_error_while_the_driver_is_replaced() {
     fd_passing::send(&taker, &[&(request.len() as u32).to_be_bytes(), request.as_bytes()].concat(), None)
         .unwrap();
     (&taker).read_exact(&mut [0]).unwrap();
-    // A child of another test may have a copy of the socket, and wait for the mount.
     taker.shutdown(std::net::Shutdown::Both).unwrap();
     driver.wait_for_log("first", "resuming it");
     goes_on();

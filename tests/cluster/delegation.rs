@@ -316,7 +316,7 @@ fn a_killed_mount_leaves_rewritten_files_new_up_to_some_point_and_old_after_it()
 
 #[test]
 fn a_leader_that_dies_while_a_mount_works_alone_costs_nothing() {
-    let Some(mounts) = TwoMounts::up(LEASE) else { return };
+    let Some(mounts) = TwoMounts::for_failover(LEASE) else { return };
     let directory = mounts.first.join("d");
     fs::create_dir(&directory).unwrap();
     for number in 0..1500 {

@@ -170,7 +170,7 @@ fn a_namenode_whose_disk_fails_stops_and_the_others_go_on() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     let namenodes = Moved::namenodes(&cluster);
     let tree = cluster.scratch("tree");
     make_tree(&tree, 60, 100_000, 61);
@@ -194,7 +194,7 @@ fn a_namenode_whose_disk_fails_stops_and_the_others_go_on() {
 
 #[test]
 fn a_namenode_with_damaged_records_refuses_and_is_filled_from_the_others() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     let tree = cluster.scratch("tree");
     make_tree(&tree, 60, 100_000, 62);
     cluster.ok(&["put", text(&tree), "/tree"]);

@@ -16,7 +16,7 @@ fn finish(child: Child, cluster: &Cluster) {
 
 /// Stores a large file and then a tree, and runs `blow` during each transfer.
 fn put_under(blow: impl Fn(&Cluster)) {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     let large = cluster.scratch("large");
     make_file(&large, 300 << 20, 4);
     let tree = cluster.scratch("tree");
@@ -65,7 +65,8 @@ fn the_leader_killed_in_the_middle_of_a_copy_costs_nothing() {
 #[test]
 #[ignore = "long: `just verify-all` runs it"]
 fn reading_goes_on_while_a_datanode_and_the_leader_die() {
-    let cluster = Cluster::up(&["--datanodes", "4", "--dead-after", "3", "--no-short-circuit"]);
+    let cluster =
+        Cluster::up(&["--namenodes", "3", "--datanodes", "4", "--dead-after", "3", "--no-short-circuit"]);
     let large = cluster.scratch("large");
     make_file(&large, 300 << 20, 6);
     cluster.ok(&["put", text(&large), "/large"]);
@@ -82,7 +83,7 @@ fn reading_goes_on_while_a_datanode_and_the_leader_die() {
 
 #[test]
 fn everything_killed_at_once_comes_back_with_everything_acknowledged() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     let tree = cluster.scratch("tree");
     make_tree(&tree, 1_000, 20_000, 7);
     cluster.ok(&["put", text(&tree), "/tree"]);
@@ -111,7 +112,7 @@ fn everything_killed_at_once_comes_back_with_everything_acknowledged() {
 
 #[test]
 fn without_a_majority_nothing_is_acknowledged_and_all_goes_on_when_one_is_back() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     cluster.ok(&["mkdir", "/before"]);
     cluster.kill("nn1");
     cluster.kill("nn2");

@@ -15,7 +15,7 @@ fn kinds(events: &[Value]) -> Vec<&str> {
 
 #[test]
 fn the_events_of_a_night_outlive_their_leader() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     let tree = cluster.scratch("tree");
     make_tree(&tree, 40, 1 << 18, 93);
     cluster.ok(&["put", text(&tree), "/tree"]);

@@ -33,7 +33,7 @@ fn a_leader_whose_disk_hangs_makes_way() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     let tree = cluster.scratch("tree");
     make_tree(&tree, 60, 1 << 18, 7);
     cluster.ok(&["put", text(&tree), "/before"]);
@@ -66,7 +66,7 @@ fn a_datanode_whose_disk_hangs_is_left_alone_until_it_answers() {
     if !can_mount() {
         return;
     }
-    let cluster = Cluster::usual();
+    let cluster = Cluster::up(&["--datanodes", "4", "--dead-after", "3"]);
     let tree = cluster.scratch("tree");
     make_tree(&tree, 60, 1 << 18, 8);
     let moved = Moved::onto_bad_disk(&cluster, "dn1");

@@ -105,7 +105,7 @@ fn changed_pages_of_a_mapping_end_with_their_session() {
     let (there, here) = Pair::new(&mounts, &mounts.second, "expired").seen("page", b"OLD");
     let file = open(&here);
     let mapping = Mapping::new(&file, libc::PROT_READ | libc::PROT_WRITE);
-    // Only the mapping is left: a program that another test starts would write the page back when it closes the descriptor.
+    // Only the mapping is left: a program that the test starts would write the page back when it closes the descriptor.
     drop(file);
     let (lock, held) = mounts.both("lock");
     held.lock().unwrap();

@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 
+use crate::prerequisites::is_installed;
 use crate::support::text;
 
 /// A user whose home is empty. Its clusters are stopped at the end.
@@ -126,6 +127,9 @@ fn rm_asks_on_a_terminal_and_keeps_files_in_the_trash() {
     assert_eq!(home.ok(&["ls", "/d"]).0, "b\n");
 
     // `script` runs the command on a terminal.
+    if !is_installed("script") {
+        return;
+    }
     let program = env!("CARGO_BIN_EXE_cairn");
     let answered = |answer: &str| {
         let mut command = Command::new("script");

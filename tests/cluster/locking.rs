@@ -72,28 +72,16 @@ fn came<T>(outcome: &Receiver<T>) -> T {
     outcome.recv_timeout(TIMEOUT).expect("it ends")
 }
 
-/// Runs `work` in a thread whose descriptors no child of another test inherits: such a copy would keep their locks.
-fn with_private_descriptors(work: impl FnOnce() + Send) {
-    thread::scope(|scope| {
-        scope.spawn(|| {
-            // SAFETY: only this thread gets an empty table, and `work` uses no descriptor that it has not opened.
-            // Before Linux 5.9 the call fails, and the table stays shared.
-            unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_UNSHARE) };
-            work();
-        });
-    });
-}
-
 #[test]
 fn locks_hold_across_mounts() {
-    let Some(mounts) = TwoMounts::up(LEASE) else { return };
+    let Some(mounts) = TwoMounts::up("20") else { return };
     flocks_exclude_and_share(&mounts);
     ranges_exclude_and_share(&mounts);
     a_waiter_gets_what_is_given_back(&mounts);
     data_written_under_a_lock_is_visible_under_the_next_one(&mounts);
     a_signal_gets_a_waiter_out(&mounts);
     two_processes_of_one_mount_exclude_each_other(&mounts);
-    with_private_descriptors(|| a_lock_is_gone_when_its_last_descriptor_is_closed(&mounts));
+    a_lock_is_gone_when_its_last_descriptor_is_closed(&mounts);
 }
 
 fn a_lock_is_gone_when_its_last_descriptor_is_closed(mounts: &TwoMounts) {
@@ -296,7 +284,7 @@ fn a_mount_that_slept_through_its_lease_knows_that_its_locks_are_lost() {
 
 #[test]
 fn a_program_can_be_killed_while_no_namenode_answers() {
-    let Some(mounts) = TwoMounts::up(LEASE) else { return };
+    let Some(mounts) = TwoMounts::for_failover(LEASE) else { return };
     fs::write(mounts.first.join("there"), "content").unwrap();
     let script = format!("exec 3>>{0}; cat >&3; echo more > {0}.more", text(&mounts.first.join("there")));
     let mut writer = Command::new("sh").arg("-c").arg(&script).stdin(Stdio::piped()).spawn().unwrap();
@@ -330,7 +318,7 @@ fn a_program_can_be_killed_while_no_namenode_answers() {
 /// The kernel closes inherited files during exec, and blocks access to the process until that is done.
 #[test]
 fn programs_that_are_started_while_no_namenode_answers_hold_nobody_up() {
-    let Some(mounts) = TwoMounts::up(LEASE) else { return };
+    let Some(mounts) = TwoMounts::for_failover(LEASE) else { return };
     let programs: Vec<(String, File)> = (0..8)
         .map(|number| {
             let path = format!("file{number}");

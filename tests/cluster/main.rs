@@ -1,5 +1,9 @@
 //! End-to-end tests: real `cairn` processes on loopback, real files, real kills, content checked by hash.
 
+// Replaces `#[test]` in all modules, so that no test can forget its isolation.
+#[macro_use]
+extern crate cairn_isolated;
+
 mod administration;
 mod atime;
 mod bad_input;
@@ -31,6 +35,7 @@ mod hostile_clients;
 mod http;
 mod hung_disk;
 mod install;
+mod isolation;
 mod kernel_caches;
 mod library;
 mod local;
@@ -45,16 +50,17 @@ mod mount_command;
 mod mounting;
 mod permissions;
 mod power_cut;
+mod prerequisites;
 mod quotas;
 mod ranges;
 mod raw_connection;
 mod read_ahead;
+mod readme;
 mod released;
 mod repair;
 mod rolling;
 mod s3;
 mod security;
-mod shared;
 mod short_chains;
 mod short_circuit;
 mod silent_datanode;

@@ -9,7 +9,7 @@ use std::ptr;
 
 use nix::fcntl::{Flock, FlockArg};
 
-use crate::mounting::{mounted, retry_while_busy, unmount};
+use crate::mounting::{mounted, unmount};
 use crate::support::{Cluster, text};
 
 const MIB: usize = 1 << 20;
@@ -131,7 +131,7 @@ fn the_unmount_reports_why_writes_through_a_mapping_are_lost_also_after_a_restar
     drop(file);
     cluster.ok(&["mount", "--restart", text(&mount)]);
     assert_eq!(cluster.ok(&["cat", "/team/sparse"]).find('\u{7}'), None);
-    let unmounted = retry_while_busy(|| cluster.run(&["umount", text(&mount)]));
+    let unmounted = cluster.run(&["umount", text(&mount)]);
     let printed = String::from_utf8_lossy(&unmounted.stderr);
     assert!(!unmounted.status.success() && printed.contains("quota exceeded"), "{printed}");
     drop(cluster);

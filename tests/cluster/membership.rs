@@ -7,7 +7,7 @@ use crate::support::{Cluster, all_reachable, text, voters};
 
 #[test]
 fn a_wiped_namenode_joins_again_and_counts() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     cluster.ok(&["mkdir", "/kept"]);
     let leader = cluster.leader();
     let wiped = ["nn1", "nn2", "nn3"].into_iter().find(|name| *name != leader).unwrap();
@@ -30,7 +30,7 @@ fn a_wiped_namenode_joins_again_and_counts() {
 
 #[test]
 fn a_namenode_can_be_added_and_removed() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     cluster.ok(&["mkdir", "/d"]);
     cluster.cluster_verb(&["add", "namenode"]);
     cluster.wait_for("four voters", |status| voters(status) == 4);
@@ -47,7 +47,7 @@ fn a_namenode_can_be_added_and_removed() {
 
 #[test]
 fn a_namenode_that_lost_the_end_of_its_log_is_sent_it_again_by_the_same_leader() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     cluster.wait_for("all namenodes", all_reachable);
     let leader = cluster.leader();
     let followers: Vec<&str> = ["nn1", "nn2", "nn3"].into_iter().filter(|name| *name != leader).collect();

@@ -80,7 +80,7 @@ fn first_address(cluster: &Cluster) -> String {
 
 #[test]
 fn a_backup_has_what_a_killed_mount_had_synced() {
-    let Some(mounts) = TwoMounts::up("5") else { return };
+    let Some(mounts) = TwoMounts::for_failover("5") else { return };
     let cluster = &mounts.cluster;
     let mut log = delegated_log(&mounts);
     let synced = sync_lines(&mut log, 50);
@@ -215,7 +215,7 @@ fn a_survivor_becomes_a_new_group_and_the_old_members_stay_out() {
 
 #[test]
 fn a_survivor_has_what_a_mount_had_synced_to_the_datanodes_only() {
-    let Some(mounts) = TwoMounts::up("5") else { return };
+    let Some(mounts) = TwoMounts::for_failover("5") else { return };
     let cluster = &mounts.cluster;
     let survivor = cluster.leader();
     let mut log = delegated_log(&mounts);

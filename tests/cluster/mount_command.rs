@@ -12,6 +12,7 @@ use std::process::{Command, Output};
 use nix::unistd::Pid;
 
 use crate::mounting::{can_mount, unmount};
+use crate::prerequisites::is_installed;
 use crate::support::{Cluster, copy_program, over_tls, text};
 use crate::two_mounts::wait_until;
 
@@ -283,8 +284,7 @@ fn mount_finds_its_helper(cluster: &Cluster, point: &Path) {
 
 /// Uses a `/dev/fuse` that users may open, as is usual, in a separate mount namespace.
 fn an_ordinary_user_mounts(cluster: &Cluster) {
-    if Command::new("fusermount3").arg("-V").output().is_err() {
-        eprintln!("skipped in part: fusermount3 is not installed");
+    if !is_installed("fusermount3") {
         return;
     }
     // Both directories must be accessible to that user. The build's and the cluster's directory may not be.

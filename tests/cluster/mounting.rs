@@ -4,57 +4,46 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, symlink};
 use std::path::{Path, PathBuf};
-use std::process::Output;
-use std::time::{Duration, Instant};
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::stat::Mode;
 
+use crate::prerequisites::{is_installed, missing};
 use crate::support::{Cluster, digests, make_tree, text};
 
-/// Time after which a busy mount has a file that is open for good.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Returns whether this machine can mount. On CI it must; elsewhere the reason for skipping the test is
-/// printed.
+/// Returns whether this user can mount, and reports what is [`missing`] if not.
 pub fn can_mount() -> bool {
-    if OpenOptions::new().read(true).write(true).open("/dev/fuse").is_ok() {
-        return true;
+    if let Err(error) = OpenOptions::new().read(true).write(true).open("/dev/fuse") {
+        missing(&format!("/dev/fuse cannot be opened: {error}"));
+        return false;
     }
-    assert!(std::env::var_os("CI").is_none(), "/dev/fuse cannot be opened, and CI must test the mount");
-    eprintln!("skipped: /dev/fuse cannot be opened here");
-    false
+    nix::unistd::geteuid().is_root() || is_installed("fusermount3")
 }
 
 /// Starts a cluster with a mount. Returns both.
 pub fn mounted() -> Option<(Cluster, PathBuf)> {
+    mounted_with(&[])
+}
+
+/// Like [`mounted`], with the nodes of [`Cluster::for_failover`].
+pub fn mounted_for_failover() -> Option<(Cluster, PathBuf)> {
+    mounted_with(&["--namenodes", "3", "--dead-after", "3"])
+}
+
+/// Like [`mounted`], with more arguments for `cairn cluster up`.
+pub fn mounted_with(args: &[&str]) -> Option<(Cluster, PathBuf)> {
     if !can_mount() {
         return None;
     }
     let point = tempfile::tempdir().expect("a mount point").keep();
-    let cluster =
-        Cluster::up(&["--namenodes", "3", "--datanodes", "4", "--dead-after", "3", "--mount", text(&point)]);
+    let cluster = Cluster::up(&[args, &["--datanodes", "4", "--mount", text(&point)]].concat());
     Some((cluster, point))
-}
-
-/// Runs an unmount, and again while the mount is busy. A process that another test starts has copies of this
-/// test's descriptors until its exec, so a file can stay open after this test has closed it.
-pub fn retry_while_busy(unmount: impl Fn() -> Output) -> Output {
-    let deadline = Instant::now() + BUSY_TIMEOUT;
-    loop {
-        let output = unmount();
-        let is_busy = !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("busy");
-        if !is_busy || Instant::now() > deadline {
-            return output;
-        }
-        std::thread::sleep(Duration::from_millis(100));
-    }
 }
 
 /// Runs `cairn umount`, which must succeed.
 #[track_caller]
 pub fn unmount(cluster: &Cluster, point: &Path) {
-    let output = retry_while_busy(|| cluster.run(&["umount", text(point)]));
+    let output = cluster.run(&["umount", text(point)]);
     assert!(output.status.success(), "{output:?}");
 }
 
@@ -195,7 +184,7 @@ fn an_unlinked_file_lives_while_open(point: &Path) {
 
 #[test]
 fn a_mount_goes_on_through_a_leader_change_and_a_dead_datanode() {
-    let Some((cluster, point)) = mounted() else { return };
+    let Some((cluster, point)) = mounted_for_failover() else { return };
     let path = point.join("log");
     let mut file = OpenOptions::new().create(true).append(true).open(&path).unwrap();
     let mut expected = String::new();

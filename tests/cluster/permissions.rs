@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::mounting::mounted;
+use crate::prerequisites::is_installed;
 use crate::support::text;
 
 /// Users and a group that exist nowhere else.
@@ -51,12 +52,10 @@ fn users_may_do_what_modes_and_lists_let_them() {
     sticky_directories_protect_names(&point);
     set_group_directories_hand_their_group_down(&point);
     changes_take_set_id_bits_away(&point);
-    if Command::new("setfacl").arg("--version").output().is_ok() {
+    if is_installed("setfacl") {
         lists_let_in_and_keep_out(&point);
         default_lists_are_inherited(&point);
         lists_are_copied(&point);
-    } else {
-        eprintln!("skipped in part: setfacl is not installed");
     }
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");

@@ -13,6 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::mounting::can_mount;
+use crate::prerequisites::missing;
 use crate::support::{Cluster, text};
 
 /// `EXT4_IOC_SHUTDOWN`, and its flag for leaving the journal unwritten.
@@ -39,8 +40,7 @@ impl Disk {
         if made.is_ok_and(|status| status.success()) && disk.mount() {
             return Some(disk);
         }
-        assert!(std::env::var_os("CI").is_none(), "CI must be able to mount an image");
-        eprintln!("skipped: no file system in a file can be mounted here");
+        missing("no ext4 image can be mounted, which takes root, mkfs.ext4 and loop devices");
         None
     }
 

@@ -24,7 +24,7 @@ fn is_over_quota(error: &io::Error) -> bool {
 
 #[test]
 fn a_quota_holds_across_commands_leaders_and_restarts() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     let file = cluster.scratch("file");
     make_file(&file, 300_000, 1);
     cluster.ok(&["mkdir", "-p", "/team/a/b"]);
@@ -137,7 +137,7 @@ fn fits(path: &Path, length: usize) -> bool {
 
 #[test]
 fn mounts_work_locally_below_a_quota_and_fill_it_exactly() {
-    let Some(mounts) = TwoMounts::up("20") else { return };
+    let Some(mounts) = TwoMounts::for_failover("20") else { return };
     let cluster = &mounts.cluster;
     cluster.ok(&["mkdir", "/team"]);
     cluster.ok(&["quota", "set", "/team", "--names", "1000", "--bytes", "260000"]);

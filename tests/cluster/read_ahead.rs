@@ -12,6 +12,7 @@ use rustix::io::Errno;
 
 use crate::http::{metrics, servers};
 use crate::mounting::can_mount;
+use crate::prerequisites::is_installed;
 use crate::raw_connection::use_certificate;
 use crate::support::{Cluster, Killed, text};
 use crate::two_mounts::{MountPoint, TIMEOUT, TwoMounts, open};
@@ -37,7 +38,7 @@ fn total(cluster: &Cluster, names: &[&str]) -> usize {
 #[test]
 fn a_listing_saves_the_requests_for_each_file_and_hides_no_change() {
     const FILES: usize = 200;
-    let Some(mounts) = TwoMounts::up_of("1", "60", "noshortcircuit,noatime") else { return };
+    let Some(mounts) = TwoMounts::up_with("60", "noshortcircuit,noatime") else { return };
     let (written, read) = (mounts.first.join("d"), mounts.second.join("d"));
     write_files(&written, FILES + 2);
     let queries = || {
@@ -68,6 +69,10 @@ fn a_listing_saves_the_requests_for_each_file_and_hides_no_change() {
         setxattr(directory.join(name), "user.colour", b"red", XattrFlags::empty()).unwrap();
         assert_eq!(getxattr(read.join(name), "user.colour", &mut [0u8; 8]), Ok(3), "{name}");
     }
+    assert_eq!(getxattr(read.join("001"), "colour", &mut [0u8; 8]), Err(Errno::OPNOTSUPP));
+    if !is_installed("setfacl") {
+        return;
+    }
     let list_of = |directory: &Path| {
         let shown = Command::new("getfacl").args(["-n", "002"]).current_dir(directory).output().unwrap();
         String::from_utf8(shown.stdout).unwrap()
@@ -80,7 +85,6 @@ fn a_listing_saves_the_requests_for_each_file_and_hides_no_change() {
         assert_eq!(fs::read_dir(&read).unwrap().count(), FILES + 2);
         assert_eq!(list_of(&read), list_of(&written));
     }
-    assert_eq!(getxattr(read.join("001"), "colour", &mut [0u8; 8]), Err(Errno::OPNOTSUPP));
 }
 
 /// Removes a mount, also after a panic.

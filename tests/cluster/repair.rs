@@ -8,7 +8,7 @@ use crate::support::{Cluster, digests, make_tree, text};
 
 #[test]
 fn a_dead_datanode_is_replaced_and_its_surplus_goes_when_it_returns() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::up(&["--datanodes", "4", "--dead-after", "3"]);
     let tree = cluster.scratch("tree");
     make_tree(&tree, 300, 1 << 20, 8);
     cluster.ok(&["put", text(&tree), "/tree"]);

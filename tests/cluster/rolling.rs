@@ -8,7 +8,7 @@ use std::thread;
 
 use serde_json::Value;
 
-use crate::mounting::mounted;
+use crate::mounting::mounted_for_failover;
 use crate::support::{Cluster, digest, make_file, text, voters};
 
 type Work = fn(&Path, u64) -> std::io::Result<()>;
@@ -91,7 +91,7 @@ pub fn under_load(point: &Path, disturb: impl FnOnce()) {
 #[test]
 #[ignore = "long: `just verify-all` runs it"]
 fn a_rolling_restart_fails_no_operation() {
-    let Some((cluster, point)) = mounted() else { return };
+    let Some((cluster, point)) = mounted_for_failover() else { return };
     let large = cluster.scratch("large");
     make_file(&large, 20 << 20, 81);
     cluster.ok(&["put", text(&large), "/still"]);

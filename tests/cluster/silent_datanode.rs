@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::mounting::mounted;
+use crate::mounting::mounted_with;
 use crate::support::Cluster;
 use crate::wait::wait_for;
 
@@ -57,7 +57,7 @@ fn failures(cluster: &Cluster) -> Vec<String> {
 
 #[test]
 fn a_datanode_that_vanishes_during_a_sync_is_not_taken_for_a_slow_disk() {
-    let Some((cluster, point)) = mounted() else { return };
+    let Some((cluster, point)) = mounted_with(&["--dead-after", "3"]) else { return };
     let (stop, written) = (AtomicBool::new(false), AtomicU64::new(0));
     let path = point.join("log");
     let reach = |what: &str, count: u64| {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::mounting::mounted;
+use crate::mounting::mounted_for_failover;
 use crate::support::{Cluster, digest, digests, keep_checking, make_file, make_tree, text};
 use crate::two_mounts::TwoMounts;
 
@@ -42,7 +42,7 @@ fn wait_released(cluster: &Cluster) {
 
 #[test]
 fn a_snapshot_stays_what_it_was() {
-    let Some((cluster, mount)) = mounted() else { return };
+    let Some((cluster, mount)) = mounted_for_failover() else { return };
     let dir = mount.join("dir");
     fs::create_dir(&dir).unwrap();
     make_tree(&dir, 120, 60_000, 5);
@@ -146,7 +146,7 @@ fn a_snapshot_stays_what_it_was() {
 
 #[test]
 fn snapshots_are_made_listed_and_given_up() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     let (one, two) = (cluster.scratch("one"), cluster.scratch("two"));
     make_file(&one, 200_000, 1);
     make_file(&two, 300_000, 2);
@@ -247,7 +247,7 @@ fn a_snapshot_has_what_a_killed_mount_had_synced_further_down() {
 
 #[test]
 fn a_stopped_mount_holds_up_only_the_snapshots_and_backups_that_have_its_directories() {
-    let Some(mounts) = TwoMounts::up("60") else { return };
+    let Some(mounts) = TwoMounts::for_failover("60") else { return };
     let cluster = &mounts.cluster;
     let (leader, impatient) = (cluster.leader(), cluster.config_with_timeout(5));
     let refusal = |args: &[&str]| cluster.fails(&[&["--config", text(&impatient)], args].concat());

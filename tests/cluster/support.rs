@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Mutex, PoisonError};
@@ -21,6 +22,9 @@ const LOG_LINES: usize = 20;
 /// Time after which a test fails if the cluster has not reached an expected state.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
+/// Election timeout in seconds. With the default, a busy machine causes elections that no test has asked for.
+const ELECTION_TIMEOUT: &str = "1.2";
+
 /// Returns whether all clusters use TLS: `CAIRN_TEST_TLS=1` runs all tests that way.
 pub fn over_tls() -> bool {
     std::env::var_os("CAIRN_TEST_TLS").is_some_and(|value| !value.is_empty() && value != "0")
@@ -35,7 +39,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster; `args` go to `cairn cluster up`.
+    /// Starts a cluster; `args` go to `cairn cluster up`. It has one namenode unless they ask for more.
     pub fn up(args: &[&str]) -> Cluster {
         Cluster::up_with(&[], args)
     }
@@ -52,7 +56,6 @@ impl Cluster {
     }
 
     fn up_in(dir: tempfile::TempDir, environment: &[(&str, &str)], args: &[&str]) -> Cluster {
-        crate::shared::stop_unused();
         let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let environment = environment.iter().map(owned).collect();
         let cluster = Cluster { dir, environment, last_wait: Mutex::default() };
@@ -60,6 +63,11 @@ impl Cluster {
         up.extend(args);
         if over_tls() && !args.contains(&"--secure") {
             up.push("--secure");
+        }
+        if !args.contains(&"--namenodes") {
+            up.extend(["--namenodes", "1"]);
+        } else if !args.windows(2).any(|pair| pair == ["--namenodes", "1"]) {
+            up.extend(["--election-timeout", ELECTION_TIMEOUT]);
         }
         // Most tests expect `rm` to free space at once.
         if !args.contains(&"--trash") {
@@ -72,8 +80,8 @@ impl Cluster {
         cluster
     }
 
-    /// Starts three namenodes and four datanodes, with a short time until a silent datanode counts as dead.
-    pub fn usual() -> Cluster {
+    /// Starts three namenodes and four datanodes, for a test in which both kinds fail.
+    pub fn for_failover() -> Cluster {
         Cluster::up(&["--namenodes", "3", "--datanodes", "4", "--dead-after", "3"])
     }
 
@@ -363,17 +371,16 @@ pub fn make_tree(root: &Path, count: usize, largest: usize, seed: u64) {
     for number in 0..count {
         let directory = root.join(format!("d{:02}", number % 17)).join(format!("e{}", number % 5));
         fs::create_dir_all(&directory).expect("a directory");
-        let mut content = vec![0; random.random_range(0..=largest)];
-        random.fill_bytes(&mut content);
-        fs::write(directory.join(format!("f{number:05}")), content).expect("a file");
+        let length = random.random_range(0..=largest);
+        make_file(&directory.join(format!("f{number:05}")), length, random.next_u64());
     }
 }
 
 /// Writes one file of `length` pseudo-random bytes.
 pub fn make_file(path: &Path, length: usize, seed: u64) {
-    let mut random = SmallRng::seed_from_u64(seed);
     let mut content = vec![0; length];
-    random.fill_bytes(&mut content);
+    // Unlike the generators of `rand`, this one is optimized in a development build.
+    blake3::Hasher::new().update(&seed.to_le_bytes()).finalize_xof().fill(&mut content);
     fs::write(path, content).expect("a file");
 }
 
@@ -431,7 +438,6 @@ impl Drop for Killed {
 
 /// Copies the `cairn` program to where another user can run it.
 pub fn copy_program(to: &Path) {
-    // Not by this process: another thread's child could inherit the open file, and keep the copy busy.
-    let copied = Command::new("install").args(["-m", "755", env!("CARGO_BIN_EXE_cairn")]).arg(to).status();
-    assert!(copied.expect("install starts").success());
+    fs::copy(env!("CARGO_BIN_EXE_cairn"), to).expect("a copy of the program");
+    fs::set_permissions(to, fs::Permissions::from_mode(0o755)).expect("its mode");
 }

@@ -63,7 +63,7 @@ fn they_are_there_when_its_session_has_expired() {
 
 #[test]
 fn a_datanode_and_the_leader_may_die_with_it() {
-    let Some(mounts) = TwoMounts::up("2") else { return };
+    let Some(mounts) = TwoMounts::for_failover("2") else { return };
     let leader = mounts.cluster.leader();
     write_and_die(&mounts, || mounts.cluster.kill("dn2"));
     mounts.cluster.kill(&leader);
@@ -92,7 +92,7 @@ fn damage_replicas(mounts: &TwoMounts, datanode: &str) {
 
 #[test]
 fn a_damaged_replica_does_not_outvote_a_late_one() {
-    let Some(mounts) = TwoMounts::up("4") else { return };
+    let Some(mounts) = TwoMounts::for_failover("4") else { return };
     let cluster = &mounts.cluster;
     // Without namenodes, the last commit is known to the datanodes only.
     write_and_die(&mounts, || ["nn1", "nn2", "nn3"].into_iter().for_each(|name| cluster.kill(name)));

@@ -125,7 +125,6 @@ fn a_request_is_one_trace_through_all_processes() {
         &[("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.address)],
         &["--namenodes", "1", "--datanodes", "3", "--no-short-circuit", "--mount", text(&point)],
     );
-    // In a process of its own: the child of another test would close a copy of the descriptor, which commits the bytes.
     let mut write = Command::new("dd");
     write.args(["if=/dev/urandom", "bs=10000", "count=1", "conv=fsync", "status=none"]);
     assert!(write.arg(format!("of={}/f", text(&point))).status().unwrap().success());

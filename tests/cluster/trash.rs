@@ -66,7 +66,7 @@ fn removed_files_are_restored_from_the_trash() {
 
 #[test]
 fn expired_trash_is_purged_after_a_leader_change() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     let tree = cluster.scratch("tree");
     make_tree(&tree, 1_500, 100, 4);
     cluster.ok(&["put", text(&tree), "/tree"]);

@@ -54,11 +54,15 @@ impl TwoMounts {
 
     /// Like [`TwoMounts::up`], with these options for the second mount.
     pub fn up_with(lease: &str, options: &str) -> Option<TwoMounts> {
-        TwoMounts::up_of("3", lease, options)
+        TwoMounts::up_of("1", lease, options)
     }
 
-    /// Like [`TwoMounts::up_with`], with so many namenodes. With one, no election on a busy machine ends the leases.
-    pub fn up_of(namenodes: &str, lease: &str, options: &str) -> Option<TwoMounts> {
+    /// Like [`TwoMounts::up`], with three namenodes.
+    pub fn for_failover(lease: &str) -> Option<TwoMounts> {
+        TwoMounts::up_of("3", lease, "defaults")
+    }
+
+    fn up_of(namenodes: &str, lease: &str, options: &str) -> Option<TwoMounts> {
         if !can_mount() {
             return None;
         }
@@ -99,8 +103,15 @@ impl Drop for TwoMounts {
     fn drop(&mut self) {
         let _ = self.serving.kill();
         let _ = self.serving.wait();
-        let _ = Command::new("umount").arg("-l").arg(&*self.second).status();
+        detach(&self.second);
     }
+}
+
+/// Takes a mount away, if there is one, whether or not a process serves it.
+pub fn detach(point: &Path) {
+    let (program, flag) =
+        if nix::unistd::geteuid().is_root() { ("umount", "-l") } else { ("fusermount3", "-uz") };
+    let _ = Command::new(program).arg(flag).arg(point).output();
 }
 
 pub fn open(path: &Path) -> File {

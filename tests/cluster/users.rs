@@ -52,7 +52,7 @@ fn a_reader_without_a_session_is_listed_and_counted() {
 
 #[test]
 fn the_users_of_a_gateway_are_counted_and_a_limit_only_slows_them() {
-    let (cluster, root) = S3::shared();
+    let (cluster, root) = S3::up();
     cluster.ok(&["user", "set", "dora", "--uid", "7044", "--gid", "7044"]);
     cluster.ok(&["mkdir", "--mode", "777", "/limited"]);
     let dora = root.with_key(&cluster, &["--user", "dora"]);

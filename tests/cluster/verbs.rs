@@ -20,18 +20,17 @@ use std::process::Stdio;
 use serde_json::Value;
 
 use crate::mounting::mounted;
-use crate::shared::Shared;
 use crate::support::{Cluster, digest, digests, make_file, make_tree, over_tls, text};
 
-/// Returns a shared cluster with one namenode and one datanode.
-fn small() -> Shared {
-    Cluster::shared("verbs", &["--namenodes", "1", "--datanodes", "1", "--replication", "1"])
+/// Returns a cluster with one namenode and one datanode.
+fn small() -> Cluster {
+    Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1"])
 }
 
 #[test]
 #[ignore = "long: `just verify-all` runs it"]
 fn a_tree_and_a_large_file_come_back_as_they_were() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::up(&["--datanodes", "4"]);
     let tree = cluster.scratch("tree");
     make_tree(&tree, 2_000, 12_000, 1);
     let large = cluster.scratch("large");
@@ -51,7 +50,7 @@ fn a_tree_and_a_large_file_come_back_as_they_were() {
 
 #[test]
 fn the_verbs_do_what_their_names_say() {
-    let cluster = Cluster::shared("verbs", &["--namenodes", "1", "--datanodes", "3"]);
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
     let local = cluster.scratch("local");
     fs::write(&local, "one\ntwo\nthree\n").unwrap();
     cluster.ok(&["mkdir", "-p", "/a/b/c"]);
@@ -118,7 +117,7 @@ fn the_verbs_do_what_their_names_say() {
 
 #[test]
 fn pipes_go_in_and_out() {
-    let cluster = Cluster::shared("verbs", &["--namenodes", "1", "--datanodes", "3"]);
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
     let mut put = cluster.command(&["put", "-", "/piped"]).stdin(Stdio::piped()).spawn().unwrap();
     let content = "line\n".repeat(500_000);
     put.stdin.take().unwrap().write_all(content.as_bytes()).unwrap();
@@ -131,7 +130,7 @@ fn pipes_go_in_and_out() {
 #[test]
 fn put_and_get_keep_modes_and_times_when_asked() {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
-    let cluster = Cluster::shared("verbs", &["--namenodes", "1", "--datanodes", "3"]);
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
     let tree = cluster.scratch("tree");
     make_tree(&tree, 20, 100, 3);
     let script = tree.join("d00/e0/f00000");
@@ -204,12 +203,7 @@ fn copies_give_others_no_rights_and_take_nothing_from_them() {
     open(hers.parent().unwrap(), 0o711);
     chown(&hers, Some(ALICE), Some(ALICE)).unwrap();
     let program = cluster.scratch("cairn");
-    // Not copied by this process: a program that another thread starts at that moment would inherit the open
-    // file, and the copy could not be executed.
-    let copied =
-        std::process::Command::new("cp").args([env!("CARGO_BIN_EXE_cairn"), text(&program)]).status();
-    assert!(copied.unwrap().success());
-    open(&program, 0o755);
+    crate::support::copy_program(&program);
     let config = fs::read_to_string(cluster.dir().join("cairn.toml")).unwrap();
     let namenode = config.split('"').nth(1).expect("an address").to_string();
     let as_alice = |args: &[&str]| {

@@ -11,7 +11,6 @@ use cairn_hdfs::proto::{
 use prost::Message;
 use serde_json::Value;
 
-use crate::shared::Shared;
 use crate::support::Cluster;
 
 /// Timeout of connecting and of each answer.
@@ -40,7 +39,7 @@ impl Gateway {
         Gateway::named(cluster, name.trim()).expect("the gateway")
     }
 
-    /// Returns the first gateway of a cluster, which an earlier test may have added.
+    /// Returns the first gateway of a cluster, which is added if there is none.
     #[track_caller]
     pub fn first(cluster: &Cluster) -> Gateway {
         Gateway::named(cluster, "hdfs1").unwrap_or_else(|| Gateway::start(cluster))
@@ -61,26 +60,12 @@ impl Gateway {
     }
 }
 
-/// The nodes of most tests.
-const ONE_OF_EACH: [&str; 4] = ["--namenodes", "1", "--datanodes", "1"];
-
-/// Returns a shared cluster with a directory `/w` in which everybody may write.
-pub fn shared_cluster() -> (Shared, Gateway) {
-    let cluster = Cluster::shared("hdfs", &ONE_OF_EACH);
-    let gateway = prepare(&cluster);
-    (cluster, gateway)
-}
-
-/// As [`shared_cluster`], for a test that stops, adds or measures gateways.
-pub fn own_cluster() -> (Cluster, Gateway) {
-    let cluster = Cluster::up(&ONE_OF_EACH);
-    let gateway = prepare(&cluster);
-    (cluster, gateway)
-}
-
-fn prepare(cluster: &Cluster) -> Gateway {
+/// Starts a cluster with a gateway, and a directory `/w` in which everybody may write.
+pub fn cluster_with_gateway() -> (Cluster, Gateway) {
+    let cluster = Cluster::up(&["--datanodes", "1"]);
     cluster.ok(&["mkdir", "--mode", "777", "/w"]);
-    Gateway::first(cluster)
+    let gateway = Gateway::start(&cluster);
+    (cluster, gateway)
 }
 
 /// A Java exception.

@@ -12,7 +12,7 @@ use cairn_hdfs::proto::{
     RecoverLeaseResponse, Status, UpdateBlockForPipelineRequest, UpdateBlockForPipelineResponse,
 };
 
-use super::client::{Exception, Gateway, RpcClient, own_cluster, shared_cluster};
+use super::client::{Exception, Gateway, RpcClient, cluster_with_gateway};
 use crate::support::{Cluster, text};
 use stream::BlockWriter;
 
@@ -115,7 +115,7 @@ fn class(exception: &Exception) -> &str {
 
 #[test]
 fn acknowledged_bytes_are_seen_at_once_and_outlive_the_gateway() {
-    let (cluster, gateway) = own_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let mut rpc = gateway.connect("anna");
     let data = bytes(BLOCK_SIZE as usize + 5000);
     let mut file = Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap();
@@ -155,7 +155,7 @@ fn acknowledged_bytes_are_seen_at_once_and_outlive_the_gateway() {
 
 #[test]
 fn the_bytes_of_blocks_count_for_the_user_of_the_token() {
-    let (cluster, gateway) = shared_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let (mut rpc, data) = (gateway.connect("61045"), bytes(3000));
     let mut file = Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap();
     let block = file.add_block(&mut rpc).unwrap();
@@ -172,7 +172,7 @@ fn the_bytes_of_blocks_count_for_the_user_of_the_token() {
 
 #[test]
 fn tokens_and_damaged_packets_are_refused() {
-    let (_cluster, gateway) = shared_cluster();
+    let (_cluster, gateway) = cluster_with_gateway();
     let mut rpc = gateway.connect("anna");
     let data = bytes(3000);
     let mut file = Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap();
@@ -212,7 +212,7 @@ fn tokens_and_damaged_packets_are_refused() {
 
 #[test]
 fn a_replaced_file_has_a_new_writer_and_the_old_one_is_refused() {
-    let (cluster, gateway) = shared_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let (mut rpc, data) = (gateway.connect("anna"), bytes(1000));
     let mut old = Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap();
     let block = old.add_block(&mut rpc).unwrap();
@@ -236,7 +236,7 @@ fn a_replaced_file_has_a_new_writer_and_the_old_one_is_refused() {
 /// Spark and HBase stop a writer that they have given up by deleting its directory.
 #[test]
 fn a_deleted_file_is_not_completed_also_if_the_trash_keeps_it() {
-    let (cluster, gateway) = shared_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     cluster.ok(&["trash", "keep", "7d"]);
     let (mut rpc, data) = (gateway.connect("anna"), bytes(1000));
     let mut begin = |src: &str| {
@@ -263,7 +263,7 @@ fn a_deleted_file_is_not_completed_also_if_the_trash_keeps_it() {
 
 #[test]
 fn gateways_agree_on_who_writes_a_file() {
-    let (cluster, first) = own_cluster();
+    let (cluster, first) = cluster_with_gateway();
     let second = Gateway::start(&cluster);
     let (mut one, mut two) = (first.connect("anna"), second.connect("anna"));
     let data = bytes(2000);
@@ -309,7 +309,7 @@ fn gateways_agree_on_who_writes_a_file() {
 fn a_gateway_that_dies_with_packets_under_way_leaves_a_prefix_of_the_file() {
     const PACKET: usize = 63 << 10;
     const WINDOW: usize = 80;
-    let (cluster, gateway) = own_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let (mut rpc, data) = (gateway.connect("anna"), bytes(3 * WINDOW * PACKET));
     let mut file = Writing::with_blocks_of(64 << 20, &mut rpc, "/w/f", "one", CREATE).unwrap();
     let block = file.add_block(&mut rpc).unwrap();
@@ -335,7 +335,7 @@ fn a_gateway_that_dies_with_packets_under_way_leaves_a_prefix_of_the_file() {
 
 #[test]
 fn a_packet_behind_the_end_of_a_shortened_file_is_refused() {
-    let (cluster, gateway) = shared_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let (mut rpc, data) = (gateway.connect("anna"), bytes(2048));
     let block = Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap().add_block(&mut rpc).unwrap();
     let mut writer = BlockWriter::create(&block, "one").unwrap();
@@ -350,7 +350,7 @@ fn a_packet_behind_the_end_of_a_shortened_file_is_refused() {
 
 #[test]
 fn replacing_a_file_needs_the_permission_to_write_it_and_its_directory() {
-    let (cluster, gateway) = shared_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let mut rpc = gateway.connect("anna");
     let old = Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap();
     cluster.ok(&["chmod", "555", "/w"]);

@@ -18,27 +18,25 @@ use cairn_hdfs::proto::{
 };
 use nix::unistd::{User, geteuid};
 
-use super::client::{Exception, Gateway, RpcClient, own_cluster};
+use super::client::{Exception, Gateway, RpcClient, cluster_with_gateway};
 use crate::http::{metrics, servers};
-use crate::shared::Shared;
 use crate::support::{Cluster, make_tree, text};
 
 /// HDFS's value for a quota that stays as it is.
 const UNCHANGED: u64 = i64::MAX as u64;
 
-/// Takes a shared cluster that knows the users anna and bert, who share the group staff. Returns a superuser's connection.
-fn start() -> Option<(Shared, Gateway, RpcClient)> {
+/// Starts a cluster that knows the users anna and bert, who share the group staff. Returns a superuser's connection.
+fn start() -> Option<(Cluster, Gateway, RpcClient)> {
     if !geteuid().is_root() {
         eprintln!("skipped: only root gives names to users, and is a superuser for the gateway");
         return None;
     }
-    let cluster = Cluster::shared_with("hdfs names", &["--namenodes", "1", "--datanodes", "1"], |cluster| {
-        for (name, uid) in [("anna", "1001"), ("bert", "1002")] {
-            cluster.ok(&["user", "set", name, "--uid", uid, "--gid", uid, "--groups", "5000"]);
-            cluster.ok(&["user", "set", "--group", name, "--gid", uid]);
-        }
-        cluster.ok(&["user", "set", "--group", "staff", "--gid", "5000"]);
-    });
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1"]);
+    for (name, uid) in [("anna", "1001"), ("bert", "1002")] {
+        cluster.ok(&["user", "set", name, "--uid", uid, "--gid", uid, "--groups", "5000"]);
+        cluster.ok(&["user", "set", "--group", name, "--gid", uid]);
+    }
+    cluster.ok(&["user", "set", "--group", "staff", "--gid", "5000"]);
     let gateway = Gateway::first(&cluster);
     let superuser = User::from_uid(geteuid()).unwrap().expect("the user has a name").name;
     let client = gateway.connect(&superuser);
@@ -177,7 +175,7 @@ fn a_call_on_a_name_is_one_request_to_the_leader() {
     if !geteuid().is_root() {
         return eprintln!("skipped: only root turns the trash on and off");
     }
-    let (cluster, gateway) = own_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let (namenode, anna) = (&servers(&cluster)["nn1"], &mut gateway.connect("anna"));
     assert!(mkdirs(anna, "/w/first", 0o755).unwrap(), "her first call also puts her name into the table");
     let mut cost = |call: &dyn Fn(&mut RpcClient) -> bool| {

@@ -2,7 +2,7 @@
 
 use cairn_hdfs::proto::{ConcatRequest, Void};
 
-use super::client::{RpcClient, shared_cluster};
+use super::client::{RpcClient, cluster_with_gateway};
 use crate::support::{Cluster, text};
 
 /// Creates a directory for everybody with files for everybody, each with its name as its content.
@@ -26,7 +26,7 @@ fn concat(rpc: &mut RpcClient, trg: &str, srcs: &[impl AsRef<str>]) -> Option<St
 
 #[test]
 fn concat_moves_all_of_its_sources_or_none() {
-    let (cluster, gateway) = shared_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let mut rpc = gateway.connect("anna");
     directory(&cluster, "open", &["a", "b", "c"].map(String::from));
     directory(&cluster, "closed", &["d".into()]);

@@ -12,7 +12,7 @@ use cairn_hdfs::proto::{
 };
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-use super::client::{CLIENT_PROTOCOL, GREETING, Gateway, RpcClient, own_cluster, shared_cluster};
+use super::client::{CLIENT_PROTOCOL, GREETING, Gateway, RpcClient, cluster_with_gateway};
 use crate::support::{Cluster, text};
 
 fn mkdirs(src: &str) -> MkdirsRequest {
@@ -37,7 +37,7 @@ fn answer_to(address: &str, bytes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn strangers_and_malformed_messages_end_their_own_connection_only() {
-    let (_cluster, gateway) = shared_cluster();
+    let (_cluster, gateway) = cluster_with_gateway();
     let mut regular = gateway.connect("anna");
     let answer = |bytes: &[u8]| answer_to(&gateway.rpc, bytes);
     let contains = |answer: &[u8], text: &str| answer.windows(text.len()).any(|part| part == text.as_bytes());
@@ -69,7 +69,7 @@ fn strangers_and_malformed_messages_end_their_own_connection_only() {
 
 #[test]
 fn what_the_gateway_does_not_have_leaves_the_connection_open() {
-    let (_cluster, gateway) = shared_cluster();
+    let (_cluster, gateway) = cluster_with_gateway();
     let mut client = gateway.connect("anna");
     let class = |client: &mut RpcClient, protocol: &str, method: &str| {
         client.send_call(7, -1, protocol, method, &Void::default()).unwrap();
@@ -92,7 +92,7 @@ fn what_the_gateway_does_not_have_leaves_the_connection_open() {
 
 #[test]
 fn a_user_acts_for_another_one_only_if_the_settings_say_so() {
-    let (_cluster, gateway) = shared_cluster();
+    let (_cluster, gateway) = cluster_with_gateway();
     let mut client = RpcClient::greeted(&gateway.rpc);
     client.send_context("anna", Some("anna"));
     assert!(exists(&mut client, "/w"), "a user may act for itself");
@@ -105,7 +105,7 @@ fn a_user_acts_for_another_one_only_if_the_settings_say_so() {
 
 #[test]
 fn calls_of_one_connection_run_at_the_same_time_and_all_are_answered() {
-    let (_cluster, gateway) = shared_cluster();
+    let (_cluster, gateway) = cluster_with_gateway();
     let mut client = gateway.connect("anna");
     let calls = 0..500;
     for call in calls.clone() {
@@ -122,7 +122,7 @@ fn calls_of_one_connection_run_at_the_same_time_and_all_are_answered() {
 
 #[test]
 fn a_repeated_call_gets_the_first_outcome_also_at_another_gateway() {
-    let (cluster, gateway) = own_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let other = Gateway::start(&cluster);
     let mut client = gateway.connect("anna");
     assert!(client.ok::<MkdirsResponse>("mkdirs", &mkdirs("/w/a")).result);
@@ -148,7 +148,7 @@ fn a_repeated_call_gets_the_first_outcome_also_at_another_gateway() {
 
 #[test]
 fn thousands_of_idle_clients_cost_little_and_stop_nobody() {
-    let (cluster, gateway) = own_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
     let count = most.saturating_sub(500).min(9_000) as usize;
@@ -163,7 +163,7 @@ fn thousands_of_idle_clients_cost_little_and_stop_nobody() {
 
 #[test]
 fn a_gateway_that_stops_answers_the_calls_that_are_under_way() {
-    let (cluster, gateway) = own_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let mut client = gateway.connect("anna");
     for call in 0..100 {
         client.send_call(call, 0, CLIENT_PROTOCOL, "mkdirs", &mkdirs(&format!("/w/d{call}"))).unwrap();
@@ -179,7 +179,7 @@ fn a_gateway_that_stops_answers_the_calls_that_are_under_way() {
 
 #[test]
 fn the_configuration_for_clients_names_all_gateways() {
-    let (cluster, gateway) = own_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let shown = cluster.ok(&["hdfs", "config"]);
     assert!(shown.contains(&format!("<value>{}</value>", gateway.rpc)), "{shown}");
     let second = Gateway::start(&cluster);

@@ -10,7 +10,6 @@ use cairn_host::tls::{Session, Tls};
 use serde_json::{Value, json};
 
 use super::client::Gateway;
-use crate::shared::Shared;
 use crate::support::{Cluster, make_file, text};
 
 /// Timeout of each answer.
@@ -128,8 +127,9 @@ fn name_users(cluster: &Cluster) {
     cluster.ok(&["user", "set", "--group", "staff", "--gid", "7000"]);
 }
 
-fn cluster() -> Shared {
-    let cluster = Cluster::shared_with("webhdfs", &NODES, name_users);
+fn cluster() -> Cluster {
+    let cluster = Cluster::up(&NODES);
+    name_users(&cluster);
     cluster.ok(&["mkdir", "--mode", "1777", "/w"]);
     cluster.ok(&["chown", ":7000", "/w"]);
     cluster

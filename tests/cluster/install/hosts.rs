@@ -15,8 +15,7 @@ use crate::wait::wait_for;
 /// Time after which a test fails if the hosts have not reached an expected state.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Makes a host in the current directory, and lasts as long as it. With a root directory of its own, it keeps no copy of
-/// other tests' mounts.
+/// Makes a host in the current directory, and lasts as long as it.
 const BOOT: &str = r#"
     set -e; umask 022; PATH=$PATH:/usr/sbin:/sbin
     mount --bind . . && cd "$PWD" && chmod 755 .

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::{kill_server, mount, mounted_with, server_of};
-use crate::mounting::{can_mount, retry_while_busy, unmount};
+use crate::mounting::{can_mount, unmount};
 use crate::support::{Cluster, Killed, text};
 
 #[test]
@@ -31,7 +31,6 @@ fn an_unmount_returns_when_everything_is_committed() {
         a_second_mount_point_keeps_it,
     ];
     for part in parts {
-        // A process of an earlier part may still serve its mount in the mount namespace of another test.
         part(&cluster, tempfile::tempdir().unwrap().path());
     }
 }
@@ -93,10 +92,9 @@ fn nothing_is_lost_by_a_kill_just_after_it(cluster: &Cluster, point: &Path) {
         mount(cluster, point, "rw");
         let server = server_of(point).expect("somebody serves it");
         write_files(point, name);
-        let output = retry_while_busy(|| way(point));
+        let output = way(point);
         assert!(output.status.success(), "{name}: {output:?}");
-        // The mount namespace of another test, which runs at the same time, may have a copy of the mount.
-        let may_go_on = name == "itself" || is_copied(&output);
+        let may_go_on = name == "itself";
         assert!(server_of(point).is_none() || may_go_on, "{name}: the process had not ended: {output:?}");
         // The process may have ended already.
         let _ = kill(server, Signal::SIGKILL);
@@ -126,7 +124,7 @@ fn a_mount_that_another_namespace_has_is_said(cluster: &Cluster, point: &Path) {
     mount(cluster, point, "rw");
     write_files(point, "copied");
     let mut holder = copy_mounts();
-    let output = retry_while_busy(|| cluster.run(&["umount", text(point)]));
+    let output = cluster.run(&["umount", text(point)]);
     assert!(output.status.success() && is_copied(&output), "{output:?}");
     assert_eq!(mounted_with(point), None);
     kill_server(point);

@@ -5,14 +5,14 @@ use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use super::client::{S3, hex};
-use crate::shared::Shared;
+use crate::support::Cluster;
 use crate::wait::wait_for;
 
 /// Time after which the gateway has to have cleaned up.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn cluster() -> (Shared, S3) {
-    let (cluster, s3) = S3::shared();
+fn cluster() -> (Cluster, S3) {
+    let (cluster, s3) = S3::up();
     s3.put("/data", b"");
     (cluster, s3)
 }

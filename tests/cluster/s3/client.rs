@@ -9,7 +9,6 @@ use s3s::crypto::{Checksum, Md5, Sha1, Sha256};
 use serde_json::Value;
 use time::OffsetDateTime;
 
-use crate::shared::Shared;
 use crate::support::Cluster;
 
 /// Timeout of each answer.
@@ -90,20 +89,16 @@ fn hmac<H: Checksum>(key: &[u8], text: &str) -> Vec<u8> {
 }
 
 impl S3 {
-    /// Returns a shared cluster, and its gateway with a key for root. The cluster knows the users anna (7000), bob (7001)
+    /// Returns a new cluster, and its gateway with a key for root. The cluster knows the users anna (7000), bob (7001)
     /// and carl (7002); anna and carl are in the group 7100.
     #[track_caller]
-    pub fn shared() -> (Shared, S3) {
-        let cluster = Cluster::shared_with("s3", &["--namenodes", "1", "--datanodes", "3"], |cluster| {
-            for (name, id) in [("anna", "7000"), ("carl", "7002")] {
-                cluster.ok(&["user", "set", name, "--uid", id, "--gid", id, "--groups", "7100"]);
-            }
-            cluster.ok(&["user", "set", "bob", "--uid", "7001", "--gid", "7001"]);
-        });
-        let s3 = S3::numbered(&cluster, 1);
-        for upload in cluster.ok(&["ls", "/.s3/uploads"]).lines() {
-            cluster.ok(&["rm", "-rf", &format!("/.s3/uploads/{upload}")]);
+    pub fn up() -> (Cluster, S3) {
+        let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
+        for (name, id) in [("anna", "7000"), ("carl", "7002")] {
+            cluster.ok(&["user", "set", name, "--uid", id, "--gid", id, "--groups", "7100"]);
         }
+        cluster.ok(&["user", "set", "bob", "--uid", "7001", "--gid", "7001"]);
+        let s3 = S3::numbered(&cluster, 1);
         (cluster, s3)
     }
 

@@ -30,7 +30,7 @@ fn send_part(upload: &mut Upload, gateways: &[&S3], number: usize, content: &[u8
 
 #[test]
 fn an_upload_outlives_a_gateway_a_datanode_and_the_leader() {
-    let cluster = Cluster::usual();
+    let cluster = Cluster::for_failover();
     let first = S3::numbered(&cluster, 1);
     let second = S3 { address: S3::numbered(&cluster, 2).address, ..first.clone() };
     first.put("/data", b"");

@@ -31,7 +31,7 @@ fn all(s3: &S3, query: &str, size: usize) -> Vec<String> {
 
 #[test]
 fn pages_have_every_key_once_and_in_order() {
-    let (cluster, s3) = S3::shared();
+    let (cluster, s3) = S3::up();
     let mut keys: BTreeSet<String> =
         ["a", "a-b", "a.txt", "b-1/x", "b/c", "b/d/e", "b0"].map(String::from).into();
     keys.extend((0..1500).map(|number| format!("many/{:02}/{number:04}", number % 7)));
@@ -71,7 +71,7 @@ fn pages_have_every_key_once_and_in_order() {
 
 #[test]
 fn many_objects_are_deleted_at_once() {
-    let (cluster, s3) = S3::shared();
+    let (cluster, s3) = S3::up();
     s3.put("/data", b"");
     let keys: Vec<String> = (0..50).map(|number| format!("d{}/{number}", number % 3)).collect();
     keys.iter().for_each(|key| _ = s3.put(&format!("/data/{key}"), b"x"));
@@ -84,7 +84,7 @@ fn many_objects_are_deleted_at_once() {
 
 #[test]
 fn keys_with_control_characters_are_listed_and_deleted() {
-    let (_cluster, s3) = S3::shared();
+    let (_cluster, s3) = S3::up();
     s3.put("/control", b"");
     let content = b"<a>\r\x01</a>";
     for key in ["Icon%0D", "a%09/b%0Ac", "del%7F"] {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::client::{Reply, S3, md5};
-use crate::shared::Shared;
 use crate::support::{Cluster, make_file};
 use crate::wait::wait_for;
 
@@ -55,8 +54,8 @@ fn content(cluster: &Cluster, length: usize) -> Vec<u8> {
     std::fs::read(&file).unwrap()
 }
 
-fn cluster() -> (Shared, S3) {
-    let (cluster, s3) = S3::shared();
+fn cluster() -> (Cluster, S3) {
+    let (cluster, s3) = S3::up();
     s3.put("/data", b"");
     (cluster, s3)
 }
@@ -95,7 +94,7 @@ fn parts_become_one_object_in_one_step() {
 
 #[test]
 fn objects_are_written_with_the_policy_of_their_bucket() {
-    let (cluster, s3) = S3::shared();
+    let (cluster, s3) = S3::up();
     s3.put("/twice", b"");
     cluster.ok(&["policy", "set", "2x", "/twice"]);
     let content = content(&cluster, 2 << 20);

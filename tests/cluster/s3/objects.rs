@@ -7,7 +7,7 @@ use crate::support::{make_file, text};
 
 #[test]
 fn objects_are_files_and_files_are_objects() {
-    let (cluster, s3) = S3::shared();
+    let (cluster, s3) = S3::up();
     s3.put("/data", b"");
     let created = s3.put("/data/a/b%20c.txt", b"hello");
     assert_eq!(created.etag(), md5(b"hello"));
@@ -40,7 +40,7 @@ fn objects_are_files_and_files_are_objects() {
 
 #[test]
 fn directories_come_and_go_with_their_objects() {
-    let (cluster, s3) = S3::shared();
+    let (cluster, s3) = S3::up();
     s3.put("/data", b"");
     cluster.ok(&["mkdir", "/data/kept"]);
     s3.put("/data/x/y/z", b"1");
@@ -63,7 +63,7 @@ fn directories_come_and_go_with_their_objects() {
 
 #[test]
 fn metadata_and_tags_stay_with_the_object() {
-    let (_cluster, s3) = S3::shared();
+    let (_cluster, s3) = S3::up();
     s3.put("/data", b"");
     let headers = [
         ("cache-control", "max-age=60"),
@@ -97,7 +97,7 @@ fn metadata_and_tags_stay_with_the_object() {
 
 #[test]
 fn of_several_clients_one_creates_an_object() {
-    let (cluster, s3) = S3::shared();
+    let (cluster, s3) = S3::up();
     let other = S3::numbered(&cluster, 2);
     s3.put("/data", b"");
     for round in 0..5 {
@@ -121,7 +121,7 @@ fn of_several_clients_one_creates_an_object() {
 
 #[test]
 fn a_copy_replaces_an_object_only_if_its_condition_holds() {
-    let (_cluster, s3) = S3::shared();
+    let (_cluster, s3) = S3::up();
     s3.put("/data", b"");
     let (first, second) = (s3.put("/data/first", b"1").etag(), s3.put("/data/second", b"2").etag());
     let copy =
@@ -138,7 +138,7 @@ fn a_copy_replaces_an_object_only_if_its_condition_holds() {
 /// Today's SDKs send these requests; they differ from writes and deletions only in their query.
 #[test]
 fn operations_that_the_gateway_does_not_know_change_nothing() {
-    let (_cluster, s3) = S3::shared();
+    let (_cluster, s3) = S3::up();
     s3.put("/data", b"");
     s3.put("/empty", b"");
     s3.put("/data/k", b"kept");
@@ -157,7 +157,7 @@ fn operations_that_the_gateway_does_not_know_change_nothing() {
 
 #[test]
 fn no_update_with_if_match_is_lost() {
-    let (cluster, first) = S3::shared();
+    let (cluster, first) = S3::up();
     let gateways = [first, S3::numbered(&cluster, 2)];
     gateways[0].put("/data", b"");
     gateways[0].put("/data/count", b"0");
@@ -188,7 +188,7 @@ fn no_update_with_if_match_is_lost() {
 
 #[test]
 fn readers_get_one_object_while_others_replace_it() {
-    let (_cluster, s3) = S3::shared();
+    let (_cluster, s3) = S3::up();
     s3.put("/data", b"");
     let content = |byte: u8| vec![byte; 3_000_000];
     s3.put("/data/k", &content(0));
@@ -204,7 +204,7 @@ fn readers_get_one_object_while_others_replace_it() {
 
 #[test]
 fn conditions_on_reads_save_the_content() {
-    let (_cluster, s3) = S3::shared();
+    let (_cluster, s3) = S3::up();
     s3.put("/data", b"");
     let tag = format!("\"{}\"", s3.put("/data/k", b"hello").etag());
     let read = |name, value: &str| s3.send("GET", "/data/k", &[(name, value)], b"");

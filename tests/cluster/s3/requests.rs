@@ -2,10 +2,10 @@
 
 use super::client::S3;
 use super::multipart::Upload;
-use crate::shared::Shared;
+use crate::support::Cluster;
 
-fn cluster() -> (Shared, S3) {
-    let (cluster, s3) = S3::shared();
+fn cluster() -> (Cluster, S3) {
+    let (cluster, s3) = S3::up();
     s3.put("/data", b"");
     (cluster, s3)
 }

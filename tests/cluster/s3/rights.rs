@@ -8,14 +8,13 @@ use serde_json::Value;
 
 use super::client::{Reply, S3};
 use super::multipart::Upload;
-use crate::shared::Shared;
 use crate::support::{Cluster, over_tls};
 
 const PRIVATE: (&str, &str) = ("x-amz-acl", "private");
 
 /// A bucket of anna. Carl is in her team, the group 7100; bob is not.
 struct Team {
-    cluster: Shared,
+    cluster: Cluster,
     root: S3,
     anna: S3,
     bob: S3,
@@ -24,7 +23,7 @@ struct Team {
 
 impl Team {
     fn with_bucket(bucket: &str) -> Team {
-        let (cluster, root) = S3::shared();
+        let (cluster, root) = S3::up();
         let [anna, bob, carl] =
             ["anna", "bob", "carl"].map(|name| root.with_key(&cluster, &["--user", name]));
         root.put(bucket, b"");

@@ -44,7 +44,7 @@ fn start_with(cluster: &Cluster, config: &Path, log: &str) -> (Killed, String) {
 
 #[test]
 fn buckets_that_are_open_to_everybody_are_read_without_a_key() {
-    let (cluster, first) = S3::shared();
+    let (cluster, first) = S3::up();
     cluster.ok(&["mkdir", "/buckets"]);
     let settings = "listen = \"127.0.0.1:0\"\ndirectory = \"/buckets\"\nanonymous_buckets = [\"open\"]\ndomains = [\"s3.example\"]\n";
     let (_gateway, address) = start(&cluster, settings);
@@ -74,7 +74,7 @@ fn buckets_that_are_open_to_everybody_are_read_without_a_key() {
 
 #[test]
 fn a_shell_takes_the_settings_in_the_exports_as_text() {
-    let (cluster, _) = S3::shared();
+    let (cluster, _) = S3::up();
     let region = "a $(echo b); echo 'c'";
     let config = configured(&cluster, &format!("region = {region:?}"));
     let exports = cluster.ok(&["--config", text(&config), "s3", "key", "create"]);
@@ -85,7 +85,7 @@ fn a_shell_takes_the_settings_in_the_exports_as_text() {
 
 #[test]
 fn settings_that_cannot_work_are_named() {
-    let (cluster, _) = S3::shared();
+    let (cluster, _) = S3::up();
     let fails = |settings: &str| {
         let config = configured(&cluster, settings);
         cluster.fails(&["--config", text(&config), "s3"])
@@ -100,7 +100,7 @@ fn settings_that_cannot_work_are_named() {
 
 #[test]
 fn buckets_are_private_until_their_owners_open_them() {
-    let (cluster, root) = S3::shared();
+    let (cluster, root) = S3::up();
     cluster.ok(&["mkdir", "/buckets"]);
     cluster.ok(&["chmod", "1777", "/buckets"]);
     let settings = "listen = \"127.0.0.1:0\"\ndirectory = \"/buckets\"\nprivate_buckets = true\npublic_acls = true\n\
@@ -130,7 +130,7 @@ fn buckets_are_private_until_their_owners_open_them() {
 
 #[test]
 fn old_uploads_expire_and_new_files_with_old_times_stay() {
-    let (cluster, s3) = S3::shared();
+    let (cluster, s3) = S3::up();
     s3.put("/data", b"");
     for key in ["log/a/new", "log/a/copied", "kept", "log/z/old"] {
         s3.put(&format!("/data/{key}"), b"x");
@@ -151,7 +151,7 @@ fn old_uploads_expire_and_new_files_with_old_times_stay() {
 
 #[test]
 fn two_gateways_expire_at_once_and_lose_no_object_that_is_replaced_meanwhile() {
-    let (cluster, s3) = S3::shared();
+    let (cluster, s3) = S3::up();
     s3.put("/data", b"");
     // Each directory has an object that expires, and after it one that is replaced when the expiry has got that far.
     let directories: Vec<_> = (0..30).map(|number| format!("/data/{number:02}")).collect();

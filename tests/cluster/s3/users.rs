@@ -7,7 +7,7 @@ use crate::wait::wait_for;
 
 #[test]
 fn a_key_has_the_rights_of_its_user() {
-    let (cluster, root) = S3::shared();
+    let (cluster, root) = S3::up();
     let anna = root.with_key(&cluster, &["--user", "anna"]);
     let bob = root.with_key(&cluster, &["--user", "bob"]);
     for (path, owner, mode) in [("/anna", "7000:7000", "750"), ("/shared", "0:7100", "2775")] {
@@ -42,7 +42,7 @@ fn a_key_has_the_rights_of_its_user() {
 
 #[test]
 fn keys_are_known_everywhere_until_they_are_removed() {
-    let (cluster, first) = S3::shared();
+    let (cluster, first) = S3::up();
     let second = S3 { address: S3::numbered(&cluster, 2).address, ..first.clone() };
     first.put("/data", b"");
     assert_eq!(second.get("/").ok().all("Name"), ["data"]);
@@ -86,7 +86,7 @@ fn keys_are_known_everywhere_until_they_are_removed() {
 
 #[test]
 fn presigned_urls_work_without_a_key_until_they_expire() {
-    let (_cluster, s3) = S3::shared();
+    let (_cluster, s3) = S3::up();
     s3.put("/data", b"");
     s3.plain("PUT", &s3.presigned("PUT", "/data/k", 60), b"hello").ok();
     assert_eq!(s3.plain("GET", &s3.presigned("GET", "/data/k", 60), b"").text(), "hello");

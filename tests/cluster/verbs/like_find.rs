@@ -8,7 +8,8 @@ use std::time::SystemTime;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::random_trees::{described, is_installed, pick, plant, seeds};
+use super::random_trees::{described, pick, plant, seeds};
+use crate::prerequisites::is_installed;
 use crate::support::{Cluster, text};
 
 /// Expressions for each tree. The last one may delete.

@@ -6,7 +6,8 @@ use std::time::SystemTime;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::random_trees::{described, is_installed, pick, plant, seeds};
+use super::random_trees::{described, pick, plant, seeds};
+use crate::prerequisites::is_installed;
 use crate::support::{Cluster, text};
 
 /// Where rsync replaces a directory that a pattern with a slash at its end matches, `cairn sync` keeps it and says this.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use rand::rngs::StdRng;
@@ -21,16 +20,6 @@ pub fn seeds(usual: u64) -> std::ops::Range<u64> {
     let Ok(text) = std::env::var("CAIRN_COMPARE_SEEDS") else { return 0..usual };
     let (from, to) = text.split_once("..").expect("CAIRN_COMPARE_SEEDS=FROM..TO");
     from.parse().expect("a number")..to.parse().expect("a number")
-}
-
-/// Returns whether `program` is installed. On CI it must be.
-pub fn is_installed(program: &str) -> bool {
-    if Command::new(program).arg("--version").output().is_ok_and(|output| output.status.success()) {
-        return true;
-    }
-    assert!(std::env::var_os("CI").is_none(), "{program} is not installed, and CI must compare with it");
-    eprintln!("skipped: {program} is not installed");
-    false
 }
 
 pub fn pick<T: Copy>(random: &mut StdRng, choices: &[T]) -> T {

@@ -10,8 +10,8 @@ use nix::unistd::Pid;
 use super::{
     AppendRequest, AppendResponse, BLOCK_SIZE, BlockWriter, CREATE, Cluster, Gateway,
     GetBlockLocationsRequest, GetBlockLocationsResponse, LocatedBlock, RecoverLeaseRequest,
-    RecoverLeaseResponse, RpcClient, Stage, Status, Writing, bytes, class, content, locations, own_cluster,
-    shared_cluster, stream,
+    RecoverLeaseResponse, RpcClient, Stage, Status, Writing, bytes, class, cluster_with_gateway, content,
+    locations, stream,
 };
 
 /// Returns a block with only one of its datanodes, which is at this gateway.
@@ -56,7 +56,7 @@ fn is_closed(rpc: &mut RpcClient, src: &str) -> bool {
 /// One cluster for all cases, because a second gateway takes a while to start.
 #[test]
 fn two_gateways_act_as_one() {
-    let (cluster, first) = own_cluster();
+    let (cluster, first) = cluster_with_gateway();
     let gateways = [first, Gateway::start(&cluster)];
     a_recovered_lease_shuts_out_the_writer_at_the_other_gateway(&cluster, &gateways);
     a_closed_file_is_closed_and_has_its_new_bytes_everywhere(&gateways);
@@ -168,7 +168,7 @@ fn started(cluster: &Cluster, gateway: &Gateway) -> RpcClient {
 
 #[test]
 fn a_writer_fails_instead_of_overwriting_what_another_program_has_written() {
-    let (cluster, gateway) = shared_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let mut rpc = gateway.connect("anna");
     for (src, size, left) in [("/w/longer", "10", &b"one\n\0\0\0\0\0\0"[..]), ("/w/shorter", "0", b"")] {
         let (file, block, mut writer) = begin(&mut rpc, src, b"one\n");
@@ -187,7 +187,7 @@ fn a_writer_fails_instead_of_overwriting_what_another_program_has_written() {
 
 #[test]
 fn the_lease_is_the_right_to_write_and_a_close_sets_the_time() {
-    let (cluster, gateway) = shared_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let mut rpc = gateway.connect("anna");
     let (mut file, block, mut writer) = begin(&mut rpc, "/w/f", b"one");
     cluster.ok(&["chmod", "444", "/w/f"]);
@@ -210,7 +210,7 @@ fn the_lease_is_the_right_to_write_and_a_close_sets_the_time() {
 
 #[test]
 fn all_blocks_of_a_file_are_listed_or_none() {
-    let (cluster, gateway) = shared_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let mut rpc = gateway.connect("anna");
     assert_eq!(Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap().complete(&mut rpc), Ok(true));
     cluster.ok(&["truncate", "-s", &(16_385 * BLOCK_SIZE).to_string(), "/w/f"]);

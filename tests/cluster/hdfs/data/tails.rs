@@ -4,7 +4,7 @@ use cairn_hdfs::proto::{GetListingRequest, GetListingResponse};
 
 use super::{
     BlockWriter, CREATE, Gateway, LocatedBlock, RecoverLeaseRequest, RecoverLeaseResponse, RpcClient, Stage,
-    Status, Writing, bytes, class, content, locations, own_cluster, shared_cluster, stream,
+    Status, Writing, bytes, class, cluster_with_gateway, content, locations, stream,
 };
 
 const RECORD: usize = 100;
@@ -58,7 +58,7 @@ impl Log {
 
 #[test]
 fn readers_and_snapshots_get_the_tail_and_its_writer_goes_on() {
-    let (cluster, gateway) = shared_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let mut rpc = gateway.connect("anna");
     let mut log = Log::with_tail(&mut rpc, "/w/read");
     for _ in 0..3 {
@@ -87,7 +87,7 @@ fn readers_and_snapshots_get_the_tail_and_its_writer_goes_on() {
 
 #[test]
 fn another_program_changes_a_file_behind_its_tail_and_the_writer_fails() {
-    let (cluster, gateway) = shared_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let mut log = Log::with_tail(&mut gateway.connect("anna"), "/w/f");
     cluster.ok(&["truncate", "-s", &(log.length - 1).to_string(), "/w/f"]);
     log.writer.send(i64::MAX, log.length, b"late");
@@ -98,7 +98,7 @@ fn another_program_changes_a_file_behind_its_tail_and_the_writer_fails() {
 /// One cluster for all cases, because a second gateway takes a while to start.
 #[test]
 fn a_tail_outlives_its_gateway_its_lease_and_a_restart_of_everything() {
-    let (cluster, first) = own_cluster();
+    let (cluster, first) = cluster_with_gateway();
     let second = Gateway::start(&cluster);
     let (mut one, mut two) = (first.connect("anna"), second.connect("anna"));
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Reply, Web, cluster};
-use crate::hdfs::client::{Gateway, own_cluster};
+use crate::hdfs::client::{Gateway, cluster_with_gateway};
 
 /// Returns a superuser's way to a gateway, if the tests run as root.
 fn superuser(address: &str) -> Option<Web> {
@@ -127,7 +127,7 @@ fn what_is_new_gets_the_group_of_its_directory_and_parents_its_mode() {
 
 #[test]
 fn unknown_users_get_numbers_of_their_own_at_all_gateways() {
-    let (cluster, gateway) = own_cluster();
+    let (cluster, gateway) = cluster_with_gateway();
     let Some(one) = superuser(&gateway.http) else { return };
     let two = Web { address: Gateway::start(&cluster).http, user: "root" };
     cluster.ok(&["mkdir", "--mode", "777", "/all"]);

@@ -1,0 +1,81 @@
+//! Runs each test in a process of its own, and in its own namespaces where the user may create them.
+//!
+//! As threads of one process, tests would disturb each other: a child of one inherits the descriptors of all, keeps
+//! their mounts busy and their locks held, and flushes their files when it closes them.
+
+use std::ffi::OsStr;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+
+use crate::prerequisites::SKIPPED;
+
+/// Set in a test's own process. Setting it by hand keeps a test in the process of a debugger.
+const ISOLATED: &str = "CAIRN_TEST_ISOLATED";
+
+/// The first process of a PID namespace. It reaps daemons, and the kernel kills what is left when it exits.
+const INIT: &str = r#"PATH=$PATH:/usr/sbin:/sbin ip link set lo up && "$@"; exit $?"#;
+
+static HAS_NAMESPACES: LazyLock<bool> =
+    LazyLock::new(|| in_namespaces("true").output().is_ok_and(|output| output.status.success()));
+
+/// Runs the test with this module path. Every `#[test]` of this crate calls it.
+pub fn run(path: &str, body: fn()) {
+    if std::env::var_os(ISOLATED).is_some() {
+        return body();
+    }
+    let (_crate, name) = path.split_once("::").expect("a module path");
+    // The name is short because the paths of sockets are limited. Tests act as several users.
+    let temporary = tempfile::Builder::new().prefix("ct").tempdir().expect("a temporary directory");
+    fs::set_permissions(&temporary, Permissions::from_mode(0o1777)).expect("its mode");
+    // Not a pipe, which a leftover daemon would keep open.
+    let log_path = temporary.path().join("output");
+    let log = File::options().create(true).append(true).open(&log_path).expect("a file for the output");
+
+    let mut command = this_program();
+    command.args(["--exact", name, "--include-ignored", "--nocapture", "--quiet"]);
+    command.env(ISOLATED, "1").env("TMPDIR", temporary.path());
+    command.stdin(Stdio::null()).stdout(log.try_clone().expect("a descriptor")).stderr(log);
+    let status = command.status().expect("the test's process starts");
+
+    let output = String::from_utf8_lossy(&fs::read(&log_path).expect("the output")).into_owned();
+    for line in output.lines().filter(|line| line.starts_with(SKIPPED)) {
+        // The harness would hide `eprintln!` of a test that passes.
+        let _ = io::stderr().write_all(format!("test {name} ... {line}\n").as_bytes());
+    }
+    print!("{output}");
+    if !status.success() || !output.contains("running 1 test") {
+        println!("the process of {name} failed: {status}");
+        // Without a second message and backtrace, which would only point here.
+        std::panic::resume_unwind(Box::new(()));
+    }
+}
+
+/// Returns the command for another process of this program, which is killed if the calling thread ends first.
+fn this_program() -> Command {
+    let program = std::env::current_exe().expect("the test program");
+    let mut command = if *HAS_NAMESPACES { in_namespaces(program) } else { Command::new(program) };
+    // SAFETY: prctl is async-signal-safe and touches no memory of the parent.
+    unsafe { command.pre_exec(|| Ok(nix::sys::prctl::set_pdeathsig(nix::sys::signal::SIGKILL)?)) };
+    command
+}
+
+/// Returns the command that runs `program` with its own mounts, ports and processes.
+fn in_namespaces(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-c", INIT, "init"]);
+    command.arg(program);
+    command
+}
+
+#[test]
+fn a_test_has_its_own_process_and_namespaces() {
+    assert!(std::env::var_os(ISOLATED).is_some());
+    if *HAS_NAMESPACES {
+        assert_eq!(std::os::unix::process::parent_id(), 1);
+        assert_eq!(fs::read_to_string("/proc/net/tcp").unwrap().lines().count(), 1, "only the heading");
+    }
+}
