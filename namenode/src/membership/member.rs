@@ -162,6 +162,7 @@ impl Member {
             leases: leases.clone(),
             ready: ready.clone(),
             form: initial_record(config, identity),
+            max_initial_level: config.max_initial_level,
             default_policy: config
                 .default_policy
                 .parse()
@@ -384,6 +385,7 @@ struct LeaderTasks {
     leases: InodeLeases,
     ready: Arc<AtomicBool>,
     form: InitializeCluster,
+    max_initial_level: u32,
     default_policy: Protection,
     clock: LeaderClock,
     network: Arc<dyn Network>,
@@ -468,6 +470,7 @@ impl LeaderTasks {
     /// policies.
     async fn first_commands(&self) -> Result<Vec<Command>, Error> {
         let level = features::level_of_new_cluster(&self.group, &self.network).await?;
+        let level = level.min(self.max_initial_level);
         let mut policy = self.default_policy;
         if policy != Protection::Default && level < CODINGS {
             tracing::warn!(
