@@ -1,13 +1,15 @@
 #!/usr/bin/env bash
 # Checks that the simulation finds planted bugs. Each patch in this directory removes a safeguard. The script applies one
-# patch at a time to a separate worktree, builds it, and runs seeds until one fails. It fails if no seed finds a patch.
+# patch at a time to a separate worktree, builds it, and runs the scenarios and seeds of the gate until one fails. It fails
+# if they miss a patch: that one needs a scenario (sim/src/scenarios/).
 #
-#   sim/mutations/check.sh [NAME...]     SEEDS=2000: maximum number of seeds for each patch     JOBS=2: parallel seeds
+#   sim/mutations/check.sh [NAME...]     SEEDS=2000: that many seeds instead of the gate     JOBS=2: parallel runs
 set -euo pipefail
 
 root=$(git -C "$(dirname "$0")" rev-parse --show-toplevel)
 here=$root/sim/mutations
-seeds=${SEEDS:-2000} jobs=${JOBS:-$(nproc)}
+jobs=${JOBS:-$(nproc)} runs=(--gate)
+if [ -n "${SEEDS:-}" ]; then runs=(--seeds "0..$SEEDS"); fi
 # The same directory for all patches, so that crates without a patch are built once.
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target/mutations}
 tree=$CARGO_TARGET_DIR/tree
@@ -32,26 +34,36 @@ for crate in host metadata planner namenode datanode client sim; do
     unoptimized+=(--config "profile.release.package.cairn-$crate.opt-level=0")
 done
 
+build() { (cd "$tree" && CARGO_INCREMENTAL=1 cargo build -q --release -p cairn-sim "${unoptimized[@]}"); }
+simulate() { "$CARGO_TARGET_DIR/release/cairn-sim" "${runs[@]}" --jobs "$jobs"; }
+
+# A run that fails anyway would seem to find every bug.
+build
+if ! simulate >&2; then
+    echo "no patch is checked: the simulation fails without one" >&2
+    exit 1
+fi
+
 undetected=0
-echo "| patch | planted bug | first failing seed | violation |"
+echo "| patch | planted bug | found by | violation |"
 echo "|---|---|---|---|"
 for name in "${names[@]}"; do
     git -C "$tree" reset -q --hard
     git -C "$tree" apply --recount "$here/$name.patch"
-    (cd "$tree" && CARGO_INCREMENTAL=1 cargo build -q --release -p cairn-sim "${unoptimized[@]}")
-    output=$("$CARGO_TARGET_DIR/release/cairn-sim" --seeds "1..$((seeds + 1))" --jobs "$jobs" || true)
-    seed=$(sed -n 's/^seed \([0-9]*\): FAILED.*/\1/p' <<<"$output" | head -n 1)
+    build
+    output=$(simulate || true)
+    run=$(sed -n '/: FAILED/{s/: FAILED.*//; s/^scenario \(.*\)/`\1`/; p; q}' <<<"$output")
     bug=$(head -n 1 "$here/$name.patch")
-    if [ -z "$seed" ]; then
+    if [ -z "$run" ]; then
         undetected=$((undetected + 1))
-        echo "| \`$name\` | $bug | none of $seeds | |"
+        echo "| \`$name\` | $bug | nothing | |"
     else
-        violation=$(grep -m 1 '^  ' <<<"$output" | sed 's/^ *//; s/|/\\|/g' | cut -c 1-160)
-        echo "| \`$name\` | $bug | $seed | $violation |"
+        violation=$(sed -n '/^  /{s/^ *//; s/|/\\|/g; p; q}' <<<"$output" | cut -c 1-160)
+        echo "| \`$name\` | $bug | $run | $violation |"
     fi
 done
 git -C "$tree" reset -q --hard
 if [ "$undetected" -gt 0 ]; then
-    echo "no seed found $undetected of the planted bugs" >&2
+    echo "the simulation missed $undetected of the planted bugs" >&2
     exit 1
 fi

@@ -67,6 +67,10 @@ pub struct Records {
 #[derive(Debug, Default)]
 pub struct History {
     records: Mutex<Records>,
+    /// The feature level with which the cluster is formed.
+    pub initial_level: u32,
+    /// The [upgrade](crate::upgrade) from that level is known to be finalized.
+    pub is_finalized: AtomicBool,
     /// A datanode's disk was full, so writes may have failed for lack of space.
     pub disk_full: AtomicBool,
     /// Fewer than two datanodes worked at some time, so clients may have lost bytes that they had not synced.
@@ -87,8 +91,13 @@ pub struct History {
 
 impl History {
     /// Creates an empty history.
-    pub fn new() -> Arc<History> {
-        Arc::default()
+    pub fn new(initial_level: u32) -> Arc<History> {
+        Arc::new(History { initial_level, ..History::default() })
+    }
+
+    /// Returns whether the cluster is known to have a feature level by now.
+    pub fn has_level(&self, level: u32) -> bool {
+        self.initial_level >= level || self.is_finalized.load(Ordering::Relaxed)
     }
 
     /// The records.

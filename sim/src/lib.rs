@@ -4,7 +4,7 @@
 //! library - runs on simulated [machines](machine) with a simulated [network] and disks, under a [plan] of
 //! faults. [Clients](client) run random operations and check every result; at the end the [invariants] are
 //! checked. Two runs of a seed are the same, to the last event. `docs/decisions/0009-simulation.md` lists
-//! what is simulated and what is not.
+//! what is simulated and what is not. In [scenarios], a script takes the place of the plan and the clients.
 
 pub mod aging;
 pub mod archive;
@@ -28,7 +28,9 @@ mod planted_bugs;
 pub mod programs;
 pub mod random;
 pub mod runner;
+pub mod scenarios;
 pub mod trace;
+pub mod upgrade;
 
 use std::sync::atomic::Ordering;
 
@@ -47,9 +49,30 @@ pub struct Report {
     pub violations: Vec<String>,
 }
 
-/// Runs a seed in this thread. For a repeatable run the process and the thread must be fresh.
-pub fn run(seed: u64) -> Report {
-    let history = cluster::Cluster::new(plan::Plan::of(seed)).run();
+/// What is simulated.
+#[derive(Debug, Clone, Copy)]
+pub struct Run {
+    /// The source of all random choices.
+    pub seed: u64,
+    /// `None`: operations and faults are random, too.
+    pub scenario: Option<&'static scenarios::Scenario>,
+}
+
+impl std::fmt::Display for Run {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.scenario {
+            Some(scenario) => write!(out, "scenario {}", scenario.name),
+            None => write!(out, "seed {}", self.seed),
+        }
+    }
+}
+
+/// Simulates in this thread. For a repeatable run the process and the thread must be fresh.
+pub fn simulate(Run { seed, scenario }: Run) -> Report {
+    let history = match scenario {
+        Some(scenario) => cluster::Cluster::new(plan::Plan::scripted(seed)).play(scenario),
+        None => cluster::Cluster::new(plan::Plan::of(seed)).run(),
+    };
     let (digest, events) = trace::digest();
     let count = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     Report {

@@ -2,7 +2,15 @@
 
 use std::time::Duration;
 
+use cairn_proto::limits::FEATURE_LEVEL;
+
 use crate::random::Random;
+use crate::upgrade::RELEASED_LEVELS;
+
+/// Chunk size in a [scenario](crate::scenarios), in bytes.
+pub const SCRIPTED_CHUNK_BYTES: u64 = 64 << 10;
+/// One in so many seeds begins at the feature level of a release.
+const UPGRADE_EVERY: u64 = 5;
 
 /// A kind of fault. Each run has a random selection of them, so that rare combinations occur too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -141,9 +149,29 @@ pub struct Plan {
     /// The datanode (from 0) whose disk may be damaged or lost. Replication could not make up for a second
     /// one.
     pub faulty_datanode: u64,
+    /// One in so many connections to a datanode is served as by an earlier version.
+    pub old_every: u64,
+    /// The feature level with which the cluster is formed. One below this version's leads to an [upgrade](crate::upgrade).
+    pub initial_level: u32,
 }
 
 impl Plan {
+    /// The plan of a [scenario](crate::scenarios): servers only, and no faults.
+    pub fn scripted(seed: u64) -> Plan {
+        Plan {
+            clients: 0,
+            datanodes: 3,
+            faults: Vec::new(),
+            chunk_size: SCRIPTED_CHUNK_BYTES,
+            log_retain_entries: 400,
+            audit_interval: 1,
+            namenode_latency_ms: 0,
+            old_every: u64::MAX,
+            initial_level: FEATURE_LEVEL,
+            ..Plan::of(seed)
+        }
+    }
+
     /// The plan of a seed.
     pub fn of(seed: u64) -> Plan {
         let mut random = Random::new(seed, "plan");
@@ -163,6 +191,10 @@ impl Plan {
         let datanodes = random.between(3, 5);
         let mut end_random = Random::new(seed, "end");
         let disaster = *end_random.pick(&[Disaster::AllLost, Disaster::AllLost, Disaster::OneSurvives]);
+        let publishes = Random::new(seed, "publishes").chance(40);
+        // In turn and not by chance, so that the few seeds of the gate have each level.
+        let released_level = RELEASED_LEVELS[(seed / UPGRADE_EVERY) as usize % RELEASED_LEVELS.len()];
+        let is_upgraded = seed % UPGRADE_EVERY == UPGRADE_EVERY - 1;
         Plan {
             seed,
             clients: random.between(1, 4),
@@ -176,7 +208,10 @@ impl Plan {
             // Leaders that change for two reasons at once would hide that two of them answer.
             transfers_leadership: !has_late_answers && leader_random.chance(50),
             has_outages: Random::new(seed, "has outages").chance(50),
-            publishes: Random::new(seed, "publishes").chance(40),
+            publishes,
+            // A chain with an earlier version has no tail.
+            old_every: if publishes { 25 } else { 5 },
+            initial_level: if is_upgraded { released_level } else { FEATURE_LEVEL },
             silent_datanodes: *end_random.pick(&[0, 1, 1, 2]),
             disaster: end_random.chance(25).then_some(disaster),
             audit_interval: if end_random.chance(10) { 1 } else { 32 },

@@ -1,21 +1,37 @@
-//! Runs seeds, each in its own process, several at a time.
+//! Runs seeds and scenarios, each in its own process, several at a time.
 
 use std::io::{Read, Write};
+use std::ops::Range;
 use std::os::fd::{AsRawFd, FromRawFd};
 use std::time::Instant;
 
-use crate::{libc_override, machine, run, trace};
+use crate::scenarios::{self, Scenario};
+use crate::{Run, libc_override, machine, simulate, trace};
 
 /// Time after which a seed counts as hanging, in seconds of the machine's clock.
 const SEED_TIMEOUT_SECONDS: u32 = 600;
 
-/// A range of seeds to run, with options.
-#[derive(Debug, Clone)]
+/// The seeds that `cargo test` runs; `just verify-all` runs many more.
+const GATE_SEEDS: Range<u64> = 0..50;
+
+/// Returns a run with random operations and faults for each seed.
+pub fn seeds(seeds: Range<u64>) -> impl Iterator<Item = Run> {
+    seeds.map(|seed| Run { seed, scenario: None })
+}
+
+/// Returns a run of each scenario with each seed.
+pub fn scripted(scenarios: &'static [Scenario], seeds: Range<u64>) -> impl Iterator<Item = Run> {
+    seeds.flat_map(move |seed| scenarios.iter().map(move |scenario| Run { seed, scenario: Some(scenario) }))
+}
+
+/// Returns the runs of `cargo test`, which have to find every planted bug.
+pub fn gate() -> impl Iterator<Item = Run> {
+    scripted(scenarios::ALL, 0..1).chain(seeds(GATE_SEEDS))
+}
+
+/// The options of a series of runs.
+#[derive(Debug, Clone, Copy)]
 pub struct Batch {
-    /// The first seed.
-    pub from: u64,
-    /// One after the last.
-    pub to: u64,
     /// Number of seeds that run at the same time.
     pub jobs: usize,
     /// Runs every seed twice and compares the traces.
@@ -27,50 +43,49 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Runs the batch, prints the results and returns how many seeds failed.
+    /// Simulates the runs, prints the results and returns how many failed.
     ///
     /// The process must have one thread.
-    pub fn run(&self) -> u64 {
+    pub fn run(&self, runs: impl Iterator<Item = Run>) -> u64 {
         let started = Instant::now();
         prepare();
-        let (mut failed, mut next, mut done) = (0, self.from, 0);
-        let mut running: Vec<(u64, Child)> = Vec::new();
+        let (mut failed, mut runs, mut done) = (0, runs.peekable(), 0);
+        let mut running: Vec<(Run, Child)> = Vec::new();
         loop {
-            while next < self.to && running.len() < self.jobs.max(1) && (failed == 0 || self.keep_going) {
-                running.push((next, spawn(next, self.trace)));
-                next += 1;
+            while running.len() < self.jobs.max(1)
+                && (failed == 0 || self.keep_going)
+                && let Some(run) = runs.next()
+            {
+                running.push((run, spawn(run, self.trace)));
             }
             if running.is_empty() {
                 break;
             }
-            let (seed, child) = running.remove(first_ended(&running));
+            let (run, child) = running.remove(first_ended(&running));
             done += 1;
-            let result = self.result(seed, child.wait());
+            let is_only_run = done == 1 && running.is_empty() && runs.peek().is_none();
+            let result = self.result(run, child.wait());
             if !result.starts_with("ok ") {
                 failed += 1;
-                println!("seed {seed}: {result}");
-                println!("replay: cargo run --release -p cairn-sim -- --seed {seed} --trace");
-            } else if self.to - self.from == 1 {
-                println!("seed {seed}: {result}");
+                println!("{run}: {result}");
+                let scenario = run.scenario.map_or_else(String::new, |it| format!("--scenario {} ", it.name));
+                println!("replay: cargo run --release -p cairn-sim -- {scenario}--seed {} --trace", run.seed);
+            } else if is_only_run {
+                println!("{run}: {result}");
             }
             if done % 1000 == 0 {
-                println!("{done} seeds, {failed} failed, {:.0} s", started.elapsed().as_secs_f64());
+                println!("{done} so far, {failed} failed, {:.0} s", started.elapsed().as_secs_f64());
             }
         }
-        println!(
-            "seeds {}..{}: {done} run, {failed} failed, {:.1} s",
-            self.from,
-            self.from + done,
-            started.elapsed().as_secs_f64()
-        );
+        println!("{done} run, {failed} failed, {:.1} s", started.elapsed().as_secs_f64());
         failed
     }
 
-    fn result(&self, seed: u64, output: String) -> String {
+    fn result(&self, run: Run, output: String) -> String {
         if !self.twice {
             return output;
         }
-        let again = spawn(seed, false).wait();
+        let again = spawn(run, false).wait();
         if digest_of(&again) == digest_of(&output) {
             return output;
         }
@@ -118,8 +133,8 @@ impl Child {
 }
 
 /// Waits until a process has written its result, and returns its index.
-fn first_ended(running: &[(u64, Child)]) -> usize {
-    let entry = |(_, child): &(u64, Child)| libc::pollfd {
+fn first_ended(running: &[(Run, Child)]) -> usize {
+    let entry = |(_, child): &(Run, Child)| libc::pollfd {
         fd: child.output.as_raw_fd(),
         events: libc::POLLIN,
         revents: 0,
@@ -131,7 +146,7 @@ fn first_ended(running: &[(u64, Child)]) -> usize {
     entries.iter().position(|entry| entry.revents != 0).unwrap_or(0)
 }
 
-fn spawn(seed: u64, traced: bool) -> Child {
+fn spawn(run: Run, traced: bool) -> Child {
     let mut ends = [0; 2];
     // SAFETY: `ends` has room for two descriptors. This process has one thread, so its child may call any
     // function.
@@ -152,11 +167,11 @@ fn spawn(seed: u64, traced: bool) -> Child {
         // run.
         log();
     }
-    libc_override::seed(seed);
+    libc_override::seed(run.seed);
     // The run needs a new thread, because generators of this one may have drawn random numbers already.
     let ran = std::thread::Builder::new().stack_size(16 << 20).spawn(move || {
         trace::print(traced);
-        run(seed)
+        simulate(run)
     });
     let report = ran.ok().and_then(|thread| thread.join().ok());
     if let Some(report) = report {

@@ -1,15 +1,13 @@
-//! Simulates a whole cluster in one thread, each run under the faults of its seed, and some seeds twice. To
-//! run more: `just sim 0..100000`.
+//! Simulates a whole cluster in one thread: the scripted scenarios, then runs under the faults of their seeds, and some
+//! seeds twice. To run more: `just sim 0..100000`.
 //!
 //! There is no test harness: each run is a fork of this process, which may have only one thread.
 
 use std::process::ExitCode;
 
-use cairn_sim::libc_override;
-use cairn_sim::runner::Batch;
+use cairn_sim::runner::{self, Batch};
+use cairn_sim::{Run, libc_override};
 
-/// Number of seeds to run; `just verify-all` runs many more.
-const SEEDS: u64 = 50;
 /// Number of seeds to run twice.
 const TWICE: u64 = 5;
 
@@ -22,7 +20,7 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     if arguments.iter().any(|argument| argument == "--help" || argument == "-h") {
-        println!("runs {SEEDS} seeds; `just sim FROM..TO` runs others");
+        println!("runs all scenarios and some seeds; `just sim FROM..TO` runs others");
         return ExitCode::SUCCESS;
     }
     let mut names = arguments.iter().filter(|argument| !argument.starts_with('-')).peekable();
@@ -31,7 +29,9 @@ fn main() -> ExitCode {
     }
     assert!(libc_override::is_repeatable(), "randomness is not under control in this build");
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    let seeds = Batch { from: 0, to: SEEDS, jobs, twice: false, keep_going: true, trace: false };
-    let twice = Batch { to: TWICE, twice: true, ..seeds.clone() };
-    if seeds.run() + twice.run() == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let batch = Batch { jobs, twice: false, keep_going: true, trace: false };
+    let is_repeated = |run: &Run| run.scenario.is_none() && run.seed < TWICE;
+    let failed = batch.run(runner::gate().filter(|run| !is_repeated(run)))
+        + Batch { twice: true, ..batch }.run(runner::gate().filter(is_repeated));
+    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use cairn_client::{Cluster, ErrorCode, File, Locked, Result, fs};
+use cairn_proto::limits::WRITER_LOCKS;
 
 use super::{Client, OpResult, at, root};
 
@@ -19,6 +20,9 @@ pub(super) struct Turn {
 impl Client {
     /// Writes a record at the end of the file, under a lock that this client has, or takes from whoever has it.
     pub(super) async fn write_in_turn(&mut self) {
+        if !self.history.has_level(WRITER_LOCKS) {
+            return;
+        }
         let turn = match self.turn.take() {
             Some(turn) => turn,
             None => {
@@ -58,10 +62,14 @@ impl Client {
 }
 
 /// Takes the lock of a file from whoever has it. Returns the file, guarded by the lock, and its size.
-pub(super) async fn take_lock(cluster: &Cluster, path: &str, owner: u64) -> Result<Option<(File, u64)>> {
+pub async fn take_lock(cluster: &Cluster, path: &str, owner: u64) -> Result<Option<(File, u64)>> {
     let create = fs::CreateFile { at: Some(at(path)), mode: 0o644, ..Default::default() };
     let created = cluster.create(&root(), create).await?;
-    let inode = created.attr.map_or(0, |attr| attr.inode);
+    take_lock_of(cluster, created.attr.map_or(0, |attr| attr.inode), owner).await
+}
+
+/// As [`take_lock`], by inode number.
+pub async fn take_lock_of(cluster: &Cluster, inode: u64, owner: u64) -> Result<Option<(File, u64)>> {
     let range =
         fs::LockRange { start: 0, end: i64::MAX as u64, mode: fs::LockMode::Exclusive as i32, pid: 1 };
     let kind = fs::LockKind::Flock as i32;

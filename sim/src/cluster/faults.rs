@@ -378,13 +378,13 @@ fn reset_capacity(disk: &SimulatedDisk) {
 }
 
 /// A replica on one disk.
-struct Replica {
+pub(crate) struct Replica {
     length: u64,
-    is_sealed: bool,
+    pub(crate) is_sealed: bool,
 }
 
 /// Returns the replicas on a datanode's disk by chunk: the longer one if two directories hold the same chunk.
-fn replicas(disk: &SimulatedDisk) -> BTreeMap<u64, Replica> {
+pub(crate) fn replicas(disk: &SimulatedDisk) -> BTreeMap<u64, Replica> {
     let files = datanode::directories().into_iter().flat_map(|dir| disk.files(dir.join("chunks")));
     let mut all: Vec<_> = files.filter_map(|sums| replica(disk, &sums)).collect();
     all.sort_by_key(|(chunk, replica)| (*chunk, replica.length));

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use cairn_host::Env;
 use cairn_host::disk::simulated::SimulatedDisk;
+use cairn_proto::limits::{FEATURE_LEVEL, STRONGEST_POLICY};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -19,10 +20,11 @@ use crate::network::Net;
 use crate::nodes::{datanode, namenode};
 use crate::plan::{Disaster, Fault, Plan};
 use crate::random::Random;
-use crate::{check, client, event, outages};
+use crate::{check, client, event, outages, upgrade};
 
 mod disaster;
-mod faults;
+pub(crate) mod faults;
+pub mod stage;
 
 use faults::{Recovery, new_disk};
 
@@ -41,6 +43,8 @@ const HOLDER: Id = 33;
 const OTHER: Id = 34;
 /// The machine of the client that takes a backup. Only the servers' faults concern it.
 const ARCHIVIST: Id = 35;
+/// The machine of the client that finalizes an upgrade. Only the servers' faults concern it.
+const ADMINISTRATOR: Id = 36;
 /// Time that suffices for an election and for a new namenode to catch up, in milliseconds.
 const CATCH_UP_MS: u64 = 12_000;
 
@@ -111,7 +115,7 @@ impl Cluster {
             net: Net::new(seed),
             nodes: BTreeMap::new(),
             disks: BTreeMap::new(),
-            history: History::new(),
+            history: History::new(plan.initial_level),
             audited: Arc::default(),
             exits: Arc::default(),
             recoveries: Vec::new(),
@@ -177,6 +181,10 @@ impl Cluster {
         self.namenodes().iter().map(|id| self.nodes[id].address.clone()).collect()
     }
 
+    fn datanode_disks(&self) -> Vec<(String, SimulatedDisk)> {
+        self.datanodes().iter().map(|id| (self.nodes[id].address.clone(), self.disks[id].clone())).collect()
+    }
+
     /// Returns the history of the run.
     pub fn history(&self) -> &Arc<History> {
         &self.history
@@ -194,6 +202,9 @@ impl Cluster {
         }
         if self.plan.disaster == Some(Disaster::AllLost) {
             self.start_archivist();
+        }
+        if self.plan.initial_level < FEATURE_LEVEL {
+            self.start_upgrade();
         }
         let faults_end = nanos(self.plan.workload_time);
         while now() < faults_end {
@@ -214,6 +225,7 @@ impl Cluster {
         self.net.disconnect(HOLDER);
         self.net.disconnect(OTHER);
         self.machines.crash(HOLDER);
+        self.await_upgrade();
         if self.plan.disaster == Some(Disaster::AllLost) {
             self.await_archivist();
         }
@@ -310,7 +322,8 @@ impl Cluster {
             let reason = match (role, mount) {
                 (Role::Namenode, Some(disk)) => {
                     let mut config = namenode::config(&address, &peers, disk, env, &plan);
-                    config.observer = Some(observer);
+                    // Below that level, a chunk has the coding of its last file, and an upgrade does not change that.
+                    config.observer = (plan.initial_level >= STRONGEST_POLICY).then_some(observer);
                     namenode::run(config, stop)
                         .await
                         .map_or_else(|error| error.to_string(), |()| "stopped".into())
@@ -318,8 +331,6 @@ impl Cluster {
                 (Role::Datanode, Some(disk)) => {
                     let network = env.network;
                     let (namenodes, host) = (peers, format!("host-{name}"));
-                    // A chain with an earlier version has no tail.
-                    let old_every = if plan.publishes { 25 } else { 5 };
                     let setup = datanode::Setup {
                         address,
                         host,
@@ -328,7 +339,7 @@ impl Cluster {
                         network,
                         check_after,
                         slow_ms,
-                        old_every,
+                        old_every: plan.old_every,
                     };
                     datanode::run(setup, stop)
                         .await
@@ -397,16 +408,29 @@ impl Cluster {
         self.machines.start(HOLDER, "out", outages::run(setup));
     }
 
+    fn start_upgrade(&mut self) {
+        let workload_ms = self.plan.workload_time.as_millis() as u64;
+        let delay = Random::new(self.plan.seed, "upgrade").millis(workload_ms * 2 / 5, workload_ms * 4 / 5);
+        let config = client::config("administrator", &self.addresses(), self.steady_env(ADMINISTRATOR));
+        self.machines.start(ADMINISTRATOR, "adm", upgrade::run(delay, config, self.history.clone()));
+    }
+
+    /// Waits for an upgrade that the faults have held up.
+    fn await_upgrade(&mut self) {
+        let deadline = now() + nanos(check::RECOVERY_TIMEOUT);
+        while !self.history.has_level(FEATURE_LEVEL) {
+            if now() >= deadline {
+                return self.history.violation("the upgrade was not finalized after the faults had ended");
+            }
+            self.step();
+        }
+    }
+
     /// Runs `checks` on the machine of the checker, to their end.
     fn run_checker<F: Future<Output = ()> + Send + 'static>(
         &mut self,
         checks: impl FnOnce(check::Setup) -> F,
     ) {
-        let datanodes: Vec<(String, SimulatedDisk)> = self
-            .datanodes()
-            .iter()
-            .map(|id| (self.nodes[id].address.clone(), self.disks[id].clone()))
-            .collect();
         let silent = (self.plan.faulty_datanode..).take(self.plan.silent_datanodes as usize);
         let silent = silent.map(|at| FIRST_DATANODE + (at % self.plan.datanodes) as Id).collect();
         let setup = check::Setup {
@@ -416,7 +440,7 @@ impl Cluster {
             namenodes: self.addresses(),
             env: self.steady_env(CHECKER),
             history: self.history.clone(),
-            datanodes,
+            datanodes: self.datanode_disks(),
         };
         let exits = self.exits.clone();
         let node = Node {

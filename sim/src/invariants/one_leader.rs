@@ -71,8 +71,7 @@ async fn read(
     (answers, history): (&Mutex<Answers>, &History),
 ) {
     let address = &namenodes[namenode];
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("a valid address");
-    let channel = endpoint.connect_with_connector_lazy(Connector(network.clone()));
+    let channel = channel(address, network.clone());
     while !history.stopping() {
         let sent = now();
         if let Ok(true) = tokio::time::timeout(TIMEOUT, is_answered(channel.clone())).await {
@@ -87,8 +86,14 @@ async fn read(
     }
 }
 
+/// Returns a connection to one namenode. The client library would turn to the others.
+pub fn channel(address: &str, network: Arc<dyn Network>) -> Channel {
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("a valid address");
+    endpoint.connect_with_connector_lazy(Connector(network))
+}
+
 /// Returns whether the namenode executes a query, which only the leader does.
-async fn is_answered(channel: Channel) -> bool {
+pub async fn is_answered(channel: Channel) -> bool {
     let query = fs::Query { op: Some(fs::query::Op::StatFs(fs::StatFs::default())) };
     let kind = Some(call::Kind::Query(query));
     let calls = vec![Call { id: 1, cred: Some(root()), kind, ..Call::default() }];

@@ -12,6 +12,10 @@ use crate::plan::{Fault, Plan};
 
 /// Minimum time in which a namenode that has lost the leadership is elected again, in milliseconds.
 pub const MIN_ELECTION_MS: u64 = 250;
+/// Duration of a leader's lease, which is the longest election timeout, in milliseconds.
+pub const LEADER_LEASE_MS: u64 = 1_200;
+/// Interval between a leader's heartbeats, in milliseconds.
+pub const HEARTBEAT_MS: u64 = 200;
 /// Duration of a client's lease, in milliseconds.
 pub const LEASE_MS: u64 = 3_000;
 /// Time without changes after which a chunk may be compacted, in milliseconds.
@@ -37,8 +41,8 @@ pub fn config(address: &str, peers: &[String], disk: SharedDisk, env: Env, plan:
         peers: peers.to_vec(),
         chunk_size: plan.chunk_size,
         cache_bytes: 1 << 20,
-        election_timeout_ms: (min_election_ms, 1200),
-        heartbeat_ms: 200,
+        election_timeout_ms: (min_election_ms, LEADER_LEASE_MS),
+        heartbeat_ms: HEARTBEAT_MS,
         session_lease_ms: LEASE_MS,
         suspect_after_ms: 2_500,
         dead_after_ms: 5_000,
@@ -52,6 +56,7 @@ pub fn config(address: &str, peers: &[String], disk: SharedDisk, env: Env, plan:
         log_segment_bytes: 256 << 10,
         log_cache_bytes: 16 << 10,
         audits_chunks: false,
+        max_initial_level: plan.initial_level,
         disk,
         host: env,
         ..Config::default()

@@ -1,0 +1,130 @@
+//! A cluster whose faults follow the script of a [scenario](crate::scenarios).
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use cairn_host::Env;
+use cairn_host::disk::simulated::SimulatedDisk;
+use tokio::sync::{mpsc, oneshot};
+
+use super::{CHECKER, Cluster, nanos};
+use crate::clock::SimulatedClock;
+use crate::event;
+use crate::history::History;
+use crate::machine::{Id, now};
+use crate::network::Net;
+use crate::scenarios::{Failure, Scenario};
+
+/// Virtual time after which a script counts as hanging, so that its waits need no limits of their own.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(90);
+/// The first place in the network for a script's clients.
+const FIRST_PLACE: Id = 101;
+
+/// A change of the machines. It is made between two steps, because the script itself runs on a machine.
+type Action = Box<dyn FnOnce(&mut Cluster) + Send>;
+
+/// What a script controls.
+pub struct Stage {
+    /// The network.
+    pub net: Net,
+    /// The machines of the namenodes.
+    pub namenodes: Vec<Id>,
+    /// Their addresses.
+    pub addresses: Vec<String>,
+    /// The machines of the datanodes.
+    pub datanodes: Vec<Id>,
+    /// Their addresses and disks.
+    pub disks: Vec<(String, SimulatedDisk)>,
+    actions: mpsc::UnboundedSender<Action>,
+    next_place: AtomicUsize,
+}
+
+impl Cluster {
+    /// Runs the servers until the script has ended.
+    pub fn play(mut self, scenario: &Scenario) -> Arc<History> {
+        let (actions, mut requested) = mpsc::unbounded_channel();
+        let script = (scenario.script)(Stage {
+            net: self.net.clone(),
+            namenodes: self.namenodes(),
+            addresses: self.addresses(),
+            datanodes: self.datanodes(),
+            disks: self.datanode_disks(),
+            actions,
+            next_place: FIRST_PLACE.into(),
+        });
+        let (done, mut outcome) = oneshot::channel();
+        self.machines.start(CHECKER, "play", async move { drop(done.send(script.await)) });
+        let failure = loop {
+            self.step();
+            while let Ok(action) = requested.try_recv() {
+                action(&mut self);
+            }
+            match outcome.try_recv() {
+                Ok(Ok(())) => return self.history,
+                Ok(Err(Failure(what))) => break what,
+                Err(oneshot::error::TryRecvError::Closed) => break "the script panicked".into(),
+                Err(_) if now() >= nanos(SCRIPT_TIMEOUT) => break "the script did not end".into(),
+                Err(_) => {}
+            }
+        };
+        self.history.violation(failure);
+        self.history
+    }
+}
+
+impl Stage {
+    /// Returns a new place in the network, and the environment of a client there.
+    pub fn new_place(&self) -> (Id, Env) {
+        let place = self.next_place.fetch_add(1, Ordering::Relaxed);
+        (place, Env { network: self.net.of(place), clock: Arc::new(SimulatedClock::default()), tls: None })
+    }
+
+    /// Returns the machines of all namenodes and datanodes.
+    pub fn servers(&self) -> Vec<Id> {
+        [&self.namenodes[..], &self.datanodes].concat()
+    }
+
+    /// Cuts the links between one machine and others, in both directions.
+    pub fn separate(&self, one: Id, others: &[Id]) {
+        event!("fault: {one} is cut off from {others:?}");
+        for &other in others {
+            self.net.cut(one, other);
+            self.net.cut(other, one);
+        }
+    }
+
+    /// Adds latency to all links from some machines to others.
+    pub fn delay(&self, from: &[Id], to: &[Id], latency_ms: u64) {
+        event!("fault: {latency_ms} ms from {from:?} to {to:?}");
+        for &from in from {
+            to.iter().for_each(|&to| self.net.set_extra_latency(from, to, latency_ms * 1_000_000));
+        }
+    }
+
+    /// Kills the processes of servers. Their disks lose nothing.
+    pub async fn kill(&self, servers: &[Id]) {
+        event!("fault: {servers:?} are killed");
+        self.apply(servers, |cluster, id| cluster.take_down(id, false, None)).await;
+    }
+
+    /// Has servers lose power at the same time.
+    pub async fn cut_power(&self, servers: &[Id]) {
+        event!("fault: {servers:?} lose power");
+        self.apply(servers, |cluster, id| cluster.take_down(id, true, None)).await;
+    }
+
+    /// Starts servers that are down.
+    pub async fn start(&self, servers: &[Id]) {
+        self.apply(servers, Cluster::start).await;
+    }
+
+    async fn apply(&self, servers: &[Id], change: fn(&mut Cluster, Id)) {
+        let (servers, (done, applied)) = (servers.to_vec(), oneshot::channel());
+        let _ = self.actions.send(Box::new(move |cluster| {
+            servers.into_iter().for_each(|id| change(cluster, id));
+            let _ = done.send(());
+        }));
+        applied.await.expect("the cluster outlives the script");
+    }
+}

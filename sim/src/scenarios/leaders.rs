@@ -1,0 +1,55 @@
+//! The leader's lease, within which no other namenode is elected.
+
+use super::actor::{Actor, Group};
+use super::{Outcome, pause};
+use crate::cluster::stage::Stage;
+use crate::invariants::one_leader::{channel, is_answered};
+use crate::nodes::namenode::{HEARTBEAT_MS, LEADER_LEASE_MS};
+
+pub async fn a_leader_answers_no_read_after_its_lease(stage: &Stage) -> Outcome {
+    let group = Actor::new(stage).await?.group().await?;
+    read_after_lease(stage, &group).await
+}
+
+pub async fn late_answers_do_not_extend_a_lease(stage: &Stage) -> Outcome {
+    let group = Actor::new(stage).await?.group().await?;
+    stage.delay(&group.followers, &[group.leader], LEADER_LEASE_MS * 2 / 3);
+    pause(2 * LEADER_LEASE_MS).await;
+    read_after_lease(stage, &group).await
+}
+
+/// Cuts the leader off, and reads from it as soon as the others may elect a successor. Answers in flight still arrive.
+async fn read_after_lease(stage: &Stage, group: &Group) -> Outcome {
+    let leader = channel(&group.leader_address, stage.new_place().1.network);
+    ensure!(is_answered(leader.clone()).await, "a leader with a majority answers no read");
+    stage.separate(group.leader, &group.followers);
+    pause(LEADER_LEASE_MS).await;
+    ensure!(!is_answered(leader).await, "the leader answers a read after its lease");
+    Ok(())
+}
+
+pub async fn a_leader_keeps_its_lease_over_slow_links(stage: &Stage) -> Outcome {
+    let group = Actor::new(stage).await?.group().await?;
+    let leader = channel(&group.leader_address, stage.new_place().1.network);
+    // Each answer arrives after the next heartbeat is due.
+    stage.delay(&stage.namenodes, &stage.namenodes, HEARTBEAT_MS);
+    for _ in 0..6 {
+        pause(LEADER_LEASE_MS).await;
+        ensure!(is_answered(leader.clone()).await, "the leader has lost its lease");
+    }
+    Ok(())
+}
+
+/// In its old term, it would not know how much of its log it has acknowledged.
+pub async fn a_restarted_leader_needs_an_election(stage: &Stage) -> Outcome {
+    let client = Actor::new(stage).await?;
+    let before = client.group().await?;
+    // The followers cannot elect one of themselves meanwhile.
+    stage.separate(before.followers[0], &before.followers[1..]);
+    client.make_directory("last").await?;
+    stage.kill(&[before.leader]).await;
+    stage.start(&[before.leader]).await;
+    ensure!(client.exists("last").await?, "an acknowledged directory is missing");
+    ensure!(client.group().await?.term > before.term, "the leader goes on in its old term");
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! Scripted scenarios: each brings about one order of faults that seeds reach seldom or never, and checks one safeguard.
+//!
+//! A script runs on three namenodes and three datanodes, with no other clients or faults. A seed still decides latencies,
+//! elections and what a power failure spares, and every change of the code shifts its choices. So a script has to pass
+//! with any seed, and to fail with any seed once its safeguard is removed (`sim/mutations/`).
+
+use std::panic::Location;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+
+use crate::cluster::stage::Stage;
+
+/// Ends a script with a violation unless the condition holds. Further arguments are those of `format!`.
+macro_rules! ensure {
+    ($condition:expr, $($what:tt)*) => {
+        let holds: bool = $condition;
+        if !holds {
+            return Err($crate::scenarios::Failure(format!($($what)*)));
+        }
+    };
+}
+
+mod actor;
+mod chunks;
+mod delegations;
+mod leaders;
+mod power;
+mod sessions;
+mod tails;
+
+/// A script with its name.
+#[derive(Debug)]
+pub struct Scenario {
+    /// The name of the script's function, which states the behaviour.
+    pub name: &'static str,
+    /// The script.
+    pub script: fn(Stage) -> BoxFuture<'static, Outcome>,
+}
+
+macro_rules! scenarios {
+    ($($module:ident::$script:ident,)*) => {
+        &[$(Scenario {
+            name: stringify!($script),
+            script: |stage| Box::pin(async move {
+                actor::await_servers(&stage).await?;
+                $module::$script(&stage).await
+            }),
+        }),*]
+    };
+}
+
+/// All scenarios.
+pub const ALL: &[Scenario] = scenarios![
+    leaders::a_leader_answers_no_read_after_its_lease,
+    leaders::late_answers_do_not_extend_a_lease,
+    leaders::a_leader_keeps_its_lease_over_slow_links,
+    leaders::a_restarted_leader_needs_an_election,
+    sessions::a_client_that_is_cut_off_stops_using_its_leases,
+    sessions::a_leader_that_steps_down_waits_for_its_leases,
+    sessions::a_new_leader_waits_for_the_leases_of_the_old_one,
+    sessions::a_new_leader_keeps_the_open_files_of_a_silent_client,
+    sessions::a_mutation_whose_answer_is_lost_runs_once,
+    sessions::a_mutation_that_arrives_after_its_session_is_rejected,
+    tails::a_reader_finds_the_tail,
+    tails::the_next_writer_starts_after_the_tail,
+    tails::a_snapshot_has_the_tail,
+    tails::a_tail_takes_no_bytes_of_another_file,
+    delegations::a_snapshot_has_the_commit_records_of_a_lost_client,
+    delegations::an_unfinished_rewrite_leaves_the_old_content,
+    delegations::synced_names_outlive_their_client,
+    delegations::no_change_overtakes_a_closed_file,
+    delegations::uncommitted_writes_end_with_their_session,
+    power::committed_bytes_survive_a_power_failure,
+    power::synced_tails_survive_a_power_failure,
+    power::sealed_replicas_survive_a_power_failure,
+    power::a_tail_ends_before_a_torn_append,
+    chunks::a_snapshot_keeps_the_chunks_of_a_removed_file,
+    chunks::a_dead_chunk_stays_for_the_grace_period,
+    chunks::a_backup_holds_the_chunks_that_it_names,
+    chunks::a_coded_clone_leaves_a_snapshot_its_replicas,
+    chunks::a_stripe_has_its_parity_from_the_start,
+    chunks::a_sync_of_a_coded_file_waits_for_no_datanode,
+];
+
+/// Why a script has failed.
+#[derive(Debug)]
+pub struct Failure(pub String);
+
+/// The result of a script, or of one of its steps.
+pub type Outcome<T = ()> = Result<T, Failure>;
+
+impl<E: std::error::Error> From<E> for Failure {
+    #[track_caller]
+    fn from(error: E) -> Failure {
+        Failure(format!("the call at {} failed: {error}", Location::caller()))
+    }
+}
+
+/// Lets virtual time pass.
+async fn pause(millis: u64) {
+    tokio::time::sleep(Duration::from_millis(millis)).await;
+}
