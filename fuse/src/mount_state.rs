@@ -50,7 +50,7 @@ pub(crate) struct MountState {
     pub ledger: Arc<Ledger>,
     pub unsynced_names: UnsyncedNames,
     /// Set after a crash that may have lost writes.
-    pub incomplete: OnceLock<Incomplete>,
+    pub incomplete: OnceLock<Vec<Incomplete>>,
     pub bars: Bars,
     pub activity: Activity,
     pub readers: Readers,

@@ -67,7 +67,10 @@ fn a_file_that_has_lost_writes_with_its_session_fails_until_it_is_closed() {
     written.and(expired).unwrap();
     assert_fails_for_good(&table);
     assert_eio(File::open(&path));
+    // As in PostgreSQL: one process closes the table, and the server still has another file open.
     drop(table);
+    assert_eio(File::open(&path));
+    drop(held);
     mounts.wait_for("an open after the last close", || fs::read(&path).is_ok_and(|bytes| bytes == b"old"));
 }
 

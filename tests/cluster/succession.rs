@@ -312,8 +312,34 @@ fn no_program_builds_on_a_closed_file_that_a_crash_has_lost() {
     wait_until("the recovery", || mounts.newcomer("cat own/closed").is_some_and(|all| all == "old"));
     // A program that never syncs must not end with success, in whichever thread it goes on.
     assert_eio(fs::create_dir(point.join("own/second")));
+    assert_eio(fs::metadata(point.join("own/closed")));
+    assert_eio(fs::metadata(point.join("own/missing")));
     assert_eio(thread::scope(|scope| scope.spawn(|| fs::read(point.join("own/closed"))).join().unwrap()));
     mounts.unmount_with_loss();
+}
+
+#[test]
+fn a_loss_outlasts_its_thread_its_descriptors_a_lookup_and_a_restart() {
+    let Some(mounts) = Mounts::kept() else { return };
+    let (cluster, point) = (&mounts.cluster, &*mounts.point);
+    drop(synced(&point.join("table"), "old"));
+    let mapped = synced(&point.join("mapped"), "old");
+    let writer = OpenOptions::new().write(true).open(point.join("table")).unwrap();
+    let reader = File::open(point.join("table")).unwrap();
+    mounts.lose(|| thread::scope(|scope| scope.spawn(|| writer.write_all_at(b"new", 3)).join().unwrap()));
+
+    // `sendfile` trusts the kernel's size of the file, which a lookup would lower.
+    assert_eq!(mounts.newcomer("ls -l; stat table"), None);
+    let sink = File::create(cluster.scratch("sink")).unwrap();
+    assert_ne!(rustix::fs::sendfile(&sink, &reader, Some(&mut 3), 3), Ok(0));
+
+    drop((writer, reader, mapped));
+    wait_until("the recovery", || mounts.newcomer("cat table mapped").is_some_and(|all| all == "oldold"));
+    cluster.ok(&["mount", "--restart", text(point)]);
+    for name in ["table", "mapped"] {
+        assert_eio(File::open(point.join(name)));
+        assert_eq!(mounts.newcomer(&format!("mv {name} final")), None, "{name}");
+    }
 }
 
 #[test]

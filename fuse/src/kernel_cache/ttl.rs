@@ -81,7 +81,10 @@ impl MountState {
         let left =
             |ttl: Ttl| ttl.of(attr.inode, is_lent).saturating_sub(if is_lent { Duration::ZERO } else { age });
         let (entry_ttl, attr_ttl) = (left(self.entry_ttl), left(self.attr_ttl));
-        if (entry_ttl.is_zero() && attr_ttl.is_zero()) || self.kernel_cache.may_have_other_acl(attr) {
+        if (entry_ttl.is_zero() && attr_ttl.is_zero())
+            || self.kernel_cache.may_have_other_acl(attr)
+            || self.is_open_with_loss(attr.inode)
+        {
             return None;
         }
         self.kernel_cache.record_sent_known(attr);

@@ -19,7 +19,7 @@ use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::pages::ALL;
 use crate::mount_state::{MountState, child};
 use crate::sparse::is_all_hole;
-use crate::succession::bars::ALL_FILES;
+use crate::succession::bars::{ALL_FILES, process_of};
 use crate::succession::entries::{FILE, FileEntry};
 use crate::succession::ledger::Recorded;
 
@@ -156,7 +156,7 @@ impl MountState {
         // must not find pages there.
         let sets_atime = !wanted.no_atime && self.read_updates_atime(&attr);
         let current = self.kernel_cache.keep_pages(inode, attr.version) && !sets_atime;
-        Ok(self.opened(file, flags, current))
+        Ok(self.opened(caller, file, flags, current))
     }
 
     /// Fails for a barred file. To be called when the new descriptor exists, which notices later losses itself.
@@ -236,14 +236,17 @@ impl MountState {
         }
         let attr = file.attr();
         let current = self.kernel_cache.keep_pages(inode, attr.version);
-        Ok((self.created_entry(caller, name, &attr), self.opened(file, flags, current)))
+        Ok((self.created_entry(caller, name, &attr), self.opened(caller, file, flags, current)))
     }
 
-    fn opened(&self, file: Handle, flags: i32, pages_are_current: bool) -> Opened {
+    fn opened(&self, caller: Caller, file: Handle, flags: i32, pages_are_current: bool) -> Opened {
         let wanted = OpenFlags::from(flags);
         // The truncation may wait for the file's next commit.
         let is_unsynced = wanted.truncate && !file.is_flushed();
-        let entry = FileEntry { inode: file.inode(), flags, is_unsynced, ..FileEntry::default() };
+        let mut entry = FileEntry { inode: file.inode(), flags, is_unsynced, ..FileEntry::default() };
+        if entry.is_read_write() {
+            entry.opener = process_of(caller.pid).unwrap_or(0);
+        }
         let handle = self.files.insert(|number| self.file_handle(number, file, entry));
         Opened { handle, flags: wanted.kernel_flags(pages_are_current) }
     }
@@ -418,6 +421,7 @@ impl MountState {
         let Some(handle) = self.files.get(number) else { return };
         let inode = handle.file.inode();
         if handle.has_lost_writes() {
+            self.bar_after_outage(&handle);
             // Before the file can be opened again: the kernel's pages and size may still show the lost writes.
             self.invalidate_attributes(inode, 0);
             self.kernel_cache.mark_pages_invalid(inode);

@@ -45,6 +45,10 @@ impl MountState {
     /// Returns the node for an inode that was found under a name. It is a new alias if the caller may be about to rename
     /// a name that the inode has just lost to this one ([`crate::kernel_cache::aliases`]).
     async fn node_for(&self, caller: Caller, (parent, name): Name<'_>, attr: &Attr) -> Result<Node> {
+        if self.is_open_with_loss(attr.inode) {
+            // The older size must not reach the node of the open descriptors: `sendfile` would end there without asking.
+            return Ok(self.aliases.create(attr.inode));
+        }
         let node = self.aliases.current(attr.inode);
         let is_directory = attr.kind() == FileKind::Directory;
         if !is_directory && !matches!(attr.kind(), FileKind::File | FileKind::Symlink) {

@@ -146,6 +146,10 @@ pub(super) async fn execute(
         mount.dentries.contest(header.node);
     }
     match errno(name, header.node.inode(), &error) {
+        // The name may be one that this program has made, and a crash has lost.
+        libc::ENOENT if is_lookup && mount.bars.check_process(ALL_FILES, caller.pid).is_err() => {
+            Err(libc::EIO)
+        }
         // After any other error, such a kernel takes the name to be gone, and unmounts what is mounted below it.
         libc::ETIMEDOUT | libc::EIO if is_lookup && mount.kernel_minor < KEEPS_NAMES => Err(libc::EINTR),
         errno => Err(errno),

@@ -4,15 +4,16 @@
 //! in new processes, and takes the pages that it has written to be there. So a file that may have lost writes is barred to
 //! everybody until *all* revoked files are closed, and to its writer for as long as that runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use cairn_proto::{ErrorCode, Result};
+use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::RwLock;
 
-use super::entries::BAR;
+use super::entries::{BAR, FileEntry};
 use super::ledger::Ledger;
+use crate::handles::FileHandle;
 use crate::mount_state::MountState;
 
 /// In place of an inode, where the ledger does not say which files are damaged. A lost rename can concern any name.
@@ -27,7 +28,12 @@ pub(crate) struct Bars {
 }
 
 /// Returns the process of a thread, unless that has ended or is not visible from here.
-pub(super) fn process_of(thread: u32) -> Option<u32> {
+pub(crate) fn process_of(thread: u32) -> Option<u32> {
+    // Most callers are the main thread of their process, which is much cheaper to find out than to read the status.
+    // SAFETY: signal 0 only checks that the thread exists in that process.
+    if unsafe { libc::syscall(libc::SYS_tgkill, thread, thread, 0) } == 0 {
+        return Some(thread);
+    }
     let status = std::fs::read(format!("/proc/{thread}/status")).ok()?;
     String::from_utf8_lossy(&status).lines().find_map(|line| line.strip_prefix("Tgid:")?.trim().parse().ok())
 }
@@ -70,16 +76,19 @@ impl Bars {
     pub(crate) fn check(&self, inode: u64, thread: u32) -> Result<()> {
         if self.pairs.read().contains(&(inode, EVERYBODY)) {
             return Err(ErrorCode::Io.because(
-                "file refused: a crash of the mount's process may have lost writes to it; end all programs that have had \
-                 files open in the mount since before the crash",
+                "file refused: a crash or an outage of the mount may have lost writes to it; end all programs that have had \
+                 files open in the mount since then",
             ));
         }
         self.check_process(inode, thread)
     }
 
-    fn lift(&self, has_revoked_files: bool) {
-        self.pairs.write().retain(|&(inode, process)| {
-            let stays = if process == EVERYBODY { has_revoked_files } else { has_thread(process, process) };
+    fn lift(&self, has_old_files: impl FnOnce() -> bool) {
+        // Locked first, so that a bar which is added meanwhile is not judged by the files before it.
+        let mut pairs = self.pairs.write();
+        let mut running = BTreeMap::from([(EVERYBODY, has_old_files())]);
+        pairs.retain(|&(inode, process)| {
+            let stays = *running.entry(process).or_insert_with(|| has_thread(process, process));
             if !stays {
                 self.ledger.remove([BAR, inode, process.into()]);
             }
@@ -89,13 +98,28 @@ impl Bars {
 }
 
 impl MountState {
+    /// Bars the file of a handle that is being closed, if it has lost writes in an outage, as with its session. The server that
+    /// wrote them lives on like after a crash, and has other files open for reading and writing.
+    pub(crate) fn bar_after_outage(&self, handle: &FileHandle) {
+        let is_outage = |loss: Error| !matches!(loss.code, ErrorCode::QuotaExceeded | ErrorCode::NoSpace);
+        // Programs that lock a file read it again under their next lock.
+        let FileEntry { inode, is_revoked, has_lost_locks, .. } = handle.entry.get();
+        if is_revoked || has_lost_locks || !handle.file.loss_since_open().is_some_and(is_outage) {
+            return;
+        }
+        for other in self.files.all() {
+            other.entry.update(|entry| entry.has_outlived_loss |= entry.is_read_write());
+        }
+        self.bars.add(inode, EVERYBODY);
+    }
+
     /// Removes the bars whose programs have ended.
     pub(crate) fn lift_bars(&self) {
         if !self.bars.is_empty() {
-            self.bars.lift(
-                self.files.any(|handle| handle.entry.get().is_revoked)
-                    || self.gone_files.any(|entry| entry.get().is_revoked),
-            );
+            self.bars.lift(|| {
+                self.files.any(|handle| handle.entry.get().keeps_bars())
+                    || self.gone_files.any(|entry| entry.get().keeps_bars())
+            });
         }
     }
 }
@@ -112,9 +136,9 @@ mod tests {
         [EVERYBODY, std::process::id(), ended].into_iter().for_each(|process| bars.add(7, process));
         let refused =
             || [(7, own), (7, invisible), (8, own)].map(|(inode, by)| bars.check(inode, by).is_err());
-        bars.lift(true);
+        bars.lift(|| true);
         assert_eq!(refused(), [true, true, false]);
-        bars.lift(false);
+        bars.lift(|| false);
         assert_eq!(refused(), [true, false, false]);
         assert_eq!(bars.ledger.all::<bool>(BAR).unwrap(), [([BAR, 7, std::process::id().into()], true)]);
     }

@@ -13,7 +13,7 @@ pub(super) struct Damage {
     pub has_lost_names: bool,
     /// The files that may have lost writes.
     pub files: BTreeSet<u64>,
-    /// Pairs of such a file and a thread that has changed it.
+    /// Pairs of a file and a thread that may have changed it.
     writers: Vec<(u64, u32)>,
     /// The users in other PID namespaces whose delegated changes may be lost.
     pub users: BTreeSet<u32>,
@@ -33,6 +33,9 @@ impl Damage {
         let (closed, threads) = (marks(UNSYNCED_FILE)?, marks(UNSYNCED_THREAD)?);
         let has_lost_names = !marks(UNSYNCED_NAMES)?.is_empty();
         let mut open = ledger.all::<FileEntry>(FILE)?;
+        // Revoking a handle loses the changed pages of its mappings, which only the kernel knows of.
+        let mappable = open.iter().filter(|(_, file)| file.is_read_write() && !file.is_revoked);
+        let mappers: Vec<_> = mappable.map(|(_, file)| (file.inode, file.opener)).collect();
         // A handle with an earlier loss has accepted nothing since.
         open.retain(|(_, file)| file.is_unsynced && !file.has_lost_writes);
         let mut writers: Vec<_> = open.iter().map(|(_, file)| (file.inode, file.writer)).collect();
@@ -40,8 +43,11 @@ impl Damage {
         files.extend(closed.iter().map(|key| key[1]));
         if has_lost_names {
             files.extend((!mount.marks_closed_files).then_some(ALL_FILES));
-            writers.extend(threads.iter().map(|key| (ALL_FILES, key[1] as u32)));
+            for inode in closed.iter().map(|key| key[1]).chain([ALL_FILES]) {
+                writers.extend(threads.iter().map(|key| (inode, key[1] as u32)));
+            }
         }
+        writers.extend(mappers);
         let users = threads.iter().filter(|key| key[1] == 0).map(|key| key[2] as u32).collect();
         Ok(Damage { has_lost_names, files, writers, users, marks: [closed, threads].concat() })
     }
@@ -82,7 +88,7 @@ mod tests {
         }
         let found = damage(&ledger, true);
         let bars = found.bars(|thread| thread.checked_sub(1));
-        assert_eq!(bars, [(ALL_FILES, 50), (7, EVERYBODY), (7, 40), (8, EVERYBODY)].into());
+        assert_eq!(bars, [(ALL_FILES, 50), (7, EVERYBODY), (7, 40), (8, EVERYBODY), (8, 50)].into());
         assert_eq!(found.users, [9].into());
     }
 

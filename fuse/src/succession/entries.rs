@@ -20,12 +20,14 @@ pub(crate) const ALIAS: u64 = 7;
 pub(crate) const UNSYNCED_NAMES: u64 = 8;
 pub(crate) const LEFT: u64 = 9;
 pub(crate) const UNREPORTED_LOSS: u64 = 10;
-/// By the ids of a thread and its user: it has made delegated changes that may not be applied.
+/// By the ids of a process (in version 0.2.0, a thread) and its user: it has made delegated changes that may not be applied.
 pub(crate) const UNSYNCED_THREAD: u64 = 11;
 /// By inode: a change of its content may not be applied, and no handle is marked for it.
 pub(crate) const UNSYNCED_FILE: u64 = 12;
 /// By inode and process ([`super::bars`]).
 pub(crate) const BAR: u64 = 13;
+/// By the number of the successor ([`super::incomplete`]).
+pub(crate) const INCOMPLETE: u64 = 14;
 
 /// What was fixed when the kernel mounted.
 #[derive(Clone, PartialEq, Message)]
@@ -93,9 +95,42 @@ pub(crate) struct FileEntry {
     /// It was open at a crash that may have lost something.
     #[prost(bool, tag = "8")]
     pub is_revoked: bool,
-    /// The thread whose change has set `is_unsynced`; 0 if it is not known.
+    /// The process whose change has set `is_unsynced`; 0 if it is not known.
     #[prost(uint32, tag = "9")]
     pub writer: u32,
+    /// The process that has opened it for reading and writing, and may have mapped it; 0 if it is not known.
+    #[prost(uint32, tag = "10")]
+    pub opener: u32,
+    /// It was open when another file lost writes, which stays barred until it is closed.
+    #[prost(bool, tag = "11")]
+    pub has_outlived_loss: bool,
+}
+
+impl FileEntry {
+    /// Whether its program may rely on lost writes, so that their files stay barred.
+    pub(crate) fn keeps_bars(&self) -> bool {
+        self.is_revoked || self.has_outlived_loss
+    }
+
+    /// Whether the handle allows a shared mapping that changes the file.
+    pub(crate) fn is_read_write(&self) -> bool {
+        self.flags & libc::O_ACCMODE == libc::O_RDWR
+    }
+}
+
+/// What one crash may have left incomplete.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct IncompleteEntry {
+    /// The start of the successor, in nanoseconds since 1970.
+    #[prost(uint64, tag = "1")]
+    pub started_ns: u64,
+    #[prost(uint64, repeated, tag = "2")]
+    pub files: Vec<u64>,
+    #[prost(bool, tag = "3")]
+    pub has_lost_names: bool,
+    /// The users in other PID namespaces whose changes may be lost.
+    #[prost(uint32, repeated, tag = "4")]
+    pub users: Vec<u32>,
 }
 
 /// An open directory, with the names of the latest reply: the kernel goes on anywhere in them.

@@ -10,6 +10,8 @@ use cairn_proto::fs::{Attr, FileKind, NodeRef};
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
 
+use super::entries::IncompleteEntry;
+use super::ledger::{Key, Ledger};
 use crate::credentials::{Caller, ROOT};
 use crate::mount_state::MountState;
 
@@ -38,9 +40,25 @@ pub(crate) struct Incomplete {
 }
 
 impl Incomplete {
+    /// Returns the guards of the recent crashes, and leaves only those in the ledger.
+    pub(super) fn keep(ledger: &Ledger, entries: Vec<(Key, IncompleteEntry)>) -> Vec<Incomplete> {
+        let guard = |(key, entry): (Key, IncompleteEntry)| {
+            let started = SystemTime::UNIX_EPOCH + Duration::from_nanos(entry.started_ns);
+            let users = entry.has_lost_names.then(|| entry.users.iter().copied().collect());
+            let guard = Incomplete::after(started, entry.files.iter().copied().collect(), users)
+                .filter(|_| started.elapsed().unwrap_or_default() < GUARD_TIME);
+            match guard {
+                Some(_) => ledger.put(key, &entry),
+                None => ledger.remove(key),
+            }
+            guard
+        };
+        entries.into_iter().filter_map(guard).collect()
+    }
+
     /// Returns the guard for a crash before `started`. `lost_names`: the users, if changes of names may be lost.
     /// `None`: nothing was lost.
-    pub(crate) fn after(
+    fn after(
         started: SystemTime,
         damaged: BTreeSet<u64>,
         lost_names: Option<BTreeSet<u32>>,
@@ -71,23 +89,24 @@ impl Incomplete {
 }
 
 impl MountState {
-    fn guard(&self) -> Option<&Incomplete> {
-        self.incomplete.get().filter(|guard| guard.since.elapsed() < GUARD_TIME)
+    fn guards(&self) -> impl Iterator<Item = &Incomplete> {
+        self.incomplete.get().into_iter().flatten().filter(|guard| guard.since.elapsed() < GUARD_TIME)
     }
 
     /// Returns true once for a user in another PID namespace whose changes may be lost.
     pub(crate) fn take_loss_of(&self, caller: Caller) -> bool {
-        caller.pid == 0 && self.guard().is_some_and(|guard| guard.users.lock().remove(&caller.uid))
+        caller.pid == 0 && self.guards().filter(|guard| guard.users.lock().remove(&caller.uid)).count() > 0
     }
 
     /// Fails for a file that a crash has barred, and after that, the first time for one that may be incomplete.
     pub(crate) async fn check_complete(&self, caller: Caller, file: &NodeRef, what: Use) -> Result<()> {
-        if self.guard().is_none() && self.bars.is_empty() {
+        if self.guards().next().is_none() && self.bars.is_empty() {
             return Ok(());
         }
         let attr = self.cluster.stat(&ROOT, file.clone(), false).await?;
         self.check_not_barred(caller, attr.inode).await?;
-        match self.guard().is_some_and(|guard| guard.refuses(&attr, what)) {
+        // All guards are asked, so that several crashes cause one refusal.
+        match self.guards().filter(|guard| guard.refuses(&attr, what)).count() > 0 {
             true => Err(ErrorCode::Io.because(
                 "some of its content may be lost with an earlier process of the mount; write it again",
             )),

@@ -19,7 +19,8 @@ use super::KEPT_FILES;
 use super::bars::process_of;
 use super::damage::Damage;
 use super::entries::{
-    self, DirectoryEntry, FileEntry, LeftEntry, LocksEntry, MountEntry, SessionsEntry, UnreportedLossEntry,
+    self, DirectoryEntry, FileEntry, IncompleteEntry, LeftEntry, LocksEntry, MountEntry, SessionsEntry,
+    UnreportedLossEntry,
 };
 use super::incomplete::Incomplete;
 use super::ledger::{Key, Ledger, Recorded};
@@ -46,6 +47,7 @@ pub struct Inheritance {
     sessions: Vec<u64>,
     damage: Damage,
     bars: Vec<(Key, bool)>,
+    incomplete: Vec<(Key, IncompleteEntry)>,
     unreported_loss: Option<Error>,
     received: SystemTime,
     /// `None`: the process has crashed.
@@ -103,6 +105,7 @@ impl Inheritance {
                 .is_lost
                 .then(|| loss.cause.map_or_else(|| lost("writes to a closed file"), Into::into)),
             bars: ledger.all(entries::BAR)?,
+            incomplete: ledger.all(entries::INCOMPLETE)?,
             received: SystemTime::now(),
             left: only(ledger.all(entries::LEFT)?),
             locks,
@@ -220,12 +223,19 @@ impl Inheritance {
         let lossy = self.files.iter().filter(|(_, file)| file.is_unsynced || file.has_lost_writes);
         incomplete.extend(lossy.map(|(_, file)| file.inode));
         mount.restore_files(&self.files, files, &incomplete);
+        let mapped = self.files.iter().filter(|(_, file)| revokes && file.is_read_write());
+        incomplete.extend(mapped.map(|(_, file)| file.inode));
+        let entry = IncompleteEntry {
+            started_ns: self.received.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos()
+                as u64,
+            files: incomplete.into_iter().collect(),
+            has_lost_names: has_lost_names && has_crashed,
+            users: damage.users.into_iter().collect(),
+        };
+        self.incomplete.push(([entries::INCOMPLETE, self.mount.successors, 0], entry));
+        let _ = mount.incomplete.set(Incomplete::keep(&mount.ledger, self.incomplete));
         damage.marks.iter().for_each(|key| mount.ledger.remove(*key));
         mount.ledger.put([entries::MOUNT, 0, 0], &MountEntry { marks_closed_files: true, ..self.mount });
-        let lost_names = (has_lost_names && has_crashed).then_some(damage.users);
-        if let Some(guard) = Incomplete::after(self.received, incomplete, lost_names) {
-            let _ = mount.incomplete.set(guard);
-        }
         for (key, entry) in self.directories {
             mount.directories.insert_as(key[1], mount.directory_handle(key[1], entry));
         }
@@ -276,7 +286,7 @@ impl MountState {
             entries.iter().filter(|(_, file)| file.is_over_quota).map(|(_, file)| file.inode).collect();
         for &(key, entry) in entries {
             // The kernel may have changed pages of a mapping, which a revoked handle does not take.
-            let loses_pages = entry.is_revoked && entry.flags & libc::O_ACCMODE == libc::O_RDWR;
+            let loses_pages = entry.is_revoked && entry.is_read_write();
             let entry = FileEntry { has_lost_writes: loses_pages || damaged.contains(&entry.inode), ..entry };
             let Some(file) = opened.remove(&key[1]) else {
                 self.gone_files.insert_as(key[1], Recorded::new(&self.ledger, key, entry));

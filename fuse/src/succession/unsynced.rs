@@ -3,18 +3,19 @@
 //! A mark is set before the reply that acknowledges a change, and removed some time after the change is safe. So a successor
 //! may report a loss where there was none, and never misses one.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::Mutex;
 
+use super::bars::process_of;
 use super::entries::{
     SESSIONS, SessionsEntry, UNREPORTED_LOSS, UNSYNCED_FILE, UNSYNCED_NAMES, UNSYNCED_THREAD,
     UnreportedLossEntry,
 };
-use super::ledger::{Ledger, Recorded};
+use super::ledger::{Key, Ledger, Recorded};
 use crate::credentials::Caller;
 use crate::handles::{DirectoryHandle, FileHandle};
 use crate::mount_state::MountState;
@@ -26,10 +27,18 @@ pub(crate) struct UnsyncedNames {
     changes: AtomicU64,
     /// Number of their losses that the entries of the handles know of.
     losses: AtomicU64,
-    /// The threads that have made delegated changes, by their ids and those of their users, each with the number of its last.
-    threads: Mutex<HashMap<(u32, u32), u64>>,
+    /// The threads that have made delegated changes, by their ids and those of their users.
+    threads: Mutex<HashMap<(u32, u32), Changer>>,
     /// The files with an [`UNSYNCED_FILE`] entry, each with the number of delegated changes at that time.
     files: Mutex<HashMap<u64, u64>>,
+}
+
+/// A thread with delegated changes that may not be applied.
+struct Changer {
+    /// The mark of its process, which outlives the thread.
+    mark: Key,
+    /// The number of its last change.
+    last: u64,
 }
 
 impl UnsyncedNames {
@@ -90,7 +99,7 @@ impl FileHandle {
             self.entry.update(|entry| {
                 // Only the first, or threads that take turns would write the ledger each time.
                 if !entry.is_unsynced || entry.writer == 0 {
-                    (entry.is_unsynced, entry.writer) = (true, caller.pid);
+                    (entry.is_unsynced, entry.writer) = (true, process_of(caller.pid).unwrap_or(0));
                 }
             });
         }
@@ -124,9 +133,12 @@ impl MountState {
         self.unsynced_names.set();
         let Some(Caller { pid, uid, .. }) = caller else { return };
         let mut threads = self.unsynced_names.threads.lock();
-        if threads.insert((pid, uid), all).is_none() {
-            self.ledger.put([UNSYNCED_THREAD, pid.into(), uid.into()], &true);
-        }
+        let changer = threads.entry((pid, uid)).or_insert_with(|| {
+            let mark = [UNSYNCED_THREAD, process_of(pid).unwrap_or(pid).into(), uid.into()];
+            self.ledger.put(mark, &true);
+            Changer { mark, last: all }
+        });
+        changer.last = changer.last.max(all);
     }
 
     /// Marks a file for a change of its content that no handle is marked for.
@@ -141,9 +153,12 @@ impl MountState {
     pub(crate) fn settle_names(&self) {
         let UnsyncedNames { is_set, changes, losses, threads, files } = &self.unsynced_names;
         let (_, done) = self.cluster.delegated_changes();
-        for ((pid, uid), _) in threads.lock().extract_if(|_, last| *last <= done) {
-            self.ledger.remove([UNSYNCED_THREAD, pid.into(), uid.into()]);
-        }
+        let mut threads = threads.lock();
+        let settled: HashSet<Key> =
+            threads.extract_if(|_, it| it.last <= done).map(|(_, it)| it.mark).collect();
+        let needed: HashSet<Key> = threads.values().map(|changer| changer.mark).collect();
+        settled.difference(&needed).for_each(|mark| self.ledger.remove(*mark));
+        drop(threads);
         let is_safe =
             |inode: &u64, last: &mut u64| *last <= done && !self.cluster.has_uncommitted_writes(*inode);
         for (inode, _) in files.lock().extract_if(is_safe) {
