@@ -9,6 +9,8 @@ pub enum TailReplica {
     Reloaded(u64),
     /// It has no replica that is of use.
     Nothing,
+    /// It has a data file, but no usable checksums. These may come back, so it is asked again.
+    Unreadable,
     /// The datanode, or its disk, does not answer.
     Silent,
     /// The datanode has been silent for so long that it counts as dead.
@@ -21,7 +23,10 @@ pub fn certain(replicas: &[TailReplica]) -> Option<u64> {
     // One replica is not enough: a datanode cannot tell damage from a write that a power failure has cut off.
     let is_certain = replicas.iter().any(|replica| matches!(replica, TailReplica::Original(_)))
         || (!replicas.contains(&TailReplica::Silent)
-            && (answers > 1 || !replicas.contains(&TailReplica::Dead)));
+            && (answers > 1
+                || !replicas
+                    .iter()
+                    .any(|replica| matches!(replica, TailReplica::Dead | TailReplica::Unreadable))));
     is_certain.then(|| best(replicas))
 }
 
@@ -33,7 +38,7 @@ pub fn best(replicas: &[TailReplica]) -> u64 {
             // The shortest one, so that none of them needs repair.
             TailReplica::Original(length) => original = Some(length.min(original.unwrap_or(length))),
             TailReplica::Reloaded(length) => reloaded = reloaded.max(length),
-            TailReplica::Nothing | TailReplica::Silent | TailReplica::Dead => {}
+            TailReplica::Nothing | TailReplica::Unreadable | TailReplica::Silent | TailReplica::Dead => {}
         }
     }
     original.unwrap_or(reloaded)
@@ -41,7 +46,7 @@ pub fn best(replicas: &[TailReplica]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::TailReplica::{Dead, Nothing, Original, Reloaded, Silent};
+    use super::TailReplica::{Dead, Nothing, Original, Reloaded, Silent, Unreadable};
     use super::*;
 
     #[test]
@@ -51,6 +56,13 @@ mod tests {
         assert_eq!(certain(&[Reloaded(2), Reloaded(5), Dead]), Some(5));
         assert_eq!(certain(&[Reloaded(2), Nothing, Nothing]), Some(2));
         assert_eq!(certain(&[Nothing]), Some(0));
+    }
+
+    #[test]
+    fn data_files_without_checksums_are_not_taken_for_empty() {
+        assert_eq!(certain(&[Unreadable; 3]), None);
+        assert_eq!(certain(&[Reloaded(2), Unreadable, Unreadable]), None);
+        assert_eq!(certain(&[Reloaded(2), Reloaded(5), Unreadable]), Some(5));
     }
 
     #[test]

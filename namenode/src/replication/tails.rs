@@ -20,7 +20,7 @@ use super::replicas::Replicas;
 /// Time after which the answers for a chunk are forgotten if no request has asked for it.
 const FORGET_AFTER_MS: u64 = 60_000;
 
-/// What the datanodes have answered, by chunk. An answer stays true: its replica takes no more bytes.
+/// What the datanodes have answered, by chunk. A length stays true: its replica takes no more bytes.
 #[derive(Debug, Default)]
 pub(super) struct Tails(BTreeMap<u64, Answers>);
 
@@ -60,9 +60,8 @@ impl Tails {
         let answer = match error.map(|error| error.code) {
             None if done.is_original => TailReplica::Original(done.length),
             None => TailReplica::Reloaded(done.length),
-            Some(ErrorCode::Corrupt | ErrorCode::NotSupported | ErrorCode::ChunkSealed) => {
-                TailReplica::Nothing
-            }
+            Some(ErrorCode::Corrupt) => TailReplica::Unreadable,
+            Some(ErrorCode::NotSupported | ErrorCode::ChunkSealed) => TailReplica::Nothing,
             Some(code) if is_gone(code) => TailReplica::Nothing,
             Some(_) => return,
         };
@@ -95,14 +94,14 @@ impl Tails {
         let (mut found, mut silent, mut is_awaited) = (Vec::new(), Vec::new(), false);
         for &node in &record.replicas {
             found.push(match answers.replicas.get(&node) {
-                Some(answer) => *answer,
-                None if replicas.registry.is_replaced(node) => TailReplica::Nothing,
-                None => {
+                Some(answer) if *answer != TailReplica::Unreadable => *answer,
+                _ if replicas.registry.is_replaced(node) => TailReplica::Nothing,
+                earlier => {
                     is_awaited |= replicas.orders.is_pending(chunk, node)
                         || (asks && replicas.send(node, chunk, OrderKind::ReadCommits, 0, now_ms));
                     silent.push(node);
                     let is_dead = replicas.registry.liveness(node) == Liveness::Dead;
-                    if is_dead { TailReplica::Dead } else { TailReplica::Silent }
+                    earlier.copied().unwrap_or(if is_dead { TailReplica::Dead } else { TailReplica::Silent })
                 }
             });
         }
