@@ -82,9 +82,11 @@ impl TestLeader {
     }
 }
 
-#[tokio::test]
+/// In real time, a busy machine lets some of the chunks become quiet before the others, and the rest is too few to compact.
+#[tokio::test(start_paused = true)]
 async fn small_chunks_become_one_and_the_old_ones_go() {
-    let (mut cluster, _fakes) = TestLeader::with_settings(3, compacting()).await;
+    let (mut cluster, _fakes) =
+        TestLeader::with_settings(3, Settings { scan_slice: 16, ..compacting() }).await;
     let chunks: Vec<u64> = (0..12).map(|_| cluster.write()).collect();
     cluster
         .until("one is left", |cluster| cluster.all_chunks().len() == 1 && cluster.is_clean(&[1, 2, 3]))
