@@ -53,7 +53,7 @@ conformance *SUITES='all':
 sim SEEDS='0..1000' JOBS='1':
     cargo run --release -p cairn-sim -- --seeds {{SEEDS}} --jobs {{JOBS}} --keep-going
 
-# Whether the simulation finds mistakes: takes safeguards away, one at a time, and runs seeds until one fails.
+# Whether the simulation finds mistakes: takes safeguards away, one at a time, and runs the gate's scenarios and seeds.
 mutations *NAMES:
     sim/mutations/check.sh {{NAMES}}
 
