@@ -167,20 +167,32 @@ pub async fn finalize_upgrade(client: Client, _: FinalizeUpgrade) -> Result<()> 
         Err(error) if error.code == ErrorCode::Malformed => {
             let status = client.cluster().status().await.map_err(refusal)?;
             let leader = status.namenodes.into_iter().find(|node| node.leader).unwrap_or_default();
-            bail!(
-                "the upgrade is not finalized: the leader, namenode {} ({}), has version {UNREPORTED}; upgrade all \
-                 namenodes first",
-                leader.id,
-                one_line(&leader.address)
-            );
+            return Err(old_leader(&leader, UNREPORTED));
         }
         reply => reply.map_err(refusal)?,
     };
     let (before, level) = (reply.previous_level, reply.feature_level);
+    if before == level {
+        // A leader knows no level beyond its own, and takes the upgrade of its followers for finished.
+        let namenodes = client.cluster().status().await.map_err(refusal)?.namenodes;
+        if namenodes.iter().any(|node| node.feature_level > level) {
+            let leader = namenodes.into_iter().find(|node| node.leader).unwrap_or_default();
+            return Err(old_leader(&leader, &leader.version));
+        }
+    }
     output::print_line(match before == level {
         true => format!("nothing to finalize: the cluster has feature level {level}"),
         false => format!("upgrade finalized: feature level {level}, was {before}"),
     })
+}
+
+fn old_leader(leader: &NamenodeInfo, version: &str) -> anyhow::Error {
+    anyhow!(
+        "the upgrade is not finalized: the leader, namenode {} ({}), has version {}; upgrade all namenodes first",
+        leader.id,
+        one_line(&leader.address),
+        one_line(version)
+    )
 }
 
 async fn change(client: &Client, action: Action, id: u64) -> Result<control::MembershipReply, Error> {
