@@ -24,7 +24,10 @@ impl Form {
         let text = text.to_string_lossy();
         let first = text.split('/').next().unwrap_or_default();
         let Some((before, after)) = first.split_once(':') else { return Form::Path };
-        let is_time = before.ends_with(|letter: char| letter.is_ascii_digit())
+        let stem = before.trim_end_matches(|letter: char| letter.is_ascii_digit());
+        // Not the end of a host: `nas1`, `10.0.0.12`.
+        let is_time = before.len() - stem.len() == 2
+            && !stem.ends_with('.')
             && after.bytes().take_while(u8::is_ascii_digit).count() == 2;
         match () {
             () if first.ends_with(':') && first.len() < text.len() => Form::Url,
@@ -57,7 +60,7 @@ mod tests {
         for (form, texts) in [
             (Form::Path, "a ./a:b /a:b /s3://b d/me@host:x 12:30/x db@2026-01-01T12:30:00"),
             (Form::Ambiguous, "a:b host: host::module nas1:2026/x"),
-            (Form::Remote, "me@host:dir me@host: cairn:x"),
+            (Form::Remote, "me@host:dir me@host: cairn:x me@10.0.0.12:22/srv me@nas1:01-backup"),
             (Form::Url, "s3://b/k hdfs:///a cairn:/x me@host:/srv 10.0.0.1:/srv [::1]:/srv :/srv"),
         ] {
             for text in texts.split(' ') {
