@@ -8,10 +8,12 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
-use crate::prerequisites::SKIPPED;
+use crate::prerequisites::{SKIPPED, missing};
+use crate::two_mounts::detach;
 
 /// Set in a test's own process. Setting it by hand keeps a test in the process of a debugger.
 const ISOLATED: &str = "CAIRN_TEST_ISOLATED";
@@ -40,6 +42,10 @@ pub fn run(path: &str, body: fn()) {
     command.env(ISOLATED, "1").env("TMPDIR", temporary.path());
     command.stdin(Stdio::null()).stdout(log.try_clone().expect("a descriptor")).stderr(log);
     let status = command.status().expect("the test's process starts");
+    // Without namespaces, the removal of the directory would wait for a mount whose cluster is gone.
+    let mounts = String::from_utf8_lossy(&fs::read("/proc/self/mounts").expect("the mounts")).into_owned();
+    let points = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(Path::new);
+    points.filter(|point| point.starts_with(&temporary)).for_each(detach);
 
     let output = String::from_utf8_lossy(&fs::read(&log_path).expect("the output")).into_owned();
     for line in output.lines().filter(|line| line.starts_with(SKIPPED)) {
@@ -52,6 +58,24 @@ pub fn run(path: &str, body: fn()) {
         // Without a second message and backtrace, which would only point here.
         std::panic::resume_unwind(Box::new(()));
     }
+}
+
+/// Makes the test root in the eyes of its clusters, though not of this machine. For an ordinary user, the test starts again
+/// in a user namespace, or is skipped if there is none. So it must call this before it starts anything.
+pub fn become_cluster_root() {
+    if nix::unistd::geteuid().is_root() {
+        return;
+    }
+    let as_root = || {
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--mount"]);
+        command
+    };
+    if as_root().arg("true").output().is_ok_and(|output| output.status.success()) {
+        panic!("unshare: {}", as_root().args(std::env::args_os()).exec());
+    }
+    missing("this needs root or user namespaces");
+    std::process::exit(0);
 }
 
 /// Returns the command for another process of this program, which is killed if the calling thread ends first.

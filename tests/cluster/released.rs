@@ -29,6 +29,15 @@ fn sha256(root: &Path, files: &[&str]) -> BTreeMap<String, String> {
     lines.lines().filter_map(entry).collect()
 }
 
+/// Returns whether this user can read all files of a stored cluster.
+fn can_open() -> bool {
+    let is_root = nix::unistd::geteuid().is_root();
+    if !is_root {
+        eprintln!("skipped: the stored clusters belong to root");
+    }
+    is_root && can_mount()
+}
+
 /// Starts the stored cluster of a release, and compares its files with the manifest. Returns it with its mount point.
 fn open(release: &str) -> (Cluster, PathBuf) {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released").join(release);
@@ -94,7 +103,7 @@ fn finalize(cluster: &Cluster, level: u32, directory: u64) {
 
 #[test]
 fn the_stored_cluster_of_6729d0d_opens_whole() {
-    if !can_mount() {
+    if !can_open() {
         return;
     }
     let (cluster, point) = open("6729d0d");
@@ -158,7 +167,7 @@ fn check_objects(cluster: &Cluster) {
 
 #[test]
 fn the_stored_cluster_of_d235845_opens_whole() {
-    if !can_mount() {
+    if !can_open() {
         return;
     }
     let (cluster, point) = open("d235845");
@@ -184,7 +193,7 @@ fn the_stored_cluster_of_d235845_opens_whole() {
 
 #[test]
 fn the_stored_cluster_of_c4d9b22_opens_whole() {
-    if !can_mount() {
+    if !can_open() {
         return;
     }
     let (cluster, point) = open("c4d9b22");

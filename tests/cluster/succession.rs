@@ -103,6 +103,7 @@ impl Mounts {
 impl Drop for Mounts {
     fn drop(&mut self) {
         let _ = Command::new("umount").args(["-f", "-l", "-c", "-i", text(&self.point)]).output();
+        crate::two_mounts::detach(&self.point);
     }
 }
 

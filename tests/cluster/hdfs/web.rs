@@ -10,6 +10,7 @@ use cairn_host::tls::{Session, Tls};
 use serde_json::{Value, json};
 
 use super::client::Gateway;
+use crate::isolation::become_cluster_root;
 use crate::support::{Cluster, make_file, text};
 
 /// Timeout of each answer.
@@ -128,6 +129,7 @@ fn name_users(cluster: &Cluster) {
 }
 
 fn cluster() -> Cluster {
+    become_cluster_root();
     let cluster = Cluster::up(&NODES);
     name_users(&cluster);
     cluster.ok(&["mkdir", "--mode", "1777", "/w"]);
@@ -309,6 +311,7 @@ fn names_given_at_the_same_time_are_all_kept() {
 #[test]
 fn webhdfs_over_tls_redirects_to_itself() {
     // Its own, because the configuration of a shared one has a gateway.
+    become_cluster_root();
     let cluster = Cluster::up(&NODES);
     name_users(&cluster);
     cluster.ok(&["mkdir", "--mode", "1777", "/w"]);

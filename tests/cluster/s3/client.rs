@@ -9,6 +9,7 @@ use s3s::crypto::{Checksum, Md5, Sha1, Sha256};
 use serde_json::Value;
 use time::OffsetDateTime;
 
+use crate::isolation::become_cluster_root;
 use crate::support::Cluster;
 
 /// Timeout of each answer.
@@ -93,6 +94,7 @@ impl S3 {
     /// and carl (7002); anna and carl are in the group 7100.
     #[track_caller]
     pub fn up() -> (Cluster, S3) {
+        become_cluster_root();
         let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
         for (name, id) in [("anna", "7000"), ("carl", "7002")] {
             cluster.ok(&["user", "set", name, "--uid", id, "--gid", id, "--groups", "7100"]);

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use crate::isolation::become_cluster_root;
 use crate::support::{Cluster, text};
 
 #[test]
@@ -77,6 +78,7 @@ fn scripts_for_hdfs_dfs_get_what_they_expect() {
 /// The expected texts are the output of Hadoop 3.3.6 after the same commands.
 #[test]
 fn lists_attributes_and_home_directories_are_those_of_hadoop() {
+    become_cluster_root();
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1"]);
     let local = cluster.scratch("f");
     fs::write(&local, "one\n").unwrap();
