@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::client::{Reply, S3, md5};
+use crate::isolation::become_cluster_root;
 use crate::support::{Cluster, make_file};
 use crate::wait::wait_for;
 
@@ -152,6 +153,7 @@ fn wrong_lists_of_parts_are_rejected_and_aborted_uploads_are_gone() {
 
 #[test]
 fn uploads_that_nobody_goes_on_with_are_removed() {
+    become_cluster_root();
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
     let s3 = S3::numbered(&cluster, 1);
     s3.put("/data", b"");
