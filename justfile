@@ -55,7 +55,7 @@ sim SEEDS='0..1000' JOBS='1':
 
 # Whether the simulation finds mistakes: takes safeguards away, one at a time, and runs the gate's scenarios and seeds.
 mutations *NAMES:
-    sim/mutations/check.sh {{NAMES}}
+    tests/sim/mutations/check.sh {{NAMES}}
 
 # Generated programs on several real mounts, compared with a local disk (tests/explorer/). Needs /dev/fuse.
 explore SECONDS='300' *FLAGS:

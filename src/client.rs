@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
-use cairn_client::filesystem::{Access, Location};
-use cairn_client::{Admin, Cluster, Error, ErrorCode, FileSystem, FileType, Metadata, User, fs};
+use cairn_engine::filesystem::{Access, Location};
+use cairn_engine::{Admin, Cluster, Error, ErrorCode, FileSystem, FileType, Metadata, User, fs};
 use cairn_host::Env;
 use cairn_host::tls::Tls;
 use futures::stream::BoxStream;
@@ -196,9 +196,9 @@ pub fn settings(
     verb: &str,
     connection: &Connection,
     timeout: Option<Duration>,
-) -> Result<cairn_client::Config> {
+) -> Result<cairn_engine::Config> {
     let section = connection.section()?;
-    let mut config = cairn_client::Config { namenodes: section.namenodes, ..cairn_client::Config::default() };
+    let mut config = cairn_engine::Config { namenodes: section.namenodes, ..cairn_engine::Config::default() };
     config.machine = machine(section.tls.as_deref())?;
     config.host = std::env::var(HOST_VARIABLE).ok().filter(|name| !name.is_empty()).unwrap_or_else(host_name);
     let version = env!("CARGO_PKG_VERSION");
@@ -221,7 +221,7 @@ pub fn machine(tls: Option<&Path>) -> Result<Env> {
 }
 
 /// Connects to the cluster that `config` names. A terminal hears why that takes long, and wrong addresses end it.
-pub async fn connect_with(config: cairn_client::Config) -> Result<Cluster> {
+pub async fn connect_with(config: cairn_engine::Config) -> Result<Cluster> {
     let (namenodes, machine) = (config.namenodes.clone(), config.machine.clone());
     let error = match waiting::connected(Cluster::connect(config), &namenodes, &machine).await {
         Ok(Ok(cluster)) => {

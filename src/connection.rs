@@ -22,7 +22,7 @@ pub struct Connection {
     /// Timeout of an operation while the cluster does not respond (else 60)
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub timeout: Option<Duration>,
-    /// Log filter for stderr, such as info or cairn_client=debug (else RUST_LOG)
+    /// Log filter for stderr, such as info or cairn_engine=debug (else RUST_LOG)
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
 }

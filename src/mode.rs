@@ -1,6 +1,6 @@
 //! File modes in the syntax of `chmod` and of `ls -l`.
 
-use cairn_client::FileType;
+use cairn_engine::FileType;
 
 use crate::exit::Usage;
 

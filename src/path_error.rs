@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
-use cairn_client::{Error, ErrorCode};
+use cairn_engine::{Error, ErrorCode};
 
 use crate::exit::{io_text, is_like_hadoop, name};
 use crate::paths::ClusterPath;

@@ -10,8 +10,8 @@ use std::fmt;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use cairn_client::filesystem::Location;
-use cairn_client::{Error, fs};
+use cairn_engine::filesystem::Location;
+use cairn_engine::{Error, fs};
 use cairn_proto::ROOT_INODE;
 use clap::builder::{OsStringValueParser, TypedValueParser, ValueParserFactory};
 

@@ -2,8 +2,8 @@
 
 use std::future::ready;
 
-use cairn_client::Metadata;
-use cairn_client::filesystem::{self, DirEntry, Location};
+use cairn_engine::Metadata;
+use cairn_engine::filesystem::{self, DirEntry, Location};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryFutureExt};
 

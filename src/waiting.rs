@@ -5,8 +5,8 @@
 use std::future::Future;
 use std::time::Duration;
 
-use cairn_client::fs::{ClusterStatus, Liveness};
-use cairn_client::{Cluster, Probe};
+use cairn_engine::fs::{ClusterStatus, Liveness};
+use cairn_engine::{Cluster, Probe};
 use cairn_host::Env;
 use futures::future::join_all;
 
@@ -156,7 +156,7 @@ fn lack(status: &ClusterStatus) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_client::fs::DatanodeInfo;
+    use cairn_engine::fs::DatanodeInfo;
 
     #[test]
     fn the_cause_is_said_in_words() {

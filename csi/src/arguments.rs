@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cairn_client::Protection;
+use cairn_engine::Protection;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 

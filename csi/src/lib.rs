@@ -16,7 +16,7 @@ mod turns;
 
 use std::sync::Arc;
 
-use cairn_client::{Error, ErrorCode};
+use cairn_engine::{Error, ErrorCode};
 use parking_lot::Mutex;
 use tonic::{Code, Response, Status};
 

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_proto::Result;
 use cairn_proto::fs::{AtimeUpdate, Attr, UpdateAtimes, mutation};
 use parking_lot::Mutex as StdMutex;

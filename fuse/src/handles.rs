@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use cairn_client::{Handle, NamespaceSync};
+use cairn_engine::{Handle, NamespaceSync};
 use cairn_proto::Error;
 use parking_lot::RwLock;
 use tokio::sync::Mutex;

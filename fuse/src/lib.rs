@@ -1,6 +1,6 @@
 //! The FUSE mount: a cluster as a directory of this host.
 //!
-//! [`mount`] serves the kernel's requests from a [`cairn_client::Cluster`]. The reasons for its design (where
+//! [`mount`] serves the kernel's requests from a [`cairn_engine::Cluster`]. The reasons for its design (where
 //! permissions are checked, what is cached for how long) are in `docs/decisions/0005-mount.md`.
 //!
 //! A request comes from the `device`, arrives in `requests`, and is executed by one of `operations`, which share the

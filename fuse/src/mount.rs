@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::{io, thread};
 
 use bytes::Bytes;
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_host::mountinfo::mounted_at;
 use cairn_host::sd_notify::Stored;
 use cairn_ops::http::StatusSource;

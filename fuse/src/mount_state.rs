@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cairn_client::{Cluster, File};
+use cairn_engine::{Cluster, File};
 use cairn_proto::fs::{Attr, Cred, NodeRef};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{Result, path};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, File};
+use cairn_engine::{Cluster, File};
 use cairn_proto::fs::{Attr, Cred};
 use cairn_proto::{ErrorCode, Result};
 use futures::{Stream, StreamExt};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
 use tokio::sync::watch;

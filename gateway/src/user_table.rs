@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_proto::checksum::crc32c;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Cred, ExpectedInode, NodeRef, RemoveXattr, SetXattr, XattrMode};

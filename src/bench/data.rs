@@ -29,7 +29,7 @@ pub struct Data {
 /// Writes, syncs and reads back; the bytes read are compared with those written.
 pub async fn run(client: &Client, dir: &ClusterPath, args: &Data) -> Result<Vec<Line>> {
     let path = dir.join(b"file");
-    let failed = |error: cairn_client::Error| anyhow!("{path}: {error}");
+    let failed = |error: cairn_engine::Error| anyhow!("{path}: {error}");
     let cred = client.cred();
     let request = new_file(client, &path)?;
     let created = client.cluster().create(cred, request).await.map_err(failed)?;

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use cairn_client::filesystem::Location;
-use cairn_client::for_user;
+use cairn_engine::filesystem::Location;
+use cairn_engine::for_user;
 use cairn_proto::limits::MAX_LIST_PAGE;
 use clap::Args;
 use futures::{StreamExt, TryStreamExt};
@@ -83,7 +83,7 @@ impl Worker {
         }
     }
 
-    async fn send(&mut self, request: Request) -> cairn_client::Result<()> {
+    async fn send(&mut self, request: Request) -> cairn_engine::Result<()> {
         let (client, cluster) = (&self.client, self.client.cluster());
         match request {
             Request::Stat => client.files.symlink_metadata(self.directory.clone()).await.map(drop),
@@ -150,7 +150,7 @@ pub async fn run(
 /// Returns the latencies of the other user's stats and changes. It has a runtime of its own, so that it waits for the leader
 /// and not for the flood's tasks.
 async fn bystand(
-    config: cairn_client::Config,
+    config: cairn_engine::Config,
     directory: Location,
     round: usize,
     args: &Fairness,
@@ -158,7 +158,7 @@ async fn bystand(
     let (time, pause) = (args.time, Duration::from_millis(args.pause.into()));
     let user = if args.one_user { FLOODER } else { BYSTANDER };
     let measure = move || async move {
-        let client = Client::from_cluster(cairn_client::Cluster::connect(config).await?, "bench");
+        let client = Client::from_cluster(cairn_engine::Cluster::connect(config).await?, "bench");
         client.cluster().open_session().await?;
         let mut worker = Worker::new(&client, &directory, format!("{round}"));
         let (mut times, began) = (<[Times; 2]>::default(), Instant::now());

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::{Result, anyhow};
-use cairn_client::filesystem::Location;
+use cairn_engine::filesystem::Location;
 use clap::Args;
 
 use super::figures::{Line, Times};
@@ -163,7 +163,7 @@ impl Worker {
 async fn connect(connection: &Connection, count: usize, delegate: bool) -> Result<Vec<Client>> {
     let mut clients = Vec::new();
     for _ in 0..count {
-        let config = cairn_client::Config { delegate, ..client::settings("bench", connection, None)? };
+        let config = cairn_engine::Config { delegate, ..client::settings("bench", connection, None)? };
         clients.push(Client::from_cluster(client::connect_with(config).await?, "bench"));
     }
     Ok(clients)

@@ -11,7 +11,7 @@ mod small;
 mod workload;
 
 use anyhow::Result;
-use cairn_client::filesystem::temporary_name;
+use cairn_engine::filesystem::temporary_name;
 use clap::{Args, Subcommand};
 
 use crate::client::Client;

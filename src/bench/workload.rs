@@ -2,8 +2,8 @@
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use cairn_client::filesystem::Location;
-use cairn_client::fs;
+use cairn_engine::filesystem::Location;
+use cairn_engine::fs;
 use clap::Args;
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
@@ -23,7 +23,7 @@ pub struct Place {
 }
 
 /// Returns the request to create an empty file, which must not exist yet.
-pub fn new_file(client: &Client, at: impl Into<Location>) -> cairn_client::Result<fs::CreateFile> {
+pub fn new_file(client: &Client, at: impl Into<Location>) -> cairn_engine::Result<fs::CreateFile> {
     Ok(fs::CreateFile { exclusive: true, ..client.files.new_file(&at.into(), 0o644)? })
 }
 

@@ -77,7 +77,7 @@ pub struct List {
 pub struct Renew {}
 
 /// A command's way to the cluster's authority.
-pub struct Cluster(cairn_client::Config);
+pub struct Cluster(cairn_engine::Config);
 
 impl Cluster {
     /// Refuses a connection without a certificate.

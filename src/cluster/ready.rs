@@ -4,8 +4,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use cairn_client::fs::{ClusterStatus, Liveness};
-use cairn_client::{Cluster, Config};
+use cairn_engine::fs::{ClusterStatus, Liveness};
+use cairn_engine::{Cluster, Config};
 
 use super::local::LocalCluster;
 use super::spec::{ClusterSpec, Node, Role};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use cairn_client::fs::{self, ClusterStatus};
+use cairn_engine::fs::{self, ClusterStatus};
 use cairn_host::mountinfo;
 use cairn_ops::health::judge;
 use cairn_ops::health_code::HealthCode;
@@ -138,7 +138,7 @@ pub async fn up(args: Up) -> Result<()> {
 
 /// Sets the retention time of the trash. Whoever starts a local cluster may do that, root or not: its processes and
 /// files are this user's.
-async fn set_trash(client: &cairn_client::Cluster, keep_ns: i64) {
+async fn set_trash(client: &cairn_engine::Cluster, keep_ns: i64) {
     if let Err(error) = client.set_trash(&fs::Cred::default(), keep_ns).await {
         note(format_args!(
             "cannot set the retention time of the trash: {error}; `cairn trash keep` shows it"
@@ -158,7 +158,7 @@ fn warn_about_space(status: &ClusterStatus, dir: &Path) {
 }
 
 /// Starts namenodes and datanodes, and waits until the cluster works.
-pub async fn start_nodes(cluster: &mut LocalCluster) -> Result<cairn_client::Cluster> {
+pub async fn start_nodes(cluster: &mut LocalCluster) -> Result<cairn_engine::Cluster> {
     let nodes = cluster.layout.nodes.iter().filter(|node| node.role.has_data());
     let started = cluster.start_all(&Vec::from_iter(nodes.map(|node| node.name.clone())))?;
     let client = ready::wait_for_nodes(cluster).await.context("the cluster did not come up")?;

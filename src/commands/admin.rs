@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, bail};
-use cairn_client::fs::{ClusterStatus, NamenodeInfo};
-use cairn_client::{Error, ErrorCode, control};
+use cairn_engine::fs::{ClusterStatus, NamenodeInfo};
+use cairn_engine::{Error, ErrorCode, control};
 use cairn_proto::limits::CHECKED_MEMBERS;
 use cairn_proto::version::UNREPORTED;
 use clap::{Args, Subcommand};
@@ -227,7 +227,7 @@ mod tests {
             .map(|(id, address)| NamenodeInfo { id, address: address.into(), ..Default::default() });
         let datanodes =
             [("h3", "10.0.0.3:5"), ("h4", "[fd00::4]:5"), ("gone", "[fd00::4]:5")].map(|(host, address)| {
-                cairn_client::fs::DatanodeInfo {
+                cairn_engine::fs::DatanodeInfo {
                     host: host.into(),
                     address: address.into(),
                     ..Default::default()

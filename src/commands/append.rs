@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 
 use anyhow::Result;
-use cairn_client::ErrorCode;
+use cairn_engine::ErrorCode;
 use clap::Args;
 use futures::TryStreamExt;
 use nix::unistd::{AccessFlags, access};
@@ -63,7 +63,7 @@ fn allowed_mode(source: &OsStr) -> u32 {
     }
 }
 
-async fn append(file: &cairn_client::File, mut pieces: Content, path: &ClusterPath) -> Result<(), PathError> {
+async fn append(file: &cairn_engine::File, mut pieces: Content, path: &ClusterPath) -> Result<(), PathError> {
     while let Some((_, mut piece)) = pieces.try_next().await? {
         while !piece.is_empty() {
             let part = piece.split_to(piece.len().min(PIECE_BYTES));

@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use cairn_client::control::{BalanceReply, BalanceRequest};
+use cairn_engine::control::{BalanceReply, BalanceRequest};
 use clap::Args;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};

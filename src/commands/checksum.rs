@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use anyhow::Result;
-use cairn_client::ErrorCode;
+use cairn_engine::ErrorCode;
 use clap::Args;
 use serde_json::json;
 

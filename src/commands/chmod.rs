@@ -1,8 +1,8 @@
 //! `cairn chmod`.
 
 use anyhow::Result;
-use cairn_client::Metadata;
-use cairn_client::filesystem::Location;
+use cairn_engine::Metadata;
+use cairn_engine::filesystem::Location;
 use clap::Args;
 
 use crate::client::Client;

@@ -1,7 +1,7 @@
 //! `cairn chown`.
 
 use anyhow::Result;
-use cairn_client::filesystem::Location;
+use cairn_engine::filesystem::Location;
 use clap::Args;
 
 use crate::client::Client;

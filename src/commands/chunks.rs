@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use anyhow::Result;
-use cairn_client::fs;
+use cairn_engine::fs;
 use cairn_proto::coding::Coding;
 use clap::Args;
 use futures::StreamExt;

@@ -1,7 +1,7 @@
 //! `cairn config`: settings of the running cluster, which all namenodes follow at once.
 
 use anyhow::Result;
-use cairn_client::fs::SettingInfo;
+use cairn_engine::fs::SettingInfo;
 use clap::{Args, Subcommand};
 use serde_json::json;
 

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use cairn_client::{ErrorCode, Protection};
+use cairn_engine::{ErrorCode, Protection};
 use cairn_proto::limits::MAX_REPLICATION;
 use clap::Args;
 

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::io::Write;
 
 use anyhow::Result;
-use cairn_client::Metadata;
+use cairn_engine::Metadata;
 use clap::Args;
 use serde_json::json;
 

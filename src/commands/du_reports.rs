@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
 use anyhow::Result;
-use cairn_client::Metadata;
-use cairn_client::fs::TreeUsage;
+use cairn_engine::Metadata;
+use cairn_engine::fs::TreeUsage;
 use futures::future::ready;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::json;

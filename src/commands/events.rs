@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use anyhow::Result;
-use cairn_client::fs::Event;
+use cairn_engine::fs::Event;
 use cairn_ops::events::{as_json, describe};
 use clap::Args;
 use jiff::tz::TimeZone;

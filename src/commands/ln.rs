@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::{Result, bail};
-use cairn_client::filesystem::temporary_name;
-use cairn_client::{ErrorCode, Metadata};
+use cairn_engine::filesystem::temporary_name;
+use cairn_engine::{ErrorCode, Metadata};
 use clap::Args;
 
 use crate::client::Client;
@@ -75,7 +75,7 @@ impl Kind {
     }
 }
 
-async fn make(client: &Client, kind: &Kind, at: &ClusterPath) -> cairn_client::Result<()> {
+async fn make(client: &Client, kind: &Kind, at: &ClusterPath) -> cairn_engine::Result<()> {
     match kind {
         Kind::Hard(source) => client.files.hard_link(source, at).await,
         Kind::Symbolic(text) => client.files.symlink(text, at).await,

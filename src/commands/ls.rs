@@ -5,7 +5,7 @@ use std::io::Write;
 use std::os::unix::ffi::OsStringExt;
 
 use anyhow::Result;
-use cairn_client::Metadata;
+use cairn_engine::Metadata;
 use cairn_proto::protection::Protection;
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};

@@ -4,8 +4,8 @@ use std::ffi::{OsStr, OsString};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use cairn_client::fs;
-use cairn_client::mirror::{self, End, Options, Promoted};
+use cairn_engine::fs;
+use cairn_engine::mirror::{self, End, Options, Promoted};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! `cairn mkdir`.
 
 use anyhow::Result;
-use cairn_client::ErrorCode;
+use cairn_engine::ErrorCode;
 use clap::Args;
 
 use crate::client::Client;

@@ -46,7 +46,7 @@ pub mod user;
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
 
-use cairn_client::{Error, ErrorCode, Metadata};
+use cairn_engine::{Error, ErrorCode, Metadata};
 use clap::Args;
 use futures::StreamExt;
 

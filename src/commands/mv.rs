@@ -1,7 +1,7 @@
 //! `cairn mv`.
 
 use anyhow::Result;
-use cairn_client::{Error, ErrorCode, Metadata};
+use cairn_engine::{Error, ErrorCode, Metadata};
 use clap::Args;
 
 use super::Targets;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use cairn_client::{control, fs};
+use cairn_engine::{control, fs};
 use cairn_ops::health::{is_drained, repair_obstacle};
 use clap::{Args, Subcommand};
 use fs::{AdminState, Liveness};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;
 
 use anyhow::{Result, bail};
-use cairn_client::fs::{AdminState, ClusterStatus, FsckNodeReply, Liveness, NamenodeInfo};
+use cairn_engine::fs::{AdminState, ClusterStatus, FsckNodeReply, Liveness, NamenodeInfo};
 use cairn_proto::coding::Coding;
 use cairn_proto::redundancy::{OtherParts, Redundancy};
 use clap::Args;
@@ -170,7 +170,7 @@ fn staying(status: &ClusterStatus, stopping: &BTreeSet<u32>) -> BTreeSet<u32> {
 
 #[cfg(test)]
 mod tests {
-    use cairn_client::fs::{DatanodeInfo, PlacedPart, PlacedReplica};
+    use cairn_engine::fs::{DatanodeInfo, PlacedPart, PlacedReplica};
 
     use super::*;
 

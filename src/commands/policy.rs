@@ -1,7 +1,7 @@
 //! `cairn policy`: how the data below a directory is protected, with replicas or by erasure coding.
 
 use anyhow::{Result, bail};
-use cairn_client::FileType;
+use cairn_engine::FileType;
 use cairn_proto::protection::Protection;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};

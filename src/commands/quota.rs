@@ -1,7 +1,7 @@
 //! `cairn quota`: limits the names and bytes below a directory.
 
 use anyhow::Result;
-use cairn_client::fs::{SetQuota, TreeUsage};
+use cairn_engine::fs::{SetQuota, TreeUsage};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 

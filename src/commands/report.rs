@@ -1,7 +1,7 @@
 //! `cairn report`: the cluster in the order of `hdfs dfsadmin -report`, for people and scripts used to that.
 
 use anyhow::Result;
-use cairn_client::fs::{AdminState, ClusterStatus, DatanodeInfo, Liveness, NamenodeInfo, RepairInfo};
+use cairn_engine::fs::{AdminState, ClusterStatus, DatanodeInfo, Liveness, NamenodeInfo, RepairInfo};
 use cairn_ops::health::is_drained;
 use cairn_ops::upgrade::namenode_version;
 use clap::Args;
@@ -124,7 +124,7 @@ fn percent(part: u64, whole: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cairn_client::fs::{DiskInfo, FsStats};
+    use cairn_engine::fs::{DiskInfo, FsStats};
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::Result;
-use cairn_client::filesystem::{RemoveError, if_exists};
-use cairn_client::{ErrorCode, Metadata};
+use cairn_engine::filesystem::{RemoveError, if_exists};
+use cairn_engine::{ErrorCode, Metadata};
 use clap::Args;
 
 use crate::client::Client;

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use cairn_client::fs;
+use cairn_engine::fs;
 use cairn_proto::limits::{BACKUPS, MAX_SCHEDULE_KEEP};
 use clap::Args;
 use serde_json::{Value, json};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use cairn_client::fs::session_wait::Reason;
-use cairn_client::fs::{ClientTraffic, SessionInfo, TrafficList};
+use cairn_engine::fs::session_wait::Reason;
+use cairn_engine::fs::{ClientTraffic, SessionInfo, TrafficList};
 use cairn_ops::health::describe_wait;
 use cairn_proto::control::EndSessionRequest;
 use clap::{Args, Subcommand};

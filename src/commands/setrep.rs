@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use cairn_client::filesystem::Location;
-use cairn_client::fs::{self, Liveness};
-use cairn_client::{ErrorCode, Metadata};
+use cairn_engine::filesystem::Location;
+use cairn_engine::fs::{self, Liveness};
+use cairn_engine::{ErrorCode, Metadata};
 use cairn_ops::health::{counted, repair_obstacle};
 use cairn_proto::limits::MAX_REPLICATION;
 use clap::Args;
@@ -82,7 +82,7 @@ pub async fn run(client: Client, args: Setrep) -> Result<()> {
 }
 
 /// Sets the replicas of one file.
-pub async fn set(client: &Client, file: &Metadata, wanted: u32) -> cairn_client::Result<()> {
+pub async fn set(client: &Client, file: &Metadata, wanted: u32) -> cairn_engine::Result<()> {
     client.cluster().set_replication(client.cred(), Location::from(file).node()?, wanted).await.map(drop)
 }
 

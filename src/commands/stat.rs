@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use anyhow::Result;
-use cairn_client::Metadata;
+use cairn_engine::Metadata;
 use cairn_proto::protection::Protection;
 use clap::Args;
 use serde_json::{Value, json};
@@ -134,10 +134,10 @@ mod tests {
 
     #[test]
     fn formats_are_filled_in() {
-        let attr = Metadata::from(&cairn_client::fs::Attr {
+        let attr = Metadata::from(&cairn_engine::fs::Attr {
             size: 5,
             mode: 0o644,
-            kind: cairn_client::fs::FileKind::File as i32,
+            kind: cairn_engine::fs::FileKind::File as i32,
             ..Default::default()
         });
         let path = ClusterPath::new(b"/a");

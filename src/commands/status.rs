@@ -4,7 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use anyhow::Result;
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_ops::health_code::HealthCode;
 use clap::Args;
 use serde_json::json;

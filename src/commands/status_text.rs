@@ -1,6 +1,6 @@
 //! Renders the status of a cluster as text.
 
-use cairn_client::fs::{self, Liveness};
+use cairn_engine::fs::{self, Liveness};
 use cairn_ops::health::{is_drained, namenode_failures_tolerated, repair_obstacle, replaced};
 use cairn_ops::upgrade::{Upgrade, namenode_version};
 use cairn_proto::datanode_name;

@@ -5,7 +5,7 @@ use std::num::ParseIntError;
 use std::time::Duration;
 
 use anyhow::Result;
-use cairn_client::Metadata;
+use cairn_engine::Metadata;
 use clap::Args;
 use futures::TryStreamExt;
 use tokio::io::{AsyncWriteExt, Stdout};

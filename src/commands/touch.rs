@@ -1,7 +1,7 @@
 //! `cairn touch`.
 
 use anyhow::Result;
-use cairn_client::fs;
+use cairn_engine::fs;
 use clap::Args;
 
 use crate::client::Client;

@@ -1,8 +1,8 @@
 //! `cairn user traffic` and `cairn user limit`: who loads the cluster, and how much a user may.
 
 use anyhow::{Result, bail};
-use cairn_client::fs::{ClientTraffic, SetUserLimit, TrafficCounts, TrafficList, UserLimit, UserTraffic};
-use cairn_client::{Cluster, ErrorCode};
+use cairn_engine::fs::{ClientTraffic, SetUserLimit, TrafficCounts, TrafficList, UserLimit, UserTraffic};
+use cairn_engine::{Cluster, ErrorCode};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -116,7 +116,7 @@ pub async fn run(client: Client, args: List) -> Result<()> {
 pub const RATES: [&str; 3] = [">requests/s", ">read/s", ">written/s"];
 
 /// Returns the busiest users and clients; none if the leader is too old to count them.
-pub async fn fetch(cluster: &Cluster, limit: u32) -> cairn_client::Result<TrafficList> {
+pub async fn fetch(cluster: &Cluster, limit: u32) -> cairn_engine::Result<TrafficList> {
     match cluster.traffic(limit).await {
         Err(error) if error.code == ErrorCode::NotSupported => Ok(TrafficList::default()),
         list => list,

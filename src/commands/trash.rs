@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use cairn_client::filesystem::if_exists;
-use cairn_client::fs::{FileKind, RestoreFromTrash, TrashItem};
+use cairn_engine::filesystem::if_exists;
+use cairn_engine::fs::{FileKind, RestoreFromTrash, TrashItem};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -139,8 +139,8 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
             Ok(restored) => client.report.note(format!("{} is back", ClusterPath::new(&restored.path))),
             Err(error) => {
                 let way_out = match error.code {
-                    cairn_client::ErrorCode::Exists => " (name another place with --to)",
-                    cairn_client::ErrorCode::NotFound if !args.parents => {
+                    cairn_engine::ErrorCode::Exists => " (name another place with --to)",
+                    cairn_engine::ErrorCode::NotFound if !args.parents => {
                         " (its directory is gone: recreate it with -p, or restore it elsewhere with --to)"
                     }
                     _ => "",

@@ -1,7 +1,7 @@
 //! `cairn truncate`.
 
 use anyhow::Result;
-use cairn_client::{ErrorCode, fs};
+use cairn_engine::{ErrorCode, fs};
 use clap::Args;
 
 use crate::client::Client;

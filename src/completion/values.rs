@@ -6,7 +6,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cairn_client::fs;
+use cairn_engine::fs;
 use cairn_proto::datanode_name;
 use clap::Arg;
 use clap::builder::ValueParserFactory;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 
 use crate::cluster::{ClusterSize, LocalCluster, process, ready, start_nodes};
 use crate::exit;

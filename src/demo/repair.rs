@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use cairn_client::Cluster;
-use cairn_client::fs::{ClusterStatus, Liveness};
+use cairn_engine::Cluster;
+use cairn_engine::fs::{ClusterStatus, Liveness};
 use nix::sys::signal::Signal;
 
 use super::demo_cluster::{Console, DemoCluster};

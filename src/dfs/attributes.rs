@@ -3,7 +3,7 @@
 use anyhow::Result;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use cairn_client::{Error, ErrorCode, Metadata};
+use cairn_engine::{Error, ErrorCode, Metadata};
 use cairn_proto::acl::Entries;
 
 use super::syntax::Request;

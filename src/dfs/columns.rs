@@ -1,6 +1,6 @@
 //! The columns of `hdfs dfs`, byte by byte, because scripts cut them apart.
 
-use cairn_client::Metadata;
+use cairn_engine::Metadata;
 
 use crate::mode;
 use crate::output;
@@ -85,15 +85,15 @@ mod tests {
     /// The expected lines are the output of Hadoop 3.3.6.
     #[test]
     fn columns_are_those_of_hadoop() {
-        let file = Metadata::from(&cairn_client::fs::Attr {
-            kind: cairn_client::fs::FileKind::File as i32,
+        let file = Metadata::from(&cairn_engine::fs::Attr {
+            kind: cairn_engine::fs::FileKind::File as i32,
             mode: 0o600,
             size: 8,
             replication: 2,
             ..Default::default()
         });
-        let directory = Metadata::from(&cairn_client::fs::Attr {
-            kind: cairn_client::fs::FileKind::Directory as i32,
+        let directory = Metadata::from(&cairn_engine::fs::Attr {
+            kind: cairn_engine::fs::FileKind::Directory as i32,
             mode: 0o755,
             size: 99,
             ..Default::default()

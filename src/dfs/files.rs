@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use cairn_client::filesystem::rights::{Extended, OWNER_ONLY};
-use cairn_client::{ErrorCode, Metadata, fs};
+use cairn_engine::filesystem::rights::{Extended, OWNER_ONLY};
+use cairn_engine::{ErrorCode, Metadata, fs};
 use flate2::write::MultiGzDecoder;
 use futures::{StreamExt, TryStreamExt};
 use tokio::io::{AsyncWriteExt, Stdout};

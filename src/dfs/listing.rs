@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::io::Write;
 
 use anyhow::Result;
-use cairn_client::Metadata;
-use cairn_client::filesystem::Access;
+use cairn_engine::Metadata;
+use cairn_engine::filesystem::Access;
 
 use super::columns::{Row, Widths};
 use super::syntax::Request;
@@ -160,8 +160,8 @@ mod tests {
     /// The expected line is the output of Hadoop 3.3.6.
     #[test]
     fn formats_are_those_of_hadoop() {
-        let attr = Metadata::from(&cairn_client::fs::Attr {
-            kind: cairn_client::fs::FileKind::File as i32,
+        let attr = Metadata::from(&cairn_engine::fs::Attr {
+            kind: cairn_engine::fs::FileKind::File as i32,
             size: 8,
             mode: 0o644,
             replication: 3,

@@ -1,7 +1,7 @@
 //! `-df`, `-du` and `-count`.
 
 use anyhow::Result;
-use cairn_client::fs::TreeUsage;
+use cairn_engine::fs::TreeUsage;
 
 use super::columns::{size, table};
 use super::syntax::Request;

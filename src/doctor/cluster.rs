@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cairn_client::fs::ClusterStatus;
-use cairn_client::{Error, Probe};
+use cairn_engine::fs::ClusterStatus;
+use cairn_engine::{Error, Probe};
 use cairn_ops::health::{Health, judge as evaluate};
 use cairn_ops::health_code::HealthCode;
 
@@ -130,8 +130,8 @@ pub fn check_cluster(status: &ClusterStatus, findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use cairn_client::ErrorCode;
-    use cairn_client::control::GetLeaderReply;
+    use cairn_engine::ErrorCode;
+    use cairn_engine::control::GetLeaderReply;
 
     use super::*;
 

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use cairn_client::Probe;
+use cairn_engine::Probe;
 use cairn_ops::health_code::HealthCode;
 use clap::{Args, ValueEnum};
 use futures::future::join_all;

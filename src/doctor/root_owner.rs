@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use cairn_client::{Cluster, FileSystem, User};
+use cairn_engine::{Cluster, FileSystem, User};
 use cairn_ops::health_code::HealthCode;
 use nix::unistd;
 

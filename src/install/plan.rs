@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use cairn_authority::enrollment::{checked_addresses, identities};
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_host::tls::Tls;
 use cairn_host::tls::files::CERTIFICATE;
 use nix::sys::stat::{Mode, umask};
@@ -143,12 +143,12 @@ impl Plan {
         Ok(())
     }
 
-    fn client(&self) -> Result<cairn_client::Config> {
-        Ok(cairn_client::Config {
+    fn client(&self) -> Result<cairn_engine::Config> {
+        Ok(cairn_engine::Config {
             namenodes: self.setup.namenodes.clone(),
             machine: client::machine(Some(&self.places.user()))?,
             operation_timeout: ANSWER_TIMEOUT,
-            ..cairn_client::Config::default()
+            ..cairn_engine::Config::default()
         })
     }
 

@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use cairn_client::Cluster;
-use cairn_client::fs::{ClusterStatus, Liveness};
+use cairn_engine::Cluster;
+use cairn_engine::fs::{ClusterStatus, Liveness};
 
 use super::places::{self, Places, SYSTEM_CONFIG};
 use crate::config::File;
@@ -135,7 +135,7 @@ pub fn systemctl(arguments: &[&str]) -> Result<()> {
 }
 
 /// Waits until the leader counts on all `services`.
-pub async fn wait(services: &[Service], client: cairn_client::Config, limit: Duration) -> Result<()> {
+pub async fn wait(services: &[Service], client: cairn_engine::Config, limit: Duration) -> Result<()> {
     let began = Instant::now();
     loop {
         let status = async { Cluster::connect(client.clone()).await?.status().await };
@@ -159,7 +159,7 @@ pub async fn wait(services: &[Service], client: cairn_client::Config, limit: Dur
 
 #[cfg(test)]
 mod tests {
-    use cairn_client::fs::NamenodeInfo;
+    use cairn_engine::fs::NamenodeInfo;
 
     use super::*;
 

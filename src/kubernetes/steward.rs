@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use cairn_client::fs::ClusterStatus;
+use cairn_engine::fs::ClusterStatus;
 use clap::Args;
 
 use super::api::Api;

@@ -9,7 +9,7 @@ use crate::transfer::MAX_INLINE_FILE;
 
 /// Returns the text of `docs/limits.md`.
 fn page() -> String {
-    let client = cairn_client::Config::default();
+    let client = cairn_engine::Config::default();
     format!(
         include_str!("limits.md"),
         name = bytes(limits::MAX_NAME),

@@ -8,7 +8,7 @@ mod glob;
 
 use std::collections::BTreeSet;
 
-use cairn_client::ErrorCode;
+use cairn_engine::ErrorCode;
 use cairn_proto::limits::MAX_PATH;
 use futures::TryStreamExt;
 

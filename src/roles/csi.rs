@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use cairn_client::{Cluster, FileSystem, Protection, User};
 use cairn_csi::{Readiness, controller, mounts, node};
+use cairn_engine::{Cluster, FileSystem, Protection, User};
 use cairn_fuse::{MountOptions, Unmounting};
 use cairn_ops::http::{self, AllowedHosts, StatusSource};
 use cairn_ops::metrics::{MetricsSource, MetricsWriter};

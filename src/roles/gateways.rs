@@ -4,8 +4,8 @@
 use std::net::IpAddr;
 
 use anyhow::Result;
-use cairn_client::Cluster;
-use cairn_client::fs::SessionInfo;
+use cairn_engine::Cluster;
+use cairn_engine::fs::SessionInfo;
 use cairn_proto::limits::MAX_CLIENT_NAME;
 
 use crate::client::host_name;
@@ -24,7 +24,7 @@ pub fn configured<C>(connection: &Connection, section: fn(File) -> Option<C>) ->
 }
 
 /// Adds what a gateway tells clients, which begins with a URL, to the name of its session; a part of it would mislead.
-pub fn announce(client: &mut cairn_client::Config, announcement: &str) {
+pub fn announce(client: &mut cairn_engine::Config, announcement: &str) {
     if client.name.len() + announcement.len() < MAX_CLIENT_NAME {
         client.name += &format!(" {announcement}");
     }

@@ -121,7 +121,7 @@ fn gateway_client(
     connection: Connection,
     namenodes: &[String],
     tls: Option<PathBuf>,
-) -> Result<cairn_client::Config> {
+) -> Result<cairn_engine::Config> {
     let section =
         Connection { namenodes: namenodes.to_vec(), tls: tls_dir(&connection, tls), ..Connection::default() };
     let client = client::settings(role, &connection.merged(&section), None)?;

@@ -1,6 +1,6 @@
 //! The lists of the busiest users and clients.
 
-use cairn_client::fs::{TrafficCounts, TrafficList};
+use cairn_engine::fs::{TrafficCounts, TrafficList};
 
 use crate::commands::sessions::Description;
 use crate::commands::traffic::{cells, limit_text, name_of, users_of};

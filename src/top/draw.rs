@@ -1,6 +1,6 @@
 //! Draws the screen from a sample and the user's selection.
 
-use cairn_client::fs::{AdminState, DatanodeInfo, Event, Liveness};
+use cairn_engine::fs::{AdminState, DatanodeInfo, Event, Liveness};
 use cairn_ops::events::describe;
 use cairn_ops::health::{Health, is_drained, replaced};
 use ratatui::Frame;

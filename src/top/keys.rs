@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use cairn_client::fs::DatanodeInfo;
+use cairn_engine::fs::DatanodeInfo;
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::sample::{Flow, Sample};

@@ -15,8 +15,8 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use cairn_client::Cluster;
-use cairn_client::fs::ClusterStatus;
+use cairn_engine::Cluster;
+use cairn_engine::fs::ClusterStatus;
 use cairn_ops::health::judge;
 use clap::Args;
 use jiff::tz::TimeZone;

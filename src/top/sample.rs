@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cairn_client::fs::{ClusterStatus, IoCounters, LeaderStats};
+use cairn_engine::fs::{ClusterStatus, IoCounters, LeaderStats};
 
 use super::busiest::Busiest;
 
@@ -105,7 +105,7 @@ fn work(now: LeaderStats, then: LeaderStats, elapsed: Duration) -> Option<Work> 
 
 #[cfg(test)]
 mod tests {
-    use cairn_client::fs::{DatanodeInfo, NamenodeInfo};
+    use cairn_engine::fs::{DatanodeInfo, NamenodeInfo};
 
     use super::*;
 

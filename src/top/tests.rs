@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cairn_client::fs::{
+use cairn_engine::fs::{
     AdminState, ClientTraffic, ClusterStatus, CopyInfo, DatanodeInfo, FsStats, IoCounters, LeaderStats,
     Liveness, NamenodeInfo, RepairInfo, TrafficCounts, TrafficList, UserLimit, UserTraffic,
 };

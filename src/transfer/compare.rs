@@ -1,8 +1,8 @@
 //! Decides what has to change, given what both sides have. Asks nobody.
 
-use cairn_client::Metadata;
-use cairn_client::filesystem::rights::Rights;
-use cairn_client::fs::{Cred, FileKind};
+use cairn_engine::Metadata;
+use cairn_engine::filesystem::rights::Rights;
+use cairn_engine::fs::{Cred, FileKind};
 use cairn_proto::acl::Scope;
 
 use super::{Item, Mode, Options};
@@ -100,7 +100,7 @@ fn same_time(one: i64, other: i64) -> bool {
 mod tests {
     use super::Action::{Copy, Keep, SetAttrs};
     use super::*;
-    use cairn_client::{Protection, fs};
+    use cairn_engine::{Protection, fs};
 
     #[test]
     fn only_differences_are_changes() {

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use cairn_client::{Error, Metadata, fs};
+use cairn_engine::{Error, Metadata, fs};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use rustix::fs::SeekFrom::{Data, Hole};
@@ -57,7 +57,7 @@ pub async fn of(side: &Side, attr: fs::Attr, from: u64) -> Result<Content, PathE
 pub async fn share(
     client: &Client,
     original: fs::Attr,
-    file: &cairn_client::File,
+    file: &cairn_engine::File,
     at: u64,
 ) -> Result<u64, Error> {
     let (source, mut offset) = (client.cluster().open(client.cred(), original), 0);

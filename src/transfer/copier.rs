@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::filesystem::rights::{OWNER_ONLY, Rights};
-use cairn_client::{ErrorCode, Protection, fs};
+use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
+use cairn_engine::{ErrorCode, Protection, fs};
 use cairn_proto::path::{by_inode, check_name};
 use futures::FutureExt;
 use futures::future::BoxFuture;

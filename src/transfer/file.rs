@@ -10,10 +10,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_client::filesystem::rights::{Extended, OWNER_ONLY, OWNER_WRITES, Rights};
-use cairn_client::filesystem::{Access, Draft, hidden_name};
-use cairn_client::fs::{self, FileKind};
-use cairn_client::{Error, ErrorCode, Metadata, Protection};
+use cairn_engine::filesystem::rights::{Extended, OWNER_ONLY, OWNER_WRITES, Rights};
+use cairn_engine::filesystem::{Access, Draft, hidden_name};
+use cairn_engine::fs::{self, FileKind};
+use cairn_engine::{Error, ErrorCode, Metadata, Protection};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::task::{block_in_place, spawn_blocking};
 
@@ -349,7 +349,7 @@ impl Copier {
     }
 
     /// Opens a file under a temporary name, cut to the bytes that are known to be there.
-    async fn begin(&self, new: &NewFile<'_>) -> Result<(Draft, cairn_client::File), Error> {
+    async fn begin(&self, new: &NewFile<'_>) -> Result<(Draft, cairn_engine::File), Error> {
         let (client, to) = (&self.client, &new.job.to);
         let draft = match &new.partial {
             Some((place, _)) => Draft::lasting(&client.files, place.node(), to.node()),
@@ -372,7 +372,7 @@ impl Copier {
         &self,
         new: &NewFile<'_>,
         draft: Draft,
-        file: &cairn_client::File,
+        file: &cairn_engine::File,
     ) -> Result<fs::Attr, Error> {
         let made = if self.options.sync { file.sync().await? } else { file.flush().await? };
         let present = Extended::from_iter(new.partial.as_ref().map(|_| (COMPLETE.into(), None)));

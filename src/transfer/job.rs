@@ -2,10 +2,10 @@
 
 use std::os::unix::ffi::OsStrExt;
 
-use cairn_client::ErrorCode;
-use cairn_client::filesystem::rights::{OWNER_ONLY, Rights};
-use cairn_client::filesystem::temporary_name;
-use cairn_client::fs::FileKind;
+use cairn_engine::ErrorCode;
+use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
+use cairn_engine::filesystem::temporary_name;
+use cairn_engine::fs::FileKind;
 use futures::TryStreamExt;
 
 use super::compare::Action;

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use bytes::Bytes;
-use cairn_client::User;
-use cairn_client::filesystem::rights::{Extended, OWNER_ONLY, OWNER_WRITES, Rights};
-use cairn_client::filesystem::temporary_name;
-use cairn_client::fs::{self, FileKind};
+use cairn_engine::User;
+use cairn_engine::filesystem::rights::{Extended, OWNER_ONLY, OWNER_WRITES, Rights};
+use cairn_engine::filesystem::temporary_name;
+use cairn_engine::fs::{self, FileKind};
 use cairn_proto::acl::is_list;
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
@@ -149,7 +149,7 @@ pub fn give(
     let set = |name: &[u8], value: &[u8]| rustix::fs::fsetxattr(file, name, value, XattrFlags::empty());
     if let Some(ns) = mtime_ns {
         file.set_modified(
-            cairn_client::Metadata::from(&fs::Attr { mtime_ns: ns, ..Default::default() }).modified(),
+            cairn_engine::Metadata::from(&fs::Attr { mtime_ns: ns, ..Default::default() }).modified(),
         )?;
     }
     let is = file.metadata()?;

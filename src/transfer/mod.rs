@@ -10,7 +10,7 @@ pub mod overlap;
 mod progress;
 mod side;
 
-use cairn_client::Protection;
+use cairn_engine::Protection;
 
 pub use self::copier::Copier;
 pub use self::job::Job;

@@ -4,7 +4,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use cairn_client::filesystem::Location;
+use cairn_engine::filesystem::Location;
 use cairn_host::mountinfo::{self, MountRecord};
 use cairn_proto::snapshot::SNAPSHOT_DIR_NAME;
 use rustix::fs::{AtFlags, CWD, StatxFlags};

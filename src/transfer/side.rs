@@ -8,10 +8,10 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use cairn_client::filesystem::if_exists;
-use cairn_client::filesystem::rights::{OWNER_ONLY, Rights};
-use cairn_client::fs::{self, FileKind};
-use cairn_client::{Error, ErrorCode, Metadata, Protection};
+use cairn_engine::filesystem::if_exists;
+use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
+use cairn_engine::fs::{self, FileKind};
+use cairn_engine::{Error, ErrorCode, Metadata, Protection};
 use cairn_proto::ROOT_INODE;
 use cairn_proto::snapshot::is_inside;
 use futures::{StreamExt, TryStreamExt};

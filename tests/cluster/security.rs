@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use cairn_client::data::{Hello, OpenChain, Request, Response, StatReplicaRequest, request, response};
-use cairn_client::{ErrorCode, fs as messages};
+use cairn_engine::data::{Hello, OpenChain, Request, Response, StatReplicaRequest, request, response};
+use cairn_engine::{ErrorCode, fs as messages};
 use prost::Message;
 
 use crate::raw_connection::Wire;
@@ -275,7 +275,7 @@ fn a_datanode_wants_to_see_a_capability_for_each_chunk() {
     for chunk in [1, 2, 1 << 40] {
         for capability in [vec![], vec![0; 58], vec![1; 58], vec![1; 10_000]] {
             let capability: bytes::Bytes = capability.into();
-            let read = cairn_client::data::Read {
+            let read = cairn_engine::data::Read {
                 chunk,
                 offset: 0,
                 length: 10,
@@ -289,7 +289,7 @@ fn a_datanode_wants_to_see_a_capability_for_each_chunk() {
             assert_eq!(code(request::Kind::Open(open)), nothing);
         }
     }
-    let list = request::Kind::List(cairn_client::data::ListReplicasRequest { first: 0, limit: 0 });
+    let list = request::Kind::List(cairn_engine::data::ListReplicasRequest { first: 0, limit: 0 });
     assert_eq!(code(list).0, ErrorCode::PermissionDenied);
     // Repair between datanodes works, and reads continue under a new leader.
     cluster.kill("nn1");

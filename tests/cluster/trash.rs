@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use cairn_client::{Config, FileSystem, User};
+use cairn_engine::{Config, FileSystem, User};
 use cairn_host::tls::Tls;
 use serde_json::Value;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use cairn_client::{Cluster, Config};
 use cairn_datanode::namenode_session::LeaderLink;
+use cairn_engine::{Cluster, Config};
 use cairn_host::Env;
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::mutation::Op;

@@ -1,12 +1,7 @@
-//! The client library of CairnFS.
+//! The client's implementation: sessions, caches, delegations, and the read and write paths.
 //!
-//! [`FileSystem`] has the files of a cluster for one user, with the names of `tokio::fs`; [`Admin`] has the cluster
-//! itself. Both stand on a [`Cluster`], the connection, whose own functions take the messages of the wire protocol.
-//! `docs/library.md` is the guide.
-//!
-//! ```no_run
-#![doc = include_str!("../examples/hello.rs")]
-//! ```
+//! The mount, the gateways, the commands and the simulation use this crate. Its interface changes without notice; other
+//! programs use `cairn-client`.
 
 pub mod admin;
 mod allowance;

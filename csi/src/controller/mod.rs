@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_client::{Cluster, Protection};
+use cairn_engine::{Cluster, Protection};
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tonic::service::Routes;

@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use cairn_client::ErrorCode;
-use cairn_client::filesystem::if_exists;
+use cairn_engine::ErrorCode;
+use cairn_engine::filesystem::if_exists;
 use tonic::Status;
 
 use super::store::{DATA, Store};

@@ -10,9 +10,9 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use cairn_client::filesystem::{Location, if_exists};
-use cairn_client::fs::mutation::Op;
-use cairn_client::{Cluster, ErrorCode, FileSystem, Protection, User, fs};
+use cairn_engine::filesystem::{Location, if_exists};
+use cairn_engine::fs::mutation::Op;
+use cairn_engine::{Cluster, ErrorCode, FileSystem, Protection, User, fs};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
@@ -56,7 +56,7 @@ pub struct Store {
 }
 
 impl Store {
-    pub async fn open(cluster: &Cluster, root: &str, copy: CopyTree) -> cairn_client::Result<Store> {
+    pub async fn open(cluster: &Cluster, root: &str, copy: CopyTree) -> cairn_engine::Result<Store> {
         let files = FileSystem::new(cluster, &User::root()).with_umask(0);
         if !files.try_exists(root).await? {
             files.mkdir(root, 0o755, true).await?;
@@ -133,23 +133,23 @@ impl Store {
     }
 
     /// Makes a draft the volume. `Exists`: another one has become it.
-    pub async fn install(&self, id: &str, draft: &Path, record: &Record) -> cairn_client::Result<()> {
+    pub async fn install(&self, id: &str, draft: &Path, record: &Record) -> cairn_engine::Result<()> {
         let (from, to) = (Some(node(draft)?), Some(node(self.data(id))?));
         let rename = fs::Rename { from, to, mode: fs::RenameMode::NoReplace.into() };
         self.record_after(Op::Rename(rename), id, record).await
     }
 
-    pub async fn set_record(&self, id: &str, record: &Record) -> cairn_client::Result<()> {
+    pub async fn set_record(&self, id: &str, record: &Record) -> cairn_engine::Result<()> {
         self.files.cluster().set_xattr(self.files.cred(), self.recording(id, record)?).await
     }
 
     /// Applies a mutation and sets the record: both, or none.
-    async fn record_after(&self, first: Op, id: &str, record: &Record) -> cairn_client::Result<()> {
+    async fn record_after(&self, first: Op, id: &str, record: &Record) -> cairn_engine::Result<()> {
         let both = vec![first, Op::SetXattr(self.recording(id, record)?)];
         self.files.cluster().transact(self.files.cred(), Vec::new(), both).await.map(drop)
     }
 
-    fn recording(&self, id: &str, record: &Record) -> cairn_client::Result<fs::SetXattr> {
+    fn recording(&self, id: &str, record: &Record) -> cairn_engine::Result<fs::SetXattr> {
         let value =
             serde_json::to_vec(record).map_err(|error| ErrorCode::Invalid.because(error.to_string()))?;
         let at = Some(node(self.home(id))?);
@@ -168,17 +168,17 @@ impl Store {
         }
     }
 
-    pub async fn usage(&self, directory: &Path) -> cairn_client::Result<fs::Usage> {
+    pub async fn usage(&self, directory: &Path) -> cairn_engine::Result<fs::Usage> {
         self.files.cluster().usage(self.files.cred(), node(directory)?).await
     }
 
-    pub async fn set_quota(&self, directory: &Path, bytes: u64) -> cairn_client::Result<fs::TreeUsage> {
+    pub async fn set_quota(&self, directory: &Path, bytes: u64) -> cairn_engine::Result<fs::TreeUsage> {
         let quota = fs::SetQuota { at: Some(node(directory)?), max_bytes: Some(bytes), ..Default::default() };
         self.files.cluster().set_quota(self.files.cred(), quota).await
     }
 
     /// Returns the room for files with a policy, else with that of the root.
-    pub async fn room(&self, policy: Option<Protection>) -> cairn_client::Result<Room> {
+    pub async fn room(&self, policy: Option<Protection>) -> cairn_engine::Result<Room> {
         let (stats, root) = (self.files.cluster().fs_stats().await?, self.files.metadata(&self.root).await?);
         let policy = policy.unwrap_or(root.policy()).for_files(stats.default_replication);
         let mut room =
@@ -192,6 +192,6 @@ impl Store {
     }
 }
 
-fn node(path: impl AsRef<Path>) -> cairn_client::Result<fs::NodeRef> {
+fn node(path: impl AsRef<Path>) -> cairn_engine::Result<fs::NodeRef> {
     Location::from(path.as_ref()).node()
 }

@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use cairn_client::filesystem::if_exists;
-use cairn_client::{ErrorCode, Protection};
+use cairn_engine::filesystem::if_exists;
+use cairn_engine::{ErrorCode, Protection};
 use tonic::Status;
 
 use super::snapshots::FOR_CLONE;
@@ -96,7 +96,7 @@ impl Store {
     }
 
     /// Gives a draft its attributes and its quota. Returns the bytes that count against that.
-    async fn furnish(&self, draft: &Path, record: &Record) -> cairn_client::Result<u64> {
+    async fn furnish(&self, draft: &Path, record: &Record) -> cairn_engine::Result<u64> {
         let Parameters { mode, uid, gid, .. } = record.parameters;
         if uid.or(gid).is_some() {
             self.files.set_owner(draft, uid, gid).await?;

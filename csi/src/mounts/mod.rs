@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
-use cairn_client::{Cluster, FileSystem, User};
+use cairn_engine::{Cluster, FileSystem, User};
 use cairn_host::fd_passing;
 use cairn_host::keeper::Keeper;
 use cairn_host::sd_notify::Stored;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use cairn_client::{ErrorCode, FileSystem};
+use cairn_engine::{ErrorCode, FileSystem};
 use cairn_host::sd_notify::Stored;
 use tonic::Status;
 

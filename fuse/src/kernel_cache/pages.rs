@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use cairn_client::File;
+use cairn_engine::File;
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::LOAN;
+use cairn_engine::LOAN;
 use cairn_proto::fs::Attr;
 use cairn_proto::snapshot::{is_inside, parts};
 

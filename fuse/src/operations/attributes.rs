@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use cairn_client::File;
+use cairn_engine::File;
 use cairn_proto::fs::{Attr, Cred, FileKind, SetAttr};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
-use cairn_client::{File, Handle};
+use cairn_engine::{File, Handle};
 use cairn_proto::fs::{Attr, CreateFile};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};

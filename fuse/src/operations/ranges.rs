@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use cairn_client::File;
+use cairn_engine::File;
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::{ErrorCode, Result};
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use cairn_client::File;
+use cairn_engine::File;
 use cairn_proto::fs::{FsStats, GetLayout, Layout, answer, query};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;

@@ -105,7 +105,7 @@ fn begin(
             drop(request);
         }
     };
-    serve(runtime, cairn_client::for_user(header.caller.uid, executed), || {
+    serve(runtime, cairn_engine::for_user(header.caller.uid, executed), || {
         let Header { unique, caller, .. } = header;
         let guard = mount.interrupts.register(unique, caller.pid, effect, signal);
         if is_close {

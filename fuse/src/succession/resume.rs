@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, Handle};
+use cairn_engine::{Cluster, Handle};
 use cairn_host::sd_notify::Stored;
 use cairn_proto::{Error, ErrorCode, Result};
 use futures::{StreamExt, TryStreamExt};

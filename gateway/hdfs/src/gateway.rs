@@ -1,6 +1,6 @@
 //! What the servers of a gateway share.
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_gateway::process::Process;
 use cairn_ops::http::StatusSource;
 use cairn_proto::Result;
@@ -34,7 +34,7 @@ pub struct Gateway {
 
 impl Gateway {
     /// Connects to the cluster, and loads what all gateways share.
-    pub async fn connect(config: Config, client: cairn_client::Config, process: Process) -> Result<Gateway> {
+    pub async fn connect(config: Config, client: cairn_engine::Config, process: Process) -> Result<Gateway> {
         let cluster = Cluster::connect(client).await?;
         Ok(Gateway {
             users: Users::load(&cluster, &config).await?,

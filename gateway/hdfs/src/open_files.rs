@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use cairn_client::{Cluster, File};
+use cairn_engine::{Cluster, File};
 use cairn_proto::Result;
 use cairn_proto::fs::{Attr, Cred};
 use parking_lot::Mutex;

@@ -24,7 +24,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Runs a gateway until `shutdown` turns true. `client` is the configuration for its connection to the cluster.
 pub fn run(
     config: Config,
-    client: cairn_client::Config,
+    client: cairn_engine::Config,
     shutdown: watch::Receiver<bool>,
 ) -> BoxFuture<'static, Result<()>> {
     // Boxed, so that the servers are compiled with this crate: see `profile.release` in the workspace's manifest.
@@ -33,7 +33,7 @@ pub fn run(
 
 async fn serve(
     mut config: Config,
-    client: cairn_client::Config,
+    client: cairn_engine::Config,
     shutdown: watch::Receiver<bool>,
 ) -> Result<()> {
     config.check()?;

@@ -3,8 +3,8 @@
 //! A key is an empty file in a hidden directory, and belongs to the user who owns the file. The secret is an attribute of
 //! the file that only root can read and set, so nobody makes a key for another user.
 
-use cairn_client::FileSystem;
-use cairn_client::filesystem::if_exists;
+use cairn_engine::FileSystem;
+use cairn_engine::filesystem::if_exists;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{CreateFile, FileKind};
 use cairn_proto::{ErrorCode, Result};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use cairn_client::for_user;
+use cairn_engine::for_user;
 use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result};
 

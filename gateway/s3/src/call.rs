@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cairn_client::{FileSystem, User};
+use cairn_engine::{FileSystem, User};
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{ExpectedInode, outcome};
 use http::HeaderMap;

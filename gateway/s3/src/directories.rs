@@ -6,7 +6,7 @@
 
 use std::sync::atomic::Ordering;
 
-use cairn_client::filesystem::Location;
+use cairn_engine::filesystem::Location;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, Cred, Mkdir, Rmdir};
 use cairn_proto::limits::MAX_TRANSACTION;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::filesystem::if_exists;
+use cairn_engine::filesystem::if_exists;
 use cairn_gateway::user_table::Table;
 use futures::StreamExt;
 use s3s::StdError;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::{Cluster, FileSystem, User};
+use cairn_engine::{Cluster, FileSystem, User};
 use cairn_gateway::content::ContentReader;
 use cairn_gateway::port::{bind, listen, load_certificate};
 use cairn_gateway::process::{Process, disconnect};
@@ -51,7 +51,7 @@ pub struct Gateway {
 /// Runs a gateway until `shutdown` turns true. `client` is the configuration for its connection to the cluster.
 pub fn run(
     config: Config,
-    client: cairn_client::Config,
+    client: cairn_engine::Config,
     shutdown: watch::Receiver<bool>,
 ) -> BoxFuture<'static, Result<()>> {
     // Boxed, so that the servers are compiled with this crate: see `profile.release` in the workspace's manifest.
@@ -60,7 +60,7 @@ pub fn run(
 
 async fn serve(
     mut config: Config,
-    client: cairn_client::Config,
+    client: cairn_engine::Config,
     shutdown: watch::Receiver<bool>,
 ) -> Result<()> {
     config.check()?;
@@ -94,7 +94,7 @@ async fn serve(
     disconnect(&gateway.cluster).await
 }
 
-async fn connect(config: Config, client: cairn_client::Config, process: Process) -> Result<Gateway> {
+async fn connect(config: Config, client: cairn_engine::Config, process: Process) -> Result<Gateway> {
     let cluster = Cluster::connect(client).await?;
     let mut is_reported = false;
     while !cluster.supports_transactions().await {

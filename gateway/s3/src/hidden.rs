@@ -3,7 +3,7 @@
 //! Every user may create names among the uploads and change only their own, as in `/tmp`: a gateway does everything for a
 //! user with that user's rights.
 
-use cairn_client::FileSystem;
+use cairn_engine::FileSystem;
 use cairn_proto::Result;
 
 /// The directory with the others.

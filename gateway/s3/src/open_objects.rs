@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::{Cluster, File};
+use cairn_engine::{Cluster, File};
 use cairn_proto::fs::{Attr, Cred};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};

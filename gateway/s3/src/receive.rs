@@ -5,7 +5,7 @@ use std::ops::Range;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use cairn_client::File;
+use cairn_engine::File;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, CreateFile, Cred, NodeRef};
 use cairn_proto::protection::Protection;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cairn_client::FileSystem;
-use cairn_client::filesystem::if_exists;
+use cairn_engine::FileSystem;
+use cairn_engine::filesystem::if_exists;
 use cairn_proto::Result;
 use cairn_proto::fs::{Attr, FileKind};
 use futures::{TryFutureExt as _, TryStreamExt};

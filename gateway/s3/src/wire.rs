@@ -2,7 +2,7 @@
 //! along, which would else cost a request for each file.
 
 use bytes::Bytes;
-use cairn_client::FileSystem;
+use cairn_engine::FileSystem;
 use cairn_proto::Result;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{self, Attr, ExpectedInode, NodeRef};

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use cairn_client::Metadata;
-use cairn_client::filesystem::if_exists;
+use cairn_engine::Metadata;
+use cairn_engine::filesystem::if_exists;
 
 use crate::client::Client;
 use crate::path_error::{At, PathError};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::slice::Iter;
 
-use cairn_client::{FileType, Metadata};
+use cairn_engine::{FileType, Metadata};
 
 use crate::paths::ClusterPath;
 use crate::pattern::Glob;

@@ -176,7 +176,7 @@ fn number(rest: &mut &[u8], radix: u32, most: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use cairn_client::fs::Attr;
+    use cairn_engine::fs::Attr;
 
     use super::*;
     use crate::paths::ClusterPath;

@@ -5,7 +5,7 @@ use std::iter::Peekable;
 use std::os::unix::ffi::OsStrExt;
 use std::slice::Iter;
 
-use cairn_client::FileType;
+use cairn_engine::FileType;
 
 use super::expression::{Action, Bits, Compared, DAY_NS, Expression, MINUTE_NS, Time};
 use super::format::Format;
@@ -338,7 +338,7 @@ fn bits(text: &str) -> Result<Bits, Usage> {
 mod tests {
     use super::super::expression::{Found, References};
     use super::*;
-    use cairn_client::fs::Attr;
+    use cairn_engine::fs::Attr;
 
     const NOW: i64 = 100 * DAY_NS as i64;
 
@@ -371,7 +371,7 @@ mod tests {
     #[test]
     fn tests_mean_what_find_means() {
         let attr = Attr {
-            kind: cairn_client::fs::FileKind::File as i32,
+            kind: cairn_engine::fs::FileKind::File as i32,
             size: (10 << 20) + 1,
             mode: 0o644,
             uid: 7,

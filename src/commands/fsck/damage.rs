@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cairn_client::fs::{ChunkInfo, ChunkState, Extent, Liveness};
-use cairn_client::{FileType, Metadata};
+use cairn_engine::fs::{ChunkInfo, ChunkState, Extent, Liveness};
+use cairn_engine::{FileType, Metadata};
 use cairn_proto::redundancy::Redundancy;
 
 /// State of a chunk that files refer to.
@@ -204,7 +204,7 @@ impl CheckResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_client::fs::{PlacedPart, ReplicaInfo};
+    use cairn_engine::fs::{PlacedPart, ReplicaInfo};
 
     fn chunk(replicas: &[(Liveness, bool)]) -> ChunkInfo {
         let replicas = replicas.iter().zip(1..).map(|(&(liveness, bad), node)| ReplicaInfo {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cairn_client::fs::{ChunkInfo, ChunkState};
+use cairn_engine::fs::{ChunkInfo, ChunkState};
 use cairn_proto::coding::Coding;
 
 use super::damage::{CheckResult, DamagedRanges, Seen, Tally};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
-use cairn_client::data::ListReplicasReply;
-use cairn_client::fs::{self, ChunkState, FsckNodeReply, Liveness};
+use cairn_engine::data::ListReplicasReply;
+use cairn_engine::fs::{self, ChunkState, FsckNodeReply, Liveness};
 
 use super::findings::{Find, Found, Garbage};
 use crate::client::Client;
@@ -158,8 +158,8 @@ pub async fn records(
 
 #[cfg(test)]
 mod tests {
-    use cairn_client::data::ListedReplica;
-    use cairn_client::fs::PlacedReplica;
+    use cairn_engine::data::ListedReplica;
+    use cairn_engine::fs::PlacedReplica;
 
     use super::*;
 

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Result, bail};
-use cairn_client::filesystem::Location;
-use cairn_client::{ErrorCode, fs};
+use cairn_engine::filesystem::Location;
+use cairn_engine::{ErrorCode, fs};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
@@ -204,7 +204,7 @@ impl Check {
         let damage = match self.file(entry, lists).await {
             Ok(damage) => damage,
             // The file was deleted meanwhile.
-            Err(error) if error.code == cairn_client::ErrorCode::Stale => return Ok(String::new()),
+            Err(error) if error.code == cairn_engine::ErrorCode::Stale => return Ok(String::new()),
             Err(error) => return self.unreadable(entry.path.fails(error)),
         };
         let mut lines = String::new();
@@ -225,7 +225,7 @@ impl Check {
     }
 
     /// Checks the extents of a file, a page at a time. Returns the damaged ranges.
-    async fn file(&self, entry: &Entry, lists: bool) -> cairn_client::Result<Vec<DamagedRanges>> {
+    async fn file(&self, entry: &Entry, lists: bool) -> cairn_engine::Result<Vec<DamagedRanges>> {
         let at = Location::from(&entry.attr).node()?;
         let (mut damage, mut offset) = (FileDamage::default(), 0);
         loop {

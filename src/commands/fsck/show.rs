@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use cairn_client::Metadata;
-use cairn_client::fs::{ChunkInfo, ClusterStatus, Extent, Liveness};
+use cairn_engine::Metadata;
+use cairn_engine::fs::{ChunkInfo, ClusterStatus, Extent, Liveness};
 use cairn_ops::health::repair_obstacle;
 use serde_json::{Value, json};
 
@@ -49,7 +49,7 @@ pub fn extent_line(extent: &Extent, chunk: Option<&ChunkInfo>, state: State, arg
         line += &format!(" bad={}", bad(chunk));
     }
     if args.locations || args.racks {
-        let place = |replica: &cairn_client::fs::ReplicaInfo| {
+        let place = |replica: &cairn_engine::fs::ReplicaInfo| {
             let mut place = if args.racks { format!("/{}/", replica.rack) } else { String::new() };
             place += &format!("{}({})", replica.address, replica.node);
             if replica.bad {

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail};
-use cairn_client::{Error, ErrorCode, fs};
+use cairn_engine::{Error, ErrorCode, fs};
 use cairn_host::disk;
 use cairn_namenode::backup::old_group::newest_incarnation;
 use cairn_namenode::backup::restore::{NewGroup, Restored, resume};

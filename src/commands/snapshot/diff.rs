@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use cairn_client::{Change, TreeEntry, TreeState};
+use cairn_engine::{Change, TreeEntry, TreeState};
 use cairn_proto::ErrorCode;
 use clap::Args;
 use serde_json::{Value, json};
@@ -153,7 +153,7 @@ fn value(change: &Line) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use cairn_client::{FileType, Metadata};
+    use cairn_engine::{FileType, Metadata};
 
     use super::*;
 

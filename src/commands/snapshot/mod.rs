@@ -7,7 +7,7 @@ pub use diff::{Diff, diff};
 pub use restore::{Restore, restore};
 
 use anyhow::{Result, anyhow};
-use cairn_client::{ErrorCode, Metadata, fs};
+use cairn_engine::{ErrorCode, Metadata, fs};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 

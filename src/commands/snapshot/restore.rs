@@ -3,7 +3,7 @@
 //! Restored files share the chunks of those in the snapshot: no data is moved. Unchanged files are skipped.
 
 use anyhow::Result;
-use cairn_client::ErrorCode;
+use cairn_engine::ErrorCode;
 use clap::Args;
 
 use super::top;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_fuse::{MountHandle, MountOptions};
 use cairn_host::sd_notify;
 use cairn_host::tls::Tls;
@@ -46,7 +46,7 @@ fn client_config(
     connection: &Connection,
     options: &MountOptions,
     other_options: &OtherOptions,
-) -> Result<cairn_client::Config> {
+) -> Result<cairn_engine::Config> {
     let mut config = client::settings("mount", connection, None)?;
     let tls = config.machine.tls.clone();
     config.delegate = options.delegates() && acts_for_all(tls.as_ref(), options)?;
@@ -78,7 +78,7 @@ fn listen(keeping: Keeping) -> Result<(watch::Receiver<bool>, Option<Signal>)> {
     })
 }
 
-async fn mount_anew(config: cairn_client::Config, options: MountOptions) -> Result<(Cluster, MountHandle)> {
+async fn mount_anew(config: cairn_engine::Config, options: MountOptions) -> Result<(Cluster, MountHandle)> {
     let cluster = client::connect_with(config).await?;
     let known = cluster.clone();
     tokio::spawn(async move {
@@ -166,7 +166,7 @@ async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
     }
     let committed = cluster.flush().await.map_err(|error| anyhow!("{error}"));
     let closed = cluster.close().await;
-    let is_loss = closed.as_ref().is_err_and(|error| error.code == cairn_client::ErrorCode::Io);
+    let is_loss = closed.as_ref().is_err_and(|error| error.code == cairn_engine::ErrorCode::Io);
     let closed = closed.map_err(|error| anyhow!("{error}"));
     if let Ok(control) = control {
         let mut results = [&ended, &committed].into_iter().chain(is_loss.then_some(&closed));

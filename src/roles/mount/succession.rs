@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use cairn_client::{Cluster, ErrorCode};
+use cairn_engine::{Cluster, ErrorCode};
 use cairn_fuse::{Inheritance, KEPT_FILES, MountHandle, MountOptions};
 use cairn_host::sd_notify::{self, Stored};
 use serde::{Deserialize, Serialize};
@@ -71,7 +71,7 @@ pub fn inheritance() -> Option<Inheritance> {
 /// Goes on with an inherited mount. Its programs wait for as long as the cluster does not answer.
 pub async fn resume(
     inheritance: Inheritance,
-    config: cairn_client::Config,
+    config: cairn_engine::Config,
     options: MountOptions,
 ) -> Result<(Cluster, MountHandle)> {
     let cluster = until_answered(&inheritance, || Cluster::connect(config.clone())).await?;
@@ -82,7 +82,7 @@ pub async fn resume(
 
 async fn until_answered<T, F>(inheritance: &Inheritance, call: impl Fn() -> F) -> Result<T>
 where
-    F: Future<Output = cairn_client::Result<T>>,
+    F: Future<Output = cairn_engine::Result<T>>,
 {
     let unmounted = || async {
         while !inheritance.is_unmounted() {
@@ -190,7 +190,7 @@ impl Terms {
 }
 
 /// Returns the holder of the client's certificate.
-pub fn owner(config: &cairn_client::Config) -> Option<String> {
+pub fn owner(config: &cairn_engine::Config) -> Option<String> {
     config.machine.tls.as_ref().map(|tls| tls.own().to_string())
 }
 
@@ -200,7 +200,7 @@ pub fn trial() -> Result<Option<Terms>> {
 }
 
 /// Fails unless the configuration leads to the same cluster as the same user, and that accepts this client.
-pub async fn try_out(config: cairn_client::Config, terms: &Terms) -> Result<()> {
+pub async fn try_out(config: cairn_engine::Config, terms: &Terms) -> Result<()> {
     if owner(&config) != terms.owner {
         bail!(
             "the configuration names the certificate of another user now, who cannot have the mount's locks"

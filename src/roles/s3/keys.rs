@@ -4,8 +4,8 @@ use std::io::Write;
 use std::net::IpAddr;
 
 use anyhow::{Result, anyhow, bail};
-use cairn_client::filesystem::if_exists;
-use cairn_client::{ErrorCode, FileSystem, User};
+use cairn_engine::filesystem::if_exists;
+use cairn_engine::{ErrorCode, FileSystem, User};
 use cairn_gateway::user_table;
 use cairn_s3::{Config, access_key};
 use clap::{Args, Subcommand};

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, Config, Error, ErrorCode, File, fs};
+use cairn_engine::{Cluster, Config, Error, ErrorCode, File, fs};
 use cairn_proto::ROOT_INODE;
 use tokio::runtime::Runtime;
 

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use cairn_client::fs;
+use cairn_engine::fs;
 use cairn_host::tls::Tls;
 use serde_json::Value;
 
@@ -60,11 +60,11 @@ fn close(cluster: &Cluster, path: &'static str) -> anyhow::Result<()> {
     let status: Value = serde_json::from_str(&cluster.cluster_verb(&["status", "--json"]))?;
     let namenode = status["nodes"].as_array().into_iter().flatten().filter(|node| node["name"] == "nn1");
     let namenodes = namenode.filter_map(|node| node["address"].as_str().map(String::from)).collect();
-    let mut config = cairn_client::Config { namenodes, ..Default::default() };
+    let mut config = cairn_engine::Config { namenodes, ..Default::default() };
     config.machine.tls = over_tls().then(|| Tls::load(&cluster.dir().join("ca/users/client")).unwrap());
     let at = Some(fs::NodeRef { inode: 1, path: path.into() });
     tokio::runtime::Runtime::new()?.block_on(async {
-        let client = cairn_client::Cluster::connect(config).await?;
+        let client = cairn_engine::Cluster::connect(config).await?;
         client
             .set_attr(&fs::Cred::default(), fs::SetAttr { at, mode: Some(0o600), ..Default::default() })
             .await?;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use cairn_client::{Config, FileSystem, User};
+use cairn_engine::{Config, FileSystem, User};
 use cairn_host::tls::Tls;
 use serde_json::Value;
 

@@ -357,7 +357,7 @@ mod tests {
     #[test]
     fn an_error_in_a_log_is_named_after_its_event() {
         let log =
-            "12:00 WARN cairn: slow\n12:01 ERROR cairn_client::queue: a change is lost: inode 7 is gone\n";
+            "12:00 WARN cairn: slow\n12:01 ERROR cairn_engine::queue: a change is lost: inode 7 is gone\n";
         assert_eq!(logged_error("mount", log).unwrap().name, "log:a-change-is-lost");
         assert_eq!(logged_error("mount", "thread 'x' panicked at a.rs:1").unwrap().name, "log:panic");
         assert_eq!(logged_error("mount", "12:00 WARN cairn: slow"), None);

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, File, Result, fs};
+use cairn_engine::{Cluster, File, Result, fs};
 
 use crate::client::{Setup, at, config, directory, root};
 use crate::event;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, ErrorCode, Result, fs};
+use cairn_engine::{Cluster, ErrorCode, Result, fs};
 use cairn_host::Env;
 use cairn_proto::limits::BACKUPS;
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_host::Env;
 use cairn_host::disk::simulated::SimulatedDisk;
 

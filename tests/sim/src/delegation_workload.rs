@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, Error, ErrorCode, File, Result, fs};
+use cairn_engine::{Cluster, Error, ErrorCode, File, Result, fs};
 use cairn_host::Env;
 use cairn_proto::ROOT_INODE;
 use cairn_proto::limits::DELEGATED_TREES;

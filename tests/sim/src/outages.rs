@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, ErrorCode, File, Result, fs};
+use cairn_engine::{Cluster, ErrorCode, File, Result, fs};
 use cairn_host::Env;
 
 use crate::client::{at, config, root};

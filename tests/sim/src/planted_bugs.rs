@@ -1,4 +1,4 @@
-//! Checks that the patches in `sim/mutations`, which plant bugs, still apply. Otherwise only `just mutations`
+//! Checks that the patches in `tests/sim/mutations`, which plant bugs, still apply. Otherwise only `just mutations`
 //! would notice.
 
 use std::fs;
@@ -33,7 +33,7 @@ fn each_patch_applies_to_the_code() {
         let hunks = expected(&fs::read_to_string(&path).unwrap());
         assert!(!hunks.is_empty(), "{}", path.display());
         for (file, before) in hunks {
-            let source = fs::read_to_string(here.join("..").join(&file)).unwrap();
+            let source = fs::read_to_string(here.join("../..").join(&file)).unwrap();
             assert!(source.contains(&before), "{}: not in {file}:\n{before}", path.display());
         }
     }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_client::control::MembershipRequest;
-use cairn_client::control::membership_request::Action;
-use cairn_client::{Cluster, Config, Result};
+use cairn_engine::control::MembershipRequest;
+use cairn_engine::control::membership_request::Action;
+use cairn_engine::{Cluster, Config, Result};
 use cairn_proto::limits::FEATURE_LEVEL;
 
 use crate::event;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_client::Locked;
+use cairn_engine::Locked;
 use cairn_proto::fs::{LockConflict, LockKind, LockMode, LockRange, SetLock};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{Error, ErrorCode, Result, lock};

@@ -1,7 +1,7 @@
 //! The key with which all gateways of a cluster sign tokens.
 
 use bytes::Bytes;
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_proto::fs::{Cred, SetXattr, XattrMode};
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
 

@@ -9,7 +9,7 @@ mod key;
 mod peers;
 mod token;
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_proto::Result;
 use cairn_proto::fs::Attr;
 

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::Cred;
 use cairn_proto::limits::MAX_FILE_SIZE;

@@ -1,6 +1,6 @@
 //! Access control lists.
 
-use cairn_client::Metadata;
+use cairn_engine::Metadata;
 use cairn_proto::acl::{Entries, Scope, Tag};
 
 use super::Hdfs;

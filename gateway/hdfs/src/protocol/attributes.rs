@@ -1,6 +1,6 @@
 //! Permission, owner, times and replication.
 
-use cairn_client::Metadata;
+use cairn_engine::Metadata;
 use cairn_proto::fs::{Cred, FileKind, NodeRef, SetAttr};
 use cairn_proto::limits::MAX_REPLICATION;
 use cairn_proto::{Error, ErrorCode};

@@ -1,6 +1,6 @@
 //! Deleting names. A tree disappears in one step, whatever is in it.
 
-use cairn_client::filesystem::RemoveError;
+use cairn_engine::filesystem::RemoveError;
 use cairn_proto::ErrorCode;
 
 use super::Hdfs;

@@ -3,8 +3,8 @@
 //! Datanodes code files after they are written. So clients write and read whole blocks, and learn of a policy only by these
 //! calls: in a status or with the locations of blocks, it would make them use stripes.
 
-use cairn_client::filesystem::Location;
-use cairn_client::{FileSystem, Metadata, Protection, User};
+use cairn_engine::filesystem::Location;
+use cairn_engine::{FileSystem, Metadata, Protection, User};
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::Attr;
 use cairn_proto::{Error, ErrorCode, safe_mode, snapshot};

@@ -7,7 +7,7 @@ mod lease;
 mod pipeline;
 mod read;
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, Cred, FileKind, NodeRef};
 

@@ -19,7 +19,7 @@ pub mod storage_policy;
 mod summary;
 pub mod xattr;
 
-use cairn_client::{Cluster, FileSystem, User};
+use cairn_engine::{Cluster, FileSystem, User};
 use cairn_proto::fs::Cred;
 
 use crate::gateway::Gateway;

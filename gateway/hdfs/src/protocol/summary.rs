@@ -1,7 +1,7 @@
 //! Content summaries: what lies below a directory.
 
-use cairn_client::Metadata;
-use cairn_client::filesystem::Location;
+use cairn_engine::Metadata;
+use cairn_engine::filesystem::Location;
 use cairn_proto::fs::{Attr, FileKind};
 use cairn_proto::{ROOT_INODE, snapshot};
 use futures::StreamExt;

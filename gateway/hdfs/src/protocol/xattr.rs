@@ -1,6 +1,6 @@
 //! Extended attributes.
 
-use cairn_client::Metadata;
+use cairn_engine::Metadata;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{SetXattr, XattrMode};
 use cairn_proto::limits::{MAX_NAME, MAX_XATTR_VALUE};

@@ -43,7 +43,7 @@ pub async fn run(gateway: &Gateway, retries: &Retries, caller: Caller, call: &Ca
         let done = AssertUnwindSafe(perform(gateway, caller, call, method)).catch_unwind().await;
         done.unwrap_or_else(|panic| Err(panicked(&call.method, &*panic)))
     };
-    let result = request.scope(cairn_client::for_user(uid, retries.once(call, work))).await;
+    let result = request.scope(cairn_engine::for_user(uid, retries.once(call, work))).await;
     let took = began.elapsed();
     metrics.record(result.is_ok(), took);
     trace::finished(request, metrics.name, took, result.is_err());

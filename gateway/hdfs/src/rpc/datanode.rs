@@ -1,6 +1,6 @@
 //! HDFS's `ClientDatanodeProtocol`: the part of it that clients use for files that are being written.
 
-use cairn_client::fs::Cred;
+use cairn_engine::fs::Cred;
 
 use crate::blocks::BlockId;
 use crate::exception::{At, Exception, Result};

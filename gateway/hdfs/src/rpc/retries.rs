@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_proto::limits::CALL_KEEP_SECONDS;
 use parking_lot::Mutex;
 use prost::Message;

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_gateway::user_table::{DERIVED, Table, User, check_name, number};
 use cairn_proto::fs::Cred;
 use cairn_proto::{ErrorCode, Result};

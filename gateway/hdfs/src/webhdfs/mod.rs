@@ -145,7 +145,7 @@ impl WebServer {
                 _ => changes::apply(Hdfs::new(&self.gateway, &caller), request).await,
             }
         };
-        let result = id.scope(cairn_client::for_user(caller.cred.uid, operation)).await;
+        let result = id.scope(cairn_engine::for_user(caller.cred.uid, operation)).await;
         let took = began.elapsed();
         // Names that clients make up must not fill the memory.
         let is_known = !matches!(&result, Err(exception) if *exception == request.unknown_operation());

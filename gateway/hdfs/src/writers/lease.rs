@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use cairn_client::{Cluster, Locked};
+use cairn_engine::{Cluster, Locked};
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{
     Attr, CommitExtents, Cred, FileCommit, LockConflict, LockHolder, LockKind, LockMode, LockRange, SetLock,

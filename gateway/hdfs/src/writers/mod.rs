@@ -13,7 +13,7 @@ mod writer;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_proto::fs::{Attr, LockConflict};
 use cairn_proto::{Error, ErrorCode};
 use futures::StreamExt;

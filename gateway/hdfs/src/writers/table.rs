@@ -5,7 +5,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::{Writer, closed};

@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use cairn_client::{Cluster, File};
+use cairn_engine::{Cluster, File};
 use cairn_proto::fs::{Attr, Cred};
 use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::{Mutex, MutexGuard, RwLock};

@@ -1,7 +1,7 @@
 //! S3's own access control lists. Modes decide here, so only those of its canned lists are taken that a mode can express.
 
-use cairn_client::filesystem::Access;
-use cairn_client::{FileSystem, User};
+use cairn_engine::filesystem::Access;
+use cairn_engine::{FileSystem, User};
 use cairn_proto::acl;
 use cairn_proto::fs::SetAttr;
 use cairn_proto::fs::mutation::Op;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use cairn_client::FileSystem;
-use cairn_client::filesystem::Access;
+use cairn_engine::FileSystem;
+use cairn_engine::filesystem::Access;
 use cairn_proto::acl::{self, Acl};
 use cairn_proto::fs::{Attr, Cred, FileKind, NodeRef};
 use cairn_proto::path::by_inode;

@@ -6,8 +6,8 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown, symlink};
 use std::process::Command;
 
-use cairn_client::FileSystem;
-use cairn_client::filesystem::{AclEntries, AclScope, AclTag};
+use cairn_engine::FileSystem;
+use cairn_engine::filesystem::{AclEntries, AclScope, AclTag};
 use futures::TryStreamExt;
 
 use super::model::{Outcome, Refusal, Value};
@@ -113,7 +113,7 @@ pub fn mount(caller: &Caller, operation: &Operation, whole: impl Fn(&Path) -> St
 /// Does an operation through the library. `whole` returns the path in the cluster.
 pub async fn library(files: &FileSystem, operation: &Operation, whole: impl Fn(&Path) -> String) -> Outcome {
     let open =
-        async |path| cairn_client::filesystem::OpenOptions::new().write(true).open(files, whole(path)).await;
+        async |path| cairn_engine::filesystem::OpenOptions::new().write(true).open(files, whole(path)).await;
     let work = async {
         match operation {
             Operation::Put(path, data) => files.write(whole(path), data.bytes()).await?,

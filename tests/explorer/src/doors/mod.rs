@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use cairn_client::{Admin, Config, FileSystem, Protection, User};
+use cairn_engine::{Admin, Config, FileSystem, Protection, User};
 use serde_json::Value as Json;
 use tokio::runtime::Runtime;
 
@@ -108,7 +108,7 @@ impl Doors {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let config = Config { namenodes: namenodes.clone(), ..Config::default() };
         let connect = |_| runtime.block_on(FileSystem::connect(config.clone(), &User::root()));
-        let libraries = (0..2).map(connect).collect::<cairn_client::Result<_>>()?;
+        let libraries = (0..2).map(connect).collect::<cairn_engine::Result<_>>()?;
         Ok(Doors { libraries, runtime, cluster, program, namenodes, mounts, web, s3, keys, programs: 0 })
     }
 
@@ -144,7 +144,7 @@ impl Doors {
             if let (Err(Refusal::Quota), Operation::Put(path, _) | Operation::Copy(_, path)) =
                 (found, &step.operation)
             {
-                cairn_client::filesystem::if_exists(
+                cairn_engine::filesystem::if_exists(
                     self.runtime.block_on(self.libraries[0].remove_file(self.whole(path))),
                 )?;
             }
@@ -176,7 +176,7 @@ impl Doors {
         format!("/{BUCKET}/{}/{path}", self.programs).trim_end_matches("/.").to_owned()
     }
 
-    async fn prepare(&self) -> cairn_client::Result<()> {
+    async fn prepare(&self) -> cairn_engine::Result<()> {
         let files = &self.libraries[0];
         for (path, replication, max_bytes) in START {
             let path = self.whole(&Path(path.into()));

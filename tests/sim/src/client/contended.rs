@@ -2,7 +2,7 @@
 //! shared log.
 
 use bytes::Bytes;
-use cairn_client::{ErrorCode, Locked, fs};
+use cairn_engine::{ErrorCode, Locked, fs};
 
 use super::{Client, OpResult, RACE_NS, at, root};
 use crate::history::{Incarnation, LogAppend};

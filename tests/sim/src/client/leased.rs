@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, ErrorCode, Result, control, fs};
+use cairn_engine::{Cluster, ErrorCode, Result, control, fs};
 
 use super::{Client, OpResult, at, config, root};
 use crate::history::{Incarnation, Register};

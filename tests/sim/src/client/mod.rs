@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, Config, Error, ErrorCode, Result, fs};
+use cairn_engine::{Cluster, Config, Error, ErrorCode, Result, fs};
 use cairn_host::Env;
 use cairn_proto::ROOT_INODE;
 

@@ -1,7 +1,7 @@
 //! Files that stay open while other clients remove or replace them.
 
 use bytes::Bytes;
-use cairn_client::{ErrorCode, File, Result, fs};
+use cairn_engine::{ErrorCode, File, Result, fs};
 
 use super::{Client, OpResult, at, root};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::{ErrorCode, File, Result, fs};
+use cairn_engine::{ErrorCode, File, Result, fs};
 
 use super::{CODING, Client, MAX_SIZE, OpResult, at, difference, is_definite, observe, root};
 use crate::event;

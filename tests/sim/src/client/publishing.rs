@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, ErrorCode, File, Result, fs};
+use cairn_engine::{Cluster, ErrorCode, File, Result, fs};
 use cairn_proto::limits::WRITER_LOCKS;
 
 use super::turns::take_lock;

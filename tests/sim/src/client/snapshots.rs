@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use cairn_client::Result;
+use cairn_engine::Result;
 
 use super::{Client, OpResult, at, observe, root};
 use crate::event;

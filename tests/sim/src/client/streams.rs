@@ -1,7 +1,7 @@
 //! Files that are written to several chains at once and read ahead. With windows this small, a few KiB are a large file.
 
 use bytes::Bytes;
-use cairn_client::{Cluster, Config, Result, fs};
+use cairn_engine::{Cluster, Config, Result, fs};
 
 use super::{Setup, at, config, directory, result_code, root};
 use crate::event;

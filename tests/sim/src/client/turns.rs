@@ -1,7 +1,7 @@
 //! A file whose writers take the lock from each other, as HDFS's gateways do when a client changes between them.
 
 use bytes::Bytes;
-use cairn_client::{Cluster, ErrorCode, File, Locked, Result, fs};
+use cairn_engine::{Cluster, ErrorCode, File, Locked, Result, fs};
 use cairn_proto::limits::WRITER_LOCKS;
 
 use super::{Client, OpResult, at, root};

@@ -1,7 +1,7 @@
 //! Reads a client's directory and compares it with its possible states.
 
 use bytes::Bytes;
-use cairn_client::{Cluster, Result};
+use cairn_engine::{Cluster, Result};
 
 use super::{MAX_SIZE, at, root};
 use crate::event;

@@ -1,7 +1,7 @@
 //! No acknowledged write is lost, reads return only bytes that were written at their offset, and snapshots do
 //! not change.
 
-use cairn_client::{Cluster, ErrorCode};
+use cairn_engine::{Cluster, ErrorCode};
 
 use super::retry;
 use crate::client::{at, directory, observe, root, snapshots};

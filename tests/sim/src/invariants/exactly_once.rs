@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cairn_client::{Cluster, ErrorCode};
+use cairn_engine::{Cluster, ErrorCode};
 
 use super::retry;
 use crate::client::{at, root};

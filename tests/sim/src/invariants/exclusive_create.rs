@@ -1,6 +1,6 @@
 //! At most one client succeeds in creating a name exclusively, and the file belongs to that client.
 
-use cairn_client::{Cluster, ErrorCode};
+use cairn_engine::{Cluster, ErrorCode};
 
 use super::retry;
 use crate::client::{at, root};

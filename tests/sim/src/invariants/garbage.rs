@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use cairn_client::fs::ChunkInfo;
-use cairn_client::{Cluster, ErrorCode};
+use cairn_engine::fs::ChunkInfo;
+use cairn_engine::{Cluster, ErrorCode};
 use cairn_host::disk::simulated::SimulatedDisk;
 
 /// Returns the chunk that a data file belongs to.

@@ -1,6 +1,6 @@
 //! The cluster heals once faults have ended: all members are up, and no chunk lacks a replica.
 
-use cairn_client::{Cluster, fs};
+use cairn_engine::{Cluster, fs};
 
 /// Returns the problems that still exist.
 pub async fn check(cluster: &Cluster) -> Vec<String> {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 use cairn_host::disk::simulated::SimulatedDisk;
 use cairn_metadata::check;
 use cairn_namenode::Observer;

@@ -1,6 +1,6 @@
 //! Registers keep acknowledged values, and a counter guarded by a lock counts each increment once.
 
-use cairn_client::{Cluster, ErrorCode, Result};
+use cairn_engine::{Cluster, ErrorCode, Result};
 
 use super::retry;
 use crate::client::{at, root};

@@ -7,8 +7,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::fs::{AdminState, Attr, CreateFile, Liveness};
-use cairn_client::{Cluster, Result, control};
+use cairn_engine::fs::{AdminState, Attr, CreateFile, Liveness};
+use cairn_engine::{Cluster, Result, control};
 use cairn_proto::coding::Coding;
 
 use super::retry;

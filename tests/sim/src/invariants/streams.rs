@@ -1,6 +1,6 @@
 //! A file that was written from front to back, in however many lanes, is a prefix of its content with all that was synced.
 
-use cairn_client::{Cluster, Result};
+use cairn_engine::{Cluster, Result};
 
 use super::retry;
 use crate::client::{at, root};

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use cairn_client::{Cluster, Result};
+use cairn_engine::{Cluster, Result};
 
 use super::retry;
 use crate::client::publishing::{DIRECTORY, LOGS};

@@ -1,6 +1,6 @@
 //! What a writer got acknowledged stays, although another one has taken the lock from it.
 
-use cairn_client::Cluster;
+use cairn_engine::Cluster;
 
 use super::retry;
 use crate::client::turns::{PATH, RECORD};

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, Error, ErrorCode, fs};
+use cairn_engine::{Cluster, Error, ErrorCode, fs};
 use cairn_explorer::call::{Base, Call};
 use cairn_explorer::program::{Program, Step};
 use cairn_proto::ROOT_INODE;
@@ -267,7 +267,7 @@ impl Connection {
     }
 
     /// Opens a file, makes a call that changes or syncs its content, and closes it.
-    async fn write(&self, attr: fs::Attr, call: &Call) -> cairn_client::Result<()> {
+    async fn write(&self, attr: fs::Attr, call: &Call) -> cairn_engine::Result<()> {
         let file = self.cluster.open(&root(), attr);
         match call {
             Call::Put(_, data) | Call::Create(_, data) => {

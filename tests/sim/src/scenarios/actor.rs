@@ -4,7 +4,7 @@ use std::ops::{Deref, Range};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_client::{Cluster, Config, ErrorCode, File, control, fs};
+use cairn_engine::{Cluster, Config, ErrorCode, File, control, fs};
 
 use super::{Failure, Outcome, pause};
 use crate::client::turns::take_lock;
@@ -112,7 +112,7 @@ impl Actor {
         Ok(())
     }
 
-    pub async fn make_directory(&self, path: &str) -> cairn_client::Result<fs::Attr> {
+    pub async fn make_directory(&self, path: &str) -> cairn_engine::Result<fs::Attr> {
         self.mkdir(&root(), fs::Mkdir { at: Some(at(path)), mode: 0o755, ..Default::default() }).await
     }
 

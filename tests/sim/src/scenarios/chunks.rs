@@ -1,6 +1,6 @@
 //! What the leader does with sealed chunks: purges and stripes.
 
-use cairn_client::fs::ChunkInfo;
+use cairn_engine::fs::ChunkInfo;
 
 use super::actor::{Actor, new_file};
 use super::{Outcome, pause};

@@ -1,6 +1,6 @@
 //! Files in a delegated directory whose client is lost.
 
-use cairn_client::{File, fs};
+use cairn_engine::{File, fs};
 
 use super::actor::{Actor, content};
 use super::{Outcome, pause};

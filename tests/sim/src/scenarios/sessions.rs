@@ -79,7 +79,7 @@ pub async fn a_new_leader_keeps_the_open_files_of_a_silent_client(stage: &Stage)
     while other.group().await?.term == group.term {}
     // The new leader looks for files without names, while the holder's session still lasts.
     pause(LEASE_MS / 2).await;
-    let by_number = cairn_client::fs::NodeRef { inode, ..Default::default() };
+    let by_number = cairn_engine::fs::NodeRef { inode, ..Default::default() };
     let found = other.stat(&root(), by_number, false).await;
     ensure!(found.is_ok(), "a file was deleted while it was open: {found:?}");
     Ok(())

@@ -1,6 +1,6 @@
 //! Published bytes that only the datanodes know of (`docs/decisions/0030-tails.md`).
 
-use cairn_client::ErrorCode;
+use cairn_engine::ErrorCode;
 
 use super::Outcome;
 use super::actor::{Actor, Log};

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
-use cairn_client::{Change, Metadata, TreeEntry, TreeState};
+use cairn_engine::{Change, Metadata, TreeEntry, TreeState};
 use cairn_proto::fs::Cred;
 use cairn_proto::{ROOT_INODE, snapshot};
 
@@ -171,7 +171,7 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use cairn_client::FileType;
+    use cairn_engine::FileType;
 
     use super::*;
 
