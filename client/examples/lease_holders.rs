@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use cairn_client::{Cluster, Config, Result, fs};
+use cairn_client::filesystem::Location;
+use cairn_client::{Config, FileSystem, Result, User};
 use cairn_host::Env;
 use cairn_host::net::{Listener, Network, RealNetwork, Stream};
 use futures::future::{BoxFuture, try_join_all};
@@ -68,23 +69,16 @@ impl AsyncWrite for Counted<Stream> {
     }
 }
 
-async fn connect(namenode: &str, sessions: usize) -> Result<Vec<Cluster>> {
+async fn connect(namenode: &str, sessions: usize) -> Result<Vec<FileSystem>> {
     let one = |_| async {
         let machine = Env { network: Arc::new(Counted(RealNetwork)), ..Env::default() };
         let config = Config { namenodes: vec![namenode.into()], leases: true, machine, ..Config::default() };
-        let cluster = Cluster::connect(config).await?;
-        cluster.open_session().await.map(|()| cluster)
+        let files = FileSystem::connect(config, &User::root()).await?;
+        #[expect(deprecated, reason = "leases need a session, which otherwise only a change opens")]
+        files.cluster().open_session().await?;
+        Ok(files)
     };
     stream::iter(0..sessions).map(one).buffer_unordered(32).try_collect().await
-}
-
-async fn mkdir(cluster: &Cluster, inode: u64, name: String) -> Result<fs::Attr> {
-    let at = Some(fs::NodeRef { inode, path: name.into() });
-    cluster.mkdir(&fs::Cred::default(), fs::Mkdir { at, mode: 0o755, ..fs::Mkdir::default() }).await
-}
-
-async fn look(cluster: &Cluster, inode: u64) -> Result<fs::Attr> {
-    cluster.stat(&fs::Cred::default(), fs::NodeRef { inode, ..fs::NodeRef::default() }, false).await
 }
 
 fn main() -> std::result::Result<(), Box<dyn std::error::Error>> {
@@ -102,12 +96,12 @@ fn main() -> std::result::Result<(), Box<dyn std::error::Error>> {
     let asleep = freezer.block_on(connect(namenode, frozen))?;
     let writer = own.block_on(connect(namenode, 1))?.remove(0);
     let name = format!("lease-holders-{}", std::process::id());
-    let directory = own.block_on(mkdir(&writer, cairn_proto::ROOT_INODE, name))?.inode;
+    let directory = own.block_on(writer.mkdir(name, 0o755, false))?;
     for (number, holder) in awake.iter().cloned().enumerate() {
         background.spawn(async move {
             sleep(LOOK_INTERVAL * number as u32 / holders as u32).await;
             loop {
-                if let Err(error) = look(&holder, directory).await {
+                if let Err(error) = holder.symlink_metadata(&directory).await {
                     eprintln!("look at the directory failed: {error}");
                 }
                 sleep(LOOK_INTERVAL).await;
@@ -118,10 +112,10 @@ fn main() -> std::result::Result<(), Box<dyn std::error::Error>> {
     for change in 0..CHANGES {
         freezer.block_on(async {
             sleep(PAUSE).await;
-            try_join_all(asleep.iter().map(|holder| look(holder, directory))).await
+            try_join_all(asleep.iter().map(|holder| holder.symlink_metadata(&directory))).await
         })?;
         let (began, before) = (Instant::now(), MESSAGES.load(Ordering::Relaxed));
-        own.block_on(mkdir(&writer, directory, change.to_string()))?;
+        own.block_on(writer.create_dir(Location::from(&directory).join(change.to_string())))?;
         times.push(began.elapsed());
         messages += MESSAGES.load(Ordering::Relaxed) - before;
     }
@@ -130,7 +124,7 @@ fn main() -> std::result::Result<(), Box<dyn std::error::Error>> {
     println!(
         "{holders} holders, {frozen} frozen: median {median:.0?}, longest {longest:.0?}, {messages} messages meanwhile"
     );
-    background.block_on(try_join_all(awake.iter().map(Cluster::close)))?;
-    freezer.block_on(try_join_all(asleep.iter().map(Cluster::close)))?;
+    background.block_on(try_join_all(awake.iter().map(FileSystem::close)))?;
+    freezer.block_on(try_join_all(asleep.iter().map(FileSystem::close)))?;
     Ok(own.block_on(writer.close())?)
 }
