@@ -8,7 +8,7 @@ verify:
 
 # The gate and all long runs, before a release or when a larger piece of work is done. It takes hours, and needs root,
 # the whole history, and what the scripts in tests/conformance/ name.
-verify-all: verify long-tests
+verify-all: verify semver long-tests
     CAIRN_COMPARE_SEEDS=0..300 cargo test --workspace --test cluster verbs::like_
     just sim 0..2000 "$(nproc)"
     just mutations
@@ -16,6 +16,11 @@ verify-all: verify long-tests
     just explore 1200 --doors
     tests/upgrade.sh
     just conformance all
+
+# Checks that cairn-client is compatible with release 0.2.0. Needs cargo-semver-checks and the whole history.
+semver:
+    # Without the release type, the step from 0.2 to 0.3 would permit any change.
+    cargo semver-checks --package cairn-client --baseline-rev c4d9b22 --release-type minor
 
 # The tests that are too long for the gate, such as those in tests/chaos/.
 long-tests:
