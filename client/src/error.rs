@@ -190,6 +190,8 @@ impl Error {
 
     /// Whether a request was retried in vain, and the detail says all of why: it ends with the last error and its remedy,
     /// or is about TLS. The code's own text would repeat that, or mislead.
+    ///
+    /// This affects only the wording. It has to search the text, because the struct cannot gain a field for the cause.
     fn names_another_cause(&self) -> bool {
         let has_remedy = |code: &ErrorCode| !code.remedy().is_empty() && self.detail.contains(code.remedy());
         self.code == ErrorCode::NoLeader
