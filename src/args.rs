@@ -1,9 +1,11 @@
 //! The command line.
 
+use cairn_cli::connection::{Connection, WithConnection};
+use cairn_local_cluster::demo;
+use cairn_setup::{ca, install, kubernetes};
 use clap::{Parser, Subcommand};
 
-use crate::connection::{Connection, WithConnection};
-use crate::{bench, ca, cluster, commands, completion, demo, dfs, doctor, install, manual, roles, sync, top};
+use crate::{commands, completion, dfs, manual, roles, sync, top};
 
 /// CairnFS: a replicated file system. Files in, files out, and it heals itself.
 #[derive(Parser)]
@@ -98,7 +100,7 @@ pub enum Command {
     /// Watch the cluster work, as top(1) shows a machine
     Top(WithConnection<top::Top>),
     /// Check this machine's set-up and the cluster's health (exit code 0 nothing is wrong, 1 warnings, 2 failures)
-    Doctor(WithConnection<doctor::Doctor>),
+    Doctor(WithConnection<cairn_doctor::Doctor>),
     /// Show what happened: which datanodes died and returned, who led, when repair was complete
     Events(WithConnection<commands::events::Events>),
     /// List the connected clients: mounts, gateways and commands, with their open files and locks; end a session
@@ -123,9 +125,9 @@ pub enum Command {
     #[command(subcommand)]
     Admin(commands::admin::Admin),
     /// Mount the cluster on a directory
-    Mount(WithConnection<roles::mount::Mount>),
+    Mount(WithConnection<cairn_mount::Mount>),
     /// Unmount it
-    Umount(roles::mount::unmount::Umount),
+    Umount(cairn_mount::unmount::Umount),
     /// Issue TLS certificates for nodes and users
     #[command(subcommand)]
     Ca(ca::Verb),
@@ -146,14 +148,14 @@ pub enum Command {
     Csi(roles::csi::Csi),
     /// Do the chores of the Helm chart's pods
     #[command(subcommand)]
-    Kubernetes(crate::kubernetes::Verb),
+    Kubernetes(kubernetes::Verb),
     /// Run a whole cluster on this machine
     #[command(subcommand)]
-    Cluster(cluster::Verb),
+    Cluster(cairn_local_cluster::Verb),
     /// Watch a cluster survive: start one, fill it, kill parts of it, verify every byte
     Demo(demo::Demo),
     /// Measure how fast the cluster is
-    Bench(WithConnection<bench::Bench>),
+    Bench(WithConnection<cairn_bench::Bench>),
     /// Decommission, recommission and forget datanodes, and put them into maintenance
     #[command(subcommand)]
     Node(commands::node::Node),
@@ -168,8 +170,9 @@ pub enum Command {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::CommandFactory;
+
+    use super::*;
 
     #[test]
     fn the_command_line_is_sound() {

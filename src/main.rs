@@ -3,56 +3,34 @@
 // These macros panic if the reader is gone; `output` and `exit::print_stderr` handle that.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
-mod addresses;
 mod args;
-mod bench;
-mod ca;
-mod client;
-mod cluster;
 mod commands;
 mod completion;
-mod config;
-mod config_advice;
-mod connection;
-mod demo;
 mod dfs;
-mod doctor;
-mod exit;
 mod habits;
-mod install;
-mod kubernetes;
 mod manual;
 mod mode;
 mod names;
-mod output;
-mod path_error;
-mod paths;
-mod pattern;
-mod prompt;
-mod quoting;
 mod roles;
-mod selection;
-mod signals;
-#[cfg(test)]
-mod subprocess_test;
 mod sync;
-mod timeouts;
-mod times;
 mod top;
-mod transfer;
-mod tree;
-mod waiting;
 
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use cairn_cli::client::Client;
+use cairn_cli::connection::Connection;
+use cairn_cli::role::{self, DEFAULT_LOG_FILTER};
+use cairn_cli::{config, exit, log_filter, waiting};
+use cairn_local_cluster::demo;
+use cairn_mount::helper;
 use cairn_ops::trace;
+use cairn_setup::{ServerFile, ca, install, kubernetes, ok_to_stop};
 use clap::{CommandFactory, Parser};
 use futures::future::BoxFuture;
 use tracing_subscriber::EnvFilter;
 
 use args::{Cli, Command};
-use client::Client;
 use commands::admin::{self, Admin};
 use commands::config::Config;
 use commands::metadata::{self, Metadata};
@@ -64,10 +42,7 @@ use commands::snapshot::{self, Snapshot};
 use commands::trash::{self, Trash};
 use commands::user::{self, User};
 use commands::{schedule, sessions};
-use connection::Connection;
-use roles::DEFAULT_LOG_FILTER;
 use roles::csi::Csi;
-use roles::mount::helper;
 
 /// Servers free most of their memory on another thread than the one that allocated it, where the C library is slow.
 #[global_allocator]
@@ -77,6 +52,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const QUIET: &str = "off";
 
 fn main() -> ExitCode {
+    config::check_servers_with(ServerFile::check);
     let mut arguments = std::env::args_os();
     if let Some(helper) = helper::called_as(arguments.next().as_deref()) {
         return ExitCode::from(helper(arguments.collect()));
@@ -87,11 +63,11 @@ fn main() -> ExitCode {
     let cli = match parsed.unwrap_or_else(|error| habits::advised(error, &program).exit()) {
         Cli { connection, command: Command::Mount(on) } if on.args.daemon => {
             let connection = on.connection.merged(&connection);
-            return ExitCode::from(finish("mount", roles::mount::run_daemon(connection, on.args)));
+            return ExitCode::from(finish("mount", cairn_mount::run_daemon(connection, on.args)));
         }
         cli => cli,
     };
-    let code = roles::block_on(async {
+    let code = role::block_on(async {
         // Spawned, because the root task runs on this thread and would be woken across threads at every step.
         tokio::spawn(dispatch(cli)).await.context("internal error")
     });
@@ -142,7 +118,7 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::Chunks(on) => verb!("chunks", on, commands::chunks::run),
         Command::Fsck(on) => own!("fsck", on, commands::fsck::run, QUIET),
         Command::Status(on) => own!("status", on, commands::status::run, QUIET),
-        Command::Doctor(on) => own!("doctor", on, doctor::run, QUIET),
+        Command::Doctor(on) => own!("doctor", on, cairn_doctor::run, QUIET),
         Command::Top(on) => own!("top", on, top::run, QUIET),
         Command::Events(on) => verb!("events", on, commands::events::run),
         Command::Sessions(sessions::SessionsCommand { list, action }) => match action {
@@ -193,7 +169,7 @@ async fn dispatch(cli: Cli) -> u8 {
             verb!("node maintenance", on, node::maintenance)
         }
         Command::Node(Node::OkToStop(on)) => {
-            verb!("node ok-to-stop", on, commands::ok_to_stop::run)
+            verb!("node ok-to-stop", on, ok_to_stop::run)
         }
         Command::Node(Node::Recommission(on)) => {
             verb!("node recommission", on, node::recommission)
@@ -234,8 +210,8 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::User(User::Rm(on)) => verb!("user rm", on, user::remove),
         Command::User(User::Traffic(on)) => verb!("user traffic", on, commands::traffic::run),
         Command::User(User::Limit(on)) => verb!("user limit", on, commands::traffic::limit),
-        Command::Mount(on) => own!("mount", on, roles::mount::run, DEFAULT_LOG_FILTER),
-        Command::Umount(args) => finish("umount", roles::mount::unmount::run(args).await),
+        Command::Mount(on) => own!("mount", on, cairn_mount::run, DEFAULT_LOG_FILTER),
+        Command::Umount(args) => finish("umount", cairn_mount::unmount::run(args).await),
         Command::Init(on) => own!("init", on, install::init, QUIET),
         Command::Join(on) => own!("join", on, install::join, QUIET),
         Command::Namenode(on) => own!("namenode", on, roles::namenode::run, DEFAULT_LOG_FILTER),
@@ -255,7 +231,7 @@ async fn dispatch(cli: Cli) -> u8 {
             logged("kubernetes", log, DEFAULT_LOG_FILTER, Box::pin(kubernetes::run(connection, verb))).await
         }
         Command::Cluster(verb) => {
-            logged("cluster", top.log.clone(), QUIET, Box::pin(cluster::run(verb))).await
+            logged("cluster", top.log.clone(), QUIET, Box::pin(cairn_local_cluster::run(verb))).await
         }
         Command::Sync(on) => own!("sync", on, sync::run, QUIET),
         Command::Mirror(Mirror::Run(on)) => own!("mirror", on, mirror::run, QUIET),
@@ -276,7 +252,7 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::Bench(on) => {
             let connection = on.args.connection().merged(&on.connection).merged(&top);
             on_cluster("bench", connection.clone(), move |client| {
-                Box::pin(bench::run(client, connection, on.args))
+                Box::pin(cairn_bench::run(client, connection, on.args))
             })
             .await
         }
@@ -312,7 +288,7 @@ async fn on_cluster(
     let work = async {
         // Slow requests are not logged, because the user notices them.
         let section = config::TraceSection { slow_threshold_ms: 0, ..config::File::of(&connection)?.trace };
-        roles::start_tracing(&section, "cli", &std::process::id().to_string())?;
+        role::start_tracing(&section, "cli", &std::process::id().to_string())?;
         let client = Client::connect(verb, &connection).await?;
         let result = tokio::select! {
             result = run(client.clone()) => result,
@@ -332,8 +308,8 @@ fn finish(verb: &str, result: Result<u8>) -> u8 {
 /// Runs a command that logs to stderr with the filter of `--log`, else `RUST_LOG`, else `default`.
 async fn logged(verb: &str, flag: Option<String>, default: &str, work: Work<'_, u8>) -> u8 {
     let filter = match &flag {
-        Some(text) => EnvFilter::try_new(text).with_context(|| format!("--log {text}")),
-        None => Ok(EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default))),
+        Some(text) => log_filter::parse(text).with_context(|| format!("--log {text}")),
+        None => Ok(log_filter::of_environment().unwrap_or_else(|| EnvFilter::new(default))),
     };
     let filter = filter.unwrap_or_else(|error| {
         exit::print_stderr(format_args!("cairn: {error:#}; logging {default} instead"));

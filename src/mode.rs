@@ -1,8 +1,7 @@
 //! File modes in the syntax of `chmod` and of `ls -l`.
 
+use cairn_cli::exit::Usage;
 use cairn_engine::FileType;
-
-use crate::exit::Usage;
 
 /// A change of permission bits: octal, or clauses such as `u+x,go-w`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,12 +1,10 @@
 //! The names of users and groups: this machine's, and those of the cluster's table, which Hadoop's clients see.
 
 use std::collections::HashMap;
-use std::ffi::CString;
 
-use cairn_gateway::user_table::{Table, User as Numbers};
-use nix::unistd::{Group, User, getgrouplist};
-
-use crate::client::Client;
+use cairn_cli::client::Client;
+use cairn_gateway::user_table::Table;
+use nix::unistd::{Group, User};
 
 /// Names of users and groups, each looked up once. The default has only those of this machine.
 #[derive(Default)]
@@ -53,15 +51,4 @@ impl Names {
         };
         known.or_else(|| name.parse().ok()).or_else(local)
     }
-}
-
-/// Completes the numbers of a user with those of this machine's user of this name, unless that one has another uid.
-pub fn completed(name: &str, uid: Option<u32>, gid: Option<u32>) -> Option<Numbers> {
-    let here =
-        User::from_name(name).ok().flatten().filter(|user| uid.is_none_or(|uid| uid == user.uid.as_raw()));
-    let Some(here) = here else { return Some(Numbers { uid: uid?, gid: gid?, groups: Vec::new() }) };
-    let gid = gid.unwrap_or(here.gid.as_raw());
-    let all = getgrouplist(&CString::new(name).ok()?, gid.into()).unwrap_or_default();
-    let groups = all.into_iter().map(u32::from).filter(|group| *group != gid).collect();
-    Some(Numbers { uid: here.uid.as_raw(), gid, groups })
 }

@@ -4,6 +4,7 @@
 //! ready ([`process`]), serves HTTP with limits ([`http`]), with a certificate of any authority ([`server_certificate`]),
 //! streams files ([`content`]), and knows the cluster's users by name ([`user_table`]).
 
+pub mod config;
 pub mod content;
 pub mod http;
 pub mod port;

@@ -3,22 +3,22 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, bail};
+use cairn_cli::client::Client;
+use cairn_cli::connection::WithConnection;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::quoting::one_line;
 use cairn_engine::fs::{ClusterStatus, NamenodeInfo};
 use cairn_engine::{Error, ErrorCode, control};
+use cairn_local_cluster::{ClusterSpec, local_config};
 use cairn_proto::limits::CHECKED_MEMBERS;
 use cairn_proto::version::UNREPORTED;
+use cairn_transfer::pattern;
 use clap::{Args, Subcommand};
 use control::membership_request::Action;
 
 use super::node::resolve;
-use crate::client::Client;
-use crate::cluster::{ClusterSpec, local_config};
-use crate::connection::WithConnection;
-use crate::output;
-use crate::path_error::At;
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::quoting::one_line;
 
 /// Commands of `cairn admin`.
 #[derive(Subcommand)]

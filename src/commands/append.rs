@@ -3,16 +3,15 @@
 use std::ffi::OsStr;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::ErrorCode;
+use cairn_transfer::content::{self, Content};
+use cairn_transfer::{PIECE_BYTES, local};
 use clap::Args;
 use futures::TryStreamExt;
 use nix::unistd::{AccessFlags, access};
-
-use crate::client::Client;
-use crate::path_error::{At, PathError};
-use crate::paths::ClusterPath;
-use crate::transfer::content::{self, Content};
-use crate::transfer::{PIECE_BYTES, local};
 
 /// Arguments of `cairn append`.
 #[derive(Args)]

@@ -4,13 +4,12 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
+use cairn_cli::client::Client;
+use cairn_cli::output;
 use cairn_engine::control::{BalanceReply, BalanceRequest};
 use clap::Args;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::client::Client;
-use crate::output;
 
 /// Time between two requests to the leader, which stops balancing ten seconds after the last one.
 const RENEW_INTERVAL: Duration = Duration::from_secs(1);

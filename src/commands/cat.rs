@@ -1,14 +1,13 @@
 //! `cairn cat` and `cairn head`.
 
 use anyhow::Result;
+use cairn_cli::client::{Client, Pieces};
+use cairn_cli::output;
+use cairn_cli::paths::ClusterPath;
+use cairn_transfer::pattern;
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
-
-use crate::client::{Client, Pieces};
-use crate::output;
-use crate::paths::ClusterPath;
-use crate::pattern;
 
 /// Arguments of `cairn cat`.
 #[derive(Args)]

@@ -1,15 +1,15 @@
 //! `cairn chmod`.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::Metadata;
 use cairn_engine::filesystem::Location;
+use cairn_transfer::pattern;
+use cairn_transfer::tree::Walk;
 use clap::Args;
 
-use crate::client::Client;
 use crate::mode::ModeChange;
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::tree::Walk;
 
 /// Arguments of `cairn chmod`.
 #[derive(Args)]

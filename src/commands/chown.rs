@@ -1,15 +1,15 @@
 //! `cairn chown`.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::exit::Usage;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::Location;
+use cairn_transfer::pattern;
+use cairn_transfer::tree::Walk;
 use clap::Args;
 
-use crate::client::Client;
-use crate::exit::Usage;
 use crate::names::Names;
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::tree::Walk;
 
 /// Arguments of `cairn chown`.
 #[derive(Args)]

@@ -3,18 +3,18 @@
 use std::io::Write;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::fs;
 use cairn_proto::coding::Coding;
+use cairn_transfer::pattern;
 use clap::Args;
 use futures::StreamExt;
 use serde_json::{Value, json};
 
 use super::status_text::{counted, liveness_name};
-use crate::client::Client;
-use crate::output;
-use crate::path_error::At;
-use crate::paths::ClusterPath;
-use crate::pattern;
 
 /// Arguments of `cairn chunks`.
 #[derive(Args)]

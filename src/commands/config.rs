@@ -1,15 +1,15 @@
 //! `cairn config`: settings of the running cluster, which all namenodes follow at once.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::connection::WithConnection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output::{self, Table};
 use cairn_engine::fs::SettingInfo;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::List;
-use crate::client::Client;
-use crate::connection::WithConnection;
-use crate::exit::Usage;
-use crate::output::{self, Table};
 
 /// Commands of `cairn config`.
 #[derive(Subcommand)]

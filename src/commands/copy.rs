@@ -5,18 +5,18 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::exit::{self, Usage};
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::{ErrorCode, Protection};
 use cairn_proto::limits::MAX_REPLICATION;
+use cairn_transfer::overlap::overlaps;
+use cairn_transfer::pattern;
+use cairn_transfer::{Copier, DEFAULT_JOBS, Job, Options, Side, local};
 use clap::Args;
 
 use super::{Targets, check_new_target};
-use crate::client::Client;
-use crate::exit::{self, Usage};
-use crate::path_error::{At, PathError};
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::transfer::overlap::overlaps;
-use crate::transfer::{Copier, DEFAULT_JOBS, Job, Options, Side, local};
 
 /// Arguments of `cairn put`.
 #[derive(Args)]

@@ -1,13 +1,12 @@
 //! `cairn df`.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output::{self, Table};
+use cairn_cli::paths::ClusterPath;
 use cairn_proto::protection::Protection;
 use clap::Args;
 use serde_json::json;
-
-use crate::client::Client;
-use crate::output::{self, Table};
-use crate::paths::ClusterPath;
 
 /// Arguments of `cairn df`.
 #[derive(Args)]

@@ -4,16 +4,16 @@ use std::collections::HashSet;
 use std::io::Write;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::Metadata;
+use cairn_transfer::pattern;
+use cairn_transfer::tree::{Entry, Walk};
 use clap::Args;
 use serde_json::json;
 
 use super::du_reports;
-use crate::client::Client;
-use crate::output;
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::tree::{Entry, Walk};
 
 /// Arguments of `cairn du`.
 #[derive(Args)]

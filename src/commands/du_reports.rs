@@ -4,20 +4,20 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output::{self, Table};
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::quoting::one_line;
 use cairn_engine::Metadata;
 use cairn_engine::fs::TreeUsage;
+use cairn_transfer::tree::{self, Walk};
 use futures::future::ready;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::json;
 
 use super::du::Sum;
-use crate::client::Client;
 use crate::names::Names;
-use crate::output::{self, Table};
-use crate::path_error::{At, PathError};
-use crate::paths::ClusterPath;
-use crate::quoting::one_line;
-use crate::tree::{self, Walk};
 
 /// Number of directories whose usage is requested at once.
 const AT_ONCE: usize = 32;

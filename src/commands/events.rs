@@ -4,16 +4,16 @@ use std::io::Write;
 use std::time::Duration;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::quoting::one_line;
+use cairn_cli::times;
 use cairn_engine::fs::Event;
 use cairn_ops::events::{as_json, describe};
 use clap::Args;
 use jiff::tz::TimeZone;
 
-use crate::client::Client;
 use crate::names::Names;
-use crate::output;
-use crate::quoting::one_line;
-use crate::times;
 
 /// Interval at which new events are requested.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

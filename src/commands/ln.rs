@@ -4,14 +4,13 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::temporary_name;
 use cairn_engine::{ErrorCode, Metadata};
+use cairn_transfer::tree::leads_to;
 use clap::Args;
-
-use crate::client::Client;
-use crate::path_error::At;
-use crate::paths::ClusterPath;
-use crate::tree::leads_to;
 
 /// Arguments of `cairn ln`.
 #[derive(Args)]

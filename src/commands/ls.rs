@@ -5,19 +5,19 @@ use std::io::Write;
 use std::os::unix::ffi::OsStringExt;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::Metadata;
 use cairn_proto::protection::Protection;
+use cairn_transfer::pattern;
+use cairn_transfer::tree::{self, Entry};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 
-use crate::client::Client;
 use crate::mode;
 use crate::names::Names;
-use crate::output;
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::tree::{self, Entry};
 
 /// Arguments of `cairn ls`.
 #[derive(Args)]

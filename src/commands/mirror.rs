@@ -4,18 +4,18 @@ use std::ffi::{OsStr, OsString};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use cairn_cli::client::Client;
+use cairn_cli::connection::{Certificates, Connection, WithConnection};
+use cairn_cli::exit::{self, Usage};
+use cairn_cli::output::{self, Table};
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::signals::{Signals, TERMINATED};
 use cairn_engine::fs;
 use cairn_engine::mirror::{self, End, Options, Promoted};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::List;
-use crate::client::Client;
-use crate::connection::{Certificates, Connection, WithConnection};
-use crate::exit::{self, Usage};
-use crate::output::{self, Table};
-use crate::paths::ClusterPath;
-use crate::signals::{Signals, TERMINATED};
 use crate::sync::Address;
 
 /// Longest time between a failure and the next attempt.
@@ -177,7 +177,7 @@ async fn rounds(sides: &mut Sides, args: &Run) -> Result<()> {
 /// Lists the mirrors of the cluster.
 pub async fn list(client: Client, args: List) -> Result<()> {
     let mirrors = client.cluster().status().await?.mirrors;
-    let now_ns = crate::times::now_ns();
+    let now_ns = cairn_cli::times::now_ns();
     if args.json {
         return output::print_json(&mirrors.iter().map(|mirror| value(mirror, now_ns)).collect());
     }

@@ -1,14 +1,14 @@
 //! `cairn mkdir`.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::ErrorCode;
+use cairn_transfer::pattern;
 use clap::Args;
 
-use crate::client::Client;
 use crate::mode::ModeChange;
-use crate::path_error::{At, PathError};
-use crate::paths::ClusterPath;
-use crate::pattern;
 
 /// Arguments of `cairn mkdir`.
 #[derive(Args)]

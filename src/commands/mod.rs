@@ -24,7 +24,6 @@ pub mod mirror;
 pub mod mkdir;
 pub mod mv;
 pub mod node;
-pub mod ok_to_stop;
 pub mod policy;
 pub mod quota;
 pub mod report;
@@ -46,15 +45,14 @@ pub mod user;
 use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
 
+use cairn_cli::client::Client;
+use cairn_cli::exit::{self, FailureLog, Usage};
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::{Error, ErrorCode, Metadata};
+use cairn_transfer::tree::{Entry, Walk};
 use clap::Args;
 use futures::StreamExt;
-
-use crate::client::Client;
-use crate::exit::{self, FailureLog, Usage};
-use crate::path_error::{At, PathError};
-use crate::paths::ClusterPath;
-use crate::tree::{Entry, Walk};
 
 /// Maximum number of concurrent operations on single files.
 const IN_FLIGHT: usize = 64;

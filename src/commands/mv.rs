@@ -1,15 +1,15 @@
 //! `cairn mv`.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::{Error, ErrorCode, Metadata};
+use cairn_transfer::pattern;
+use cairn_transfer::tree::leads_to;
 use clap::Args;
 
 use super::Targets;
-use crate::client::Client;
-use crate::path_error::{At, PathError};
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::tree::leads_to;
 
 /// Arguments of `cairn mv`.
 #[derive(Args)]

@@ -4,17 +4,17 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::connection::WithConnection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output;
+use cairn_cli::quoting::one_line;
 use cairn_engine::{control, fs};
 use cairn_ops::health::{is_drained, repair_obstacle};
 use clap::{Args, Subcommand};
 use fs::{AdminState, Liveness};
 
-use crate::client::Client;
 use crate::commands::status_text::{counted, repair_status};
-use crate::connection::WithConnection;
-use crate::exit::Usage;
-use crate::output;
-use crate::quoting::one_line;
 
 /// Time between two looks at the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ pub enum Node {
     /// Pause the repair of datanodes' replicas for a planned downtime
     Maintenance(WithConnection<Maintenance>),
     /// Ask whether hosts or nodes may be stopped now (exit code 0 yes, 1 no)
-    OkToStop(WithConnection<super::ok_to_stop::OkToStop>),
+    OkToStop(WithConnection<cairn_setup::ok_to_stop::OkToStop>),
     /// Cancel decommissioning or maintenance of datanodes
     Recommission(WithConnection<Datanodes>),
 }

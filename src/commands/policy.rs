@@ -1,17 +1,16 @@
 //! `cairn policy`: how the data below a directory is protected, with replicas or by erasure coding.
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::connection::WithConnection;
+use cairn_cli::output::{self, Table};
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::FileType;
 use cairn_proto::protection::Protection;
+use cairn_transfer::pattern;
+use cairn_transfer::tree::{Entry, Walk};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-
-use crate::client::Client;
-use crate::connection::WithConnection;
-use crate::output::{self, Table};
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::tree::{Entry, Walk};
 
 /// Commands of `cairn policy`.
 #[derive(Subcommand)]

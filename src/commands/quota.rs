@@ -1,18 +1,18 @@
 //! `cairn quota`: limits the names and bytes below a directory.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::connection::WithConnection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output::{self, Table};
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::fs::{SetQuota, TreeUsage};
+use cairn_transfer::pattern;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::List;
-use crate::client::Client;
-use crate::connection::WithConnection;
-use crate::exit::Usage;
-use crate::output::{self, Table};
-use crate::path_error::At;
-use crate::paths::ClusterPath;
-use crate::pattern;
 
 /// Commands of `cairn quota`.
 #[derive(Subcommand)]

@@ -1,14 +1,14 @@
 //! `cairn report`: the cluster in the order of `hdfs dfsadmin -report`, for people and scripts used to that.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
 use cairn_engine::fs::{AdminState, ClusterStatus, DatanodeInfo, Liveness, NamenodeInfo, RepairInfo};
 use cairn_ops::health::is_drained;
 use cairn_ops::upgrade::namenode_version;
 use clap::Args;
 
 use super::status_text::{judge, present, printable};
-use crate::client::Client;
-use crate::output;
 
 /// Arguments of `cairn report`.
 #[derive(Args)]

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::exit::Usage;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::prompt::confirm;
 use cairn_engine::filesystem::{RemoveError, if_exists};
 use cairn_engine::{ErrorCode, Metadata};
+use cairn_transfer::pattern;
 use clap::Args;
 
-use crate::client::Client;
-use crate::exit::Usage;
 use crate::mode;
-use crate::output;
-use crate::path_error::At;
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::prompt::confirm;
 
 /// Arguments of `cairn rm`.
 #[derive(Args)]

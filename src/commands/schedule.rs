@@ -4,17 +4,16 @@ use std::io::Write;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::exit::Usage;
+use cairn_cli::output::{self, Table};
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::timeouts::millis;
 use cairn_engine::fs;
 use cairn_proto::limits::{BACKUPS, MAX_SCHEDULE_KEEP};
 use clap::Args;
 use serde_json::{Value, json};
-
-use crate::client::Client;
-use crate::exit::Usage;
-use crate::output::{self, Table};
-use crate::path_error::At;
-use crate::paths::ClusterPath;
-use crate::timeouts::millis;
 
 /// Arguments of `cairn snapshot schedule`.
 #[derive(Args)]

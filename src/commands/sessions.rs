@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::connection::WithConnection;
+use cairn_cli::output::{self, Table};
+use cairn_cli::quoting::one_line;
 use cairn_engine::fs::session_wait::Reason;
 use cairn_engine::fs::{ClientTraffic, SessionInfo, TrafficList};
 use cairn_ops::health::describe_wait;
@@ -13,11 +17,7 @@ use serde_json::{Value, json};
 
 use super::List;
 use super::traffic::{self, RATES, cells, counts_json, users_of};
-use crate::client::Client;
-use crate::connection::WithConnection;
 use crate::names::Names;
-use crate::output::{self, Table};
-use crate::quoting::one_line;
 
 /// Interval at which `cairn sessions end` asks whether the session is over.
 const END_INTERVAL: Duration = Duration::from_millis(200);
@@ -81,7 +81,7 @@ type Row<'a> = (SessionInfo, Option<&'a ClientTraffic>);
 /// Lists the clients: those with a session, and then those without one, except this command.
 pub async fn run(client: Client, args: List) -> Result<()> {
     let (sessions, list) = (client.cluster().sessions().await?, traffic::fetch(client.cluster(), 0).await?);
-    let own = format!("cairn-sessions@{}:{} ", crate::client::host_name(), std::process::id());
+    let own = format!("cairn-sessions@{}:{} ", cairn_cli::client::host_name(), std::process::id());
     let rows = rows(sessions, &list, &own);
     if args.json {
         return output::print_json(&rows.iter().map(as_json).collect());
@@ -119,7 +119,7 @@ pub async fn end(client: Client, End { session, force }: End) -> Result<()> {
     let Some(mut wait) = ask().await? else { bail!("no session {session}; `cairn sessions` lists them") };
     if wait.reason() == Reason::Lease && wait.left_ms > 0 {
         let left = output::span(wait.left_ms);
-        crate::exit::print_stderr(format_args!("session {session} ends with its lease, in {left}"));
+        cairn_cli::exit::print_stderr(format_args!("session {session} ends with its lease, in {left}"));
     }
     loop {
         if wait.reason() == Reason::CommitRecords && !force {

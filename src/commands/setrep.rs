@@ -3,19 +3,18 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::exit::Usage;
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::Location;
 use cairn_engine::fs::{self, Liveness};
 use cairn_engine::{ErrorCode, Metadata};
 use cairn_ops::health::{counted, repair_obstacle};
 use cairn_proto::limits::MAX_REPLICATION;
+use cairn_transfer::pattern;
+use cairn_transfer::tree::{Entry, Walk};
 use clap::Args;
-
-use crate::client::Client;
-use crate::exit::Usage;
-use crate::path_error::At;
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::tree::{Entry, Walk};
 
 /// Time between two looks at the replicas.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

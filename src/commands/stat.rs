@@ -3,17 +3,17 @@
 use std::io::Write;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::Metadata;
 use cairn_proto::protection::Protection;
+use cairn_transfer::pattern;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::client::Client;
 use crate::mode;
 use crate::names::Names;
-use crate::output;
-use crate::paths::ClusterPath;
-use crate::pattern;
 
 /// Arguments of `cairn stat`.
 #[derive(Args)]

@@ -4,18 +4,18 @@ use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use anyhow::Result;
+use cairn_cli::client;
+use cairn_cli::connection::Connection;
+use cairn_cli::exit;
+use cairn_cli::output;
+use cairn_cli::quoting::one_line;
+use cairn_cli::timeouts::seconds;
 use cairn_engine::Cluster;
 use cairn_ops::health_code::HealthCode;
 use clap::Args;
 use serde_json::json;
 
 use super::status_text;
-use crate::client;
-use crate::connection::Connection;
-use crate::exit;
-use crate::output;
-use crate::quoting::one_line;
-use crate::timeouts::seconds;
 
 /// Minimum time between two requests of `--watch`: shorter ones would keep the leader from other work.
 const MIN_INTERVAL: Duration = Duration::from_millis(100);

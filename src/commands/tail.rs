@@ -5,17 +5,17 @@ use std::num::ParseIntError;
 use std::time::Duration;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::exit::Usage;
+use cairn_cli::output;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::Metadata;
+use cairn_transfer::pattern;
 use clap::Args;
 use futures::TryStreamExt;
 use tokio::io::{AsyncWriteExt, Stdout};
 
 use super::cat;
-use crate::client::Client;
-use crate::exit::Usage;
-use crate::output;
-use crate::paths::ClusterPath;
-use crate::pattern;
 
 /// Number of bytes per read while searching backwards for line ends.
 const STEP: u64 = 256 << 10;

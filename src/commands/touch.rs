@@ -1,14 +1,13 @@
 //! `cairn touch`.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::times::parse_time_ns;
 use cairn_engine::fs;
+use cairn_transfer::pattern;
 use clap::Args;
-
-use crate::client::Client;
-use crate::path_error::{At, PathError};
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::times::parse_time_ns;
 
 /// Arguments of `cairn touch`.
 #[derive(Args)]

@@ -1,17 +1,17 @@
 //! `cairn user traffic` and `cairn user limit`: who loads the cluster, and how much a user may.
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::exit::Usage;
+use cairn_cli::output::{self, Table};
+use cairn_cli::quoting::one_line;
 use cairn_engine::fs::{ClientTraffic, SetUserLimit, TrafficCounts, TrafficList, UserLimit, UserTraffic};
 use cairn_engine::{Cluster, ErrorCode};
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::List;
-use crate::client::Client;
-use crate::exit::Usage;
 use crate::names::Names;
-use crate::output::{self, Table};
-use crate::quoting::one_line;
 
 /// Arguments of `cairn user limit`.
 #[derive(Args)]

@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::connection::WithConnection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output::{self, Table};
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::timeouts::retention_ns;
 use cairn_engine::filesystem::if_exists;
 use cairn_engine::fs::{FileKind, RestoreFromTrash, TrashItem};
+use cairn_transfer::pattern::matches_path;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::client::Client;
-use crate::connection::WithConnection;
-use crate::exit::Usage;
 use crate::names::Names;
-use crate::output::{self, Table};
-use crate::path_error::At;
-use crate::paths::ClusterPath;
-use crate::pattern::matches_path;
-use crate::timeouts::retention_ns;
 
 /// Nanoseconds in a millisecond.
 const MS: i64 = 1_000_000;

@@ -1,15 +1,14 @@
 //! `cairn truncate`.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::exit::Usage;
+use cairn_cli::output;
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::{ErrorCode, fs};
+use cairn_transfer::pattern;
 use clap::Args;
-
-use crate::client::Client;
-use crate::exit::Usage;
-use crate::output;
-use crate::path_error::{At, PathError};
-use crate::paths::ClusterPath;
-use crate::pattern;
 
 /// Arguments of `cairn truncate`.
 #[derive(Args)]

@@ -3,15 +3,14 @@
 use std::io::Write;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::connection::WithConnection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output::{self, Table};
 use cairn_gateway::user_table::{Table as Names, User as Numbers, check_name};
 use clap::{Args, Subcommand};
 use nix::unistd::Group;
 use serde_json::json;
-
-use crate::client::Client;
-use crate::connection::WithConnection;
-use crate::exit::Usage;
-use crate::output::{self, Table};
 
 /// Commands of `cairn user`.
 #[derive(Subcommand)]
@@ -134,7 +133,7 @@ async fn change<T>(client: &Client, change: impl FnOnce(&mut Names) -> T) -> Res
 
 /// Returns the numbers that the arguments give; those that are missing are of this machine's user, if it is the one meant.
 fn user_numbers(args: &Set) -> Result<Numbers> {
-    let numbers = crate::names::completed(&args.name, args.uid, args.gid);
+    let numbers = cairn_setup::accounts::completed(&args.name, args.uid, args.gid);
     let numbers = numbers.ok_or_else(|| no_number("user", &args.name, "--uid and --gid"))?;
     Ok(Numbers { groups: args.groups.clone().unwrap_or(numbers.groups), ..numbers })
 }

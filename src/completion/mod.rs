@@ -11,13 +11,13 @@ use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::Result;
+use cairn_cli::output;
 use clap::{Args, Command};
 use clap_complete::engine::complete;
 
 use self::shell::Joined;
 pub use self::shell::{Dialect, script};
 use self::values::{CommandLine, with_completers};
-use crate::output;
 
 /// Arguments of `cairn complete`.
 #[derive(Args)]

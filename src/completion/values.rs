@@ -6,19 +6,21 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use cairn_cli::addresses;
+use cairn_cli::client::{self, Client};
+use cairn_cli::config::ConfigDirs;
+use cairn_cli::connection::Connection;
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::selection;
 use cairn_engine::fs;
+use cairn_local_cluster::ClusterSpec;
 use cairn_proto::datanode_name;
 use clap::Arg;
 use clap::builder::ValueParserFactory;
 use clap_complete::CompletionCandidate;
 use clap_complete::engine::{ArgValueCompleter, PathCompleter, ValueCompleter};
 
-use crate::client::{self, Client};
-use crate::cluster::ClusterSpec;
-use crate::config::ConfigDirs;
-use crate::connection::Connection;
-use crate::paths::ClusterPath;
-use crate::{addresses, dfs, selection};
+use crate::dfs;
 
 /// Time after which a silent cluster has no candidates: somebody waits for the cursor.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -230,9 +232,10 @@ async fn datanodes(connection: &Connection) -> Option<Vec<OsString>> {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
     use crate::args::Cli;
-    use clap::CommandFactory;
 
     /// Returns what the arguments of a command take.
     fn kinds(names: &[&str]) -> Vec<Kind> {

@@ -4,13 +4,14 @@
 use std::env;
 use std::ffi::OsStr;
 
+use cairn_cli::addresses::{host_port, split_addresses};
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
+use cairn_setup::ServerFile;
+
 use super::paths::{Url, cluster_path};
 use super::syntax::Request;
-use crate::addresses::{host_port, split_addresses};
 use crate::commands::find::count_paths;
-use crate::config::File;
-use crate::connection::Connection;
-use crate::exit::Usage;
 
 /// The environment variable with further names of this cluster.
 const NAMES: &str = "CAIRN_DFS_NAMES";
@@ -77,11 +78,12 @@ pub fn own_names(connection: &Connection) -> Vec<String> {
     let mut names = split_addresses(&env::var(NAMES).unwrap_or_default());
     names.push(SERVICE.into());
     let namenodes = connection.section().map(|section| section.namenodes).unwrap_or_default();
-    let local = crate::cluster::local_config().and_then(|path| File::read(&path).ok());
-    for file in File::of(connection).into_iter().chain(local) {
+    let local = cairn_local_cluster::local_config().and_then(|path| ServerFile::read(&path).ok());
+    for file in ServerFile::of(connection).into_iter().chain(local) {
         let Some(gateway) = file.hdfs else { continue };
         // Options may have chosen another cluster than that of the file.
-        let served = if gateway.namenodes.is_empty() { &file.client.namenodes } else { &gateway.namenodes };
+        let served =
+            if gateway.namenodes.is_empty() { &file.common.client.namenodes } else { &gateway.namenodes };
         if !served.iter().any(|address| namenodes.contains(address)) {
             continue;
         }

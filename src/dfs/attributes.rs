@@ -3,17 +3,17 @@
 use anyhow::Result;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use cairn_cli::client::Client;
+use cairn_cli::exit::Usage;
+use cairn_cli::output::{self, hex};
+use cairn_cli::path_error::At;
 use cairn_engine::{Error, ErrorCode, Metadata};
 use cairn_proto::acl::Entries;
+use cairn_transfer::tree::Walk;
 
 use super::syntax::Request;
 use super::{acl, expand, print_path};
-use crate::client::Client;
-use crate::exit::Usage;
 use crate::names::Names;
-use crate::output::{self, hex};
-use crate::path_error::At;
-use crate::tree::Walk;
 
 /// Prefixes of names that exist.
 const PREFIXES: [&str; 5] = ["user.", "trusted.", "security.", "system.", "raw."];

@@ -1,9 +1,9 @@
 //! The columns of `hdfs dfs`, byte by byte, because scripts cut them apart.
 
+use cairn_cli::output;
 use cairn_engine::Metadata;
 
 use crate::mode;
-use crate::output;
 
 /// Formats a size as Hadoop's `-h` does: `48`, `24.1 K`, `252.0 G`.
 pub fn size(bytes: u64, human: bool) -> String {

@@ -7,8 +7,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
+use cairn_cli::client::Client;
+use cairn_cli::exit::Usage;
+use cairn_cli::output;
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::rights::{Extended, OWNER_ONLY};
 use cairn_engine::{ErrorCode, Metadata, fs};
+use cairn_transfer::content;
+use cairn_transfer::local::{self, Replacement, replaceable};
+use cairn_transfer::tree::{self, Entry, Walk};
 use flate2::write::MultiGzDecoder;
 use futures::{StreamExt, TryStreamExt};
 use tokio::io::{AsyncWriteExt, Stdout};
@@ -16,16 +24,8 @@ use tokio::io::{AsyncWriteExt, Stdout};
 use super::paths::{cluster_path, local_path};
 use super::syntax::Request;
 use super::{expand, named, print_path};
-use crate::client::Client;
 use crate::commands::rm::{self, Fate, remove_one};
 use crate::commands::{cat, setrep};
-use crate::exit::Usage;
-use crate::output;
-use crate::path_error::{At, PathError};
-use crate::paths::ClusterPath;
-use crate::transfer::content;
-use crate::transfer::local::{self, Replacement, replaceable};
-use crate::tree::{self, Entry, Walk};
 
 /// The first bytes of a gzip file.
 const GZIP: &[u8] = &[0x1f, 0x8b];
@@ -41,7 +41,7 @@ pub async fn rm(client: &Client, request: &Request) -> Result<()> {
     };
     let is_missing = |error: &PathError| error.is(ErrorCode::NotFound) || error.is(ErrorCode::NotDirectory);
     for word in &request.arguments {
-        let paths = crate::pattern::names(client, &cluster_path(word)?, true).await;
+        let paths = cairn_transfer::pattern::names(client, &cluster_path(word)?, true).await;
         if options.force && paths.as_ref().is_err_and(is_missing) {
             continue;
         }

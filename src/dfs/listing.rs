@@ -4,19 +4,19 @@ use std::cmp::Reverse;
 use std::io::Write;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::times::utc_time;
 use cairn_engine::Metadata;
 use cairn_engine::filesystem::Access;
+use cairn_transfer::tree::{self, Entry};
 
 use super::columns::{Row, Widths};
 use super::syntax::Request;
 use super::{named, shown};
-use crate::client::Client;
 use crate::mode;
 use crate::names::Names;
-use crate::output;
-use crate::paths::ClusterPath;
-use crate::times::utc_time;
-use crate::tree::{self, Entry};
 
 struct Listing<'a> {
     client: &'a Client,
@@ -134,7 +134,7 @@ fn formatted(format: &str, path: &ClusterPath, attr: &Metadata, names: &mut Name
 /// Fails without a message if a path does not have the property.
 pub async fn test(client: &Client, request: &Request) -> Result<()> {
     let named = super::paths::cluster_path(&request.arguments[0])?;
-    for path in crate::pattern::names(client, &named, true).await.unwrap_or(vec![named]) {
+    for path in cairn_transfer::pattern::names(client, &named, true).await.unwrap_or(vec![named]) {
         let Some(attr) = client.report.ok(client.stat_if_exists(&path, true).await) else { continue };
         let holds = match attr {
             None => false,

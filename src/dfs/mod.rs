@@ -17,17 +17,17 @@ mod syntax;
 use std::ffi::{OsStr, OsString};
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::connection::Connection;
+use cairn_cli::exit;
+use cairn_cli::output;
+use cairn_cli::paths::ClusterPath;
+use cairn_transfer::pattern;
+use cairn_transfer::tree::Entry;
 use clap::Args;
 
 pub use self::syntax::Request;
 use self::syntax::{VERBS, usage_of_all};
-use crate::client::Client;
-use crate::connection::Connection;
-use crate::exit;
-use crate::output;
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::tree::Entry;
 
 /// Arguments of `cairn dfs`.
 #[derive(Args)]
@@ -88,7 +88,7 @@ pub async fn run(client: Client, request: Request) -> Result<()> {
         "count" => space::count(&client, &request).await,
         "rm" | "rmr" => files::rm(&client, &request).await,
         "rmdir" => files::rmdir(&client, &request).await,
-        "getmerge" => crate::signals::or_exit(files::getmerge(&client, &request)).await,
+        "getmerge" => cairn_cli::signals::or_exit(files::getmerge(&client, &request)).await,
         "text" => files::text(&client, &request).await,
         "touchz" => files::touchz(&client, &request).await,
         "truncate" => files::truncate(&client, &request).await,

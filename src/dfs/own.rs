@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::path_error::At;
 use clap::Parser;
 use jiff::civil::DateTime;
 
@@ -11,10 +13,8 @@ use super::expand;
 use super::paths::{cluster_path, local_path};
 use super::syntax::Request;
 use crate::args::{Cli, Command};
-use crate::client::Client;
 use crate::commands::{self, trash};
 use crate::names::Names;
-use crate::path_error::At;
 
 /// Runs a verb by a command of `cairn`.
 pub async fn run(client: Client, request: &Request) -> Result<()> {

@@ -3,10 +3,9 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
+use cairn_cli::exit::Usage;
+use cairn_cli::paths::ClusterPath;
 use nix::unistd::{User, geteuid};
-
-use crate::exit::Usage;
-use crate::paths::ClusterPath;
 
 /// Schemes under which Hadoop's clients and `-df` name a cluster.
 const SCHEMES: [&str; 4] = ["hdfs", "webhdfs", "swebhdfs", "cairn"];

@@ -3,14 +3,14 @@
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
 use cairn_proto::snapshot::SNAPSHOT_DIR_NAME;
 
 use super::paths::cluster_path;
 use super::print_path;
 use super::syntax::Request;
-use crate::client::Client;
-use crate::output;
-use crate::path_error::At;
 
 /// Creates a snapshot and prints its path.
 pub async fn create(client: &Client, request: &Request) -> Result<()> {

@@ -1,16 +1,16 @@
 //! `-df`, `-du` and `-count`.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
 use cairn_engine::fs::TreeUsage;
+use cairn_transfer::tree::Entry;
 
 use super::columns::{size, table};
 use super::syntax::Request;
 use super::{expand, named, shown};
-use crate::client::Client;
 use crate::commands::du::{Sum, measure};
-use crate::output;
-use crate::path_error::At;
-use crate::tree::Entry;
 
 /// Prints the space of the cluster.
 pub async fn df(client: &Client, request: &Request) -> Result<()> {

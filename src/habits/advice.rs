@@ -95,9 +95,10 @@ fn advice_on_option(typed: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use clap::{CommandFactory, Parser};
+
     use super::*;
     use crate::args::Cli;
-    use clap::{CommandFactory, Parser};
 
     fn printed(words: &[&str]) -> String {
         let Err(error) = Cli::try_parse_from(words) else { panic!("{words:?} is right") };

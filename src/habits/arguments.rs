@@ -115,9 +115,10 @@ fn by_short(command: &Command, letter: char) -> Option<&Arg> {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
     use crate::args::Cli;
-    use clap::CommandFactory;
 
     fn of(line: &str) -> String {
         let words = line.split(' ').map(OsString::from).collect();

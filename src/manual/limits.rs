@@ -4,8 +4,7 @@
 use cairn_fuse::limits::{MAX_PENDING_ATIMES, MAX_TRAIL};
 use cairn_proto::limits;
 use cairn_proto::snapshot::MAX_SNAPSHOTS;
-
-use crate::transfer::MAX_INLINE_FILE;
+use cairn_transfer::MAX_INLINE_FILE;
 
 /// Returns the text of `docs/limits.md`.
 fn page() -> String {

@@ -9,11 +9,11 @@ mod reference;
 use std::path::PathBuf;
 
 use anyhow::Result;
+use cairn_cli::output;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
 use crate::completion::{self, Dialect};
-use crate::output;
 
 /// Arguments of `cairn completions`.
 #[derive(Args)]

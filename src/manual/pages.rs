@@ -155,9 +155,10 @@ fn configuration() -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
     use crate::args::Cli;
-    use clap::CommandFactory;
 
     #[test]
     fn every_command_has_a_page_with_its_sections() {

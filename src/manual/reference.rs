@@ -1,8 +1,7 @@
 //! The reference of the configuration, generated from the definitions that the parser uses.
 
+use cairn_cli::config::{ClientSection, MountSection, TraceSection};
 use cairn_ops::config_key::ConfigKey;
-
-use crate::config::{ClientSection, MountSection, TraceSection};
 
 /// Description of the file.
 pub const ABOUT: &str = "One file in TOML serves all roles; each reads its own section, and flags override it. Every \
@@ -41,12 +40,12 @@ pub fn sections() -> [Section; 7] {
         Section {
             name: "hdfs",
             about: "Read by `cairn hdfs`, the gateway for Hadoop's clients (docs/hdfs.md).",
-            keys: cairn_hdfs::Config::keys(),
+            keys: cairn_gateway::config::hdfs::Config::keys(),
         },
         Section {
             name: "s3",
             about: "Read by `cairn s3`, the gateway for S3's clients (docs/s3.md).",
-            keys: cairn_s3::Config::keys(),
+            keys: cairn_gateway::config::s3::Config::keys(),
         },
         Section {
             name: "mount",
@@ -89,8 +88,9 @@ fn page() -> String {
 
 #[cfg(test)]
 mod tests {
+    use cairn_setup::ServerFile;
+
     use super::*;
-    use crate::config::File;
 
     #[test]
     fn the_page_is_up_to_date() {
@@ -103,8 +103,8 @@ mod tests {
             for key in keys {
                 assert!(!key.about.is_empty(), "{name}.{} has no meaning", key.name);
                 let Some(default) = key.default else { continue };
-                let file = File::parse(&format!("[{name}]\n{} = {default}\n", key.name)).unwrap();
-                assert_eq!(file.warnings(), [""; 0]);
+                let file = ServerFile::parse(&format!("[{name}]\n{} = {default}\n", key.name)).unwrap();
+                assert_eq!(file.common.warnings(), [""; 0]);
             }
         }
     }
@@ -112,15 +112,15 @@ mod tests {
     #[test]
     fn the_packaged_file_is_sound_with_and_without_its_comments() {
         let text = include_str!("../../deploy/cairn.toml");
-        File::parse(text).unwrap();
+        ServerFile::parse(text).unwrap();
         let bare: Vec<&str> = text
             .lines()
             .map(|line| line.strip_prefix('#').unwrap_or(line))
             .filter(|line| !line.starts_with(' '))
             .collect();
-        let file = File::parse(&bare.join("\n")).unwrap();
+        let file = ServerFile::parse(&bare.join("\n")).unwrap();
         file.namenode.unwrap().checked().unwrap();
-        assert_eq!(file.client.namenodes.len(), 3);
+        assert_eq!(file.common.client.namenodes.len(), 3);
         assert!(!file.datanode.unwrap().dirs.is_empty());
     }
 }

@@ -9,24 +9,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use cairn_cli::client::{self, Client};
+use cairn_cli::connection::{Connection, WithConnection};
+use cairn_cli::exit::{FailureLog, Usage};
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::role::shutdown;
 use cairn_csi::{Readiness, controller, mounts, node};
 use cairn_engine::{Cluster, FileSystem, Protection, User};
 use cairn_fuse::{MountOptions, Unmounting};
+use cairn_mount::{Terms, options, unmount};
 use cairn_ops::http::{self, AllowedHosts, StatusSource};
 use cairn_ops::metrics::{MetricsSource, MetricsWriter};
+use cairn_transfer::{Copier, Job, Mode, Options, Side};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::mount::{Terms, options, unmount};
-use super::{gateway_client, shutdown};
-use crate::client::{self, Client};
-use crate::connection::{Connection, WithConnection};
-use crate::exit::{FailureLog, Usage};
-use crate::paths::ClusterPath;
-use crate::transfer::{Copier, Job, Mode, Options, Side};
+use super::gateway_client;
 
 /// Delay before a cluster that has not answered is asked again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -153,7 +154,7 @@ pub async fn mounts(connection: Connection, args: Mounts) -> Result<u8> {
     }
     let (stop, (readiness, _http)) = (shutdown()?, args.probes.start().await?);
     let path = std::env::current_exe().context("finding this program")?;
-    let owner = super::mount::owner(&client::settings("csi mounts", &connection, None)?);
+    let owner = cairn_mount::owner(&client::settings("csi mounts", &connection, None)?);
     let program = ThisProgram { path, connection: connection.clone(), owner, node: args.node };
     let Some(cluster) = connect("csi mounts", connection, &readiness, stop.clone()).await? else {
         return Ok(0);

@@ -4,14 +4,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
+use cairn_cli::addresses::{add_known, check_address, tls_dir};
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output::parse_optional_size;
+use cairn_cli::role::{set, set_list, shutdown, start_tracing};
+use cairn_setup::ServerFile;
 use clap::Args;
-
-use super::{set, set_list, shutdown, start_tracing};
-use crate::addresses::{add_known, check_address, tls_dir};
-use crate::config::File;
-use crate::connection::Connection;
-use crate::exit::Usage;
-use crate::output::parse_optional_size;
 
 /// Arguments of `cairn datanode`; each overrides its key in section `[datanode]`.
 #[derive(Args)]
@@ -53,7 +52,7 @@ pub struct Datanode {
 
 /// Runs the datanode until a signal stops it.
 pub async fn run(connection: Connection, args: Datanode) -> Result<u8> {
-    let file = File::named(connection.config.as_deref())?;
+    let file = ServerFile::named(&connection)?;
     let mut config = file.datanode.unwrap_or_default();
     config.tls = tls_dir(&connection, config.tls);
     apply(&mut config, args)?;
@@ -65,11 +64,11 @@ pub async fn run(connection: Connection, args: Datanode) -> Result<u8> {
     }
     let instance =
         if config.advertise.is_empty() { config.listen.to_string() } else { config.advertise.clone() };
-    start_tracing(&file.trace, "datanode", &instance)?;
+    start_tracing(&file.common.trace, "datanode", &instance)?;
     let stop = shutdown()?;
     tracing::info!(listen = %config.listen, namenodes = ?config.namenodes, "datanode starting");
-    for dir in super::certificate_dirs(config.tls.as_ref(), file.client.tls.as_ref()) {
-        crate::ca::keep(dir, config.namenodes.clone());
+    for dir in super::certificate_dirs(config.tls.as_ref(), file.common.client.tls.as_ref()) {
+        cairn_engine::certificates::keep(&dir, &config.namenodes)?;
     }
     cairn_datanode::run(config, stop).await?;
     Ok(0)

@@ -4,22 +4,24 @@
 use std::net::IpAddr;
 
 use anyhow::Result;
+use cairn_cli::client::host_name;
+use cairn_cli::connection::Connection;
 use cairn_engine::Cluster;
 use cairn_engine::fs::SessionInfo;
+use cairn_local_cluster::local_config;
 use cairn_proto::limits::MAX_CLIENT_NAME;
-
-use crate::client::host_name;
-use crate::cluster::local_config;
-use crate::config::File;
-use crate::connection::Connection;
+use cairn_setup::ServerFile;
 
 /// Returns a gateway's section of the command's file, else that of the local cluster if the command is about that one.
-pub fn configured<C>(connection: &Connection, section: fn(File) -> Option<C>) -> Result<Option<C>> {
-    if let Some(named) = section(File::of(connection)?) {
+pub fn configured<C>(connection: &Connection, section: fn(ServerFile) -> Option<C>) -> Result<Option<C>> {
+    if let Some(named) = section(ServerFile::of(connection)?) {
         return Ok(Some(named));
     }
-    let Some(local) = local_config().map(|path| File::read(&path)).transpose()? else { return Ok(None) };
-    let is_meant = connection.section()?.namenodes.iter().any(|it| local.client.namenodes.contains(it));
+    let Some(local) = local_config().map(|path| ServerFile::read(&path)).transpose()? else {
+        return Ok(None);
+    };
+    let is_meant =
+        connection.section()?.namenodes.iter().any(|it| local.common.client.namenodes.contains(it));
     Ok(section(local).filter(|_| is_meant))
 }
 

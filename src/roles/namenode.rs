@@ -4,16 +4,17 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
+use cairn_cli::addresses::{add_known, tls_dir};
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output::parse_optional_size;
+use cairn_cli::role::{set, set_list, shutdown, start_tracing};
 use cairn_proto::protection::Protection;
+use cairn_setup::ServerFile;
+use cairn_setup::TimeoutArgs;
 use clap::Args;
 
-use super::{announce, set, set_list, shutdown, start_tracing, watchdog};
-use crate::addresses::{add_known, tls_dir};
-use crate::config::File;
-use crate::connection::Connection;
-use crate::exit::Usage;
-use crate::output::parse_optional_size;
-use crate::timeouts::TimeoutArgs;
+use super::{announce, watchdog};
 
 /// Arguments of `cairn namenode`; each overrides its key in section `[namenode]`.
 #[derive(Args)]
@@ -54,7 +55,7 @@ pub struct Namenode {
 
 /// Runs the namenode until a signal stops it.
 pub async fn run(connection: Connection, args: Namenode) -> Result<u8> {
-    let file = File::named(connection.config.as_deref())?;
+    let file = ServerFile::named(&connection)?;
     let mut config = file.namenode.unwrap_or_default();
     config.tls = tls_dir(&connection, config.tls);
     apply(&mut config, args)?;
@@ -66,15 +67,18 @@ pub async fn run(connection: Connection, args: Namenode) -> Result<u8> {
     if is_alone && !config.peers.is_empty() {
         config.peers.push(instance.clone());
     }
-    start_tracing(&file.trace, "namenode", &instance)?;
+    start_tracing(&file.common.trace, "namenode", &instance)?;
     let stop = shutdown()?;
     watchdog::watch()?;
     tracing::info!(%listen, advertise = %config.advertise, dir = %config.dir.display(), "namenode starting");
-    for dir in super::certificate_dirs(config.tls.as_ref(), file.client.tls.as_ref()) {
+    for dir in super::certificate_dirs(config.tls.as_ref(), file.common.client.tls.as_ref()) {
         if let Err(error) = cairn_namenode::reissue_expired(&config, &dir) {
             tracing::warn!(dir = %dir.display(), "certificate outside its term not replaced: {}", error.detail);
         }
-        crate::ca::keep(dir, [&config.peers[..], std::slice::from_ref(&instance)].concat());
+        cairn_engine::certificates::keep(
+            &dir,
+            &[&config.peers[..], std::slice::from_ref(&instance)].concat(),
+        )?;
     }
     announce("namenode", listen);
     cairn_namenode::run(config, stop).await?;

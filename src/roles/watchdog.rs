@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::exit;
+use cairn_cli::exit;
 
 /// Time between checks. Checks are counted, not time: a process that was suspended did not hang meanwhile.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -61,8 +61,9 @@ impl LastBeat {
 
 #[cfg(test)]
 mod tests {
+    use cairn_cli::subprocess_test;
+
     use super::*;
-    use crate::subprocess_test;
 
     #[test]
     fn each_beat_restarts_the_count() {

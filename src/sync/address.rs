@@ -4,10 +4,10 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::addresses::{check_address, split_addresses};
-use crate::exit::Usage;
-use crate::paths::ClusterPath;
-use crate::paths::remote::{self, Form};
+use cairn_cli::addresses::{check_address, split_addresses};
+use cairn_cli::exit::Usage;
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::paths::remote::{self, Form};
 
 /// What an error offers in the place of another program's address.
 const EXPECTED: &str = "cairn:/PATH, cairn://HOST:PORT/PATH or, to `cairn sync`, a local path";

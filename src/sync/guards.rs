@@ -4,12 +4,11 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::{Result, bail};
-
-use crate::exit::{self, Usage};
-use crate::path_error::PathError;
-use crate::pattern::Excluded;
-use crate::transfer::overlap::{Overlap, overlaps};
-use crate::transfer::{Item, Job, Options, Side};
+use cairn_cli::exit::{self, Usage};
+use cairn_cli::path_error::PathError;
+use cairn_transfer::overlap::{Overlap, overlaps};
+use cairn_transfer::pattern::Excluded;
+use cairn_transfer::{Item, Job, Options, Side};
 
 /// The directory that a new file system has.
 const LOST_AND_FOUND: &[u8] = b"lost+found";

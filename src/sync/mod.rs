@@ -6,15 +6,15 @@ mod guards;
 use std::ffi::OsString;
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::connection::{Certificates, Connection};
+use cairn_cli::exit::{self, Usage};
+use cairn_cli::output;
+use cairn_transfer::pattern::Excluded;
+use cairn_transfer::{Copier, DEFAULT_JOBS, Mode, Options, Side};
 use clap::{ArgAction, Args};
 
 pub use self::address::Address;
-use crate::client::Client;
-use crate::connection::{Certificates, Connection};
-use crate::exit::{self, Usage};
-use crate::output;
-use crate::pattern::Excluded;
-use crate::transfer::{Copier, DEFAULT_JOBS, Mode, Options, Side};
 
 /// Arguments of `cairn sync`.
 #[derive(Args)]

@@ -1,11 +1,11 @@
 //! The lists of the busiest users and clients.
 
+use cairn_cli::quoting::one_line;
 use cairn_engine::fs::{TrafficCounts, TrafficList};
 
 use crate::commands::sessions::Description;
 use crate::commands::traffic::{cells, limit_text, name_of, users_of};
 use crate::names::Names;
-use crate::quoting::one_line;
 
 /// Lines about those who have done something in the last seconds, the busiest first.
 #[derive(Debug, Clone, Default)]

@@ -1,5 +1,6 @@
 //! Draws the screen from a sample and the user's selection.
 
+use cairn_cli::output::{local_time, size};
 use cairn_engine::fs::{AdminState, DatanodeInfo, Event, Liveness};
 use cairn_ops::events::describe;
 use cairn_ops::health::{Health, is_drained, replaced};
@@ -13,7 +14,6 @@ use ratatui::widgets::{Block, Clear, Paragraph, Widget};
 use super::keys::{Order, Selection, share};
 use super::sample::{Flow, Rate, Sample};
 use crate::commands::status_text::{counted, judge, liveness_name, node_name, present, repair_status};
-use crate::output::{local_time, size};
 
 /// Number of lines above the list of datanodes, including its header.
 pub const HEAD: u16 = 9;

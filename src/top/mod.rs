@@ -15,6 +15,13 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
+use cairn_cli::client::{self, Client};
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output;
+use cairn_cli::quoting::one_line;
+use cairn_cli::signals::Signals;
+use cairn_cli::times;
 use cairn_engine::Cluster;
 use cairn_engine::fs::ClusterStatus;
 use cairn_ops::health::judge;
@@ -29,16 +36,9 @@ use self::draw::{HEAD, View, busiest_lines, paint};
 use self::keys::{Action, Selection};
 use self::sample::Sample;
 use self::terminal::{Input, Screen};
-use crate::client::{self, Client};
 use crate::commands::status_text::printable;
 use crate::commands::traffic;
-use crate::connection::Connection;
-use crate::exit::Usage;
 use crate::names::Names;
-use crate::output;
-use crate::quoting::one_line;
-use crate::signals::Signals;
-use crate::times;
 
 /// Time without an answer after which the screen is marked as old.
 const STALE_AFTER: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ const BUSIEST: u32 = 50;
 #[derive(Args)]
 pub struct Top {
     /// Seconds between two looks
-    #[arg(short, long, value_name = "SECONDS", default_value = "1", value_parser = crate::timeouts::seconds)]
+    #[arg(short, long, value_name = "SECONDS", default_value = "1", value_parser = cairn_cli::timeouts::seconds)]
     delay: Duration,
     /// Print what it would draw, one look after the other, for scripts
     #[arg(short, long)]

@@ -57,6 +57,7 @@ mod raw_connection;
 mod read_ahead;
 mod readme;
 mod released;
+mod renewal;
 mod repair;
 mod rolling;
 mod s3;

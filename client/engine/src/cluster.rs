@@ -52,6 +52,7 @@ impl Cluster {
     pub async fn connect(config: Config) -> Result<Cluster> {
         let counters = Arc::new(Counters::default());
         let channel = Channel::connect(config.clone(), Arc::clone(&counters)).await?;
+        crate::certificates::keep_for_client(&config).await;
         Ok(Cluster { client: Client::start(config, channel, counters) })
     }
 

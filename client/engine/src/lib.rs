@@ -6,6 +6,7 @@
 pub mod admin;
 mod allowance;
 mod backoff;
+pub mod certificates;
 mod channel;
 mod client;
 mod cluster;
@@ -39,6 +40,7 @@ mod read_ahead;
 mod registrations;
 mod released_chunks;
 mod repeated_call;
+pub mod replacement;
 mod response_timer;
 mod session;
 mod succession;

@@ -7,7 +7,6 @@
 //! (`writers`).
 
 mod blocks;
-mod config;
 mod data;
 mod exception;
 mod gateway;
@@ -31,5 +30,6 @@ pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/hadoop.rs"));
 }
 
+use cairn_gateway::config::hdfs as config;
 pub use config::Config;
 pub use run::run;

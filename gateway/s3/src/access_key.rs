@@ -5,6 +5,7 @@
 
 use cairn_engine::FileSystem;
 use cairn_engine::filesystem::if_exists;
+use cairn_gateway::config::s3::is_id;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{CreateFile, FileKind};
 use cairn_proto::{ErrorCode, Result};
@@ -19,8 +20,6 @@ const SECRET: &[u8] = b"trusted.cairn.s3_secret";
 /// Length of a new key's id and of its secret, as those of AWS have.
 const ID_LENGTH: usize = 20;
 const SECRET_LENGTH: usize = 40;
-/// Maximum length of an id that a client sends.
-const MAX_ID: usize = 64;
 const CAPITALS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
@@ -35,26 +34,6 @@ pub struct AccessKey {
     pub gid: u32,
     /// When it was made, in nanoseconds since 1970.
     pub created_ns: i64,
-}
-
-/// A key in the settings of a gateway. The cluster does not store it.
-pub(crate) struct GivenKey<'a> {
-    /// The name or the number of its user.
-    pub user: &'a str,
-    /// The id.
-    pub id: &'a str,
-    /// The secret.
-    pub secret: &'a str,
-}
-
-impl GivenKey<'_> {
-    /// Reads `USER:ID:SECRET`.
-    pub fn parse(text: &str) -> Option<GivenKey<'_>> {
-        let (user, rest) = text.split_once(':')?;
-        let (id, secret) = rest.split_once(':')?;
-        let is_valid = !user.is_empty() && is_id(&id.replace(['-', '_'], "A")) && secret.len() >= 8;
-        is_valid.then_some(GivenKey { user, id, secret })
-    }
 }
 
 /// Creates a key for a user, and returns its id and its secret. Only root may do this.
@@ -102,11 +81,6 @@ pub async fn find(root: &FileSystem, id: &str) -> Result<Option<(AccessKey, Stri
     let secret = secret.filter(|secret| !secret.is_empty() && attr.kind() == FileKind::File);
     let key = AccessKey { id: id.to_owned(), uid: attr.uid, gid: attr.gid, created_ns: attr.mtime_ns };
     Ok(secret.map(|secret| (key, secret)))
-}
-
-/// Whether a client may have this id: it becomes a name in a directory.
-fn is_id(id: &str) -> bool {
-    (1..=MAX_ID).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 fn random(length: usize, letters: &[u8]) -> String {

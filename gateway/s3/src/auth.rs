@@ -13,9 +13,10 @@ use s3s::S3Result;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
 
-use crate::access_key::{self, GivenKey};
+use crate::access_key;
 use crate::api::Api;
 use crate::call::Call;
+use crate::config::GivenKey;
 use crate::error::{Error, Result, bail, custom, s3_error};
 use crate::gateway::Gateway;
 use crate::metrics::RequestOperation;

@@ -16,7 +16,6 @@ mod buckets;
 mod call;
 mod checksum;
 mod conditions;
-mod config;
 mod copy;
 mod cors;
 mod delete;
@@ -51,5 +50,6 @@ mod understood;
 mod verified;
 mod wire;
 
+use cairn_gateway::config::s3 as config;
 pub use config::Config;
 pub use gateway::run;

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use cairn_proto::{ErrorCode, Result};
 
-use crate::access_key::GivenKey;
+/// Maximum length of an id that a client sends.
+const MAX_ID: usize = 64;
 
 cairn_ops::settings! {
     /// Settings of the S3 gateway. Unknown keys are an error.
@@ -82,6 +83,31 @@ impl Config {
         }
         Ok(())
     }
+}
+
+/// A key in the settings of a gateway. The cluster does not store it.
+pub struct GivenKey<'a> {
+    /// The name or the number of its user.
+    pub user: &'a str,
+    /// The id.
+    pub id: &'a str,
+    /// The secret.
+    pub secret: &'a str,
+}
+
+impl GivenKey<'_> {
+    /// Reads `USER:ID:SECRET`.
+    pub fn parse(text: &str) -> Option<GivenKey<'_>> {
+        let (user, rest) = text.split_once(':')?;
+        let (id, secret) = rest.split_once(':')?;
+        let is_valid = !user.is_empty() && is_id(&id.replace(['-', '_'], "A")) && secret.len() >= 8;
+        is_valid.then_some(GivenKey { user, id, secret })
+    }
+}
+
+/// Whether a client may have this id: it becomes a name in a directory.
+pub fn is_id(id: &str) -> bool {
+    (1..=MAX_ID).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 #[cfg(test)]

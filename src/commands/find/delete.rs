@@ -2,12 +2,11 @@
 
 use std::collections::HashMap;
 
+use cairn_cli::client::Client;
+use cairn_cli::path_error::{At, PathError};
 use cairn_engine::Metadata;
 use cairn_engine::filesystem::if_exists;
-
-use crate::client::Client;
-use crate::path_error::{At, PathError};
-use crate::tree::Entry;
+use cairn_transfer::tree::Entry;
 
 /// Removes entries, and counts the names that their files have left.
 #[derive(Default)]

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::slice::Iter;
 
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::{FileType, Metadata};
-
-use crate::paths::ClusterPath;
-use crate::pattern::Glob;
+use cairn_transfer::pattern::Glob;
 
 /// Attributes of the files that `-newer` and the like name.
 pub type References = BTreeMap<ClusterPath, Metadata>;

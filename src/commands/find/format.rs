@@ -3,14 +3,14 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use cairn_cli::exit::Usage;
+use cairn_cli::times::formatted;
+use cairn_transfer::tree::Entry;
 use jiff::tz::TimeZone;
 
 use super::expression::Time;
-use crate::exit::Usage;
 use crate::mode;
 use crate::names::Names;
-use crate::times::formatted;
-use crate::tree::Entry;
 
 /// The directives of one letter.
 const LETTERS: &[u8] = b"pPfhHlskbuUgGmMynidtac";
@@ -176,10 +176,10 @@ fn number(rest: &mut &[u8], radix: u32, most: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use cairn_cli::paths::ClusterPath;
     use cairn_engine::fs::Attr;
 
     use super::*;
-    use crate::paths::ClusterPath;
 
     #[test]
     fn a_format_is_filled_or_rejected() {

@@ -9,6 +9,11 @@ use std::ffi::OsString;
 use std::io::Write;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
+use cairn_transfer::pattern;
+use cairn_transfer::tree::{self, Entry, Walk};
 use clap::Args;
 use futures::StreamExt;
 
@@ -16,12 +21,7 @@ use self::delete::Deletion;
 use self::expression::{Action, Found, References};
 use self::parse::Search;
 pub use self::parse::count_paths;
-use crate::client::Client;
 use crate::names::Names;
-use crate::output;
-use crate::path_error::At;
-use crate::pattern;
-use crate::tree::{self, Entry, Walk};
 
 /// Description of the tests, for `--help`.
 const TESTS: &str = "\
@@ -65,7 +65,7 @@ pub struct Find {
 
 /// Searches all paths.
 pub async fn run(client: Client, args: Find) -> Result<()> {
-    let search = parse::parse(&args.arguments, crate::times::now_ns())?;
+    let search = parse::parse(&args.arguments, cairn_cli::times::now_ns())?;
     let paths = pattern::expand(&client, search.paths.clone(), false).await;
     let mut references = References::default();
     for path in search.expression.references() {

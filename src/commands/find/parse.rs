@@ -5,16 +5,16 @@ use std::iter::Peekable;
 use std::os::unix::ffi::OsStrExt;
 use std::slice::Iter;
 
+use cairn_cli::exit::Usage;
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::times::parse_time_ns;
 use cairn_engine::FileType;
+use cairn_transfer::pattern::{self, Glob};
 
 use super::expression::{Action, Bits, Compared, DAY_NS, Expression, MINUTE_NS, Time};
 use super::format::Format;
-use crate::exit::Usage;
 use crate::mode::ModeChange;
 use crate::names::Names;
-use crate::paths::ClusterPath;
-use crate::pattern::{self, Glob};
-use crate::times::parse_time_ns;
 
 /// Maximum depth of parentheses and negations, which the parser follows by recursion.
 const MAX_NESTING: usize = 100;
@@ -336,9 +336,10 @@ fn bits(text: &str) -> Result<Bits, Usage> {
 
 #[cfg(test)]
 mod tests {
+    use cairn_engine::fs::Attr;
+
     use super::super::expression::{Found, References};
     use super::*;
-    use cairn_engine::fs::Attr;
 
     const NOW: i64 = 100 * DAY_NS as i64;
 

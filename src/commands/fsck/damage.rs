@@ -203,8 +203,9 @@ impl CheckResult {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use cairn_engine::fs::{PlacedPart, ReplicaInfo};
+
+    use super::*;
 
     fn chunk(replicas: &[(Liveness, bool)]) -> ChunkInfo {
         let replicas = replicas.iter().zip(1..).map(|(&(liveness, bad), node)| ReplicaInfo {

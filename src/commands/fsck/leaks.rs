@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
 use cairn_engine::data::ListReplicasReply;
 use cairn_engine::fs::{self, ChunkState, FsckNodeReply, Liveness};
 
 use super::findings::{Find, Found, Garbage};
-use crate::client::Client;
 
 /// Maximum number of problems taken from one datanode, and from the records; the first ones show the cause.
 const MAX_PROBLEMS: usize = 1000;

@@ -10,23 +10,23 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::connection::Connection;
+use cairn_cli::exit;
+use cairn_cli::output;
+use cairn_cli::path_error::PathError;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::Location;
 use cairn_engine::{ErrorCode, fs};
+use cairn_transfer::pattern;
+use cairn_transfer::tree::{Entry, Walk};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 
 use self::damage::{CheckResult, DamagedRanges, FileDamage, State};
 use self::findings::{Find, Findings, Found, MAX_REPORTED};
-use crate::client::Client;
 use crate::commands::snapshot;
-use crate::connection::Connection;
-use crate::exit;
-use crate::output;
-use crate::path_error::PathError;
-use crate::paths::ClusterPath;
-use crate::pattern;
-use crate::tree::{Entry, Walk};
 
 /// Number of files checked concurrently.
 const AT_ONCE: usize = 64;

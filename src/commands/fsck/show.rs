@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use cairn_cli::output;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::Metadata;
 use cairn_engine::fs::{ChunkInfo, ClusterStatus, Extent, Liveness};
 use cairn_ops::health::repair_obstacle;
@@ -11,8 +13,6 @@ use super::Fsck;
 use super::damage::{DamagedRanges, State, bad, good};
 use super::findings::{Find, Findings, Found};
 use crate::commands::status_text::{counted, liveness_name, present};
-use crate::output;
-use crate::paths::ClusterPath;
 
 /// Formats the name and size of a file; `is_fine` if its state is already known.
 pub fn file_line(path: &ClusterPath, attr: &Metadata, is_fine: Option<bool>) -> String {

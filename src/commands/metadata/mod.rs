@@ -2,23 +2,22 @@
 
 mod new_group;
 
-pub use new_group::{Accept, Recover, RestoreMetadata, accept, recover, restore};
-
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::connection::WithConnection;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
+use cairn_cli::signals;
 use cairn_namenode::backup::restore::verify;
+use cairn_transfer::local::{self, Replacement, replaceable};
 use clap::{Args, Subcommand};
 
-use crate::client::Client;
 use crate::commands::schedule::BackupSchedule;
-use crate::connection::WithConnection;
-use crate::output;
-use crate::path_error::At;
-use crate::signals;
-use crate::transfer::local::{self, Replacement, replaceable};
+pub use new_group::{Accept, Recover, RestoreMetadata, accept, recover, restore};
 
 /// Bytes of a backup that are written between two syncs.
 const SYNC_BYTES: usize = 8 << 20;

@@ -5,18 +5,17 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail};
+use cairn_cli::addresses::{check_address, tls_dir};
+use cairn_cli::client::{Client, machine};
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
 use cairn_engine::{Error, ErrorCode, fs};
 use cairn_host::disk;
 use cairn_namenode::backup::old_group::newest_incarnation;
 use cairn_namenode::backup::restore::{NewGroup, Restored, resume};
 use clap::Args;
-
-use crate::addresses::{check_address, tls_dir};
-use crate::client::{Client, machine};
-use crate::connection::Connection;
-use crate::exit::Usage;
-use crate::output;
-use crate::path_error::At;
 
 /// Arguments of `cairn metadata restore`.
 #[derive(Args)]
@@ -149,7 +148,7 @@ async fn create(
         bail!("nothing was changed: {objection} (--force goes on)");
     }
     let above = newest_incarnation(&old.cluster_id, &found);
-    let restored = group.create(address, above, crate::times::now_ns())?;
+    let restored = group.create(address, above, cairn_cli::times::now_ns())?;
     print(&restored, dir).map(|()| 0)
 }
 

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::{Change, TreeEntry, TreeState};
 use cairn_proto::ErrorCode;
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::top;
-use crate::client::Client;
-use crate::output;
-use crate::path_error::At;
-use crate::paths::ClusterPath;
 
 /// Arguments of `cairn snapshot diff`.
 #[derive(Args)]

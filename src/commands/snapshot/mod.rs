@@ -3,21 +3,20 @@
 mod diff;
 mod restore;
 
-pub use diff::{Diff, diff};
-pub use restore::{Restore, restore};
-
 use anyhow::{Result, anyhow};
+use cairn_cli::client::Client;
+use cairn_cli::connection::WithConnection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output::{self, Table};
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::{ErrorCode, Metadata, fs};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use crate::client::Client;
 use crate::commands::schedule::SnapshotSchedule;
-use crate::connection::WithConnection;
-use crate::exit::Usage;
-use crate::output::{self, Table};
-use crate::path_error::At;
-use crate::paths::ClusterPath;
+pub use diff::{Diff, diff};
+pub use restore::{Restore, restore};
 
 /// Commands of `cairn snapshot`.
 #[derive(Subcommand)]

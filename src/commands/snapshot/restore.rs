@@ -3,15 +3,15 @@
 //! Restored files share the chunks of those in the snapshot: no data is moved. Unchanged files are skipped.
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::path_error::PathError;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::ErrorCode;
+use cairn_transfer::tree::real_path;
+use cairn_transfer::{Copier, Job, Mode, Options, Side};
 use clap::Args;
 
 use super::top;
-use crate::client::Client;
-use crate::path_error::PathError;
-use crate::paths::ClusterPath;
-use crate::transfer::{Copier, Job, Mode, Options, Side};
-use crate::tree::real_path;
 
 /// Arguments of `cairn snapshot restore`.
 #[derive(Args)]

@@ -5,10 +5,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use cairn_cli::addresses::host_port;
+use cairn_cli::output;
 use cairn_hdfs::Config;
-
-use crate::addresses::host_port;
-use crate::output;
 
 /// Name of the service that the gateways form.
 const SERVICE: &str = "cairn";

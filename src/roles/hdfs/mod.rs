@@ -6,15 +6,16 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
+use cairn_cli::client;
+use cairn_cli::connection::{Connection, WithConnection};
+use cairn_cli::exit::Usage;
+use cairn_cli::role::{set, set_list, shutdown, start_tracing};
 use cairn_hdfs::Config;
+use cairn_setup::ServerFile;
 use clap::{Args, Subcommand};
 
 use self::client_config::Addresses;
-use super::{gateway_client, gateways, set, set_list, shutdown, start_tracing};
-use crate::client;
-use crate::config::File;
-use crate::connection::{Connection, WithConnection};
-use crate::exit::Usage;
+use super::{gateway_client, gateways};
 
 /// Arguments of `cairn hdfs`; each overrides its key in section `[hdfs]`.
 #[derive(Args)]
@@ -106,12 +107,12 @@ pub fn is_role(args: &Hdfs) -> bool {
 }
 
 async fn serve(connection: Connection, settings: Settings) -> Result<()> {
-    let file = File::named(connection.config.as_deref())?;
+    let file = ServerFile::named(&connection)?;
     let mut config = file.hdfs.unwrap_or_default();
     apply(&mut config, settings);
     let mut client = gateway_client("hdfs", connection, &config.namenodes, config.tls.clone())?;
     gateways::announce(&mut client, &Addresses::of(&config, &config.host()).announcement());
-    start_tracing(&file.trace, "hdfs", &config.rpc.to_string())?;
+    start_tracing(&file.common.trace, "hdfs", &config.rpc.to_string())?;
     let stop = shutdown()?;
     tracing::info!(rpc = %config.rpc, namenodes = ?client.namenodes, "HDFS gateway starting");
     cairn_hdfs::run(config, client, stop).await?;

@@ -4,21 +4,22 @@ use std::io::Write;
 use std::net::IpAddr;
 
 use anyhow::{Result, anyhow, bail};
+use cairn_cli::client::{self, Client};
+use cairn_cli::config::File;
+use cairn_cli::connection::{Connection, WithConnection};
+use cairn_cli::output::{self, Table};
+use cairn_cli::quoting::shell_word;
 use cairn_engine::filesystem::if_exists;
 use cairn_engine::{ErrorCode, FileSystem, User};
 use cairn_gateway::user_table;
+use cairn_local_cluster::local_config;
 use cairn_s3::{Config, access_key};
+use cairn_setup::accounts;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::client::{self, Client};
-use crate::cluster::local_config;
 use crate::commands::List;
-use crate::config::File;
-use crate::connection::{Connection, WithConnection};
-use crate::names::{self, Names};
-use crate::output::{self, Table};
-use crate::quoting::shell_word;
+use crate::names::Names;
 use crate::roles::gateways;
 
 /// Commands of `cairn s3 key`.
@@ -142,7 +143,7 @@ async fn numbers(client: &Client, name: Option<&str>) -> Result<(u32, u32)> {
     };
     // Only root reads the table; others cannot create the key either, and learn that next.
     let mut table = user_table::Table::load(client.cluster(), client.cred()).await.unwrap_or_default();
-    match table.users.remove(name).or_else(|| names::completed(name, None, None)) {
+    match table.users.remove(name).or_else(|| accounts::completed(name, None, None)) {
         Some(user) => Ok((user.uid, user.gid)),
         None => bail!("neither the cluster nor this machine knows a user {name}: `cairn user set` names one"),
     }

@@ -6,11 +6,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::Result;
+use cairn_cli::connection::Connection;
+use cairn_cli::role::{shutdown, start_tracing};
+use cairn_setup::ServerFile;
 use clap::{Args, Subcommand};
 
-use super::{gateway_client, gateways, shutdown, start_tracing};
-use crate::config::File;
-use crate::connection::Connection;
+use super::{gateway_client, gateways};
 
 /// Arguments of `cairn s3`; each overrides its key in section `[s3]`.
 #[derive(Args)]
@@ -63,7 +64,7 @@ pub fn is_role(args: &S3) -> bool {
 }
 
 async fn serve(connection: Connection, settings: Settings) -> Result<()> {
-    let file = File::named(connection.config.as_deref())?;
+    let file = ServerFile::named(&connection)?;
     let mut config = file.s3.unwrap_or_default();
     config.listen = settings.listen.unwrap_or(config.listen);
     config.advertise = settings.advertise.unwrap_or(config.advertise);
@@ -74,7 +75,7 @@ async fn serve(connection: Connection, settings: Settings) -> Result<()> {
     config.access_keys.extend(given.to_string_lossy().split_whitespace().map(String::from));
     let mut client = gateway_client("s3", connection, &config.namenodes, config.tls.clone())?;
     gateways::announce(&mut client, &format!("{} {}", keys::endpoint(&config), config.region));
-    start_tracing(&file.trace, "s3", &config.listen.to_string())?;
+    start_tracing(&file.common.trace, "s3", &config.listen.to_string())?;
     let stop = shutdown()?;
     tracing::info!(listen = %config.listen, namenodes = ?client.namenodes, "S3 gateway starting");
     cairn_s3::run(config, client, stop).await?;

@@ -4,14 +4,14 @@ use std::pin::pin;
 use std::time::Instant;
 
 use anyhow::{Result, anyhow, ensure};
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::paths::ClusterPath;
 use clap::Args;
 use futures::StreamExt;
 
 use super::figures::{Line, Times};
 use super::workload::{Place, new_file, noise};
-use crate::client::Client;
-use crate::output;
-use crate::paths::ClusterPath;
 
 /// Size of one write in bytes.
 const PIECE: usize = 1 << 20;

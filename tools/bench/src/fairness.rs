@@ -5,6 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use cairn_cli::client::{self, Client};
+use cairn_cli::connection::Connection;
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::Location;
 use cairn_engine::for_user;
 use cairn_proto::limits::MAX_LIST_PAGE;
@@ -13,10 +17,6 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::figures::{Line, Times};
 use super::workload::{Place, all, new_file};
-use crate::client::{self, Client};
-use crate::connection::Connection;
-use crate::path_error::At;
-use crate::paths::ClusterPath;
 
 /// The users for whom the requests are counted. No account has these numbers; all work is done with the caller's rights.
 const FLOODER: u32 = 4_000_000_001;
@@ -32,7 +32,7 @@ pub struct Fairness {
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=4096))]
     sessions: u16,
     /// Duration of each round
-    #[arg(long, value_name = "SECONDS", default_value = "3", value_parser = crate::timeouts::seconds)]
+    #[arg(long, value_name = "SECONDS", default_value = "3", value_parser = cairn_cli::timeouts::seconds)]
     time: Duration,
     /// Pause of the other user after each request, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 2)]

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use cairn_cli::output::{self, Table};
 use serde_json::{Value, json};
-
-use crate::output::{self, Table};
 
 /// Latency of each operation, by one client or several.
 #[derive(Debug, Default, Clone)]

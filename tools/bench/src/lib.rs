@@ -3,6 +3,9 @@
 //! All files are created in a temporary directory, which is removed at the end. The figures are those of the
 //! client library; the overhead of a mount has to be measured through the mount.
 
+// These macros panic if the reader is gone; `output` and `exit::print_stderr` handle that.
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
 mod data;
 mod fairness;
 mod figures;
@@ -11,13 +14,13 @@ mod small;
 mod workload;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::connection::{Connection, WithConnection};
+use cairn_cli::output;
+use cairn_cli::path_error::At;
 use cairn_engine::filesystem::temporary_name;
 use clap::{Args, Subcommand};
 
-use crate::client::Client;
-use crate::connection::{Connection, WithConnection};
-use crate::output;
-use crate::path_error::At;
 use figures::Line;
 
 /// Arguments of `cairn bench`.

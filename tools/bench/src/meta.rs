@@ -3,15 +3,15 @@
 use std::time::Instant;
 
 use anyhow::{Result, anyhow};
+use cairn_cli::client::{self, Client};
+use cairn_cli::connection::Connection;
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::Location;
 use clap::Args;
 
 use super::figures::{Line, Times};
 use super::workload::{Place, all, new_file};
-use crate::client::{self, Client};
-use crate::connection::Connection;
-use crate::path_error::At;
-use crate::paths::ClusterPath;
 
 /// Maximum number of entries in one page of a listing.
 const PAGE: u32 = 1024;

@@ -4,14 +4,14 @@ use std::time::Instant;
 
 use anyhow::{Result, anyhow, ensure};
 use bytes::Bytes;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
 use clap::Args;
 
 use super::figures::{Line, Times};
 use super::workload::{Place, all, new_file, noise};
-use crate::client::Client;
-use crate::output;
-use crate::path_error::At;
-use crate::paths::ClusterPath;
 
 /// Number of files in one directory.
 const WIDTH: u32 = 1000;

@@ -2,14 +2,13 @@
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use cairn_cli::client::Client;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::Location;
 use cairn_engine::fs;
 use clap::Args;
 use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
-
-use crate::client::Client;
-use crate::paths::ClusterPath;
 
 /// Where a benchmark works, and how it shows what it saw.
 #[derive(Args)]

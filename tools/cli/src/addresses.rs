@@ -4,8 +4,8 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use cairn_engine::certificates::known_namenodes;
 
-use crate::ca::known_namenodes;
 use crate::config::{ClientSection, ConfigDirs, File, env_path};
 use crate::connection::Connection;
 use crate::exit::Usage;
@@ -149,7 +149,7 @@ impl ClientSection {
         }
     }
 
-    /// Reads the file written by [`crate::cluster`]: the first line is the cluster's directory, the second
+    /// Reads the file written by `cairn cluster`: the first line is the cluster's directory, the second
     /// its namenodes, and the third, with TLS, the directory of a certificate.
     fn current(path: &Path) -> Result<ClientSection> {
         let text =

@@ -224,12 +224,7 @@ pub fn machine(tls: Option<&Path>) -> Result<Env> {
 pub async fn connect_with(config: cairn_engine::Config) -> Result<Cluster> {
     let (namenodes, machine) = (config.namenodes.clone(), config.machine.clone());
     let error = match waiting::connected(Cluster::connect(config), &namenodes, &machine).await {
-        Ok(Ok(cluster)) => {
-            if let Some(tls) = &machine.tls {
-                crate::ca::keep_for_command(tls.dir().to_owned(), namenodes).await;
-            }
-            return Ok(cluster);
-        }
+        Ok(Ok(cluster)) => return Ok(cluster),
         Ok(Err(error)) => error,
         Err(wrong) => bail!("the addresses of the namenodes are wrong: {}", waiting::joined(&wrong)),
     };

@@ -4,6 +4,7 @@ use std::env;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -11,6 +12,7 @@ use cairn_ops::trace::{self, Tracing};
 use cairn_proto::version::VERSION;
 use parking_lot::Mutex;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::config_advice::{advice, similar};
 use crate::connection::Connection;
@@ -20,20 +22,14 @@ use crate::quoting::one_line;
 /// The environment variable with the collector of traces for all programs.
 const OTLP: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 
-/// The file: one section a role, each optional. Command-line flags override it.
+static SERVER_CHECK: OnceLock<fn(&str) -> Result<()>> = OnceLock::new();
+
+/// The sections of the file that commands and mounts use, each optional. Command-line flags override it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct File {
     /// `[client]`: commands and mounts.
     pub client: ClientSection,
-    /// `[namenode]`: `cairn namenode`.
-    pub namenode: Option<cairn_namenode::Config>,
-    /// `[datanode]`: `cairn datanode`.
-    pub datanode: Option<cairn_datanode::Config>,
-    /// `[hdfs]`: `cairn hdfs`.
-    pub hdfs: Option<cairn_hdfs::Config>,
-    /// `[s3]`: `cairn s3`.
-    pub s3: Option<cairn_s3::Config>,
     /// `[mount]`: `cairn mount`.
     pub mount: MountSection,
     /// `[trace]`: all roles and commands.
@@ -43,7 +39,7 @@ pub struct File {
     unknown_sections: Vec<String>,
 }
 
-/// The sections of [`File`].
+/// All sections of the file.
 const SECTIONS: [&str; 7] = ["client", "namenode", "datanode", "hdfs", "s3", "mount", "trace"];
 
 cairn_ops::settings! {
@@ -128,10 +124,16 @@ fn traces_of(base: &str) -> String {
 impl File {
     /// Reads a file; an unknown key is an error that names it, an unknown section a warning on stderr.
     pub fn read(path: &Path) -> Result<File> {
+        Ok(File::read_with(path, SERVER_CHECK.get().copied().unwrap_or(|_| Ok(())))?.0)
+    }
+
+    /// As [`File::read`]; also returns what `parse_servers` makes of the text.
+    pub fn read_with<T>(path: &Path, parse_servers: fn(&str) -> Result<T>) -> Result<(File, T)> {
         let text = std::fs::read_to_string(path).map_err(|error| anyhow!(why_unreadable(&error)));
         let text = text.with_context(|| format!("cannot read the configuration file {}", path.display()))?;
-        let file =
-            File::parse(&text).with_context(|| format!("in the configuration file {}", path.display()))?;
+        let parsed = File::parse(&text).and_then(|file| Ok((file, parse_servers(&text)?)));
+        let (file, servers) =
+            parsed.with_context(|| format!("in the configuration file {}", path.display()))?;
         // A command reads its file several times.
         static WARNED: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
         let mut warned = WARNED.lock();
@@ -141,7 +143,7 @@ impl File {
                 print_stderr(format_args!("cairn: warning: {}: {warning}", path.display()));
             }
         }
-        Ok(file)
+        Ok((file, servers))
     }
 
     /// Returns a line for each section that has no effect.
@@ -156,11 +158,7 @@ impl File {
 
     /// Parses the text of a file.
     pub fn parse(text: &str) -> Result<File> {
-        let parsed: Result<File, toml::de::Error> = toml::from_str(text);
-        let mut file = parsed.map_err(|error| match advice(error.message()) {
-            Some(advice) => anyhow!("{}\n{advice}", error.to_string().trim_end()),
-            None => anyhow!("{}", error.to_string().trim_end()),
-        })?;
+        let mut file: File = deserialize(text)?;
         let is_section = |value: &toml::Value| match value.as_array() {
             Some(values) => !values.is_empty() && values.iter().all(toml::Value::is_table),
             None => value.is_table(),
@@ -177,55 +175,46 @@ impl File {
             }
             file.unknown_sections.push(name);
         }
-        file.expand_home(env_path("HOME").as_deref());
+        expand_home(&mut file.client.tls, env_path("HOME").as_deref());
         Ok(file)
-    }
-
-    /// Replaces a leading `~/` in paths, as people know it from their shell, by the home directory.
-    fn expand_home(&mut self, home: Option<&Path>) {
-        for path in self.paths() {
-            if let (Ok(rest), Some(home)) = (path.strip_prefix("~"), home) {
-                *path = home.join(rest);
-            }
-        }
-    }
-
-    /// Returns the paths that depend on the directory in which a role is started.
-    pub fn relative_paths(&mut self) -> Vec<PathBuf> {
-        self.paths()
-            .filter(|path| path.is_relative() && !path.as_os_str().is_empty())
-            .map(|path| path.clone())
-            .collect()
-    }
-
-    fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let namenode =
-            self.namenode.iter_mut().flat_map(|config| [Some(&mut config.dir), config.tls.as_mut()]);
-        let datanode = self.datanode.iter_mut().flat_map(|config| {
-            config.dirs.iter_mut().chain(&mut config.drain).map(Some).chain([config.tls.as_mut()])
-        });
-        let hdfs = self.hdfs.iter_mut().flat_map(|config| [config.tls.as_mut(), config.https_tls.as_mut()]);
-        let s3 = self.s3.iter_mut().flat_map(|config| [config.tls.as_mut(), config.https.as_mut()]);
-        namenode.chain(datanode).chain(hdfs).chain(s3).chain([self.client.tls.as_mut()]).flatten()
     }
 
     /// Reads the file of a command or a mount: the one that is named, else the user's, else the system's,
     /// else an empty one.
     pub fn of(connection: &Connection) -> Result<File> {
-        File::named(File::path_of(connection).as_deref())
+        File::path_of(connection).map_or_else(|| Ok(File::default()), |path| File::read(&path))
     }
 
     /// Returns the path of that file.
     pub fn path_of(connection: &Connection) -> Option<PathBuf> {
-        let named = connection.config.clone().or_else(|| env_path("CAIRN_CONFIG"));
-        named.or_else(|| ConfigDirs::from_environment().files().find(|path| path.is_file()))
+        File::named_path(connection)
+            .or_else(|| ConfigDirs::from_environment().files().find(|path| path.is_file()))
     }
 
-    /// Reads the file given by `--config` or `CAIRN_CONFIG`; without either, returns an empty one.
-    pub fn named(flag: Option<&Path>) -> Result<File> {
-        match flag.map(Path::to_path_buf).or_else(|| env_path("CAIRN_CONFIG")) {
-            Some(path) => File::read(&path),
-            None => Ok(File::default()),
+    /// Returns the path given by `--config` or `CAIRN_CONFIG`.
+    pub fn named_path(connection: &Connection) -> Option<PathBuf> {
+        connection.config.clone().or_else(|| env_path("CAIRN_CONFIG"))
+    }
+}
+
+/// Has [`File::read`] reject mistakes in the sections of servers, too, whose types this crate does not know.
+pub fn check_servers_with(check: fn(&str) -> Result<()>) {
+    SERVER_CHECK.get_or_init(|| check);
+}
+
+/// Parses the sections that `T` has. An error says which form is expected.
+pub fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T> {
+    toml::from_str(text).map_err(|error| match advice(error.message()) {
+        Some(advice) => anyhow!("{}\n{advice}", error.to_string().trim_end()),
+        None => anyhow!("{}", error.to_string().trim_end()),
+    })
+}
+
+/// Replaces a leading `~/` in paths, as people know it from their shell, by the home directory.
+pub fn expand_home<'a>(paths: impl IntoIterator<Item = &'a mut PathBuf>, home: Option<&Path>) {
+    for path in paths {
+        if let (Ok(rest), Some(home)) = (path.strip_prefix("~"), home) {
+            *path = home.join(rest);
         }
     }
 }
@@ -296,35 +285,6 @@ mod tests {
     use cairn_proto::version::VERSION;
 
     use super::*;
-
-    #[test]
-    fn a_file_of_the_first_release_still_counts() {
-        let released = "[namenode]\ndir = \"/n\"\nsnapshot_every = 7\nlog_keep = 8\nlog_recent_bytes = 9\nhttp_names = [\"a\"]\n\
-            [datanode]\ncopies = 1\ncapacity_limit = 2\nchain_stall_ms = 3\nsync_stall_ms = 4\n\
-            [mount]\nhttp_names = [\"b\"]\n[trace]\nslow_ms = 5\none_of = 6\ncollector = \"http://c:4318\"\n";
-        let file = File::parse(released).unwrap();
-        let (namenode, datanode) = (file.namenode.unwrap(), file.datanode.unwrap());
-        let kept =
-            (namenode.snapshot_interval_entries, namenode.log_retain_entries, namenode.log_cache_bytes);
-        assert_eq!((kept, namenode.http_allowed_hosts), ((7, 8, 9), vec!["a".to_owned()]));
-        assert_eq!((datanode.max_concurrent_copies, datanode.capacity_limit_bytes), (1, Some(2)));
-        assert_eq!((datanode.chain_ack_timeout_ms, datanode.sync_timeout_ms), (3, 4));
-        assert_eq!(file.mount.http_allowed_hosts, ["b"]);
-        let trace = (file.trace.slow_threshold_ms, file.trace.sample_one_in, file.trace.otlp_endpoint);
-        assert_eq!(trace, (5, 6, Some("http://c:4318".to_owned())));
-    }
-
-    #[test]
-    fn a_tilde_is_the_home_directory() {
-        let text = "[client]\ntls = \"~/tls\"\n[namenode]\ndir = \"~/nn\"\n[datanode]\ndirs = [\"~/dn\", \"/x/~\"]\n\
-            [hdfs]\nhttps_tls = \"~/gw\"\n";
-        let mut file: File = toml::from_str(text).unwrap();
-        file.expand_home(Some(Path::new("/home/anna")));
-        assert_eq!(file.client.tls.unwrap(), Path::new("/home/anna/tls"));
-        assert_eq!(file.namenode.unwrap().dir, Path::new("/home/anna/nn"));
-        assert_eq!(file.datanode.unwrap().dirs, [Path::new("/home/anna/dn"), Path::new("/x/~")]);
-        assert_eq!(file.hdfs.unwrap().https_tls.unwrap(), Path::new("/home/anna/gw"));
-    }
 
     #[test]
     fn an_unknown_key_is_named_with_its_file() {

@@ -55,28 +55,11 @@ fn expects_number(message: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::config::File;
-
     #[test]
     fn a_typo_is_told_from_another_word() {
         let similar = |name| super::similar(name, &["client", "namenode", "datanode", "hdfs", "s3", "mount"]);
         let typos = ["cliend", "name_nodes", "hfds", "S3", "mounts"].map(similar);
         assert_eq!(typos, ["client", "namenode", "hdfs", "s3", "mount"].map(Some));
         assert_eq!(["nfs", "csi", "s4", "webdav", ""].map(similar), [None; 5]);
-    }
-
-    #[test]
-    fn rejected_values_come_with_the_expected_form() {
-        for (text, wanted) in [
-            ("[namenode]\ndir = \"/n\"\nchunk_size = \"64MB\"", "without quotes: 67108864"),
-            ("[client]\noperation_timeout_seconds = \"8\"", "without quotes: 8"),
-            ("[client]\nnamenodes = \"a:1, b:1\"", "[\"a:1\", \"b:1\"]"),
-            ("[client]\nnamenodes = [127.0.0.1:29993]", "in quotes"),
-            ("[namenode]\ndir = \"/n\"\nlisten = \"localhost:7414\"", "IP:PORT"),
-            ("[namenode]\ndir = \"/n\"\nlisten = 7414", "IP:PORT"),
-        ] {
-            let error = format!("{:#}", File::parse(text).unwrap_err());
-            assert!(error.contains(wanted), "{text}: {error}");
-        }
     }
 }

@@ -155,8 +155,9 @@ fn lack(status: &ClusterStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use cairn_engine::fs::DatanodeInfo;
+
+    use super::*;
 
     #[test]
     fn the_cause_is_said_in_words() {

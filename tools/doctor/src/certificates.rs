@@ -5,16 +5,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Result, anyhow};
+use cairn_cli::exit::is_caused_by;
+use cairn_cli::times;
 use cairn_gateway::server_certificate::{self, ServerCertificate};
 use cairn_host::tls::Tls;
 use cairn_host::tls::files::{CA, CERTIFICATE, NAMENODES, REVOKED};
 use cairn_ops::certificates::warning_ns;
 use cairn_ops::health_code::HealthCode;
+use cairn_setup::ca::show::{self, revoked_serials};
 
 use super::finding::Findings;
-use crate::ca::show::{self, revoked_serials};
-use crate::exit::is_caused_by;
-use crate::times;
 
 const SECOND_NS: i64 = 1_000_000_000;
 const DAY_NS: i64 = 86_400 * SECOND_NS;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use cairn_cli::output;
+use cairn_cli::status::printable;
 use cairn_engine::fs::ClusterStatus;
 use cairn_engine::{Error, Probe};
 use cairn_ops::health::{Health, judge as evaluate};
 use cairn_ops::health_code::HealthCode;
 
 use super::finding::{Findings, Level};
-use crate::commands::status_text::printable;
-use crate::output;
 
 /// Clock difference from which on file times mislead programs that compare them.
 const MAX_CLOCK_SKEW: Duration = Duration::from_millis(500);

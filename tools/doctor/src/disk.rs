@@ -5,13 +5,13 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use cairn_cli::exit::io_text;
+use cairn_cli::output;
 use cairn_host::disk::Space;
 use cairn_ops::health_code::HealthCode;
 use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
 
 use super::finding::Findings;
-use crate::exit::io_text;
-use crate::output;
 
 /// Number of timed syncs, of which the fastest counts.
 const SYNCS: usize = 3;

@@ -3,6 +3,9 @@
 //! Each part first collects facts, which needs I/O, then evaluates them, which does not. Each possible finding
 //! has a code ([`cairn_ops::health_code`]) and a section in `docs/health.md`.
 
+// These macros panic if the reader is gone; `output` and `exit::print_stderr` handle that.
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
 mod certificates;
 mod cluster;
 mod disk;
@@ -17,20 +20,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
+use cairn_cli::addresses::host_port;
+use cairn_cli::client;
+use cairn_cli::config;
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output;
 use cairn_engine::Probe;
 use cairn_ops::health_code::HealthCode;
+use cairn_setup::ServerFile;
 use clap::{Args, ValueEnum};
 use futures::future::join_all;
 
 use self::disk::Purpose;
 use self::finding::Findings;
-use crate::addresses::host_port;
-use crate::client;
-use crate::config::{self, File};
-use crate::connection::Connection;
-use crate::exit::Usage;
-use crate::output;
-use crate::roles::mount;
 
 /// Timeout of a namenode's answer, and of the leader's status.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,7 +64,7 @@ pub struct Doctor {
 
 /// What a machine can be set up for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Role {
+enum Role {
     /// A namenode
     Namenode,
     /// A datanode
@@ -117,9 +120,9 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
     // A machine without any role is a client, which may want to mount.
     if wants(Role::Mount) || args.role.is_empty() && has.is_empty() {
         let mut options = cairn_fuse::MountOptions::new(PathBuf::new());
-        options.allow_other = file.mount.allow_other.unwrap_or(false);
-        let list = file.mount.options.as_deref().unwrap_or_default();
-        if let Err(error) = mount::options::apply(list, false, &mut options, &mut connection.clone()) {
+        options.allow_other = file.common.mount.allow_other.unwrap_or(false);
+        let list = file.common.mount.options.as_deref().unwrap_or_default();
+        if let Err(error) = cairn_mount::options::apply(list, false, &mut options, &mut connection.clone()) {
             findings.fail("mount", HealthCode::ConfigInvalid, format!("[mount] options: {error:#}"));
         }
         let others = options.allow_other;
@@ -146,14 +149,14 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
 }
 
 /// Reads the file that roles and commands would read, and returns it with the roles that have a section.
-fn configuration(connection: &Connection, findings: &mut Findings) -> Option<(Vec<Role>, File)> {
-    let Some(path) = File::path_of(connection) else {
+fn configuration(connection: &Connection, findings: &mut Findings) -> Option<(Vec<Role>, ServerFile)> {
+    let Some(path) = config::File::path_of(connection) else {
         findings.fine("configuration", "no file; everything is as built in");
         return None;
     };
     let shown = path.display();
     let text = std::fs::read_to_string(&path).map_err(|error| anyhow!(config::why_unreadable(&error)));
-    let (mut file, text) = match text.and_then(|text| Ok((File::parse(&text)?, text))) {
+    let (mut file, text) = match text.and_then(|text| Ok((ServerFile::parse(&text)?, text))) {
         Ok(read) => read,
         Err(error) => {
             let text = format!("{shown}: {}", format!("{error:#}").replace('\n', "\n        "));
@@ -161,7 +164,7 @@ fn configuration(connection: &Connection, findings: &mut Findings) -> Option<(Ve
             return None;
         }
     };
-    for warning in file.warnings() {
+    for warning in file.common.warnings() {
         findings.warn("configuration", HealthCode::ConfigInvalid, format!("{shown}: {warning}"));
     }
     for path in file.relative_paths() {
@@ -222,7 +225,7 @@ fn datanode(
     machine::check_open_files(role, machine::open_files(pid), wanted, findings);
 }
 
-fn gateway(config: cairn_hdfs::Config, findings: &mut Findings) {
+fn gateway(config: cairn_gateway::config::hdfs::Config, findings: &mut Findings) {
     let role = "hdfs";
     if let Err(error) = config.check() {
         return findings.fail(role, HealthCode::ConfigInvalid, format!("[hdfs] {}", error.detail));
@@ -244,7 +247,7 @@ fn gateway(config: cairn_hdfs::Config, findings: &mut Findings) {
     machine::check_open_files(role, machine::open_files(pid), wanted, findings);
 }
 
-fn s3_gateway(config: cairn_s3::Config, findings: &mut Findings) {
+fn s3_gateway(config: cairn_gateway::config::s3::Config, findings: &mut Findings) {
     let role = "s3";
     if let Err(error) = config.check() {
         return findings.fail(role, HealthCode::ConfigInvalid, format!("[s3] {}", error.detail));

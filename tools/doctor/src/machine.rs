@@ -5,11 +5,11 @@ use std::fs;
 use std::io;
 use std::time::Duration;
 
+use cairn_cli::exit::io_text;
 use cairn_ops::health_code::HealthCode;
 use nix::sys::resource::{Resource, getrlimit};
 
 use super::finding::{Findings, Level};
-use crate::exit::io_text;
 
 const DEVICE: &str = "/dev/fuse";
 const HELPER: &str = "fusermount3";

@@ -4,10 +4,10 @@ use std::fs;
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 
+use cairn_cli::exit::io_text;
 use cairn_ops::health_code::HealthCode;
 
 use super::finding::Findings;
-use crate::exit::io_text;
 
 /// The state `LISTEN` in the kernel's tables of sockets.
 const LISTENING: &str = "0A";

@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use cairn_engine::{Cluster, FileSystem, User};
 use cairn_ops::health_code::HealthCode;
+use cairn_setup::install::ACCOUNT;
 use nix::unistd;
 
 use super::finding::Findings;
 use super::port;
-use crate::install::ACCOUNT;
 
 /// The uids that each machine gives to its services, in the order of their installation.
 const SYSTEM_UIDS: Range<u32> = 1..1000;

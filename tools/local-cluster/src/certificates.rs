@@ -6,8 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use cairn_host::tls::files::CERTIFICATE;
 use cairn_host::tls::peer::{CertificateIdentity, Kind, Roles, User};
-
-use crate::ca::{Authority, CertificateRequest, days};
+use cairn_setup::ca::{Authority, CertificateRequest, days};
 
 /// Validity, longer than a test cluster is used.
 const LIFE: Duration = days(3650);

@@ -1,18 +1,18 @@
 //! Writes the files of the user's state that name local clusters, so that commands find them without a
-//! configuration ([`crate::selection`] reads them).
+//! configuration ([`cairn_cli::selection`] reads them).
 
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use cairn_cli::config::ConfigDirs;
+use cairn_cli::exit;
+use cairn_cli::local_file::write_whole;
+use cairn_cli::selection::{has_cluster, named_in, selected};
 
 use super::note;
 use super::spec::CLIENT_CONFIG;
-use crate::config::ConfigDirs;
-use crate::exit;
-use crate::selection::{has_cluster, named_in, selected};
-use crate::transfer::local::write_whole;
 
 /// Makes the cluster in `dir` the one that commands without a configuration use.
 pub fn set(dir: &Path, namenodes: &[String], tls: Option<&Path>) -> Result<()> {

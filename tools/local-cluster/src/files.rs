@@ -5,10 +5,10 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use cairn_cli::exit;
 
 use super::mounts;
 use super::spec::ClusterSpec;
-use crate::exit;
 
 /// Name of the file whose lock keeps other commands from changing the cluster.
 pub const LOCK: &str = "cluster.lock";

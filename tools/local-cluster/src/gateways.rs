@@ -168,7 +168,7 @@ mod tests {
         let mut layout = ClusterSpec::new(shape.unwrap(), &["127.0.0.1:1".into()], None);
         assert_eq!(layout.gateway_config(), "");
         layout.nodes.extend([first, second]);
-        let file = crate::config::File::parse(&layout.gateway_config()).unwrap().hdfs.unwrap();
+        let file = cairn_setup::ServerFile::parse(&layout.gateway_config()).unwrap().hdfs.unwrap();
         assert_eq!((file.rpc.port(), file.gateways), (5, vec!["127.0.0.2".to_owned()]));
         assert_eq!(layout.other_gateways(&layout.nodes[2]), ["127.0.0.1"]);
     }

@@ -1,17 +1,21 @@
-//! `cairn cluster`: a whole cluster of real processes on this machine.
+//! `cairn cluster`: a whole cluster of real processes on this machine; and the [`demo`], which runs on one.
+
+// These macros panic if the reader is gone; `output` and `exit::print_stderr` handle that.
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 mod arguments;
-pub mod certificates;
+mod certificates;
 mod current;
+pub mod demo;
 mod files;
 mod gateways;
 mod list;
-pub mod local;
-pub mod mounts;
+mod local;
+mod mounts;
 mod place;
-pub mod ports;
-pub mod process;
-pub mod ready;
+mod ports;
+mod process;
+mod ready;
 mod removal;
 mod show;
 mod spec;
@@ -19,13 +23,15 @@ mod up;
 mod verbs;
 mod wipe;
 
-pub use current::{local_config, select_instead};
-pub use local::LocalCluster;
-pub use spec::{ClusterSize, ClusterSpec};
-pub use up::{hints, start_nodes};
+pub use current::local_config;
+use current::select_instead;
+use local::LocalCluster;
+use spec::ClusterSize;
+pub use spec::ClusterSpec;
+use up::{hints, start_nodes};
 pub use verbs::{Verb, run};
 
 /// Prints a remark on stderr.
 fn note(what: impl std::fmt::Display) {
-    crate::exit::print_stderr(format_args!("cairn: cluster: {what}"));
+    cairn_cli::exit::print_stderr(format_args!("cairn: cluster: {what}"));
 }

@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
+use cairn_cli::config::ConfigDirs;
+use cairn_cli::output::{self, Table};
+use cairn_cli::selection;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -10,9 +13,6 @@ use super::current;
 use super::local::{LocalCluster, alive};
 use super::note;
 use super::spec::ClusterSpec;
-use crate::config::ConfigDirs;
-use crate::output::{self, Table};
-use crate::selection;
 
 /// Arguments of `cairn cluster ls`.
 #[derive(Args)]

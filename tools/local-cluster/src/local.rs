@@ -6,6 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use cairn_cli::exit;
+use cairn_cli::local_file::write_whole;
+use cairn_cli::role::STOP_GRACE;
+use cairn_cli::selection::CLUSTER_FILE;
 use nix::sys::signal::Signal;
 
 use super::files::{
@@ -16,10 +20,6 @@ use super::mounts::{self, ExistingMount};
 use super::ports::{self, ReservedPorts};
 use super::spec::{CLIENT_CONFIG, ClusterSize, ClusterSpec, Node, Role, mount_node};
 use super::{arguments, certificates, current, note, process};
-use crate::exit;
-use crate::roles::mount::STOP_GRACE;
-use crate::selection::CLUSTER_FILE;
-use crate::transfer::local::write_whole;
 
 /// Time after which a process that does not stop is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);

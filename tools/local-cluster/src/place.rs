@@ -3,11 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
+use cairn_cli::config::ConfigDirs;
+use cairn_cli::exit::Usage;
+use cairn_cli::selection::{default_dir, has_cluster, remedy_for_missing, selected};
 use clap::Args;
-
-use crate::config::ConfigDirs;
-use crate::exit::Usage;
-use crate::selection::{default_dir, has_cluster, remedy_for_missing, selected};
 
 /// Which cluster is meant.
 #[derive(Args)]

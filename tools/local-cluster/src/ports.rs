@@ -3,9 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Result, bail};
+use cairn_cli::exit::Usage;
 use socket2::{Domain, Socket, Type};
-
-use crate::exit::Usage;
 
 /// Ports to choose from, below the range from which the kernel picks ports for outgoing connections: one of
 /// those could take a port between its choice here and its use.

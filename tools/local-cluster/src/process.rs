@@ -140,8 +140,9 @@ fn end_of(log: &Path) -> std::io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
+    use cairn_cli::subprocess_test;
+
     use super::*;
-    use crate::subprocess_test;
 
     #[test]
     fn a_process_is_known_by_its_start_and_arguments() {
@@ -195,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_process_runs_until_its_last_thread_has_ended() {
-        let name = "cluster::process::tests::a_first_thread_that_ends_before_another";
+        let name = "process::tests::a_first_thread_that_ends_before_another";
         let mut child = subprocess_test::command(name).stdout(Stdio::null()).spawn().unwrap();
         let pid = child.id();
         let identity = Identity { pid, started: stat(pid).unwrap().started };

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use cairn_cli::client::machine;
 use cairn_engine::fs::{ClusterStatus, Liveness};
 use cairn_engine::{Cluster, Config};
 
 use super::local::LocalCluster;
 use super::spec::{ClusterSpec, Node, Role};
 use super::{certificates, mounts, process};
-use crate::client::machine;
 
 /// Time for a cluster to start, and for its mount.
 pub const START_TIMEOUT: Duration = Duration::from_secs(60);

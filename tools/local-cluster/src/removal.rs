@@ -5,6 +5,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::exit;
+use cairn_cli::output;
+use cairn_cli::prompt::confirm;
 use clap::Args;
 
 use super::local::LocalCluster;
@@ -13,10 +17,6 @@ use super::place::InDir;
 use super::ready;
 use super::show;
 use super::spec::{ClusterSpec, Role};
-use crate::client::Client;
-use crate::exit;
-use crate::output;
-use crate::prompt::confirm;
 
 /// Arguments of `cairn cluster rm`.
 #[derive(Args)]
@@ -87,7 +87,7 @@ async fn files(dir: &Path, layout: &ClusterSpec) -> Option<Content> {
 
 /// Returns the space that the files below a directory take.
 fn disk_usage(dir: &Path) -> u64 {
-    crate::transfer::local::files(dir).map(|(_, it)| it.blocks() * 512).sum()
+    cairn_transfer::local::files(dir).map(|(_, it)| it.blocks() * 512).sum()
 }
 
 #[cfg(test)]

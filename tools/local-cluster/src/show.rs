@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::Duration;
 
+use cairn_cli::output::Table;
 use serde_json::{Value, json};
 
 use super::local::{alive, log_path};
 use super::ready;
 use super::spec::{CLIENT_CONFIG, ClusterSpec, Node, Role};
-use crate::output::Table;
 
 /// Time limit for questions to a cluster that may not run.
 pub const STATUS_TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,12 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use cairn_cli::exit::Usage;
+use cairn_cli::local_file::write_whole;
+use cairn_cli::selection::CLUSTER_FILE;
 use serde::{Deserialize, Serialize};
 
 use super::process::Identity;
-use crate::exit::Usage;
-use crate::selection::CLUSTER_FILE;
-use crate::transfer::local::write_whole;
 
 /// Version of the file's format.
 const VERSION: u32 = 1;

@@ -4,11 +4,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use cairn_cli::exit::Usage;
+use cairn_cli::output::{self, parse_optional_size};
+use cairn_cli::quoting::shell_word;
+use cairn_cli::selection::has_cluster;
+use cairn_cli::timeouts::{millis, retention_ns};
 use cairn_engine::fs::{self, ClusterStatus};
 use cairn_host::mountinfo;
 use cairn_ops::health::judge;
 use cairn_ops::health_code::HealthCode;
 use cairn_proto::protection::Protection;
+use cairn_setup::TimeoutArgs;
 use clap::Args;
 use nix::sys::statvfs::statvfs;
 
@@ -17,11 +23,6 @@ use super::local::LocalCluster;
 use super::place::InDir;
 use super::spec::{ClusterSize, Role};
 use super::{note, ready, show};
-use crate::exit::Usage;
-use crate::output::{self, parse_optional_size};
-use crate::quoting::shell_word;
-use crate::selection::has_cluster;
-use crate::timeouts::{TimeoutArgs, millis, retention_ns};
 
 /// A new cluster.
 #[derive(Args)]

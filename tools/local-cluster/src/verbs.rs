@@ -1,6 +1,7 @@
 //! The commands of `cairn cluster`.
 
 use anyhow::Result;
+use cairn_cli::output;
 use clap::{Args, Subcommand, ValueEnum};
 use nix::sys::signal::Signal;
 
@@ -11,7 +12,6 @@ use super::removal::{self, Remove};
 use super::spec::{ClusterSpec, Role};
 use super::up::{self, Up};
 use super::{gateways, ready, show, wipe};
-use crate::output;
 
 /// `cairn cluster ...`.
 #[derive(Subcommand)]

@@ -13,13 +13,13 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
+use cairn_cli::exit;
+use cairn_cli::role::block_on;
+use cairn_cli::signals::Signals;
 use cairn_host::keeper::Keeper;
 use cairn_host::sd_notify::Stored;
 
 use super::{Keeping, Plan, log, succession};
-use crate::exit;
-use crate::roles::block_on;
-use crate::signals::Signals;
 
 /// Environment variable that is set for both processes in the background.
 const SERVING: &str = "CAIRN_MOUNT_SERVE";
@@ -69,7 +69,7 @@ pub fn launch(further: &[&str]) -> Result<()> {
 }
 
 /// Keeps or serves the mount, and reports on standard output when it can be used or why it cannot.
-pub fn serve(plan: Plan) -> u8 {
+pub(super) fn serve(plan: Plan) -> u8 {
     log::start(plan.connection.log.as_deref(), plan.other_options.log_file.as_deref());
     let leave_directory = || drop(env::set_current_dir("/"));
     let ended = match is_kept() {

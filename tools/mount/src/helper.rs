@@ -5,14 +5,14 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
+use cairn_cli::addresses::{check_address, split_addresses};
+use cairn_cli::config::File;
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
+use cairn_cli::role::{block_on, set};
 use cairn_fuse::MountOptions;
 
 use super::{Keeping, Plan, caller, daemon, helper_call, options, remount, unmount_helper};
-use crate::addresses::{check_address, split_addresses};
-use crate::config::File;
-use crate::connection::Connection;
-use crate::exit::Usage;
-use crate::roles::{block_on, set};
 
 /// Sources that mean "the cluster that the configuration names".
 const CONFIGURED: [&str; 3] = ["cairn", "none", "-"];

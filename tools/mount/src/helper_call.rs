@@ -6,8 +6,7 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-
-use crate::exit::{self, Usage};
+use cairn_cli::exit::{self, Usage};
 
 /// Exit code for wrong arguments, as defined by mount(8).
 const USAGE: u8 = 1;

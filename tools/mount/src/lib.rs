@@ -1,4 +1,8 @@
-//! `cairn mount` and `cairn umount`.
+//! `cairn mount`, `cairn umount` and the helpers of mount(8): they start, supervise, restart and end the process of a
+//! mount. The file system itself is `cairn-fuse`.
+
+// These macros panic if the reader is gone; `output` and `exit::print_stderr` handle that.
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 mod caller;
 mod control;
@@ -6,7 +10,6 @@ mod daemon;
 pub mod helper;
 mod helper_call;
 mod log;
-
 pub mod options;
 mod remount;
 mod restart;
@@ -20,19 +23,16 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use cairn_cli::config::{File, MountSection, TraceSection};
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
+use cairn_cli::role::set;
 use cairn_fuse::MountOptions;
 use clap::Args;
 
-use super::set;
-use crate::config::{File, MountSection, TraceSection};
-use crate::connection::Connection;
-use crate::exit::Usage;
 use options::OtherOptions;
 use serving::serve;
 pub use succession::{Terms, owner};
-
-/// Time for which a mount that is stopped goes on serving the programs that use it.
-pub const STOP_GRACE: Duration = Duration::from_secs(20);
 
 /// Arguments of `cairn mount`; each overrides its key in section `[mount]`.
 #[derive(Args)]
@@ -111,7 +111,7 @@ enum Keeping {
 }
 
 /// The cluster to mount, the mount point, and the options.
-pub struct Plan {
+struct Plan {
     connection: Connection,
     options: MountOptions,
     other_options: OtherOptions,

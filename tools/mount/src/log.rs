@@ -6,11 +6,11 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cairn_cli::log_filter;
+use cairn_cli::role::DEFAULT_LOG_FILTER;
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
-
-use crate::roles::DEFAULT_LOG_FILTER;
 
 /// Socket of the system log.
 const SOCKET: &str = "/dev/log";
@@ -20,8 +20,8 @@ const FACILITY: u8 = 3 << 3;
 /// Starts logging with `filter`, else `RUST_LOG`, else the default, to `file` or to the system log.
 pub fn start(filter: Option<&str>, file: Option<&Path>) {
     let filter = filter
-        .and_then(|text| EnvFilter::try_new(text).ok())
-        .or_else(|| EnvFilter::try_from_default_env().ok())
+        .and_then(|text| log_filter::parse(text).ok())
+        .or_else(log_filter::of_environment)
         .unwrap_or_else(|| EnvFilter::new(DEFAULT_LOG_FILTER));
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
     match file.map(|path| File::options().create(true).append(true).open(path)) {

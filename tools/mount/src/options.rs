@@ -5,10 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
 use cairn_fuse::{Atime, MountOptions};
-
-use crate::connection::Connection;
-use crate::exit::Usage;
 
 /// Maximum time for which the kernel may cache names and attributes, in seconds: a day.
 const MAX_TTL_SECONDS: f64 = 86_400.0;
@@ -188,7 +187,7 @@ fn valued(option: &str, options: &mut MountOptions, connection: &mut Connection)
         "tls" => connection.tls = Some(value.into()),
         "config" => connection.config = Some(value.into()),
         "log" => connection.log = Some(value.into()),
-        "timeout" => match crate::timeouts::seconds(value) {
+        "timeout" => match cairn_cli::timeouts::seconds(value) {
             Ok(span) => connection.timeout = Some(span),
             Err(why) => bail!(Usage(format!("mount option timeout={value}: {why}"))),
         },

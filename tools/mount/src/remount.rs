@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use cairn_cli::connection::Connection;
 use cairn_fuse::{Atime, MountOptions};
 use cairn_host::mountinfo::{self, MountRecord};
 use nix::mount::{MsFlags, mount};
@@ -14,7 +15,6 @@ use nix::mount::{MsFlags, mount};
 use super::control::MountProcess;
 use super::options;
 use super::unmount::COMMIT_TIMEOUT;
-use crate::connection::Connection;
 
 /// Time within which the mount's process must report its options, which needs no other process.
 const OPTIONS_TIMEOUT: Duration = Duration::from_secs(5);

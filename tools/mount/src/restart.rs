@@ -6,12 +6,12 @@ use std::time::Duration;
 use std::{env, fs};
 
 use anyhow::{Context, Result, bail};
+use cairn_cli::exit;
+use cairn_cli::output::print_line;
 use cairn_host::mountinfo::{self, MountRecord};
 use tokio::time::{Instant, sleep};
 
 use super::control::{MountProcess, NoAnswer, UNKNOWN_REQUEST};
-use crate::exit;
-use crate::output::print_line;
 
 /// Time for a process to commit what is written, and again for its successor to serve.
 const TIMEOUT: Duration = Duration::from_secs(60);

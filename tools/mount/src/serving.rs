@@ -5,6 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use cairn_cli::client;
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
+use cairn_cli::role::{STOP_GRACE, set, shutdown, shutdown_by, start_tracing};
+use cairn_cli::signals::Signals;
 use cairn_engine::Cluster;
 use cairn_fuse::{MountHandle, MountOptions};
 use cairn_host::sd_notify;
@@ -18,12 +23,7 @@ use tokio::sync::{mpsc, watch};
 use super::control::{ControlSocket, Restart};
 use super::options::{self, OtherOptions};
 use super::succession::Terms;
-use super::{Keeping, Plan, STOP_GRACE, daemon, restart, succession};
-use crate::client;
-use crate::connection::Connection;
-use crate::exit::Usage;
-use crate::roles::{set, shutdown, shutdown_by, start_tracing};
-use crate::signals::Signals;
+use super::{Keeping, Plan, daemon, restart, succession};
 
 /// Time without a request after which a mount without open files is not in use.
 const UNUSED_AFTER: Duration = Duration::from_secs(1);

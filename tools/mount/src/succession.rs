@@ -13,12 +13,11 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use cairn_cli::client;
 use cairn_engine::{Cluster, ErrorCode};
 use cairn_fuse::{Inheritance, KEPT_FILES, MountHandle, MountOptions};
 use cairn_host::sd_notify::{self, Stored};
 use serde::{Deserialize, Serialize};
-
-use crate::client;
 
 /// Environment variable with the real path of the mount point: a relative one may lead elsewhere by now.
 const MOUNT_POINT: &str = "CAIRN_MOUNT_POINT";
@@ -176,9 +175,11 @@ pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Pat
 /// What a successor has to go on with.
 #[derive(Serialize, Deserialize)]
 pub struct Terms {
+    /// The cluster that is mounted.
     pub cluster_id: String,
     /// The holder of the certificate, to whom the session belongs; `None`: there is none.
     pub owner: Option<String>,
+    /// Whether the kernel lets other users in.
     pub allow_other: bool,
 }
 

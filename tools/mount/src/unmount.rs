@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use cairn_cli::exit;
 use cairn_fuse::Unmounting;
 use cairn_host::mountinfo::{self, MountRecord};
 use clap::Args;
 
 use super::control::{MountProcess, NoAnswer};
-use crate::exit;
 
 /// Default time for a mount to commit written data. systemd gives umount(8) 90 s.
 pub const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -35,7 +35,7 @@ pub struct Umount {
     #[arg(short, long)]
     force: bool,
     /// How long it may take until everything written is in the cluster (60)
-    #[arg(long, value_name = "SECONDS", value_parser = crate::timeouts::seconds)]
+    #[arg(long, value_name = "SECONDS", value_parser = cairn_cli::timeouts::seconds)]
     timeout: Option<Duration>,
 }
 

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
+use cairn_cli::exit::{self, Usage};
 use cairn_fuse::Unmounting;
 use cairn_host::mountinfo;
 
 use super::{helper_call, remount, unmount};
-use crate::exit::{self, Usage};
 
 /// Arguments from umount(8): `DIR [-flnrv] [-N NAMESPACE] [-t TYPE]`.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ struct Invocation {
 pub fn run(arguments: Vec<OsString>) -> u8 {
     let result = parse(arguments).and_then(|invocation| {
         helper_call::enter_namespace(invocation.namespace.as_deref())?;
-        crate::roles::block_on(execute(&invocation))
+        cairn_cli::role::block_on(execute(&invocation))
     });
     result.map_or_else(|error| helper_call::code_of("umount.cairn", &error), |()| 0)
 }

@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;
 
 use anyhow::{Result, bail};
+use cairn_cli::client::Client;
+use cairn_cli::exit::Usage;
+use cairn_cli::output;
 use cairn_engine::fs::{AdminState, ClusterStatus, FsckNodeReply, Liveness, NamenodeInfo};
+use cairn_ops::health::counted;
 use cairn_proto::coding::Coding;
 use cairn_proto::redundancy::{OtherParts, Redundancy};
 use clap::Args;
-
-use crate::client::Client;
-use crate::commands::status_text::counted;
-use crate::exit::Usage;
-use crate::output;
 
 /// Arguments of `cairn node ok-to-stop`.
 #[derive(Args)]

@@ -98,9 +98,10 @@ fn same_time(one: i64, other: i64) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use cairn_engine::{Protection, fs};
+
     use super::Action::{Copy, Keep, SetAttrs};
     use super::*;
-    use cairn_engine::{Protection, fs};
 
     #[test]
     fn only_differences_are_changes() {

@@ -7,6 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use cairn_cli::client::Client;
+use cairn_cli::path_error::{At, PathError};
 use cairn_engine::{Error, Metadata, fs};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
@@ -14,8 +16,6 @@ use rustix::fs::SeekFrom::{Data, Hole};
 use tokio::sync::mpsc;
 
 use super::{MAX_INLINE_FILE, PIECE_BYTES, Side};
-use crate::client::Client;
-use crate::path_error::{At, PathError};
 
 /// Minimum length in bytes of a hole that is preserved; shorter ones are copied as zeros.
 const MIN_HOLE: u64 = 64 << 10;
@@ -174,8 +174,9 @@ fn merged(ranges: impl Iterator<Item = Range<u64>>, size: u64) -> Vec<Range<u64>
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::os::unix::fs::FileExt;
+
+    use super::*;
 
     #[test]
     fn ranges_close_to_each_other_are_merged() {

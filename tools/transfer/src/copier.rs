@@ -5,6 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_cli::client::Client;
+use cairn_cli::exit;
+use cairn_cli::path_error::PathError;
+use cairn_cli::signals::Signals;
 use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
 use cairn_engine::{ErrorCode, Protection, fs};
 use cairn_proto::path::{by_inode, check_name};
@@ -19,10 +23,6 @@ use super::file::{ROOM_MIB, is_partial_name, partial_name};
 use super::job::joined;
 use super::progress::Progress;
 use super::{Item, Job, Mode, Options, Side};
-use crate::client::Client;
-use crate::exit;
-use crate::path_error::PathError;
-use crate::signals::Signals;
 
 /// Time limit for removing temporary files after a signal, even if there are many or the cluster is silent.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);

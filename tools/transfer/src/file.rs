@@ -10,6 +10,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cairn_cli::client::Client;
+use cairn_cli::path_error::PathError;
 use cairn_engine::filesystem::rights::{Extended, OWNER_ONLY, OWNER_WRITES, Rights};
 use cairn_engine::filesystem::{Access, Draft, hidden_name};
 use cairn_engine::fs::{self, FileKind};
@@ -21,8 +23,6 @@ use super::compare::is_version_of;
 use super::content::{self, Content};
 use super::local::{self, Replacement};
 use super::{Copier, Item, Job, MAX_INLINE_FILE, Mode, PIECE_BYTES, Side};
-use crate::client::Client;
-use crate::path_error::PathError;
 
 /// MiB that the files on their way into a cluster may hold in memory: small files share round trips, large ones this.
 pub const ROOM_MIB: usize = 128;

@@ -2,6 +2,8 @@
 
 use std::os::unix::ffi::OsStrExt;
 
+use cairn_cli::output;
+use cairn_cli::path_error::PathError;
 use cairn_engine::ErrorCode;
 use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
 use cairn_engine::filesystem::temporary_name;
@@ -10,8 +12,6 @@ use futures::TryStreamExt;
 
 use super::compare::Action;
 use super::{Copier, Item, Mode, Side, content, local};
-use crate::output;
-use crate::path_error::PathError;
 use crate::tree::leads_to;
 
 /// A name of the target that is to become like one of the source.

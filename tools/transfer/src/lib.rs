@@ -1,5 +1,8 @@
 //! The copier of `put`, `get`, `cp`, `sync` and `snapshot restore`, between trees on this machine and in clusters.
 
+// These macros panic if the reader is gone; `output` and `exit::print_stderr` handle that.
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
 mod compare;
 pub mod content;
 mod copier;
@@ -7,8 +10,10 @@ mod file;
 mod job;
 pub mod local;
 pub mod overlap;
+pub mod pattern;
 mod progress;
 mod side;
+pub mod tree;
 
 use cairn_engine::Protection;
 

@@ -2,29 +2,27 @@
 
 use std::ffi::OsStr;
 use std::fs::{File, Metadata, OpenOptions, Permissions};
-use std::io::{self, Write};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::io;
+use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
 use bytes::Bytes;
+use cairn_cli::exit::Usage;
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::remote::{self, Form};
 use cairn_engine::User;
 use cairn_engine::filesystem::rights::{Extended, OWNER_ONLY, OWNER_WRITES, Rights};
-use cairn_engine::filesystem::temporary_name;
 use cairn_engine::fs::{self, FileKind};
 use cairn_proto::acl::is_list;
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
-use rustix::fs::{CWD, RenameFlags, XattrFlags, getxattr, lgetxattr, listxattr, llistxattr};
+use rustix::fs::{CWD, XattrFlags, getxattr, lgetxattr, listxattr, llistxattr};
 use rustix::io::Errno;
 
 use super::Item;
 use super::content::has_holes;
-use crate::client::process_umask;
-use crate::exit::Usage;
-use crate::path_error::{At, PathError};
-use crate::paths::remote::{self, Form};
+pub use cairn_engine::replacement::Replacement;
 
 /// Maximum size in bytes of an attribute's value, and of the list of names, in Linux.
 const MAX_XATTR: usize = 64 << 10;
@@ -237,80 +235,13 @@ pub fn replaceable(target: &Path) -> io::Result<(PathBuf, Option<Rights>)> {
     }
 }
 
-/// Creates or replaces a file atomically and durably, with `mode` less the umask.
-pub fn write_whole(path: &Path, mode: u32, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
-    let write = || {
-        let (replacement, mut file) = Replacement::begin(path, "new")?;
-        file.write_all(content.as_ref())?;
-        file.set_permissions(Permissions::from_mode(mode & !process_umask()))?;
-        file.sync_all()?;
-        replacement.publish_durably(path)
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
-}
-
-/// A file under its temporary name, removed unless it gets its final one.
-pub struct Replacement {
-    path: PathBuf,
-    stays: bool,
-}
-
-impl Replacement {
-    /// Creates a file beside `target` that only its owner can read, whatever its content will be.
-    pub fn begin(target: &Path, verb: &str) -> io::Result<(Replacement, File)> {
-        let name = temporary_name(target.file_name().unwrap_or_default().as_bytes(), verb);
-        let (mut replacement, file) =
-            Replacement::lasting(&target.with_file_name(OsStr::from_bytes(&name)), true)?;
-        replacement.stays = false;
-        Ok((replacement, file))
-    }
-
-    /// Opens or creates a file that stays after a failure, so that a later run can continue it.
-    pub fn lasting(path: &Path, is_new: bool) -> io::Result<(Replacement, File)> {
-        let mut options = OpenOptions::new();
-        let file =
-            options.write(true).create_new(is_new).mode(0o600).custom_flags(libc::O_NOFOLLOW).open(path)?;
-        Ok((Replacement { path: path.into(), stays: true }, file))
-    }
-
-    /// The temporary name.
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    /// Renames the file to its final name.
-    pub fn publish(mut self, to: &Path, overwrite: bool) -> io::Result<()> {
-        let flags = if overwrite { RenameFlags::empty() } else { RenameFlags::NOREPLACE };
-        match rustix::fs::renameat_with(CWD, &self.path, CWD, to, flags) {
-            // Not every file system supports the flag; the name was free a moment ago.
-            Err(Errno::INVAL | Errno::NOSYS) => std::fs::rename(&self.path, to)?,
-            renamed => renamed?,
-        }
-        self.stays = true;
-        Ok(())
-    }
-
-    /// Renames the file, which is synced, over `to`, and syncs its directory.
-    pub fn publish_durably(self, to: &Path) -> io::Result<()> {
-        self.publish(to, true)?;
-        let directory = to.parent().filter(|parent| !parent.as_os_str().is_empty());
-        File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
-    }
-}
-
-impl Drop for Replacement {
-    fn drop(&mut self) {
-        if !self.stays {
-            let _ = std::fs::remove_file(&self.path);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use nix::unistd::{getegid, geteuid};
     use std::os::unix::fs::symlink;
+
+    use nix::unistd::{getegid, geteuid};
+
+    use super::*;
 
     #[test]
     fn files_and_links_to_files_may_be_replaced_and_nothing_else() {

@@ -4,15 +4,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use cairn_cli::client::Client;
+use cairn_cli::path_error::PathError;
+use cairn_cli::paths::{ClusterPath, is_reserved_name};
 use cairn_engine::filesystem::Location;
 use cairn_host::mountinfo::{self, MountRecord};
 use cairn_proto::snapshot::SNAPSHOT_DIR_NAME;
 use rustix::fs::{AtFlags, CWD, StatxFlags};
 
 use super::Side;
-use crate::client::Client;
-use crate::path_error::PathError;
-use crate::paths::{ClusterPath, is_reserved_name};
 use crate::tree::real_path;
 
 /// The mount points of CairnFS on this machine, of whatever cluster.

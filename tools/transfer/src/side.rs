@@ -8,6 +8,9 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use cairn_cli::client::Client;
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::{ClusterPath, is_reserved_name, is_root_inode};
 use cairn_engine::filesystem::if_exists;
 use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
 use cairn_engine::fs::{self, FileKind};
@@ -18,9 +21,6 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::task::block_in_place;
 
 use super::{local, overlap};
-use crate::client::Client;
-use crate::path_error::{At, PathError};
-use crate::paths::{ClusterPath, is_reserved_name, is_root_inode};
 use crate::tree::real_path;
 
 /// Number of entries of a directory whose extended attributes are read at once.

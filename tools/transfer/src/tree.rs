@@ -2,14 +2,13 @@
 
 use std::future::ready;
 
+use cairn_cli::client::Client;
+use cairn_cli::path_error::{At, PathError};
+use cairn_cli::paths::{ClusterPath, is_reserved_name, is_root_inode};
 use cairn_engine::Metadata;
 use cairn_engine::filesystem::{self, DirEntry, Location};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryFutureExt};
-
-use crate::client::Client;
-use crate::path_error::{At, PathError};
-use crate::paths::{ClusterPath, is_reserved_name, is_root_inode};
 
 /// A file or directory that a walk or a listing has found, or that was named.
 #[derive(Debug, Clone)]

@@ -146,12 +146,3 @@ impl Namenodes {
         }
     }
 }
-
-/// Returns an error for a person: those of the authority have the cause and the next step in their detail.
-pub fn plain(error: Error) -> anyhow::Error {
-    if error.detail.is_empty() {
-        error.into()
-    } else {
-        anyhow::anyhow!(crate::quoting::one_line(&error.detail))
-    }
-}

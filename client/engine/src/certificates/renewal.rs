@@ -1,39 +1,59 @@
-//! Keeps a directory of certificates as the cluster's authority wants it.
+//! One renewal: asks the leader what a directory of certificates is to contain, and writes that.
 
 use std::fs::{self, File, Permissions, TryLockError};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, Result, bail};
-use cairn_authority::certificate::{Certificate, is_current};
 use cairn_host::Env;
-use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::Tls;
 use cairn_host::tls::files::{CA, CERTIFICATE, NAMENODES, REVOKED};
 use cairn_proto::control::{CertificateReply, RenewRequest};
+use cairn_proto::{Error, ErrorCode};
+use tonic::transport::Uri;
+use x509_parser::certificate::Validity;
+use x509_parser::pem::parse_x509_pem;
 
-use super::calls::{Client, Namenodes, plain};
-use crate::transfer::local::Replacement;
+use super::calls::{Client, Namenodes};
+use crate::replacement::Replacement;
 
-/// Time after a failure until the next question.
-const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// Longest time for which commands rely on the last answer; a failure of a renewal is logged as seldom.
-const FRESH_FOR: Duration = Duration::from_secs(60);
-/// Time by which the question may delay a command.
-const COMMAND_PATIENCE: Duration = Duration::from_secs(3);
+/// Why a directory was not refreshed.
+#[derive(Debug)]
+pub enum RefreshError {
+    /// The leader was not asked, has not answered, or has refused.
+    Unanswered(Error),
+    /// The leader's answer was not written.
+    NotInstalled(Error),
+}
 
-/// Marks a failure that follows the leader's answer.
-#[derive(Debug, thiserror::Error)]
-#[error("certificates not installed")]
-struct NotInstalled;
+impl From<RefreshError> for Error {
+    fn from(error: RefreshError) -> Error {
+        match error {
+            RefreshError::Unanswered(error) => error,
+            RefreshError::NotInstalled(error) => {
+                error.code.because(format!("certificates not installed: {}", error.detail))
+            }
+        }
+    }
+}
+
+fn local_error(cause: impl ToString) -> Error {
+    ErrorCode::Io.because(cause.to_string())
+}
+
+fn not_asked(cause: impl ToString) -> RefreshError {
+    RefreshError::Unanswered(local_error(cause))
+}
 
 /// Returns the namenodes that the cluster has last named to the holder of `dir`; none if it does not keep it.
 pub fn known_namenodes(dir: &Path) -> Vec<String> {
     let text = fs::read_to_string(dir.join(NAMENODES)).unwrap_or_default();
+    let is_address = |uri: Uri| {
+        uri.host().is_some_and(|host| !host.is_empty()) && uri.port_u16().is_some_and(|port| port != 0)
+    };
     text.split_whitespace()
-        .filter(|address| crate::addresses::check_address(address).is_ok())
+        .filter(|word| !word.contains(['/', '@']) && word.parse().is_ok_and(is_address))
         .map(String::from)
         .collect()
 }
@@ -43,53 +63,13 @@ pub fn is_kept(dir: &Path) -> bool {
     dir.join(NAMENODES).exists()
 }
 
-/// Keeps `dir` fresh while this process runs.
-pub fn keep(dir: PathBuf, configured: Vec<String>) {
-    tokio::spawn(keep_after(Duration::ZERO, dir, configured));
-}
-
-/// As [`keep`], for a process that may end soon: waits for the first answer, if the last one is old.
-pub async fn keep_for_command(dir: PathBuf, configured: Vec<String>) {
-    let own = fs::read(dir.join(CERTIFICATE)).ok().and_then(|pem| Certificate::first(&pem).ok());
-    let fresh_for = own.map_or(FRESH_FOR, |own| FRESH_FOR.min(Duration::from_millis(own.life_ms() / 12)));
-    let age = fs::metadata(dir.join(NAMENODES)).and_then(|file| file.modified()).map(|at| at.elapsed());
-    if age.is_ok_and(|age| !age.is_ok_and(|age| age < fresh_for))
-        && rustix::fs::access(&dir, rustix::fs::Access::WRITE_OK).is_ok()
-        && let Ok(Err(error)) = tokio::time::timeout(COMMAND_PATIENCE, refresh(&dir, &configured, None)).await
-    {
-        tracing::debug!("certificates not refreshed: {error:#}");
-    }
-    tokio::spawn(keep_after(fresh_for.max(RETRY_AFTER), dir, configured));
-}
-
-async fn keep_after(mut pause: Duration, dir: PathBuf, configured: Vec<String>) {
-    let mut failures = 0u32;
-    loop {
-        tokio::time::sleep(pause).await;
-        (pause, failures) = match refresh(&dir, &configured, None).await {
-            Ok(reply) => (Duration::from_millis(reply.next_ms).clamp(RETRY_AFTER, FRESH_FOR), 0),
-            Err(error) if error.is::<NotInstalled>() => {
-                if failures.is_multiple_of(10) {
-                    tracing::warn!(dir = %dir.display(), "{error:#}; no renewal or revocation arrives until that is mended");
-                }
-                ((2 * pause).clamp(RETRY_AFTER, FRESH_FOR), failures.wrapping_add(1))
-            }
-            Err(error) if is_kept(&dir) => {
-                // An election or a restart is no news.
-                if failures % 300 == 30 {
-                    tracing::warn!(dir = %dir.display(), "certificates not refreshed: {error:#}; retrying");
-                }
-                (RETRY_AFTER, failures.wrapping_add(1))
-            }
-            // The authority is kept offline, until the cluster takes it over.
-            Err(_) => ((2 * pause).clamp(RETRY_AFTER, FRESH_FOR), 0),
-        };
-    }
-}
-
 /// Asks the leader what `dir` is to contain, and writes that. With `early`, the certificate is renewed in any case, and
 /// the leader is looked for that long.
-pub async fn refresh(dir: &Path, configured: &[String], early: Option<Duration>) -> Result<CertificateReply> {
+pub async fn refresh(
+    dir: &Path,
+    configured: &[String],
+    early: Option<Duration>,
+) -> Result<CertificateReply, RefreshError> {
     let reply = ask_once(dir, configured, early).await?;
     if !reply.certificates.is_empty() {
         // A rotation waits until the leader has seen the new certificate, and a command may be the holder's last for weeks.
@@ -98,16 +78,22 @@ pub async fn refresh(dir: &Path, configured: &[String], early: Option<Duration>)
     Ok(reply)
 }
 
-async fn ask_once(dir: &Path, configured: &[String], early: Option<Duration>) -> Result<CertificateReply> {
+async fn ask_once(
+    dir: &Path,
+    configured: &[String],
+    early: Option<Duration>,
+) -> Result<CertificateReply, RefreshError> {
     // Several processes share a directory, and an older answer must not replace a newer one.
-    let lock = File::open(dir)?;
+    let lock = File::open(dir).map_err(not_asked)?;
     while let Err(TryLockError::WouldBlock) = lock.try_lock() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let request =
-        RenewRequest { certificate: fs::read_to_string(dir.join(CERTIFICATE))?, early: early.is_some() };
+    let request = RenewRequest {
+        certificate: fs::read_to_string(dir.join(CERTIFICATE)).map_err(not_asked)?,
+        early: early.is_some(),
+    };
     let namenodes = Namenodes {
-        network: Env::secured(Some(Tls::load(dir)?)).network,
+        network: Env::secured(Some(Tls::load(dir).map_err(not_asked)?)).network,
         addresses: [&known_namenodes(dir), configured].concat(),
         patience: early.unwrap_or_default(),
     };
@@ -115,32 +101,33 @@ async fn ask_once(dir: &Path, configured: &[String], early: Option<Duration>) ->
         let request = request.clone();
         async move { client.renew(request).await }
     };
-    let (reply, _) = namenodes.call(ask).await.map_err(plain)?;
+    let (reply, _) = namenodes.call(ask).await.map_err(RefreshError::Unanswered)?;
     let (target, news) = (dir.to_owned(), reply.clone());
     // The disk may be slow, and the runtime serves others.
     tokio::task::spawn_blocking(move || {
         let _lock = lock;
         install(&target, &news, news.certificates.first().map(|own| own.chain.as_str()))
     })
-    .await?
-    .context(NotInstalled)?;
+    .await
+    .unwrap_or_else(|panic| Err(local_error(panic)))
+    .map_err(RefreshError::NotInstalled)?;
     Ok(reply)
 }
 
 /// Writes the files of a reply, in an order in which each state between them can be loaded.
-pub fn install(dir: &Path, reply: &CertificateReply, certificate: Option<&str>) -> Result<()> {
-    Certificate::first(reply.authorities.as_bytes())
-        .map_err(plain)
-        .context("the namenode has sent no authority")?;
+pub fn install(dir: &Path, reply: &CertificateReply, certificate: Option<&str>) -> Result<(), Error> {
+    validity(&reply.authorities)
+        .ok_or_else(|| ErrorCode::Invalid.because("the namenode has sent no authority"))?;
     replace(dir, CA, &reply.authorities)?;
     replace(dir, REVOKED, &reply.revocation_lists)?;
     if let Some(certificate) = certificate {
         // It would not load, and then this holder could not even ask for another one.
-        if !is_current(&Certificate::first(certificate.as_bytes()).map_err(plain)?.issued, RealClock.now_ns())
-        {
-            bail!(
-                "the new certificate is not valid by this machine's clock, which differs from the leader's"
-            );
+        let term = validity(certificate)
+            .ok_or_else(|| ErrorCode::Invalid.because("the namenode has sent no certificate"))?;
+        if !term.is_valid() {
+            return Err(ErrorCode::Invalid.because(
+                "the new certificate is not valid by this machine's clock, which differs from the leader's",
+            ));
         }
         replace(dir, CERTIFICATE, certificate)?;
         tracing::info!(dir = %dir.display(), "new certificate written");
@@ -155,8 +142,14 @@ pub fn install(dir: &Path, reply: &CertificateReply, certificate: Option<&str>) 
     Ok(())
 }
 
+/// Returns the term of the first certificate in a text in PEM format.
+fn validity(pem: &str) -> Option<Validity> {
+    let (_, first) = parse_x509_pem(pem.as_bytes()).ok()?;
+    Some(first.parse_x509().ok()?.validity().clone())
+}
+
 /// Replaces a file that is no secret, unless it has this content. It belongs to the owner of `dir`, also if root writes it.
-fn replace(dir: &Path, name: &str, content: &str) -> Result<()> {
+fn replace(dir: &Path, name: &str, content: &str) -> Result<(), Error> {
     let path = dir.join(name);
     let write = || {
         if fs::read(&path).unwrap_or_default() == content.as_bytes() {
@@ -171,31 +164,5 @@ fn replace(dir: &Path, name: &str, content: &str) -> Result<()> {
         file.sync_all()?;
         replacement.publish_durably(&path)
     };
-    write().with_context(|| format!("cannot write {}", path.display()))
-}
-
-#[cfg(test)]
-mod tests {
-    use cairn_authority::signer;
-    use cairn_host::tls::peer::CertificateIdentity;
-
-    use super::*;
-
-    #[test]
-    fn a_certificate_from_a_leader_whose_clock_is_off_replaces_none() {
-        let (dir, now_ns, day_ns) = (tempfile::tempdir().unwrap(), RealClock.now_ns(), 86_400_000_000_000);
-        let signer = signer::create("test", signer::SIGNER_LIFE, None, now_ns).unwrap();
-        let reply = CertificateReply { authorities: signer.certificate.clone(), ..Default::default() };
-        let identity = &CertificateIdentity::parse("cairn:node:h?roles=datanode").unwrap();
-        let public_key = &signer::public_key(&signer::new_key().unwrap()).unwrap();
-        let request =
-            signer::Request { identity, addresses: &[], public_key, life: Duration::from_secs(3600) };
-        let [good, early, late] =
-            [0, day_ns, -day_ns].map(|off_ns| signer::issue(&signer, request, now_ns + off_ns).unwrap());
-        install(dir.path(), &reply, Some(&good)).unwrap();
-        for bad in [early, late] {
-            assert!(install(dir.path(), &reply, Some(&bad)).unwrap_err().to_string().contains("clock"));
-        }
-        assert_eq!(fs::read_to_string(dir.path().join(CERTIFICATE)).unwrap(), good);
-    }
+    write().map_err(|error| local_error(format!("cannot write {}: {error}", path.display())))
 }

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use cairn_cli::exit;
+use cairn_cli::paths::ClusterPath;
+use cairn_cli::quoting;
 use cairn_engine::Cluster;
 
-use crate::cluster::{ClusterSize, LocalCluster, process, ready, start_nodes};
-use crate::exit;
-use crate::paths::ClusterPath;
-use crate::quoting;
+use crate::{ClusterSize, LocalCluster, process, ready, start_nodes};
 
 /// The running cluster. Dropping it kills and deletes it unless it is kept.
 pub struct DemoCluster {
@@ -44,7 +44,7 @@ impl DemoCluster {
     /// Mounts the cluster; returns the reason if that is not possible.
     pub async fn mount(&mut self, at: &Path) -> std::result::Result<(), String> {
         if let Err(error) = std::fs::OpenOptions::new().read(true).write(true).open("/dev/fuse") {
-            return Err(format!("/dev/fuse: {}", crate::exit::io_text(&error)));
+            return Err(format!("/dev/fuse: {}", cairn_cli::exit::io_text(&error)));
         }
         let mounted = async {
             let local = self.local()?;

@@ -4,15 +4,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
+use cairn_cli::paths::ClusterPath;
 use nix::sys::signal::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::demo_cluster::{Console, DemoCluster};
-use crate::client::Client;
-use crate::output;
-use crate::path_error::At;
-use crate::paths::ClusterPath;
 
 const FILE_SIZE: usize = 4096;
 /// Time for which files are written before the kill, and after writes succeed again.

@@ -3,13 +3,13 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use cairn_cli::output;
+use cairn_cli::status::{present, repair_line};
 use cairn_engine::Cluster;
 use cairn_engine::fs::{ClusterStatus, Liveness};
 use nix::sys::signal::Signal;
 
 use super::demo_cluster::{Console, DemoCluster};
-use crate::commands::status_text::{present, repair_line};
-use crate::output;
 
 /// Time without progress after which the repair has failed.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);

@@ -5,6 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
+use cairn_cli::client::Client;
+use cairn_cli::exit;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
+use cairn_cli::signals::Signals;
+use cairn_transfer::{Copier, DEFAULT_JOBS, Options, Side, content};
 use clap::Args;
 use futures::StreamExt;
 
@@ -13,13 +19,7 @@ use super::failover::{FailedOver, kill_leader};
 use super::repair::{Healed, kill_and_repair, rate, wait_until_replicated};
 use super::source::{self, Bounds, Source};
 use super::verify::{Verified, verify};
-use crate::client::Client;
-use crate::cluster::{ClusterSize, hints, ready};
-use crate::exit;
-use crate::output;
-use crate::path_error::At;
-use crate::signals::Signals;
-use crate::transfer::{Copier, DEFAULT_JOBS, Options, Side, content};
+use crate::{ClusterSize, hints, ready};
 
 /// Least number of bytes that are worth a demo.
 const LEAST_BYTES: u64 = 16 << 20;
@@ -124,7 +124,7 @@ async fn run_demo(args: Demo) -> Result<u8> {
         if let Some(healed) = &figures.healed {
             cluster.start(&healed.victim)?;
         }
-        crate::cluster::select_instead(cluster.dir())?;
+        crate::select_instead(cluster.dir())?;
         cluster.make_current()?;
         console.print(&hints(&cluster));
     } else {

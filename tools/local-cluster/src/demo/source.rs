@@ -7,8 +7,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, bail};
-
-use crate::config::env_path;
+use cairn_cli::config::env_path;
 
 /// A file to be copied.
 #[derive(Debug, Clone)]
@@ -128,7 +127,7 @@ fn take(
 
 /// Returns the files below `root` with their sizes, in the order of their names.
 fn list(root: &Path) -> Vec<(PathBuf, u64)> {
-    let files = crate::transfer::local::files(root).take(SEEN);
+    let files = cairn_transfer::local::files(root).take(SEEN);
     files.filter_map(|(path, it)| Some((path.strip_prefix(root).ok()?.into(), it.len()))).collect()
 }
 

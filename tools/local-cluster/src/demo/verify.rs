@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use cairn_cli::client::Client;
+use cairn_cli::output;
+use cairn_cli::path_error::At;
 use tokio::task::JoinSet;
 
 use super::demo_cluster::{Console, target};
 use super::source::{Sample, Source};
-use crate::client::Client;
-use crate::output;
-use crate::path_error::At;
 
 /// Number of files read concurrently.
 const IN_FLIGHT: usize = 8;

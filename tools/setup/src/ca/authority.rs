@@ -9,14 +9,14 @@ use anyhow::{Context, Result, bail};
 use cairn_authority::adoption::{CA_KEY, ISSUED, TAKEN_OVER, read_issued, read_signer};
 use cairn_authority::certificate::Certificate;
 use cairn_authority::signer::{self, Request};
+use cairn_cli::local_file::write_whole;
+use cairn_cli::output;
 use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::files::{CA, CERTIFICATE, KEY, REVOKED};
 use cairn_host::tls::peer::CertificateIdentity;
 use cairn_proto::fs::Signer;
 
-use super::calls::plain;
-use crate::output;
-use crate::transfer::local::write_whole;
+use super::plain;
 
 /// Mode of files that every user may read.
 pub(super) const PUBLIC: u32 = 0o644;

@@ -9,20 +9,21 @@ use anyhow::{Context, Result, bail};
 use cairn_authority::adoption::{CA_KEY, FirstToken, TOKENS};
 use cairn_authority::certificate::Certificate;
 use cairn_authority::enrollment::{checked_addresses, identities};
-pub use cairn_authority::token::JoinToken;
 use cairn_authority::{nanoseconds, signer};
+use cairn_cli::exit::Usage;
+use cairn_cli::local_file::write_whole;
+use cairn_cli::output;
+use cairn_engine::certificates;
+use cairn_engine::certificates::calls::{Client, Namenodes};
 use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::StrangerNetwork;
 use cairn_host::tls::files::{CA, CERTIFICATE, KEY, NAMENODES};
 use cairn_proto::control::{CertificateReply, EnrollRequest, GetAuthorityRequest};
-pub use cairn_proto::fs::TokenRole;
 
 use super::authority::{Authority, CertificateRequest, PUBLIC, SECRET, prepare};
-use super::calls::{Client, Namenodes, plain};
-use super::renewal;
-use crate::exit::Usage;
-use crate::output;
-use crate::transfer::local::write_whole;
+use super::plain;
+pub use cairn_authority::token::JoinToken;
+pub use cairn_proto::fs::TokenRole;
 
 /// Life of a token, unless its maker says otherwise.
 const TOKEN_LIFE: Duration = Duration::from_secs(86_400);
@@ -126,7 +127,7 @@ pub async fn enroll(token: &JoinToken, machine: &Machine, dry_run: bool) -> Resu
     if !dry_run {
         reply = ask(false).await?;
         for (dir, own) in dirs.into_iter().flatten().zip(&reply.certificates) {
-            renewal::install(dir, &reply, Some(&own.chain))?;
+            certificates::install(dir, &reply, Some(&own.chain)).map_err(plain)?;
         }
     }
     let holders = reply.certificates.into_iter().map(|own| own.holder).collect();
@@ -147,7 +148,7 @@ pub fn enroll_restored(namenode: &Path, address: &str, machine: &Machine, dry_ru
     if !dry_run {
         let reply = CertificateReply { namenodes: vec![address.to_owned()], ..ask(false)? };
         for (dir, own) in dirs.into_iter().zip(&reply.certificates) {
-            renewal::install(dir, &reply, Some(&own.chain))?;
+            certificates::install(dir, &reply, Some(&own.chain)).map_err(plain)?;
         }
     }
     Ok(())
@@ -228,4 +229,34 @@ fn key(dir: &Path, dry_run: bool) -> Result<String> {
         write_whole(&path, SECRET, &key)?;
     }
     Ok(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_host::tls::peer::CertificateIdentity;
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_from_a_leader_whose_clock_is_off_replaces_none() {
+        let (dir, now_ns, day_ns) = (tempfile::tempdir().unwrap(), RealClock.now_ns(), 86_400_000_000_000);
+        let signer = signer::create("test", signer::SIGNER_LIFE, None, now_ns).unwrap();
+        let reply = CertificateReply { authorities: signer.certificate.clone(), ..Default::default() };
+        let identity = &CertificateIdentity::parse("cairn:node:h?roles=datanode").unwrap();
+        let public_key = &signer::public_key(&signer::new_key().unwrap()).unwrap();
+        let request =
+            signer::Request { identity, addresses: &[], public_key, life: Duration::from_secs(3600) };
+        let [good, early, late] =
+            [0, day_ns, -day_ns].map(|off_ns| signer::issue(&signer, request, now_ns + off_ns).unwrap());
+        certificates::install(dir.path(), &reply, Some(&good)).unwrap();
+        for bad in [early, late] {
+            assert!(
+                certificates::install(dir.path(), &reply, Some(&bad))
+                    .unwrap_err()
+                    .to_string()
+                    .contains("clock")
+            );
+        }
+        assert_eq!(fs::read_to_string(dir.path().join(CERTIFICATE)).unwrap(), good);
+    }
 }

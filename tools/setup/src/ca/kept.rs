@@ -6,6 +6,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use cairn_authority::token::{id, role_name};
 use cairn_authority::{awaited, end_ns};
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::{self, Usage};
+use cairn_cli::output::{self, Table};
+use cairn_engine::certificates;
+use cairn_engine::certificates::calls::{Client, Namenodes};
 use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::peer::CertificateIdentity;
 use cairn_proto::control::authority_request::Action;
@@ -14,11 +19,7 @@ use cairn_proto::fs::{self, Holder, TokenRole};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-use super::calls::{Client, Namenodes, plain};
-use super::{Numbers, renewal, show};
-use crate::connection::Connection;
-use crate::exit::{self, Usage};
-use crate::output::{self, Table};
+use super::{Numbers, plain, show};
 
 /// Time between two looks at a rotation.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -82,7 +83,7 @@ pub struct Cluster(cairn_engine::Config);
 impl Cluster {
     /// Refuses a connection without a certificate.
     pub fn new(connection: &Connection) -> Result<Cluster> {
-        let config = crate::client::settings("ca", connection, None)?;
+        let config = cairn_cli::client::settings("ca", connection, None)?;
         if config.machine.tls.is_none() {
             bail!(Usage("this needs a certificate of the cluster (--tls); for an authority that is kept offline, give --ca".into()));
         }
@@ -91,9 +92,10 @@ impl Cluster {
 
     async fn refresh(&self, early: bool) -> Result<()> {
         let Some(tls) = &self.0.machine.tls else { return Ok(()) };
-        renewal::refresh(tls.dir(), &self.0.namenodes, early.then_some(self.0.operation_timeout))
+        certificates::refresh(tls.dir(), &self.0.namenodes, early.then_some(self.0.operation_timeout))
             .await
             .map(drop)
+            .map_err(|error| plain(error.into()))
     }
 
     /// Has the leader do this; without an action, list its records.

@@ -1,26 +1,23 @@
 //! `cairn ca`: the cluster's own authority, and the certificates it issues to nodes and users.
 
 mod authority;
-mod calls;
-pub mod enrollment;
+pub(crate) mod enrollment;
 pub mod kept;
-mod renewal;
 pub mod show;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use cairn_authority::adoption::CA_KEY;
+use cairn_cli::connection::{Connection, WithConnection};
+use cairn_cli::exit::Usage;
+use cairn_cli::output;
 use cairn_gateway::user_table;
 use cairn_host::tls::files::CA;
 use cairn_host::tls::peer::{CertificateIdentity, Kind, Roles, User, is_name};
 use clap::{Args, Subcommand, ValueEnum};
 
-use crate::connection::{Connection, WithConnection};
-use crate::exit::Usage;
-use crate::output;
 pub use authority::{Authority, CertificateRequest, days};
-pub use renewal::{is_kept, keep, keep_for_command, known_namenodes, refresh};
 
 /// `cairn ca ...`.
 #[derive(Subcommand)]
@@ -35,6 +32,7 @@ pub enum Verb {
     Rotate(WithConnection<kept::Rotate>),
     /// Renew this command's certificate now
     Renew(WithConnection<kept::Renew>),
+    /// The verbs that need no cluster.
     #[command(flatten)]
     Offline(Offline),
 }
@@ -242,7 +240,7 @@ fn user(args: UserArgs) -> Result<()> {
 
 fn user_identity(name: String, given: Numbers) -> Result<CertificateIdentity> {
     checked_name(&name)?;
-    let Some(user_table::User { uid, gid, groups }) = crate::names::completed(&name, given.uid, given.gid)
+    let Some(user_table::User { uid, gid, groups }) = crate::accounts::completed(&name, given.uid, given.gid)
     else {
         let number = given.uid.map(|uid| format!(" with the number {uid}")).unwrap_or_default();
         bail!(Usage(format!("there is no user {name}{number} on this machine: give --uid and --gid")));
@@ -276,6 +274,15 @@ fn default_place(dir: &Path, peer: &CertificateIdentity) -> PathBuf {
 /// Whether `dir` contains an authority.
 fn is_authority(dir: &Path) -> bool {
     dir.join(CA_KEY).exists() && dir.join(CA).exists()
+}
+
+/// Returns an error for a person: those of the authority have the cause and the next step in their detail.
+fn plain(error: cairn_proto::Error) -> anyhow::Error {
+    if error.detail.is_empty() {
+        error.into()
+    } else {
+        anyhow::anyhow!(cairn_cli::quoting::one_line(&error.detail))
+    }
 }
 
 #[cfg(test)]

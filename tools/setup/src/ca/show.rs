@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
 use cairn_authority::certificate::{self, Certificate};
+use cairn_cli::output::{self, Table};
 use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::files::{CA, CERTIFICATE, REVOKED};
 use cairn_host::tls::peer::{CertificateIdentity, Kind};
 use serde_json::{Value, json};
 
 use super::is_authority;
-use crate::output::{self, Table};
 
 /// Reads the first certificate of a file.
 pub fn read(path: &Path) -> Result<Certificate> {

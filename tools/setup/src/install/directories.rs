@@ -6,11 +6,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
+use cairn_cli::exit::io_text;
+use cairn_cli::quoting::one_line;
 use cairn_datanode::store::examine_directory;
 
 use super::places::{Places, nearest_existing, real};
-use crate::exit::io_text;
-use crate::quoting::one_line;
 
 /// Names that a new file system has, or that a node leaves whose first start is interrupted.
 const LEFTOVERS: [&str; 5] = ["lost+found", "LOCK", "VERSION.tmp", "lock", "identity.json.tmp"];

@@ -15,18 +15,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use cairn_authority::signer::SIGNER_LIFE;
+use cairn_cli::addresses::check_address;
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
+use cairn_cli::output::{parse_span, print_line};
+use cairn_cli::quoting::shell_escaped;
 use cairn_host::tls::Tls;
 use cairn_host::tls::files::CERTIFICATE;
 use cairn_proto::limits::MAX_REPLICATION;
 use clap::{Args, value_parser};
 use nix::unistd::geteuid;
 
-use crate::addresses::check_address;
 use crate::ca::enrollment::{self, JoinToken, TokenRole};
-use crate::connection::Connection;
-use crate::exit::Usage;
-use crate::output::{parse_span, print_line};
-use crate::quoting::shell_escaped;
 pub use places::ACCOUNT;
 use plan::Plan;
 
@@ -180,7 +180,7 @@ async fn set_up_restored(mut plan: Plan) -> Result<()> {
     plan.carry_out().await?;
     // A lost machine with this address can be revoked only once these are recorded. The namenode asks by itself, but later.
     for dir in [plan.places.node(), plan.places.user()] {
-        drop(crate::ca::refresh(&dir, &[], None).await);
+        drop(cairn_engine::certificates::refresh(&dir, &[], None).await);
     }
     print_line("Revoke the lost machines (`cairn ca ls`); `cairn ca token` lets others join.")
 }

@@ -4,8 +4,7 @@ use std::ffi::CStr;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 
 use anyhow::{Result, anyhow, bail};
-
-use crate::exit::{Usage, io_text};
+use cairn_cli::exit::{Usage, io_text};
 
 /// Returns the IP address of this machine: the one from which it reaches `namenodes`, or without any, its main one.
 pub fn own_address(namenodes: &[String]) -> Result<String> {

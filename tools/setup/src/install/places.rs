@@ -5,12 +5,12 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
+use cairn_cli::config::{ConfigDirs, env_path};
+use cairn_cli::exit::{Usage, io_text};
 use cairn_host::disk;
 use nix::unistd::{AccessFlags, Gid, Uid, User, eaccess, getegid, geteuid, setegid, seteuid};
 
 use super::setup::Existing;
-use crate::config::{ConfigDirs, env_path};
-use crate::exit::{Usage, io_text};
 
 /// The user that runs the roles of a package.
 pub const ACCOUNT: &str = "cairn";

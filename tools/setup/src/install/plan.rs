@@ -6,7 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use cairn_authority::enrollment::{checked_addresses, identities};
+use cairn_cli::client;
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::{Usage, print_stderr};
+use cairn_cli::output::print_line;
+use cairn_cli::quoting::shell_word;
 use cairn_engine::Cluster;
+use cairn_engine::certificates::known_namenodes;
 use cairn_host::tls::Tls;
 use cairn_host::tls::files::CERTIFICATE;
 use nix::sys::stat::{Mode, umask};
@@ -16,14 +22,8 @@ use super::places::{self, ACCOUNT, Places};
 use super::services::{self, Service, systemctl};
 use super::setup::{Existing, PORT, Setup};
 use super::{MachineArgs, network};
+use crate::ServerFile;
 use crate::ca::enrollment::{Machine, TokenRole};
-use crate::ca::known_namenodes;
-use crate::client;
-use crate::config::File;
-use crate::connection::Connection;
-use crate::exit::{Usage, print_stderr};
-use crate::output::print_line;
-use crate::quoting::shell_word;
 
 /// Time limit for one request to the cluster.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -183,7 +183,7 @@ impl Plan {
             ),
             _ => &wanted,
         };
-        self.services = Service::all(&File::parse(text)?);
+        self.services = Service::all(&ServerFile::parse(text)?);
         self.new_text = self.existing.as_ref().is_none_or(|old| old.text != *text).then(|| text.clone());
         if self.new_text.is_some() {
             places::check_replaceable(config).with_context(|| config.display().to_string())?;

@@ -10,7 +10,7 @@ use cairn_engine::Cluster;
 use cairn_engine::fs::{ClusterStatus, Liveness};
 
 use super::places::{self, Places, SYSTEM_CONFIG};
-use crate::config::File;
+use crate::ServerFile;
 
 /// Directories that the units hide from their processes.
 const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
@@ -34,7 +34,7 @@ pub struct Service {
 
 impl Service {
     /// Returns the nodes of a configuration, in the order of their start.
-    pub fn all(file: &File) -> Vec<Service> {
+    pub fn all(file: &ServerFile) -> Vec<Service> {
         let namenode = file.namenode.iter().map(|node| Service {
             role: "namenode",
             advertise: node.advertise.clone(),
@@ -165,7 +165,7 @@ mod tests {
 
     fn services() -> Vec<Service> {
         let text = "[namenode]\ndir = '/state/namenode'\nadvertise = 'a:1'\n[datanode]\ndirs = ['/state/d', '/5% \"b\"', '/home/d']";
-        Service::all(&File::parse(text).unwrap())
+        Service::all(&ServerFile::parse(text).unwrap())
     }
 
     #[test]

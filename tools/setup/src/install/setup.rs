@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
+use cairn_cli::addresses::host_port;
+use cairn_cli::config::why_unreadable;
 
 use super::network;
 use super::places::Places;
-use crate::addresses::host_port;
-use crate::config::{File, why_unreadable};
+use crate::ServerFile;
 
 /// Port of the namenode unless another one is given.
 pub const PORT: u16 = 7400;
@@ -106,7 +107,7 @@ pub struct Existing {
     /// Its text.
     pub text: String,
     /// Its settings.
-    pub file: File,
+    pub file: ServerFile,
     /// What it sets the machine up for; the name is empty if the file has none.
     pub setup: Setup,
 }
@@ -123,7 +124,7 @@ impl Existing {
     }
 
     fn parse(text: String) -> Result<Option<Existing>> {
-        let file = File::parse(&text)?;
+        let file = ServerFile::parse(&text)?;
         if toml::from_str::<toml::Table>(&text)?.is_empty() {
             return Ok(None);
         }
@@ -140,7 +141,7 @@ impl Existing {
             name: text.lines().find_map(|line| line.strip_prefix(NAME)).unwrap_or_default().trim().into(),
             host: host.into(),
             port,
-            namenodes: file.client.namenodes.clone(),
+            namenodes: file.common.client.namenodes.clone(),
             has_namenode: namenode.is_some(),
             is_first: namenode.is_some_and(|node| node.authority.is_some()),
             owned_by_root: namenode.is_some_and(|node| node.owned_by_root),
@@ -161,7 +162,7 @@ impl Existing {
     pub fn uses(&self, places: &Places) -> bool {
         let (namenode, datanode) = (self.file.namenode.iter(), self.file.datanode.iter());
         let mut nodes = namenode.map(|node| &node.tls).chain(datanode.map(|node| &node.tls));
-        self.file.client.tls == Some(places.user()) && nodes.all(|tls| *tls == Some(places.node()))
+        self.file.common.client.tls == Some(places.user()) && nodes.all(|tls| *tls == Some(places.node()))
     }
 
     /// Whether it has the roles and settings of `wanted`. The list of namenodes may be old: the roles learn the present one.

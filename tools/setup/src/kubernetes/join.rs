@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
 use cairn_host::tls::files::CERTIFICATE;
 use clap::Args;
 use futures::future::join_all;
@@ -16,8 +18,6 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::News;
 use super::api::Api;
-use crate::connection::Connection;
-use crate::exit::Usage;
 use crate::install::{self, MachineArgs};
 
 /// Port at which a pod with a blank volume answers with its address.

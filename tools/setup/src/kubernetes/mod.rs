@@ -7,9 +7,8 @@ mod steward;
 mod tokens;
 
 use anyhow::Result;
+use cairn_cli::connection::{Connection, WithConnection};
 use clap::Subcommand;
-
-use crate::connection::{Connection, WithConnection};
 
 /// `cairn kubernetes ...`.
 #[derive(Subcommand)]
@@ -33,7 +32,7 @@ impl Verb {
 /// Runs a verb until it is done, or until a signal.
 pub async fn run(connection: Connection, verb: Verb) -> Result<u8> {
     // The first process of a container does not get the signals that it has no handler for.
-    let mut signals = crate::signals::Signals::listen()?;
+    let mut signals = cairn_cli::signals::Signals::listen()?;
     match verb {
         Verb::Join(on) => tokio::select! {
             done = join::run(connection, on.args) => done.map(|()| 0),

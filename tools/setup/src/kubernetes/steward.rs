@@ -5,15 +5,15 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use cairn_cli::client::Client;
+use cairn_cli::connection::Connection;
 use cairn_engine::fs::ClusterStatus;
 use clap::Args;
 
 use super::api::Api;
 use super::{News, rollout, tokens};
 use crate::ca::kept;
-use crate::client::Client;
-use crate::commands::ok_to_stop::{self, OkToStop};
-use crate::connection::Connection;
+use crate::ok_to_stop::{self, OkToStop};
 
 /// Time between two rounds.
 const INTERVAL: Duration = Duration::from_secs(5);

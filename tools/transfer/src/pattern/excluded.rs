@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
+use cairn_cli::exit::Usage;
+
 use super::glob::{Symbol, Token, check, symbols, tokens};
-use crate::exit::Usage;
 
 const SLASH: Symbol = b'/' as Symbol;
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::exit::Usage;
+use cairn_cli::exit::Usage;
 
 /// Maximum number of patterns that one pattern with braces may expand to.
 pub const MAX_ALTERNATIVES: usize = 1_000;

@@ -8,6 +8,9 @@ mod glob;
 
 use std::collections::BTreeSet;
 
+use cairn_cli::client::Client;
+use cairn_cli::path_error::PathError;
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::ErrorCode;
 use cairn_proto::limits::MAX_PATH;
 use futures::TryStreamExt;
@@ -15,9 +18,6 @@ use futures::TryStreamExt;
 pub use self::excluded::Excluded;
 use self::glob::{Component, MAX_ALTERNATIVES, alternatives, component, matches, matches_text};
 pub use self::glob::{Glob, check};
-use crate::client::Client;
-use crate::path_error::PathError;
-use crate::paths::ClusterPath;
 use crate::tree;
 
 /// Maximum number of paths that one pattern may match.

@@ -1,0 +1,4 @@
+//! The settings of the gateways. They are here so that the configuration file can be checked without the gateways.
+
+pub mod hdfs;
+pub mod s3;

@@ -1,0 +1,24 @@
+//! The filters of `--log` and `RUST_LOG`.
+
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::filter::ParseError;
+
+/// Parses a filter. The client's code had the target `cairn_client` up to 0.2.0, and that name still selects it.
+pub fn parse(text: &str) -> Result<EnvFilter, ParseError> {
+    EnvFilter::try_new(text.replace("cairn_client", "cairn_engine"))
+}
+
+/// Returns the filter in `RUST_LOG`, if that is set and valid.
+pub fn of_environment() -> Option<EnvFilter> {
+    parse(&std::env::var(EnvFilter::DEFAULT_ENV).ok()?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_released_target_of_the_client_selects_the_engine() {
+        assert_eq!(parse("cairn_client::write=debug").unwrap().to_string(), "cairn_engine::write=debug");
+    }
+}

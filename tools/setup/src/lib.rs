@@ -1,0 +1,16 @@
+//! Sets machines ([`install`]) and pods ([`kubernetes`]) up as parts of a cluster, manages certificates ([`ca`]), and
+//! reads the settings of servers ([`ServerFile`]).
+
+// These macros panic if the reader is gone; `output` and `exit::print_stderr` handle that.
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
+pub mod accounts;
+pub mod ca;
+pub mod install;
+pub mod kubernetes;
+pub mod ok_to_stop;
+mod server_file;
+mod timeouts;
+
+pub use server_file::ServerFile;
+pub use timeouts::TimeoutArgs;
