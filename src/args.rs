@@ -144,7 +144,7 @@ pub enum Command {
     /// Run an S3 gateway, and manage its access keys
     S3(WithConnection<roles::s3::S3>),
     /// Run a part of the driver for Kubernetes
-    #[command(subcommand)]
+    #[cfg_attr(feature = "full", command(subcommand))]
     Csi(roles::csi::Csi),
     /// Do the chores of the Helm chart's pods
     #[command(subcommand)]

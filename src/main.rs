@@ -8,11 +8,14 @@ mod commands;
 mod completion;
 mod dfs;
 mod habits;
+#[cfg(not(feature = "full"))]
+mod left_out;
 mod manual;
 mod mode;
 mod names;
 mod roles;
 mod sync;
+#[cfg(feature = "full")]
 mod top;
 
 use std::process::ExitCode;
@@ -42,7 +45,8 @@ use commands::snapshot::{self, Snapshot};
 use commands::trash::{self, Trash};
 use commands::user::{self, User};
 use commands::{schedule, sessions};
-use roles::csi::Csi;
+#[cfg(not(feature = "full"))]
+use left_out::top;
 
 /// Servers free most of their memory on another thread than the one that allocated it, where the C library is slow.
 #[global_allocator]
@@ -222,9 +226,11 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::Hdfs(on) => own!("hdfs", on, roles::hdfs::run, QUIET),
         Command::S3(on) if roles::s3::is_role(&on.args) => own!("s3", on, roles::s3::run, DEFAULT_LOG_FILTER),
         Command::S3(on) => own!("s3", on, roles::s3::run, QUIET),
-        Command::Csi(Csi::Controller(on)) => own!("csi", on, roles::csi::controller, DEFAULT_LOG_FILTER),
-        Command::Csi(Csi::Node(on)) => own!("csi", on, roles::csi::node, DEFAULT_LOG_FILTER),
-        Command::Csi(Csi::Mounts(on)) => own!("csi", on, roles::csi::mounts, DEFAULT_LOG_FILTER),
+        Command::Csi(verb) => {
+            let connection = verb.connection().merged(&top);
+            let log = connection.log.clone();
+            logged("csi", log, DEFAULT_LOG_FILTER, Box::pin(roles::csi::run(connection, verb))).await
+        }
         Command::Kubernetes(verb) => {
             let connection = verb.connection().merged(&top);
             let log = connection.log.clone();

@@ -27,7 +27,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::gateway_client;
+use super::gateways::gateway_client;
 
 /// Delay before a cluster that has not answered is asked again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -43,6 +43,26 @@ pub enum Csi {
     Node(WithConnection<Node>),
     /// Keep the mounts of a node, and take them over from an earlier process
     Mounts(WithConnection<Mounts>),
+}
+
+impl Csi {
+    /// Returns the options that follow the verb.
+    pub fn connection(&self) -> Connection {
+        match self {
+            Csi::Controller(on) => on.connection.clone(),
+            Csi::Node(on) => on.connection.clone(),
+            Csi::Mounts(on) => on.connection.clone(),
+        }
+    }
+}
+
+/// Runs a part of the driver until a signal stops it.
+pub async fn run(connection: Connection, verb: Csi) -> Result<u8> {
+    match verb {
+        Csi::Controller(on) => controller(connection, on.args).await,
+        Csi::Node(on) => node(connection, on.args).await,
+        Csi::Mounts(on) => mounts(connection, on.args).await,
+    }
 }
 
 /// Arguments of `cairn csi controller`.
@@ -123,7 +143,7 @@ impl StatusSource for Status {
 }
 
 /// Runs the controller until a signal stops it.
-pub async fn controller(connection: Connection, args: Controller) -> Result<u8> {
+async fn controller(connection: Connection, args: Controller) -> Result<u8> {
     if !args.root.starts_with('/') {
         bail!(Usage(format!("--root {}: a path that begins with / is expected", args.root)));
     }
@@ -139,7 +159,7 @@ pub async fn controller(connection: Connection, args: Controller) -> Result<u8> 
 }
 
 /// Answers the kubelet until a signal stops it.
-pub async fn node(_: Connection, args: Node) -> Result<u8> {
+async fn node(_: Connection, args: Node) -> Result<u8> {
     let (stop, (readiness, _http)) = (shutdown()?, args.probes.start().await?);
     let Node { socket, node, mounts, registration, kubelet_path, .. } = args;
     let config = node::Config { socket, node, mounts, registration: registration.zip(kubelet_path) };
@@ -148,7 +168,7 @@ pub async fn node(_: Connection, args: Node) -> Result<u8> {
 }
 
 /// Keeps mounts until a signal has come and none is left.
-pub async fn mounts(connection: Connection, args: Mounts) -> Result<u8> {
+async fn mounts(connection: Connection, args: Mounts) -> Result<u8> {
     if !nix::unistd::geteuid().is_root() {
         bail!("only root can mount for pods");
     }

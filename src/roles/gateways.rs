@@ -1,16 +1,50 @@
-//! How commands find the gateways of their cluster: by a section of the configuration, else by the gateways' sessions, whose
-//! names end with their addresses.
+//! How gateways connect, and how commands find them: by a section of the configuration, else by the gateways' sessions,
+//! whose names end with their addresses.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 
-use anyhow::Result;
-use cairn_cli::client::host_name;
+use anyhow::{Result, bail};
+use cairn_cli::addresses::tls_dir;
+use cairn_cli::client::{self, host_name};
 use cairn_cli::connection::Connection;
+use cairn_cli::exit::Usage;
 use cairn_engine::Cluster;
 use cairn_engine::fs::SessionInfo;
+use cairn_host::tls::Tls;
+use cairn_host::tls::peer::{CertificateIdentity, Kind};
 use cairn_local_cluster::local_config;
 use cairn_proto::limits::MAX_CLIENT_NAME;
 use cairn_setup::ServerFile;
+
+/// Returns the settings of a gateway's client; the `namenodes` and `tls` of its section count after the arguments. Rejects a
+/// certificate with which the cluster would do everything as one user.
+pub fn gateway_client(
+    role: &str,
+    connection: Connection,
+    namenodes: &[String],
+    tls: Option<PathBuf>,
+) -> Result<cairn_engine::Config> {
+    let section =
+        Connection { namenodes: namenodes.to_vec(), tls: tls_dir(&connection, tls), ..Connection::default() };
+    let client = client::settings(role, &connection.merged(&section), None)?;
+    if let Some(tls) = &client.machine.tls {
+        cairn_engine::certificates::keep(tls.dir(), &client.namenodes)?;
+    }
+    let own = client.machine.tls.as_ref().map(Tls::own);
+    if let Some(subdir) = own.as_ref().and_then(|own| own.subdir()) {
+        bail!(Usage(format!(
+            "the certificate is confined to {subdir}, and a gateway serves the whole cluster: take one without --subdir"
+        )));
+    }
+    match own {
+        Some(CertificateIdentity { kind: Kind::User(user), .. }) if user.is_super() => Ok(client),
+        Some(CertificateIdentity { name, .. }) => bail!(Usage(format!(
+            "the certificate of {name} may not act for all users: take one from `cairn ca user --proxy`"
+        ))),
+        None => Ok(client),
+    }
+}
 
 /// Returns a gateway's section of the command's file, else that of the local cluster if the command is about that one.
 pub fn configured<C>(connection: &Connection, section: fn(ServerFile) -> Option<C>) -> Result<Option<C>> {

@@ -15,7 +15,7 @@ use cairn_setup::ServerFile;
 use clap::{Args, Subcommand};
 
 use self::client_config::Addresses;
-use super::{gateway_client, gateways};
+use super::gateways::{self, gateway_client};
 
 /// Arguments of `cairn hdfs`; each overrides its key in section `[hdfs]`.
 #[derive(Args)]

@@ -11,7 +11,7 @@ use cairn_cli::role::{shutdown, start_tracing};
 use cairn_setup::ServerFile;
 use clap::{Args, Subcommand};
 
-use super::{gateway_client, gateways};
+use super::gateways::{self, gateway_client};
 
 /// Arguments of `cairn s3`; each overrides its key in section `[s3]`.
 #[derive(Args)]
