@@ -67,6 +67,7 @@ mod short_circuit;
 mod silent_datanode;
 mod slow_links;
 mod snapshots;
+mod startup_files;
 mod status;
 mod status_lines;
 mod succession;

@@ -19,6 +19,7 @@ use cairn_cli::signals::Signals;
 use cairn_host::keeper::Keeper;
 use cairn_host::sd_notify::Stored;
 
+use super::startup_files::{self, OwnMount};
 use super::{Keeping, Plan, log, succession};
 
 /// Environment variable that is set for both processes in the background.
@@ -93,10 +94,15 @@ async fn keep(plan: Plan) -> Result<()> {
     let _ = nix::sys::prctl::set_name(c"cairn-keeper");
     let (mut signals, program) = (Signals::listen()?, env::current_exe().context("finding this program")?);
     let mount_point = cairn_fuse::real_path(&plan.options.mount_point)?;
-    succession::note_start_directory();
+    startup_files::note_start_directory();
     // A restart may have chosen a program at another path.
     let command = move |latest: Option<&Path>| {
-        let mut command = succession::same_command(latest.unwrap_or(&program), &mount_point);
+        let program = match latest.unwrap_or(&program) {
+            // The mount covers the directory that it was started from.
+            hidden if OwnMount::at(&mount_point).is_entered_by(hidden) => Path::new("/proc/self/exe"),
+            program => program,
+        };
+        let mut command = succession::same_command(program, &mount_point);
         command.env(SERVING, KEPT).stdout(Stdio::null());
         command
     };

@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use cairn_cli::addresses::{check_address, split_addresses};
-use cairn_cli::config::File;
 use cairn_cli::connection::Connection;
 use cairn_cli::exit::Usage;
 use cairn_cli::role::{block_on, set};
 use cairn_fuse::MountOptions;
 
-use super::{Keeping, Plan, caller, daemon, helper_call, options, remount, unmount_helper};
+use super::{Keeping, Plan, caller, daemon, helper_call, options, remount, succession, unmount_helper};
 
 /// Sources that mean "the cluster that the configuration names".
 const CONFIGURED: [&str; 3] = ["cairn", "none", "-"];
@@ -107,7 +106,8 @@ fn plan(invocation: &Invocation) -> Result<Option<Plan>> {
             }
         }
     }
-    let other_options = options::apply(&invocation.options, invocation.sloppy, &mut mount, &mut connection)?;
+    let mut other_options =
+        options::apply(&invocation.options, invocation.sloppy, &mut mount, &mut connection)?;
     if let Some(named) =
         subdir_at.map(|at| &invocation.source[at + 1..]).filter(|named| *named != mount.subdir)
     {
@@ -123,7 +123,7 @@ fn plan(invocation: &Invocation) -> Result<Option<Plan>> {
     if invocation.fake {
         return Ok(None);
     }
-    let trace = File::of(&connection)?.trace;
+    let trace = succession::own_mount(None).locate_all(&mut connection, &mut other_options)?.trace;
     Ok(Some(Plan { connection, options: mount, other_options, trace, keeping: Keeping::None }))
 }
 

@@ -14,6 +14,7 @@ pub mod options;
 mod remount;
 mod restart;
 mod serving;
+mod startup_files;
 mod succession;
 pub mod unmount;
 mod unmount_helper;
@@ -139,7 +140,8 @@ pub fn run_daemon(connection: Connection, args: Mount) -> Result<u8> {
 }
 
 fn plan(mut connection: Connection, args: Mount) -> Result<Plan> {
-    let File { mount: section, trace, .. } = File::of(&connection)?;
+    let own = succession::own_mount(args.dir.as_deref().filter(|_| args.kept));
+    let File { mount: section, trace, .. } = own.read_config(&mut connection)?;
     let list = section.options.iter().chain(&args.options).cloned().collect::<Vec<String>>().join(",");
     let (log_file, mkdir) = (args.log_file.clone(), args.mkdir);
     let keeping = if args.kept { Keeping::BySupervisor } else { Keeping::None };
@@ -151,6 +153,7 @@ fn plan(mut connection: Connection, args: Mount) -> Result<Plan> {
     }
     (other_options.http, other_options.mkdir) = (http, mkdir);
     other_options.log_file = log_file.or(other_options.log_file);
+    own.locate_all(&mut connection, &mut other_options)?;
     Ok(Plan { connection, options, other_options, trace, keeping })
 }
 

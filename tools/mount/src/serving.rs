@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, watch};
 use super::control::{ControlSocket, Restart};
 use super::options::{self, OtherOptions};
 use super::succession::Terms;
-use super::{Keeping, Plan, daemon, restart, succession};
+use super::{Keeping, Plan, daemon, restart, startup_files, succession};
 
 /// Time without a request after which a mount without open files is not in use.
 const UNUSED_AFTER: Duration = Duration::from_secs(1);
@@ -97,7 +97,7 @@ async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
         options.allow_other = terms.allow_other;
         return succession::try_out(client_config(&connection, &options, &other_options)?, &terms).await;
     }
-    succession::note_start_directory();
+    startup_files::note_start_directory();
     let (mut stop, leave) = listen(keeping)?;
     let inheritance = succession::inheritance();
     set(&mut options.mount_point, succession::known_mount_point());

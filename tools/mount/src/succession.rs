@@ -9,7 +9,6 @@ use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -18,6 +17,8 @@ use cairn_engine::{Cluster, ErrorCode};
 use cairn_fuse::{Inheritance, KEPT_FILES, MountHandle, MountOptions};
 use cairn_host::sd_notify::{self, Stored};
 use serde::{Deserialize, Serialize};
+
+use super::startup_files::OwnMount;
 
 /// Environment variable with the real path of the mount point: a relative one may lead elsewhere by now.
 const MOUNT_POINT: &str = "CAIRN_MOUNT_POINT";
@@ -30,29 +31,23 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(50);
 /// Delay before the cluster is asked again after an error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The working directory in which the arguments of this process are valid. A mount in the background leaves it.
-static START_DIRECTORY: LazyLock<Option<PathBuf>> = LazyLock::new(|| env::current_dir().ok());
-
-/// To be called before the working directory changes.
-pub fn note_start_directory() {
-    LazyLock::force(&START_DIRECTORY);
-}
-
 /// Returns the command that runs `program` as this process was run. `mount_point`: no process may serve it just now.
 pub fn same_command(program: &Path, mount_point: &Path) -> Command {
     let (mut command, mut arguments) = (Command::new(program), env::args_os());
     command.arg0(arguments.next().unwrap_or_else(|| OsString::from("cairn"))).args(arguments);
     command.env(MOUNT_POINT, mount_point);
-    let is_usable = |directory: &&PathBuf| !directory.starts_with(mount_point) && directory.is_dir();
-    if let Some(directory) = START_DIRECTORY.as_ref().filter(is_usable) {
-        command.current_dir(directory);
-    }
+    OwnMount::at(mount_point).keep_outside(&mut command);
     command
 }
 
 /// Returns the mount point, if a keeper or a predecessor has started this process.
 pub fn known_mount_point() -> Option<PathBuf> {
     env::var_os(MOUNT_POINT).map(PathBuf::from)
+}
+
+/// Returns the mount that this process is to take over. `supervised` is its mount point under a supervisor.
+pub fn own_mount(supervised: Option<&Path>) -> OwnMount {
+    known_mount_point().as_deref().or(supervised).map(OwnMount::at).unwrap_or_default()
 }
 
 /// Returns the mount that a predecessor has left to this process, if there is one that can go on.
@@ -146,6 +141,7 @@ pub async fn leave_to_keeper(mounted: &MountHandle) {
 /// Replaces the program of this process, which goes on with the mount. Returns only why it has not; the mount is as before.
 pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Path) -> anyhow::Error {
     let replace = async {
+        OwnMount::at(mounted.mount_point()).locate(program)?;
         let mut trial = same_command(program, mounted.mount_point());
         terms.try_with(&mut trial)?.env_remove("NOTIFY_SOCKET").stdin(Stdio::null());
         sd_notify::pass(&mut trial, &Stored::new())?;
