@@ -281,7 +281,8 @@ async fn cluster(connection: &Connection, findings: &mut Findings) {
     match status.await {
         Ok((status, connected)) => {
             cluster::check_cluster(&status, findings);
-            root_owner::check(&connected, &connection.namenodes, findings).await;
+            let is_confined = machine.tls.as_ref().is_some_and(|tls| tls.own().subdir().is_some());
+            root_owner::check(&connected, &connection.namenodes, is_confined, findings).await;
         }
         Err(error) => findings.fail("cluster", HealthCode::ClusterUnreachable, format!("{error:#}")),
     }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use cairn_engine::{Cluster, FileSystem, User};
+use cairn_engine::{Cluster, Error, ErrorCode, FileSystem, User};
 use cairn_ops::health_code::HealthCode;
 use cairn_setup::install::ACCOUNT;
 use nix::unistd;
@@ -13,12 +13,11 @@ use super::port;
 /// The uids that each machine gives to its services, in the order of their installation.
 const SYSTEM_UIDS: Range<u32> = 1..1000;
 
-/// Reports the owner of `/` in the cluster at these addresses.
-pub async fn check(cluster: &Cluster, namenodes: &[String], findings: &mut Findings) {
+/// Reports the owner of `/` in the cluster at these addresses. `is_confined`: the certificate is, to a directory.
+pub async fn check(cluster: &Cluster, namenodes: &[String], is_confined: bool, findings: &mut Findings) {
     let owner = match FileSystem::new(cluster, &User::current()).metadata("/").await {
         Ok(root) => root.uid,
-        // A certificate may be confined to a directory.
-        Err(error) => return findings.fine("cluster", format!("skipped the owner of /: {error}")),
+        Err(error) => return report_unknown(&error, is_confined, findings),
     };
     let is_loopback = |address: &String| {
         port::resolve(address).is_ok_and(|all| all.iter().all(|one| one.ip().is_loopback()))
@@ -35,6 +34,14 @@ pub async fn check(cluster: &Cluster, namenodes: &[String], findings: &mut Findi
     }
 }
 
+fn report_unknown(error: &Error, is_confined: bool, findings: &mut Findings) {
+    if is_confined && error.code == ErrorCode::PermissionDenied {
+        findings.fine("cluster", format!("skipped the owner of /: {error}"));
+    } else {
+        findings.fail("cluster", HealthCode::ClusterUnreachable, format!("owner of / not checked: {error}"));
+    }
+}
+
 /// `account` runs the roles on this machine; `local_user` is the one who asks, if the cluster is a local one.
 fn is_unsafe(owner: u32, account: Option<u32>, local_user: Option<u32>) -> bool {
     (SYSTEM_UIDS.contains(&owner) || account == Some(owner)) && local_user != Some(owner)
@@ -43,6 +50,18 @@ fn is_unsafe(owner: u32, account: Option<u32>, local_user: Option<u32>) -> bool 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_refusal_of_a_confined_certificate_is_fine() {
+        let exit_code = |code: ErrorCode, is_confined| {
+            let mut findings = Findings::default();
+            report_unknown(&code.into(), is_confined, &mut findings);
+            findings.exit_code()
+        };
+        assert_eq!(exit_code(ErrorCode::PermissionDenied, true), 0);
+        assert_eq!(exit_code(ErrorCode::PermissionDenied, false), 2);
+        assert_eq!(exit_code(ErrorCode::Timeout, true), 2);
+    }
 
     #[test]
     fn a_system_account_may_own_only_its_local_cluster() {
