@@ -12,7 +12,7 @@ use cairn_cli::quoting::one_line;
 use cairn_engine::fs::{ClusterStatus, NamenodeInfo};
 use cairn_engine::{Error, ErrorCode, control};
 use cairn_local_cluster::{ClusterSpec, local_config};
-use cairn_proto::limits::CHECKED_MEMBERS;
+use cairn_proto::limits::{CHECKED_MEMBERS, FEATURE_LEVEL};
 use cairn_proto::version::UNREPORTED;
 use cairn_transfer::pattern;
 use clap::{Args, Subcommand};
@@ -175,7 +175,7 @@ pub async fn finalize_upgrade(client: Client, _: FinalizeUpgrade) -> Result<()> 
     if before == level {
         // A leader knows no level beyond its own, and takes the upgrade of its followers for finished.
         let namenodes = client.cluster().status().await.map_err(refusal)?.namenodes;
-        if namenodes.iter().any(|node| node.feature_level > level) {
+        if is_outdated(level, &namenodes) {
             let leader = namenodes.into_iter().find(|node| node.leader).unwrap_or_default();
             return Err(old_leader(&leader, &leader.version));
         }
@@ -184,6 +184,12 @@ pub async fn finalize_upgrade(client: Client, _: FinalizeUpgrade) -> Result<()> 
         true => format!("nothing to finalize: the cluster has feature level {level}"),
         false => format!("upgrade finalized: feature level {level}, was {before}"),
     })
+}
+
+/// Whether a higher feature level is known. This program's counts, because the leader may not have heard from an
+/// upgraded follower yet.
+fn is_outdated(level: u32, namenodes: &[NamenodeInfo]) -> bool {
+    level < FEATURE_LEVEL || namenodes.iter().any(|node| node.feature_level > level)
 }
 
 fn old_leader(leader: &NamenodeInfo, version: &str) -> anyhow::Error {
@@ -210,6 +216,17 @@ fn refusal(error: Error) -> anyhow::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_old_leader_is_recognized_before_it_hears_from_a_newer_follower() {
+        let group = |levels: [u32; 2]| {
+            levels.map(|feature_level| NamenodeInfo { feature_level, ..Default::default() })
+        };
+        let (old, new) = (FEATURE_LEVEL - 1, FEATURE_LEVEL);
+        assert!(is_outdated(old, &group([old, 0])) && is_outdated(old, &group([old, old])));
+        assert!(is_outdated(new, &group([new, new + 1])));
+        assert!(!is_outdated(new, &group([new, 0])));
+    }
 
     #[test]
     fn with_an_old_leader_only_the_silent_one_of_three_can_be_removed() {
