@@ -114,7 +114,7 @@ fn check_facts(area: &'static str, facts: &[CertificateFacts], findings: &mut Fi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::doctor::finding::Level;
+    use crate::finding::Level;
 
     #[test]
     fn a_certificate_that_expires_soon_is_a_warning_and_an_expired_one_a_failure() {

@@ -219,8 +219,8 @@ fn check_shared_disks(directories: &[DirectoryFacts], findings: &mut Findings) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::Level;
     use super::*;
+    use crate::finding::Level;
 
     fn disk() -> Disk {
         let sync = Ok(Duration::from_millis(2));

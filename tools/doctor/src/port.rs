@@ -170,8 +170,8 @@ pub fn check_advertised(
 
 #[cfg(test)]
 mod tests {
-    use super::super::finding::Level;
     use super::*;
+    use crate::finding::Level;
 
     #[test]
     fn the_process_that_listens_is_found() {

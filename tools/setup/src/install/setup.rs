@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn an_edit_is_noticed_and_the_packaged_file_does_not_count() {
-        assert!(Existing::parse(include_str!("../../deploy/cairn.toml").into()).unwrap().is_none());
+        assert!(Existing::parse(include_str!("../../../../deploy/cairn.toml").into()).unwrap().is_none());
         let text = first().render(&places());
         for text in [text.clone() + "# mine\n", text.clone() + "[s3]\n", first().sections(&places())] {
             let existing = Existing::parse(text).unwrap().unwrap();
