@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 
 /// Number of bytes at the end of a log that are searched for its last lines.
 const LAST_BYTES: u64 = 16 << 10;
+/// The kernel's flag of a thread that has begun to end.
+const PF_EXITING: u32 = 4;
 
 /// A process: its pid, and its start time in clock ticks since the boot, because pids are reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +67,19 @@ struct Stat {
     started: u64,
     /// The main thread has ended, and the parent has not reaped the process.
     zombie: bool,
+    /// The main thread has begun to end.
+    exiting: bool,
     threads: u64,
+}
+
+impl Stat {
+    /// A process that ends keeps ports and locks until its last thread is gone, but its arguments can no longer be read.
+    fn runs(&self, arguments: &[u8], marker: &OsStr) -> bool {
+        if self.zombie {
+            return self.threads > 1;
+        }
+        self.exiting || arguments.split(|&byte| byte == 0).any(|argument| argument == marker.as_bytes())
+    }
 }
 
 fn stat(pid: u32) -> Option<Stat> {
@@ -78,6 +92,7 @@ fn parse(stat: &str) -> Option<Stat> {
     Some(Stat {
         started: fields.get(19)?.parse().ok()?,
         zombie: matches!(*fields.first()?, "Z" | "X"),
+        exiting: fields.get(6)?.parse::<u32>().ok()? & PF_EXITING != 0,
         threads: fields.get(17)?.parse().ok()?,
     })
 }
@@ -87,14 +102,9 @@ impl Identity {
     pub fn alive(&self, marker: &OsStr) -> bool {
         // A child of this process stays a zombie until it is reaped.
         let _ = waitpid(Pid::from_raw(self.pid as i32), Some(WaitPidFlag::WNOHANG));
-        let Some(stat) = stat(self.pid).filter(|stat| stat.started == self.started) else { return false };
-        if stat.zombie {
-            // A thread that waits for a disk outlives the main thread, and keeps ports and locks; the
-            // arguments can no longer be read.
-            return stat.threads > 1;
-        }
+        // Before the state: a process is marked as exiting before it loses its arguments.
         let arguments = fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
-        arguments.split(|&byte| byte == 0).any(|argument| argument == marker.as_bytes())
+        stat(self.pid).is_some_and(|stat| stat.started == self.started && stat.runs(&arguments, marker))
     }
 
     /// Sends a signal, unless the process has ended.
@@ -161,6 +171,16 @@ mod tests {
         assert!(child.try_wait().unwrap().is_none());
         identity.signal(OsStr::new("600"), Signal::SIGKILL).unwrap();
         assert!(identity.wait_gone(OsStr::new("600"), Duration::from_secs(10)));
+    }
+
+    #[test]
+    fn an_exiting_process_runs_although_it_has_no_arguments() {
+        let runs = |state: &str, flags: u32| {
+            let stat = format!("7 (cairn) {state} 1 7 7 0 -1 {flags} 0 0 0 0 0 0 0 0 20 0 1 0 99");
+            parse(&stat).unwrap().runs(b"", OsStr::new("dir"))
+        };
+        assert!(runs("R", 0x40_0004));
+        assert!(!runs("R", 0x40_0000) && !runs("Z", 0x40_0004));
     }
 
     #[test]
