@@ -76,6 +76,7 @@ mod synced_writes;
 mod top;
 mod tracing;
 mod trash;
+mod tutorial;
 mod two_mounts;
 mod upgrade;
 mod users;

@@ -17,10 +17,10 @@ const CHECKOUT: &str = env!("CARGO_MANIFEST_DIR");
 const INSTALL: &str = "cargo install --locked --path .";
 
 /// A user with an empty home directory, whose cluster is stopped at the end.
-struct NewUser(tempfile::TempDir);
+pub struct NewUser(pub tempfile::TempDir);
 
 impl NewUser {
-    fn run(&self, line: &str) -> Output {
+    pub fn run(&self, line: &str) -> Output {
         let installed = Path::new(env!("CARGO_BIN_EXE_cairn")).parent().unwrap();
         let path = format!("{}:{}", installed.display(), std::env::var("PATH").unwrap());
         let mut shell = Command::new("sh");
