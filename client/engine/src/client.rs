@@ -63,7 +63,7 @@ impl Client {
         let pool =
             Arc::new(Pool::new(cluster_id, Arc::clone(network), config.read_timeout, Arc::clone(&counters)));
         let replica_sync = Arc::new(ReplicaSync::new(channel.clone(), Arc::clone(&pool)));
-        let open_files = Arc::new(OpenFiles::default());
+        let open_files = Arc::new(OpenFiles::new(Arc::clone(channel.write_back())));
         let namespace = Arc::new(Namespace::new(&config, channel.clone(), Arc::clone(&open_files)));
         let allocator = NamenodeAllocator::new(
             channel.clone(),
@@ -183,6 +183,9 @@ async fn tend(client: Weak<Client>) {
         let Some(client) = client.upgrade() else { return };
         client.reader.sweep();
         client.read_ahead.sweep();
+        if let Some(log) = client.channel.log() {
+            log.sweep();
+        }
         let mut due = client.open_files.dirty();
         due.retain(|file| file.dirty_for() >= client.config.commit_after);
         // All bytes are sent before the first sync, so that one covers them.

@@ -13,10 +13,10 @@ use crate::channel::{Channel, RpcClient};
 use crate::client::Client;
 use crate::config::Config;
 use crate::credentials::root;
-use crate::errseq::ErrSeqCursor;
 use crate::file::{self, File, Inode};
 use crate::metrics::{Counters, Metrics};
 use crate::open_files::commit_each;
+use crate::write_back::errseq::ErrSeqCursor;
 
 /// Time for which closing waits for the leader: a session that is not closed expires.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -93,6 +93,16 @@ impl Cluster {
         let committed = commit_each(self.client.open_files.dirty()).await;
         let changed = self.client.namespace.delegations.wait_until_applied().await;
         committed.into_iter().map(|(_, committed)| committed).chain([changed]).collect()
+    }
+
+    /// Returns whether a truncation waits for the bytes that an open file gets next. [`Cluster::write_back`] would commit half
+    /// of such a rewrite.
+    pub fn is_rewriting(&self) -> bool {
+        self.client
+            .open_files
+            .dirty()
+            .iter()
+            .any(|file| file.is_being_rewritten() && self.opened(file.number()).is_some())
     }
 
     /// Returns whether nothing is left for [`Cluster::write_back`] to do. A loss may still be unreported.
@@ -193,6 +203,9 @@ impl Cluster {
 
     /// Applies a mutation exactly once, waiting through leader changes.
     pub async fn mutate(&self, cred: &fs::Cred, op: fs::mutation::Op) -> Result<fs::outcome::Result> {
+        if let Some(outcome) = self.inherited_outcome(&op).await? {
+            return Ok(outcome);
+        }
         self.admit(cred, Urgency::of_mutation(&op)).await;
         self.client.namespace.mutate(cred, op).await
     }

@@ -11,6 +11,7 @@ use crate::client::Client;
 use crate::credentials::root;
 use crate::messages::by_number;
 use crate::registrations::Hold;
+use crate::write_back::Request;
 use crate::{Cluster, File};
 
 /// An open file. The cluster keeps it, whatever happens to its names, until a moment after this is dropped. Dropping flushes
@@ -48,6 +49,9 @@ impl Cluster {
     /// Creates a file as [`Cluster::create`] does, and opens it in the same step, as [`Cluster::open_handle`] does. Also
     /// returns whether it existed.
     pub async fn create_handle(&self, cred: &fs::Cred, ask: fs::CreateFile) -> Result<(Handle, bool)> {
+        if let Some(inode) = self.client.channel.inherited_result(Request::current()) {
+            return Ok((Box::pin(self.open_handle(inode)).await?, false));
+        }
         let era = self.sessions_lost();
         let directory = ask.at.as_ref().filter(|at| is_plain_name(&at.path)).map(|at| at.inode);
         let created = self.create(cred, fs::CreateFile { open: true, ..ask }).await?;

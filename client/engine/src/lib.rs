@@ -17,7 +17,6 @@ mod data_connection;
 mod delegation;
 mod dirty_limit;
 mod durable_chunks;
-mod errseq;
 #[cfg(test)]
 mod fake;
 mod file;
@@ -28,6 +27,7 @@ mod inode_table;
 mod layout_pages;
 mod loans;
 mod locks;
+mod losses;
 mod messages;
 mod metadata;
 mod metrics;
@@ -48,6 +48,7 @@ mod suspects;
 mod traffic;
 mod transaction;
 mod write;
+pub mod write_back;
 
 pub use admin::Admin;
 pub use cairn_proto::protection::Protection;
@@ -63,7 +64,7 @@ pub use locks::Locked;
 pub use metadata::{FileType, Metadata, User};
 pub use metrics::Metrics;
 pub use probe::Probe;
-pub use succession::Succession;
+pub use succession::{Replay, Succession};
 pub use traffic::for_user;
 
 /// The name of [`NamespaceSync`] in the first release.

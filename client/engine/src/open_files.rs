@@ -10,6 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::file::{Inode, WindowBudget};
 use crate::inode_table::WeakMap;
+use crate::write_back::WriteBack;
 
 /// Maximum number of files that are committed at the same time.
 const COMMITS_AT_ONCE: usize = 256;
@@ -24,11 +25,14 @@ pub(crate) struct OpenFiles {
     dirty: Mutex<BTreeMap<u64, Arc<Inode>>>,
     /// Number of uncommitted spans of all files.
     spans: AtomicUsize,
-    /// Latest loss of bytes in a file that was closed before the loss was reported.
-    lost: Mutex<Option<Error>>,
+    pub(crate) write_back: Arc<WriteBack>,
 }
 
 impl OpenFiles {
+    pub(crate) fn new(write_back: Arc<WriteBack>) -> OpenFiles {
+        OpenFiles { write_back, ..OpenFiles::default() }
+    }
+
     /// Returns the state of an inode that is open.
     pub(crate) fn find(&self, inode: u64) -> Option<Arc<Inode>> {
         self.files.find(inode)
@@ -73,12 +77,12 @@ impl OpenFiles {
 
     /// Records a loss of bytes in a file that is not open any more.
     pub(crate) fn record_unreported_error(&self, error: Error) {
-        *self.lost.lock() = Some(error);
+        *self.write_back.losses.unreported.lock() = Some(error);
     }
 
     /// Returns the latest loss of bytes in a file that is not open any more, if it was not reported.
     pub(crate) fn unreported_error(&self) -> Option<Error> {
-        self.lost.lock().clone()
+        self.write_back.losses.unreported.lock().clone()
     }
 
     /// Returns a loss of written bytes that was not reported: the latest in open files, or else in closed ones.
@@ -87,7 +91,7 @@ impl OpenFiles {
         // Every error counts as reported with the latest one.
         let errors = files.iter().filter_map(|file| file.take_unreported_error());
         let open = errors.fold(None, |_, error| Some(error));
-        let closed = self.lost.lock().take();
+        let closed = self.write_back.losses.unreported.lock().take();
         open.or(closed)
     }
 

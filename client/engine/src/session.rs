@@ -53,6 +53,21 @@ impl Session {
         Arc::new(Session { id, numbers: Mutex::new(numbers), expired: AtomicBool::new(false) })
     }
 
+    /// Continues the session of a process that has ended, with sequence numbers from `next` on. Also returns the numbers
+    /// `in_doubt`, whose outcomes the namenodes keep until they are dropped.
+    pub(crate) fn resume(
+        id: u64,
+        next: u64,
+        in_doubt: impl Iterator<Item = u64>,
+    ) -> (Arc<Session>, Vec<MutationSeq>) {
+        let session = Session::new(id, Instant::now());
+        let in_doubt: Vec<_> =
+            in_doubt.map(|seq| MutationSeq { session: Arc::clone(&session), seq, call: 0 }).collect();
+        session.numbers().next = next;
+        session.numbers().unanswered.extend(in_doubt.iter().map(MutationSeq::seq));
+        (session, in_doubt)
+    }
+
     pub(crate) fn id(&self) -> u64 {
         self.id
     }

@@ -8,6 +8,7 @@ mod free_space;
 mod inode_leases;
 mod namenodes;
 mod open_files_reporter;
+mod replay;
 mod stream_task;
 #[cfg(test)]
 mod tests;
@@ -33,10 +34,12 @@ use crate::released_chunks::ReleasedChunks;
 use crate::response_timer::ResponseTimer;
 use crate::session::{MutationSeq, Session};
 use crate::traffic::Traffic;
+use crate::write_back::WriteBack;
 use features::Features;
 use free_space::FreeSpace;
 use inode_leases::InodeLeases;
 use open_files_reporter::OpenFilesReporter;
+use replay::LoggedCall;
 
 pub(crate) use namenodes::{Namenodes, RpcClient, is_rejection, status_text};
 
@@ -74,6 +77,7 @@ struct ChannelState {
     features: Features,
     space: FreeSpace,
     traffic: Traffic,
+    write_back: Arc<WriteBack>,
     lost: AtomicU64,
     on_expired: OnceLock<OnLost>,
     on_lost: OnceLock<OnLost>,
@@ -94,6 +98,7 @@ struct Pending {
     /// For whom the call is counted.
     user: u32,
     kind: Kind,
+    logged: Option<LoggedCall>,
     deadline: Instant,
     reply: oneshot::Sender<Result<Replied>>,
 }
@@ -175,6 +180,7 @@ impl Channel {
             leases: InodeLeases::default(),
             features: Features::default(),
             space: FreeSpace::default(),
+            write_back: Arc::default(),
             lost: AtomicU64::new(0),
             on_expired: OnceLock::new(),
             on_lost: OnceLock::new(),
@@ -228,7 +234,7 @@ impl Channel {
     }
 
     async fn ask(&self, cred: &fs::Cred, query: Kind) -> Result<fs::answer::Result> {
-        match self.call(cred, query, self.shared.config.operation_timeout).await? {
+        match self.call(cred, query, None, self.shared.config.operation_timeout).await? {
             Replied::Answer(answer) => match *answer {
                 fs::answer::Result::Error(error) => Err(error.into()),
                 answer => Ok(answer),
@@ -368,7 +374,11 @@ impl Channel {
         let (outcome, sent) = self.write(&root(), None, op, self.shared.config.operation_timeout).await?;
         let opened = extract!(outcome, fs::outcome::Result::Session, "opening a session")?;
         let session = Session::new(opened.session, sent);
-        *self.shared.session() = Some(Arc::clone(&session));
+        let mut current = self.shared.session();
+        if let Some(log) = self.log() {
+            log.set_session(session.id());
+        }
+        *current = Some(Arc::clone(&session));
         Ok(session)
     }
 
@@ -410,7 +420,7 @@ impl Channel {
         let Some(session) = self.live_session() else {
             if self.shared.traffic.report_interval().is_some() {
                 // Any call takes the last counts along. After an error, only they are lost.
-                let _ = self.call(&root(), Kind::renewal(), timeout.min(LAST_REPORT_TIMEOUT)).await;
+                let _ = self.call(&root(), Kind::renewal(), None, timeout.min(LAST_REPORT_TIMEOUT)).await;
             }
             return Ok(());
         };
@@ -502,22 +512,30 @@ impl Channel {
         op: fs::mutation::Op,
         timeout: Duration,
     ) -> Result<(fs::outcome::Result, Instant)> {
+        let logged = self.logged(&op);
         let kind = Kind::Write(mutation_seq, fs::Mutation { op: Some(op) });
-        match self.call(cred, kind, timeout).await? {
+        match self.call(cred, kind, logged, timeout).await? {
             Replied::Outcome(fs::outcome::Result::Error(error), _) => Err(error.into()),
             Replied::Outcome(outcome, sent) => Ok((outcome, sent)),
             Replied::Answer(_) => Err(ErrorCode::Malformed.because("an answer for a mutation")),
         }
     }
 
-    async fn call(&self, cred: &fs::Cred, kind: Kind, timeout: Duration) -> Result<Replied> {
+    async fn call(
+        &self,
+        cred: &fs::Cred,
+        kind: Kind,
+        logged: Option<LoggedCall>,
+        timeout: Duration,
+    ) -> Result<Replied> {
         let deadline = Instant::now() + timeout;
         let _waiting = self.shared.response_timer.start_call();
         let (reply, answer) = oneshot::channel();
         let name = if matches!(kind, Kind::Query(_)) { "query" } else { "mutation" };
         let (timer, since) = (SpanTimer::begin(), Instant::now());
         let user = self.shared.traffic.user(cred);
-        let pending = Pending { request: timer.request, cred: cred.clone(), user, kind, deadline, reply };
+        let pending =
+            Pending { request: timer.request, cred: cred.clone(), user, kind, logged, deadline, reply };
         let wait = async {
             self.queue.send(pending).await.ok()?;
             answer.await.ok()

@@ -262,7 +262,7 @@ impl StreamTask {
         }
     }
 
-    fn accept(&mut self, pending: Pending) {
+    fn accept(&mut self, mut pending: Pending) {
         if pending.deadline <= Instant::now() {
             return;
         }
@@ -272,6 +272,7 @@ impl StreamTask {
             let _ = pending.reply.send(Err(expired(session.id())));
             return;
         }
+        pending.log_start();
         let id = self.next_id;
         self.next_id += 1;
         let flight = InFlightCall {
@@ -400,19 +401,28 @@ impl StreamTask {
         let (reply, _) = oneshot::channel();
         let deadline = Instant::now() + self.shared.config.operation_timeout;
         let user = self.shared.traffic.user(&root());
-        self.accept(Pending { request: RequestId::default(), cred: root(), user, kind, deadline, reply });
+        self.accept(Pending {
+            request: RequestId::default(),
+            cred: root(),
+            user,
+            kind,
+            logged: None,
+            deadline,
+            reply,
+        });
     }
 
     fn sweep(&mut self) {
         let now = Instant::now();
-        self.unanswered.retain(|_, flight| flight.pending.deadline > now);
+        for (_, flight) in self.unanswered.extract_if(.., |_, flight| flight.pending.deadline <= now) {
+            flight.pending.log_end(None);
+        }
     }
 
     /// Fails all calls: a retry would change nothing.
     fn fail_all(&mut self, error: &Error) {
         for (_, flight) in std::mem::take(&mut self.unanswered) {
-            // The caller may be gone.
-            let _ = flight.pending.reply.send(Err(error.clone()));
+            flight.finish(Err(error.clone()));
         }
         self.outbox.clear();
     }
@@ -435,6 +445,10 @@ impl InFlightCall {
     }
 
     fn finish(self, result: Result<Replied>) {
+        self.pending.log_end(match &result {
+            Ok(Replied::Outcome(outcome, _)) => Some(outcome),
+            _ => None,
+        });
         let Pending { kind, reply, .. } = self.pending;
         // Drop the sequence number first: the caller may rely on its acknowledgement with the next call.
         drop(kind);

@@ -76,7 +76,7 @@ impl Namespace {
             Op::Open(ask) => {
                 let mut state = delegations.lock();
                 let known = state.tree.delegated(ask.inode).ok_or(NotLocal)?.attr();
-                state.push(now, 0, op.clone());
+                state.push(now, 0, op.clone(), Vec::new());
                 drop(state);
                 Ok(outcome::Result::Attr(self.attr_with_writes(known)))
             }
@@ -86,7 +86,7 @@ impl Namespace {
                 if !state.has_pending() {
                     return Err(NotLocal);
                 }
-                state.push(now, 0, op.clone());
+                state.push(now, 0, op.clone(), Vec::new());
                 Ok(outcome::Result::Nothing(fs::Empty {}))
             }
             _ => Err(NotLocal),
@@ -111,7 +111,7 @@ impl Namespace {
         state.portions.take(quota, 1, 0)?;
         let attr = state.tree.link(inode, &place, now)?;
         state.tree.record_use(place.0, self.delegations.seconds());
-        state.push(now, 0, mutation::Op::Link(ask.clone()));
+        state.push(now, 0, mutation::Op::Link(ask.clone()), vec![place.0]);
         drop(state);
         Ok(outcome::Result::Attr(self.attr_with_writes(attr)))
     }
@@ -148,7 +148,8 @@ impl Namespace {
             file.set_mtime_of_writes(mtime_ns);
         }
         // Until the namenode has truncated the file, its layout is that of the old content.
-        state.push(now, if truncates { inode } else { 0 }, mutation::Op::SetAttr(ask));
+        let truncated = truncates.then_some(inode);
+        state.push(now, truncated.unwrap_or(0), mutation::Op::SetAttr(ask), Vec::from_iter(truncated));
         drop(state);
         Ok(outcome::Result::Attr(self.attr_with_writes(changed?)))
     }
@@ -167,7 +168,7 @@ impl Namespace {
         let op = change(&mut state.tree, inode)?;
         let attr = state.tree.node(inode).ok_or(NotLocal)?.attr();
         if let Some(op) = op {
-            state.push(now, 0, op);
+            state.push(now, 0, op, Vec::new());
         }
         drop(state);
         Ok(match is_list(name) {
@@ -212,7 +213,7 @@ impl Delegations {
         let target = if let mutation::Op::Symlink(ask) = op { ask.target.clone() } else { Bytes::new() };
         let attr = state.tree.create(&place, new, umask, target, now)?;
         state.tree.record_use(place.0, self.seconds());
-        state.push(now, attr.inode, op.clone());
+        state.push(now, attr.inode, op.clone(), vec![place.0]);
         Ok(attr)
     }
 
@@ -243,10 +244,12 @@ impl Delegations {
         }
         places[1..].iter().try_for_each(|place| state.tree.check_known(place))?;
         state.portions.take(quota, 0, 0)?;
+        let named = places.iter().filter_map(|place| state.tree.child(place.0, &place.1).ok());
+        let subjects = named.chain(places.iter().map(|place| place.0)).collect();
         let pending = change(&mut state.tree, &places)?;
         let seconds = self.seconds();
         places.iter().for_each(|place| state.tree.record_use(place.0, seconds));
-        state.push(now, pending.unwrap_or(0), op.clone());
+        state.push(now, pending.unwrap_or(0), op.clone(), subjects);
         Ok(outcome::Result::Nothing(fs::Empty {}))
     }
 

@@ -8,7 +8,7 @@
 //! it. Below a quota, an operation is local if one of the [`portions`] covers it.
 //!
 //! A delegated operation is on no disk until the namenode has acknowledged it: `fsync` waits for that, and so
-//! does any other client that accesses the directory. If this client dies before, the latest delegated
+//! does any other client that accesses the directory. If this client dies before, and has no successor, the latest delegated
 //! operations are lost; each of them whole, and none but the latest. Writes that are not committed when a delegation
 //! ends are dropped ([`revocation`]).
 
@@ -41,11 +41,12 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, timeout_at};
 
-use crate::errseq::{ErrSeq, ErrSeqCursor};
 use crate::inode_table::InodeTable;
 use crate::loans::LOAN_LAPSE;
 use crate::open_files::OpenFiles;
 use crate::session::Session;
+use crate::write_back::WriteBack;
+use crate::write_back::errseq::{ErrSeq, ErrSeqCursor};
 use change_history::ChangeHistory;
 use inode_allocator::InodeAllocator;
 use local_namespace::LocalNamespace;
@@ -54,7 +55,7 @@ use op_queue::QueuedOp;
 use portions::Portions;
 use reserved_commit::ClosedFile;
 pub(crate) use reserved_commit::{CommitPath, QueuedCommit, ReservedCommit};
-use revocation::IncompleteFiles;
+use revocation::{Acknowledged, IncompleteFiles};
 
 /// Approximate number of inodes kept in memory; above it, delegations are returned after a shorter idle time.
 const MAX_INODES: usize = 256 << 10;
@@ -88,6 +89,9 @@ struct State {
     numbers: InodeAllocator,
     portions: Portions,
     queue: VecDeque<QueuedOp>,
+    /// The pending operations for which no caller waits, in order.
+    acknowledged: VecDeque<Acknowledged>,
+    write_back: Arc<WriteBack>,
     /// Number of delegated operations so far, and of those that are done.
     submitted: u64,
     completed: u64,
@@ -148,6 +152,7 @@ impl State {
         }
         let lost = ErrorCode::SessionExpired.because("changes were lost with it");
         self.revoke(&open_files.files.all(), &lost);
+        self.lose_operations(self.acknowledged.len(), &lost);
         if delegated_ops > 0 {
             // Waiters and later syncs must not take these operations for done.
             self.losses.record(lost);
@@ -160,6 +165,7 @@ impl State {
             tree: LocalNamespace::new(Arc::clone(&self.tree.inodes)),
             incomplete: std::mem::take(&mut self.incomplete),
             losses: std::mem::take(&mut self.losses),
+            write_back: Arc::clone(&self.write_back),
             trees: self.trees,
             returns: self.returns,
             ..State::default()
@@ -180,7 +186,11 @@ impl Delegations {
             enabled,
             timeout,
             began: Instant::now(),
-            state: Mutex::new(State { tree: LocalNamespace::new(inodes), ..State::default() }),
+            state: Mutex::new(State {
+                tree: LocalNamespace::new(inodes),
+                write_back: Arc::clone(&open_files.write_back),
+                ..State::default()
+            }),
             open_files,
             work: Notify::new(),
             done: Notify::new(),

@@ -11,11 +11,14 @@ use prost::Message;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::revocation::Acknowledged;
 use super::{ClosedFile, Delegations, Namespace, State, joined_commits};
 use crate::credentials::root;
-use crate::errseq::ErrSeqCursor;
 use crate::file::committed_file;
 use crate::session::Session;
+use crate::write_back::errseq::ErrSeqCursor;
+use crate::write_back::records::{Operation, Part};
+use crate::write_back::request;
 
 /// Time for which an operation without a waiter is delayed for batching.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
@@ -41,10 +44,15 @@ pub(super) struct QueuedOp {
     pub(super) number: u64,
     /// Applied in one entry of the log. Empty: a commit whose bytes are not on disk yet. Nothing may overtake it.
     pub(super) ops: Vec<fs::DelegatedOp>,
+    /// What the last of them stores of the replay log.
+    pub(super) part: Option<Part>,
     /// The inode that the namenode does not know, or knows with its old content or name, before the operation is applied.
     pending_inode: u64,
     reply: Option<Reply>,
 }
+
+/// [`QueuedOp::ops`] and [`QueuedOp::part`].
+pub(super) type Ops = (Vec<fs::DelegatedOp>, Option<Part>);
 
 type Reply = oneshot::Sender<Result<fs::outcome::Result>>;
 
@@ -77,6 +85,7 @@ impl State {
     pub(super) fn is_stalled(&self) -> bool {
         self.submitted - self.completed >= MAX_QUEUED_OPS as u64
             || self.pending_since.is_some_and(|since| since.elapsed() > STALL_TIMEOUT)
+            || (self.has_pending() && self.write_back.log.get().is_some_and(|log| log.is_full()))
     }
 
     /// Returns whether delegated operations are pending.
@@ -90,17 +99,26 @@ impl State {
     }
 
     /// Adds a delegated operation; `inode`: the inode that it creates, truncates or leaves without a name, or 0.
-    pub(super) fn push(&mut self, time_ns: i64, inode: u64, op: fs::mutation::Op) {
-        let created = if creates(&op) { inode } else { 0 };
-        if let Some(number) = self.push_back(vec![delegated(time_ns, created, op)], inode, None) {
+    /// `subjects`: the files and directories that would show older content without it.
+    pub(super) fn push(&mut self, time_ns: i64, inode: u64, op: fs::mutation::Op, subjects: Vec<u64>) {
+        let (created, request) = (if creates(&op) { inode } else { 0 }, request::of(&op));
+        // A successor opens the files by itself, and the end of the session closes them.
+        let is_needed =
+            self.session.is_some() && !matches!(op, fs::mutation::Op::Open(_) | fs::mutation::Op::Close(_));
+        let op = delegated(time_ns, created, op);
+        let log = self.write_back.log.get().filter(|_| is_needed);
+        let stamp =
+            log.map(|log| log.operation(Operation { op: op.clone(), subjects: subjects.clone() }, request));
+        if let Some(number) = self.push_back((vec![op], stamp.map(Part::of_operation)), inode, None) {
             self.last_change = number;
+            self.acknowledged.push_back(Acknowledged { stamp, subjects });
         }
     }
 
     /// Gives operations their place in the order, and returns its number.
     pub(super) fn push_back(
         &mut self,
-        ops: Vec<fs::DelegatedOp>,
+        (ops, part): Ops,
         pending_inode: u64,
         reply: Option<Reply>,
     ) -> Option<u64> {
@@ -116,7 +134,7 @@ impl State {
         if pending_inode != 0 {
             self.pending_inodes.insert(pending_inode, self.submitted);
         }
-        self.queue.push_back(QueuedOp { number: self.submitted, ops, pending_inode, reply });
+        self.queue.push_back(QueuedOp { number: self.submitted, ops, part, pending_inode, reply });
         Some(self.submitted)
     }
 
@@ -202,9 +220,10 @@ impl State {
             match (queued.reply, result) {
                 // The receiver may be gone.
                 (Some(reply), result) => drop(reply.send(result)),
-                (None, Ok(_)) => {}
+                (None, Ok(_)) => drop(self.acknowledged.pop_front()),
                 (None, Err(error)) => {
                     tracing::error!(%error, "delegated change failed: an acknowledged change is lost");
+                    self.lose_operations(1, &error);
                     self.losses.record(error);
                     all_done = false;
                 }
@@ -217,7 +236,7 @@ impl State {
 
 impl Delegations {
     /// Adds delegated operations for one entry of the log, and waits for the outcome of the last, or the first error.
-    pub(super) async fn perform(&self, ops: Vec<fs::DelegatedOp>) -> Result<fs::outcome::Result> {
+    pub(super) async fn perform(&self, ops: Ops) -> Result<fs::outcome::Result> {
         let (reply, outcome) = oneshot::channel();
         self.lock().push_back(ops, 0, Some(reply));
         self.hurry(u64::MAX);
@@ -372,6 +391,16 @@ fn for_each_op(done: fs::outcome::Result, counts: &[usize]) -> fs::outcome::Resu
     fs::outcome::Result::DelegatedOps(done)
 }
 
+/// Returns what a batch stores of the replay log, with the indexes that the operations have after they are joined.
+fn take_parts(batch: &mut [QueuedOp], counts: &[usize]) -> Vec<Part> {
+    let mut indexes = (0..).zip(counts).flat_map(|(index, count)| std::iter::repeat_n(index, *count));
+    let part = |queued: &mut QueuedOp| {
+        let index = indexes.nth(queued.ops.len() - 1)?;
+        Some(Part { index, ..queued.part.take()? })
+    };
+    batch.iter_mut().filter_map(part).collect()
+}
+
 /// Sends queued operations for as long as the client exists.
 pub(super) async fn run(namespace: Weak<Namespace>) {
     loop {
@@ -382,15 +411,16 @@ pub(super) async fn run(namespace: Weak<Namespace>) {
         };
         let batch = delegations.batch().await;
         let Some(namespace) = namespace.upgrade() else { return };
-        let Some((session, batch)) = batch else { continue };
+        let Some((session, mut batch)) = batch else { continue };
         if batch.is_empty() {
             continue;
         }
         let (ops, counts) = joined_commits::join(batch.iter().flat_map(|queued| &queued.ops));
+        let parts = take_parts(&mut batch, &counts);
         let last = batch.last().map_or(0, |queued| queued.number);
         let op = fs::mutation::Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last });
         // Without a timeout while the session lives: the batch is applied once and in order, or never.
-        let outcome = namespace.channel.mutate_lasting(&session, &root(), op).await;
+        let outcome = request::storing(parts, namespace.channel.mutate_lasting(&session, &root(), op)).await;
         if delegations.complete_batch(&session, batch, outcome.map(|done| for_each_op(done, &counts))) {
             namespace.return_all();
         }

@@ -87,7 +87,7 @@ impl State {
         // With a receiver of its own, a failure is no loss of an acknowledged change.
         let (reply, _) = oneshot::channel();
         let number =
-            self.push_back(vec![delegated(0, 0, mutation::Op::ChangePortion(ask))], 0, Some(reply))?;
+            self.push_back((vec![delegated(0, 0, mutation::Op::ChangePortion(ask))], None), 0, Some(reply))?;
         let portion = self.portions.0.entry(ask.quota).or_default();
         (portion.left, portion.pending) = (fs::Portion::default(), Some((number, ask.renew)));
         self.urgent = number;

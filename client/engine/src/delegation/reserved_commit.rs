@@ -14,10 +14,11 @@ use parking_lot::MutexGuard;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::op_queue::delegated;
+use super::op_queue::{Ops, delegated};
 use super::{Delegations, State};
-use crate::errseq::ErrSeqCursor;
 use crate::file::Inode;
+use crate::write_back::errseq::ErrSeqCursor;
+use crate::write_back::records::{Part, Settled};
 
 /// Maximum number of pending operations with which another commit is recorded: a replica keeps no more records.
 const MAX_PENDING: u64 = MAX_COMMIT_RECORDS as u64;
@@ -45,6 +46,8 @@ pub(crate) struct QueuedCommit {
     pub(crate) time_ns: i64,
     /// The file is truncated to zero first, in the same entry of the log.
     pub(crate) truncates: bool,
+    /// The writes in the replay log that it stores.
+    pub(crate) settles: Option<Settled>,
 }
 
 /// The place of a commit in the order of delegated operations, while its bytes are on their way.
@@ -75,14 +78,17 @@ impl ClosedFile {
 }
 
 impl QueuedCommit {
-    fn into_ops(self) -> Vec<fs::DelegatedOp> {
+    pub(crate) fn into_ops(self) -> Ops {
         let mut ops = Vec::new();
         if let (true, Some(fs::file_commit::Target::Inode(inode))) = (self.truncates, &self.file.target) {
             let at = Some(fs::NodeRef { inode: *inode, ..Default::default() });
             ops.push(fs::mutation::Op::SetAttr(fs::SetAttr { at, size: Some(0), ..Default::default() }));
         }
         ops.push(fs::mutation::Op::Commit(fs::CommitExtents { files: vec![self.file] }));
-        ops.into_iter().map(|op| delegated(self.time_ns, 0, op)).collect()
+        (
+            ops.into_iter().map(|op| delegated(self.time_ns, 0, op)).collect(),
+            self.settles.map(Part::of_writes),
+        )
     }
 }
 
@@ -103,7 +109,7 @@ impl State {
     /// Reserves the next place. Returns its number, and the receiver of its outcome.
     fn reserve(&mut self) -> Option<(u64, Outcome)> {
         let (reply, outcome) = oneshot::channel();
-        Some((self.push_back(Vec::new(), 0, Some(reply))?, outcome))
+        Some((self.push_back(Ops::default(), 0, Some(reply))?, outcome))
     }
 }
 
@@ -269,11 +275,11 @@ impl ReservedCommit {
         }
     }
 
-    fn fill(&self, ops: Vec<fs::DelegatedOp>) {
+    fn fill(&self, ops: Ops) {
         let mut state = self.delegations.lock();
         // After the end of its session, the queue has later numbers only.
         if let Ok(index) = state.queue.binary_search_by_key(&self.number, |queued| queued.number) {
-            state.queue[index].ops = ops;
+            (state.queue[index].ops, state.queue[index].part) = ops;
         }
         self.delegations.work.notify_one();
     }
@@ -287,7 +293,7 @@ impl Drop for ReservedCommit {
     /// Commits nothing, so that the operations behind the reserved place can go on.
     fn drop(&mut self) {
         if self.outcome.is_some() {
-            self.fill(vec![delegated(0, 0, fs::mutation::Op::Commit(fs::CommitExtents::default()))]);
+            self.fill((vec![delegated(0, 0, fs::mutation::Op::Commit(fs::CommitExtents::default()))], None));
         }
     }
 }

@@ -181,7 +181,7 @@ impl Namespace {
                 }
                 let op =
                     fs::mutation::Op::ReturnDelegations(fs::ReturnDelegations { directories: some.to_vec() });
-                match self.delegations.perform(vec![delegated(self.clock.now_ns(), 0, op)]).await {
+                match self.delegations.perform((vec![delegated(self.clock.now_ns(), 0, op)], None)).await {
                     Ok(_) => break,
                     // The operation stays in the queue; a second one is harmless.
                     Err(error) => tracing::debug!(%error, "returning delegations failed; retrying"),

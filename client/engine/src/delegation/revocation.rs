@@ -15,8 +15,15 @@ use super::local_namespace::Place;
 use super::{Delegations, State};
 use crate::file::Inode;
 
+/// A delegated operation that was acknowledged and is not applied.
+pub(super) struct Acknowledged {
+    /// In the replay log.
+    pub(super) stamp: Option<u64>,
+    pub(super) subjects: Vec<u64>,
+}
+
 /// Files that lack dropped writes, by name. They may be closed already, so that a rename is the only call that can
-/// keep a program from replacing a good file with one of them.
+/// keep a program from replacing a good file with one of them. Not for a client that keeps its losses by inode.
 #[derive(Default)]
 pub(super) struct IncompleteFiles(HashMap<Place, u64>);
 
@@ -52,9 +59,27 @@ impl State {
         let is_ahead = |inode| is_over && self.pending_inodes.contains_key(&inode);
         let dropped = files.iter().filter(|file| file.revoke(error, is_ahead(file.number())));
         let dropped: HashSet<u64> = dropped.map(|file| file.number()).collect();
-        if !dropped.is_empty() {
+        if self.write_back.losses.are_kept() {
+            self.record_losses(Vec::from_iter(dropped), error);
+        } else if !dropped.is_empty() {
             self.incomplete.0.extend(self.tree.names_of(&dropped));
         }
+    }
+
+    /// Gives up the first `count` of the acknowledged operations.
+    pub(super) fn lose_operations(&mut self, count: usize, error: &Error) {
+        let lost: Vec<Acknowledged> = self.acknowledged.drain(..count).collect();
+        self.record_losses(lost.iter().flat_map(|lost| &lost.subjects).copied().collect(), error);
+        if let Some(log) = self.write_back.log.get() {
+            lost.iter().filter_map(|lost| lost.stamp).for_each(|stamp| log.release_operation(stamp));
+        }
+    }
+
+    /// Records a loss for these inodes, and for the delegated directories above them.
+    fn record_losses(&self, inodes: Vec<u64>, error: &Error) {
+        let above =
+            self.tree.with_parents(&inodes).into_iter().filter(|&inode| self.tree.is_directory(inode));
+        above.chain(inodes).for_each(|inode| self.write_back.losses.record(inode, error.clone().into()));
     }
 }
 

@@ -2,10 +2,12 @@
 //! datanodes that keep chunks in memory.
 
 mod datanode;
+mod memory;
 mod namenode;
 pub(crate) mod store;
 
 pub(crate) use datanode::{Datanode, FaultMode};
+pub(crate) use memory::Memory;
 pub(crate) use namenode::Group;
 
 use crate::{Cluster, Config, fs};

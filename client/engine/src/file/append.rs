@@ -15,6 +15,7 @@ use super::{File, Inode};
 use crate::client::Client;
 use crate::inode_table::Source;
 use crate::write::{Append, ChunkRange, lane_class};
+use crate::write_back::Request;
 
 /// Maximum length of one append, in bytes.
 pub(crate) const MAX_APPEND: usize = 64 << 20;
@@ -46,10 +47,14 @@ impl File {
         if data.len() > MAX_APPEND {
             return Err(ErrorCode::TooLarge.because(format!("an append of {} bytes", data.len())));
         }
+        let request = Request::current();
+        if let Some(offset) = self.inode.client.channel.inherited_result(request) {
+            return Ok(offset);
+        }
         self.inode.client.channel.traffic().admit_write(self.user, data.len()).await;
         let admission = self.admit(None, data.len() as u64).await?;
         if admission.may_buffer()
-            && let Some(offset) = self.append_here(&data).await?
+            && let Some(offset) = self.append_here(&data, request).await?
         {
             return Ok(offset);
         }
@@ -76,7 +81,8 @@ impl File {
             let _in_order = inode.committing.lock().await;
             // The session may have ended while the bytes were on their way.
             descriptor.check_append(&mut inode.state())?;
-            let (attr, offset) = inode.client.commit_file(&cred, file, inode.client.now_ns()).await?;
+            let commit = inode.client.commit_file(&cred, file, inode.client.now_ns());
+            let (attr, offset) = Request::scope(request, commit).await?;
             inode.learn(&attr, Source::Change);
             Ok(offset)
         })
@@ -84,15 +90,16 @@ impl File {
     }
 
     /// Appends locally if no other client can append: then this client knows where the file ends.
-    async fn append_here(&self, data: &Bytes) -> Result<Option<u64>> {
+    async fn append_here(&self, data: &Bytes, request: u64) -> Result<Option<u64>> {
         let (client, length) = (&self.inode.client, data.len() as u64);
-        let is_local = !data.is_empty() && data.len() <= MAX_PAYLOAD && self.inode.can_wait();
+        let is_local = !data.is_empty() && data.len() <= client.max_piece() && self.inode.can_wait();
         // Near the limit of a quota, the append that has no room is the one that fails.
         let uncommitted = self.inode.state().overlay.bytes() + length;
         let is_local = is_local && client.namespace.delegations.has_room(self.inode(), uncommitted);
         if !is_local || client.channel.is_space_scarce().await {
             return Ok(None);
         }
+        let logged = client.stage(data, request).await?;
         client.reserve_bytes(length).await?;
         let mut offset = None;
         // The bytes are buffered before a return of the delegation starts, which then commits them.
@@ -103,7 +110,7 @@ impl File {
             }
             let end = state.shown().size;
             state.has_own_appends = true;
-            self.buffer_locked(state, end, data.clone(), None);
+            self.buffer_locked(state, end, data.clone(), logged, None);
             offset = Some(end);
         });
         if offset.is_none() {
@@ -160,15 +167,8 @@ impl Client {
         let traffic = self.channel.traffic();
         traffic.admit_write(traffic.user(cred), content.len()).await;
         let class = if content.is_empty() { 0 } else { lane_class(&self.policy_for(&ask).await?) };
-        let mut places = self.place(class, None, content.clone()).await?;
-        let mut extents = consecutive_extents(&places);
-        if let Err(error) = self.persist(&extents).await {
-            // The datanodes are gone, or a disk failed to sync these bytes: append them to another chunk.
-            tracing::debug!(%error, "small file not committed; appending it again");
-            places = self.place(class, None, content).await?;
-            extents = consecutive_extents(&places);
-            self.persist(&extents).await?;
-        }
+        let places = self.place_durably(class, content).await?;
+        let extents = consecutive_extents(&places);
         let file = fs::FileCommit {
             target: Some(fs::file_commit::Target::Create(ask)),
             extents,
@@ -177,6 +177,18 @@ impl Client {
             ..Default::default()
         };
         Ok((file, places))
+    }
+
+    /// Appends bytes that continue no file, and waits until they are on disk.
+    pub(crate) async fn place_durably(&self, class: u32, data: Bytes) -> Result<Vec<ChunkRange>> {
+        let mut places = self.place(class, None, data.clone()).await?;
+        if let Err(error) = self.persist(&consecutive_extents(&places)).await {
+            // The datanodes are gone, or a disk failed to sync these bytes: append them to another chunk.
+            tracing::debug!(%error, "bytes not synced; appending them again");
+            places = self.place(class, None, data).await?;
+            self.persist(&consecutive_extents(&places)).await?;
+        }
+        Ok(places)
     }
 
     /// Appends bytes to a shared lane, to be synced at once, and waits until all replicas have them.

@@ -14,9 +14,11 @@ use tokio::time::Instant;
 use super::commit::StartedCommit;
 use super::descriptor::Descriptor;
 use super::inode::State;
+use super::logged::Logged;
 use super::{File, Inode};
 use crate::client::Client;
 use crate::delegation::{QueuedCommit, ReservedCommit};
+use crate::write_back::records::Settled;
 
 /// Maximum number of spans of a commit in a reserved place. Each may be split between chunks.
 const MAX_CLOSED_SPANS: usize = MAX_COMMIT_EXTENTS / 4;
@@ -75,8 +77,9 @@ impl File {
                 && state.entry.attr().kind() == fs::FileKind::File;
             if is_done {
                 state.end_hold(&self.descriptor);
-                let buffered = state.overlay.truncate();
                 state.note_written(self);
+                state.log_change(0, true, Logged::default());
+                let buffered = state.overlay.truncate();
                 inode.recount(&mut state);
                 drop(state);
                 inode.client.release(buffered);
@@ -194,7 +197,8 @@ impl State {
         self.is_half_rewritten |= self.held.take_if(|held| held.0 == place).is_some();
         let (mtime_ns, time_ns) = closed.times;
         let file = fs::FileCommit { mtime_ns, ..self.commit_of(inode, closed.extents) };
-        let queued = QueuedCommit { file, time_ns, truncates: closed.truncates };
+        let settles = Settled::by(&file, closed.stamp);
+        let queued = QueuedCommit { file, time_ns, truncates: closed.truncates, settles };
         Some(StartedCommit { number: closed.number, queued, cred: self.cred.clone() })
     }
 }

@@ -13,6 +13,8 @@ use super::{File, Inode};
 use crate::client::Client;
 use crate::delegation::{CommitPath, QueuedCommit, ReservedCommit};
 use crate::inode_table::{Event, Source};
+use crate::write_back::records::{Part, Settled};
+use crate::write_back::request::storing;
 
 impl File {
     /// Commits all own writes, so that other clients see them. Each descriptor reports an earlier error once.
@@ -127,7 +129,8 @@ impl Inode {
         let lanes = state.own_lanes.as_ref().map(|_| &*self.client.lanes);
         state.tail.prepare(&mut file, self.number(), lanes);
         state.is_half_rewritten |= truncates;
-        let queued = QueuedCommit { file, time_ns: state.written_ns, truncates };
+        let settles = Settled::by(&file, state.overlay.stamp);
+        let queued = QueuedCommit { file, time_ns: state.written_ns, truncates, settles };
         Some(StartedCommit { number, queued, cred: state.cred.clone() })
     }
 
@@ -161,6 +164,7 @@ impl Inode {
         match outcome {
             Ok(attr) => {
                 state.overlay.end_commit(commit.number, true);
+                state.trim_log();
                 state.tail.committed(&commit.queued.file, &attr);
                 state.expected_size = state.expected_size.and(Some(attr.size));
                 self.recount(&mut state);
@@ -273,7 +277,8 @@ impl Client {
         file: fs::FileCommit,
         written_ns: i64,
     ) -> Result<(fs::Attr, u64)> {
-        self.send_commit(cred, QueuedCommit { file, time_ns: written_ns, truncates: false }).await
+        self.send_commit(cred, QueuedCommit { file, time_ns: written_ns, truncates: false, settles: None })
+            .await
     }
 
     async fn send_commit(&self, cred: &fs::Cred, commit: QueuedCommit) -> Result<(fs::Attr, u64)> {
@@ -290,7 +295,8 @@ impl Client {
             CommitPath::Record | CommitPath::Queue => delegations.commit(commit).await?,
             CommitPath::Mutation => {
                 let op = fs::mutation::Op::Commit(fs::CommitExtents { files: vec![commit.file] });
-                self.namespace.mutate(cred, op).await?
+                storing(Vec::from_iter(commit.settles.map(Part::of_writes)), self.namespace.mutate(cred, op))
+                    .await?
             }
         };
         committed_file(outcome)

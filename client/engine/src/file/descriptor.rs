@@ -1,12 +1,12 @@
 //! The losses that a descriptor has reported.
 //!
-//! Each loss is reported once by every descriptor that was open when it happened ([`crate::errseq`]).
+//! Each loss is reported once by every descriptor that was open when it happened ([`crate::write_back::errseq`]).
 
 use cairn_proto::{Error, ErrorCode, Result};
 
 use super::Inode;
 use super::inode::State;
-use crate::errseq::ErrSeqCursor;
+use crate::write_back::errseq::ErrSeqCursor;
 
 /// The error cursors of one descriptor. Clones share them.
 #[derive(Clone)]

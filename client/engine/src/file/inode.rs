@@ -15,10 +15,11 @@ use super::overlay::Overlay;
 use super::tail::Tail;
 use crate::allowance::Report;
 use crate::client::Client;
-use crate::errseq::ErrSeq;
 use crate::inode_table::{Entry, Source};
 use crate::read::{LayoutCache, WINDOW};
 use crate::write::{Lane, OwnLanes};
+use crate::write_back::WriteBack;
+use crate::write_back::errseq::ErrSeq;
 
 /// The open state of one inode.
 pub(crate) struct Inode {
@@ -45,6 +46,7 @@ pub(super) struct State {
     pub(super) confirmed: Option<std::time::Instant>,
     pub(super) cred: fs::Cred,
     pub(super) overlay: Overlay,
+    pub(super) write_back: Arc<WriteBack>,
     /// Spans of the overlay that the client has counted.
     counted: usize,
     pub(super) layout: LayoutCache,
@@ -102,11 +104,12 @@ impl Inode {
     pub(crate) fn open(client: &Arc<Client>, cred: &fs::Cred, attr: fs::Attr) -> Arc<Inode> {
         let entry = client.channel.inodes().entry(&attr);
         let create = || {
+            let write_back = Arc::clone(client.channel.write_back());
             let layout = LayoutCache::new(Arc::clone(&client.layout_bytes));
             Inode {
                 number: attr.inode,
                 client: Arc::clone(client),
-                state: Mutex::new(State::new(Arc::clone(&entry), cred.clone(), layout)),
+                state: Mutex::new(State::new(Arc::clone(&entry), cred.clone(), layout, write_back)),
                 append_done: Notify::new(),
                 committing: tokio::sync::Mutex::default(),
                 flushing: tokio::sync::RwLock::default(),
@@ -160,7 +163,9 @@ impl Inode {
 
     /// Drops uncommitted writes: the file was truncated after them, or they would leave a hole in a sequential file.
     pub(crate) fn discard(&self) {
-        self.drop_writes(&mut self.state());
+        let mut state = self.state();
+        self.drop_writes(&mut state);
+        state.trim_log();
     }
 
     /// Empties the overlay, and gives its memory back to the client.
@@ -224,7 +229,8 @@ impl Inode {
 
 impl Drop for Inode {
     fn drop(&mut self) {
-        self.discard();
+        // The replay log keeps them: the process may be ending, and have a successor.
+        self.drop_writes(&mut self.state());
         if let Some(error) = self.take_unreported_error() {
             self.client.open_files.record_unreported_error(error);
         }
@@ -232,13 +238,14 @@ impl Drop for Inode {
 }
 
 impl State {
-    fn new(entry: Arc<Entry>, cred: fs::Cred, layout: LayoutCache) -> State {
+    fn new(entry: Arc<Entry>, cred: fs::Cred, layout: LayoutCache, write_back: Arc<WriteBack>) -> State {
         State {
             entry,
             opened_version: None,
             confirmed: None,
             cred,
             overlay: Overlay::default(),
+            write_back,
             counted: 0,
             layout,
             in_flight: BTreeMap::new(),
@@ -296,11 +303,13 @@ impl State {
             tracing::debug!(inode, "file deleted: its uncommitted writes are discarded");
         } else {
             tracing::warn!(inode, %error, "write-back failed: written bytes are lost");
+            self.write_back.losses.record(inode, error.clone().into());
         }
         if let (ErrorCode::QuotaExceeded, Some(allowance)) = (error.code, self.allowance()) {
             // Another client has used the room.
             allowance.clear();
         }
         self.losses.record(error);
+        self.trim_log();
     }
 }

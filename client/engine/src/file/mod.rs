@@ -11,6 +11,7 @@ mod commit;
 mod descriptor;
 mod durable;
 mod inode;
+mod logged;
 mod open_file;
 mod overlay;
 mod persist;
@@ -33,11 +34,12 @@ use cairn_proto::{Error, Result, fs};
 
 use crate::inode_table::Source;
 use crate::traffic::for_user;
+use crate::write_back::Loss;
 pub(crate) use append::MAX_APPEND;
 pub(crate) use commit::committed_file;
 use descriptor::Descriptor;
 pub(crate) use inode::Inode;
-pub(crate) use overlay::push_merged;
+pub(crate) use overlay::{extents_in, push_merged};
 use read_window::ReadWindow;
 pub(crate) use read_window::WindowBudget;
 pub(crate) use stream::stream;
@@ -198,6 +200,13 @@ impl File {
     /// Returns the latest loss of written bytes since this descriptor was opened, also if it has been reported.
     pub fn loss_since_open(&self) -> Option<Error> {
         self.descriptor.since_open.check(&self.inode.state().losses).cloned()
+    }
+
+    /// Returns the loss that this descriptor has seen, or else the one that the client keeps for the file.
+    pub fn loss(&self) -> Option<Loss> {
+        self.loss_since_open()
+            .map(Loss::from)
+            .or_else(|| self.inode.client.channel.write_back().losses.of(self.inode()))
     }
 
     /// Whether the next sync would report that changes in delegated directories are lost.

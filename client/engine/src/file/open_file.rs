@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 
 use super::Inode;
 use super::commit::owned;
+use super::logged::Logged;
 use crate::inode_table::Event;
 
 impl Inode {
@@ -52,6 +53,15 @@ impl Inode {
     pub(crate) fn set_mtime_of_writes(&self, mtime_ns: i64) {
         let mut state = self.state();
         state.mtime_ns = state.mtime_ns.and(Some(mtime_ns));
+        if !state.overlay.is_empty() {
+            state.log_change(0, false, Logged::default());
+        }
+    }
+
+    /// Returns whether a truncation waits for the bytes that follow it.
+    pub(crate) fn is_being_rewritten(&self) -> bool {
+        let state = self.state();
+        state.overlay.truncates(0) || state.held.is_some()
     }
 
     /// Returns whether there are uncommitted writes.

@@ -39,6 +39,8 @@ struct Span {
     commit: u64,
     /// Number of the append that has placed it.
     placed_by: u64,
+    /// Stamp of its write in the replay log.
+    stamp: u64,
 }
 
 /// One append made of buffered spans, with their ranges in the file.
@@ -77,6 +79,9 @@ pub(crate) struct Overlay {
     unsent: Vec<PendingAppend>,
     /// Set if the file was truncated to zero before all spans, to the number of the commit under way that does so, or 0.
     truncation: Option<u64>,
+    /// Stamp of the latest change in the replay log, which is set before the change is made here; 0 without a log.
+    pub(crate) stamp: u64,
+    truncation_stamp: u64,
 }
 
 impl Overlay {
@@ -97,6 +102,12 @@ impl Overlay {
     /// Returns whether there are changes that no commit under way has.
     pub(crate) fn needs_commit(&self) -> bool {
         self.truncates(0) || self.spans.values().any(|span| span.commit == 0)
+    }
+
+    /// Returns the stamp of the oldest change that is left.
+    pub(crate) fn oldest_stamp(&self) -> u64 {
+        let truncation = self.truncation.map(|_| self.truncation_stamp);
+        self.spans.values().map(|span| span.stamp).chain(truncation).min().unwrap_or(u64::MAX)
     }
 
     /// Returns the number of spans, in any state.
@@ -151,7 +162,14 @@ impl Overlay {
         let replaced = before - self.buffered;
         self.put(
             offset,
-            Span { length, content: Content::Buffered(data), held: length, commit: 0, placed_by: 0 },
+            Span {
+                length,
+                content: Content::Buffered(data),
+                held: length,
+                commit: 0,
+                placed_by: 0,
+                stamp: self.stamp,
+            },
         );
         replaced
     }
@@ -159,7 +177,7 @@ impl Overlay {
     /// Truncates the file to zero with the next commit. Returns how many bytes were buffered.
     pub(crate) fn truncate(&mut self) -> u64 {
         self.spans.clear();
-        (self.bytes, self.truncation) = (0, Some(0));
+        (self.bytes, self.truncation, self.truncation_stamp) = (0, Some(0), self.stamp);
         std::mem::take(&mut self.buffered)
     }
 
@@ -223,18 +241,21 @@ impl Overlay {
                 let content = Content::Placed { chunk: extent.chunk, offset: extent.chunk_offset, hold };
                 self.put(
                     extent.file_offset,
-                    Span { length: extent.length, content, held: 0, commit: span.commit, placed_by: job },
+                    Span { length: extent.length, content, held: 0, placed_by: job, ..span },
                 );
             }
         }
     }
 
-    /// Removes the spans of the append `job`, which has failed: its bytes are lost.
-    pub(crate) fn failed(&mut self, job: u64, ranges: &[(u64, u64)]) {
+    /// Removes the spans of the append `job`, which has failed: its bytes are lost. Returns the start and the end of each.
+    pub(crate) fn failed(&mut self, job: u64, ranges: &[(u64, u64)]) -> Vec<u64> {
         if self.closed.iter().any(|closed| closed.waits_for(job)) {
             self.withdraw(0);
         }
-        self.remove_job(job, ranges);
+        self.remove_job(job, ranges)
+            .into_iter()
+            .flat_map(|(start, span)| [start, start + span.length])
+            .collect()
     }
 
     /// Drops the spans from `offset` on that no commit names. Returns how many of their bytes were buffered.
@@ -424,7 +445,7 @@ impl Span {
 }
 
 /// Returns the extents of the `length` bytes at `file_offset`, which an append to `places` had from byte `at` on.
-fn extents_in(
+pub(crate) fn extents_in(
     places: &[ChunkRange],
     at: u64,
     file_offset: u64,

@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::durable::extend_end;
 use super::inode::State;
+use super::logged::Logged;
 use super::overlay::PendingAppend;
 use super::{File, Inode};
 use crate::Cluster;
@@ -49,7 +50,7 @@ impl File {
         let is_space_scarce = inode.client.channel.is_space_scarce().await;
         let mut at = offset;
         while !data.is_empty() {
-            let piece = data.split_to(data.len().min(MAX_PAYLOAD));
+            let piece = data.split_to(data.len().min(inode.client.max_piece()));
             let length = piece.len() as u64;
             inode.client.channel.traffic().admit_write(self.user, piece.len()).await;
             if inode.is_streaming() {
@@ -59,10 +60,11 @@ impl File {
             if !admission.may_buffer() {
                 self.write_checked(at, piece, admission).await?;
             } else {
+                let logged = inode.client.stage(&piece, 0).await?;
                 inode.client.reserve_bytes(length).await?;
                 if is_space_scarce {
-                    self.write_through(at, piece).await?;
-                } else if self.buffer(at, piece, None).await? {
+                    self.write_through(at, piece, logged).await?;
+                } else if self.buffer(at, piece, logged, None).await? {
                     inode.limit_spans().await?;
                 }
             }
@@ -73,7 +75,13 @@ impl File {
 
     /// Buffers a piece, and sends buffered bytes if there are enough. True: a commit was due, and is started. With `results`,
     /// all buffered bytes are sent at once, and their writer waits for the results.
-    async fn buffer(&self, at: u64, piece: Bytes, results: Option<AppendResults>) -> Result<bool> {
+    async fn buffer(
+        &self,
+        at: u64,
+        piece: Bytes,
+        logged: Logged,
+        results: Option<AppendResults>,
+    ) -> Result<bool> {
         let (inode, length) = (&self.inode, piece.len() as u64);
         let mut turn = None;
         loop {
@@ -86,7 +94,7 @@ impl File {
                     self.descriptor
                         .check_write(inode, &state)
                         .inspect_err(|_| inode.client.release(length))?;
-                    return Ok(self.buffer_locked(state, at, piece, results));
+                    return Ok(self.buffer_locked(state, at, piece, logged, results));
                 }
             }
             // The caller may be cancelled while it waits.
@@ -98,11 +106,11 @@ impl File {
 
     /// Writes a piece, and waits until the datanodes have it. If they have no room for it, the file stays as it was
     /// before.
-    async fn write_through(&self, at: u64, piece: Bytes) -> Result<()> {
+    async fn write_through(&self, at: u64, piece: Bytes, logged: Logged) -> Result<()> {
         // Earlier writes were acknowledged, and must not fail with this one.
         self.inode.push_out(false);
         let (results, mut appends) = mpsc::unbounded_channel();
-        self.buffer(at, piece, Some(results)).await?;
+        self.buffer(at, piece, logged, Some(results)).await?;
         // Ends when the last append has dropped its sender.
         while let Some(result) = appends.recv().await {
             result?;
@@ -116,6 +124,7 @@ impl File {
         mut state: MutexGuard<'_, State>,
         at: u64,
         piece: Bytes,
+        logged: Logged,
         results: Option<AppendResults>,
     ) -> bool {
         let inode = &self.inode;
@@ -127,8 +136,9 @@ impl File {
             state.tail.stop();
         }
         state.end_hold(&self.descriptor);
-        let replaced = state.overlay.write(at, piece);
         let is_newly_dirty = state.note_written(self);
+        state.log_change(at, false, logged);
+        let replaced = state.overlay.write(at, piece);
         let is_threshold_reached = state.overlay.buffered() >= FLUSH_THRESHOLD;
         let jobs = if is_threshold_reached || results.is_some() {
             inode.start_appends(&mut state)
@@ -289,7 +299,7 @@ impl Inode {
                 state.overlay.placed(job, ranges, &places);
             }
             Err(error) => {
-                state.overlay.failed(job, ranges);
+                let failed = state.overlay.failed(job, ranges);
                 if !is_reported && state.overlay.truncates(0) {
                     return self.revoke_writes(state, error);
                 }
@@ -302,8 +312,9 @@ impl Inode {
                     self.client.release(state.overlay.drop_from(start.max(size)));
                 }
                 state.update_dirty_since();
-                if !is_reported {
-                    state.fail(error);
+                match is_reported {
+                    true => state.log_refusal(failed),
+                    false => state.fail(error),
                 }
             }
         }

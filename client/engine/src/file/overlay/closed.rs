@@ -13,6 +13,8 @@ pub(crate) struct ClosedCommit {
     place: u64,
     pub(crate) number: u64,
     pub(crate) truncates: bool,
+    /// Stamp of its last change in the replay log.
+    pub(crate) stamp: u64,
     /// The file's modification time, and the time of its last write.
     pub(crate) times: (Option<i64>, i64),
     pub(crate) extents: Vec<fs::Extent>,
@@ -31,8 +33,14 @@ impl Overlay {
     pub(crate) fn close(&mut self, place: u64, times: (Option<i64>, i64)) {
         self.unsent = self.start_appends(MAX_PAYLOAD);
         let number = self.begin_commit();
-        let mut closed =
-            ClosedCommit { place, number, truncates: self.truncates(number), times, ..Default::default() };
+        let mut closed = ClosedCommit {
+            place,
+            number,
+            truncates: self.truncates(number),
+            stamp: self.stamp,
+            times,
+            ..Default::default()
+        };
         for (&file_offset, span) in self.spans.iter_mut().filter(|(_, span)| span.commit == 0) {
             let length = span.length;
             match &span.content {

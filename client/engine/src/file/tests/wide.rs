@@ -45,7 +45,13 @@ async fn make_with(cluster: &Cluster, replication: u32) -> File {
 fn send_runs(file: &File, content: &Bytes) {
     for at in (0..content.len()).step_by(RUN) {
         assert!(file.inode.client.dirty_limit().try_take(RUN as u64));
-        file.buffer_locked(file.inode.state(), at as u64, content.slice(at..at + RUN), None);
+        file.buffer_locked(
+            file.inode.state(),
+            at as u64,
+            content.slice(at..at + RUN),
+            Default::default(),
+            None,
+        );
         file.inode.push_out(false);
     }
 }

@@ -1,6 +1,11 @@
-//! A process that goes on where another has ended: it takes over the open files and the locks of that one's sessions
-//! (`docs/protocols.md`, "Successors").
+//! A process that goes on where another has ended: it replays what that one has acknowledged, and takes over the open
+//! files and the locks of its sessions (`docs/protocols.md`, "Successors").
 
+mod replay;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::control::SucceedSessionRequest;
@@ -10,6 +15,9 @@ use cairn_proto::{Error, ErrorCode, Result, fs};
 use crate::Cluster;
 use crate::channel::RpcClient;
 use crate::credentials::root;
+use crate::messages::by_number;
+use crate::write_back::{ReplayLog, Request, request};
+pub use replay::Replay;
 
 /// Delay between two questions whether a session is over: it grows from the first value to the last.
 const POLL_DELAY: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(200));
@@ -25,6 +33,38 @@ impl Cluster {
     pub fn succession(&self, open: Vec<u64>) -> Succession {
         self.client().channel.report_open(&open);
         Succession { cluster: self.clone(), open }
+    }
+
+    /// Keeps all changes in `log` until they are stored. To be called once, before the first change, with a log that is new or
+    /// completely replayed. Files with [`crate::File::guard`] or [`crate::File::expect_size`] would be replayed without these checks.
+    pub fn log_to(&self, log: Arc<ReplayLog>) {
+        self.client.channel.log_to(log);
+    }
+
+    /// Begins a request, if there is a log. Its number is not 0 and is never used for another; see [`Request::scope`].
+    pub fn begin_request(&self, number: u64) -> Option<Request> {
+        Some(self.client.channel.log()?.begin_request(number))
+    }
+
+    /// Returns the outcome of a mutation that a predecessor has made for the current request.
+    pub(crate) async fn inherited_outcome(
+        &self,
+        op: &fs::mutation::Op,
+    ) -> Result<Option<fs::outcome::Result>> {
+        use fs::mutation::Op;
+        use fs::outcome::Result as Outcome;
+        let Some(created) = self.client.channel.inherited_result(request::of(op)) else { return Ok(None) };
+        let at = match op {
+            Op::Link(link) => link.from.clone().unwrap_or_default(),
+            Op::Create(_) | Op::Mkdir(_) | Op::Mknod(_) | Op::Symlink(_) => by_number(created),
+            _ => return Ok(Some(Outcome::Nothing(fs::Empty {}))),
+        };
+        // Boxed, or the future of every mutation would have room for it.
+        let attr = Box::pin(self.stat(&root(), at, false)).await?;
+        Ok(Some(match op {
+            Op::Create(_) => Outcome::Created(fs::Created { attr: Some(attr), ..Default::default() }),
+            _ => Outcome::Attr(attr),
+        }))
     }
 
     /// Fails unless the cluster can pass this client's locks to a successor.

@@ -1,0 +1,46 @@
+//! The losses of a client whose programs cannot be told directly, as those of a mount ([`crate::write_back`]).
+
+use crate::Cluster;
+use crate::write_back::{Loss, Losses};
+
+impl Cluster {
+    /// Keeps each loss with its inode from now on. `observer` gets every change before the replay log forgets what was lost,
+    /// and must not call this client. Only the first call counts.
+    pub fn keep_losses(&self, observer: impl Fn(u64, Option<&Loss>) + Send + Sync + 'static) {
+        self.losses().observe(Box::new(observer));
+    }
+
+    /// Records a loss that only the caller knows of.
+    pub fn add_loss(&self, inode: u64, loss: Loss) {
+        self.losses().record(inode, loss);
+    }
+
+    /// Forgets this loss, unless another has taken its place.
+    pub fn clear_loss(&self, inode: u64, loss: &Loss) {
+        self.losses().clear(inode, loss);
+    }
+
+    /// Returns the loss of a file or directory.
+    pub fn loss_of(&self, inode: u64) -> Option<Loss> {
+        self.losses().of(inode)
+    }
+
+    /// Returns whether any inode has a loss.
+    pub fn has_losses(&self) -> bool {
+        !self.losses().is_empty()
+    }
+
+    /// Returns the inodes that have a loss.
+    pub fn inodes_with_losses(&self) -> Vec<u64> {
+        self.losses().inodes()
+    }
+
+    /// Returns whether delegated operations are lost, and no sync has reported that.
+    pub fn has_unreported_lost_changes(&self) -> bool {
+        self.client.namespace.delegations.has_unreported_error()
+    }
+
+    fn losses(&self) -> &Losses {
+        &self.client.channel.write_back().losses
+    }
+}

@@ -1,0 +1,185 @@
+//! Acknowledged changes that can never be stored, and the calls that fail because of them.
+//!
+//! One error is not enough: a server goes on, opens its files again, and builds on what it takes to be in them. Nobody can tell
+//! which programs know of the lost bytes. So a loss belongs to the inode, and lasts until the content is replaced or somebody
+//! accepts the loss.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+use cairn_proto::{Error, ErrorCode};
+use parking_lot::{Mutex, RwLock};
+
+/// In place of an inode, if it is not known which files have lost changes.
+pub const UNKNOWN_FILES: u64 = 0;
+
+/// Why changes are lost. The numbers are those in a mount's ledger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Cause {
+    /// The datanodes have lost the bytes or have not taken them in time, or the writer has lost its lock.
+    Failure = 0,
+    /// The session has expired.
+    Expiry = 1,
+    /// A quota or full disks have rejected them.
+    NoRoom = 2,
+    /// The process has crashed, and its successor could not replay them.
+    Crash = 3,
+    /// There was no room for pages of a mapping. The kernel reports that to the next sync, as on a local disk.
+    RefusedPages = 4,
+}
+
+/// What a program does with a file or directory that has lost changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Call {
+    /// Reads, writes, locks or closes through a descriptor.
+    Use,
+    /// Syncs through a descriptor.
+    Sync,
+    /// Opens the file with its content.
+    Open,
+    /// Reads or changes the attributes.
+    Stat,
+    /// Renames or links it, which could replace a good file or tell readers that it is complete.
+    Publish,
+    /// Truncates the file to zero, or accepts the loss.
+    Reset,
+}
+
+/// The result of a [`Call`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The call is executed.
+    Works,
+    /// The call is executed, and the loss is forgotten.
+    Clears,
+    /// The call fails with the error that has caused the loss.
+    FailsWithCause,
+    /// The call fails with `Io`.
+    Fails,
+}
+
+/// Returns the result of a call. `is_open`: the file still has descriptors, which share the kernel's pages and size with any
+/// new one. `docs/mounting.md` prints this table.
+pub fn verdict(cause: Cause, call: Call, is_open: bool) -> Verdict {
+    use Cause::{Crash, Expiry, Failure, NoRoom, RefusedPages};
+    match (cause, is_open, call) {
+        (RefusedPages, true, Call::Use | Call::Open | Call::Stat) => Verdict::Works,
+        (RefusedPages, true, Call::Sync | Call::Reset) => Verdict::Clears,
+        (Failure | Expiry | NoRoom | Crash, true, Call::Use | Call::Sync) => Verdict::FailsWithCause,
+        (Failure | Expiry | NoRoom | Crash, true, Call::Open | Call::Stat | Call::Reset) => Verdict::Fails,
+        (_, false, Call::Use | Call::Sync | Call::Open) | (_, _, Call::Publish) => Verdict::Fails,
+        (_, false, Call::Stat) => Verdict::Works,
+        (_, false, Call::Reset) => Verdict::Clears,
+    }
+}
+
+/// The loss of acknowledged changes of one file or directory.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Loss {
+    /// What decides the [`verdict`].
+    pub cause: Cause,
+    /// What the descriptors report.
+    pub error: Error,
+}
+
+impl From<Error> for Loss {
+    fn from(error: Error) -> Loss {
+        let cause = match error.code {
+            ErrorCode::SessionExpired => Cause::Expiry,
+            ErrorCode::QuotaExceeded | ErrorCode::NoSpace => Cause::NoRoom,
+            _ => Cause::Failure,
+        };
+        Loss { cause, error }
+    }
+}
+
+type Observer = Box<dyn Fn(u64, Option<&Loss>) + Send + Sync>;
+
+/// The losses of a client.
+#[derive(Default)]
+pub(crate) struct Losses {
+    /// Kept only for an observer: programs that use the library get each loss from their own calls.
+    inodes: RwLock<BTreeMap<u64, Loss>>,
+    observer: OnceLock<Observer>,
+    /// The latest loss that no descriptor is left to report.
+    pub(crate) unreported: Mutex<Option<Error>>,
+}
+
+impl Losses {
+    /// Keeps losses from now on. The first observer stays.
+    pub(crate) fn observe(&self, observer: Observer) {
+        let _ = self.observer.set(observer);
+    }
+
+    pub(crate) fn are_kept(&self) -> bool {
+        self.observer.get().is_some()
+    }
+
+    /// Records a loss, unless the inode has one that fails at least the same calls.
+    pub(crate) fn record(&self, inode: u64, loss: Loss) {
+        let Some(observer) = self.observer.get() else { return };
+        let mut inodes = self.inodes.write();
+        if inodes.get(&inode).is_none_or(|earlier| earlier.cause == Cause::RefusedPages) {
+            observer(inode, Some(&loss));
+            inodes.insert(inode, loss);
+        }
+    }
+
+    /// Forgets this loss, unless another has taken its place.
+    pub(crate) fn clear(&self, inode: u64, loss: &Loss) {
+        let mut inodes = self.inodes.write();
+        if let Some(observer) = self.observer.get().filter(|_| inodes.get(&inode) == Some(loss)) {
+            observer(inode, None);
+            inodes.remove(&inode);
+        }
+    }
+
+    pub(crate) fn of(&self, inode: u64) -> Option<Loss> {
+        self.inodes.read().get(&inode).cloned()
+    }
+
+    pub(crate) fn inodes(&self) -> Vec<u64> {
+        self.inodes.read().keys().copied().collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.inodes.read().is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_manual_prints_the_table() {
+        let causes = [Cause::Failure, Cause::Expiry, Cause::NoRoom, Cause::Crash, Cause::RefusedPages];
+        let columns = [(&causes[..4], true), (&causes[4..], true), (&causes[..], false)];
+        let rows = [
+            (Call::Use, "`read`, `write`, `ftruncate`, a new lock, a writer's `close`"),
+            (Call::Sync, "`fsync`"),
+            (Call::Open, "`open`"),
+            (Call::Stat, "`stat`, `chmod` and the like"),
+            (Call::Publish, "`rename`, `link`"),
+            (Call::Reset, "`open` with `O_TRUNC`, accepting the loss"),
+        ];
+        let manual =
+            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/mounting.md")).unwrap();
+        for (call, name) in rows {
+            let cells = columns.map(|(causes, is_open)| {
+                let first = verdict(causes[0], call, is_open);
+                assert!(causes.iter().all(|&cause| verdict(cause, call, is_open) == first));
+                match first {
+                    _ if !is_open && matches!(call, Call::Use | Call::Sync) => "-",
+                    Verdict::Works => "works",
+                    Verdict::Clears => "ends the loss",
+                    Verdict::FailsWithCause => "the cause's error",
+                    Verdict::Fails => "`EIO`",
+                }
+            });
+            let row = format!("| {name} | {} |", cells.join(" | "));
+            assert!(manual.contains(&row), "docs/mounting.md lacks the row\n{row}");
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! The context in which a task makes changes: the request that it executes, and the records that its mutation stores.
+
+use std::sync::Arc;
+
+use cairn_proto::fs::{self, mutation::Op};
+
+use super::ReplayLog;
+use super::records::Part;
+
+tokio::task_local! {
+    static REQUEST: u64;
+    static PARTS: Vec<Part>;
+}
+
+/// A request that a successor gets again if this process ends before the answer. Drop it after the answer.
+///
+/// It may make one change that cannot be repeated, such as an append or a rename. If a predecessor has made that change for
+/// the same number, the call returns the earlier result.
+pub struct Request {
+    pub(super) log: Arc<ReplayLog>,
+    pub(super) number: u64,
+}
+
+impl Request {
+    /// Runs `work` as a part of the request with this number.
+    pub fn scope<F: Future>(number: u64, work: F) -> impl Future<Output = F::Output> {
+        REQUEST.scope(number, work)
+    }
+
+    /// Returns the number of the request that the calling task executes; 0: none.
+    pub fn current() -> u64 {
+        REQUEST.try_with(|number| *number).unwrap_or(0)
+    }
+}
+
+impl Drop for Request {
+    fn drop(&mut self) {
+        self.log.end_request(self.number);
+    }
+}
+
+/// Returns the current request if a second execution of `op` would have another effect or result, and otherwise 0.
+pub(crate) fn of(op: &Op) -> u64 {
+    match op {
+        Op::Commit(commit) if commit.files.iter().any(|file| file.mode() == fs::CommitMode::Append) => {
+            Request::current()
+        }
+        Op::Create(_)
+        | Op::Mkdir(_)
+        | Op::Mknod(_)
+        | Op::Symlink(_)
+        | Op::Link(_)
+        | Op::Rename(_)
+        | Op::Unlink(_)
+        | Op::Rmdir(_)
+        | Op::SetXattr(_)
+        | Op::RemoveXattr(_) => Request::current(),
+        _ => 0,
+    }
+}
+
+/// Runs `work`, whose one commit or series of delegated operations stores these records.
+pub(crate) fn storing<F: Future>(parts: Vec<Part>, work: F) -> impl Future<Output = F::Output> {
+    PARTS.scope(parts, work)
+}
+
+/// What depends on the outcome of a mutation.
+pub(crate) struct Purpose {
+    pub(super) request: u64,
+    pub(super) parts: Vec<Part>,
+}
+
+impl Purpose {
+    /// Returns the purpose of a mutation of the calling task, if a successor would need its outcome.
+    pub(crate) fn of(op: &Op) -> Option<Purpose> {
+        let parts = match op {
+            Op::Commit(_) | Op::ApplyDelegatedOps(_) => PARTS.try_with(Clone::clone).unwrap_or_default(),
+            _ => Vec::new(),
+        };
+        Some(Purpose { request: of(op), parts })
+            .filter(|purpose| purpose.request != 0 || !purpose.parts.is_empty())
+    }
+}
