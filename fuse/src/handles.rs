@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cairn_engine::{Handle, NamespaceSync};
-use cairn_proto::Error;
 use parking_lot::RwLock;
 use tokio::sync::Mutex;
 
@@ -32,13 +31,8 @@ pub(crate) struct FileHandle {
     pub locked_in: AtomicU64,
     /// What a successor needs of it.
     pub entry: Recorded<FileEntry>,
-    /// Number of changes through the handle that were not committed when they were acknowledged.
-    pub changes: AtomicU64,
     /// A descriptor has been closed, so only a mapping may be left.
     pub was_closed: AtomicBool,
-    /// Why a write-back of a mapping has failed since the last `fsync`. The kernel tells the next `fsync`, but may
-    /// tell no `close`, so the unmount has to.
-    pub failed_write_back: parking_lot::Mutex<Option<Error>>,
     /// Opened with `O_NOATIME`.
     pub no_atime: bool,
     /// The kernel keeps no pages of what is read through it.
@@ -108,6 +102,11 @@ impl<T> Handles<T> {
     /// Whether one that is open meets the condition.
     pub(crate) fn any(&self, condition: impl Fn(&T) -> bool) -> bool {
         self.all().iter().any(|thing| condition(thing))
+    }
+
+    /// Returns the number of one that meets the condition.
+    pub(crate) fn find(&self, condition: impl Fn(&T) -> bool) -> Option<u64> {
+        self.open.read().iter().find(|(_, thing)| condition(thing)).map(|(number, _)| *number)
     }
 
     /// Removes the file or directory with this number.

@@ -19,7 +19,7 @@ const FOLLOW_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Durat
 /// Interval between two updates of the ledger.
 const LEDGER_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Takes the marks of changes out of the ledger that have become safe.
+/// Updates the entries of the ledger that may lag behind.
 pub(crate) async fn update_ledger(mount: Weak<MountState>) {
     while mount.upgrade().map(|mount| mount.update_ledger()).is_some() {
         tokio::time::sleep(LEDGER_INTERVAL).await;

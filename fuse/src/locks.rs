@@ -272,6 +272,20 @@ impl Locks {
         self.held().get(&owner).is_some_and(|held| held.ranges.iter().any(overlaps))
     }
 
+    /// Returns the parts of `range` on which the owner has exclusive locks.
+    pub(crate) fn exclusive_within(&self, owner: LockOwner, range: &LockRange) -> Vec<std::ops::Range<u64>> {
+        let held = self.held();
+        let exclusive = held
+            .get(&owner)
+            .into_iter()
+            .flat_map(|held| &held.ranges)
+            .filter(|held| held.mode() == LockMode::Exclusive);
+        exclusive
+            .map(|held| held.start.max(range.start)..held.end.min(range.end).saturating_add(1))
+            .filter(|part| !part.is_empty())
+            .collect()
+    }
+
     /// Returns the handles through which the owner took its locks.
     pub(crate) fn handles_of(&self, owner: LockOwner) -> Vec<u64> {
         self.held().get(&owner).map_or_else(Vec::new, |held| held.handles.iter().copied().collect())

@@ -1,21 +1,41 @@
-//! After a loss of acknowledged writes, programs get errors, and not the older bytes.
-//!
-//! One error is not enough: a server goes on, and builds on what it takes to be in the file. So, whatever the cause, the
-//! descriptors of the file fail until they are closed. Until then it cannot be opened either: programs that share a file
-//! share what they know of it, and the kernel would show the pages that a new descriptor reads to the old ones.
-//!
-//! A crash also ends all other descriptors, and bars files for longer ([`crate::succession::bars`]).
+//! After a loss of acknowledged changes, programs get errors, and not the older bytes. The client keeps the losses, and its
+//! [`verdict`] decides; this module applies that to the kernel's requests, and keeps the losses in the ledger.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_engine::Cluster;
+use cairn_engine::write_back::{Call, Cause, Loss, UNKNOWN_FILES, Verdict, verdict};
+use cairn_proto::fs::NodeRef;
 use cairn_proto::{Error, ErrorCode, Result};
 
-use crate::credentials::Caller;
+use crate::credentials::{Caller, ROOT};
 use crate::handles::{DirectoryHandle, FileHandle};
 use crate::mount_state::MountState;
+use crate::succession::entries::{LOSS, LossEntry};
+use crate::succession::ledger::Ledger;
 
+/// The extended attribute that a user sets to accept the loss of a file, or, on the mount point, all losses.
+pub(crate) const ACCEPT_LOSS: &str = "user.cairn.accept_loss";
 /// Time for which a refusal waits: the kernel reports the last close of a file after `close` has returned.
 const RELEASE_WAIT: Duration = Duration::from_millis(100);
+
+/// Has the client keep its losses, and the ledger a copy of them.
+pub(crate) fn keep_in_ledger(cluster: &Cluster, ledger: &Arc<Ledger>) {
+    let ledger = Arc::clone(ledger);
+    cluster.keep_losses(move |inode, loss| match loss.cloned() {
+        Some(Loss { cause, error }) => {
+            ledger.put([LOSS, inode, 0], &LossEntry { cause: cause.into(), error: error.into() })
+        }
+        None => ledger.remove([LOSS, inode, 0]),
+    });
+}
+
+/// Returns the error for what a predecessor has lost.
+pub(crate) fn lost(what: &str) -> Error {
+    ErrorCode::Io
+        .because(format!("{what} that were not synced may be lost with an earlier process of the mount"))
+}
 
 fn revoked() -> Error {
     ErrorCode::Io.because(
@@ -23,18 +43,48 @@ fn revoked() -> Error {
     )
 }
 
+/// Fails if a loss forbids the call. Returns the loss if the call ends it.
+fn judge(loss: Option<Loss>, call: Call, is_open: impl FnOnce() -> bool) -> Result<Option<Loss>> {
+    let Some(loss) = loss else { return Ok(None) };
+    match verdict(loss.cause, call, is_open()) {
+        Verdict::Works => Ok(None),
+        Verdict::Clears => Ok(Some(loss)),
+        Verdict::FailsWithCause => Err(loss.error),
+        Verdict::Fails => Err(ErrorCode::Io.because(format!(
+            "file refused: acknowledged changes are lost ({}); stop the programs that use it, then replace it, or run \
+             `setfattr -n {ACCEPT_LOSS}` on it or on the mount point",
+            loss.error
+        ))),
+    }
+}
+
+/// Returns the result of a sync by a handle that has a loss of names to report, once.
+fn with_lost_names(synced: Result<()>, has_lost_names: &mut bool) -> Result<()> {
+    // After a timeout, programs try again.
+    let is_final = synced.as_ref().err().is_none_or(|error| error.code != ErrorCode::Timeout);
+    if is_final && std::mem::take(has_lost_names) {
+        synced.and(Err(lost("changes of names")))
+    } else {
+        synced
+    }
+}
+
 impl FileHandle {
     /// Fails for good once the file has lost writes, or a crash has lost anything.
     pub(crate) fn check_usable(&self) -> Result<()> {
+        self.check(Call::Use).map(drop)
+    }
+
+    fn check(&self, call: Call) -> Result<Option<Loss>> {
         if self.entry.get().is_revoked {
             return Err(revoked());
         }
-        self.file.loss_since_open().map_or(Ok(()), Err)
+        judge(self.file.loss(), call, || true)
     }
 
-    /// Whether the file has lost writes since the open.
-    pub(crate) fn has_lost_writes(&self) -> bool {
-        self.file.loss_since_open().is_some()
+    /// Returns the cause, if the file's descriptors fail.
+    pub(crate) fn lost_writes(&self) -> Option<Error> {
+        judge(self.file.loss(), Call::Use, || true).err()
     }
 }
 
@@ -43,28 +93,111 @@ impl DirectoryHandle {
     pub(crate) fn check_usable(&self) -> Result<()> {
         if self.entry.get().is_revoked { Err(revoked()) } else { Ok(()) }
     }
+
+    /// Executes an `fsync`.
+    pub(crate) async fn sync(&self) -> Result<()> {
+        let synced = self.names.sync().await.and(self.check_usable());
+        self.entry.update(|entry| with_lost_names(synced, &mut entry.has_lost_names))
+    }
 }
 
 impl MountState {
-    /// Whether a handle is open that has seen the file lose writes.
-    pub(crate) fn is_open_with_loss(&self, inode: u64) -> bool {
-        // The client's own descriptor is as old as the oldest handle, which saves the search for all other files.
-        self.cluster.opened(inode).is_some_and(|file| file.loss_since_open().is_some())
-            && self.files.any(|handle| handle.file.inode() == inode && handle.has_lost_writes())
+    /// Executes an `fsync`.
+    pub(crate) async fn sync(&self, handle: &FileHandle) -> Result<()> {
+        let inode = handle.file.inode();
+        // The kernel sends the request only after it has reported refused pages.
+        self.end_loss(inode, handle.check(Call::Sync).unwrap_or_default());
+        let synced = handle.file.sync().await.and(handle.check_usable());
+        let synced = handle.entry.update(|entry| with_lost_names(synced, &mut entry.has_lost_names));
+        synced.inspect_err(|_| self.kernel_cache.mark_pages_invalid(inode))
     }
 
-    /// Fails if the caller must not see or change what is left of a file.
-    pub(crate) async fn check_not_barred(&self, caller: Caller, inode: u64) -> Result<()> {
-        let check = || match self.is_open_with_loss(inode) {
-            true => Err(ErrorCode::Io
-                .because("file refused: writes to it may be lost; close it in all programs first")),
-            false => self.bars.check(inode, caller.pid),
-        };
-        if check().is_ok() {
+    fn is_open(&self, inode: u64) -> bool {
+        self.files.any(|handle| handle.file.inode() == inode)
+    }
+
+    /// Whether the file has descriptors that fail because of a loss.
+    pub(crate) fn is_open_with_loss(&self, inode: u64) -> bool {
+        judge(self.cluster.loss_of(inode), Call::Stat, || self.is_open(inode)).is_err()
+    }
+
+    /// Fails if a loss forbids a call that names no handle. Returns the loss to end if the call succeeds.
+    pub(crate) async fn check_loss(&self, inode: u64, call: Call) -> Result<Option<Loss>> {
+        if !self.cluster.has_losses() {
+            return Ok(None);
+        }
+        judge(self.cluster.loss_of(UNKNOWN_FILES), call, || false)?;
+        let check =
+            |is_open: bool| judge(self.cluster.loss_of(inode), call, || is_open && self.is_open(inode));
+        if check(true).is_err() && check(false).is_ok() {
+            tokio::time::sleep(RELEASE_WAIT).await;
+        }
+        check(true)
+    }
+
+    /// Fails if a name must not be renamed because of a loss.
+    pub(crate) async fn check_publishable(&self, name: NodeRef) -> Result<()> {
+        if !self.cluster.has_losses() {
             return Ok(());
         }
-        tokio::time::sleep(RELEASE_WAIT).await;
-        self.lift_bars();
-        check()
+        match self.cluster.stat(&ROOT, name, false).await {
+            Ok(attr) => self.check_loss(attr.inode, Call::Publish).await.map(drop),
+            // The rename reports that, unless a predecessor has executed it.
+            Err(error) if error.code == ErrorCode::NotFound => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Forgets a loss that [`MountState::check_loss`] has returned.
+    pub(crate) fn end_loss(&self, inode: u64, loss: Option<Loss>) {
+        if let Some(loss) = loss {
+            self.forget_lost_pages(inode);
+            self.cluster.clear_loss(inode, &loss);
+        }
+    }
+
+    /// The kernel's pages and size may still show the lost writes.
+    fn forget_lost_pages(&self, inode: u64) {
+        self.invalidate_attributes(inode, 0);
+        self.kernel_cache.mark_pages_invalid(inode);
+    }
+
+    /// Lets programs use what is left of a file, or of all files if `inode` is the root.
+    pub(crate) async fn accept_loss(&self, caller: Caller, inode: u64) -> Result<()> {
+        self.require(caller, inode, libc::W_OK).await?;
+        let is_root = inode == self.device.root();
+        if is_root && ![0, nix::unistd::geteuid().as_raw()].contains(&caller.uid) {
+            return Err(ErrorCode::NotPermitted.because("only the mount's owner can accept all losses"));
+        }
+        let mut ended = Vec::new();
+        for inode in if is_root { self.cluster.inodes_with_losses() } else { vec![inode] } {
+            ended.push((inode, self.check_loss(inode, Call::Reset).await?));
+        }
+        tracing::info!(inode, caller.uid, "loss accepted");
+        ended.into_iter().for_each(|(inode, loss)| self.end_loss(inode, loss));
+        Ok(())
+    }
+
+    /// Records that changed pages of a mapping were refused: the kernel takes them to be written, and will drop them.
+    pub(crate) fn lose_pages(&self, handle: &FileHandle, error: &Error) {
+        match Loss::from(error.clone()) {
+            _ if handle.lost_writes().is_some() => {}
+            Loss { cause: Cause::NoRoom, error } => {
+                self.cluster.add_loss(handle.file.inode(), Loss { cause: Cause::RefusedPages, error })
+            }
+            Loss { error, .. } => handle.file.record_loss(error),
+        }
+    }
+
+    /// To be called before a handle is removed.
+    pub(crate) fn release_loss(&self, handle: &FileHandle) {
+        match handle.file.loss() {
+            // The kernel may have told no `close`, so the unmount has to.
+            Some(Loss { cause: Cause::RefusedPages, error }) if handle.can_change_pages() => {
+                self.cluster.inherit_loss_of_closed_file(error)
+            }
+            Some(Loss { cause: Cause::RefusedPages, .. }) | None => {}
+            Some(_) => self.forget_lost_pages(handle.file.inode()),
+        }
     }
 }

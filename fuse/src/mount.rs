@@ -23,14 +23,16 @@ use crate::housekeeping::{
     abort_overdue_requests, age_dentries, follow_open_files, report_atimes, update_ledger,
 };
 use crate::http_status::HttpStatus;
+use crate::losses::keep_in_ledger;
 use crate::mount_point;
 use crate::mount_state::MountState;
 use crate::options::MountOptions;
 use crate::request_timeout::RequestTimeout;
 use crate::requests::dispatch;
-use crate::succession::entries::{MOUNT, MountEntry};
+use crate::succession::entries::MountEntry;
 use crate::succession::leave::Leaving;
 use crate::succession::ledger::Ledger;
+use crate::succession::replay_memory::new_log;
 
 /// Mounts `cluster`, and returns as soon as the mount exists. Requests that have to wait run on the caller's runtime, which
 /// must live as long as the mount.
@@ -68,7 +70,7 @@ fn mount_at(cluster: Cluster, mut options: MountOptions, root: u64) -> Result<Mo
     let ledger = Arc::new(Ledger::create().map_err(failed)?);
     let device = Device::new(attach(&options).map_err(|error| mount_error(&path, &error))?, root);
     let started = device.init(terms(&options)).map_err(failed).and_then(|offer| {
-        let fixed = MountEntry {
+        let mut fixed = MountEntry {
             mount_point: path.as_os_str().as_bytes().to_vec(),
             cluster_id: cluster.cluster_id(),
             root,
@@ -78,10 +80,14 @@ fn mount_at(cluster: Cluster, mut options: MountOptions, root: u64) -> Result<Mo
             allow_other: options.allow_other,
             fixed_options: fixed_options(&options),
             successors: 0,
-            marks_closed_files: true,
+            keeps_losses: true,
+            replay_bytes: 0,
             device_number: mounted_at(&path).map(|mount| mount.device).unwrap_or_default(),
         };
-        ledger.put([MOUNT, 0, 0], &fixed);
+        keep_in_ledger(&cluster, &ledger);
+        if let Some(log) = new_log(&ledger, &mut fixed) {
+            cluster.log_to(log);
+        }
         start(MountState::new(cluster, options, (device, &fixed), ledger, false), &[])
     });
     let handle = started.inspect_err(|_| drop(mount_point::unmount(&path, true)))?;

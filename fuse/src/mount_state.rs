@@ -1,7 +1,7 @@
 //! State shared by all operations of one mount.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -31,13 +31,10 @@ use crate::operations::xattrs::DirectoryAcls;
 use crate::options::MountOptions;
 use crate::request_timeout::RequestTimeout;
 use crate::sparse::is_all_hole;
-use crate::succession::bars::Bars;
 use crate::succession::entries::{FileEntry, MountEntry};
-use crate::succession::incomplete::Incomplete;
 use crate::succession::leave::Activity;
 use crate::succession::ledger::{Ledger, Recorded};
 use crate::succession::readers::Readers;
-use crate::succession::unsynced::UnsyncedNames;
 
 /// One mount's view of a cluster.
 pub(crate) struct MountState {
@@ -48,10 +45,8 @@ pub(crate) struct MountState {
     pub gone_files: Handles<Recorded<FileEntry>>,
     pub directories: Handles<DirectoryHandle>,
     pub ledger: Arc<Ledger>,
-    pub unsynced_names: UnsyncedNames,
-    /// Set after a crash that may have lost writes.
-    pub incomplete: OnceLock<Vec<Incomplete>>,
-    pub bars: Bars,
+    /// It is not known whether a predecessor has executed the requests that the kernel repeats.
+    pub is_in_doubt: bool,
     pub activity: Activity,
     pub readers: Readers,
     pub kernel_cache: KernelCache,
@@ -93,13 +88,13 @@ pub(crate) fn child((parent, name): Name<'_>) -> Result<NodeRef> {
 }
 
 impl MountState {
-    /// Returns the state of a mount that serves no requests yet. `has_lost_names`: a predecessor has lost changes of names.
+    /// Returns the state of a mount that serves no requests yet.
     pub(crate) fn new(
         cluster: Cluster,
         options: MountOptions,
         (device, fixed): (Device, &MountEntry),
         ledger: Arc<Ledger>,
-        has_lost_names: bool,
+        is_in_doubt: bool,
     ) -> Arc<MountState> {
         let entry_ttl = Ttl::new(options.entry_ttl, cluster.uses_leases());
         let mount = Arc::new(MountState {
@@ -110,9 +105,7 @@ impl MountState {
             files: Handles::after(fixed.successors),
             gone_files: Handles::after(fixed.successors),
             directories: Handles::after(fixed.successors),
-            unsynced_names: UnsyncedNames::new(&ledger, has_lost_names),
-            incomplete: OnceLock::new(),
-            bars: Bars::new(ledger.clone()),
+            is_in_doubt,
             activity: Activity::default(),
             readers: Readers::default(),
             kernel_cache: KernelCache::default(),

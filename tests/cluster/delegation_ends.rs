@@ -9,7 +9,7 @@ use std::path::Path;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use crate::succession::{assert_eio, assert_fails_for_good};
+use crate::succession::{accept_loss, assert_eio, assert_fails_for_good};
 use crate::two_mounts::{TwoMounts, open};
 
 fn append(path: &Path) -> File {
@@ -48,7 +48,7 @@ fn a_mount_that_wakes_after_its_session_overwrites_nothing() {
 }
 
 #[test]
-fn a_file_that_has_lost_writes_with_its_session_fails_until_it_is_closed() {
+fn a_file_that_has_lost_writes_with_its_session_fails_until_that_is_accepted() {
     let Some(mounts) = TwoMounts::up_with("4", "nodelegate") else { return };
     let ((lock, held), path) = (mounts.both("lock"), mounts.second.join("table"));
     let table = open(&path);
@@ -71,7 +71,9 @@ fn a_file_that_has_lost_writes_with_its_session_fails_until_it_is_closed() {
     drop(table);
     assert_eio(File::open(&path));
     drop(held);
-    mounts.wait_for("an open after the last close", || fs::read(&path).is_ok_and(|bytes| bytes == b"old"));
+    assert_eio(File::open(&path));
+    mounts.wait_for("the release of the file", || accept_loss(&path).is_ok());
+    assert_eq!(fs::read(&path).unwrap(), b"old");
 }
 
 /// The files of a directory, and some open ones with their content, which may have lost their names.

@@ -109,20 +109,36 @@ fn changed_pages_of_a_mapping_end_with_their_session() {
     drop(file);
     let (lock, held) = mounts.both("lock");
     held.lock().unwrap();
-    // SAFETY: the file has this page.
-    unsafe { mapping.0.cast::<u8>().write(b'A') };
+    mapping.store(b'A');
     mounts.signal(libc::SIGSTOP);
     // The lock ends with the session.
     let replaced = lock.lock().and_then(|()| open(&there).write_all_at(b"NEW", 0));
     mounts.signal(libc::SIGCONT);
     replaced.unwrap();
-    mounts.wait_for("the other mount's bytes in the mapping", || mapping.byte(1) == Some(b'E'));
+    mounts.wait_for("the end of the page", || mapping.byte(0) != Some(b'A'));
+    assert_eq!(mapping.byte(0), None, "the program must not see other bytes than its own");
+    crate::succession::assert_eio(File::open(&here));
     // SAFETY: the mapping has this page.
     assert_eq!(unsafe { libc::msync(mapping.0, PAGE, libc::MS_SYNC) }, -1, "the loss is reported");
     assert_eq!(fs::read(&there).unwrap(), b"NEW");
     drop((mapping, held));
     let output = mounts.cluster.run(&["umount", text(&mounts.second)]);
     assert!(String::from_utf8_lossy(&output.stderr).contains("lost with their session"), "{output:?}");
+}
+
+#[test]
+fn changed_pages_are_written_back_before_an_unlock() {
+    let Some(mounts) = TwoMounts::up(LEASE) else { return };
+    let (there, here) = mounts.both("turns");
+    here.write_all_at(b"....", 0).unwrap();
+    let mapping = Mapping::new(&here, libc::PROT_READ | libc::PROT_WRITE);
+    here.lock().unwrap();
+    mapping.store(b'A');
+    here.unlock().and_then(|()| there.lock()).unwrap();
+    assert_eq!(fs::read(mounts.first.join("turns")).unwrap(), b"A...");
+    there.write_all_at(b"NEW", 1).and_then(|()| there.unlock()).unwrap();
+    drop((mapping, here));
+    assert_eq!(fs::read(mounts.first.join("turns")).unwrap(), b"ANEW");
 }
 
 /// The process is killed when it wants the kernel to drop pages whose read waits for a datanode.
@@ -313,6 +329,12 @@ fn splice_copies_all_after_an_open(pair: &Pair) {
 pub struct Mapping(*mut libc::c_void);
 
 impl Mapping {
+    /// Changes the first byte.
+    pub fn store(&self, byte: u8) {
+        // SAFETY: the mapping has this byte.
+        unsafe { self.0.cast::<u8>().write_volatile(byte) };
+    }
+
     pub fn new(file: &File, access: i32) -> Mapping {
         // SAFETY: a new mapping at an address that the kernel chooses.
         let at =

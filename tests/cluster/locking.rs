@@ -12,6 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::mounting::can_mount;
+use crate::succession::{accept_loss, assert_eio};
 use crate::support::{Cluster, text};
 use crate::two_mounts::{TIMEOUT, TwoMounts, open};
 
@@ -273,6 +274,8 @@ fn a_mount_that_slept_through_its_lease_knows_that_its_locks_are_lost() {
     fs::remove_file(mounts.first.join("bystander")).unwrap();
     bystander.write_all_at(b", open under the next session", 25).unwrap();
     bystander.sync_all().unwrap();
+    assert_eio(File::open(mounts.second.join("slept")));
+    accept_loss(&mounts.second.join("slept")).unwrap();
     let again = open(&mounts.second.join("slept"));
     assert_blocked(flock(&again, libc::LOCK_EX | libc::LOCK_NB));
     flock(&one, libc::LOCK_UN).unwrap();

@@ -18,6 +18,12 @@ use crate::mounting::{can_mount, unmount};
 use crate::support::{Cluster, Killed, text};
 use crate::two_mounts::{MountPoint, TIMEOUT, open, wait_until};
 
+mod replay;
+
+/// So long that a successor which waited for the lease would fail the test.
+const LONG_LEASE: &str = "120";
+const SHORT_LEASE: &str = "6";
+
 /// A cluster with an ordinary mount, and one whose process is replaced.
 struct Mounts {
     cluster: Cluster,
@@ -27,21 +33,24 @@ struct Mounts {
 
 impl Mounts {
     fn up() -> Option<Mounts> {
+        Mounts::with_lease(LONG_LEASE)
+    }
+
+    fn with_lease(lease: &str) -> Option<Mounts> {
         let (other, point) = can_mount().then(|| (MountPoint::new(), MountPoint::new()))?;
-        // So long that a successor which waited for the lease would fail the test.
         let shape =
-            ["--namenodes", "1", "--datanodes", "3", "--session-lease", "120", "--mount", text(&other)];
+            ["--namenodes", "1", "--datanodes", "3", "--session-lease", lease, "--mount", text(&other)];
         Some(Mounts { cluster: Cluster::up(&shape), other, point })
     }
 
     /// As [`Mounts::up`], with the mount under a keeper. `None` also if the kernel ends a mount at a crash.
-    fn kept() -> Option<Mounts> {
+    fn kept(lease: &str) -> Option<Mounts> {
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
         if release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).lt([6, 9]) {
             eprintln!("skipped: needs Linux 6.9");
             return None;
         }
-        let mounts = Mounts::up()?;
+        let mounts = Mounts::with_lease(lease)?;
         mounts.cluster.ok(&["mount", "--daemon", text(&mounts.point)]);
         Some(mounts)
     }
@@ -68,19 +77,36 @@ impl Mounts {
         wait_until("a successor", || self.server() != server);
     }
 
-    /// Has a crash lose what `write` writes, and nothing earlier: the datanodes are stopped in between.
-    fn lose(&self, write: impl FnOnce() -> io::Result<()>) {
+    /// Kills the process before it can store what `write` writes: the datanodes are stopped in between. The keeper, whose id
+    /// `meanwhile` gets, starts the successor only after that call.
+    fn crash_after(
+        &self,
+        write: impl FnOnce() -> io::Result<()>,
+        meanwhile: impl FnOnce(i32) -> io::Result<()>,
+    ) {
         let (server, datanodes) =
             (self.server(), ["dn1", "dn2", "dn3"].map(|name| self.cluster.pid(name) as i32));
+        let status = fs::read_to_string(format!("/proc/{server}/status")).unwrap();
+        let keeper = status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok()).unwrap();
         File::open(&*self.point).unwrap().sync_all().unwrap();
         // SAFETY: no memory is passed.
         let send = |pids: &[i32], signal| pids.iter().for_each(|&pid| _ = unsafe { libc::kill(pid, signal) });
+        send(&[keeper], libc::SIGSTOP);
         send(&datanodes, libc::SIGSTOP);
         let written = write();
         send(&[server], libc::SIGKILL);
         send(&datanodes, libc::SIGCONT);
-        written.unwrap();
+        let done = meanwhile(keeper);
+        send(&[keeper], libc::SIGCONT);
+        written.and(done).unwrap();
         wait_until("a successor", || self.server() != server);
+    }
+
+    /// Has a crash lose what `write` writes, because the session expires before the successor comes.
+    fn lose(&self, write: impl FnOnce() -> io::Result<()>) {
+        let (held, awaited) = (open(&self.point.join("session")), open(&self.other.join("session")));
+        held.lock().unwrap();
+        self.crash_after(write, |_| awaited.lock());
     }
 
     /// Runs a script in the mount, in a process that has lost nothing. Returns its output if it succeeds.
@@ -110,6 +136,22 @@ impl Drop for Mounts {
 #[track_caller]
 pub fn assert_eio<T: std::fmt::Debug>(result: io::Result<T>) {
     assert_eq!(result.unwrap_err().raw_os_error(), Some(libc::EIO));
+}
+
+/// Accepts the loss of a file, or all losses of a mount.
+pub fn accept_loss(path: &Path) -> io::Result<()> {
+    Ok(rustix::fs::setxattr(path, "user.cairn.accept_loss", b"", rustix::fs::XattrFlags::empty())?)
+}
+
+/// Changes the first of these bytes in the replay log that a keeper holds.
+fn damage_log(keeper: i32, bytes: &[u8]) -> io::Result<()> {
+    let mut files = fs::read_dir(format!("/proc/{keeper}/fd"))?.flatten().map(|entry| entry.path());
+    let path =
+        files.find(|path| fs::read_link(path).is_ok_and(|target| text(&target).contains("cairn-ledger")));
+    let (ledger, mut start) = (open(&path.ok_or(io::ErrorKind::NotFound)?), vec![0; 1 << 16]);
+    ledger.read_exact_at(&mut start, 0)?;
+    let at = start.windows(bytes.len()).position(|found| found == bytes).ok_or(io::ErrorKind::NotFound)?;
+    ledger.write_all_at(b"?", at as u64)
 }
 
 /// Checks that a descriptor still fails after it has reported a loss.
@@ -234,7 +276,7 @@ fn programs_only_wait_while_a_mount_restarts() {
 
 #[test]
 fn programs_go_on_after_a_crash_that_loses_nothing() {
-    let Some(mounts) = Mounts::kept() else { return };
+    let Some(mounts) = Mounts::kept(LONG_LEASE) else { return };
     let (cluster, point) = (&mounts.cluster, &*mounts.point);
     programs_go_on(&mounts, || mounts.crash());
 
@@ -255,13 +297,15 @@ fn programs_go_on_after_a_crash_that_loses_nothing() {
 
 #[test]
 fn a_crash_that_loses_writes_ends_all_descriptors() {
-    let Some(mounts) = Mounts::kept() else { return };
+    let Some(mounts) = Mounts::kept(LONG_LEASE) else { return };
     let (cluster, point) = (&mounts.cluster, &*mounts.point);
     let (table, log) = (synced(&point.join("table"), "old"), synced(&point.join("log"), "intact"));
     let (reader, directory) = (File::open(point.join("table")).unwrap(), File::open(point).unwrap());
     let mapping = Mapping::new(&reader, libc::PROT_READ);
     log.lock().unwrap();
-    mounts.lose(|| table.write_all_at(b"new and longer", 0));
+    // The first record names the file, and the second is damaged.
+    let write = || table.write_all_at(b"new", 0).and_then(|()| table.write_all_at(b" and longer", 3));
+    mounts.crash_after(write, |keeper| damage_log(keeper, b" and longer"));
     assert_eq!(cluster.ok(&["cat", "/table"]), "old");
     let later = synced(&point.join("later"), "later");
     let check = || {
@@ -281,20 +325,22 @@ fn a_crash_that_loses_writes_ends_all_descriptors() {
     cluster.ok(&["mount", "--restart", text(point)]);
     check();
 
+    assert_eio(accept_loss(point));
     // As in PostgreSQL: the table is closed, the server still has its log open, and starts a new process.
     drop((table, reader, mapping, directory));
     assert_eq!(mounts.newcomer("cat table"), None);
     drop(log);
-    wait_until("the recovery", || mounts.newcomer("cat table log").is_some_and(|all| all == "oldintact"));
     assert_eio(File::open(point.join("table")));
-    assert_eq!(mounts.newcomer("mv table final"), None);
+    assert_eq!(mounts.newcomer("cat log || mv table final"), None, "any file may have lost writes");
+    wait_until("the release of the files", || accept_loss(point).is_ok());
+    assert_eq!(mounts.newcomer("cat table log").unwrap(), "oldintact");
     drop(later);
     mounts.unmount_with_loss();
 }
 
 #[test]
 fn no_program_builds_on_a_closed_file_that_a_crash_has_lost() {
-    let Some(mounts) = Mounts::kept() else { return };
+    let Some(mounts) = Mounts::kept(SHORT_LEASE) else { return };
     let (cluster, point) = (&mounts.cluster, &*mounts.point);
     fs::create_dir(point.join("own")).unwrap();
     let log = synced(&point.join("own/log"), "intact");
@@ -304,54 +350,57 @@ fn no_program_builds_on_a_closed_file_that_a_crash_has_lost() {
     });
     assert_eq!(cluster.ok(&["cat", "/own/closed"]), "old");
     assert_eq!(mounts.newcomer("sync own"), None);
-    assert_eq!(mounts.newcomer("mv own final"), None);
+    assert_eq!(mounts.newcomer("mv own final || mv own final"), None);
     cluster.ok(&["mount", "--restart", text(point)]);
     assert_eq!(mounts.newcomer("cat own/closed"), None);
     assert_eq!(mounts.newcomer("sync own && cat own/other").unwrap(), "old");
     assert_fails_for_good(&log);
     drop(log);
-    wait_until("the recovery", || mounts.newcomer("cat own/closed").is_some_and(|all| all == "old"));
-    // A program that never syncs must not end with success, in whichever thread it goes on.
-    assert_eio(fs::create_dir(point.join("own/second")));
-    assert_eio(fs::metadata(point.join("own/closed")));
-    assert_eio(fs::metadata(point.join("own/missing")));
+    assert_eq!(mounts.newcomer("cat own/closed || /bin/echo more >> own/closed || ln own/closed link"), None);
     assert_eio(thread::scope(|scope| scope.spawn(|| fs::read(point.join("own/closed"))).join().unwrap()));
+    assert_eq!(mounts.newcomer("printf anew > own/closed && cat own/closed && rm -r own").unwrap(), "anew");
     mounts.unmount_with_loss();
 }
 
 #[test]
 fn a_loss_outlasts_its_thread_its_descriptors_a_lookup_and_a_restart() {
-    let Some(mounts) = Mounts::kept() else { return };
+    let Some(mounts) = Mounts::kept(SHORT_LEASE) else { return };
     let (cluster, point) = (&mounts.cluster, &*mounts.point);
     drop(synced(&point.join("table"), "old"));
     let mapped = synced(&point.join("mapped"), "old");
     let writer = OpenOptions::new().write(true).open(point.join("table")).unwrap();
     let reader = File::open(point.join("table")).unwrap();
-    mounts.lose(|| thread::scope(|scope| scope.spawn(|| writer.write_all_at(b"new", 3)).join().unwrap()));
+    let mapping = Mapping::new(&mapped, libc::PROT_READ | libc::PROT_WRITE);
+    assert_eq!(mapping.byte(0), Some(b'o'));
+    mounts.lose(|| {
+        mapping.store(b'N');
+        thread::scope(|scope| scope.spawn(|| writer.write_all_at(b"new", 3)).join().unwrap())
+    });
 
     // `sendfile` trusts the kernel's size of the file, which a lookup would lower.
     assert_eq!(mounts.newcomer("ls -l; stat table"), None);
     let sink = File::create(cluster.scratch("sink")).unwrap();
     assert_ne!(rustix::fs::sendfile(&sink, &reader, Some(&mut 3), 3), Ok(0));
 
-    drop((writer, reader, mapped));
-    wait_until("the recovery", || mounts.newcomer("cat table mapped").is_some_and(|all| all == "oldold"));
+    drop((writer, reader, mapping, mapped));
     cluster.ok(&["mount", "--restart", text(point)]);
     for name in ["table", "mapped"] {
         assert_eio(File::open(point.join(name)));
         assert_eq!(mounts.newcomer(&format!("mv {name} final")), None, "{name}");
+        wait_until("the release of the file", || accept_loss(&point.join(name)).is_ok());
+        assert_eq!(fs::read(point.join(name)).unwrap(), b"old");
     }
 }
 
 #[test]
-fn a_read_that_waits_for_the_successor_gets_no_zeros_for_lost_bytes() {
-    let Some(mounts) = Mounts::kept() else { return };
+fn a_read_that_waits_for_the_successor_gets_the_unsynced_bytes() {
+    let Some(mounts) = Mounts::kept(LONG_LEASE) else { return };
     let (server, path) = (mounts.server(), mounts.point.join("rear/log"));
     fs::create_dir(mounts.point.join("rear")).unwrap();
     let mut log = OpenOptions::new().append(true).create(true).open(&path).unwrap();
     log.write_all(b"synced").and_then(|()| log.sync_all()).unwrap();
     let (reader, mut read) = (File::open(&path).unwrap(), None);
-    mounts.lose(|| {
+    let write = || {
         log.write_all(b" or not")?;
         reader.metadata()?;
         // SAFETY: no memory is passed.
@@ -363,11 +412,9 @@ fn a_read_that_waits_for_the_successor_gets_no_zeros_for_lost_bytes() {
         // Only for the read to get there first; its result must be right in any order.
         thread::sleep(Duration::from_millis(100));
         Ok(())
-    });
-    match read.unwrap().join().unwrap() {
-        Ok(bytes) => assert_eq!(bytes, b"synced or not"),
-        failed => assert_eio(failed),
-    }
+    };
+    mounts.crash_after(write, |_| Ok(()));
+    assert_eq!(read.unwrap().join().unwrap().unwrap(), b"synced or not");
 }
 
 #[test]

@@ -31,6 +31,11 @@ impl Header {
     pub(crate) fn is_resent(&self) -> bool {
         self.unique >> 63 == 1
     }
+
+    /// Returns the number that the request has had since it was first sent.
+    pub(crate) fn number(&self) -> u64 {
+        self.unique & (u64::MAX >> 1)
+    }
 }
 
 /// The mode of a new inode: the requested one, and the umask that an access control list may override.

@@ -17,10 +17,15 @@ use crate::mount_state::MountState;
 #[derive(Default)]
 pub(crate) struct PageSessions(Mutex<HashMap<u64, Pages>>);
 
+#[derive(Default)]
 struct Pages {
     handles: usize,
     /// `None`: an expired one of a predecessor.
     session: Option<u64>,
+    /// A descriptor was closed, so that a mapping may be all that is left of its handle.
+    was_closed: bool,
+    /// An invalidation is under way, which commits all written pages at its end. True: there are some.
+    deferred: Option<bool>,
 }
 
 impl PageSessions {
@@ -29,7 +34,7 @@ impl PageSessions {
         self.0
             .lock()
             .entry(inode)
-            .or_insert_with(|| Pages { handles: 0, session: Some(current()) })
+            .or_insert_with(|| Pages { session: Some(current()), ..Pages::default() })
             .handles += 1;
     }
 
@@ -45,6 +50,39 @@ impl PageSessions {
     /// Returns the only session in which the file's pages may be written.
     pub(crate) fn of(&self, inode: u64) -> Option<u64> {
         self.0.lock().get(&inode)?.session
+    }
+
+    /// Whether the kernel may have changed pages of the file.
+    pub(crate) fn has(&self, inode: u64) -> bool {
+        self.0.lock().contains_key(&inode)
+    }
+
+    pub(crate) fn note_close(&self, inode: u64) {
+        self.0.lock().entry(inode).and_modify(|pages| pages.was_closed = true);
+    }
+
+    /// Whether the file may have a mapping for which no `close` follows.
+    pub(crate) fn may_be_only_mapped(&self, inode: u64) -> bool {
+        self.0.lock().get(&inode).is_some_and(|pages| pages.was_closed)
+    }
+
+    pub(super) fn begin_invalidation(&self, inode: u64) {
+        self.0.lock().entry(inode).and_modify(|pages| _ = pages.deferred.get_or_insert(false));
+    }
+
+    /// Leaves the commit of a written page to an invalidation. False: none is under way.
+    pub(crate) fn defer_commit(&self, inode: u64) -> bool {
+        self.0
+            .lock()
+            .get_mut(&inode)
+            .and_then(|pages| pages.deferred.as_mut())
+            .map(|is_due| *is_due = true)
+            .is_some()
+    }
+
+    /// Returns whether a commit is due.
+    pub(super) fn end_invalidation(&self, inode: u64) -> bool {
+        self.0.lock().get_mut(&inode).and_then(|pages| pages.deferred.take()) == Some(true)
     }
 
     /// Records that all pages are of a predecessor's session that has expired.
@@ -72,7 +110,7 @@ impl MountState {
         !self.page_sessions.older_than(self.cluster.sessions_lost()).is_empty()
     }
 
-    /// Has the kernel drop the pages of expired sessions. It reports the changed ones by `msync`, `fsync` and `close`.
+    /// Has the kernel drop the pages of expired sessions. Changed ones are refused, which is a loss of the file.
     pub(crate) fn discard_expired_pages(self: &Arc<MountState>) {
         let session = self.cluster.sessions_lost();
         for inode in self.page_sessions.older_than(session) {

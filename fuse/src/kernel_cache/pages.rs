@@ -78,7 +78,18 @@ impl MountState {
 
     /// Invalidates pages of a file in the kernel, and has changed ones written back. Waits until the pages are free.
     pub(crate) async fn invalidate_pages(&self, inode: u64, range: Range<u64>) -> Result<()> {
-        self.notify_pages(inode, move |device, node| device.invalidate_pages(node, range.clone())).await
+        // The kernel writes one page at a time, and waits for each reply.
+        self.page_sessions.begin_invalidation(inode);
+        let notified =
+            self.notify_pages(inode, move |device, node| device.invalidate_pages(node, range.clone())).await;
+        if self.page_sessions.end_invalidation(inode)
+            && !self.cluster.is_own(inode)
+            && let Some(open) = self.cluster.opened(inode)
+        {
+            // After an error, the bytes stay for the next commit, or the descriptors report their loss.
+            let _ = open.commit().await;
+        }
+        notified
     }
 
     /// Whether the kernel may still serve pages from before another client's change, of a file that is open here.

@@ -60,7 +60,7 @@ impl MountState {
         // A change through one node does not reach the kernel's attributes of another.
         let has_alias = self.aliases.current(attr.inode).0 != attr.inode;
         // The kernel has to ask before it uses the size that a loss has left.
-        let is_damaged = self.is_open_with_loss(attr.inode) || self.bars.has(attr.inode);
+        let is_damaged = self.is_open_with_loss(attr.inode) || self.cluster.loss_of(attr.inode).is_some();
         if has_alias || is_damaged || self.has_changed_pages(attr.inode) {
             Duration::ZERO
         } else {

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use cairn_engine::write_back::Request;
 use cairn_proto::Result;
 use cairn_proto::fs::{Attr, DirectoryEntry};
 use cairn_proto::snapshot::{SNAPSHOT_DIR_NAME, is_inside, number};
@@ -28,7 +29,8 @@ impl MountState {
         self.check_path(caller, directory, Some(&attr)).await?;
         self.require(caller, inode, libc::R_OK).await?;
         let for_snapshots = self.searches.end(caller.pid, inode);
-        let entry = entries::DirectoryEntry { for_snapshots, ..Default::default() };
+        let entry =
+            entries::DirectoryEntry { for_snapshots, request: Request::current(), ..Default::default() };
         Ok(self.directories.insert(|number| self.directory_handle(number, entry)))
     }
 

@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use cairn_engine::write_back::Call;
 use cairn_proto::fs::{Attr, Link, Mkdir, Mknod, Rename, RenameMode, Symlink};
 use cairn_proto::{ErrorCode, Result};
 
@@ -13,7 +14,6 @@ use crate::device::reply::Entry;
 use crate::device::request::NewMode;
 use crate::kernel_cache::dentries::Name;
 use crate::mount_state::{MountState, child, node};
-use crate::succession::incomplete::Use;
 
 impl MountState {
     /// Returns the target of a symbolic link.
@@ -67,7 +67,7 @@ impl MountState {
 
     /// Gives an inode another name.
     pub(crate) async fn link(&self, caller: Caller, file: Node, name: Name<'_>) -> Result<Entry> {
-        self.check_complete(caller, &node(file.inode()), Use::Link).await?;
+        self.check_loss(file.inode(), Call::Publish).await?;
         let request = Link { from: Some(node(file.inode())), at: Some(child(name)?) };
         let attr = self.cluster.link(&self.cred(caller), request).await?;
         self.note_indirect_change();
@@ -84,7 +84,10 @@ impl MountState {
         flags: u32,
     ) -> Result<()> {
         let mode = rename_mode(flags)?;
-        self.check_complete(caller, &child(from)?, Use::Rename).await?;
+        self.check_publishable(child(from)?).await?;
+        if mode == RenameMode::Exchange {
+            self.check_publishable(child(to)?).await?;
+        }
         let request = Rename { from: Some(child(from)?), to: Some(child(to)?), mode: mode.into() };
         let renamed = self.cluster.rename(&self.cred(caller), request).await;
         self.note_indirect_change();

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
+use cairn_engine::write_back::{Call, Request};
 use cairn_engine::{File, Handle};
 use cairn_proto::fs::{Attr, CreateFile};
 use cairn_proto::snapshot::is_inside;
@@ -19,7 +20,6 @@ use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::pages::ALL;
 use crate::mount_state::{MountState, child};
 use crate::sparse::is_all_hole;
-use crate::succession::bars::{ALL_FILES, process_of};
 use crate::succession::entries::{FILE, FileEntry};
 use crate::succession::ledger::Recorded;
 
@@ -78,6 +78,10 @@ impl OpenFlags {
     /// Appends bypass it because the kernel would cache them at the offset that it assumes.
     fn uncached(self) -> bool {
         self.direct || self.append
+    }
+
+    fn call(self) -> Call {
+        if self.truncate { Call::Reset } else { Call::Open }
     }
 
     fn kernel_flags(self, pages_are_current: bool) -> u32 {
@@ -143,7 +147,8 @@ impl MountState {
         }
         let asked = Instant::now();
         let file = self.cluster.open_handle(inode).await?;
-        self.check_openable(caller, inode).await?;
+        // After the descriptor exists, which notices later losses itself.
+        let ended = self.check_loss(inode, wanted.call()).await?;
         let attr = file.attr();
         self.check_path(caller, file_node, Some(&attr)).await?;
         self.require(caller, inode, access_of(flags)).await?;
@@ -152,17 +157,19 @@ impl MountState {
             true => self.truncate_to_zero(caller, &file).await?,
             false => self.refresh_at_open(&file, &attr, wanted).await?,
         }
+        self.end_loss(inode, ended);
         // The mount does not see reads from the kernel's page cache, so a read that updates the access time
         // must not find pages there.
         let sets_atime = !wanted.no_atime && self.read_updates_atime(&attr);
-        let current = self.kernel_cache.keep_pages(inode, attr.version) && !sets_atime;
-        Ok(self.opened(caller, file, flags, current))
-    }
-
-    /// Fails for a barred file. To be called when the new descriptor exists, which notices later losses itself.
-    async fn check_openable(&self, caller: Caller, inode: u64) -> Result<()> {
-        self.check_not_barred(caller, ALL_FILES).await?;
-        self.check_not_barred(caller, inode).await
+        // To drop the changed pages of a mapping, the kernel would have each one committed by itself.
+        let is_mapped = self.page_sessions.may_be_only_mapped(inode)
+            && self.aliases.all(inode).count() == 1
+            && !self.has_changed_pages(inode);
+        if is_mapped && sets_atime && wanted.readable {
+            self.record_read(&attr);
+        }
+        let current = (self.kernel_cache.keep_pages(inode, attr.version) && !sets_atime) || is_mapped;
+        Ok(self.opened(file, flags, current))
     }
 
     /// An open returns no attributes to the kernel, which would go on with its old size.
@@ -228,25 +235,28 @@ impl MountState {
         let inode = file.inode();
         file.confirm(asked);
         if existed {
-            self.check_openable(caller, inode).await?;
+            let ended = self.check_loss(inode, wanted.call()).await?;
             self.require(caller, inode, access_of(flags)).await?;
             if wanted.truncate {
                 self.truncate_to_zero(caller, &file).await?;
             }
+            self.end_loss(inode, ended);
         }
         let attr = file.attr();
         let current = self.kernel_cache.keep_pages(inode, attr.version);
-        Ok((self.created_entry(caller, name, &attr), self.opened(caller, file, flags, current)))
+        Ok((self.created_entry(caller, name, &attr), self.opened(file, flags, current)))
     }
 
-    fn opened(&self, caller: Caller, file: Handle, flags: i32, pages_are_current: bool) -> Opened {
+    fn opened(&self, file: Handle, flags: i32, pages_are_current: bool) -> Opened {
         let wanted = OpenFlags::from(flags);
-        // The truncation may wait for the file's next commit.
-        let is_unsynced = wanted.truncate && !file.is_flushed();
-        let mut entry = FileEntry { inode: file.inode(), flags, is_unsynced, ..FileEntry::default() };
-        if entry.is_read_write() {
-            entry.opener = process_of(caller.pid).unwrap_or(0);
-        }
+        let (inode, request) = (file.inode(), Request::current());
+        let entry = FileEntry {
+            inode,
+            flags,
+            request,
+            kernel_size: self.kernel_cache.least_size(inode),
+            ..FileEntry::default()
+        };
         let handle = self.files.insert(|number| self.file_handle(number, file, entry));
         Opened { handle, flags: wanted.kernel_flags(pages_are_current) }
     }
@@ -262,9 +272,7 @@ impl MountState {
             failed_end: AtomicU64::new(0),
             locked_in: AtomicU64::new(0),
             entry: Recorded::new(&self.ledger, [FILE, number, 0], entry),
-            changes: AtomicU64::new(0),
             was_closed: AtomicBool::new(false),
-            failed_write_back: Default::default(),
             // For cached files, the kernel requests a sync after each write by itself.
             sync: (wanted.sync || self.options.sync) && wanted.writable && wanted.uncached(),
             no_atime: wanted.no_atime,
@@ -303,14 +311,21 @@ impl MountState {
         let length = u32::try_from(data.len()).map_err(|_| ErrorCode::TooLarge.because("a write"))?;
         let end = write.offset.saturating_add(length.into());
         let written = self.write_data(caller, handle, write, data).await;
-        handle.note_change(caller);
         match &written {
             Ok(()) => self.kernel_cache.resized(handle.file.inode(), |size| size.max(end)),
-            Err(error) if write.from_cache => *handle.failed_write_back.lock() = Some(error.clone()),
+            Err(error) if write.from_cache => self.lose_pages(handle, error),
             Err(_) if write.is_direct() => _ = handle.failed_end.fetch_max(end, Ordering::AcqRel),
             Err(_) => {}
         }
-        written.map(|()| length)
+        written?;
+        // `munmap` waits for this reply, but not for the release of the handle.
+        if write.from_cache
+            && handle.was_closed.load(Ordering::Acquire)
+            && !self.page_sessions.defer_commit(handle.file.inode())
+        {
+            handle.file.leave().await?;
+        }
+        Ok(length)
     }
 
     async fn write_data(
@@ -341,9 +356,6 @@ impl MountState {
             self.sync(handle).await?;
         } else if write.is_direct() {
             self.commit(handle).await?;
-        } else if write.from_cache && handle.was_closed.load(Ordering::Acquire) {
-            // `munmap` waits for this reply, but not for the release of the handle.
-            handle.file.leave().await?;
         }
         Ok(())
     }
@@ -353,8 +365,7 @@ impl MountState {
         let lost = || ErrorCode::Io.because("writes through a mapping were lost with their session");
         let file = handle.file.in_session(self.page_sessions.of(handle.file.inode()).ok_or_else(lost)?);
         if let Some(session) = self.cluster.session_id() {
-            // Only to wait until an expiry is known. A page that is refused leaves the file usable, unlike one that is
-            // accepted and then lost.
+            // Only to wait until an expiry is known, so that the kernel reports the page.
             let _ = self.cluster.confirm_session(session).await;
         }
         Ok(file)
@@ -399,19 +410,10 @@ impl MountState {
         committed.map(drop).inspect_err(|_| self.kernel_cache.mark_pages_invalid(handle.file.inode()))
     }
 
-    /// Executes an `fsync`.
-    pub(crate) async fn sync(&self, handle: &FileHandle) -> Result<()> {
-        // The kernel sends the request only after it has reported such a failure.
-        *handle.failed_write_back.lock() = None;
-        let synced = handle.sync().await;
-        self.settle_names();
-        synced.inspect_err(|_| self.kernel_cache.mark_pages_invalid(handle.file.inode()))
-    }
-
-    /// Leaves it to the unmount to report a failed write-back, because the handle or the process ends.
-    pub(crate) fn keep_failed_write_back(&self, handle: &FileHandle) {
-        if let Some(error) = handle.failed_write_back.lock().take() {
-            self.cluster.inherit_loss_of_closed_file(error);
+    /// Records that a descriptor of the handle is closed.
+    pub(crate) fn note_close(&self, handle: &FileHandle) {
+        if !handle.was_closed.swap(true, Ordering::AcqRel) && handle.can_change_pages() {
+            self.page_sessions.note_close(handle.file.inode());
         }
     }
 
@@ -420,12 +422,7 @@ impl MountState {
         self.gone_files.remove(number);
         let Some(handle) = self.files.get(number) else { return };
         let inode = handle.file.inode();
-        if handle.has_lost_writes() {
-            self.bar_after_outage(&handle);
-            // Before the file can be opened again: the kernel's pages and size may still show the lost writes.
-            self.invalidate_attributes(inode, 0);
-            self.kernel_cache.mark_pages_invalid(inode);
-        }
+        self.release_loss(&handle);
         self.files.remove(number);
         if handle.can_change_pages() {
             self.page_sessions.close(inode);
@@ -439,19 +436,8 @@ impl MountState {
                 "write-back failed: bytes written through a mapping are not committed"
             );
         }
-        self.keep_failed_write_back(&handle);
         self.unlock_closed(&handle, number).await;
-        // Its writes are those of a closed file from now on.
-        let is_unsynced = handle.entry.get().is_unsynced && self.cluster.has_uncommitted_writes(inode);
-        if is_unsynced {
-            self.note_unsynced_file(inode);
-            self.unsynced_names.set();
-        }
         drop(handle);
-        if is_unsynced {
-            // The mark may have been removed while the file still counted as open.
-            self.unsynced_names.set();
-        }
         // It may have been removed while it was open.
         self.free_space().await;
     }

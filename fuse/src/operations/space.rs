@@ -22,7 +22,9 @@ impl MountState {
     /// mount point, pending writes are included: umount(8) calls `statfs` before it
     /// unmounts, and does not wait for a FUSE server.
     pub(crate) async fn statfs(&self, inode: u64) -> Result<Space> {
+        // An open file makes the unmount fail anyway.
         if inode == self.device.root()
+            && !self.cluster.is_rewriting()
             && let Err(error) = self.cluster.write_back().await
         {
             tracing::error!(%error, "write-back failed: the latest writes are not committed");

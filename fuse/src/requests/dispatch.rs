@@ -12,10 +12,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use bytes::Bytes;
+use cairn_engine::write_back::Request;
 use cairn_host::trace;
 use tokio::runtime::Handle;
 
-use super::execute::{effect, execute};
+use super::execute::{effect, execute, is_unrepeatable};
 use crate::device::reply::Reply;
 use crate::device::request::{Header, Operation};
 use crate::device::{REQUEST_BYTES, Received};
@@ -30,6 +31,8 @@ struct Unanswered {
     result: Result<Reply, i32>,
     /// Of a request that waits for a lock: the message, with which it can be begun again, and its signal.
     lock_wait: Option<(Bytes, Arc<Signal>)>,
+    /// Keeps the result for a successor until the answer is sent.
+    _logged: Option<Request>,
 }
 
 impl Unanswered {
@@ -96,8 +99,18 @@ fn begin(
     let lock_wait = signal.clone().filter(|_| matches!(operation, Operation::SetLock { wait: true, .. }));
     let lock_wait = lock_wait.map(|signal| (Bytes::copy_from_slice(message), signal));
     mount.activity.requests(lock_wait.is_some()).fetch_add(1, Ordering::SeqCst);
-    let mut request =
-        Unanswered { mount: mount.clone(), header, since: Instant::now(), result: Err(libc::EIO), lock_wait };
+    if mount.is_in_doubt && !header.is_resent() {
+        mount.activity.has_new_requests.store(true, Ordering::Relaxed);
+    }
+    let _logged = is_unrepeatable(&operation).then(|| mount.cluster.begin_request(header.number())).flatten();
+    let mut request = Unanswered {
+        mount: mount.clone(),
+        header,
+        since: Instant::now(),
+        result: Err(libc::EIO),
+        lock_wait,
+        _logged,
+    };
     let executed = {
         let signal = signal.clone();
         async move {
@@ -105,17 +118,21 @@ fn begin(
             drop(request);
         }
     };
-    serve(runtime, cairn_engine::for_user(header.caller.uid, executed), || {
-        let Header { unique, caller, .. } = header;
-        let guard = mount.interrupts.register(unique, caller.pid, effect, signal);
-        if is_close {
-            let (interrupts, cluster) = (mount.interrupts.clone(), mount.cluster.clone());
-            let aborts =
-                async move { interrupts.wait_for_abort_of_close(unique, || cluster.silent_for()).await };
-            abort_if(mount, runtime, unique, aborts);
-        }
-        Some(guard)
-    });
+    serve(
+        runtime,
+        cairn_engine::for_user(header.caller.uid, Request::scope(header.number(), executed)),
+        || {
+            let Header { unique, caller, .. } = header;
+            let guard = mount.interrupts.register(unique, caller.pid, effect, signal);
+            if is_close {
+                let (interrupts, cluster) = (mount.interrupts.clone(), mount.cluster.clone());
+                let aborts =
+                    async move { interrupts.wait_for_abort_of_close(unique, || cluster.silent_for()).await };
+                abort_if(mount, runtime, unique, aborts);
+            }
+            Some(guard)
+        },
+    );
 }
 
 /// Handles a signal to the thread that waits for the request `unique`.

@@ -4,9 +4,9 @@
 //! `poll` itself: after the reply "not implemented", it does not send them again.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use cairn_engine::write_back::Call;
 use cairn_proto::fs::{LockKind, LockMode, LockRange};
 use cairn_proto::{Error, ErrorCode};
 
@@ -15,9 +15,9 @@ use crate::device::reply::{Listing, Opened, Reply};
 use crate::device::request::{Header, Lock, OP_NAMES, Operation};
 use crate::interrupts::{Effect, Signal};
 use crate::locks::LockOwner;
+use crate::losses::ACCEPT_LOSS;
 use crate::mount_state::MountState;
 use crate::operations::locks::LockRequest;
-use crate::succession::bars::ALL_FILES;
 
 /// Oldest minor version of the protocol whose kernels are known to keep a cached name after a failed lookup.
 const KEEPS_NAMES: u32 = 45;
@@ -55,41 +55,19 @@ pub(super) fn effect(operation: &Operation) -> Effect {
 }
 
 /// Whether an operation may have another result or effect if it has been executed before.
-fn is_unrepeatable(operation: &Operation) -> bool {
+pub(super) fn is_unrepeatable(operation: &Operation) -> bool {
     use Operation::*;
     match operation {
         Write { write, .. } => write.is_append(),
         SetXattr { flags, .. } => *flags != 0,
         Unlink { .. } | Rmdir { .. } | Rename { .. } | RemoveXattr { .. } => true,
-        _ => false,
+        _ => adds_name(operation),
     }
 }
 
-/// What a request has to do with changes that a crash can lose.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Role {
-    None,
-    /// It changes names or attributes.
-    Names,
-    Content,
-    Sync,
-    /// It may close a file, and many programs ignore its error.
-    Close,
-    /// As `Close`, and no program waits for it.
-    Background,
-}
-
-fn role(operation: &Operation) -> Role {
+fn adds_name(operation: &Operation) -> bool {
     use Operation::*;
-    match operation {
-        Write { write, .. } if !write.from_cache => Role::Content,
-        Write { .. } | Release { .. } => Role::Background,
-        Sync { .. } | SyncDir { .. } => Role::Sync,
-        Flush { .. } | SetLock { .. } => Role::Close,
-        ReleaseDir { .. } | Destroy | Unsupported(_) => Role::None,
-        _ if effect(operation) == Effect::Some => Role::Names,
-        _ => Role::None,
-    }
+    matches!(operation, Create { .. } | Mkdir { .. } | Mknod { .. } | Symlink { .. } | Link { .. })
 }
 
 /// Executes a request, and returns its reply or its error number. A request for a lock has a `signal`.
@@ -108,34 +86,18 @@ pub(super) async fn execute(
         );
         Err(libc::EIO)
     };
-    if header.is_resent() && is_unrepeatable(&operation) {
+    let is_in_doubt = header.is_resent() && mount.is_in_doubt;
+    if is_in_doubt && is_unrepeatable(&operation) && !adds_name(&operation) {
         return in_doubt();
     }
-    let (role, caller) = (role(&operation), header.caller);
-    let builds_on_changes = matches!(role, Role::Names | Role::Content | Role::Sync)
-        || matches!(operation, Operation::Open { .. } | Operation::OpenDir);
-    if builds_on_changes && let Err(error) = mount.bars.check_process(ALL_FILES, caller.pid) {
-        return Err(errno(name, header.node.inode(), &error));
+    if header.is_resent()
+        && matches!(operation, Operation::Open { .. } | Operation::Create { .. } | Operation::OpenDir)
+    {
+        Box::pin(mount.release_undelivered(header.number())).await;
     }
-    let has_lost_changes =
-        matches!(role, Role::Names | Role::Content | Role::Sync) && mount.take_loss_of(caller);
-    if has_lost_changes && role != Role::Sync {
-        tracing::warn!(
-            caller.pid,
-            "{name} fails: earlier changes of this program may be lost with a crash of the mount's process"
-        );
-        return Err(libc::EIO);
-    }
-    let before = matches!(role, Role::Names | Role::Close | Role::Background)
-        .then(|| mount.cluster.delegated_changes().0);
-    let replied = reply(mount, header, operation, signal).await;
-    if let Some(before) = before {
-        mount.note_changed_names((role != Role::Background).then_some(caller), before);
-    }
-    let error = match replied {
-        Ok(_) if has_lost_changes => return Err(libc::EIO),
+    let error = match reply(mount, header, operation, signal).await {
         // The name may be the one that this request has made, or another client's.
-        Err(Failure::Error(error)) if header.is_resent() && error.code == ErrorCode::Exists => {
+        Err(Failure::Error(error)) if is_in_doubt && error.code == ErrorCode::Exists => {
             return in_doubt();
         }
         Ok(reply) => return Ok(reply),
@@ -146,10 +108,6 @@ pub(super) async fn execute(
         mount.dentries.contest(header.node);
     }
     match errno(name, header.node.inode(), &error) {
-        // The name may be one that this program has made, and a crash has lost.
-        libc::ENOENT if is_lookup && mount.bars.check_process(ALL_FILES, caller.pid).is_err() => {
-            Err(libc::EIO)
-        }
         // After any other error, such a kernel takes the name to be gone, and unmounts what is mounted below it.
         libc::ETIMEDOUT | libc::EIO if is_lookup && mount.kernel_minor < KEEPS_NAMES => Err(libc::EINTR),
         errno => Err(errno),
@@ -181,23 +139,20 @@ async fn reply(
             // The kernel would end reads at an older size without asking. `fstat` names no handle.
             match handle.and_then(|handle| mount.files.get(handle)) {
                 Some(handle) => handle.check_usable()?,
-                None => mount.check_not_barred(caller, inode).await?,
+                None => _ = mount.check_loss(inode, Call::Stat).await?,
             }
             Reply::Attr(stat, ttl)
         }
         SetAttr { handle, change } => {
             let handle = handle.and_then(|handle| mount.files.get(handle));
-            match &handle {
-                Some(handle) => handle.check_usable()?,
-                None => mount.check_not_barred(caller, inode).await?,
-            }
-            let before = change.size.map(|_| mount.cluster.delegated_changes().0);
-            let changed = mount.setattr(caller, inode, handle.as_deref(), change).await;
-            handle.inspect(|handle| handle.note_change(caller));
-            if before.is_some_and(|before| before != mount.cluster.delegated_changes().0) {
-                mount.note_unsynced_file(inode);
-            }
-            let (stat, ttl) = changed?;
+            let ended = match (&handle, change.size) {
+                (Some(handle), _) => handle.check_usable().map(|()| None)?,
+                (None, Some(0)) => mount.check_loss(inode, Call::Reset).await?,
+                (None, Some(_)) => mount.check_loss(inode, Call::Open).await?,
+                (None, None) => mount.check_loss(inode, Call::Stat).await?,
+            };
+            let (stat, ttl) = mount.setattr(caller, inode, handle.as_deref(), change).await?;
+            mount.end_loss(inode, ended);
             Reply::Attr(stat, ttl)
         }
         ReadLink => Reply::Data(mount.readlink(inode).await?),
@@ -225,7 +180,7 @@ async fn reply(
         }
         Flush { handle, owner } => {
             let closed = file(handle)?;
-            closed.was_closed.store(true, Ordering::Release);
+            mount.note_close(&closed);
             let flushed = mount.flush(&closed).await;
             // After the flush, so that the next holder of the lock sees the data written under it.
             mount.unlock_process(inode, owner).await;
@@ -253,16 +208,13 @@ async fn reply(
             listing.finish()
         }
         // Only for delegated directories: other changes of names are in a majority's log when acknowledged.
-        SyncDir { handle } => {
-            directory(handle)?.sync().await?;
-            mount.settle_names();
-            Reply::Empty
-        }
+        SyncDir { handle } => done(directory(handle)?.sync().await?),
         ReleaseDir { handle } => {
             mount.releasedir(handle);
             Reply::Empty
         }
         StatFs => Reply::Space(mount.statfs(inode).await?),
+        SetXattr { name, .. } if name == ACCEPT_LOSS => done(mount.accept_loss(caller, inode).await?),
         SetXattr { flags, name, value } => done(mount.setxattr(caller, inode, name, value, flags).await?),
         GetXattr { size, name } => value(mount.getxattr(caller, inode, name).await?, size)?,
         ListXattr { size } => value(mount.listxattr(caller, inode).await?, size)?,
@@ -284,10 +236,7 @@ async fn reply(
             is_granted.then_some(Reply::Empty).ok_or(Failure::Errno(libc::EAGAIN))?
         }
         Fallocate { handle, offset, length, mode } => {
-            let handle = usable(handle)?;
-            let allocated = mount.fallocate(caller, &handle, offset, length, mode).await;
-            handle.note_change(caller);
-            done(allocated?)
+            done(mount.fallocate(caller, &*usable(handle)?, offset, length, mode).await?)
         }
         Seek { handle, offset, whence } => {
             let offset = u64::try_from(offset).map_err(|_| Failure::Errno(libc::ENXIO))?;
@@ -296,9 +245,7 @@ async fn reply(
         }
         CopyRange { from, to, length } => {
             let (source, target) = (usable(from.0)?, usable(to.0)?);
-            let copied = mount.copy_file_range(caller, (&source, from.1), (&target, to.1), length).await;
-            target.note_change(caller);
-            Reply::Size(copied?)
+            Reply::Size(mount.copy_file_range(caller, (&source, from.1), (&target, to.1), length).await?)
         }
         Destroy => Reply::Empty,
         Unsupported(errno) => return Err(Failure::Errno(errno)),

@@ -2,6 +2,7 @@
 //! (`docs/formats/ledger.md`).
 
 use bytes::Bytes;
+use cairn_engine::write_back::Cause;
 use cairn_proto::fs::{self, LockRange};
 use prost::Message;
 
@@ -16,18 +17,16 @@ pub(crate) const FCNTL_LOCKS: u64 = 5;
 pub(crate) const FLOCK_LOCKS: u64 = 6;
 /// By its node, with the number of the kernel's references.
 pub(crate) const ALIAS: u64 = 7;
-/// Whether changes of names or of closed files would be lost with the process.
-pub(crate) const UNSYNCED_NAMES: u64 = 8;
+/// Whether a loss of delegated changes is still to be reported. Version 0.2.0 also sets it while such changes are pending.
+pub(crate) const LOST_NAMES: u64 = 8;
 pub(crate) const LEFT: u64 = 9;
 pub(crate) const UNREPORTED_LOSS: u64 = 10;
-/// By the ids of a process (in version 0.2.0, a thread) and its user: it has made delegated changes that may not be applied.
+/// Written by version 0.2.0 only, for threads with pending changes.
 pub(crate) const UNSYNCED_THREAD: u64 = 11;
-/// By inode: a change of its content may not be applied, and no handle is marked for it.
-pub(crate) const UNSYNCED_FILE: u64 = 12;
-/// By inode and process ([`super::bars`]).
-pub(crate) const BAR: u64 = 13;
-/// By the number of the successor ([`super::incomplete`]).
-pub(crate) const INCOMPLETE: u64 = 14;
+/// By inode.
+pub(crate) const LOSS: u64 = 12;
+/// It is not known whether the requests that the kernel repeats were executed.
+pub(crate) const IN_DOUBT: u64 = 13;
 
 /// What was fixed when the kernel mounted.
 #[derive(Clone, PartialEq, Message)]
@@ -57,9 +56,12 @@ pub(crate) struct MountEntry {
     /// The numbers of the file system, as `0:52`; empty if they are not known.
     #[prost(string, tag = "10")]
     pub device_number: String,
-    /// The latest process writes [`UNSYNCED_FILE`]. One of version 0.2.0 does not, and drops this field.
+    /// The latest process writes [`LOSS`]. One of version 0.2.0 does not, and drops this field and the next.
     #[prost(bool, tag = "11")]
-    pub marks_closed_files: bool,
+    pub keeps_losses: bool,
+    /// The size of the replay log; 0: there is none.
+    #[prost(uint64, tag = "12")]
+    pub replay_bytes: u64,
 }
 
 /// The sessions that may still exist, the oldest first.
@@ -77,7 +79,7 @@ pub(crate) struct FileEntry {
     /// Those of `open`.
     #[prost(int32, tag = "2")]
     pub flags: i32,
-    /// Writes would be lost with the process, or are lost and not reported yet.
+    /// Set by version 0.2.0: writes would be lost with the process, or are lost and not reported yet.
     #[prost(bool, tag = "3")]
     pub is_unsynced: bool,
     /// Locks that were taken through it are lost.
@@ -86,51 +88,30 @@ pub(crate) struct FileEntry {
     /// Its next sync has to report that changes of names are lost.
     #[prost(bool, tag = "5")]
     pub has_lost_names: bool,
-    /// Writes are lost: the file cannot be used until this handle is closed.
+    /// Writes are lost. This field and the next are shared with version 0.2.0, which knows no [`LOSS`].
     #[prost(bool, tag = "6")]
     pub has_lost_writes: bool,
     /// A quota is why writes are lost. It counts only beside a [`LeftEntry`].
     #[prost(bool, tag = "7")]
     pub is_over_quota: bool,
-    /// It was open at a crash that may have lost something.
+    /// It was open at a crash whose changes could not be replayed.
     #[prost(bool, tag = "8")]
     pub is_revoked: bool,
-    /// The process whose change has set `is_unsynced`; 0 if it is not known.
-    #[prost(uint32, tag = "9")]
-    pub writer: u32,
-    /// The process that has opened it for reading and writing, and may have mapped it; 0 if it is not known.
-    #[prost(uint32, tag = "10")]
-    pub opener: u32,
-    /// It was open when another file lost writes, which stays barred until it is closed.
-    #[prost(bool, tag = "11")]
-    pub has_outlived_loss: bool,
+    /// The request that has opened it.
+    #[prost(uint64, tag = "9")]
+    pub request: u64,
+    /// A size that the kernel's was not below, a moment ago.
+    #[prost(uint64, tag = "10")]
+    pub kernel_size: u64,
 }
 
-impl FileEntry {
-    /// Whether its program may rely on lost writes, so that their files stay barred.
-    pub(crate) fn keeps_bars(&self) -> bool {
-        self.is_revoked || self.has_outlived_loss
-    }
-
-    /// Whether the handle allows a shared mapping that changes the file.
-    pub(crate) fn is_read_write(&self) -> bool {
-        self.flags & libc::O_ACCMODE == libc::O_RDWR
-    }
-}
-
-/// What one crash may have left incomplete.
+/// The loss of changes of a file or directory.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct IncompleteEntry {
-    /// The start of the successor, in nanoseconds since 1970.
-    #[prost(uint64, tag = "1")]
-    pub started_ns: u64,
-    #[prost(uint64, repeated, tag = "2")]
-    pub files: Vec<u64>,
-    #[prost(bool, tag = "3")]
-    pub has_lost_names: bool,
-    /// The users in other PID namespaces whose changes may be lost.
-    #[prost(uint32, repeated, tag = "4")]
-    pub users: Vec<u32>,
+pub(crate) struct LossEntry {
+    #[prost(enumeration = "Cause", tag = "1")]
+    pub cause: i32,
+    #[prost(message, required, tag = "2")]
+    pub error: fs::Error,
 }
 
 /// An open directory, with the names of the latest reply: the kernel goes on anywhere in them.
@@ -149,6 +130,9 @@ pub(crate) struct DirectoryEntry {
     /// As for a file.
     #[prost(bool, tag = "5")]
     pub is_revoked: bool,
+    /// As for a file.
+    #[prost(uint64, tag = "9")]
+    pub request: u64,
 }
 
 /// The locks of one owner on one file. Without ranges: its first request is under way.

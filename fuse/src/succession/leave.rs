@@ -2,7 +2,7 @@
 //! committed. Meanwhile, further requests wait in the kernel.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +30,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 pub(crate) struct Activity {
     /// Number of requests that have begun and are not answered: those that do not wait for a lock, and those that do.
     requests: [AtomicUsize; 2],
+    /// A request has come that no predecessor had read.
+    pub has_new_requests: AtomicBool,
     /// The requests for locks that the successor is to answer. `None`: the process is not leaving.
     passed_on: Mutex<Option<Vec<Bytes>>>,
     /// Held for reading during a notification in which the kernel may wait for requests.
@@ -137,14 +139,14 @@ impl MountState {
         if leaving.notifying.is_none() || self.has_expired_pages() || !self.cluster.is_flushed() {
             return Ok(None);
         }
-        // What stays marked is lost already, and the successor reports it in this process's place.
+        // For a successor of version 0.2.0.
         for handle in &self.files.all() {
-            self.keep_failed_write_back(handle);
-            let is_over_quota =
-                handle.file.loss_since_open().is_some_and(|loss| loss.code == ErrorCode::QuotaExceeded);
-            handle.entry.update(|entry| entry.is_over_quota = is_over_quota);
+            let code = handle.lost_writes().map(|error| error.code);
+            handle.entry.update(|entry| {
+                (entry.has_lost_writes, entry.is_over_quota) =
+                    (code.is_some(), code == Some(ErrorCode::QuotaExceeded))
+            });
         }
-        self.unsynced_names.set();
         self.update_ledger();
         self.ledger.put(
             [LEFT, 0, 0],

@@ -1,12 +1,13 @@
 //! A map in a file in memory, which is whole at whatever moment its process is killed.
 //!
 //! The file begins with the offset of the first change that counts. Each change is appended with its length and a checksum;
-//! one that is cut short is the end. When most changes are outdated, the entries are appended once more, the offset moves to
-//! them, and the memory before it is freed.
+//! one that is cut short is the end. When most changes are outdated, the entries are written once more, before the others if
+//! there is room, and the offset moves to them. A range between the header and the changes is reserved for the replay log.
 
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -20,6 +21,12 @@ use prost::Message;
 
 /// Beginning of the file. The last byte is the version of the format (`docs/formats/ledger.md`).
 const MAGIC: [u8; 8] = *b"cairnml\x01";
+/// The version while the reserved range is in use. A successor that knows only the first would lose its content unnoticed.
+const WITH_RESERVED: u8 = 2;
+/// Offset of the reserved range.
+pub(super) const RESERVED_AT: u64 = 4096;
+/// Bytes that no reader takes for a change.
+const END_MARK: [u8; 8] = [0; 8];
 /// Size of the magic number and the offset.
 const HEADER_BYTES: u64 = 16;
 /// Size of a change without its value: length, checksum, key, and whether it has a value.
@@ -41,6 +48,8 @@ struct State {
     entries: HashMap<Key, Vec<u8>>,
     /// Size of the entries as changes.
     live_bytes: u64,
+    /// The first offset that changes may have.
+    floor: u64,
     start: u64,
     end: u64,
     /// The file is left as it is: a successor has it, or it could not be written.
@@ -65,12 +74,13 @@ impl Ledger {
         let (mut header, size) = ([0; HEADER_BYTES as usize], file.metadata()?.len());
         let is_read = file.read_exact_at(&mut header, 0).is_ok();
         let start = (&header[8..]).get_u64_le();
-        if !is_read || header[..8] != MAGIC || !(HEADER_BYTES..=size).contains(&start) {
+        let is_known = header[..7] == MAGIC[..7] && (MAGIC[7]..=WITH_RESERVED).contains(&header[7]);
+        if !is_read || !is_known || !(HEADER_BYTES..=size).contains(&start) {
             return Err(io::Error::other("its ledger is incomplete, or of a later version"));
         }
         let mut bytes = vec![0; (size - start) as usize];
         file.read_exact_at(&mut bytes, start)?;
-        let (mut state, mut rest) = (State { start, ..State::default() }, &bytes[..]);
+        let (mut state, mut rest) = (State { floor: start, start, ..State::default() }, &bytes[..]);
         while let Some((key, value)) = next_change(&mut rest) {
             state.apply(key, value.map(<[u8]>::to_vec));
         }
@@ -82,6 +92,30 @@ impl Ledger {
     /// Returns the file, for a keeper or a successor.
     pub(crate) fn file(&self) -> BorrowedFd<'_> {
         self.file.as_fd()
+    }
+
+    /// Reserves so many bytes at [`RESERVED_AT`], and fills them with zeros.
+    pub(super) fn reserve(&self, bytes: u64) -> io::Result<()> {
+        let mut state = self.state.lock();
+        if state.is_frozen {
+            return Err(io::Error::other("the ledger could not be written"));
+        }
+        state.floor = RESERVED_AT + bytes;
+        self.set_version(WITH_RESERVED)
+            .and_then(|()| self.compact(&mut state))
+            .inspect_err(|error| self.give_up(&mut state, error))?;
+        punch(&self.file, RESERVED_AT..state.floor)
+    }
+
+    /// Goes on with a range that is reserved. False: it is not.
+    pub(super) fn keep_reserved(&self, bytes: u64) -> bool {
+        let (mut state, end) = (self.state.lock(), RESERVED_AT.saturating_add(bytes));
+        state.floor = state.floor.min(end);
+        state.floor == end
+    }
+
+    fn set_version(&self, version: u8) -> io::Result<()> {
+        self.file.write_all_at(&[version], 7)
     }
 
     /// Returns the entries of one kind, in the order of their keys.
@@ -109,7 +143,12 @@ impl Ledger {
     pub(crate) fn set_frozen(&self, is_frozen: bool) {
         let mut state = self.state.lock();
         state.is_frozen = is_frozen;
-        if !is_frozen && let Err(error) = self.compact(&mut state) {
+        // A process that leaves has nothing in the reserved range, so any version may follow it.
+        let changed = match is_frozen {
+            true => self.set_version(MAGIC[7]),
+            false => self.set_version(WITH_RESERVED).and_then(|()| self.compact(&mut state)),
+        };
+        if let Err(error) = changed {
             self.give_up(&mut state, &error);
         }
     }
@@ -147,13 +186,20 @@ impl Ledger {
     fn compact(&self, state: &mut State) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(state.live_bytes as usize);
         state.entries.iter().for_each(|(key, value)| put_change(&mut bytes, *key, Some(value)));
-        self.file.write_all_at(&bytes, state.end)?;
+        bytes.extend(END_MARK);
+        // The file's length must not grow for ever: it counts for `ulimit -f`.
+        let start = if state.floor + bytes.len() as u64 <= state.start {
+            state.floor
+        } else {
+            state.end.max(state.floor)
+        };
+        self.file.write_all_at(&bytes, start)?;
         // Within one page, so it is written whole or not at all.
-        self.file.write_all_at(&state.end.to_le_bytes(), MAGIC.len() as u64)?;
-        (state.start, state.end) = (state.end, state.end + bytes.len() as u64);
-        let punch = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+        self.file.write_all_at(&start.to_le_bytes(), MAGIC.len() as u64)?;
+        (state.start, state.end) = (start, start + state.live_bytes);
+        self.file.set_len(state.end)?;
         // Only memory depends on it.
-        let _ = fallocate(&self.file, punch, HEADER_BYTES as i64, (state.start - HEADER_BYTES) as i64);
+        let _ = punch(&self.file, state.floor..start);
         Ok(())
     }
 
@@ -161,7 +207,7 @@ impl Ledger {
     fn give_up(&self, state: &mut State, error: &io::Error) {
         tracing::error!(%error, "ledger not written: the mount will not outlive this process; mount it again");
         state.is_frozen = true;
-        let _ = self.file.set_len(0);
+        let _ = self.set_version(0);
     }
 }
 
@@ -175,6 +221,12 @@ impl State {
         };
         self.live_bytes -= old.as_ref().map_or(0, size);
     }
+}
+
+/// Frees the memory of a range, which then reads as zeros.
+pub(super) fn punch(file: &File, range: Range<u64>) -> io::Result<()> {
+    let mode = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+    Ok(fallocate(file, mode, range.start as i64, (range.end - range.start) as i64)?)
 }
 
 fn put_change(bytes: &mut Vec<u8>, key: Key, value: Option<&[u8]>) {
@@ -276,16 +328,31 @@ mod tests {
     }
 
     #[test]
-    fn its_memory_follows_its_entries_and_not_their_changes() {
+    fn its_length_and_memory_follow_its_entries_and_not_their_changes() {
         let ledger = Arc::new(Ledger::create().unwrap());
         let stays = Recorded::new(&ledger, [2, 0, 0], 0_u64);
         for number in 1..=30_000 {
             drop(Recorded::new(&ledger, [2, number, 0], number));
             stays.update(|value| *value = number);
         }
-        assert!(ledger.state.lock().end > 10 * SLACK_BYTES);
+        assert!(ledger.file.metadata().unwrap().len() < 3 * SLACK_BYTES);
         assert!(ledger.file.metadata().unwrap().blocks() * 512 < 2 * SLACK_BYTES + (2 << 20));
         assert_eq!(reopened(&ledger).all::<u64>(2).unwrap(), [([2, 0, 0], 30_000)]);
+    }
+
+    #[test]
+    fn a_reserved_range_outlasts_compactions_and_successors() {
+        let (first, bytes) = (Ledger::create().unwrap(), 1 << 20);
+        first.put([1, 0, 0], &"x".repeat(10_000));
+        first.reserve(bytes).unwrap();
+        first.file.write_all_at(&[7], RESERVED_AT + bytes - 1).unwrap();
+        let second = reopened(&first);
+        assert!(!second.keep_reserved(bytes + 1) && second.keep_reserved(bytes));
+        (0..100).for_each(|length| second.put([1, 0, 0], &"y".repeat(20_000 + length)));
+        let mut reserved = vec![1; bytes as usize];
+        second.file.read_exact_at(&mut reserved, RESERVED_AT).unwrap();
+        assert!(reserved.pop() == Some(7) && reserved.iter().all(|&byte| byte == 0));
+        assert_eq!(reopened(&second).all::<String>(1).unwrap()[0].1.len(), 20_099);
     }
 
     #[test]
@@ -303,7 +370,7 @@ mod tests {
     #[test]
     fn a_ledger_of_another_version_or_one_that_was_given_up_is_refused() {
         let ledger = Ledger::create().unwrap();
-        ledger.file.write_all_at(&[2], 7).unwrap();
+        ledger.file.write_all_at(&[3], 7).unwrap();
         assert!(Ledger::open(ledger.file.try_clone().unwrap()).is_err());
         let ledger = Ledger::create().unwrap();
         ledger.give_up(&mut ledger.state.lock(), &io::Error::other("on purpose"));

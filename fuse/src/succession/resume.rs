@@ -7,27 +7,25 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::SystemTime;
 
 use bytes::Bytes;
-use cairn_engine::{Cluster, Handle};
+use cairn_engine::write_back::{Cause, Loss, ReplayLog, UNKNOWN_FILES};
+use cairn_engine::{Cluster, Handle, Replay, Succession};
 use cairn_host::sd_notify::Stored;
 use cairn_proto::{Error, ErrorCode, Result};
 use futures::{StreamExt, TryStreamExt};
 
 use super::KEPT_FILES;
-use super::bars::process_of;
-use super::damage::Damage;
 use super::entries::{
-    self, DirectoryEntry, FileEntry, IncompleteEntry, LeftEntry, LocksEntry, MountEntry, SessionsEntry,
+    self, DirectoryEntry, FileEntry, LeftEntry, LocksEntry, LossEntry, MountEntry, SessionsEntry,
     UnreportedLossEntry,
 };
-use super::incomplete::Incomplete;
 use super::ledger::{Key, Ledger, Recorded};
-use super::unsynced::lost;
+use super::replay_memory::{new_log, open_log};
 use crate::device::attach::fixed_options;
 use crate::device::{Device, Node};
 use crate::locks::LockOwner;
+use crate::losses::{keep_in_ledger, lost};
 use crate::mount::{MountHandle, start};
 use crate::mount_state::MountState;
 use crate::options::MountOptions;
@@ -45,17 +43,20 @@ pub struct Inheritance {
     locks: Vec<(Key, LocksEntry)>,
     aliases: Vec<(Key, u64)>,
     sessions: Vec<u64>,
-    damage: Damage,
-    bars: Vec<(Key, bool)>,
-    incomplete: Vec<(Key, IncompleteEntry)>,
+    /// `None` also if the process has left in good order.
+    log: Option<Arc<ReplayLog>>,
+    losses: Vec<(Key, LossEntry)>,
+    has_lost_names: bool,
+    /// A replay before the last crash has left requests in doubt.
+    is_in_doubt: bool,
     unreported_loss: Option<Error>,
-    received: SystemTime,
     /// `None`: the process has crashed.
     left: Option<LeftEntry>,
 }
 
 /// What the cluster has passed to the successor.
 pub struct Claim {
+    replay: Replay,
     session: u64,
     /// The sessions whose locks it has now.
     inherited: Vec<u64>,
@@ -90,9 +91,18 @@ impl Inheritance {
         let locks: Vec<(Key, LocksEntry)> =
             [ledger.all(entries::FCNTL_LOCKS)?, ledger.all(entries::FLOCK_LOCKS)?].concat();
         let recorded: SessionsEntry = only(ledger.all(entries::SESSIONS)?).unwrap_or_default();
-        // A new session is recorded a moment after its first locks.
-        let sessions: BTreeSet<u64> =
-            locks.iter().map(|(_, held)| held.session).chain(recorded.sessions).collect();
+        let left: Option<LeftEntry> = only(ledger.all(entries::LEFT)?);
+        let log = (left.is_none() && mount.replay_bytes > 0)
+            .then(|| open_log(&ledger, mount.replay_bytes))
+            .transpose()?;
+        // A new session is recorded a moment after its first locks and changes.
+        let sessions: BTreeSet<u64> = locks
+            .iter()
+            .map(|(_, held)| held.session)
+            .chain(recorded.sessions)
+            .chain(log.as_ref().and_then(|log| log.session()))
+            .collect();
+        ledger.all::<bool>(entries::UNSYNCED_THREAD)?.into_iter().for_each(|(key, _)| ledger.remove(key));
         let loss: UnreportedLossEntry = only(ledger.all(entries::UNREPORTED_LOSS)?).unwrap_or_default();
         Ok(Inheritance {
             device: Device::new(device, mount.root),
@@ -100,14 +110,14 @@ impl Inheritance {
             directories: ledger.all(entries::DIRECTORY)?,
             aliases: ledger.all(entries::ALIAS)?,
             sessions: sessions.into_iter().collect(),
-            damage: Damage::read(&ledger, &mount)?,
             unreported_loss: loss
                 .is_lost
                 .then(|| loss.cause.map_or_else(|| lost("writes to a closed file"), Into::into)),
-            bars: ledger.all(entries::BAR)?,
-            incomplete: ledger.all(entries::INCOMPLETE)?,
-            received: SystemTime::now(),
-            left: only(ledger.all(entries::LEFT)?),
+            losses: ledger.all(entries::LOSS)?,
+            has_lost_names: only(ledger.all(entries::LOST_NAMES)?).unwrap_or_default(),
+            is_in_doubt: left.is_none() && only(ledger.all(entries::IN_DOUBT)?).unwrap_or_default(),
+            left,
+            log,
             locks,
             mount,
             ledger,
@@ -140,7 +150,8 @@ impl Inheritance {
         options.allow_other = self.mount.allow_other;
     }
 
-    /// Ends the sessions of the predecessors, and takes over their open files and locks. May be repeated after an error.
+    /// Replays the changes of the predecessors, ends their sessions, and takes over their open files and locks. May be
+    /// repeated after an error.
     pub async fn claim(&self, cluster: &Cluster) -> Result<Claim> {
         let (own, other) = (&self.mount.cluster_id, cluster.cluster_id());
         if *own != other {
@@ -155,8 +166,14 @@ impl Inheritance {
         let mut sessions: Vec<u64> = self.sessions.iter().copied().chain([session]).collect();
         self.ledger.put([entries::SESSIONS, 0, 0], &SessionsEntry { sessions: sessions.clone() });
         sessions.pop();
+        self.restore_losses(cluster);
+        let replay = self.replay(cluster, &succession).await?;
         let inherited = succession.take_over(session, &sessions).await?;
-        if self.damage.has_lost_names {
+        if let Replay::Failed(error) = &replay {
+            succession.extend_losses().await?;
+            cluster.inherit_loss_of_closed_file(error.clone());
+        }
+        if self.has_lost_names {
             cluster.inherit_loss(lost("changes of names or of closed files"));
         }
         if let Some(loss) = &self.unreported_loss {
@@ -178,64 +195,79 @@ impl Inheritance {
         };
         let opened = futures::stream::iter(self.files.clone()).map(open).buffer_unordered(OPENS_AT_ONCE);
         let files: Vec<_> = opened.try_collect().await?;
-        Ok(Claim { session, inherited, files: files.into_iter().flatten().collect() })
+        Ok(Claim { replay, session, inherited, files: files.into_iter().flatten().collect() })
+    }
+
+    fn restore_losses(&self, cluster: &Cluster) {
+        keep_in_ledger(cluster, &self.ledger);
+        for (key, entry) in &self.losses {
+            cluster.add_loss(key[1], Loss { cause: entry.cause(), error: entry.error.clone().into() });
+        }
+        // Version 0.2.0 only marks the handles.
+        for (_, file) in self.files.iter().filter(|(_, file)| file.is_unsynced || file.has_lost_writes) {
+            let error = match file.is_over_quota && self.left.is_some() {
+                true => ErrorCode::QuotaExceeded.because("writes before a restart of the mount"),
+                false => lost("writes"),
+            };
+            cluster.add_loss(file.inode, error.into());
+        }
+    }
+
+    async fn replay(&self, cluster: &Cluster, succession: &Succession) -> Result<Replay> {
+        match &self.log {
+            _ if self.left.is_some() => Ok(Replay::Complete),
+            Some(log) => succession.replay(log).await,
+            // The marks of version 0.2.0 say whether anything was pending, and name the files only while they are open.
+            None if self.mount.keeps_losses || self.has_lost_names => {
+                cluster.add_loss(UNKNOWN_FILES, Loss { cause: Cause::Crash, error: lost("changes") });
+                Ok(Replay::Failed(lost("changes")))
+            }
+            None if self.files.iter().any(|(_, file)| file.is_unsynced) => Ok(Replay::Failed(lost("writes"))),
+            None => Ok(Replay::InDoubt),
+        }
+    }
+
+    /// Records the consequences of a replay in the ledger, before the log that shows them goes: this process may end, too.
+    fn conclude(&mut self, replay: &Replay) {
+        let open_files = self.files.len();
+        match replay {
+            Replay::Failed(error) => tracing::error!(
+            open_files,
+            %error,
+            "mount resumed after a crash: changes could not be replayed, and all open files fail; restart the programs that use the mount"
+            ),
+            _ if self.left.is_none() => {
+                tracing::error!(open_files, "mount resumed after a crash: nothing is lost")
+            }
+            _ => {}
+        }
+        self.is_in_doubt |= *replay != Replay::Complete;
+        self.ledger.put([entries::IN_DOUBT, 0, 0], &self.is_in_doubt);
+        let revokes = matches!(replay, Replay::Failed(_));
+        for (key, entry) in &mut self.files {
+            entry.is_revoked |= revokes;
+            self.ledger.put(*key, &*entry);
+            entry.is_unsynced = false;
+        }
+        for (key, entry) in &mut self.directories {
+            entry.is_revoked |= revokes;
+            self.ledger.put(*key, &*entry);
+        }
     }
 
     /// Serves the mount. Requests that have to wait run on the caller's runtime, which must live as long as the mount.
     pub fn resume(mut self, cluster: Cluster, options: MountOptions, claim: Claim) -> Result<MountHandle> {
-        self.mount.successors += 1;
+        let Claim { replay, session, inherited, files } = claim;
+        self.conclude(&replay);
+        (self.mount.successors, self.mount.keeps_losses) = (self.mount.successors + 1, true);
         self.ledger.put([entries::MOUNT, 0, 0], &self.mount);
-        let Claim { session, inherited, files } = claim;
-        let (damage, has_crashed) = (self.damage, self.left.is_none());
-        let has_lost_names = damage.has_lost_names;
+        let log = self.log.filter(|_| replay == Replay::Complete);
+        if let Some(log) = log.or_else(|| new_log(&self.ledger, &mut self.mount)) {
+            cluster.log_to(log);
+        }
         let mount =
-            MountState::new(cluster, options, (self.device, &self.mount), self.ledger, has_lost_names);
-        self.bars.iter().for_each(|([_, inode, process], _)| mount.bars.add(*inode, *process as u32));
-        // All consequences of a loss are in the ledger before its marks go: this process may end, too.
-        let revokes = has_crashed && !damage.is_empty();
-        if revokes {
-            damage.bars(process_of).into_iter().for_each(|(inode, process)| mount.bars.add(inode, process));
-            mount.cluster.inherit_loss_of_closed_file(lost("changes"));
-            mount.note_unreported_loss();
-            tracing::error!(
-                open_files = self.files.len(),
-                unsynced = damage.files.len(),
-                unsynced_names = has_lost_names,
-                "mount resumed after a crash: changes that were not synced may be lost, and all open files fail; restart \
-                 the programs that use the mount"
-            );
-        } else if has_crashed {
-            tracing::error!(open_files = self.files.len(), "mount resumed after a crash: nothing is lost");
-        }
-        for (key, entry) in &mut self.files {
-            entry.is_revoked |= revokes;
-            entry.has_lost_names |= has_lost_names;
-            // After a crash, the mark is that of an earlier restart.
-            entry.is_over_quota &= !has_crashed;
-            mount.ledger.put(*key, &*entry);
-        }
-        for (key, entry) in &mut self.directories {
-            entry.is_revoked |= revokes;
-            entry.has_lost_names |= has_lost_names;
-            mount.ledger.put(*key, &*entry);
-        }
-        let mut incomplete = if has_crashed { damage.files } else { BTreeSet::new() };
-        let lossy = self.files.iter().filter(|(_, file)| file.is_unsynced || file.has_lost_writes);
-        incomplete.extend(lossy.map(|(_, file)| file.inode));
-        mount.restore_files(&self.files, files, &incomplete);
-        let mapped = self.files.iter().filter(|(_, file)| revokes && file.is_read_write());
-        incomplete.extend(mapped.map(|(_, file)| file.inode));
-        let entry = IncompleteEntry {
-            started_ns: self.received.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos()
-                as u64,
-            files: incomplete.into_iter().collect(),
-            has_lost_names: has_lost_names && has_crashed,
-            users: damage.users.into_iter().collect(),
-        };
-        self.incomplete.push(([entries::INCOMPLETE, self.mount.successors, 0], entry));
-        let _ = mount.incomplete.set(Incomplete::keep(&mount.ledger, self.incomplete));
-        damage.marks.iter().for_each(|key| mount.ledger.remove(*key));
-        mount.ledger.put([entries::MOUNT, 0, 0], &MountEntry { marks_closed_files: true, ..self.mount });
+            MountState::new(cluster, options, (self.device, &self.mount), self.ledger, self.is_in_doubt);
+        mount.restore_files(&self.files, files);
         for (key, entry) in self.directories {
             mount.directories.insert_as(key[1], mount.directory_handle(key[1], entry));
         }
@@ -275,34 +307,33 @@ impl Inheritance {
 }
 
 impl MountState {
-    /// Puts the open files back under their handles. `damaged`: the inodes that may have lost writes.
-    fn restore_files(
-        &self,
-        entries: &[(Key, FileEntry)],
-        mut opened: BTreeMap<u64, Handle>,
-        damaged: &BTreeSet<u64>,
-    ) {
-        let over_quota: BTreeSet<u64> =
-            entries.iter().filter(|(_, file)| file.is_over_quota).map(|(_, file)| file.inode).collect();
+    /// Closes what a predecessor has opened for a request that is repeated: the kernel has not got that handle.
+    pub(crate) async fn release_undelivered(self: &Arc<MountState>, request: u64) {
+        if let Some(number) = self.files.find(|handle| handle.entry.get().request == request) {
+            self.release(number).await;
+        }
+        if let Some(number) = self.directories.find(|handle| handle.entry.get().request == request) {
+            self.releasedir(number);
+        }
+    }
+
+    /// Puts the open files back under their handles.
+    fn restore_files(&self, entries: &[(Key, FileEntry)], mut opened: BTreeMap<u64, Handle>) {
         for &(key, entry) in entries {
-            // The kernel may have changed pages of a mapping, which a revoked handle does not take.
-            let loses_pages = entry.is_revoked && entry.is_read_write();
-            let entry = FileEntry { has_lost_writes: loses_pages || damaged.contains(&entry.inode), ..entry };
             let Some(file) = opened.remove(&key[1]) else {
                 self.gone_files.insert_as(key[1], Recorded::new(&self.ledger, key, entry));
                 continue;
             };
-            if over_quota.contains(&entry.inode) {
-                file.record_loss(ErrorCode::QuotaExceeded.because("writes before a restart of the mount"));
-            } else if entry.has_lost_writes {
-                file.record_loss(lost("writes"));
-            }
-            // The kernel has a size of its own, which a byte stored at the end must not overwrite: it may be mapped.
-            let attr = file.attr();
-            self.kernel_cache.resized(entry.inode, |_| attr.size);
+            // Not the cluster's size, which others may have raised. Nor zero: the byte that raises a size must not be stored over
+            // one that is mapped.
+            self.kernel_cache.resized(entry.inode, |size| size.max(entry.kernel_size));
             self.invalidate_attributes(entry.inode, 0);
             let handle = self.file_handle(key[1], file, entry);
-            handle.was_closed.store(true, Ordering::Release);
+            if let Some(error) = handle.lost_writes() {
+                // For the unmount, unless a descriptor reports it.
+                handle.file.record_loss(error);
+            }
+            self.note_close(&handle);
             self.files.insert_as(key[1], handle);
         }
     }

@@ -300,6 +300,13 @@ impl Site for Cluster {
         sys::signal(self.mounts[mount.0].child.id(), libc::SIGCONT);
     }
 
+    fn accept_losses(&mut self, mount: Mount) {
+        let point = &self.mounts[mount.0].point;
+        // By a mutation, the mount learns that its session has expired.
+        let _ = sys::set_xattr(point, "user.woken", b"");
+        wait_until(|| sys::set_xattr(point, "user.cairn.accept_loss", b"").is_ok());
+    }
+
     fn kill(&mut self, mount: Mount) {
         let mount = &mut self.mounts[mount.0];
         mount.finish_interruption();

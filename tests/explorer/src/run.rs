@@ -289,6 +289,7 @@ impl Run<'_> {
         if !self.workers.end(self.patience, |actor| actor.mount == mount) {
             return Err(Finding::new("hang", "wake", "a thread of the woken mount cannot close its files"));
         }
+        self.site.accept_losses(mount);
         for reader in [mount, witness] {
             let found = self.read_tree(reader, self.tops[reader.0].clone(), "wake")?;
             // Outside of delegated directories, unflushed writes are still committed.

@@ -29,6 +29,9 @@ pub trait Site {
     /// Lets a fenced mount go on.
     fn wake(&mut self, mount: Mount);
 
+    /// Lets a woken mount, on which no file is open, show what is left of the files that have lost writes.
+    fn accept_losses(&mut self, _mount: Mount) {}
+
     /// Kills a mount. Its calls fail from now on.
     fn kill(&mut self, mount: Mount);
 

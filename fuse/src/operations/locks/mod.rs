@@ -102,9 +102,9 @@ impl MountState {
         // The next holder of the lock must see the data written under it.
         let flushed = match request.range.mode() {
             LockMode::Exclusive => Ok(()),
-            LockMode::Shared => Ok(with_deadline(deadline, self.flush(&handle)).await?),
+            LockMode::Shared => Ok(with_deadline(deadline, self.flush_locked(&handle, request)).await?),
             // The lock is released even if the flush fails.
-            LockMode::Unlocked => with_deadline(deadline, self.flush(&handle)).await,
+            LockMode::Unlocked => with_deadline(deadline, self.flush_locked(&handle, request)).await,
         };
         let had_some = self.locks.overlaps(request.owner, &request.range);
         let mut in_doubt = false;
@@ -120,6 +120,23 @@ impl MountState {
         }
         flushed?;
         done
+    }
+
+    /// Commits what was written under the locks that a request gives up. A changed page that stayed with the kernel would be
+    /// written back whole, over the next holder's bytes.
+    async fn flush_locked(self: &Arc<MountState>, handle: &FileHandle, request: LockRequest) -> Result<()> {
+        let inode = request.owner.inode;
+        let mut ranges = self.locks.exclusive_within(request.owner, &request.range);
+        // Programs use a lock of one byte as a semaphore, SQLite several times in each transaction. It covers no data, and the
+        // kernel cannot write pages back without dropping them.
+        ranges.retain(|range| range.end - range.start > 1 && range.start < handle.file.attr().size);
+        for range in ranges.into_iter().filter(|_| self.page_sessions.has(inode)) {
+            let mount = self.clone();
+            // In a task of its own, which outlasts the deadline of the request.
+            let written = tokio::spawn(async move { mount.invalidate_pages(inode, range).await }).await;
+            written.map_err(|error| ErrorCode::Io.because(format!("writing pages back: {error}")))??;
+        }
+        self.flush(handle).await
     }
 
     async fn try_lock(

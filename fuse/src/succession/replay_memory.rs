@@ -1,0 +1,97 @@
+//! The memory of the replay log: a range of the ledger's file, so that every keeper holds it without knowing of it.
+
+use std::fs::File;
+use std::ops::Range;
+use std::os::fd::AsRawFd;
+use std::sync::Arc;
+use std::sync::atomic::{Ordering, compiler_fence};
+use std::{env, io, ptr};
+
+use cairn_engine::write_back::{ReplayLog, SharedMemory};
+use nix::sys::resource::{Resource, getrlimit};
+
+use super::entries::{MOUNT, MountEntry};
+use super::ledger::{Ledger, RESERVED_AT, punch};
+
+/// The reserved range of a ledger, mapped.
+struct Mapping {
+    file: File,
+    /// The beginning of the file.
+    base: *mut u8,
+    size: usize,
+}
+
+// SAFETY: the mapping belongs to no thread, and concurrent calls never name the same bytes.
+unsafe impl Send for Mapping {}
+// SAFETY: as above.
+unsafe impl Sync for Mapping {}
+
+impl Mapping {
+    fn address(&self, at: usize, length: usize) -> *mut u8 {
+        assert!(at <= self.size && length <= self.size - at);
+        self.base.wrapping_add(RESERVED_AT as usize + at)
+    }
+}
+
+impl SharedMemory for Mapping {
+    fn size(&self) -> usize {
+        self.size
+    }
+
+    fn read(&self, at: usize, into: &mut [u8]) {
+        // SAFETY: the range is mapped, and no reference points into it.
+        unsafe { ptr::copy_nonoverlapping(self.address(at, into.len()), into.as_mut_ptr(), into.len()) };
+    }
+
+    fn write(&self, at: usize, bytes: &[u8]) {
+        // SAFETY: the range is mapped, and no reference points into it.
+        unsafe { ptr::copy_nonoverlapping(bytes.as_ptr(), self.address(at, bytes.len()), bytes.len()) };
+        // A kill sees the stores of a thread in program order, as a signal handler does.
+        compiler_fence(Ordering::SeqCst);
+    }
+
+    fn release(&self, range: Range<usize>) {
+        // Only the use of memory depends on it.
+        let _ = punch(&self.file, RESERVED_AT + range.start as u64..RESERVED_AT + range.end as u64);
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // SAFETY: this range was mapped, and is not used any more.
+        unsafe { libc::munmap(self.base.cast(), RESERVED_AT as usize + self.size) };
+    }
+}
+
+/// Opens the log in the reserved range of a ledger.
+pub(super) fn open_log(ledger: &Ledger, bytes: u64) -> io::Result<Arc<ReplayLog>> {
+    if bytes < ReplayLog::MIN_BYTES as u64 || !ledger.keep_reserved(bytes) {
+        return Err(io::Error::other("its ledger has no room for the replay log"));
+    }
+    let (file, size) = (File::from(ledger.file().try_clone_to_owned()?), bytes as usize);
+    let (length, access) = (RESERVED_AT as usize + size, libc::PROT_READ | libc::PROT_WRITE);
+    // SAFETY: the kernel chooses free addresses, and the ledger never truncates its file within the range.
+    let base = unsafe { libc::mmap(ptr::null_mut(), length, access, libc::MAP_SHARED, file.as_raw_fd(), 0) };
+    if base == libc::MAP_FAILED {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(ReplayLog::open(Arc::new(Mapping { file, base: base.cast(), size })))
+}
+
+/// Replaces the ledger's log by an empty one, or by none if no successor can follow a crash. Records `mount` with it.
+pub(crate) fn new_log(ledger: &Ledger, mount: &mut MountEntry) -> Option<Arc<ReplayLog>> {
+    mount.replay_bytes = 0;
+    ledger.put([MOUNT, 0, 0], &*mount);
+    if !mount.can_resend || env::var_os("NOTIFY_SOCKET").is_none() {
+        return None;
+    }
+    // The limit applies to files in memory, too.
+    let limit = getrlimit(Resource::RLIMIT_FSIZE).map_or(u64::MAX, |(soft, _)| soft);
+    let bytes = (ReplayLog::BYTES as u64).min(limit / 2);
+    let log = ledger.reserve(bytes).and_then(|()| open_log(ledger, bytes)).inspect_err(|error| {
+        tracing::warn!(%error, "no replay log: a crash of this process loses unsynced changes; raise `ulimit -f` and `-v`")
+    });
+    mount.replay_bytes = if log.is_ok() { bytes } else { 0 };
+    ledger.put([MOUNT, 0, 0], &*mount);
+    log.ok()
+}

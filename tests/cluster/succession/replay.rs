@@ -1,0 +1,99 @@
+//! A successor stores what a crashed process has acknowledged, and answers the requests that were under way.
+
+use super::*;
+
+fn append(path: &Path, line: &str) -> io::Result<()> {
+    OpenOptions::new().append(true).create(true).open(path)?.write_all(line.as_bytes())
+}
+
+/// Makes changes of which none can be made twice without an error or a wrong result, and syncs nothing.
+fn round(top: &Path, number: u64) -> io::Result<()> {
+    let directory = top.join(number.to_string());
+    fs::create_dir(&directory)?;
+    // The first is delegated; the second is not, or not always.
+    for directory in [&directory, top] {
+        let [new, link, state] = ["new", "link", "state"].map(|name| directory.join(name));
+        File::create_new(&new)?.write_all(b"to be truncated")?;
+        fs::hard_link(&new, &link)?;
+        fs::write(&new, number.to_string())?;
+        fs::rename(new, state)?;
+        fs::remove_file(link)?;
+        append(&directory.join("log"), &format!("{number}\n"))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn programs_notice_none_of_several_kills() {
+    let Some(mounts) = Mounts::kept(LONG_LEASE) else { return };
+    let (rounds, is_done) = ([0, 0].map(AtomicU64::new), AtomicBool::new(false));
+    let work = |index: usize| {
+        let top = mounts.point.join(index.to_string());
+        fs::create_dir(&top).unwrap();
+        while !is_done.load(Ordering::Acquire) {
+            round(&top, rounds[index].fetch_add(1, Ordering::AcqRel)).unwrap();
+        }
+    };
+    thread::scope(|scope| {
+        let workers = [0, 1].map(|index| scope.spawn(move || work(index)));
+        let killed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            // The keeper gives up after more starts in a short time.
+            for _ in 0..6 {
+                let before = rounds[0].load(Ordering::Acquire);
+                wait_until("another round", || {
+                    rounds[0].load(Ordering::Acquire) > before + 1 || workers[0].is_finished()
+                });
+                mounts.crash();
+            }
+        }));
+        is_done.store(true, Ordering::Release);
+        killed.unwrap();
+    });
+    for (index, rounds) in rounds.map(AtomicU64::into_inner).into_iter().enumerate() {
+        let read = |name: &str| fs::read_to_string(mounts.other.join(format!("{index}/{name}"))).unwrap();
+        assert_eq!(read("log"), (0..rounds).map(|number| format!("{number}\n")).collect::<String>());
+        for number in 0..rounds {
+            assert_eq!(
+                ["state", "log"].map(|name| read(&format!("{number}/{name}"))),
+                [format!("{number}"), format!("{number}\n")]
+            );
+        }
+    }
+    unmount(&mounts.cluster, &mounts.point);
+}
+
+#[test]
+fn another_mount_waits_for_the_replay_and_sees_all_of_it() {
+    let Some(mounts) = Mounts::kept(LONG_LEASE) else { return };
+    let (here, there) = (mounts.point.join("own"), mounts.other.join("own"));
+    fs::create_dir(&here).unwrap();
+    drop(["log", "rewritten"].map(|name| synced(&here.join(name), "older|")));
+    let (shared, time, mut other) =
+        (synced(&mounts.point.join("shared"), "old"), std::time::UNIX_EPOCH, None);
+    let write = || {
+        append(&here.join("log"), "first|")?;
+        let mut rewritten = File::create(here.join("rewritten"))?;
+        rewritten.write_all(b"new").and_then(|()| rewritten.set_modified(time))?;
+        fs::rename(here.join("rewritten"), here.join("moved"))?;
+        shared.write_all_at(b"NEW", 2)
+    };
+    mounts.crash_after(write, |_| {
+        let log = there.join("log");
+        other = Some(thread::spawn(move || append(&log, "other|")));
+        Ok(())
+    });
+    other.unwrap().join().unwrap().unwrap();
+    append(&here.join("log"), "last").unwrap();
+    assert_eq!(fs::read_to_string(there.join("log")).unwrap(), "older|first|other|last");
+    assert_eq!(fs::read_to_string(there.join("moved")).unwrap(), "new");
+    assert_eq!(fs::metadata(there.join("moved")).unwrap().modified().unwrap(), time);
+    assert_eq!(mounts.cluster.ok(&["cat", "/shared"]), "olNEW");
+
+    // The successor does not take the cluster's size for the kernel's, by which `sendfile` goes.
+    let grown = synced(&mounts.other.join("grown"), "old");
+    let reader = File::open(mounts.point.join("grown")).unwrap();
+    mounts.crash_after(|| Ok(()), |_| grown.write_all_at(b"more", 3).and_then(|()| grown.sync_all()));
+    reader.lock_shared().unwrap();
+    let sink = File::create(mounts.cluster.scratch("sink")).unwrap();
+    assert_eq!(rustix::fs::sendfile(&sink, &reader, Some(&mut 3), 9), Ok(4));
+}
