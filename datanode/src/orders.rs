@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_host::blocking::run_blocking;
-use cairn_proto::control::{ComputeReplica, CopyReplica, GatherReplica, Order, OrderResult, order};
+use cairn_proto::control::{
+    ComputeReplica, CopyReplica, GatherReplica, Order, OrderResult, SealReplica, order,
+};
 use cairn_proto::fs::ScrubInfo;
 use cairn_proto::{ErrorCode, Result};
 use futures::future::BoxFuture;
@@ -193,18 +195,9 @@ impl ExecutorState {
         let store = self.store.clone();
         let sealed = match kind {
             order::Kind::ReadCommits(read) => {
-                return self.run_fast(read.chunk, move || store.end_writes(read.chunk)).await;
+                return self.run_fast(read.chunk, move || end_writes(&store, read.chunk)).await;
             }
-            order::Kind::Seal(seal) => {
-                let work = move || {
-                    let sealed = store.seal(seal.chunk, seal.length)?;
-                    if seal.verify {
-                        store.verify(seal.chunk)?;
-                    }
-                    Ok(Some(sealed))
-                };
-                self.run_fast(seal.chunk, work).await
-            }
+            order::Kind::Seal(order) => return self.run_fast(order.chunk, move || seal(&store, order)).await,
             order::Kind::Delete(delete) => {
                 self.run_fast(delete.chunk, move || store.delete(delete.chunk).map(|()| None)).await
             }
@@ -230,11 +223,7 @@ impl ExecutorState {
                 None => Err(ErrorCode::NotSupported.because("this datanode does not scrub")),
             },
         };
-        Ok(sealed?.map_or_else(OrderResult::default, |seal| OrderResult {
-            length: seal.length,
-            blake3: Bytes::copy_from_slice(&seal.blake3),
-            ..OrderResult::default()
-        }))
+        Ok(sealed?.map_or_else(OrderResult::default, result_of))
     }
 
     /// Runs a copy, which holds its slot until it is done, also when the stream that ordered it breaks: the
@@ -298,6 +287,47 @@ impl ExecutorState {
             }
         });
         receiver.await.map_err(stopping_error)?
+    }
+}
+
+fn result_of(seal: Seal) -> OrderResult {
+    OrderResult {
+        length: seal.length,
+        blake3: Bytes::copy_from_slice(&seal.blake3),
+        ..OrderResult::default()
+    }
+}
+
+/// Ends the chain of an open chunk. For a replica that is not open, the result has what is known beside the error.
+fn end_writes(store: &Store, chunk: u64) -> Result<OrderResult> {
+    store.end_writes(chunk).or_else(|error| {
+        let known = match error.code {
+            ErrorCode::Corrupt if store.is_blank(chunk) => {
+                OrderResult { is_blank: true, ..OrderResult::default() }
+            }
+            ErrorCode::ChunkSealed => {
+                let replica = store.get(chunk)?;
+                // Without a digest, the seal is damaged and the length is a guess.
+                OrderResult {
+                    sealed_length: replica.digest().map_or(0, |_| replica.length()),
+                    ..OrderResult::default()
+                }
+            }
+            _ => return Err(error),
+        };
+        Ok(OrderResult { error: Some(error.into()), ..known })
+    })
+}
+
+fn seal(store: &Store, SealReplica { chunk, length, verify }: SealReplica) -> Result<OrderResult> {
+    match store.seal(chunk, length) {
+        Ok(seal) if verify => store.verify(chunk).map(|()| result_of(seal)),
+        Err(error) if verify => {
+            let Some(digest) = store.unverified_digest(chunk, length) else { return Err(error) };
+            let unverified_blake3 = Bytes::copy_from_slice(&digest);
+            Ok(OrderResult { error: Some(error.into()), unverified_blake3, ..OrderResult::default() })
+        }
+        sealed => sealed.map(result_of),
     }
 }
 

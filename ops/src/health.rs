@@ -238,14 +238,17 @@ pub fn describe_wait(wait: &fs::SessionWait) -> String {
         WaitReason::Recall => "its client does not return a directory".into(),
         WaitReason::CommitRecords => {
             let nodes: Vec<String> = wait.nodes.iter().map(u32::to_string).collect();
-            format!("its last synced writes may be on datanodes that do not answer ({})", nodes.join(", "))
+            format!(
+                "its last synced writes may be on datanodes that do not answer or lack files ({})",
+                nodes.join(", ")
+            )
         }
     };
-    format!(
-        "session {} holds up other clients for up to {} more: {cause}",
-        wait.session,
-        time_left(wait.left_ms)
-    )
+    let limit = match (wait.reason(), wait.left_ms) {
+        (WaitReason::CommitRecords, 0) => String::new(),
+        (_, left_ms) => format!(" for up to {} more", time_left(left_ms)),
+    };
+    format!("session {} holds up other clients{limit}: {cause}", wait.session)
 }
 
 fn time_left(ms: u64) -> String {

@@ -107,7 +107,7 @@ codes! {
     ChunkNotOwned = 1022, EIO, Fail, "the chunk belongs to another session", "";
     OffsetMismatch = 1023, EIO, Fail, "the append does not start at the replica's end", "";
     OutOfRange = 1024, EIO, Redirect, "range past the end of the replica", "";
-    Corrupt = 1025, EIO, Redirect, "checksum mismatch", "the replica is repaired from a good one";
+    Corrupt = 1025, EIO, Redirect, "checksum mismatch", "`cairn fsck` shows whether a good replica is left";
     Unverified = 1026, EIO, Redirect, "replica not verified yet after an unclean shutdown", "";
     DiskFull = 1027, ENOSPC, Redirect, "the datanode's disks are full", "delete files or add disks";
     DiskFailed = 1028, EIO, Redirect, "the datanode's disk failed", "replace the disk; its chunks are repaired from other replicas";

@@ -89,6 +89,9 @@ pub const MAX_OPEN_FILES: usize = 1 << 20;
 /// command only if the cluster has that level. Each release has one level, which all its additions share;
 /// `docs/upgrading.md` has the table.
 pub const FEATURE_LEVEL: u32 = 11;
+/// Feature level from which on a restored state keeps tails, every broken hold of a backup is recorded, and no quota keeps a
+/// mirror from undoing a round; see [`FEATURE_LEVEL`].
+pub const PROOFS: u32 = 11;
 /// Feature level of version 0.2.0, from which on namenodes tell each other their levels and reject a member below the
 /// cluster's; see [`FEATURE_LEVEL`].
 pub const CHECKED_MEMBERS: u32 = 10;

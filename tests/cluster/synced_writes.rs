@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 
 use serde_json::Value;
@@ -81,11 +81,15 @@ fn waits_for(status: &Value, reason: &str) -> bool {
     status["waits"][0]["reason"] == reason
 }
 
-/// Changes the first byte of each replica on a datanode that is down.
-fn damage_replicas(mounts: &TwoMounts, datanode: &str) {
+fn replica_files(mounts: &TwoMounts, datanode: &str, suffix: &str) -> Vec<PathBuf> {
     let below = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let files = below(&mounts.cluster.dir().join(datanode).join("chunks")).flat_map(|part| below(&part));
-    for path in files.filter(|path| path.extension().is_some_and(|suffix| suffix == "data")) {
+    files.filter(|path| path.extension().is_some_and(|found| found == suffix)).collect()
+}
+
+/// Changes the first byte of each replica on a datanode that is down.
+fn damage_replicas(mounts: &TwoMounts, datanode: &str) {
+    for path in replica_files(mounts, datanode, "data") {
         OpenOptions::new().write(true).open(path).unwrap().write_all_at(b"?", 0).unwrap();
     }
 }
@@ -121,6 +125,26 @@ fn root_ends_the_wait_for_datanodes_only_by_force() {
     assert!(cluster.ok(&["ls", "/own"]).contains("log"));
     assert!(cluster.fails(&["sessions", "end", &session]).contains("no session"));
     cluster.wait_for("no wait", |status| status["waits"] == Value::Array(Vec::new()));
+}
+
+#[test]
+fn an_open_chunk_without_checksum_files_waits_for_root_and_is_rebuilt() {
+    let Some(mounts) = TwoMounts::up("4") else { return };
+    let cluster = &mounts.cluster;
+    // The listing has all lines but the last committed.
+    write_and_die(&mounts, || drop(cluster.ok(&["ls", "/own"])));
+    cluster.cluster_verb(&["kill", "dn1", "dn2", "dn3"]);
+    for datanode in ["dn1", "dn2", "dn3"] {
+        replica_files(&mounts, datanode, "crc").iter().for_each(|path| fs::remove_file(path).unwrap());
+        cluster.start(datanode);
+    }
+    let status = cluster.wait_for("the wait", |status| waits_for(status, "commit_records"));
+    cluster.ok(&["sessions", "end", "--force", &status["waits"][0]["session"].to_string()]);
+    let committed: String = (0..LINES).map(line).collect();
+    cluster.wait_for("the log", |_| {
+        cluster.run(&["cat", "--timeout", "5", "/own/log"]).stdout.starts_with(committed.as_bytes())
+    });
+    cluster.wait_healed();
 }
 
 #[test]

@@ -29,6 +29,7 @@ mod prewritten;
 mod read;
 mod rebuild;
 mod recover;
+mod remains;
 mod replica;
 mod seal;
 mod start_tasks;

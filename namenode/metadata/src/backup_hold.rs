@@ -5,7 +5,7 @@
 //! a chunk that died after the first of them, and was allocated before the newest, is taken to be in one.
 
 use cairn_proto::fs::{Event, EventKind, RecordBackup, outcome};
-use cairn_proto::limits::BACKUPS;
+use cairn_proto::limits::{BACKUPS, PROOFS};
 use cairn_proto::store::{BackupHold, Chunk, Meta};
 
 use crate::error::{ApplyResult, NOTHING};
@@ -76,11 +76,13 @@ pub(crate) fn extend(batch: &mut Batch, time_ns: i64, next_chunk: u64) {
     });
 }
 
-/// Notes the purge of a held chunk with bytes of untouched files, which the leader proposes only for lack of space.
+/// Notes the purge of a held chunk, which the leader proposes only for lack of space.
 pub(crate) fn before_purge(batch: &mut Batch, id: u64) -> Result<(), StoreError> {
     let Some(old) = batch.meta.backup_hold else { return Ok(()) };
     let hold = Hold::of(&batch.meta);
-    let is_needed = |chunk: &Chunk| chunk.compacted && hold.covers(id, chunk, batch.now);
+    let is_needed = |chunk: &Chunk| {
+        (chunk.compacted || batch.meta.feature_level >= PROOFS) && hold.covers(id, chunk, batch.now)
+    };
     let Some(chunk) = records::chunk(batch, id)?.filter(is_needed) else {
         return Ok(());
     };

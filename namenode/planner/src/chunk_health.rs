@@ -7,6 +7,7 @@ use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::redundancy::{OtherParts, Redundancy};
 use cairn_proto::store::{Chunk, Stripe};
 
+use super::garbage::Held;
 use super::placement::{crowding, takes_copy};
 use super::{Node, Nodes};
 
@@ -40,6 +41,10 @@ pub struct ChunkView {
     pub replication: usize,
     /// Whether only its stripe needs the chunk: it is parity, or its files are gone.
     pub only_for_stripe: bool,
+    /// Only a backup needs the chunk, and it gets no replica on a datanode that is short of space.
+    pub held: Option<Held>,
+    /// Such a datanode that has a replica.
+    pub evicted: Option<u32>,
 }
 
 /// The datanodes with replicas of another part of a chunk's stripe.
@@ -78,6 +83,8 @@ impl ChunkView {
             others: Vec::new(),
             replication: chunk.replication.max(1) as usize,
             only_for_stripe: chunk.stripe.is_some() && chunk.live_bytes == 0 && chunk.kept_bytes == 0,
+            held: None,
+            evicted: None,
         }
     }
 
@@ -195,7 +202,7 @@ pub struct ChunkActions {
     /// A bad replica that can be dropped: there are enough good ones, or a good one is live and only the bad
     /// one's space is left for another. Until then, it may still have blocks that turn out to be corrupt
     /// elsewhere. One at a time. "Good" means not known to be bad, so the leader has a replica verified before it acts on
-    /// this, on `surplus` or on `delete`.
+    /// this, on `surplus` or on `delete`. An evicted replica goes the same way.
     pub drop_bad: Option<u32>,
     /// Replicas marked for deletion that can be deleted now.
     pub delete: Vec<u32>,
@@ -228,6 +235,7 @@ pub fn evaluate(chunk: &ChunkView, nodes: &Nodes) -> ChunkActions {
         actions.delete = chunk.dropping.iter().copied().filter(|node| is_live(*node)).collect();
     }
     if !chunk.live {
+        actions.drop_bad = chunk.evicted;
         return actions;
     }
     let is_left = |node: u32| nodes.get(&node).is_some_and(|node| node.liveness != Liveness::Dead);

@@ -1,4 +1,4 @@
-//! Which commits of a dead client count, and for how long the leader waits to learn that.
+//! Which commits of a dead client count, and for how long the leader waits for a live client that depends on datanodes.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +24,10 @@ pub enum ReplicaCommits {
     },
     /// The replica has these records with their bytes, and may have lost others.
     Damaged(Vec<CommitRecord>),
+    /// The replica has these records, but lacks a file or committed bytes, which may come back with more.
+    Unreadable(Vec<CommitRecord>),
+    /// No byte of the chunk is committed, and the datanode shows no trace of a sync.
+    NeverSynced,
     /// There is no replica that could have records.
     Nothing,
     /// The datanode, or its disk, does not answer, and may have records.
@@ -33,8 +37,10 @@ pub enum ReplicaCommits {
 impl ReplicaCommits {
     fn commits(&self) -> &[CommitRecord] {
         match self {
-            ReplicaCommits::Intact { commits, .. } | ReplicaCommits::Damaged(commits) => commits,
-            ReplicaCommits::Nothing | ReplicaCommits::Silent => &[],
+            ReplicaCommits::Intact { commits, .. }
+            | ReplicaCommits::Damaged(commits)
+            | ReplicaCommits::Unreadable(commits) => commits,
+            ReplicaCommits::NeverSynced | ReplicaCommits::Nothing | ReplicaCommits::Silent => &[],
         }
     }
 
@@ -50,9 +56,14 @@ pub fn has_intact(replicas: &[ReplicaCommits]) -> bool {
     replicas.iter().any(|replica| matches!(replica, ReplicaCommits::Intact { .. }))
 }
 
-/// Whether a silent datanode may have acknowledged records that no other one has.
-pub fn must_wait(replicas: &[ReplicaCommits]) -> bool {
-    !has_intact(replicas) && replicas.contains(&ReplicaCommits::Silent)
+/// Whether a silent datanode or an unreadable replica may have acknowledged records that no other one has.
+pub(super) fn must_wait(replicas: &[ReplicaCommits]) -> bool {
+    let never_synced = replicas.iter().filter(|replica| **replica == ReplicaCommits::NeverSynced).count();
+    // Beside a replica that was never synced, one that lacks a file is the remainder of the same power failure.
+    let is_unreadable =
+        never_synced == 0 && replicas.iter().any(|replica| matches!(replica, ReplicaCommits::Unreadable(_)));
+    let is_silent = never_synced < DENIALS && replicas.contains(&ReplicaCommits::Silent);
+    !has_intact(replicas) && (is_unreadable || is_silent)
 }
 
 /// Returns the commits that may have been acknowledged to the client, in order.
@@ -103,7 +114,7 @@ impl Deadline {
 
 #[cfg(test)]
 mod tests {
-    use super::ReplicaCommits::{Damaged, Intact, Nothing, Silent};
+    use super::ReplicaCommits::{Damaged, Intact, NeverSynced, Nothing, Silent, Unreadable};
     use super::*;
 
     /// Record `n` names the bytes up to `10 * n`.
@@ -173,5 +184,14 @@ mod tests {
             }
             assert_eq!(deadline.left_ms(others, OUTAGE_WAIT_MS), 0);
         }
+    }
+
+    #[test]
+    fn missing_files_are_waited_for_unless_the_chunk_was_never_synced() {
+        assert_eq!(numbers(&[Unreadable(Vec::new()), damaged(&[1])]), None);
+        assert_eq!(numbers(&[Unreadable(Vec::new()), held(&[1])]), Some(vec![1]));
+        assert_eq!(numbers(&[Unreadable(Vec::new()), NeverSynced]), Some(vec![]));
+        assert_eq!(numbers(&[NeverSynced, Silent]), None, "its disk may be new");
+        assert_eq!(numbers(&[NeverSynced, NeverSynced, Silent]), Some(vec![]));
     }
 }

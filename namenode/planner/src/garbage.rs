@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::store::Chunk;
 
+use super::chunk_health::ChunkView;
 use super::placement::FULL_BELOW;
 use super::space::Scarcity;
 use super::{Node, Nodes};
@@ -121,23 +122,62 @@ pub fn is_purgeable(chunk: &Chunk, grace: Grace) -> bool {
         && grace.now_ns.saturating_sub(chunk.dead_since_ns) >= grace.grace_ns
 }
 
-/// Whether garbage that is held for a backup has to make room all the same.
-///
-/// The bytes of files that were removed or changed go first, when one of their datanodes has a quarter of its space left.
-/// A compacted chunk has bytes of files that nobody has touched, and stays until that is a twentieth.
-pub fn must_make_room(chunk: &Chunk, nodes: &Nodes) -> bool {
-    let is_full = |node: &Node| {
-        let least = (node.for_replicas() / 20).max(2 * FULL_BELOW);
-        // A capacity of 0 is not reported yet.
-        node.is_present() && node.capacity > 0 && node.for_writers() < least
-    };
-    chunk.replicas.iter().filter_map(|node| nodes.get(node)).any(is_full)
-        || (!chunk.compacted && Scarcity::on(nodes, &chunk.replicas) == Scarcity::greatest())
+/// Garbage that is held for a backup, by how long a datanode that fills up keeps it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Held {
+    /// Its files were removed or changed. It stays until the datanode has a quarter of its space left.
+    Removed,
+    /// It has bytes of files that nobody has touched, and stays until that is a twentieth.
+    Compacted,
+}
+
+impl Held {
+    fn of(chunk: &Chunk) -> Held {
+        if chunk.compacted { Held::Compacted } else { Held::Removed }
+    }
+
+    /// Whether a datanode needs the space that such garbage would take.
+    pub fn burdens(self, nodes: &Nodes, id: u32) -> bool {
+        let is_full = |node: &Node| {
+            let least = (node.for_replicas() / 20).max(2 * FULL_BELOW);
+            // A capacity of 0 is not reported yet.
+            node.is_present() && node.capacity > 0 && node.for_writers() < least
+        };
+        nodes.get(&id).is_some_and(is_full)
+            || (self == Held::Removed && Scarcity::on(nodes, &[id]) == Scarcity::greatest())
+    }
+}
+
+/// Whether held garbage has a good replica on a datanode that can keep it.
+fn can_stay(chunk: &Chunk, nodes: &Nodes, is_bad: impl Fn(u32) -> bool) -> bool {
+    let stays = |node: &Node| node.liveness != Liveness::Dead && !node.is_leaving();
+    chunk
+        .replicas
+        .iter()
+        .any(|&id| !is_bad(id) && nodes.get(&id).is_some_and(stays) && !Held::of(chunk).burdens(nodes, id))
+}
+
+/// Whether held garbage has to be purged all the same: a datanode needs its space, and no other holder can keep it.
+pub fn must_make_room(chunk: &Chunk, nodes: &Nodes, is_bad: impl Fn(u32) -> bool) -> bool {
+    chunk.replicas.iter().chain(&chunk.pending_deletion).any(|id| Held::of(chunk).burdens(nodes, *id))
+        && !can_stay(chunk, nodes, is_bad)
+}
+
+/// Completes the view of held garbage: it leaves the datanodes that need its space, and is repaired on the others.
+pub fn hold(view: &mut ChunkView, chunk: &Chunk, nodes: &Nodes) {
+    let (held, is_bad) = (Held::of(chunk), |node| view.bad.contains(&node));
+    if can_stay(chunk, nodes, is_bad) {
+        view.held = Some(held);
+        view.evicted = chunk.replicas.iter().copied().find(|id| held.burdens(nodes, *id));
+        let roomy = nodes.iter().filter(|(id, node)| node.takes_replicas() && !held.burdens(nodes, **id));
+        view.wanted = roomy.take(view.wanted).count().max(1);
+    }
+    view.live = view.evicted.is_none() && needs_copy(chunk, nodes, is_bad);
 }
 
 /// Whether garbage that is held for a backup is copied like a live chunk: it has a replica that is bad or on a datanode that
 /// is dead or leaves, and one to copy from. Without any, it does not count as missing, since no file needs it.
-pub fn needs_copy(chunk: &Chunk, nodes: &Nodes, is_bad: impl Fn(u32) -> bool) -> bool {
+fn needs_copy(chunk: &Chunk, nodes: &Nodes, is_bad: impl Fn(u32) -> bool) -> bool {
     let holders = || chunk.replicas.iter().filter_map(|id| Some((*id, nodes.get(id)?)));
     holders().any(|(id, node)| is_bad(id) || node.is_leaving() || node.liveness == Liveness::Dead)
         && holders().any(|(id, node)| node.is_present() && !is_bad(id))
@@ -146,7 +186,12 @@ pub fn needs_copy(chunk: &Chunk, nodes: &Nodes, is_bad: impl Fn(u32) -> bool) ->
 /// Whether held garbage would keep a datanode from leaving: it cannot be copied, because all its replicas are bad.
 pub fn blocks_leaving(chunk: &Chunk, nodes: &Nodes, is_bad: impl Fn(u32) -> bool) -> bool {
     chunk.replicas.iter().all(|id| is_bad(*id))
-        && chunk.replicas.iter().filter_map(|id| nodes.get(id)).any(Node::is_leaving)
+        && chunk
+            .replicas
+            .iter()
+            .chain(&chunk.pending_deletion)
+            .filter_map(|id| nodes.get(id))
+            .any(Node::is_leaving)
 }
 
 /// Chunks whose time of death is in the future: a leader whose clock was ahead stamped the log's time, which
@@ -297,9 +342,12 @@ mod tests {
         for (free_percent, expected) in [(30, [false, false]), (20, [true, false]), (4, [true, true])] {
             let mut nodes = Node::live(2);
             nodes.entry(2).and_modify(|node| node.available = node.capacity / 100 * free_percent);
-            let chunk = |compacted| Chunk { replicas: vec![1, 2], compacted, ..Chunk::default() };
-            assert_eq!([false, true].map(|compacted| must_make_room(&chunk(compacted), &nodes)), expected);
-            assert!(!must_make_room(&Chunk { replicas: vec![1], ..chunk(false) }, &nodes));
+            let chunk = |compacted| Chunk { replicas: vec![2], compacted, ..Chunk::default() };
+            assert_eq!(
+                [false, true].map(|compacted| must_make_room(&chunk(compacted), &nodes, |_| false)),
+                expected
+            );
+            assert!(!must_make_room(&Chunk { replicas: vec![1], ..chunk(false) }, &nodes, |_| false));
         }
     }
 
@@ -313,5 +361,22 @@ mod tests {
         nodes.entry(2).and_modify(|node| node.liveness = Liveness::Dead);
         assert!(needs_copy(&chunk, &nodes, |_| false));
         assert!(!needs_copy(&chunk, &nodes, |node| node == 1));
+    }
+
+    #[test]
+    fn one_full_datanode_gives_up_only_its_own_replica_of_held_garbage() {
+        let mut nodes = Node::live(3);
+        nodes.entry(2).and_modify(|node| node.available = node.capacity / 5);
+        let chunk = Chunk { replicas: vec![1, 2, 3], replication: 3, ..dead(1) };
+        let actions = |chunk: &Chunk, nodes: &Nodes| {
+            let mut view = ChunkView::of_any(chunk, |_| false);
+            hold(&mut view, chunk, nodes);
+            crate::chunk_health::evaluate(&view, nodes)
+        };
+        assert!(!must_make_room(&chunk, &nodes, |_| false));
+        assert!(must_make_room(&chunk, &nodes, |node| node != 2), "the others are bad");
+        assert_eq!(actions(&chunk, &nodes).drop_bad, Some(2));
+        nodes.entry(3).and_modify(|node| node.liveness = Liveness::Dead);
+        assert!(actions(&Chunk { replicas: vec![1, 3], ..chunk }, &nodes).is_fine(), "it is not copied back");
     }
 }

@@ -196,7 +196,10 @@ impl<'a> PlanBuilder<'a> {
         let is_free = |node: u32| self.scheduler.admits(Work::Repair, Role::Target, node);
         // A chunk in danger does not wait for the best place.
         let may = |node: u32| {
-            !is_barred(id, node) && !self.in_flight.has(id, node) && (!actions.is_endangered || is_free(node))
+            !is_barred(id, node)
+                && !chunk.held.is_some_and(|held| held.burdens(nodes, node))
+                && !self.in_flight.has(id, node)
+                && (!actions.is_endangered || is_free(node))
         };
         let is_new = |node: u32| !chunk.replicas.contains(&node) && !chunk.dropping.contains(&node);
         // Beside as few other parts of its stripe as possible.

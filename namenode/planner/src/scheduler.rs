@@ -140,6 +140,19 @@ impl Scheduler {
         self.accounts.get(&node).is_some_and(|account| account.admits(work, role, self.now_ms))
     }
 
+    /// Spends the budget for reading a replica to verify it, if the datanode has some left. It is the budget of balancing,
+    /// so that removals never delay repair.
+    pub fn admit_verification(&mut self, node: u32, bytes: u64) -> bool {
+        let account = self.accounts.entry(node).or_default();
+        let (_, bucket, rate) = account.budget.of(Work::Balance);
+        let bucket = &mut account.loads[Role::Source as usize].buckets[bucket];
+        let is_admitted = !PAUSED.contains(&rate) && bucket.has_room(rate, self.now_ms);
+        if is_admitted {
+            bucket.spend(bytes, rate, self.now_ms);
+        }
+        is_admitted
+    }
+
     /// Returns the number of tasks of one kind in which a datanode has a role.
     pub fn load(&self, work: Work, role: Role, node: u32) -> usize {
         self.accounts.get(&node).map_or(0, |account| account.loads[role as usize].tasks[work as usize])
@@ -249,5 +262,15 @@ mod tests {
         };
         // Ten seconds, and the second that the buckets begin with.
         assert_eq!((moved(5), moved(50)), (5 * 22, 50 * 22));
+    }
+
+    #[test]
+    fn verifying_reads_keep_to_the_rate_and_leave_repair_its_own() {
+        let budget = Budget { copy_rate: 1000, ..Scheduler::ONE_DISK };
+        let mut scheduler = Scheduler::uniform(&crate::Node::live(2), budget);
+        assert!(scheduler.admit_verification(1, 5000) && !scheduler.admit_verification(1, 1));
+        assert!(scheduler.admit_verification(2, 1) && scheduler.admits(Work::Repair, Role::Source, 1));
+        scheduler.begin_round([], 5000);
+        assert!(scheduler.admit_verification(1, 1));
     }
 }

@@ -9,7 +9,7 @@ pub enum TailReplica {
     Reloaded(u64),
     /// It has no replica that is of use.
     Nothing,
-    /// It has a data file, but no usable checksums. These may come back, so it is asked again.
+    /// It lacks a file, or bytes that are committed. These may come back, so it is asked again.
     Unreadable,
     /// The datanode, or its disk, does not answer.
     Silent,
@@ -18,7 +18,7 @@ pub enum TailReplica {
 }
 
 /// Returns a length with all acknowledged bytes that are left; `None`: a silent datanode may have more of them.
-pub fn certain(replicas: &[TailReplica]) -> Option<u64> {
+pub(super) fn certain(replicas: &[TailReplica]) -> Option<u64> {
     let answers = replicas.iter().filter(|replica| matches!(replica, TailReplica::Reloaded(_))).count();
     // One replica is not enough: a datanode cannot tell damage from a write that a power failure has cut off.
     let is_certain = replicas.iter().any(|replica| matches!(replica, TailReplica::Original(_)))

@@ -298,6 +298,7 @@ impl Member {
         if let Some(answer::Result::Status(status)) = &mut answer.result {
             status.namenodes = self.group.namenodes();
             status.waits = sessions::waits(self);
+            self.replication.add_waits_for_tails(&mut status.waits);
             status.term = self.group.leadership().term;
             status.applied = self.group.applied();
             status.backups = schedules::summary(self).ok();

@@ -2,78 +2,28 @@
 //!
 //! `docs/decisions/0025-commit-records.md` has the reasons.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use cairn_metadata::records;
-use cairn_planner::commit_recovery::{
-    Connected, Deadline, ReplicaCommits, acknowledged, has_intact, must_wait,
-};
-use cairn_proto::control::OrderResult;
-use cairn_proto::fs::{CommitRecord, SessionWait, session_wait};
+use cairn_planner::commit_recovery::{Connected, ReplicaCommits, acknowledged, has_intact};
+use cairn_planner::proof::{self, Destruction};
+use cairn_proto::fs::{CommitRecord, SessionWait};
 use cairn_proto::limits::{COMMIT_RECORDS, MAX_COMMIT_RECORDS};
+use cairn_proto::store::Chunk;
 use cairn_proto::{Error, ErrorCode};
 
 use super::ReplicationManager;
 use super::leader_state::LeaderState;
-use super::orders::{OrderKind, PendingOrder, is_gone};
-use super::replicas::Replicas;
-
-/// Time for which the datanodes of a chunk may take to answer, if another one has.
-pub(super) const ANSWER_TIMEOUT_MS: u64 = 1_000;
-/// Maximum number of chunks that the description of a wait names.
-const MAX_NAMED_CHUNKS: usize = 16;
-
-/// What the datanodes have answered for the sessions that are being expired.
-#[derive(Debug, Default)]
-pub(super) struct CommitRecovery {
-    sessions: BTreeMap<u64, SessionAnswers>,
-}
-
-#[derive(Debug)]
-struct SessionAnswers {
-    since_ms: u64,
-    deadline: Deadline,
-    /// By chunk.
-    chunks: BTreeMap<u64, ChunkAnswers>,
-}
-
-#[derive(Debug)]
-struct ChunkAnswers {
-    since_ms: u64,
-    /// When datanodes that have answered with an error are asked again.
-    retry_ms: u64,
-    /// By datanode; `Silent` after an error.
-    replicas: BTreeMap<u32, ReplicaCommits>,
-}
 
 /// How far the leader is with the commit records of a session.
 #[derive(Debug, PartialEq)]
 pub enum Recovery {
     /// Datanodes were asked, and still have time to answer.
     Asking,
-    /// Only datanodes that do not answer can tell.
+    /// Only datanodes that do not answer, or files that are missing, can tell.
     Waiting(SessionWait),
     /// The commits that count, in order.
     Done(Vec<CommitRecord>),
-}
-
-impl CommitRecovery {
-    /// Processes the answer of a datanode.
-    pub fn order_done(&mut self, order: &PendingOrder, done: OrderResult, error: Option<&Error>) {
-        let mut sessions = self.sessions.values_mut();
-        let Some(chunk) = sessions.find_map(|session| session.chunks.get_mut(&order.chunk)) else { return };
-        let answer = match error.map(|error| error.code) {
-            None if done.lost_commits => ReplicaCommits::Damaged(done.commits),
-            None => ReplicaCommits::Intact { commits: done.commits, length: done.length },
-            Some(ErrorCode::Corrupt) => ReplicaCommits::Damaged(Vec::new()),
-            // A datanode of an earlier version keeps no records.
-            Some(ErrorCode::NotSupported | ErrorCode::ChunkSealed) => ReplicaCommits::Nothing,
-            Some(code) if is_gone(code) => ReplicaCommits::Nothing,
-            // A disk that hangs, or is not mounted, may come back with its records.
-            Some(_) => ReplicaCommits::Silent,
-        };
-        chunk.replicas.insert(order.node, answer);
-    }
 }
 
 impl ReplicationManager {
@@ -92,7 +42,7 @@ impl ReplicationManager {
                 for id in records::chunks_of_session(view, session)? {
                     match records::chunk(view, id)? {
                         Some(chunk) if chunk.tail_of != 0 => tails.push(id),
-                        Some(chunk) if !chunk.without_records => chunks.push((id, chunk.replicas)),
+                        Some(chunk) if !chunk.without_records => chunks.push((id, chunk)),
                         _ => {}
                     }
                 }
@@ -103,7 +53,7 @@ impl ReplicationManager {
             let wait = tails
                 .into_iter()
                 .filter_map(|chunk| self.seal_tail(chunk, force))
-                .max_by_key(|wait| wait.left_ms);
+                .max_by_key(|wait| wait.waited_ms);
             return Ok(wait.map_or(Recovery::Asking, Recovery::Waiting));
         }
         let collected = self.0.with(None, |leader, now_ms| collect(leader, session, &chunks, force, now_ms));
@@ -118,7 +68,7 @@ impl ReplicationManager {
 
     /// Forgets the answers for all sessions but those that are still being expired: a session that goes on outdates them.
     pub fn retain_recoveries(&self, is_expiring: impl Fn(u64) -> bool) {
-        self.0.with(None, |leader, _| leader.commit_recovery.sessions.retain(|&id, _| is_expiring(id)));
+        self.0.with(None, |leader, _| leader.polls.retain_sessions(is_expiring));
     }
 
     /// Returns how many of the datanodes are connected.
@@ -131,46 +81,37 @@ impl ReplicationManager {
 fn collect(
     leader: &mut LeaderState,
     session: u64,
-    chunks: &[(u64, Vec<u32>)],
-    force: bool,
+    chunks: &[(u64, Chunk)],
+    is_given_up: bool,
     now_ms: u64,
 ) -> Recovery {
-    let LeaderState { commit_recovery, replicas, .. } = leader;
-    let new = || SessionAnswers { since_ms: now_ms, deadline: Deadline::default(), chunks: BTreeMap::new() };
-    let answers = commit_recovery.sessions.entry(session).or_insert_with(new);
-    let left_ms = answers.deadline.left_ms(replicas.registry.how_connected(), now_ms);
-    let mut found = Vec::with_capacity(chunks.len());
-    for (chunk, nodes) in chunks {
-        let new = || ChunkAnswers { since_ms: now_ms, retry_ms: now_ms, replicas: BTreeMap::new() };
-        found.push(answers.chunks.entry(*chunk).or_insert_with(new).ask(replicas, *chunk, nodes, now_ms));
+    let LeaderState { polls, replicas, .. } = leader;
+    let mut found: Vec<(u64, Vec<ReplicaCommits>)> = Vec::new();
+    for (chunk, record) in chunks {
+        if let Some(answers) = polls.ask(replicas, (*chunk, record), now_ms) {
+            found.push((*chunk, answers.into_iter().map(|answer| answer.commits).collect()));
+        }
     }
-    let Some(found) = found.into_iter().collect::<Option<Vec<_>>>() else { return Recovery::Asking };
-    let (mut undecided, mut silent) = (Vec::new(), BTreeSet::new());
-    for ((chunk, nodes), found) in chunks.iter().zip(&found).filter(|(_, found)| must_wait(found)) {
-        undecided.push(*chunk);
-        let nodes = nodes.iter().zip(found).filter(|(_, answer)| **answer == ReplicaCommits::Silent);
-        silent.extend(nodes.map(|(node, _)| *node));
+    if found.len() < chunks.len() {
+        return Recovery::Asking;
     }
-    if !undecided.is_empty() && left_ms > 0 && !force {
-        undecided.truncate(MAX_NAMED_CHUNKS);
-        return Recovery::Waiting(SessionWait {
-            session,
-            reason: session_wait::Reason::CommitRecords.into(),
-            waited_ms: now_ms - answers.since_ms,
-            left_ms,
-            nodes: silent.into_iter().collect(),
-            chunks: undecided,
-            ..SessionWait::default()
-        });
+    let undecided: Vec<u64> = found
+        .iter()
+        .filter(|(_, replicas)| proof::demand(Destruction::Uncommitted { replicas, is_given_up }).is_none())
+        .map(|(chunk, _)| *chunk)
+        .collect();
+    if !undecided.is_empty() {
+        return Recovery::Waiting(polls.wait_for(&undecided, now_ms));
     }
-    commit_recovery.sessions.remove(&session);
+    polls.retain_sessions(|other| other != session);
     let mut commits = BTreeMap::new();
-    for ((chunk, nodes), found) in chunks.iter().zip(&found) {
-        if !has_intact(found) && found.iter().any(|answer| *answer != ReplicaCommits::Nothing) {
+    for (chunk, found) in &found {
+        let is_empty =
+            |answer: &ReplicaCommits| matches!(answer, ReplicaCommits::Nothing | ReplicaCommits::NeverSynced);
+        if !has_intact(found) && !found.iter().all(is_empty) {
             tracing::error!(
                 session,
                 chunk,
-                ?nodes,
                 "no intact replica of an open chunk answers: bytes that its dead writer synced last may be lost"
             );
         }
@@ -180,50 +121,27 @@ fn collect(
     Recovery::Done(commits.into_values().collect())
 }
 
-impl ChunkAnswers {
-    /// Asks the datanodes that have not answered. Returns the answer of each; `None` while some still have time.
-    fn ask(
-        &mut self,
-        replicas: &mut Replicas,
-        chunk: u64,
-        nodes: &[u32],
-        now_ms: u64,
-    ) -> Option<Vec<ReplicaCommits>> {
-        let retries = now_ms >= self.retry_ms;
-        if retries {
-            self.retry_ms = now_ms + ANSWER_TIMEOUT_MS / 4;
-        }
-        let mut found = Vec::with_capacity(nodes.len());
-        let mut is_awaited = false;
-        for &node in nodes {
-            let answer = self.replicas.get(&node);
-            found.push(match answer {
-                Some(answer) if *answer != ReplicaCommits::Silent => answer.clone(),
-                _ if replicas.registry.is_replaced(node) => ReplicaCommits::Nothing,
-                _ => {
-                    is_awaited |= replicas.orders.is_pending(chunk, node)
-                        || (answer.is_some() && !retries)
-                        || replicas.send(node, chunk, OrderKind::ReadCommits, 0, now_ms);
-                    ReplicaCommits::Silent
-                }
-            });
-        }
-        (!is_awaited || now_ms >= self.since_ms + ANSWER_TIMEOUT_MS).then_some(found)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use cairn_planner::commit_recovery::{OUTAGE_WAIT_MS, WAIT_MS};
+    use cairn_proto::control::OrderResult;
     use cairn_proto::store::Datanode;
     use tokio::sync::{mpsc, oneshot};
 
     use super::*;
+    use crate::replication::orders::{OrderKind, PendingOrder};
+    use crate::replication::polls::ANSWER_TIMEOUT_MS;
+    use crate::replication::proposal::Change;
     use crate::replication::registry::Stream;
     use crate::replication::settings::Settings;
+    use crate::replication::tails;
 
     const SESSION: u64 = 5;
     const CHUNK: u64 = 9;
+    const YEAR_MS: u64 = 365 * 86_400_000;
+
+    fn open_chunk() -> Chunk {
+        Chunk { session: SESSION, replicas: vec![1, 2], ..Chunk::default() }
+    }
 
     /// A leader whose dead client has one open chunk, on the datanodes 1 and 2.
     struct Test {
@@ -249,19 +167,19 @@ mod tests {
         }
 
         fn collect(&mut self, force: bool, now_ms: u64) -> Recovery {
-            collect(&mut self.leader, SESSION, &[(CHUNK, vec![1, 2])], force, now_ms)
+            collect(&mut self.leader, SESSION, &[(CHUNK, open_chunk())], force, now_ms)
         }
 
         fn answer(&mut self, node: u32, done: Result<OrderResult, ErrorCode>) {
             let order = PendingOrder { node, chunk: CHUNK, kind: OrderKind::ReadCommits, deadline_ms: 0 };
             let error = done.as_ref().err().map(|&code| Error::from(code));
-            self.leader.commit_recovery.order_done(&order, done.unwrap_or_default(), error.as_ref());
+            self.leader.polls.order_done(&order, done.unwrap_or_default(), error.as_ref());
         }
 
-        /// Returns the datanodes that the leader waits for, and the time that is left.
-        fn wait(&mut self, now_ms: u64) -> (Vec<u32>, u64) {
+        /// Returns the datanodes that the leader waits for.
+        fn wait(&mut self, now_ms: u64) -> Vec<u32> {
             match self.collect(false, now_ms) {
-                Recovery::Waiting(wait) if wait.chunks == [CHUNK] => (wait.nodes, wait.left_ms),
+                Recovery::Waiting(wait) if wait.chunks == [CHUNK] => wait.nodes,
                 other => panic!("{other:?}"),
             }
         }
@@ -286,7 +204,7 @@ mod tests {
             let mut test = Test::new(2, &[1]);
             assert_eq!(test.collect(false, 0), Recovery::Asking);
             test.answer(1, first);
-            assert_eq!(test.wait(ANSWER_TIMEOUT_MS).0, silent);
+            assert_eq!(test.wait(ANSWER_TIMEOUT_MS), silent);
             test.connect(2);
             test.answer(2, held(3, false));
             assert_eq!(test.collect(false, 2 * ANSWER_TIMEOUT_MS), Recovery::Done(records(3)));
@@ -295,28 +213,40 @@ mod tests {
 
     #[test]
     fn a_wait_that_is_ended_keeps_the_records_that_were_found() {
-        for (force, now_ms) in [(true, ANSWER_TIMEOUT_MS), (false, WAIT_MS)] {
-            let mut test = Test::new(2, &[1]);
-            assert_eq!(test.collect(force, 0), Recovery::Asking, "those that answer are heard");
-            test.answer(1, held(1, true));
-            assert_eq!(test.collect(force, now_ms), Recovery::Done(records(1)));
-        }
+        let mut test = Test::new(2, &[1]);
+        assert_eq!(test.collect(true, 0), Recovery::Asking, "those that answer are heard");
+        test.answer(1, held(1, true));
+        assert_eq!(test.collect(true, ANSWER_TIMEOUT_MS), Recovery::Done(records(1)));
     }
 
     #[test]
-    fn the_wait_has_an_end_although_most_datanodes_are_dead() {
-        let mut test = Test::new(5, &[5]);
-        assert_eq!(test.wait(0), (vec![1, 2], OUTAGE_WAIT_MS));
-        assert_eq!(test.wait(OUTAGE_WAIT_MS - 1).1, 1);
-        assert_eq!(test.collect(false, OUTAGE_WAIT_MS), Recovery::Done(Vec::new()));
-    }
-
-    #[test]
-    fn the_first_datanodes_after_a_long_outage_do_not_end_the_wait_for_the_others() {
+    fn neither_time_nor_other_datanodes_at_their_addresses_end_the_wait_for_the_holders() {
         let mut test = Test::new(4, &[]);
-        test.wait(0);
-        test.connect(3);
-        test.connect(4);
-        assert_eq!(test.wait(2 * WAIT_MS), (vec![1, 2], WAIT_MS));
+        assert_eq!(test.wait(0), [1, 2]);
+        for node in [3, 4] {
+            test.connect(node);
+            let entry = test.leader.replicas.registry.datanodes.get_mut(&node).unwrap();
+            (entry.record.address, entry.last_message_ms) = (format!("dn{}:1", node - 2), Some(1));
+        }
+        test.leader.replicas.registry.evaluate_liveness(0, (1, 0), &Settings::default(), &BTreeMap::new());
+        assert_eq!((test.wait(1), test.wait(YEAR_MS)), (vec![1, 2], vec![1, 2]));
+        assert_eq!(test.collect(true, YEAR_MS), Recovery::Done(Vec::new()));
+    }
+
+    #[test]
+    fn a_tail_waits_for_its_checksum_files_however_long_and_the_wait_is_shown() {
+        let (mut test, record) = (Test::new(2, &[1, 2]), Chunk { tail_of: 7, length: 3, ..open_chunk() });
+        let advance =
+            |test: &mut Test, now_ms| tails::advance(&mut test.leader, (CHUNK, &record), false, now_ms);
+        assert_eq!(advance(&mut test, 0), None);
+        (1..=2).for_each(|node| test.answer(node, Err(ErrorCode::Corrupt)));
+        let wait = advance(&mut test, YEAR_MS).unwrap();
+        assert_eq!((wait.session, &wait.nodes[..]), (SESSION, &[1, 2][..]));
+        assert_eq!(test.leader.polls.waits_for_tails(YEAR_MS), [wait]);
+        assert_eq!(test.leader.replicas.proposals.outbox, []);
+        (1..=2).for_each(|node| test.answer(node, held(50, false)));
+        assert_eq!(advance(&mut test, YEAR_MS), None);
+        assert_eq!(test.leader.replicas.proposals.outbox[0].change, Change::SealTail { length: 50 });
+        assert_eq!(test.leader.polls.waits_for_tails(YEAR_MS), []);
     }
 }

@@ -67,7 +67,7 @@ impl Dissolution {
             // Empty parts that a backup holds have one replica, so their stripe has to stay.
             is_needed = empty.any(|(id, part)| {
                 replicas.settings.hold.names(id, died_ns, now_ns)
-                    && !must_make_room(part, &replicas.registry.nodes)
+                    && !must_make_room(part, &replicas.registry.nodes, |node| replicas.is_bad(id, node))
             });
         }
         let is_due = !is_needed || (level >= STRONGEST_POLICY && is_useless(stripe, read, replicas));
@@ -90,7 +90,7 @@ fn has_keepers(
     let mut has_all = true;
     for (id, part) in read.parts(stripe).filter(|(_, part)| !is_empty(part)) {
         let view = replicas.view_of_any(id, part, read);
-        has_all &= replicas.has_keeper(id, &view, Removal::Stripe(first), now_ms);
+        has_all &= replicas.proof_of_keeper(id, &view, Removal::Stripe(first), now_ms).is_some();
     }
     has_all
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use cairn_planner::chunk_health::ChunkView;
+use cairn_planner::proof::{self, Destruction, Proof};
 use cairn_proto::fs::Liveness;
 
 use super::replicas::Replicas;
@@ -63,40 +64,45 @@ impl Keepers {
 }
 
 impl Replicas {
-    /// Whether a replica of the chunk that outlasts the removal was verified. If none was, that is ordered.
-    pub fn has_keeper(&mut self, chunk: u64, view: &ChunkView, removal: Removal, now_ms: u64) -> bool {
+    /// Returns the proof for a removal: a replica of the chunk that outlasts it was verified. If none was, that is ordered.
+    pub fn proof_of_keeper(
+        &mut self,
+        chunk: u64,
+        view: &ChunkView,
+        removal: Removal,
+        now_ms: u64,
+    ) -> Option<Proof> {
         // Without a digest, the length may not be final after a restore, and a check would cut the replica to it.
         if view.blake3.is_empty() {
-            return false;
+            return None;
         }
         let stays = |node: &u32| {
             removal != Removal::Replica(*node)
                 && self.registry.liveness(*node) == Liveness::Live
                 && !self.is_bad(chunk, *node)
+                && !view.held.is_some_and(|held| held.burdens(&self.registry.nodes, *node))
         };
         let rank = |node: u32| {
             let progress = self.keepers.0.get(&(chunk, node)).map(|keeper| keeper.is_verified);
             (progress, self.is_confirmed(chunk, node, now_ms))
         };
-        let Some(node) = view.replicas.iter().copied().filter(stays).max_by_key(|node| rank(*node)) else {
-            return false;
-        };
+        let node = view.replicas.iter().copied().filter(stays).max_by_key(|node| rank(*node))?;
         let (progress, is_confirmed) = rank(node);
-        if progress.is_none() && self.keepers.0.len() >= MAX_KEEPERS {
-            return false;
+        if progress.is_none()
+            && (self.keepers.0.len() >= MAX_KEEPERS || !self.scheduler.admit_verification(node, view.length))
+        {
+            return None;
         }
         let new = Keeper { requested_ms: now_ms, is_verified: false, stripe: None };
         let keeper = self.keepers.0.entry((chunk, node)).or_insert(new);
         if let Removal::Stripe(first) = removal {
             keeper.stripe = Some(first);
         }
-        if keeper.is_verified {
-            return is_confirmed;
-        }
-        // Otherwise the check is queued or pending already.
-        if is_confirmed {
+        let is_keeper_verified = keeper.is_verified;
+        // One that is not confirmed has a check queued or pending already.
+        if is_confirmed && !is_keeper_verified {
             self.queue_check(node, chunk, view.length, now_ms);
         }
-        false
+        proof::demand(Destruction::Copy { is_keeper_verified, is_keeper_confirmed: is_confirmed })
     }
 }

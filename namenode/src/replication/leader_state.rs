@@ -1,7 +1,7 @@
 //! Soft state that the leader keeps about datanodes and replicas beyond the log. It is lost with the
 //! leadership, and the next leader rebuilds it from the records and from the datanodes' reports.
 
-use cairn_metadata::{records, restore};
+use cairn_metadata::restore;
 use cairn_planner::compact::Policy;
 use cairn_planner::garbage;
 use cairn_planner::repair_queue::Problem;
@@ -13,12 +13,13 @@ use cairn_proto::store::{ChunkIndex, Datanode, Meta};
 
 use super::audit::Audit;
 use super::balancer::Balancer;
-use super::commit_recovery::CommitRecovery;
 use super::compaction::{self, Compactor};
 use super::dissolution::{Dissolution, is_mostly_garbage};
 use super::inventory::UnknownReplicas;
 use super::inventory_calls::InventoryCalls;
+use super::lost_checksums::LostChecksums;
 use super::orders::OrderKind;
+use super::polls::Polls;
 use super::purges::Purges;
 use super::reading::Records;
 use super::registry::DatanodeEntry;
@@ -28,7 +29,6 @@ use super::scan::Scans;
 use super::settings::Settings;
 use super::space_reclaim::SpaceReclaim;
 use super::stripes::Stripes;
-use super::tails::Tails;
 
 /// Soft state of one leadership: the replicas, and a part for each job that works on them.
 #[derive(Debug)]
@@ -51,8 +51,8 @@ pub(super) struct LeaderState {
     pub audit: Audit,
     pub inventory_calls: InventoryCalls,
     pub dissolution: Dissolution,
-    pub commit_recovery: CommitRecovery,
-    pub tails: Tails,
+    pub polls: Polls,
+    pub lost_checksums: LostChecksums,
     pub stripes: Stripes,
     pub unknown: UnknownReplicas,
 }
@@ -76,8 +76,8 @@ impl LeaderState {
             audit: Audit::default(),
             inventory_calls: InventoryCalls::default(),
             dissolution: Dissolution::default(),
-            commit_recovery: CommitRecovery::default(),
-            tails: Tails::default(),
+            polls: Polls::default(),
+            lost_checksums: LostChecksums::default(),
             stripes: Stripes::default(),
             unknown: UnknownReplicas::default(),
         }
@@ -154,8 +154,11 @@ impl LeaderState {
         }
         self.compactor.update(id, record, policy, now_ms);
         self.balancer.update(id, record);
+        self.polls.update(id, record);
         self.short_chains.update(id, record, &self.replicas.registry.nodes, now_ms);
         let view = record.and_then(|record| self.replicas.view(id, record, read));
+        let used = record.filter(|_| view.as_ref().is_some_and(|view| view.live));
+        self.lost_checksums.update(&mut self.replicas, id, used, now_ms);
         let (Some(record), Some(mut view)) = (record, view) else {
             self.repair.queue.forget(id);
             if record.is_none() {
@@ -164,10 +167,12 @@ impl LeaderState {
             }
             return None;
         };
-        view.live |= self.replicas.settings.hold.covers(id, record, now_ns)
-            && garbage::needs_copy(record, &self.replicas.registry.nodes, |node| {
-                self.replicas.is_bad(id, node)
-            });
+        let is_held = self.replicas.settings.hold.covers(id, record, now_ns);
+        if is_held {
+            garbage::hold(&mut view, record, &self.replicas.registry.nodes);
+        }
+        // No replica is removed until another one has matched the digest.
+        let needs_digest = view.live || view.evicted.is_some() || (is_held && !view.dropping.is_empty());
         let unqueued = self.repair.queue.update(id, view, &self.replicas.registry.nodes);
         if record.unsettled {
             // The inventories have its length.
@@ -176,7 +181,7 @@ impl LeaderState {
                     self.replicas.registry.request_inventory(node, now_ms);
                 }
             }
-        } else if !records::is_dead(record) && record.blake3.is_empty() {
+        } else if needs_digest && record.blake3.is_empty() {
             self.replicas.queue_checks(id, record, now_ms);
         }
         let is_wanted = self.replicas.in_flight.targets_of(id).next().is_some()

@@ -10,6 +10,7 @@ use super::orders::{OrderKind, PendingOrder};
 use super::proposal::{Change, Proposal};
 use super::reading::Records;
 use super::replicas::BadReplicaCause;
+use super::tails;
 
 /// Processes an answer. `read` has the chunk's current record.
 pub(super) fn order_done(
@@ -27,7 +28,12 @@ pub(super) fn order_done(
         tracing::debug!(node, chunk, order = ?kind, %error, "order failed");
     }
     match order.kind.clone() {
-        OrderKind::Seal { .. } => leader.replicas.check_done(&order, &done, error, read, now_ms),
+        OrderKind::Seal { verify, .. } => {
+            if verify {
+                leader.lost_checksums.order_done(&order, &done, now_ms);
+            }
+            leader.replicas.check_done(&order, &done, error, read, now_ms);
+        }
         OrderKind::Delete => {
             leader.reclaim.deleted_on(order.node, now_ms);
             leader.replicas.delete_done(&order, error, record, now_ms);
@@ -43,8 +49,11 @@ pub(super) fn order_done(
             leader.stripes.compute_done(&mut leader.replicas, part, &done, error, now_ms);
         }
         OrderKind::ReadCommits => {
-            leader.tails.order_done(&mut leader.replicas, (&order, &done, error.as_ref()), record, now_ms);
-            leader.commit_recovery.order_done(&order, done, error.as_ref());
+            if leader.polls.order_done(&order, done, error.as_ref())
+                && let Some(record) = record.filter(|record| record.tail_of != 0)
+            {
+                tails::advance(leader, (order.chunk, record), false, now_ms);
+            }
         }
         OrderKind::Inventory(_) | OrderKind::Scrub { .. } => {}
     }

@@ -2,6 +2,7 @@
 
 use cairn_metadata::records;
 use cairn_planner::garbage::{self, ClockStability, FutureTimestamps, Grace, ReleasedChunks};
+use cairn_planner::proof::BackupClaim;
 use cairn_planner::space::Scarcity;
 use cairn_proto::store::Chunk;
 
@@ -57,10 +58,9 @@ impl Purges {
             // It cannot commit the bytes that it has appended, however short the configured grace period is.
             grace.grace_ns = grace_ns.max(2 * RECLAIM_TIMEOUT_MS as i64 * 1_000_000);
         }
-        let is_held = replicas.settings.hold.covers(id, record, now_ns)
-            && !garbage::must_make_room(record, &replicas.registry.nodes)
-            && !garbage::blocks_leaving(record, &replicas.registry.nodes, |node| replicas.is_bad(id, node));
-        let is_kept = is_wanted || is_held || id < replicas.settings.kept_below;
+        let is_held = replicas.settings.hold.covers(id, record, now_ns);
+        let backup = if is_held { claim(replicas, id, record) } else { BackupClaim::None };
+        let is_kept = is_wanted || replicas.proof_of_garbage(id, backup).is_none();
         if self.future_timestamps.is_purgeable(id, record, grace, now_ms) && !is_kept {
             let holders = record.replicas.iter().chain(&record.pending_deletion).copied().collect();
             replicas.propose(Proposal { chunk: id, node: 0, change: Change::Purge { holders } }, now_ms);
@@ -98,4 +98,12 @@ impl Purges {
             holders.iter().for_each(|holder| registry.request_inventory(*holder, now_ms));
         }
     }
+}
+
+/// Returns whether the hold on a chunk can be kept up.
+fn claim(replicas: &Replicas, id: u64, record: &Chunk) -> BackupClaim {
+    let (nodes, is_bad) = (&replicas.registry.nodes, |node| replicas.is_bad(id, node));
+    let must_go =
+        garbage::must_make_room(record, nodes, is_bad) || garbage::blocks_leaving(record, nodes, is_bad);
+    if must_go { BackupClaim::Untenable } else { BackupClaim::Held }
 }

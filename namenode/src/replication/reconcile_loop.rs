@@ -32,7 +32,11 @@ pub(super) fn begin(
     leader.purges.clock_stability.sample(now_ms, now_ns);
     evaluate_datanodes(leader, now_ms, now_ns);
     if due {
-        leader.short_chains.chunks().for_each(|chunk| leader.replicas.recheck(chunk));
+        leader
+            .short_chains
+            .chunks()
+            .chain(leader.polls.undecided())
+            .for_each(|chunk| leader.replicas.recheck(chunk));
     }
     let request = Request {
         rechecks: std::iter::from_fn(|| leader.replicas.rechecks.pop_first())
@@ -187,7 +191,7 @@ pub(super) fn end(
     leader.inventory_calls.step(&mut leader.replicas, &leader.meta, now_ms);
     schedule(leader, (&read.move_candidates, &read.records), now_ms);
     leader.repair.rate.update(now_ms);
-    leader.tails.prune(now_ms);
+    leader.polls.prune(now_ms);
     leader.replicas.failures.prune(now_ms);
     leader.replicas.copy_failures.prune(now_ms);
     !leader.scans.is_up_to_date()

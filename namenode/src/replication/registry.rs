@@ -345,13 +345,8 @@ impl DatanodeRegistry {
         }
     }
 
-    /// Whether another datanode has taken the address of this one, which lost its disk and never returns.
-    pub fn is_replaced(&self, node: u32) -> bool {
-        self.datanodes.get(&node).is_some_and(|entry| entry.stream.is_none())
-            && self.replaced().contains(&node)
-    }
-
-    /// Returns all such datanodes.
+    /// Returns the datanodes whose address another one has taken. They have probably lost their disks, so repair does not
+    /// wait for them; but they may return at another address with all their replicas.
     fn replaced(&self) -> BTreeSet<u32> {
         let mut away: BTreeMap<&str, Vec<(u32, Option<u64>)>> = BTreeMap::new();
         for (&node, entry) in self.datanodes.iter().filter(|(_, entry)| entry.stream.is_none()) {

@@ -51,7 +51,7 @@ impl Repair {
             // A bad replica that is being replaced in place may be good soon.
             if let Some(node) = actions.drop_bad.filter(|node| !replicas.in_flight.has(chunk, *node))
                 && replicas.confirmed_elsewhere(chunk, &view, node, now_ms) > 0
-                && replicas.has_keeper(chunk, &view, Removal::Replica(node), now_ms)
+                && replicas.proof_of_keeper(chunk, &view, Removal::Replica(node), now_ms).is_some()
             {
                 replicas.propose(Proposal { chunk, node, change: Change::Drop { bad: true } }, now_ms);
             }
@@ -60,18 +60,22 @@ impl Repair {
                 let node = balancer.surplus(&replicas.registry.nodes, chunk, &view, node);
                 if replicas.confirmed_elsewhere(chunk, &view, node, now_ms) >= view.wanted
                     && replicas.stripe_spares(chunk, &view, node, now_ms)
-                    && replicas.has_keeper(chunk, &view, Removal::Replica(node), now_ms)
+                    && replicas.proof_of_keeper(chunk, &view, Removal::Replica(node), now_ms).is_some()
                 {
-                    replicas.propose(Proposal { chunk, node, change: Change::Drop { bad: false } }, now_ms);
+                    // Held garbage may want fewer replicas than its record says, which the log allows for bad ones only.
+                    let change = Change::Drop { bad: view.held.is_some() };
+                    replicas.propose(Proposal { chunk, node, change }, now_ms);
                 }
             }
             for node in actions.delete {
                 let is_spare = replicas.confirmed_elsewhere(chunk, &view, node, now_ms) > 0
                     && replicas.stripe_spares(chunk, &view, node, now_ms);
-                if !view.live
-                    || (is_spare && replicas.has_keeper(chunk, &view, Removal::Replica(node), now_ms))
+                // Also for garbage: a backup or a late commit may need it until it is purged.
+                if is_spare
+                    && let Some(proof) =
+                        replicas.proof_of_keeper(chunk, &view, Removal::Replica(node), now_ms)
                 {
-                    replicas.delete(node, chunk, now_ms);
+                    replicas.delete(node, chunk, proof, now_ms);
                 }
             }
         }

@@ -44,6 +44,7 @@ pub async fn make(seed: u64, namenodes: Vec<String>, env: Env, history: Arc<Hist
     for attempt in 0.. {
         let made = async {
             let cluster = Cluster::connect(config("archive", &namenodes, env.clone())).await?;
+            crate::check::give_up_lost_replicas(&cluster, &history).await;
             write(&cluster, &format!("archive{attempt}"), &mut random).await
         };
         match made.await {

@@ -2,11 +2,14 @@
 //! the disks.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_engine::Cluster;
 use cairn_host::Env;
 use cairn_host::disk::simulated::SimulatedDisk;
+use cairn_proto::control::EndSessionRequest;
+use cairn_proto::fs::session_wait::Reason;
 
 use crate::history::History;
 use crate::invariants::silence::Silence;
@@ -49,6 +52,23 @@ pub async fn connect(setup: &Setup) -> Option<Cluster> {
     }
 }
 
+/// Does what root does once all faults are over: ends the waits for replicas that will not come back. The invariants still
+/// demand every acknowledged byte.
+pub async fn give_up_lost_replicas(cluster: &Cluster, history: &History) {
+    const PATIENCE_MS: u64 = 30_000;
+    if !history.stop.load(Ordering::Relaxed) {
+        return;
+    }
+    for wait in cluster.status().await.unwrap_or_default().waits {
+        if wait.reason() == Reason::CommitRecords && wait.waited_ms >= PATIENCE_MS {
+            let ended = cluster
+                .end_session(EndSessionRequest { session: wait.session, force: true, uid: None })
+                .await;
+            event!("root gives up {wait:?}: {ended:?}");
+        }
+    }
+}
+
 /// Waits until the cluster says that it is healthy, and its disks agree.
 pub async fn await_healing(cluster: &Cluster, setup: &Setup) {
     let deadline = now() + RECOVERY_TIMEOUT.as_nanos() as u64;
@@ -63,6 +83,7 @@ pub async fn await_healing(cluster: &Cluster, setup: &Setup) {
         if problems.is_empty() {
             return event!("healed");
         }
+        give_up_lost_replicas(cluster, &setup.history).await;
         event!("not healthy yet: {}", problems.join("; "));
         if now() >= deadline {
             for problem in problems {

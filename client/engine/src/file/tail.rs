@@ -52,7 +52,9 @@ impl Tail {
         let chain = lanes.filter(|_| is_wanted).and_then(|lanes| lanes.chain(last.chunk));
         match chain.filter(|chain| chain.begin_tail(position, last.chunk_offset + last.length)) {
             // An earlier chain has ended, or ends with the next bytes that its lane gets.
-            Some(chain) => (self.chain, commit.begins_tail) = (Some(chain), true),
+            Some(chain) => {
+                (self.chain, commit.begins_tail, commit.tail_ends_chunk) = (Some(chain), true, true)
+            }
             None => self.close(),
         }
     }
@@ -67,7 +69,8 @@ impl Tail {
         }
         self.close();
         self.is_granted = false;
-        self.chain.take().inspect(|chain| chain.end_tail());
+        // The chain stays closed to other bytes: a restored state may still have the tail.
+        self.chain = None;
     }
 
     /// Leaves the tail to the leader: it may have published bytes that no commit will name.

@@ -284,11 +284,6 @@ impl Chain {
         may
     }
 
-    /// Accepts any bytes again, because the namenodes know of no tail in the chunk.
-    pub(crate) fn end_tail(&self) {
-        self.state().run.is_tail = false;
-    }
-
     /// Returns the offset in the chunk of a position in its tail, if all replicas have the bytes before it.
     pub(crate) fn acked_in_tail(&self, position: FilePosition) -> Option<u64> {
         let state = self.state();

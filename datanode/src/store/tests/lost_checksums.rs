@@ -125,3 +125,27 @@ fn a_short_log_does_not_cut_the_data_file() {
         assert_good(&store);
     }
 }
+
+#[test]
+fn a_data_file_that_may_lack_journaled_appends_vouches_for_nothing() {
+    for (zeros, has_digest) in [(5..900, true), (4000..8192, false), (LENGTH - 1..LENGTH, false)] {
+        let (dir, mut data) = (stopped(None, false).0, vec![7; LENGTH]);
+        data[zeros].fill(0);
+        fs::write(file(&dir, "data"), &data).unwrap();
+        let (store, digest) = (start(&dir), *blake3::hash(&data).as_bytes());
+        assert_eq!(store.unverified_digest(5, LENGTH as u64), has_digest.then_some(digest));
+        assert_eq!(store.unverified_digest(5, LENGTH as u64 + 1), None);
+    }
+}
+
+#[test]
+fn a_missing_file_is_not_taken_for_one_that_was_never_synced() {
+    assert!(start(&stopped(Some(3), false).0).is_blank(5));
+    let (dir, _) = stopped(None, false);
+    assert!(!start(&dir).is_blank(5));
+    cut(&file(&dir, "data"), 0);
+    assert!(start(&dir).is_blank(5));
+    let (dir, _) = stopped(Some(HEADER + SEAL), false);
+    fs::remove_file(file(&dir, "data")).unwrap();
+    assert!(!start(&dir).is_blank(5));
+}

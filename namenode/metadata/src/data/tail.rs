@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{ChunkState, CommitMode, Cred, Extent, FileCommit, NodeRef};
-use cairn_proto::limits::TAILS;
+use cairn_proto::limits::{PROOFS, TAILS};
 use cairn_proto::store::{Chunk, Inode, Tail};
 use cairn_proto::{DelegationConflict, ROOT_INODE};
 
@@ -79,7 +79,14 @@ pub(crate) fn begin(
     // No quota holds for a tail. One that goes on cannot be refused: its writer relies on it while this commit is on its way.
     let goes_on = before.is_some_and(|tail| tail.chunk == last.chunk);
     if is_free && is_at_the_ends && (goes_on || limits::above_inode(batch, id)?.is_empty()) {
-        inode.tail = Some(Tail { chunk: last.chunk, chunk_offset: chunk.length, start: inode.size, end: 0 });
+        let ends_chunk = request.tail_ends_chunk && batch.meta.feature_level >= PROOFS;
+        inode.tail = Some(Tail {
+            chunk: last.chunk,
+            chunk_offset: chunk.length,
+            start: inode.size,
+            end: 0,
+            ends_chunk,
+        });
         chunk.tail_of = id;
         batch.set_chunk(last.chunk, &chunk);
     }
@@ -93,9 +100,9 @@ pub(crate) fn commit_sealed(batch: &mut Batch, id: u64, length: u64) -> ApplyRes
     batch.set_chunk(id, &chunk);
     // The file may be deleted.
     let Some(mut inode) = records::inode(batch, file)? else { return Ok(()) };
-    let Some(Tail { chunk_offset, start, .. }) = inode.tail.take() else { return Ok(()) };
-    // In a restored state, the tail may have ended long ago, and the bytes of other files follow it.
-    if length <= chunk_offset || chunk.unsettled {
+    let Some(Tail { chunk_offset, start, ends_chunk, .. }) = inode.tail.take() else { return Ok(()) };
+    // In a restored state, the tail may have ended long ago, and a client of version 0.2.0 lets other files follow it.
+    if length <= chunk_offset || (chunk.unsettled && !ends_chunk) {
         batch.set_inode(file, &inode);
         return Ok(());
     }

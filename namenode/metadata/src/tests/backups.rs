@@ -185,3 +185,14 @@ fn a_restore_forgets_deletions_and_lets_open_chunks_grow() {
     assert_eq!([open, sealed].map(|chunk| cluster.chunk(chunk).unwrap().length), [30, 10]);
     cluster.assert_sound();
 }
+
+#[test]
+fn a_purge_of_held_bytes_of_removed_files_breaks_the_hold_too() {
+    let mut cluster = cluster();
+    cluster.upgrade(cairn_proto::limits::PROOFS);
+    let chunk = write(&mut cluster, "removed");
+    back_up(&mut cluster).unwrap();
+    remove(&mut cluster, "removed");
+    cluster.leader(Op::PurgeChunk(PurgeChunk { chunk })).unwrap();
+    assert_eq!(count_events(&cluster, EventKind::BackupHoldBroken), 1);
+}

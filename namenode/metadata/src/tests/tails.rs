@@ -5,7 +5,7 @@ use cairn_proto::fs::{
     AllocateChunk, Attr, ClearRange, CloseSession, CreateFile, ExpireSession, Extent, FileCommit, Link,
     Query, SealChunk, SetAttr, SetQuota, Stat, Unlink, answer, file_commit, outcome, query,
 };
-use cairn_proto::limits::TAILS;
+use cairn_proto::limits::{PROOFS, TAILS};
 use cairn_proto::{Error, ErrorCode};
 
 use super::writers::lock;
@@ -62,6 +62,7 @@ impl Log {
             lock_owner: OWNER,
             expected_size: Some(size),
             begins_tail: true,
+            tail_ends_chunk: true,
             ends_tail,
             ..FileCommit::default()
         })
@@ -164,12 +165,15 @@ fn no_tail_begins_under_a_quota_or_below_its_level_but_a_new_quota_cuts_none() {
 }
 
 #[test]
-fn a_restored_state_takes_nothing_from_a_tail() {
-    let mut log = Log::with_tail();
-    let doubt = &mut |txn: &mut dyn crate::store::Txn| crate::restore::doubt_chunks(txn, 0).map(drop);
-    log.cluster.store.write(crate::store::Durability::Applied, doubt).unwrap();
-    log.seal(25);
-    assert_eq!(log.size(), Ok(10));
+fn a_restored_state_takes_a_tail_only_if_no_other_file_can_follow_it() {
+    for (level, size) in [(TAILS, 10), (PROOFS, 25)] {
+        let mut log = Log::new(level);
+        assert!(log.commit(0, &[(0, log.chunk, 0, 10)], false).unwrap().has_tail);
+        let doubt = &mut |txn: &mut dyn crate::store::Txn| crate::restore::doubt_chunks(txn, 0).map(drop);
+        log.cluster.store.write(crate::store::Durability::Applied, doubt).unwrap();
+        log.seal(25);
+        assert_eq!(log.size(), Ok(size));
+    }
 }
 
 #[test]

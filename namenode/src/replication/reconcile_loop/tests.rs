@@ -77,7 +77,7 @@ fn nothing_is_given_up_for_a_replica_that_may_not_be_there() {
     // All were read lately, which does not show that they are still there.
     for (chunk, node) in [(9, 4), (10, 4), (10, 5), (10, 6), (11, 5)] {
         let view = ChunkView { replicas: vec![node], ..surplus.clone() };
-        leader.replicas.has_keeper(chunk, &view, Removal::Replica(0), 0);
+        leader.replicas.proof_of_keeper(chunk, &view, Removal::Replica(0), 0);
         leader.replicas.keepers.verified(chunk, node);
     }
     leader.repair.queue.update(9, bad, &leader.replicas.registry.nodes);

@@ -161,3 +161,31 @@ async fn a_restored_leader_finds_replicas_that_have_moved_or_grown() {
         .await;
     assert_eq!(cluster.chunk(grown).unwrap().replicas.len(), 3);
 }
+
+#[tokio::test]
+async fn a_replica_of_held_garbage_is_removed_only_beside_a_verified_one() {
+    let (mut cluster, fakes) = upgraded().await;
+    let (evicted, dropped) = (cluster.write(), cluster.write());
+    cluster.until("sealed", |cluster| cluster.is_tidy(evicted, &ALL) && cluster.is_tidy(dropped, &ALL)).await;
+    let Meta { time_ns, next_chunk, .. } = cluster.meta();
+    apply_one(&cluster.store, own(Op::RecordBackup(RecordBackup { time_ns, next_chunk, result: None })));
+    cluster.delete_file(evicted);
+    cluster.delete_file(dropped);
+
+    let holders = cluster.chunk(dropped).unwrap().replicas;
+    for node in &holders[1..] {
+        cluster.disk(*node).lock().remove(&dropped);
+    }
+    let mark = fs::MarkReplicaForDeletion { chunk: dropped, node: holders[0], bad: true };
+    apply_one(&cluster.store, own(Op::MarkReplicaForDeletion(mark)));
+    cluster.outlast_garbage().await;
+    assert!(cluster.holders(dropped).contains(&holders[0]), "the others have vanished");
+
+    let full = cluster.chunk(evicted).unwrap().replicas[0];
+    let DiskSpace { capacity, .. } = space();
+    *fakes[full as usize - 1].space.lock() =
+        DiskSpace { available: capacity / 10, used: capacity / 10 * 9, ..space() };
+    cluster.until("it makes room", |cluster| !cluster.holders(evicted).contains(&full)).await;
+    cluster.outlast_garbage().await;
+    assert_eq!(cluster.holders(evicted).len(), 2);
+}
