@@ -29,6 +29,7 @@ pub mod orders;
 mod peer;
 mod peer_pool;
 pub mod platform;
+mod probe;
 mod rate_limit;
 pub mod scrub;
 pub mod server;
@@ -112,7 +113,8 @@ pub async fn run(config: Config, mut shutdown: watch::Receiver<bool>) -> Result<
         Arc::new(NetworkCopier(server.shared().settings.clone())),
         config.max_concurrent_copies,
     )
-    .with_scrubber(&scrubber);
+    .with_scrubber(&scrubber)
+    .with_probes(&server.shared().settings);
     let session = NamenodeSession {
         store: store.clone(),
         node: server.shared().node_handle().clone(),

@@ -75,6 +75,7 @@ impl LocalNode for Arc<NamenodeSession> {
             } else {
                 Vec::new()
             },
+            probes: self.executor.probes(),
             ..Register::default()
         }
     }

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use crate::copy;
 use crate::gather;
 use crate::limits::ConnectionLimits;
+use crate::probe::probe;
 use crate::scrub::Scrubber;
 use crate::store::{Seal, Store};
 use crate::stripe;
@@ -125,6 +126,8 @@ struct ExecutorState {
     fast_queues: Vec<FastQueue>,
     stopping: Arc<AtomicBool>,
     scrubber: OnceLock<Arc<Scrubber>>,
+    /// How to connect for a probe.
+    probing: OnceLock<Arc<ConnectionLimits>>,
 }
 
 /// The seals and deletions of one directory.
@@ -155,6 +158,7 @@ impl Executor {
             copy_queue: Semaphore::new(MAX_QUEUED_ORDERS),
             stopping: Arc::default(),
             scrubber: OnceLock::new(),
+            probing: OnceLock::new(),
         };
         Executor { inner: Arc::new(inner) }
     }
@@ -164,6 +168,17 @@ impl Executor {
         // The first one stays: a datanode has only one scrubber.
         let _ = self.inner.scrubber.set(scrubber.clone());
         self
+    }
+
+    /// Lets it execute orders to probe other datanodes.
+    pub fn with_probes(self, settings: &Arc<ConnectionLimits>) -> Executor {
+        self.inner.probing.get_or_init(|| settings.clone());
+        self
+    }
+
+    /// Whether it executes such orders.
+    pub fn probes(&self) -> bool {
+        self.inner.probing.get().is_some()
     }
 
     /// Returns the progress of scrubbing; `None` without a scrubber.
@@ -212,6 +227,12 @@ impl ExecutorState {
             order::Kind::Gather(order) => {
                 let chunk = order.chunk;
                 self.run_copy(chunk, || self.copier.gather(store, order, self.stopping.clone())).await
+            }
+            order::Kind::Probe(order) => {
+                let settings = self.probing.get().ok_or(ErrorCode::NotSupported)?;
+                // The fault is another datanode's, so only the leader logs it.
+                let error = probe(order, store.cluster_id().unwrap_or_default(), settings).await.err();
+                return Ok(OrderResult { error: error.map(Into::into), ..OrderResult::default() });
             }
             // The session sends the pages itself: they must keep their place in the stream.
             order::Kind::Inventory(_) => Ok(None),

@@ -89,6 +89,12 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
         }
         add(HealthCode::ChunksUnderReplicated, text);
     }
+    if repair.misplaced > 0 {
+        add(
+            HealthCode::ChunksMisplaced,
+            format!("{} would not survive the loss of one rack or host", counted(repair.misplaced, "chunk")),
+        );
+    }
     if repair.counting {
         add(HealthCode::ChunksCounting, "counting of under-replicated chunks in progress".into());
     }
@@ -104,10 +110,15 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
         };
         let down =
             status.datanodes.iter().filter(|node| node.liveness() == liveness).filter(|node| !gone(node));
-        let count = down.filter(|node| !replaced(status, node)).count() as u64;
+        let count = down.filter(|node| !replaced(status, node) && node.unreachable.is_empty()).count() as u64;
         if count > 0 {
             add(code, format!("{} {word}", counted(count, "datanode")));
         }
+    }
+    let unreachable: Vec<_> = status.datanodes.iter().filter(|node| !node.unreachable.is_empty()).collect();
+    if let Some(fs::DatanodeInfo { node, unreachable: cause, .. }) = unreachable.first() {
+        let count = counted(unreachable.len() as u64, "datanode");
+        add(HealthCode::DatanodesUnreachable, format!("{count} unreachable (datanode {node}: {cause})"));
     }
     if let Some((longest, others)) = status.waits.split_first() {
         let mut text = describe_wait(longest);

@@ -51,6 +51,9 @@ codes! {
     /// Chunks have fewer replicas than they want.
     ChunksUnderReplicated => "CHUNKS_UNDER_REPLICATED",
         "Wait: repair copies them. If the number does not fall, add space or datanodes.";
+    /// Chunks depend on one rack or host.
+    ChunksMisplaced => "CHUNKS_MISPLACED",
+        "Wait: repair moves them. If the number does not fall, add space in the other racks or hosts.";
     /// The leader has not read all chunks yet.
     ChunksCounting => "CHUNKS_COUNTING",
         "Wait: the leader is new, or datanodes came or went, and it reads the records of chunks.";
@@ -60,6 +63,9 @@ codes! {
     /// Datanodes were silent for a while.
     DatanodesSuspect => "DATANODES_SUSPECT",
         "Look at the machine and its network; after `dead_after_ms` its replicas are copied from other datanodes.";
+    /// Datanodes send heartbeats, but do not answer at their addresses.
+    DatanodesUnreachable => "DATANODES_UNREACHABLE",
+        "Correct the datanode's `advertise` and start it again, or open its port in the firewall.";
     /// Disks of datanodes failed.
     DirectoriesFailed => "DIRECTORIES_FAILED",
         "Repair or replace the disk, or take the directory out of the datanode's `dirs`, and start the datanode again.";

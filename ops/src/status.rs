@@ -47,6 +47,7 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
                 "awaited_ms": node.awaited_ms,
                 "disks": node.disks.iter().map(disk_json).collect::<Vec<_>>(),
                 "certificate_ends_ns": node.certificate.map(|ends| ends.own_ns),
+                "unreachable": Some(&node.unreachable).filter(|cause| !cause.is_empty()),
                 "rival": Some(&node.rival).filter(|rival| !rival.is_empty()),
                 "version": Some(&node.version).filter(|version| !version.is_empty()),
             })
@@ -94,7 +95,7 @@ fn repair_json(status: &fs::ClusterStatus) -> Value {
         "bytes_per_second": repair.bytes_per_second, "chunks_repaired": repair.chunks_repaired,
         "seconds_left": repair.seconds_left, "counting": repair.counting,
         "decommissioning": repair.decommissioning, "lack_datanodes": repair.lack_datanodes,
-        "lack_space": repair.lack_space, "obstacle": repair_obstacle(status),
+        "lack_space": repair.lack_space, "misplaced": repair.misplaced, "obstacle": repair_obstacle(status),
         "needed_node": Some(repair.needed_node).filter(|node| *node != 0),
         "at_risk_chunks": repair.at_risk_chunks, "at_risk_bytes": repair.at_risk_bytes,
         "auditing": repair.auditing, "waiting": repair.waiting,

@@ -1,10 +1,13 @@
 //! How well a chunk is protected against the loss of datanodes, and whether that is enough.
 //!
 //! The leader's counts, `fsck` and `ok-to-stop` all ask [`Redundancy::of`]. They differ only in the datanodes that they
-//! count on.
+//! count on. [`Topology`] extends the judgement to racks and hosts.
+
+mod topology;
 
 use std::collections::BTreeMap;
 
+pub use self::topology::{Excess, Topology};
 use crate::coding::Coding;
 use crate::fs::{ChunkInfo, Liveness};
 
@@ -41,15 +44,19 @@ impl Redundancy {
 
     /// Judges a chunk as the leader describes it. Replicas count unless they are bad or their datanodes are dead.
     pub fn of_chunk(chunk: &ChunkInfo) -> Redundancy {
-        let good =
-            chunk.replicas.iter().filter(|replica| !replica.bad && replica.liveness() != Liveness::Dead);
-        let holders: Vec<u32> = good.map(|replica| replica.node).collect();
-        let others: Vec<Vec<u32>> = chunk.others.iter().map(|part| part.holders.clone()).collect();
-        // A leader of version 0.1.0 does not describe the other parts.
-        let coding = Coding::from_number(chunk.coding).filter(|_| !others.is_empty());
-        let stripe = coding.map(|coding| OtherParts { coding, holders: &others });
-        Redundancy::of(chunk.replication as usize, &holders, stripe)
+        judge(chunk, Redundancy::of)
     }
+}
+
+/// Applies a judgement to the good replicas and the stripe of a chunk as the leader describes it.
+fn judge<T>(chunk: &ChunkInfo, by: impl FnOnce(usize, &[u32], Option<OtherParts<'_>>) -> T) -> T {
+    let good = chunk.replicas.iter().filter(|replica| !replica.bad && replica.liveness() != Liveness::Dead);
+    let holders: Vec<u32> = good.map(|replica| replica.node).collect();
+    let others: Vec<Vec<u32>> = chunk.others.iter().map(|part| part.holders.clone()).collect();
+    // A leader of version 0.1.0 does not describe the other parts.
+    let coding = Coding::from_number(chunk.coding).filter(|_| !others.is_empty());
+    let stripe = coding.map(|coding| OtherParts { coding, holders: &others });
+    by(chunk.replication as usize, &holders, stripe)
 }
 
 impl OtherParts<'_> {

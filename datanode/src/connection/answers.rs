@@ -52,13 +52,14 @@ impl Job {
     /// Returns the queue in which the next frame waits. Touches no disk.
     pub fn queue(&self, shared: &ServerState, for_datanode: bool) -> Queue {
         let disk_of = |chunk| Some(Arc::as_ptr(shared.store.find(chunk).ok()?.dir()).addr());
+        let fenced_disk_of = |chunk| Some(Arc::as_ptr(shared.store.last_resort(chunk)?.dir()).addr());
         let class = if for_datanode { Class::Urgent } else { Class::Read };
         let (disk, class) = match self {
             Job::Read(Reading { rest, .. }) => match (disk_of(rest.chunk), &rest.stripe) {
                 (None, Some(stripe)) => {
                     (stripe.parts.iter().find_map(|part| disk_of(part.chunk)), Class::Computed)
                 }
-                (disk, _) => (disk, class),
+                (disk, _) => (disk.or_else(|| fenced_disk_of(rest.chunk)), class),
             },
             Job::Stat(stat) => (disk_of(stat.chunk), if stat.sync { Class::Urgent } else { class }),
             Job::List(_) => (None, class),
@@ -105,7 +106,9 @@ impl Reading {
         let (crcs, bytes) = match (shared.store.get(chunk), &self.rest.stripe) {
             (Ok(replica), _) => self.stored(shared, &replica, length as usize)?,
             (Err(_), Some(stripe)) => self.computed(shared, stripe, length as usize)?,
-            (Err(error), None) => return Err(error),
+            (Err(error), None) => {
+                self.stored(shared, &shared.store.last_resort(chunk).ok_or(error)?, length as usize)?
+            }
         };
         shared.counters.sent(bytes.len());
         (self.rest.offset, self.rest.length) = (offset + length, self.rest.length - length);
@@ -123,7 +126,8 @@ impl Reading {
         shared.settings.platform.delay_disk();
         let mut piece = shared.turns.piece();
         let range = replica.read(self.rest.offset, length, &mut piece.buffers).inspect_err(|error| {
-            if is_damage(error.code) {
+            // The fault of a fenced disk says nothing about the replica after its repair.
+            if is_damage(error.code) && !replica.dir().is_fenced() {
                 shared.store.report_bad(replica, &error.to_string());
             }
         })?;
@@ -157,7 +161,11 @@ fn list(shared: &ServerState, request: &ListReplicasRequest) -> ListReplicasRepl
     } else {
         MAX_LISTED_REPLICAS.min(request.limit as usize)
     };
-    let page = shared.store.inventory_page(request.first, limit);
+    if request.first == 0 {
+        shared.store.search_vanished();
+    }
+    let mut page = shared.store.inventory_page(request.first, limit);
+    page.replicas.retain(|replica| !shared.store.has_vanished(replica.chunk));
     let replicas = page.replicas.iter().map(|replica| ListedReplica {
         chunk: replica.chunk,
         length: replica.length,

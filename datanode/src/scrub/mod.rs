@@ -6,6 +6,7 @@
 //! progress is saved in a small file in the directory, at most once a minute besides the beginning and the end of a pass.
 //!
 //! After a start, the same thread compares the replicas that only the index has described with their files, a few a second.
+//! Once an hour, it searches for replicas whose files have vanished.
 
 mod progress;
 
@@ -26,6 +27,8 @@ use progress::Progress;
 const CONFIRMED_AT_ONCE: usize = 10;
 /// Interval at which the scrubber checks whether a pass is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between searches for vanished replicas.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
 /// Interval between writes of the progress file.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 /// Factor by which a read counts more towards the rate limit while clients use the disk.
@@ -156,7 +159,14 @@ impl Worker {
         let mut saved = self.progress.lock().clone();
         let mut limiter = RateLimiter::new(self.config.bytes_per_second);
         let (mut unconfirmed, mut confirmed_at) = (Some(0), Instant::now());
+        let mut searched_at = Instant::now();
         while !self.stopping.load(Ordering::Acquire) {
+            if self.dir.is_search_due.swap(false, Ordering::Relaxed)
+                || searched_at.elapsed() >= SEARCH_INTERVAL
+            {
+                self.store.report_vanished(&self.dir, || self.stopping.load(Ordering::Acquire));
+                searched_at = Instant::now();
+            }
             if confirmed_at.elapsed() >= CHECK_INTERVAL && self.dir.is_usable() {
                 for _ in 0..CONFIRMED_AT_ONCE {
                     unconfirmed = unconfirmed.and_then(|first| self.store.confirm_next(&self.dir, first));

@@ -2,6 +2,7 @@
 //! and bytes that were not written are never served.
 
 mod journals;
+mod read_only;
 
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};

@@ -84,6 +84,8 @@ pub struct Directory {
     hung: Mutex<Option<&'static str>>,
     /// Its replicas are moved to the other directories.
     draining: AtomicBool,
+    /// The scrubber is to search it for vanished replicas.
+    pub(crate) is_search_due: AtomicBool,
     /// Held during a probe.
     probing: Mutex<()>,
     open: Mutex<VecDeque<Weak<Replica>>>,
@@ -91,7 +93,7 @@ pub struct Directory {
     /// The scrubber's file, as the start has found it: only the start gives up on a disk that hangs before it is monitored.
     scrub_progress: Option<Vec<u8>>,
     /// Holds the lock for as long as the directory is in use.
-    _lock: Box<dyn DiskLock>,
+    _lock: Option<Box<dyn DiskLock>>,
     #[cfg(test)]
     pub(super) faults: InjectedFaults,
 }
@@ -108,11 +110,11 @@ impl Directory {
     /// Name of the file that keeps the progress of scrubbing.
     pub(crate) const SCRUB_FILE: &str = "SCRUB";
 
-    /// Creates a directory whose lock is held.
+    /// Creates a directory whose lock is held, unless its disk is read-only.
     pub(super) fn new(
         TrackedDisk { disk, hang_detector }: TrackedDisk,
         path: PathBuf,
-        lock: Box<dyn DiskLock>,
+        lock: Option<Box<dyn DiskLock>>,
         reserve: u64,
         usage: Arc<SpaceUsage>,
         reports: Arc<PendingReports>,
@@ -136,6 +138,7 @@ impl Directory {
             fenced: OnceLock::new(),
             hung: Mutex::default(),
             draining: AtomicBool::new(false),
+            is_search_due: AtomicBool::new(false),
             probing: Mutex::default(),
             open: Mutex::new(VecDeque::new()),
             activity: AtomicU64::new(0),

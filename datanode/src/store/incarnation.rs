@@ -26,7 +26,8 @@ impl Store {
                  the namenodes of that group"
             )));
         }
-        let mut is_recorded = incarnation == newest;
+        // No leader can have anything deleted on fenced disks, and their replicas may be needed.
+        let mut is_recorded = incarnation == newest || self.dirs.iter().all(|dir| dir.is_fenced());
         for dir in usable().filter(|dir| read(dir) < incarnation) {
             // A directory that fails is fenced, and one that has the file is enough.
             is_recorded |= dir.replace(&dir.path().join(FILE), format!("{incarnation}\n").as_bytes()).is_ok();

@@ -165,6 +165,14 @@ impl Table {
     }
 }
 
+/// Returns the seals in the index of a directory that cannot be written to.
+pub(super) fn peek(dir: &Directory, directory: &str) -> io::Result<BTreeMap<u64, Seal>> {
+    let file = dir.disk().open(&path(dir), Access::Read)?;
+    let end = u32::try_from(file.length()? / SLOT as u64).map_err(io::Error::other)?;
+    let (entries, _) = read_slots(&*file, crc32c(directory.as_bytes()), end)?;
+    Ok(entries.into_iter().map(|(chunk, _, seal)| (chunk, seal)).collect())
+}
+
 /// A chunk, its slot and its seal.
 type Entry = (u64, u32, Seal);
 

@@ -27,6 +27,7 @@ mod open_shared;
 mod pending_reports;
 mod prewritten;
 mod read;
+mod read_only;
 mod rebuild;
 mod recover;
 mod remains;
@@ -35,6 +36,7 @@ mod seal;
 mod start_tasks;
 #[cfg(test)]
 mod tests;
+mod vanished;
 mod verify;
 
 use std::collections::HashSet;

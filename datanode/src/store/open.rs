@@ -20,13 +20,14 @@ use super::lookup::Replicas;
 use super::pending_reports::PendingReports;
 use super::replica::{Replica, ReplicaState};
 use super::start_tasks::{StartTask, TrackedDisk};
-use super::{Store, StoreConfig, recover};
+use super::{Store, StoreConfig, read_only, recover};
 
 /// A locked directory, with the content of its `VERSION`.
 struct OpenedDirectory {
     path: PathBuf,
     tracked: TrackedDisk,
-    lock: Box<dyn DiskLock>,
+    /// `None`: its disk is read-only.
+    lock: Option<Box<dyn DiskLock>>,
     identity: Option<Identity>,
 }
 
@@ -156,7 +157,14 @@ fn lock(path: PathBuf, tracked: TrackedDisk, known: &[Identity]) -> Result<Opene
             path.display()
         )));
     }
-    let lock = identity::lock(&*tracked.disk, &path)?;
+    let lock = match identity::lock(&*tracked.disk, &path) {
+        Err(error)
+            if error.code == ErrorCode::ReadOnly && identity::load(&*tracked.disk, &path)?.is_some() =>
+        {
+            None
+        }
+        lock => Some(lock?),
+    };
     let identity = identity::load(&*tracked.disk, &path)?;
     Ok(OpenedDirectory { path, tracked, lock, identity })
 }
@@ -167,9 +175,18 @@ fn load(
     (cluster_id, datanode): &(String, String),
     (reserve_bytes, usage, reports): (u64, Arc<SpaceUsage>, Arc<PendingReports>),
 ) -> Result<LoadedDirectory> {
-    let (identity, clean) = prepare(&*tracked.disk, &path, identity, cluster_id, datanode)?;
+    let is_read_only = lock.is_none();
+    let (identity, clean) = match identity {
+        Some(identity) if is_read_only => (identity, false),
+        identity => prepare(&*tracked.disk, &path, identity, cluster_id, datanode)?,
+    };
     let mount_point = mount_point(&*tracked.disk, &path);
     let dir = Arc::new(Directory::new(tracked.clone(), path, lock, reserve_bytes, usage, reports));
+    if is_read_only {
+        dir.fence("the file system is read-only");
+        let replicas = read_only::load(&dir, &identity.directory);
+        return Ok(LoadedDirectory { dir, tracked, identity, mount_point, replicas });
+    }
     let replicas = match recover::load(&dir, &identity.directory, clean) {
         Err(error) if dir.is_fenced() => {
             log_load_error(&dir, &error);
@@ -184,7 +201,12 @@ fn load(
 /// Compares the replicas of chunks that several directories hold with their files: the index must not decide which of
 /// them counts.
 fn confirm_duplicates(loaded: Vec<LoadedDirectory>, skipped: &mut Skipped) -> Result<Vec<LoadedDirectory>> {
-    let mut chunks: Vec<_> = loaded.iter().flat_map(|one| &one.replicas).map(|one| one.chunk()).collect();
+    let mut chunks: Vec<_> = loaded
+        .iter()
+        .filter(|one| !one.dir.is_fenced())
+        .flat_map(|one| &one.replicas)
+        .map(|one| one.chunk())
+        .collect();
     chunks.sort_unstable();
     let twice: Arc<[u64]> = chunks.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect();
     if twice.is_empty() {
@@ -194,7 +216,10 @@ fn confirm_duplicates(loaded: Vec<LoadedDirectory>, skipped: &mut Skipped) -> Re
         let (path, tracked, twice) = (one.dir.path().to_owned(), one.tracked.clone(), twice.clone());
         let confirm = move |_| {
             for replica in &mut one.replicas {
-                if twice.binary_search(&replica.chunk()).is_ok() && !recover::confirm(replica) {
+                if twice.binary_search(&replica.chunk()).is_ok()
+                    && !one.dir.is_fenced()
+                    && !recover::confirm(replica)
+                {
                     *replica = recover::reload(replica)?;
                 }
             }
@@ -343,14 +368,22 @@ fn keep_better(loaded: &mut [LoadedDirectory]) -> (Vec<(u64, Arc<Replica>)>, Dup
             ReplicaState::Unchecked => 1,
             ReplicaState::Damaged | ReplicaState::Gone => 0,
         };
-        (phase, replica.length())
+        (!replica.dir().is_fenced(), phase, replica.length())
     };
     let found = loaded.iter_mut().flat_map(|one| std::mem::take(&mut one.replicas));
-    let found = found.inspect(|replica| replica.dir().gained(replica.length()));
+    let found = found.inspect(|replica| {
+        if !replica.dir().is_fenced() {
+            replica.dir().gained(replica.length());
+        }
+    });
     let mut replicas: Vec<_> = found.map(|replica| (replica.chunk(), replica)).collect();
     replicas.sort_by(|one, other| one.0.cmp(&other.0).then_with(|| rank(&other.1).cmp(&rank(&one.1))));
     let duplicates = DuplicateReplicas::default();
-    replicas
-        .dedup_by(|worse, better| (worse.0 == better.0).then(|| duplicates.add(worse.1.clone())).is_some());
+    replicas.dedup_by(|worse, better| {
+        if worse.0 == better.0 && !worse.1.dir().is_fenced() {
+            duplicates.add(worse.1.clone());
+        }
+        worse.0 == better.0
+    });
     (replicas, duplicates)
 }

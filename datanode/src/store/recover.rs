@@ -66,7 +66,7 @@ pub(super) fn load(dir: &Arc<Directory>, directory: &str, clean: bool) -> Result
 }
 
 /// Returns the chunks that have a data file in a subdirectory, and those that have a checksum file, in order.
-fn list_chunks(dir: &Directory, number: u64) -> Result<(Vec<u64>, Vec<u64>)> {
+pub(super) fn list_chunks(dir: &Directory, number: u64) -> Result<(Vec<u64>, Vec<u64>)> {
     let subdirectory = dir.subdirectory(number);
     let (mut data, mut sums) = (Vec::new(), Vec::new());
     for name in dir.list(&subdirectory)? {
@@ -142,7 +142,7 @@ fn sealed_size(seal: &Seal) -> u64 {
 }
 
 /// Loads one replica from its files.
-fn load_replica(dir: &Arc<Directory>, chunk: u64, clean: bool) -> Result<Replica> {
+pub(super) fn load_replica(dir: &Arc<Directory>, chunk: u64, clean: bool) -> Result<Replica> {
     let replica = |state, claimed| Ok(Replica::new(chunk, dir.clone(), state, claimed));
     let damaged = |reason: String| {
         tracing::error!(chunk, reason, "damaged replica");
@@ -201,7 +201,7 @@ fn load_replica(dir: &Arc<Directory>, chunk: u64, clean: bool) -> Result<Replica
         if data_size < seal.length {
             damage = damage.or(Some("its data file is shorter than its seal says"));
         }
-        if damage.is_none() && data_size > seal.length {
+        if damage.is_none() && data_size > seal.length && !dir.is_fenced() {
             let file = dir.open_writable(&dir.data_path(chunk))?;
             dir.truncate(&*file, seal.length)?;
         }
@@ -213,6 +213,15 @@ fn load_replica(dir: &Arc<Directory>, chunk: u64, clean: bool) -> Result<Replica
         Err(reason) => return damaged(reason),
     };
     let (claimed, crcs) = log.claim();
+    if dir.is_fenced() {
+        // No check can follow, since that writes.
+        let data = dir.read_from(dir.disk().open(&dir.data_path(chunk), Access::Read), "open")?;
+        let (length, crcs) = dir.read_from(log.verify(&*data), "read")?;
+        return replica(
+            State::Open(OpenLog::loaded((data, sums), length, crcs, log.commits, log.slots)),
+            length,
+        );
+    }
     if kind == Kind::Journal {
         let journaled = log.journal.last().map_or(0, |last| last.offset + last.bytes.len() as u64);
         return replica(State::Unchecked, claimed.min(data_size.max(journaled)));

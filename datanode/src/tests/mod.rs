@@ -6,6 +6,7 @@ mod crowds;
 mod gather;
 mod namenode_session;
 mod orders;
+mod probes;
 mod reads;
 mod short_circuit;
 mod stripes;

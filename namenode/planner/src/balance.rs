@@ -5,8 +5,10 @@
 //! interrupted.
 
 use cairn_proto::fs::{AdminState, Liveness};
+use cairn_proto::redundancy::Excess;
 
 use super::chunk_health::{ChunkView, evaluate};
+use super::misplacement;
 use super::placement::{FULL_BELOW, crowding};
 use super::{Node, Nodes};
 
@@ -102,6 +104,7 @@ pub fn may_move(chunk: &ChunkView, nodes: &Nodes, from: u32, to: u32) -> bool {
     let others: Vec<u32> = chunk.replicas.iter().copied().filter(|node| *node != from).collect();
     let after = |node: &Node, used: u64| share(used, node.capacity);
     target.for_writers() >= chunk.length.saturating_add(FULL_BELOW)
+        && misplacement::excess(chunk, nodes, &[&others[..], &[to]].concat()) == Excess::NONE
         && crowding(nodes, &others, target) <= crowding(nodes, &others, source)
         && after(source, used(source).saturating_sub(chunk.length))
             >= after(target, used(target).saturating_add(chunk.length))

@@ -1,13 +1,16 @@
 //! Determines which changes a sealed chunk needs.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use cairn_metadata::stripe::wanted_replicas;
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{ChunkState, Liveness};
-use cairn_proto::redundancy::{OtherParts, Redundancy};
+use cairn_proto::redundancy::{OtherParts, Redundancy, Topology};
 use cairn_proto::store::{Chunk, Stripe};
 
 use super::garbage::Held;
+use super::misplacement;
 use super::placement::{crowding, takes_copy};
 use super::{Node, Nodes};
 
@@ -45,6 +48,8 @@ pub struct ChunkView {
     pub held: Option<Held>,
     /// Such a datanode that has a replica.
     pub evicted: Option<u32>,
+    /// The racks and hosts of the cluster; without any, the placement is not judged.
+    pub topology: Option<Arc<Topology>>,
 }
 
 /// The datanodes with replicas of another part of a chunk's stripe.
@@ -85,6 +90,7 @@ impl ChunkView {
             only_for_stripe: chunk.stripe.is_some() && chunk.live_bytes == 0 && chunk.kept_bytes == 0,
             held: None,
             evicted: None,
+            topology: None,
         }
     }
 
@@ -100,7 +106,7 @@ impl ChunkView {
     }
 
     /// Returns the coding of the chunk's stripe, if its other parts are known.
-    fn coding(&self) -> Option<Coding> {
+    pub(super) fn coding(&self) -> Option<Coding> {
         Coding::from_number(self.stripe.as_ref()?.coding).filter(|_| !self.others.is_empty())
     }
 
@@ -186,6 +192,8 @@ pub struct ChunkActions {
     pub is_moving: bool,
     /// The chunk has to leave a datanode that has another part of its stripe.
     pub is_crowded: bool,
+    /// It has all its replicas, but depends on one rack or host without need.
+    pub is_misplaced: bool,
     /// Why none can be added now, if the chunk lacks any.
     pub obstacle: Option<Obstacle>,
     /// Files have bytes in the chunk, and its stripe survives fewer failures than they ask for.
@@ -278,6 +286,12 @@ pub fn evaluate(chunk: &ChunkView, nodes: &Nodes) -> ChunkActions {
     if actions.lack == 0 {
         actions.surplus = surplus(chunk, wanted.max(1), nodes);
     }
+    if actions.is_fine() && misplacement::is_misplaced(chunk, nodes) {
+        actions.is_misplaced = true;
+        if misplacement::can_move(chunk, nodes) {
+            (actions.lack, actions.is_moving) = (1, true);
+        }
+    }
     actions
 }
 
@@ -351,7 +365,7 @@ fn next_bad_to_drop(chunk: &ChunkView, nodes: &Nodes) -> Option<u32> {
 }
 
 /// Returns the surplus replica to drop: one on a decommissioning datanode first, then one beside another part of its stripe,
-/// then one where the chunk is most crowded, then one on a datanode with the least free space.
+/// then one without which it is not misplaced, then one where it is most crowded, then one on a datanode with the least free space.
 fn surplus(chunk: &ChunkView, wanted: usize, nodes: &Nodes) -> Option<u32> {
     let is_live = |node: &Node| node.liveness == Liveness::Live;
     let staying: Vec<u32> = chunk.good(nodes, |node| is_live(node) && !node.is_leaving()).collect();
@@ -365,7 +379,15 @@ fn surplus(chunk: &ChunkView, wanted: usize, nodes: &Nodes) -> Option<u32> {
     let weight = |id: u32| {
         let node = nodes.get(&id)?;
         let fullness = std::cmp::Reverse(fullness_class(node));
-        Some((chunk.avoid.contains(&id), crowding(nodes, &staying, node), fullness, tie_break(chunk, id)))
+        let rest: Vec<u32> = staying.iter().copied().filter(|other| *other != id).collect();
+        let spread = std::cmp::Reverse(misplacement::excess(chunk, nodes, &rest));
+        Some((
+            chunk.avoid.contains(&id),
+            spread,
+            crowding(nodes, &staying, node),
+            fullness,
+            tie_break(chunk, id),
+        ))
     };
     staying.iter().copied().max_by_key(|id| weight(*id))
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::Nodes;
 use super::chunk_health::{evaluate, preference};
+use super::misplacement;
 use super::placement::{Target, choose_free_target, choose_target};
 use super::repair_queue::{Priority, Problem, RepairQueue};
 use super::scheduler::{Role, Scheduler, Task, TaskId, Work};
@@ -191,6 +192,9 @@ impl<'a> PlanBuilder<'a> {
         if actions.waits || actions.lack <= holders.len() - chunk.replicas.len() {
             return None;
         }
+        if actions.is_misplaced {
+            holders.extend(&chunk.avoid);
+        }
         // Only present datanodes count for the spread over racks; a dead one does not occupy its rack.
         holders.retain(|node| nodes.get(node).is_some_and(|node| node.is_present()));
         let is_free = |node: u32| self.scheduler.admits(Work::Repair, Role::Target, node);
@@ -201,7 +205,11 @@ impl<'a> PlanBuilder<'a> {
                 && !self.in_flight.has(id, node)
                 && (!actions.is_endangered || is_free(node))
         };
-        let is_new = |node: u32| !chunk.replicas.contains(&node) && !chunk.dropping.contains(&node);
+        let is_new = |node: u32| {
+            !chunk.replicas.contains(&node)
+                && !chunk.dropping.contains(&node)
+                && (!actions.is_misplaced || misplacement::improves(chunk, nodes, node))
+        };
         // Beside as few other parts of its stripe as possible.
         let parts_on = |node: u32| chunk.avoid.iter().filter(|other| **other == node).count();
         let most_parts = if actions.is_crowded { 0 } else { chunk.avoid.len() };

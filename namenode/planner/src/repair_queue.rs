@@ -44,6 +44,8 @@ pub struct Totals {
     pub bytes_left: u64,
     /// Chunks whose repair waits for the return of datanodes.
     pub waiting: u64,
+    /// Chunks that depend on one rack or host without need.
+    pub misplaced: u64,
 }
 
 impl Totals {
@@ -52,13 +54,14 @@ impl Totals {
         let copies = if is_repairable(actions) && actions.obstacle.is_none() { actions.lack } else { 0 };
         Totals {
             under_replicated: u64::from(is_weak),
-            decommissioning: u64::from(actions.is_moving && !is_weak),
+            decommissioning: u64::from(actions.is_moving && !is_weak && !actions.is_misplaced),
             lack_datanodes: u64::from(actions.obstacle == Some(Obstacle::Datanodes)),
             lack_space: u64::from(actions.obstacle == Some(Obstacle::Space)),
             missing: u64::from(actions.missing),
             surplus: u64::from(actions.surplus.is_some()),
             bytes_left: chunk.length.saturating_mul(copies as u64),
             waiting: u64::from(actions.waits),
+            misplaced: u64::from(actions.is_misplaced),
         }
     }
 
@@ -73,6 +76,7 @@ impl Totals {
             surplus: combine(self.surplus, other.surplus),
             bytes_left: combine(self.bytes_left, other.bytes_left),
             waiting: combine(self.waiting, other.waiting),
+            misplaced: combine(self.misplaced, other.misplaced),
         }
     }
 
@@ -87,6 +91,7 @@ impl Totals {
 enum Class {
     Endangered,
     Lacking,
+    Misplaced,
     Removal,
     /// Nothing can be done now.
     Blocked,
@@ -97,6 +102,7 @@ impl Class {
         let can_act =
             (is_repairable(actions) || actions.restore) && !actions.waits && actions.obstacle.is_none();
         match can_act {
+            true if actions.is_misplaced => Class::Misplaced,
             true if actions.is_endangered => Class::Endangered,
             true => Class::Lacking,
             false if has_removals(actions) => Class::Removal,
@@ -117,7 +123,7 @@ pub struct RepairQueue {
     /// Chunks to compute from the others of their stripes.
     restores: BTreeSet<Priority>,
     /// By class: the chunks that have a place, and when one last found none.
-    classes: [(usize, Option<u64>); 4],
+    classes: [(usize, Option<u64>); 5],
     room: usize,
     now_ms: u64,
     /// Sums over the problems without a place, by the last chunk of the range in which the scan has counted them.
@@ -150,7 +156,7 @@ impl RepairQueue {
         }
         *count += 1;
         if is_repairable(&actions) && !actions.waits {
-            self.queue.insert((actions.survivors, id));
+            self.queue.insert((rank(&actions), id));
         }
         if has_removals(&actions) {
             self.removals.insert(id);
@@ -172,7 +178,7 @@ impl RepairQueue {
     fn remove(&mut self, id: u64) -> Option<(Problem, u64)> {
         let (problem, since_ms) = self.chunks.remove(&id)?;
         self.classes[Class::of(&problem.actions) as usize].0 -= 1;
-        self.queue.remove(&(problem.actions.survivors, id));
+        self.queue.remove(&(rank(&problem.actions), id));
         self.removals.remove(&id);
         self.restores.remove(&(usize::from(!problem.actions.is_endangered), id));
         self.count(&problem, u64::saturating_sub);
@@ -261,6 +267,11 @@ impl RepairQueue {
             self.lack_datanodes.retain(|_, count| *count > 0);
         }
     }
+}
+
+/// Returns the first part of a [`Priority`]. Misplaced chunks come after all that lack replicas.
+fn rank(actions: &ChunkActions) -> usize {
+    if actions.is_misplaced { usize::MAX } else { actions.survivors }
 }
 
 fn is_repairable(actions: &ChunkActions) -> bool {

@@ -224,6 +224,7 @@ fn repair(status: &fs::ClusterStatus, page: &mut MetricsWriter<'_>) {
         repair.waiting,
     );
     gauge("cairn_chunks_missing", "Chunks without any good replica in reach", repair.missing);
+    gauge("cairn_chunks_misplaced", "Chunks that depend on one rack or host", repair.misplaced);
     gauge("cairn_chunks_over_replicated", "Chunks with too many replicas", repair.surplus);
     gauge(
         "cairn_repair_scan_incomplete",

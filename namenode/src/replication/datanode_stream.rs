@@ -265,6 +265,7 @@ fn add_stream(
     entry.version = cairn_proto::version::of_node(&request.version);
     entry.last_message_ms = Some(now_ms);
     entry.space = request.space;
+    entry.probes = request.probes;
     entry.file_systems = registry::truncate_file_systems(request.file_systems.clone());
     entry.stream = Some(registry::Stream { id: stream, outgoing: outgoing.clone(), _alive: alive });
     entry.lost_ms = None;

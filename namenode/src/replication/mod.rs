@@ -32,6 +32,7 @@ mod order_results;
 mod orders;
 mod pending_deletes;
 mod polls;
+mod probes;
 mod proposal;
 mod purges;
 mod reading;

@@ -34,6 +34,10 @@ pub(super) enum OrderKind {
         chunks: Vec<u64>,
     },
     ReadCommits,
+    /// A connection to this datanode.
+    Probe {
+        target: u32,
+    },
     /// Part `index` of a stripe, of `length` bytes, for the leader's `run`.
     Compute {
         run: u64,
@@ -108,7 +112,8 @@ impl Orders {
         if let Some(count) = self.count(&order) {
             *count += 1;
         }
-        if !matches!(order.kind, OrderKind::Inventory(_) | OrderKind::Scrub { .. }) {
+        if !matches!(order.kind, OrderKind::Inventory(_) | OrderKind::Scrub { .. } | OrderKind::Probe { .. })
+        {
             self.replicas.insert((order.node, order.chunk), self.next);
         }
         self.pending.insert(self.next, order);

@@ -281,7 +281,13 @@ fn time_out_orders(leader: &mut LeaderState, now_ms: u64) {
         {
             entry.inventory.timed_out();
         }
-        if matches!(order.kind, OrderKind::Inventory(_) | OrderKind::Scrub { .. } | OrderKind::ReadCommits) {
+        if matches!(
+            order.kind,
+            OrderKind::Inventory(_)
+                | OrderKind::Scrub { .. }
+                | OrderKind::Probe { .. }
+                | OrderKind::ReadCommits
+        ) {
             continue;
         }
         tracing::warn!(node = order.node, chunk = order.chunk, order = ?order.kind, "order timed out");
@@ -303,6 +309,7 @@ fn time_out_orders(leader: &mut LeaderState, now_ms: u64) {
             OrderKind::Delete
             | OrderKind::Inventory(_)
             | OrderKind::Scrub { .. }
+            | OrderKind::Probe { .. }
             | OrderKind::ReadCommits => {}
         }
         // The datanode may still carry out the order after this timeout.
@@ -312,6 +319,7 @@ fn time_out_orders(leader: &mut LeaderState, now_ms: u64) {
 
 /// Sends the queued orders of each datanode.
 fn dispatch(replicas: &mut Replicas, now_ms: u64) {
+    replicas.send_probes(now_ms);
     let connected: Vec<u32> = replicas.registry.connected().collect();
     for node in connected {
         replicas.send_checks(node, now_ms);

@@ -1,13 +1,16 @@
 //! Datanodes as the leader knows them: their records, and their reports since the leadership began.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use cairn_planner::commit_recovery::Connected;
-use cairn_planner::{Node, Nodes, liveness, space};
+use cairn_planner::reachability::Reachability;
+use cairn_planner::{Node, Nodes, liveness, misplacement, space};
 use cairn_proto::control::{DiskSpace, FileSystem, NamenodeMessage};
 use cairn_proto::fs::{
     AdminState, DiskInfo, DrainingDirectory, FailedDirectory, IoCounters, Liveness, ScrubInfo,
 };
+use cairn_proto::redundancy::Topology;
 use cairn_proto::store::Datanode;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
@@ -78,6 +81,9 @@ pub(super) struct DatanodeEntry {
     pub past: Past,
     /// Time until repair no longer waits for it, as of the last round, in milliseconds.
     pub awaited_ms: u64,
+    /// It can probe other datanodes.
+    pub probes: bool,
+    pub reachability: Reachability,
 }
 
 /// What the records say of a datanode when a leader begins.
@@ -99,6 +105,7 @@ impl DatanodeEntry {
     pub fn disconnect(&mut self, now_ms: u64) {
         self.stream = None;
         self.lost_ms = Some(now_ms);
+        self.reachability = Reachability::default();
         self.checks.clear();
         self.rechecked.clear();
         self.deletes.clear();
@@ -182,6 +189,7 @@ pub(super) enum DatanodeChange {
 pub(super) struct DatanodeRegistry {
     pub datanodes: BTreeMap<u32, DatanodeEntry>,
     pub nodes: Nodes,
+    pub topology: Arc<Topology>,
     /// Delay before a datanode's inventory is requested again to settle a doubt.
     pub inventory_delay_ms: u64,
 }
@@ -234,6 +242,7 @@ impl DatanodeRegistry {
         if let Some(node) = self.nodes.get_mut(&id) {
             node.admin = state;
         }
+        self.topology = misplacement::topology(&self.nodes).into();
     }
 
     /// Updates the liveness of all datanodes. Returns the nodes whose replicas count differently now.
@@ -245,10 +254,17 @@ impl DatanodeRegistry {
         reserved: &BTreeMap<u32, u64>,
     ) -> Vec<(u32, DatanodeChange)> {
         let (mut changed, replaced) = (Vec::new(), self.replaced());
+        // If none is, the probes are in doubt, and repair has nowhere to copy from.
+        let is_any_reached = self.datanodes.values().any(|entry| entry.reachability.is_reached());
+        let mut is_rearranged = false;
         for (&id, entry) in &mut self.datanodes {
             let mut liveness =
                 liveness::evaluate(entry.last_message_ms, since_ms, now_ms, settings.liveness_timeouts());
-            if replaced.contains(&id) {
+            if liveness != Liveness::Live {
+                // Its silence explains the failures, and must not count against it when it is back.
+                entry.reachability = Reachability::default();
+            }
+            if replaced.contains(&id) || (is_any_reached && entry.reachability.failure().is_some()) {
                 liveness = Liveness::Dead;
             }
             if liveness == Liveness::Live && entry.is_lost(now_ms) {
@@ -259,8 +275,10 @@ impl DatanodeRegistry {
                 // The datanode is expected back: a chunk is repaired only if it is down to its last replica.
                 liveness = Liveness::Suspect;
             }
-            let may_return =
-                liveness == Liveness::Dead && admin == AdminState::Normal && !replaced.contains(&id);
+            let may_return = liveness == Liveness::Dead
+                && admin == AdminState::Normal
+                && !replaced.contains(&id)
+                && entry.reachability.failure().is_none();
             entry.awaited_ms = if may_return {
                 entry.wait_left_ms(since_ms, now_ms, millis(settings.repair_wait))
             } else {
@@ -273,6 +291,8 @@ impl DatanodeRegistry {
             } else if node.admin != admin || node.is_awaited != (entry.awaited_ms > 0) {
                 changed.push((id, DatanodeChange::Plans));
             }
+            is_rearranged |=
+                (node.liveness, &node.rack, &node.host) != (liveness, &entry.record.rack, &entry.record.host);
             (node.liveness, node.admin, node.is_awaited) = (liveness, admin, entry.awaited_ms > 0);
             node.host.clone_from(&entry.record.host);
             node.rack.clone_from(&entry.record.rack);
@@ -282,6 +302,9 @@ impl DatanodeRegistry {
             node.available = space.available.saturating_sub(reserved.get(&id).copied().unwrap_or(0));
             (node.kept, node.capacity) = (space.kept, space.capacity);
             node.non_replica = space.capacity.saturating_sub(space.available).saturating_sub(space.used);
+        }
+        if is_rearranged || !changed.is_empty() {
+            self.topology = misplacement::topology(&self.nodes).into();
         }
         changed
     }
@@ -437,6 +460,21 @@ mod tests {
             let found = registry.nodes.iter().filter(|(_, node)| node.is_awaited).map(|(id, _)| *id);
             assert_eq!(found.collect::<Vec<_>>(), awaited, "after {second} s");
             assert!(!registry.doubts_a_death());
+        }
+    }
+
+    #[test]
+    fn an_unreachable_datanode_is_dead_if_others_can_be_reached() {
+        let mut registry = DatanodeRegistry::default();
+        for node in 1..=2 {
+            let entry = registry.datanodes.entry(node).or_default();
+            entry.last_message_ms = Some(0);
+            (0..9).for_each(|_| entry.reachability.failed("no route".into(), 0, 0));
+        }
+        for (reached, expected) in [(0, Liveness::Live), (2, Liveness::Dead), (1, Liveness::Live)] {
+            registry.datanodes.entry(reached).and_modify(|entry| entry.reachability.succeeded(0));
+            registry.evaluate_liveness(0, (1, 0), &Settings::default(), &BTreeMap::new());
+            assert_eq!((registry.liveness(1), registry.nodes[&1].is_awaited), (expected, false));
         }
     }
 }

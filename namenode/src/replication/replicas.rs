@@ -11,7 +11,8 @@ use cairn_planner::lost_part::occupied;
 use cairn_planner::repair::InFlightCopies;
 use cairn_planner::scheduler::Scheduler;
 use cairn_proto::control::{
-    CopyReplica, DeleteReplica, ReadCommitRecords, ScrubReplicas, SealReplica, SendInventory, order::Kind,
+    CopyReplica, DeleteReplica, ProbeDatanode, ReadCommitRecords, ScrubReplicas, SealReplica, SendInventory,
+    order::Kind,
 };
 use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::store::{Chunk, Stripe};
@@ -94,6 +95,7 @@ impl Replicas {
     /// As [`Replicas::view`], also for an open chunk.
     pub fn view_of_any(&self, id: u64, record: &Chunk, read: &Records) -> ChunkView {
         let mut view = ChunkView::of_any(record, |node| self.is_bad(id, node));
+        view.topology = Some(self.registry.topology.clone());
         let Some(Stripe { index, chunks, .. }) = &record.stripe else { return view };
         let (mut all, mut earlier) = (Vec::new(), 0);
         for (at, &other) in chunks.iter().enumerate().filter(|(_, other)| **other != id) {
@@ -259,6 +261,10 @@ impl Replicas {
             OrderKind::Delete => Kind::Delete(DeleteReplica { chunk }),
             OrderKind::Inventory(page) => Kind::Inventory(SendInventory { page: *page }),
             OrderKind::ReadCommits => Kind::ReadCommits(ReadCommitRecords { chunk }),
+            &OrderKind::Probe { target } => {
+                let address = self.registry.datanodes.get(&target)?.record.address.clone();
+                Kind::Probe(ProbeDatanode { node: target, address })
+            }
             // Only the job that orders it knows where it comes from.
             OrderKind::Gather { .. } | OrderKind::Compute { .. } => return None,
             OrderKind::Scrub { chunks } => Kind::Scrub(ScrubReplicas { chunks: chunks.clone() }),

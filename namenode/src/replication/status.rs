@@ -156,6 +156,7 @@ fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, (now_ms, now
     }
     info.version = entry.version.clone();
     info.awaited_ms = entry.awaited_ms;
+    info.unreachable = entry.reachability.failure().unwrap_or_default().to_owned();
     info.scrub = entry.scrub;
     info.traffic = entry.traffic;
     info.failed = entry.failed.clone();
@@ -210,6 +211,7 @@ pub(super) fn repair(leader: &LeaderState) -> RepairInfo {
         at_risk_bytes: at_risk.bytes,
         auditing: !leader.scans.has_caught_up(Purpose::Audit),
         waiting: totals.waiting,
+        misplaced: totals.misplaced,
         paused: PAUSED.contains(&leader.replicas.settings.copy_pace()),
     }
 }

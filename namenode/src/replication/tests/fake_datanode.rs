@@ -168,7 +168,9 @@ impl Node {
             }
             Some(order::Kind::Copy(copy)) => self.copy(&copy),
             Some(order::Kind::Gather(gather)) => self.gather(&gather),
-            Some(order::Kind::Scrub(_) | order::Kind::ReadCommits(_)) => Ok((0, Bytes::new())),
+            Some(order::Kind::Scrub(_) | order::Kind::ReadCommits(_) | order::Kind::Probe(_)) => {
+                Ok((0, Bytes::new()))
+            }
             Some(order::Kind::Compute(compute)) if *self.computes.lock() => self.compute(&compute),
             Some(order::Kind::Compute(_)) | None => Err(ErrorCode::Malformed.into()),
         };
