@@ -194,3 +194,35 @@ fn ten_changes_take_the_same_requests_in_a_tree_of_ten_times_the_size() {
     assert_eq!(small, large);
     assert!(small.iter().all(|count| (10.0..100.0).contains(count)), "{small:?}");
 }
+
+/// Empties all replicas of a file, and waits until the leader knows.
+fn lose(cluster: &Cluster, path: &str) {
+    let chunk = || {
+        serde_json::from_str::<Value>(&cluster.ok(&["chunks", "--json", path])).unwrap()[0]["chunks"][0]
+            .clone()
+    };
+    cluster.wait_for("the seal", |_| chunk()["blake3"].as_str().is_some_and(|digest| !digest.is_empty()));
+    for replica in chunk()["replicas"].as_array().unwrap() {
+        fs::write(replica["file"].as_str().unwrap(), "").unwrap();
+    }
+    cluster.ok(&["admin", "scrub"]);
+    cluster.wait_for("the loss", |status| status["repair"]["missing"] == 1);
+}
+
+#[test]
+fn a_round_mends_the_target_and_gets_past_a_lost_file_that_was_removed() {
+    let Some(pair) = Pair::up(&["--replication", "1"], &[]) else { return };
+    pair.put("/data/file", 70_000);
+    pair.mirror(&[], Cluster::ok);
+    lose(&pair.target, "/copy/file");
+    pair.put("/data/scratch", 9_000);
+    lose(&pair.source, "/data/scratch");
+    drop(pair.start_round(&["--rate", "1"]));
+    pair.source.ok(&["rm", "/data/scratch"]);
+    pair.put("/data/new", 10);
+    pair.mirror(&["--take-over"], Cluster::ok);
+    let (original, copy) = (pair.source.scratch("original"), pair.target.scratch("copy"));
+    pair.source.ok(&["get", "/data", text(&original)]);
+    pair.target.ok(&["get", "/copy", text(&copy)]);
+    assert_eq!(digests(&original), digests(&copy));
+}

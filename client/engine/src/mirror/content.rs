@@ -100,14 +100,29 @@ impl Copier<'_> {
         for range in ranges.clear {
             to.clear_range(range.start, range.end - range.start, false).await?;
         }
+        self.transfer(&from, &to, ranges.copy).await
+    }
+
+    /// Writes ranges of the source's file `original` over those of its copy `inode`. Both snapshots must be the same.
+    pub async fn copy_again(&self, original: fs::Attr, inode: u64, ranges: Vec<Range<u64>>) -> Result<()> {
+        let (cluster, cred, wanted) =
+            (&self.target.cluster, self.target.user.cred(), Metadata::from(&original));
+        let from = self.source.cluster.open(&self.source.user.cred(), original);
+        let to = cluster.open(&cred, cluster.stat(&cred, by_number(inode), false).await?);
+        self.transfer(&from, &to, ranges).await?;
+        // The writes have changed its attributes.
+        self.update(Some(&wanted), &wanted, inode).await
+    }
+
+    async fn transfer(&self, from: &File, to: &File, ranges: Vec<Range<u64>>) -> Result<()> {
         match self.transport {
-            Transport::Copy(meter) => copy(&from, &to, ranges.copy, meter).await,
-            Transport::Clone => clone(&from, &to, ranges.copy).await,
+            Transport::Copy(meter) => copy(from, to, ranges, meter).await,
+            Transport::Clone => clone(from, to, ranges).await,
         }
     }
 }
 
-async fn layout(end: &End, inode: u64) -> Result<fs::Layout> {
+pub(super) async fn layout(end: &End, inode: u64) -> Result<fs::Layout> {
     end.cluster.layout(&end.user.cred(), by_number(inode), false, 0, u64::MAX).await
 }
 

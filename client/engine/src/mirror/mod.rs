@@ -9,6 +9,7 @@
 //! be on their way, and only the claim of a new one shuts them out.
 
 mod content;
+mod losses;
 mod plan;
 mod ranges;
 mod steps;
@@ -83,7 +84,7 @@ pub enum Promoted {
 }
 
 /// Brings the mirror to the latest snapshot of the source, after it has finished a round that was interrupted. A target that
-/// is empty or missing becomes a mirror.
+/// is empty or missing becomes a mirror. Bytes that the target has lost are copied again.
 ///
 /// Another attempt is of no use after an error for which [`is_refusal`] holds.
 pub async fn round(source: &End, target: &End, options: &Options) -> Result<Round> {
@@ -222,6 +223,8 @@ struct Rounds<'a> {
 
 impl Rounds<'_> {
     async fn run(&mut self) -> Result<()> {
+        // First, because the round may need their space.
+        self.target.remove_snapshots(self.options.keep).await?;
         let snapshots = self.snapshots().await?;
         let exists = |wanted: &fs::MirroredSnapshot| {
             snapshots.iter().any(|found| (found.seq, found.time_ns) == (wanted.seq, wanted.time_ns))
@@ -231,7 +234,9 @@ impl Rounds<'_> {
             && (from == 0 || exists(&self.target.copy_of()))
         {
             let plan = self.plan(from, to.seq).await?;
-            self.copy(from, to, &plan).await?;
+            if !self.is_hopeless(&plan, from, to.seq).await? {
+                self.copy(from, to, &plan).await?;
+            }
         }
         let base = self.target.copy_of();
         let from = if exists(&base) { base.seq } else { 0 };
@@ -268,6 +273,7 @@ impl Rounds<'_> {
         // Not newer ones: they are those of a process that has taken the mirror over.
         let shown = self.target.copy_of().seq;
         self.remove_own_snapshots(|seq| seq < shown).await?;
+        self.mend().await?;
         self.target.remove_snapshots(self.options.keep).await
     }
 
@@ -277,7 +283,13 @@ impl Rounds<'_> {
 
     /// Carries out a round that has begun, and shows its result.
     async fn copy(&mut self, from: u64, to: fs::MirroredSnapshot, plan: &Plan) -> Result<()> {
-        let copier = Copier {
+        self.copier(from, &to).run(plan).await?;
+        self.inodes += plan.inodes.len() as u64;
+        self.target.change(Step::Publish(to)).await
+    }
+
+    fn copier(&self, from: u64, to: &fs::MirroredSnapshot) -> Copier<'_> {
+        Copier {
             source: self.source,
             target: self.target.end,
             from,
@@ -287,10 +299,7 @@ impl Rounds<'_> {
             // No name in a snapshot can depend on the time of that snapshot.
             parking: format!(".round-{}-{}", to.seq, to.time_ns),
             transport: &self.transport,
-        };
-        copier.run(plan).await?;
-        self.inodes += plan.inodes.len() as u64;
-        self.target.change(Step::Publish(to)).await
+        }
     }
 
     async fn snapshots(&self) -> Result<Vec<fs::SnapshotInfo>> {

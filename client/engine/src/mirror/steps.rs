@@ -74,7 +74,7 @@ impl Copier<'_> {
     }
 
     /// Gives an inode of the target the content and the attributes of the source's.
-    async fn update(&self, before: Option<&Metadata>, wanted: &Metadata, inode: u64) -> Result<()> {
+    pub async fn update(&self, before: Option<&Metadata>, wanted: &Metadata, inode: u64) -> Result<()> {
         let (cluster, cred) = (&self.target.cluster, self.target.user.cred());
         let is_file = wanted.file_type == FileType::File;
         if is_file || wanted.is_dir() {
@@ -142,8 +142,8 @@ impl Run<'_> {
         let wanted = || inode.after.as_ref().map_or_else(|| malformed("the comparison"), Ok);
         match action {
             Action::Locate(path) => {
-                let found = self.locate(path).await?;
-                self.numbers().insert(id, found);
+                let found = locate(self.copier.target, self.copier.base, self.copier.tops.1, path).await?;
+                self.numbers().insert(id, Metadata::from(&found).inode);
             }
             // After an earlier attempt, the name may be gone, or be that of another inode.
             Action::Park(name) | Action::Remove(name) if !self.leads_to(name, id).await? => {}
@@ -188,18 +188,6 @@ impl Run<'_> {
         Ok(fs::NodeRef { inode: self.number(name.directory)?, path: Bytes::copy_from_slice(&name.name) })
     }
 
-    /// Returns the target's inode that had this path when the round began.
-    async fn locate(&self, path: &[u8]) -> Result<u64> {
-        let Copier { target, base, tops, .. } = self.copier;
-        let names: Vec<&[u8]> = path.split(|byte| *byte == b'/').collect();
-        let mut inode = tops.1;
-        for names in names.chunks(NAMES_PER_LOOKUP) {
-            let at = fs::NodeRef { inode: snapshot::number(*base, inode), path: names.join(&b'/').into() };
-            inode = Metadata::from(&target.cluster.stat(&target.user.cred(), at, false).await?).inode;
-        }
-        Ok(inode)
-    }
-
     async fn leads_to(&self, name: &Name, id: u64) -> Result<bool> {
         let End { cluster, user, .. } = self.copier.target;
         let found = cluster.stat(&user.cred(), self.place(name)?, false).await;
@@ -240,4 +228,16 @@ impl Run<'_> {
         };
         cluster.mknod(&cred, fs::Mknod { at, kind: kind.into(), mode, uid, gid, rdev, umask: 0 }).await
     }
+}
+
+/// Looks up a path of any length below the directory `top`, in its snapshot `seq`.
+pub(super) async fn locate(end: &End, seq: u64, top: u64, path: &[u8]) -> Result<fs::Attr> {
+    let names: Vec<&[u8]> = path.split(|byte| *byte == b'/').collect();
+    let (mut inode, mut found) = (top, fs::Attr::default());
+    for names in names.chunks(NAMES_PER_LOOKUP) {
+        let at = fs::NodeRef { inode: snapshot::number(seq, inode), path: names.join(&b'/').into() };
+        found = end.cluster.stat(&end.user.cred(), at, false).await?;
+        inode = Metadata::from(&found).inode;
+    }
+    Ok(found)
 }

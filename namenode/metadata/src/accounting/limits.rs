@@ -6,6 +6,7 @@ use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
 use crate::accounting::{dir_usage, portion};
 use crate::error::ApplyResult;
+use crate::snapshot::mirror;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::txn::usage_deltas::UsageDelta;
@@ -33,6 +34,9 @@ pub(crate) fn check(batch: &Batch, id: u64, grown: &DirUsage, change: UsageDelta
         }
         _ => return Ok(()),
     };
+    if mirror::is_reverting(batch)? {
+        return Ok(());
+    }
     let shown = path::shown(&dir_usage::path_of(batch, id)?);
     Err(ErrorCode::QuotaExceeded.because(format!("{shown} {detail}")).into())
 }

@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 
 use cairn_proto::fs::change_mirror::Step;
 use cairn_proto::fs::{ChangeMirror, ClaimMirror, Cred, FileKind, Mirror, MirroredSnapshot, outcome};
-use cairn_proto::limits::{MAX_MIRRORS, MIRRORS};
+use cairn_proto::limits::{MAX_MIRRORS, MIRRORS, PROOFS};
 use cairn_proto::store::Inode;
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
@@ -68,6 +68,15 @@ fn all(view: &dyn View) -> Result<Vec<Mirror>, StoreError> {
         ControlFlow::Continue(())
     })?;
     found.into_iter().collect()
+}
+
+/// Whether the caller brings a mirror back to the state that it shows. No quota refuses that, or it could not be promoted.
+pub(crate) fn is_reverting(batch: &Batch) -> Result<bool, StoreError> {
+    let reverts = |mirror: &Mirror| {
+        batch.caller_session == Some(mirror.session)
+            && mirror.round.as_ref().is_some_and(|round| round.to.is_none())
+    };
+    Ok(batch.meta.feature_level >= PROOFS && all(batch)?.iter().any(reverts))
 }
 
 /// Returns all mirrors as clients see them.

@@ -355,3 +355,22 @@ async fn directories_that_overlap_are_refused_also_behind_a_symbolic_link() {
     assert_eq!(describe(&cluster, "").await.into_keys().collect::<Vec<_>>(), ["", "/a", "/a/b", "/link"]);
     round(&end(&group, "a/b").await, &end(&group, "a/bc").await, &Options::default()).await.unwrap();
 }
+
+#[tokio::test]
+async fn expired_states_go_although_the_round_fails_and_a_promotion_passes_the_quota() {
+    let pair = Pair::new().await;
+    pair.groups[1].upgrade(cairn_proto::limits::FEATURE_LEVEL);
+    for byte in 0..3 {
+        pair.write("old", 0, vec![byte; 100]).await;
+        pair.round(Options { keep: Duration::MAX, ..Options::default() }).await.unwrap();
+    }
+    let shown = describe(&pair.reader, TARGET).await;
+    pair.source.cluster.unlink(&root(), at(pair.directory, "old")).await.unwrap();
+    pair.write("new", 0, vec![2; 200]).await;
+    let quota = fs::SetQuota { at: Some(at(ROOT_INODE, TARGET)), max_bytes: Some(50), ..Default::default() };
+    pair.reader.set_quota(&root(), quota).await.unwrap();
+    assert_eq!(pair.round(Options::default()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    assert_eq!(pair.reader.snapshots(&root(), None).await.unwrap().len(), 1);
+    promote(&pair.target().await).await.unwrap();
+    assert_eq!(describe(&pair.reader, TARGET).await, shown);
+}
