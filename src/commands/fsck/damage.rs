@@ -138,6 +138,7 @@ pub struct Tally {
     pub minimally: u64,
     pub under: u64,
     pub over: u64,
+    pub misplaced: u64,
     pub missing: u64,
     pub corrupt: u64,
     pub bad_replicas: u64,

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use cairn_engine::fs::{ChunkInfo, ChunkState};
+use cairn_engine::fs::{ChunkInfo, ChunkState, DatanodeInfo};
 use cairn_proto::coding::Coding;
+use cairn_proto::redundancy::Topology;
 
-use super::damage::{CheckResult, DamagedRanges, Seen, Tally};
+use super::damage::{CheckResult, DamagedRanges, Seen, State, Tally, classify};
 
 /// Maximum number of problems kept for the report.
 pub const MAX_REPORTED: usize = 10_000;
@@ -79,13 +80,24 @@ pub struct Findings {
     pub garbage: Option<Garbage>,
     /// Entries and chunks that were checked, for the display of progress.
     pub dots: u64,
+    /// The racks and hosts by which the placement is judged.
+    pub topology: Topology,
 }
 
 impl Findings {
+    /// Takes note of the racks and hosts.
+    pub fn set_datanodes(&mut self, nodes: &[DatanodeInfo]) {
+        let places =
+            nodes.iter().map(|node| (node.node, [&*node.rack, &*node.host], node.liveness(), node.admin()));
+        self.topology = Topology::new(places);
+    }
+
     /// Adds a chunk to the counts, once.
     pub fn count(&mut self, chunk: &ChunkInfo) {
         if self.seen.insert(chunk.chunk) {
             self.tally.chunk(chunk);
+            self.tally.misplaced +=
+                u64::from(classify(chunk) == State::Fine && self.topology.is_misplaced(chunk));
         }
     }
 
@@ -105,8 +117,11 @@ impl Findings {
         if tally.damaged_files > 0 || tally.missing > 0 || tally.corrupt > 0 {
             return CheckResult::Corrupt;
         }
-        let is_odd =
-            tally.under > 0 || tally.bad_replicas > 0 || tally.unreadable > 0 || !self.counts.is_empty();
+        let is_odd = tally.under > 0
+            || tally.misplaced > 0
+            || tally.bad_replicas > 0
+            || tally.unreadable > 0
+            || !self.counts.is_empty();
         if is_odd { CheckResult::Degraded } else { CheckResult::Healthy }
     }
 }

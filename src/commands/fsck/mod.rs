@@ -88,6 +88,7 @@ impl Check {
     async fn all(&self) -> Result<u8> {
         self.client.stat(&self.args.path, true).await?;
         let status = self.client.cluster().status().await?;
+        self.findings.lock().set_datanodes(&status.datanodes);
         self.walk().await?;
         if self.args.path.is_root() && self.may_check_all().await {
             let mut is_kept_lost = false;

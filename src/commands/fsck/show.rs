@@ -103,6 +103,9 @@ pub fn render(path: &ClusterPath, findings: &Findings, status: &ClusterStatus) -
     line("Minimally replicated chunks", format!("{}{}", tally.minimally, share(tally.minimally, chunks)));
     line("Over-replicated chunks", format!("{}{}", tally.over, share(tally.over, chunks)));
     line("Under-replicated chunks", format!("{}{}", tally.under, share(tally.under, chunks)));
+    if tally.misplaced > 0 {
+        line("Misplaced chunks", format!("{}{}", tally.misplaced, share(tally.misplaced, chunks)));
+    }
     line("Missing chunks", tally.missing.to_string());
     line("Corrupt chunks", tally.corrupt.to_string());
     line("Corrupt replicas", tally.bad_replicas.to_string());
@@ -158,6 +161,11 @@ fn hints(findings: &Findings, status: &ClusterStatus) -> Vec<String> {
         hints.push("lost and damaged replicas are repaired automatically; `cairn status` shows the progress");
         hints.extend(obstacle.as_deref());
     }
+    if tally.misplaced > 0 {
+        hints.push(
+            "misplaced chunks depend on one rack or host; they move automatically if the others have space",
+        );
+    }
     if count(findings, Find::StrayReplica) > 0 {
         hints.push("replicas without a record are deleted by themselves within ten minutes");
     }
@@ -199,7 +207,7 @@ pub fn as_json(path: &ClusterPath, findings: &Findings, status: &ClusterStatus) 
         "corrupt_replicas": tally.bad_replicas, "damaged_files": tally.damaged_files,
         "unreadable": tally.unreadable, "average_replication": average(findings),
         "datanodes": present(status).count(), "dead_datanodes": status.datanodes.len() - present(status).count(),
-        "racks": racks(status), "damaged": damaged,
+        "racks": racks(status), "damaged": damaged, "misplaced": tally.misplaced,
         "stray_replicas": count(findings, Find::StrayReplica),
         "absent_replicas": count(findings, Find::AbsentReplica),
         "wrong_records": count(findings, Find::Record),
