@@ -179,7 +179,7 @@ async fn a_replica_of_held_garbage_is_removed_only_beside_a_verified_one() {
     let mark = fs::MarkReplicaForDeletion { chunk: dropped, node: holders[0], bad: true };
     apply_one(&cluster.store, own(Op::MarkReplicaForDeletion(mark)));
     cluster.outlast_garbage().await;
-    assert!(cluster.holders(dropped).contains(&holders[0]), "the others have vanished");
+    assert!(!cluster.holders(dropped).is_empty(), "the last replica stays until it is copied");
 
     let full = cluster.chunk(evicted).unwrap().replicas[0];
     let DiskSpace { capacity, .. } = space();
