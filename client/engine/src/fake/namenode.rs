@@ -233,7 +233,10 @@ impl Shared {
             call::Kind::Mutation(write) => {
                 self.state().seen.push((session, write.seq));
                 let mut op = write.mutation.unwrap().op;
-                if let Some(fs::mutation::Op::ApplyDelegatedOps(series)) = &op {
+                // A slow answer makes the client send a series again, which is applied only once.
+                if let Some(fs::mutation::Op::ApplyDelegatedOps(series)) = &op
+                    && self.state().seen.iter().filter(|seen| **seen == (session, write.seq)).count() == 1
+                {
                     let ops = series.ops.iter().filter_map(|op| op.mutation.clone()?.op);
                     self.state().series.push(ops.collect());
                 }
