@@ -2,7 +2,7 @@
 
 use cairn_host::disk::{Access, FileType};
 
-use super::format::{HEADER, Header};
+use super::format::HEADER;
 use super::{ReplicaState, Store};
 
 /// Bytes that a power failure loses or keeps together.
@@ -11,7 +11,7 @@ const PAGE: usize = 4096;
 const READ_BYTES: usize = 256 * PAGE;
 
 impl Store {
-    /// Whether the files of a replica are as a power failure before their first sync leaves them: the header is torn, or one
+    /// Whether the files of a replica are as a power failure before their first sync leaves them: the header is unwritten, or one
     /// file is missing and the other has no content.
     pub(crate) fn is_blank(&self, chunk: u64) -> bool {
         let Ok(replica) = self.find(chunk) else { return false };
@@ -24,7 +24,7 @@ impl Store {
                 let read = disk
                     .open(&dir.sums_path(chunk), Access::Read)
                     .and_then(|sums| sums.read_exact_at(&mut header, 0));
-                read.is_ok() && Header::decode(&header, chunk).is_err()
+                read.is_ok() && header == [0; HEADER]
             }
         }
     }

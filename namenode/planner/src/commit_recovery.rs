@@ -26,8 +26,10 @@ pub enum ReplicaCommits {
     Damaged(Vec<CommitRecord>),
     /// The replica has these records, but lacks a file or committed bytes, which may come back with more.
     Unreadable(Vec<CommitRecord>),
-    /// No byte of the chunk is committed, and the datanode shows no trace of a sync.
+    /// No byte of the chunk is committed, and the datanode has no file of it.
     NeverSynced,
+    /// No byte is committed, and its files are as a power failure before their first sync leaves them.
+    Blank,
     /// There is no replica that could have records.
     Nothing,
     /// The datanode, or its disk, does not answer, and may have records.
@@ -40,7 +42,10 @@ impl ReplicaCommits {
             ReplicaCommits::Intact { commits, .. }
             | ReplicaCommits::Damaged(commits)
             | ReplicaCommits::Unreadable(commits) => commits,
-            ReplicaCommits::NeverSynced | ReplicaCommits::Nothing | ReplicaCommits::Silent => &[],
+            ReplicaCommits::NeverSynced
+            | ReplicaCommits::Blank
+            | ReplicaCommits::Nothing
+            | ReplicaCommits::Silent => &[],
         }
     }
 
@@ -58,12 +63,14 @@ pub fn has_intact(replicas: &[ReplicaCommits]) -> bool {
 
 /// Whether a silent datanode or an unreadable replica may have acknowledged records that no other one has.
 pub(super) fn must_wait(replicas: &[ReplicaCommits]) -> bool {
-    let never_synced = replicas.iter().filter(|replica| **replica == ReplicaCommits::NeverSynced).count();
-    // Beside a replica that was never synced, one that lacks a file is the remainder of the same power failure.
-    let is_unreadable =
-        never_synced == 0 && replicas.iter().any(|replica| matches!(replica, ReplicaCommits::Unreadable(_)));
-    let is_silent = never_synced < DENIALS && replicas.contains(&ReplicaCommits::Silent);
-    !has_intact(replicas) && (is_unreadable || is_silent)
+    let is_unsynced =
+        |replica: &&ReplicaCommits| matches!(replica, ReplicaCommits::NeverSynced | ReplicaCommits::Blank);
+    // Beside a blank replica, one that lacks a file is the remainder of the same power failure.
+    let is_unreadable = !replicas.contains(&ReplicaCommits::Blank)
+        && replicas.iter().any(|replica| matches!(replica, ReplicaCommits::Unreadable(_)));
+    !has_intact(replicas)
+        && replicas.iter().filter(is_unsynced).count() < DENIALS
+        && (is_unreadable || replicas.contains(&ReplicaCommits::Silent))
 }
 
 /// Returns the commits that may have been acknowledged to the client, in order.
@@ -114,7 +121,7 @@ impl Deadline {
 
 #[cfg(test)]
 mod tests {
-    use super::ReplicaCommits::{Damaged, Intact, NeverSynced, Nothing, Silent, Unreadable};
+    use super::ReplicaCommits::{Blank, Damaged, Intact, NeverSynced, Nothing, Silent, Unreadable};
     use super::*;
 
     /// Record `n` names the bytes up to `10 * n`.
@@ -190,7 +197,8 @@ mod tests {
     fn missing_files_are_waited_for_unless_the_chunk_was_never_synced() {
         assert_eq!(numbers(&[Unreadable(Vec::new()), damaged(&[1])]), None);
         assert_eq!(numbers(&[Unreadable(Vec::new()), held(&[1])]), Some(vec![1]));
-        assert_eq!(numbers(&[Unreadable(Vec::new()), NeverSynced]), Some(vec![]));
+        assert_eq!(numbers(&[Unreadable(Vec::new()), Blank]), Some(vec![]));
+        assert_eq!(numbers(&[Unreadable(Vec::new()), NeverSynced]), None, "its disk may be new");
         assert_eq!(numbers(&[NeverSynced, Silent]), None, "its disk may be new");
         assert_eq!(numbers(&[NeverSynced, NeverSynced, Silent]), Some(vec![]));
     }

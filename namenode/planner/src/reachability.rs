@@ -4,7 +4,7 @@
 const INTERVAL_MS: u64 = 60_000;
 /// The same for one that has not answered yet.
 const RETRY_MS: u64 = 3_000;
-/// Number of probes in a row that have to fail. Each comes from another datanode, which may be at fault itself.
+/// Number of probes in a row that have to fail. The other datanodes take turns at them.
 const FAILURES: u32 = 4;
 
 /// The results of the probes of one datanode.
@@ -16,6 +16,9 @@ pub struct Reachability {
     /// The failures since the last success, and the time of the first.
     failures: Option<(u32, u64)>,
     verdict: Option<String>,
+    /// The datanode that has reported the first of them, and whether another one has reported one, too.
+    first_prober: Option<u32>,
+    is_seconded: bool,
 }
 
 impl Reachability {
@@ -35,9 +38,10 @@ impl Reachability {
     }
 
     /// Records a probe that has failed. The datanode is unreachable once enough have, for `limit_ms`.
-    pub fn failed(&mut self, cause: String, limit_ms: u64, now_ms: u64) {
+    pub fn failed(&mut self, prober: u32, cause: String, limit_ms: u64, now_ms: u64) {
         let (count, since_ms) = self.failures.get_or_insert((0, now_ms));
         (*count, self.is_reached) = (count.saturating_add(1), false);
+        self.is_seconded |= *self.first_prober.get_or_insert(prober) != prober;
         if *count >= FAILURES && now_ms - *since_ms >= limit_ms {
             self.verdict = Some(cause);
         }
@@ -46,6 +50,11 @@ impl Reachability {
     /// Whether the last probe was answered.
     pub fn is_reached(&self) -> bool {
         self.is_reached
+    }
+
+    /// Whether it is unreachable according to several datanodes. A single one may be at fault itself.
+    pub fn is_cut_off(&self) -> bool {
+        self.verdict.is_some() && self.is_seconded
     }
 
     /// Returns why the datanode is unreachable, if it is.
@@ -64,11 +73,14 @@ mod tests {
             let mut state = Reachability::default();
             let found_ms = (0..).step_by(1000).find(|&now_ms| {
                 if state.begin_probe(now_ms).is_some() {
-                    state.failed("no route".into(), limit_ms, now_ms);
+                    state.failed(1, "no route".into(), limit_ms, now_ms);
                 }
                 state.failure() == Some("no route")
             });
             assert_eq!(found_ms, Some(expected_ms));
+            assert!(!state.is_cut_off(), "only one datanode says so");
+            state.failed(2, "no route".into(), limit_ms, expected_ms);
+            assert!(state.is_cut_off());
             state.succeeded(expected_ms);
             assert!(state.is_reached() && state.failure().is_none());
             assert_eq!(state.begin_probe(expected_ms + INTERVAL_MS - 1), None);

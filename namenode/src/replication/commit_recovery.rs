@@ -106,8 +106,9 @@ fn collect(
     polls.retain_sessions(|other| other != session);
     let mut commits = BTreeMap::new();
     for (chunk, found) in &found {
-        let is_empty =
-            |answer: &ReplicaCommits| matches!(answer, ReplicaCommits::Nothing | ReplicaCommits::NeverSynced);
+        let is_empty = |answer: &ReplicaCommits| {
+            matches!(answer, ReplicaCommits::Nothing | ReplicaCommits::NeverSynced | ReplicaCommits::Blank)
+        };
         if !has_intact(found) && !found.iter().all(is_empty) {
             tracing::error!(
                 session,

@@ -55,7 +55,7 @@ pub(super) fn order_done(
                 tails::advance(leader, (order.chunk, record), false, now_ms);
             }
         }
-        OrderKind::Probe { target } => leader.replicas.probe_done(target, error, now_ms),
+        OrderKind::Probe { target } => leader.replicas.probe_done(order.node, target, error, now_ms),
         OrderKind::Inventory(_) | OrderKind::Scrub { .. } => {}
     }
 }

@@ -45,7 +45,8 @@ impl Answer {
             }
             None if done.lost_commits => (held, ReplicaCommits::Damaged(commits)),
             None => (held, ReplicaCommits::Intact { commits, length }),
-            Some(code) if committed == 0 && (done.is_blank || is_gone(code)) => {
+            Some(_) if committed == 0 && done.is_blank => (TailReplica::Nothing, ReplicaCommits::Blank),
+            Some(code) if committed == 0 && is_gone(code) => {
                 (TailReplica::Nothing, ReplicaCommits::NeverSynced)
             }
             Some(ErrorCode::Corrupt) => (TailReplica::Unreadable, ReplicaCommits::Unreadable(Vec::new())),
@@ -212,7 +213,7 @@ mod tests {
             )
         };
         assert_eq!(blank(9), Some(unreadable));
-        assert_eq!(blank(0).unwrap().commits, ReplicaCommits::NeverSynced);
+        assert_eq!(blank(0).unwrap().commits, ReplicaCommits::Blank);
     }
 
     #[test]

@@ -31,13 +31,13 @@ impl Replicas {
     }
 
     /// Processes the result of a probe.
-    pub fn probe_done(&mut self, target: u32, error: Option<Error>, now_ms: u64) {
+    pub fn probe_done(&mut self, prober: u32, target: u32, error: Option<Error>, now_ms: u64) {
         let Some(entry) = self.registry.datanodes.get_mut(&target) else { return };
         let Some(error) = error else { return entry.reachability.succeeded(now_ms) };
         let was_known = entry.reachability.failure().is_some();
         let cause =
             error.detail.chars().filter(|character| !character.is_control()).take(MAX_CAUSE).collect();
-        entry.reachability.failed(cause, millis(self.settings.dead_after), now_ms);
+        entry.reachability.failed(prober, cause, millis(self.settings.dead_after), now_ms);
         if let Some(error) = entry.reachability.failure().filter(|_| !was_known) {
             tracing::error!(
                 node = target,

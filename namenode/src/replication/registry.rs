@@ -264,7 +264,7 @@ impl DatanodeRegistry {
                 // Its silence explains the failures, and must not count against it when it is back.
                 entry.reachability = Reachability::default();
             }
-            if replaced.contains(&id) || (is_any_reached && entry.reachability.failure().is_some()) {
+            if replaced.contains(&id) || (is_any_reached && entry.reachability.is_cut_off()) {
                 liveness = Liveness::Dead;
             }
             if liveness == Liveness::Live && entry.is_lost(now_ms) {
@@ -469,7 +469,7 @@ mod tests {
         for node in 1..=2 {
             let entry = registry.datanodes.entry(node).or_default();
             entry.last_message_ms = Some(0);
-            (0..9).for_each(|_| entry.reachability.failed("no route".into(), 0, 0));
+            (0..9).for_each(|prober| entry.reachability.failed(prober, "no route".into(), 0, 0));
         }
         for (reached, expected) in [(0, Liveness::Live), (2, Liveness::Dead), (1, Liveness::Live)] {
             registry.datanodes.entry(reached).and_modify(|entry| entry.reachability.succeeded(0));
