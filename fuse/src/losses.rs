@@ -162,20 +162,39 @@ impl MountState {
         self.kernel_cache.mark_pages_invalid(inode);
     }
 
-    /// Lets programs use what is left of a file, or of all files if `inode` is the root.
+    /// Lets programs use what is left of a file, or of all files if `inode` is the root. Fails if one is still open.
     pub(crate) async fn accept_loss(&self, caller: Caller, inode: u64) -> Result<()> {
         self.require(caller, inode, libc::W_OK).await?;
         let is_root = inode == self.device.root();
         if is_root && ![0, nix::unistd::geteuid().as_raw()].contains(&caller.uid) {
             return Err(ErrorCode::NotPermitted.because("only the mount's owner can accept all losses"));
         }
-        let mut ended = Vec::new();
+        let (mut ended, mut result) = (Vec::new(), Ok(()));
         for inode in if is_root { self.cluster.inodes_with_losses() } else { vec![inode] } {
-            ended.push((inode, self.check_loss(inode, Call::Reset).await?));
+            // One wait for releases is enough for all files.
+            let checked = if result.is_ok() {
+                self.check_loss(inode, Call::Reset).await
+            } else {
+                judge(self.cluster.loss_of(inode), Call::Reset, || self.is_open(inode))
+            };
+            match checked {
+                Ok(loss) => ended.push((inode, loss)),
+                Err(error) => {
+                    tracing::warn!(
+                        inode,
+                        "loss not accepted: the file is open; stop the programs that use it"
+                    );
+                    result = Err(error);
+                }
+            }
         }
-        tracing::info!(inode, caller.uid, "loss accepted");
+        // A program that still runs may depend on any of the unknown files.
+        ended.retain(|(inode, _)| result.is_ok() || *inode != UNKNOWN_FILES);
+        if !ended.is_empty() {
+            tracing::info!(inode, caller.uid, "loss accepted");
+        }
         ended.into_iter().for_each(|(inode, loss)| self.end_loss(inode, loss));
-        Ok(())
+        result
     }
 
     /// Records that changed pages of a mapping were refused: the kernel takes them to be written, and will drop them.

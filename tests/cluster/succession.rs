@@ -393,6 +393,21 @@ fn a_loss_outlasts_its_thread_its_descriptors_a_lookup_and_a_restart() {
 }
 
 #[test]
+fn an_open_file_does_not_keep_other_losses_from_being_accepted() {
+    let Some(mounts) = Mounts::kept(SHORT_LEASE) else { return };
+    let point = &*mounts.point;
+    let [held, closed] = ["held", "closed"].map(|name| synced(&point.join(name), "old"));
+    mounts.lose(|| held.write_all_at(b"new", 0).and_then(|()| closed.write_all_at(b"new", 0)));
+    drop(closed);
+    assert_eio(File::open(point.join("closed")));
+    wait_until("the release of the file", || {
+        assert_eio(accept_loss(point));
+        File::open(point.join("closed")).is_ok()
+    });
+    assert_eio(File::open(point.join("held")));
+}
+
+#[test]
 fn a_read_that_waits_for_the_successor_gets_the_unsynced_bytes() {
     let Some(mounts) = Mounts::kept(LONG_LEASE) else { return };
     let (server, path) = (mounts.server(), mounts.point.join("rear/log"));

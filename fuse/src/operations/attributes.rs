@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use cairn_engine::File;
+use cairn_engine::write_back::Request;
 use cairn_proto::fs::{Attr, Cred, FileKind, SetAttr};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;
@@ -211,7 +212,8 @@ impl MountState {
 
     async fn set_mode(&self, cred: &Cred, inode: u64, mode: u32) -> Result<Attr> {
         let request = SetAttr { at: Some(node(inode)), mode: Some(mode), ..SetAttr::default() };
-        self.cluster.set_attr(cred, request).await
+        // A side effect, which a successor must not take for the request's own change.
+        Box::pin(Request::scope(0, self.cluster.set_attr(cred, request))).await
     }
 
     /// Removes the set-id bits of a file whose content is being changed by a caller that may not keep them.

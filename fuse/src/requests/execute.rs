@@ -58,8 +58,9 @@ pub(super) fn effect(operation: &Operation) -> Effect {
 pub(super) fn is_unrepeatable(operation: &Operation) -> bool {
     use Operation::*;
     match operation {
-        Write { write, .. } => write.is_append(),
-        SetXattr { flags, .. } => *flags != 0,
+        // Another client may have changed the file in between.
+        Write { .. } | SetAttr { .. } | SetXattr { .. } | Fallocate { .. } | CopyRange { .. } => true,
+        Open { flags } => flags & libc::O_TRUNC != 0,
         Unlink { .. } | Rmdir { .. } | Rename { .. } | RemoveXattr { .. } => true,
         _ => adds_name(operation),
     }
@@ -87,13 +88,15 @@ pub(super) async fn execute(
         Err(libc::EIO)
     };
     let is_in_doubt = header.is_resent() && mount.is_in_doubt;
-    if is_in_doubt && is_unrepeatable(&operation) && !adds_name(&operation) {
-        return in_doubt();
-    }
     if header.is_resent()
         && matches!(operation, Operation::Open { .. } | Operation::Create { .. } | Operation::OpenDir)
     {
         Box::pin(mount.release_undelivered(header.number())).await;
+    }
+    // The kernel would drop the pages of a write that fails.
+    let overwrites = matches!(&operation, Operation::Write { write, .. } if !write.is_append());
+    if is_in_doubt && is_unrepeatable(&operation) && !adds_name(&operation) && !overwrites {
+        return in_doubt();
     }
     let error = match reply(mount, header, operation, signal).await {
         // The name may be the one that this request has made, or another client's.

@@ -149,7 +149,9 @@ impl Namespace {
         }
         // Until the namenode has truncated the file, its layout is that of the old content.
         let truncated = truncates.then_some(inode);
-        state.push(now, truncated.unwrap_or(0), mutation::Op::SetAttr(ask), Vec::from_iter(truncated));
+        let changes_rights = ask.mode.or(ask.uid).or(ask.gid).is_some();
+        let subjects = Vec::from_iter((truncates || changes_rights).then_some(inode));
+        state.push(now, truncated.unwrap_or(0), mutation::Op::SetAttr(ask), subjects);
         drop(state);
         Ok(outcome::Result::Attr(self.attr_with_writes(changed?)))
     }

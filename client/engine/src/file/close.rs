@@ -78,7 +78,7 @@ impl File {
             if is_done {
                 state.end_hold(&self.descriptor);
                 state.note_written(self);
-                state.log_change(0, true, Logged::default());
+                state.log_change(0, true, Logged::of_request());
                 let buffered = state.overlay.truncate();
                 inode.recount(&mut state);
                 drop(state);

@@ -13,6 +13,7 @@ use super::{File, Inode};
 use crate::client::Client;
 use crate::delegation::{CommitPath, QueuedCommit, ReservedCommit};
 use crate::inode_table::{Event, Source};
+use crate::write_back::Request;
 use crate::write_back::records::{Part, Settled};
 use crate::write_back::request::storing;
 
@@ -48,6 +49,9 @@ impl File {
     /// Sets the size, after all earlier writes. If no other client can see the file, a truncation to zero is committed together
     /// with the writes that follow it.
     pub async fn truncate(&self, size: u64) -> Result<fs::Attr> {
+        if self.inode.client.channel.inherited_result(Request::current()).is_some() {
+            return Ok(self.attr());
+        }
         if size == 0 && self.truncate_here().await {
             return Ok(self.attr());
         }
@@ -205,6 +209,10 @@ impl Inode {
 
     /// Changes attributes after all earlier writes: their commit would set times again.
     pub(crate) async fn set_attr(self: &Arc<Inode>, cred: &fs::Cred, ask: fs::SetAttr) -> Result<fs::Attr> {
+        let request = Request::current();
+        if self.client.channel.inherited_result(request).is_some() {
+            return Ok(self.attr());
+        }
         let inode = Arc::clone(self);
         let cred = cred.clone();
         owned(async move {
@@ -212,7 +220,8 @@ impl Inode {
             let (_in_order, outcome) = loop {
                 inode.commit_all().await?;
                 let in_order = inode.committing.lock().await;
-                match namespace.mutate_unless_returning(&cred, fs::mutation::Op::SetAttr(ask.clone())).await {
+                let change = namespace.mutate_unless_returning(&cred, fs::mutation::Op::SetAttr(ask.clone()));
+                match Request::scope(request, change).await {
                     // The return needs the lock to commit writes that came meanwhile.
                     Err(error) if error.code == ErrorCode::Delegated => drop(in_order),
                     outcome => break (in_order, outcome?),

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::inode::State;
 use crate::client::Client;
 use crate::write::lane_class;
-use crate::write_back::StagedWrite;
 use crate::write_back::records::{Settled, Write};
+use crate::write_back::{Request, StagedWrite};
 
 /// Delay between two attempts of a write that waits for room in the log: it grows from the first value to the last.
 const ROOM_DELAY: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(100));
@@ -19,8 +19,15 @@ const ROOM_DELAY: (Duration, Duration) = (Duration::from_millis(1), Duration::fr
 #[derive(Default)]
 pub(super) struct Logged {
     bytes: Option<StagedWrite>,
-    /// The request, if the write is an append.
+    /// The request that this change completes; 0: none.
     request: u64,
+}
+
+impl Logged {
+    /// For a change without bytes that completes the calling task's request.
+    pub(super) fn of_request() -> Logged {
+        Logged { bytes: None, request: Request::current() }
+    }
 }
 
 impl Client {

@@ -8,16 +8,18 @@ use super::File;
 use super::commit::owned;
 use crate::client::Client;
 use crate::inode_table::Source;
+use crate::write_back::Request;
 
 impl File {
     /// Makes a range read as zeros and frees its space, after all earlier writes. `grow`: a file that ends
     /// before the range does is extended to its end; otherwise the size stays.
     pub async fn clear_range(&self, offset: u64, length: u64, grow: bool) -> Result<fs::Attr> {
+        let request = Request::current();
         let File { inode, cred, .. } = self.clone();
         owned(async move {
             inode.commit_all().await?;
             let _in_order = inode.committing.lock().await;
-            let mut cleared = 0;
+            let mut cleared = inode.client.channel.inherited_result(request).unwrap_or(0);
             while cleared < length {
                 let ask = fs::ClearRange {
                     inode: inode.number(),
@@ -26,8 +28,9 @@ impl File {
                     size: grow.then(|| offset.saturating_add(length)),
                     mtime_ns: Some(inode.client.now_ns()),
                 };
-                let (attr, done) =
-                    inode.client.change_range(&cred, fs::mutation::Op::ClearRange(ask)).await?;
+                let step = inode.client.change_range(&cred, fs::mutation::Op::ClearRange(ask));
+                // A logged length counts from the start of the range.
+                let (attr, done) = Request::scope(if cleared == 0 { request } else { 0 }, step).await?;
                 inode.learn(&attr, Source::Change);
                 if done == 0 {
                     return Err(ErrorCode::Malformed.because("a range that is never cleared"));
@@ -44,6 +47,10 @@ impl File {
     /// later part failed. Ranges of one file that overlap are `Invalid`.
     pub async fn clone_range(&self, offset: u64, to: &File, to_offset: u64, length: u64) -> Result<u64> {
         let (from, File { inode: to, cred, .. }) = (Arc::clone(&self.inode), to.clone());
+        let request = Request::current();
+        if let Some(cloned) = to.client.channel.inherited_result(request) {
+            return Ok(cloned);
+        }
         owned(async move {
             from.commit_all().await?;
             to.commit_all().await?;
@@ -59,7 +66,8 @@ impl File {
                     mtime_ns: Some(to.client.now_ns()),
                     whole: false,
                 };
-                match to.client.change_range(&cred, fs::mutation::Op::CloneRange(ask)).await {
+                let step = to.client.change_range(&cred, fs::mutation::Op::CloneRange(ask));
+                match Request::scope(if cloned == 0 { request } else { 0 }, step).await {
                     Ok((_, 0)) => break,
                     Ok((attr, done)) => {
                         to.state().note_unconfirmed(to_offset.saturating_add(cloned), done);
@@ -78,6 +86,10 @@ impl File {
     /// As `fallocate`: marks the file as changed and, with a `size`, makes it at least so many bytes long. No space
     /// is reserved.
     pub async fn allocate(&self, size: Option<u64>) -> Result<fs::Attr> {
+        let request = Request::current();
+        if self.inode.client.channel.inherited_result(request).is_some() {
+            return Ok(self.attr());
+        }
         let File { inode, cred, .. } = self.clone();
         owned(async move {
             inode.commit_all().await?;
@@ -89,7 +101,8 @@ impl File {
                 mtime_ns: Some(inode.client.now_ns()),
                 ..Default::default()
             };
-            let (attr, _) = inode.client.commit_file(&cred, grow, inode.client.now_ns()).await?;
+            let commit = inode.client.commit_file(&cred, grow, inode.client.now_ns());
+            let (attr, _) = Request::scope(request, commit).await?;
             inode.learn(&attr, Source::Change);
             Ok(inode.attr())
         })

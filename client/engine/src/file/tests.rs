@@ -410,3 +410,20 @@ async fn a_flush_commits_a_range_that_is_overwritten_meanwhile() {
     let seen = seen_by_others(&group, file.attr().inode).await;
     assert!(seen == b"old" || seen == b"new", "{seen:?}");
 }
+
+#[tokio::test]
+async fn the_writes_of_a_mount_outlast_an_outage_that_is_longer_than_the_timeout() {
+    let (group, datanodes) = small_cluster().await;
+    let (operation_timeout, stall_timeout) = (Duration::from_secs(2), Duration::from_millis(200));
+    let cluster = connect(&group, Config { operation_timeout, stall_timeout, ..Config::default() }).await;
+    cluster.keep_losses(|_, _| {});
+    set_fault(&datanodes, FaultMode::Frozen);
+    let file = make(&cluster, "f").await;
+    file.write_at(0, Bytes::from_static(b"kept")).await.unwrap();
+    assert!(file.flush().await.is_err());
+    set_fault(&datanodes, FaultMode::Well);
+    while let Err(error) = file.flush().await {
+        assert!(error.code == ErrorCode::Timeout && !cluster.has_losses(), "{error}");
+    }
+    assert!(seen_by_others(&group, file.inode()).await == b"kept".to_vec());
+}

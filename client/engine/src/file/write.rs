@@ -19,6 +19,7 @@ use super::{File, Inode};
 use crate::Cluster;
 use crate::channel::NO_TIMEOUT;
 use crate::write::{Append, ChunkRange, FilePosition, Lane, UnplacedCommit, lane_class};
+use crate::write_back::Request;
 
 /// Number of buffered bytes of one file at which they are sent.
 const FLUSH_THRESHOLD: u64 = MAX_PAYLOAD as u64;
@@ -46,6 +47,10 @@ impl File {
         }
         // So that programs do not write everything in vain, or go on behind a hole without knowing it.
         self.descriptor.write_error(&mut inode.state()).map_or(Ok(()), Err)?;
+        let request = Request::current();
+        if inode.client.channel.inherited_result(request).is_some() {
+            return Ok(());
+        }
         inode.check_space().await?;
         let is_space_scarce = inode.client.channel.is_space_scarce().await;
         let mut at = offset;
@@ -60,7 +65,9 @@ impl File {
             if !admission.may_buffer() {
                 self.write_checked(at, piece, admission).await?;
             } else {
-                let logged = inode.client.stage(&piece, 0).await?;
+                // A piece that may still be refused must not count as the request's success.
+                let completes = if data.is_empty() && !is_space_scarce { request } else { 0 };
+                let logged = inode.client.stage(&piece, completes).await?;
                 inode.client.reserve_bytes(length).await?;
                 if is_space_scarce {
                     self.write_through(at, piece, logged).await?;
@@ -262,7 +269,9 @@ impl Inode {
     ) {
         // Writes to a delegated file may have been acknowledged: they are retried until they succeed.
         let lasting = self.state().entry.is_local() && results.is_none();
-        let timeout = if lasting { NO_TIMEOUT } else { self.client.config.operation_timeout };
+        // Those of a mount outlast any outage in other files, too. Only the calls that wait for them time out.
+        let is_kept = results.is_none() && self.client.channel.write_back().losses.are_kept();
+        let timeout = if lasting || is_kept { NO_TIMEOUT } else { self.client.config.operation_timeout };
         let deadline = Instant::now() + timeout;
         for (PendingAppend { id, data, ranges }, lane) in jobs {
             let inode = Arc::clone(self);
@@ -332,7 +341,7 @@ impl Inode {
     /// Waits until the appends before `until` are acknowledged.
     pub(super) async fn wait_for_appends(&self, until: u64) -> Result<()> {
         let began = Instant::now();
-        // An append that is not lasting fails by itself after the operation's timeout; outlast that.
+        // An append with a deadline fails by itself after the operation's timeout; outlast that.
         let deadline = began + self.client.config.operation_timeout * 2;
         loop {
             let append_done = self.append_done.notified();

@@ -55,6 +55,7 @@ impl Cluster {
         use fs::outcome::Result as Outcome;
         let Some(created) = self.client.channel.inherited_result(request::of(op)) else { return Ok(None) };
         let at = match op {
+            Op::SetAttr(ask) => ask.at.clone().unwrap_or_default(),
             Op::Link(link) => link.from.clone().unwrap_or_default(),
             Op::Create(_) | Op::Mkdir(_) | Op::Mknod(_) | Op::Symlink(_) => by_number(created),
             _ => return Ok(Some(Outcome::Nothing(fs::Empty {}))),

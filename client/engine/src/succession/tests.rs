@@ -284,6 +284,26 @@ async fn a_committed_write_is_not_replayed_over_that_of_another_client() {
 }
 
 #[tokio::test]
+async fn a_repeated_request_does_not_undo_the_write_of_another_client() {
+    for step in [Step::Truncate(0), Step::Truncate(2), Step::Write(0, "first".into())] {
+        let world = World::new(FEATURE_LEVEL, on_one_file([Step::Recall])).await;
+        let memory = Memory::with(new_memory());
+        let first = Box::pin(world.serve(Arc::clone(&memory))).await.unwrap();
+        let _unanswered = first.begin_request(9);
+        Request::scope(9, Box::pin(execute(&first, "d/f", step.clone()))).await.unwrap();
+        open(&first, "d/f").await.unwrap().flush().await.unwrap();
+        let other = open(&world.group.client().await, "d/f").await.unwrap();
+        other.write_at(0, "later".into()).await.and(other.close().await).unwrap();
+
+        let second = Box::pin(world.serve(Memory::with(memory.bytes()))).await.unwrap();
+        let _repeated = second.begin_request(9);
+        Request::scope(9, Box::pin(execute(&second, "d/f", step.clone()))).await.unwrap();
+        open(&second, "d/f").await.unwrap().flush().await.unwrap();
+        assert_eq!(world.files().await["d/f"], b"later", "{step:?}");
+    }
+}
+
+#[tokio::test]
 async fn commit_records_do_not_undo_replayed_writes() {
     let write = |data: &'static str| Step::Write(0, data.into());
     let world =

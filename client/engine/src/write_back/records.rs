@@ -15,7 +15,7 @@ pub(crate) struct Record {
     /// The request that must not make this change a second time; 0: none.
     #[prost(uint64, tag = "3")]
     pub request: u64,
-    /// The inode that the request has created, or the offset of its append.
+    /// The inode that the request has created or truncated, the offset of its write, or the length of its range.
     #[prost(uint64, tag = "4")]
     pub result: u64,
     #[prost(oneof = "Body", tags = "5, 6, 7, 8")]
@@ -148,6 +148,7 @@ pub(super) fn result_of(outcome: &fs::outcome::Result) -> Option<cairn_proto::Re
         Outcome::Created(created) => Ok(created.attr.filter(|_| !created.existed)?.inode),
         Outcome::DelegatedTree(tree) => Ok(tree.directory?.inode),
         Outcome::Attr(attr) => Ok(attr.inode),
+        Outcome::Range(done) => Ok(done.length),
         _ => Ok(0),
     })
 }

@@ -159,10 +159,11 @@ impl ReplayLog {
         Some(StagedWrite { log: Arc::clone(self), slot: Some(slot), checksum, needs_commits })
     }
 
-    /// Logs a change of content, and returns its stamp. `request`: that of an append.
+    /// Logs a change of content, and returns its stamp. `request`: the one that it completes.
     pub(crate) fn write(&self, write: Write, mut bytes: Option<StagedWrite>, request: u64) -> u64 {
         let data = bytes.as_mut().and_then(|bytes| Some((bytes.slot.take()?, bytes.checksum)));
-        self.state.lock().add(Some(Body::Write(write)), (request, write.offset), data)
+        let result = if write.truncates { write.inode } else { write.offset };
+        self.state.lock().add(Some(Body::Write(write)), (request, result), data)
     }
 
     /// Excludes ranges of a file from a replay.
@@ -183,7 +184,12 @@ impl ReplayLog {
 
     /// Logs a delegated operation, and returns its stamp.
     pub(crate) fn operation(&self, operation: Operation, request: u64) -> u64 {
-        let result = (request, operation.op.inode);
+        // A create that truncates an existing file needs its inode, too.
+        let inode = match (operation.op.inode, &operation.subjects[..]) {
+            (0, &[changed]) => changed,
+            (created, _) => created,
+        };
+        let result = (request, inode);
         self.state.lock().add(Some(Body::Operation(Box::new(operation))), result, None)
     }
 

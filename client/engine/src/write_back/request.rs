@@ -39,12 +39,14 @@ impl Drop for Request {
     }
 }
 
-/// Returns the current request if a second execution of `op` would have another effect or result, and otherwise 0.
+/// Returns the current request if a second execution of `op` could have another result or undo another client's change,
+/// and otherwise 0.
 pub(crate) fn of(op: &Op) -> u64 {
+    let extends = |file: &fs::FileCommit| {
+        file.mode() == fs::CommitMode::Append || (file.size.is_some() && file.extents.is_empty())
+    };
     match op {
-        Op::Commit(commit) if commit.files.iter().any(|file| file.mode() == fs::CommitMode::Append) => {
-            Request::current()
-        }
+        Op::Commit(commit) if commit.files.iter().any(extends) => Request::current(),
         Op::Create(_)
         | Op::Mkdir(_)
         | Op::Mknod(_)
@@ -53,6 +55,9 @@ pub(crate) fn of(op: &Op) -> u64 {
         | Op::Rename(_)
         | Op::Unlink(_)
         | Op::Rmdir(_)
+        | Op::SetAttr(_)
+        | Op::ClearRange(_)
+        | Op::CloneRange(_)
         | Op::SetXattr(_)
         | Op::RemoveXattr(_) => Request::current(),
         _ => 0,
