@@ -15,6 +15,7 @@ pub mod frame;
 pub mod inventory;
 pub mod limits;
 pub mod lock;
+mod mutation_class;
 pub mod pace;
 pub mod path;
 pub mod protection;
@@ -26,6 +27,7 @@ pub mod version;
 pub use datanode_name::datanode_name;
 pub use delegation_conflict::DelegationConflict;
 pub use error::{Error, ErrorCode, Result};
+pub use mutation_class::MutationClass;
 
 // The nesting mirrors the protobuf packages: generated code refers to other packages by it.
 #[allow(missing_docs, clippy::all, clippy::pedantic)]

@@ -3,9 +3,9 @@
 use std::ops::AddAssign;
 use std::time::{Duration, Instant};
 
+use crate::MutationClass;
 use crate::fs::{TrafficCounts, mutation, query};
 use crate::limits::MAX_PACE_WAIT_MS;
-use crate::safe_mode;
 
 /// Longest time for which a limit holds up one request.
 pub const MAX_WAIT: Duration = Duration::from_millis(MAX_PACE_WAIT_MS);
@@ -37,9 +37,9 @@ impl Urgency {
         }
     }
 
-    /// Returns the urgency of a mutation: what even safe mode accepts only ends work that was begun.
+    /// Returns the urgency of a mutation.
     pub fn of_mutation(op: &mutation::Op) -> Urgency {
-        match safe_mode::is_rejected(op) && !matches!(op, mutation::Op::DelegateTree(_)) {
+        match op.class() == MutationClass::Change && !matches!(op, mutation::Op::DelegateTree(_)) {
             true => Urgency::Foreground,
             false => Urgency::Upkeep,
         }

@@ -1,6 +1,7 @@
 //! The operations that a cluster in safe mode rejects.
 
-use crate::fs::{file_commit, mutation};
+use crate::MutationClass;
+use crate::fs::mutation;
 
 /// Name of the setting that turns it on.
 pub const SETTING: &str = "safe_mode";
@@ -10,44 +11,13 @@ pub const REASON: &str = "the cluster is in safe mode";
 /// Whether a cluster in safe mode rejects the operation. It accepts what ends the work that clients have begun: the bytes
 /// of files that they have open, and changes in delegated directories that programs believe to be done.
 pub fn is_rejected(op: &mutation::Op) -> bool {
-    use mutation::Op;
-    match op {
-        Op::Create(_)
-        | Op::Mkdir(_)
-        | Op::Mknod(_)
-        | Op::Symlink(_)
-        | Op::Link(_)
-        | Op::Rename(_)
-        | Op::Unlink(_)
-        | Op::Rmdir(_)
-        | Op::SetAttr(_)
-        | Op::SetXattr(_)
-        | Op::RemoveXattr(_)
-        | Op::SetReplication(_)
-        | Op::SetQuota(_)
-        | Op::MoveToTrash(_)
-        | Op::RestoreFromTrash(_)
-        | Op::PurgeTrash(_)
-        | Op::RemoveTree(_)
-        | Op::CreateSnapshot(_)
-        | Op::RemoveSnapshot(_)
-        | Op::RenameSnapshot(_)
-        | Op::ChangeMirror(_)
-        | Op::ClearRange(_)
-        | Op::CloneRange(_)
-        | Op::DelegateTree(_)
-        | Op::Transaction(_) => true,
-        Op::Commit(commit) => {
-            commit.files.iter().any(|file| matches!(file.target, Some(file_commit::Target::Create(_))))
-        }
-        _ => false,
-    }
+    op.class() == MutationClass::Change
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs;
+    use crate::fs::{self, file_commit};
 
     #[test]
     fn open_files_can_be_finished_and_no_new_ones_created() {

@@ -144,31 +144,7 @@ fn check(op: &mutation::Op) -> Result<()> {
         | Op::CloseSession(_)
         | Op::SetLock(_)
         | Op::SetUserLimit(_) => Ok(()),
-        Op::InitializeCluster(_)
-        | Op::RegisterDatanode(_)
-        | Op::SetDatanodeState(_)
-        | Op::ExpireSession(_)
-        | Op::AddReplica(_)
-        | Op::MarkReplicaForDeletion(_)
-        | Op::ReplicaDeleted(_)
-        | Op::PurgeChunk(_)
-        | Op::SetChunkDigest(_)
-        | Op::BeginCompaction(_)
-        | Op::SwapExtents(_)
-        | Op::BeginStripe(_)
-        | Op::FormStripe(_)
-        | Op::RunSchedule(_)
-        | Op::RecordBackup(_)
-        | Op::SettleChunk(_)
-        | Op::IndexChunks(_)
-        | Op::ForgetDatanode(_)
-        | Op::ChangeAuthority(_)
-        | Op::DissolveStripe(_)
-        | Op::PurgeSnapshot(_)
-        | Op::ReduceBacklogs(_)
-        | Op::FreeTrash(_)
-        | Op::RecordEvents(_)
-        | Op::RaiseFeatureLevel(_) => {
+        cairn_proto::leader_mutation!() => {
             Err(ErrorCode::NotPermitted.because("only the leader itself may do this"))
         }
     }

@@ -88,10 +88,12 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
     use mutation::Op;
     match op {
         Op::Create(ask) => Effects::new(Entry, [&ask.at]).then(Some(Content)),
-        Op::Mkdir(ask) => Effects::new(Entry, [&ask.at]).then(place(&ask.at).filter(|_| !ask.parents).map(Made)),
-        Op::Mknod(fs::Mknod { at, .. }) | Op::Symlink(fs::Symlink { at, .. }) | Op::Unlink(fs::Unlink { at }) => {
-            Effects::new(Entry, [at])
+        Op::Mkdir(ask) => {
+            Effects::new(Entry, [&ask.at]).then(place(&ask.at).filter(|_| !ask.parents).map(Made))
         }
+        Op::Mknod(fs::Mknod { at, .. })
+        | Op::Symlink(fs::Symlink { at, .. })
+        | Op::Unlink(fs::Unlink { at }) => Effects::new(Entry, [at]),
         Op::Rmdir(ask) => Effects::new(Entry, [&ask.at]).then(place(&ask.at).map(Removed)),
         Op::Rename(ask) => {
             let moved = place(&ask.from).zip(place(&ask.to)).map(|(from, to)| Moved(from, to));
@@ -150,37 +152,13 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         Op::CloseSession(_)
         | Op::SetTrash(_)
         | Op::PurgeTrash(_)
-        | Op::SetUserLimit(_) | Op::ChangeSetting(_)
+        | Op::SetUserLimit(_)
+        | Op::ChangeSetting(_)
         | Op::AcceptRestore(_)
         | Op::ApplyDelegatedOps(_)
         | Op::ReturnDelegations(_)
         | Op::ChangePortion(_)
         | Op::DelegateTree(_)
-        // Only the leader proposes the rest.
-        | Op::InitializeCluster(_)
-        | Op::RegisterDatanode(_)
-        | Op::SetDatanodeState(_)
-        | Op::ExpireSession(_)
-        | Op::AddReplica(_)
-        | Op::MarkReplicaForDeletion(_)
-        | Op::ReplicaDeleted(_)
-        | Op::PurgeChunk(_)
-        | Op::SetChunkDigest(_)
-        | Op::BeginCompaction(_)
-        | Op::SwapExtents(_)
-        | Op::PurgeSnapshot(_)
-        | Op::ReduceBacklogs(_)
-        | Op::FreeTrash(_)
-        | Op::RaiseFeatureLevel(_)
-        | Op::RecordEvents(_)
-        | Op::BeginStripe(_)
-        | Op::FormStripe(_)
-        | Op::RunSchedule(_)
-        | Op::RecordBackup(_)
-        | Op::SettleChunk(_)
-        | Op::IndexChunks(_)
-        | Op::ForgetDatanode(_)
-        | Op::ChangeAuthority(_)
-        | Op::DissolveStripe(_) => Effects::new(Other, []),
+        | cairn_proto::leader_mutation!() => Effects::new(Other, []),
     }
 }

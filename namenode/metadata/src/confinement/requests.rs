@@ -73,31 +73,7 @@ pub(crate) fn admit_mutation(view: &dyn View, cred: &Cred, op: &mutation::Op) ->
         | Op::AcceptRestore(_)
         | Op::SetUserLimit(_)
         | Op::OpenSession(_)
-        | Op::InitializeCluster(_)
-        | Op::RegisterDatanode(_)
-        | Op::SetDatanodeState(_)
-        | Op::ExpireSession(_)
-        | Op::AddReplica(_)
-        | Op::MarkReplicaForDeletion(_)
-        | Op::ReplicaDeleted(_)
-        | Op::PurgeChunk(_)
-        | Op::SetChunkDigest(_)
-        | Op::BeginCompaction(_)
-        | Op::SwapExtents(_)
-        | Op::PurgeSnapshot(_)
-        | Op::FreeTrash(_)
-        | Op::RaiseFeatureLevel(_)
-        | Op::RecordEvents(_)
-        | Op::BeginStripe(_)
-        | Op::FormStripe(_)
-        | Op::DissolveStripe(_)
-        | Op::RunSchedule(_)
-        | Op::RecordBackup(_)
-        | Op::SettleChunk(_)
-        | Op::IndexChunks(_)
-        | Op::ForgetDatanode(_)
-        | Op::ReduceBacklogs(_)
-        | Op::ChangeAuthority(_) => Err(whole_cluster(confinement)),
+        | cairn_proto::leader_mutation!() => Err(whole_cluster(confinement)),
     }
 }
 
