@@ -19,6 +19,7 @@ mod mutation_class;
 pub mod pace;
 pub mod path;
 pub mod protection;
+pub mod rate_limit;
 pub mod redundancy;
 pub mod safe_mode;
 pub mod snapshot;

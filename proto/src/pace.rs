@@ -1,11 +1,12 @@
 //! What leader and clients share to slow a user down: which calls may wait, and for how long.
 
 use std::ops::AddAssign;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::MutationClass;
 use crate::fs::{TrafficCounts, mutation, query};
 use crate::limits::MAX_PACE_WAIT_MS;
+use crate::rate_limit::RateLimiter;
 
 /// Longest time for which a limit holds up one request.
 pub const MAX_WAIT: Duration = Duration::from_millis(MAX_PACE_WAIT_MS);
@@ -46,41 +47,8 @@ impl Urgency {
     }
 }
 
-/// The time until which a user has used up a rate (the generic cell rate algorithm).
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Debt(Option<Instant>);
-
-impl Debt {
-    /// Returns the time until it is paid off.
-    pub fn left(&self, now: Instant) -> Duration {
-        self.0.map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
-    }
-
-    /// Adds `cost`. What exceeds `most` is forgiven.
-    pub fn add(&mut self, cost: Duration, most: Duration, now: Instant) {
-        self.0 = Some(now + self.left(now).saturating_add(cost).min(most));
-    }
-
-    /// Adds `amount` under a limit of `per_second`; 0: no limit.
-    pub fn spend(&mut self, amount: u64, per_second: u64, now: Instant) {
-        if per_second != 0 {
-            let cost_ns = u128::from(amount) * 1_000_000_000 / u128::from(per_second);
-            self.add(Duration::from_nanos(u64::try_from(cost_ns).unwrap_or(u64::MAX)), MAX_WAIT + BURST, now);
-        }
-    }
-
-    /// Returns the time until the user is within the limit again.
-    pub fn wait(&self, now: Instant) -> Duration {
-        self.left(now).saturating_sub(BURST)
-    }
-
-    /// Makes the wait at least so long.
-    pub fn raise(&mut self, wait: Duration, now: Instant) {
-        if wait > self.wait(now) {
-            self.0 = Some(now + wait.min(MAX_WAIT) + BURST);
-        }
-    }
-}
+/// The limiter of a user's requests or bytes.
+pub type UserLimiter = RateLimiter<{ BURST.as_millis() as u64 }, MAX_PACE_WAIT_MS>;
 
 impl TrafficCounts {
     /// Returns the bytes that were read or written.
@@ -99,11 +67,13 @@ impl AddAssign for TrafficCounts {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Instant;
+
     use super::*;
 
     #[test]
     fn a_debt_is_paid_off_at_the_rate_and_is_bounded() {
-        let (mut debt, now) = (Debt::default(), Instant::now());
+        let (mut debt, now) = (UserLimiter::default(), Instant::now());
         debt.spend(25, 100, now);
         assert_eq!(debt.wait(now), Duration::ZERO, "a burst");
         debt.spend(200, 100, now);

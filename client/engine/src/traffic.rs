@@ -10,7 +10,7 @@ use cairn_host::trace::RequestId;
 use cairn_proto::control::{Pace, TrafficReport};
 use cairn_proto::fs::{Cred, TrafficCounts, UserLimit};
 use cairn_proto::limits::{MAX_COUNTED_USERS, MAX_PAYLOAD};
-use cairn_proto::pace::{BURST, Debt};
+use cairn_proto::pace::{BURST, UserLimiter};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -56,8 +56,8 @@ struct State {
 #[derive(Default)]
 struct Limited {
     limit: UserLimit,
-    requests: Debt,
-    bytes: Debt,
+    requests: UserLimiter,
+    bytes: UserLimiter,
 }
 
 impl Traffic {

@@ -28,7 +28,6 @@ pub mod short_chains;
 pub mod space;
 pub mod striping;
 pub mod tail_length;
-pub mod token_bucket;
 
 #[cfg(test)]
 mod model;

@@ -6,7 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use super::token_bucket::TokenBucket;
+use cairn_proto::rate_limit::RateLimiter;
+
+/// Admits the bytes of one second at once. The last transfer may exceed them.
+pub type TransferLimiter = RateLimiter<1000, { u64::MAX }, u64>;
 
 /// Time after a datanode's last repair in which it begins no other work, in milliseconds: the next one is being planned.
 const REPAIR_GAP_MS: u64 = 1_000;
@@ -89,7 +92,7 @@ impl Task {
 struct Load {
     /// By kind of work.
     tasks: [usize; 4],
-    buckets: [TokenBucket; 3],
+    buckets: [TransferLimiter; 3],
 }
 
 #[derive(Debug, Clone, Default)]

@@ -9,8 +9,8 @@ use cairn_planner::Nodes;
 use cairn_planner::balance::{is_worth, may_move, pairs, spread};
 use cairn_planner::chunk_health::ChunkView;
 use cairn_planner::repair::Copy;
+use cairn_planner::scheduler::TransferLimiter;
 use cairn_planner::scheduler::{Role, Task, TaskId, Work};
-use cairn_planner::token_bucket::TokenBucket;
 use cairn_proto::control::{BalanceReply, BalanceRequest};
 use cairn_proto::fs::Liveness;
 use cairn_proto::store::Chunk;
@@ -34,7 +34,7 @@ pub(super) struct Balancer {
     threshold: u32,
     bytes_per_second: u64,
     until_ms: u64,
-    budget: TokenBucket,
+    budget: TransferLimiter,
     moves: BTreeMap<u64, Move>,
     moved_chunks: u64,
     moved_bytes: u64,

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use cairn_proto::limits::MAX_PAYLOAD;
+use cairn_proto::rate_limit::RateLimiter;
 use cairn_proto::{ErrorCode, Result, fs, snapshot};
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -35,8 +35,7 @@ pub(super) enum Transport {
 pub(super) struct Meter {
     /// 0: no limit.
     bytes_per_second: u64,
-    /// When the bytes so far have passed at that rate.
-    due: Mutex<Instant>,
+    limiter: Mutex<RateLimiter<0>>,
     bytes: AtomicU64,
     large_files: Semaphore,
 }
@@ -45,7 +44,7 @@ impl Meter {
     pub fn new(bytes_per_second: u64) -> Meter {
         Meter {
             bytes_per_second,
-            due: Mutex::new(Instant::now()),
+            limiter: Mutex::default(),
             bytes: AtomicU64::new(0),
             large_files: Semaphore::new(LARGE_FILES_IN_FLIGHT),
         }
@@ -61,13 +60,12 @@ impl Meter {
         if self.bytes_per_second == 0 {
             return;
         }
-        let turn = {
-            let mut due = self.due.lock();
-            *due = Instant::now().max(*due)
-                + Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
-            *due
+        let wait = {
+            let (mut limiter, now) = (self.limiter.lock(), Instant::now().into_std());
+            limiter.spend(bytes, self.bytes_per_second, now);
+            limiter.wait(now)
         };
-        tokio::time::sleep_until(turn).await;
+        tokio::time::sleep(wait).await;
     }
 }
 
@@ -166,6 +164,8 @@ async fn clone(from: &File, to: &File, ranges: Vec<Range<u64>>) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]

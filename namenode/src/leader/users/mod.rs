@@ -19,7 +19,7 @@ use cairn_ops::metrics::MetricsWriter;
 use cairn_proto::control::{Pace, TrafficReport};
 use cairn_proto::fs::{ClientTraffic, TrafficCounts, TrafficList, UserLimit, UserTraffic};
 use cairn_proto::limits::{MAX_CLIENT_NAME, MAX_COUNTED_USERS};
-use cairn_proto::pace::{Debt, Urgency};
+use cairn_proto::pace::{Urgency, UserLimiter};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -71,8 +71,8 @@ struct Account {
 #[derive(Debug, Default)]
 struct Limited {
     limit: UserLimit,
-    requests: Debt,
-    bytes: Debt,
+    requests: UserLimiter,
+    bytes: UserLimiter,
 }
 
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use cairn_proto::limits::MAX_COUNTED_USERS;
-use cairn_proto::pace::Debt;
+use cairn_proto::rate_limit::RateLimiter;
 
 /// Beside a lighter user, a user gets one part in so many of the time.
 const PARTS: u32 = 4;
@@ -22,7 +22,7 @@ const MEMORY: Duration = Duration::from_secs(1);
 /// Interval at which the lightest user is looked for.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(10);
 /// Debt for which nobody waits.
-const BURST: Duration = Duration::from_millis(4);
+const BURST_MS: u64 = 4;
 
 /// The loads of the users who have had calls lately.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ struct Share {
     charged: Instant,
     /// The time of the last request, and that until which the user counts as at work.
     worked: Option<(Instant, Instant)>,
-    debt: Debt,
+    debt: RateLimiter<BURST_MS>,
 }
 
 impl Share {
@@ -80,7 +80,7 @@ impl Shares {
             load: 0.0,
             charged: now,
             worked: None,
-            debt: Debt::default(),
+            debt: RateLimiter::default(),
         });
         (share.load, share.charged) = (share.load_at(now) + cost.as_secs_f64(), now);
         if is_work {
@@ -92,8 +92,8 @@ impl Shares {
         if self.lightest.is_none_or(|(lightest, load)| lightest == user || share.load <= load * LIGHTER) {
             return Duration::ZERO;
         }
-        share.debt.add(cost * PARTS, longest + BURST, now);
-        share.debt.left(now).saturating_sub(BURST)
+        share.debt.add(cost * PARTS, longest, now);
+        share.debt.wait(now)
     }
 
     fn search(&mut self, now: Instant) {
