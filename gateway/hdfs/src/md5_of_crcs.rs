@@ -1,19 +1,24 @@
 //! The digest of a block as HDFS computes it: the MD5 of the CRCs of its chunks.
 
 use cairn_proto::checksum::crc32c;
-use md5::{Digest, Md5};
+use fast_md5::Md5;
 
 /// Number of bytes for one CRC. HDFS's default: files have equal checksums only if this is equal, too.
 pub const CHUNK_BYTES: usize = 512;
 
 /// The digest while the bytes come, in pieces of any length.
-#[derive(Default)]
 pub struct Md5OfCrcs {
     md5: Md5,
     /// Number of whole chunks.
     crcs: u64,
     /// The beginning of a chunk whose end is still to come.
     rest: Vec<u8>,
+}
+
+impl Default for Md5OfCrcs {
+    fn default() -> Md5OfCrcs {
+        Md5OfCrcs { md5: Md5::new(), crcs: 0, rest: Vec::new() }
+    }
 }
 
 impl Md5OfCrcs {
@@ -32,7 +37,7 @@ impl Md5OfCrcs {
     }
 
     fn add(&mut self, chunk: &[u8]) {
-        self.md5.update(crc32c(chunk).to_be_bytes());
+        self.md5.update(&crc32c(chunk).to_be_bytes());
         self.crcs += 1;
     }
 
@@ -42,7 +47,7 @@ impl Md5OfCrcs {
             let last = std::mem::take(&mut self.rest);
             self.add(&last);
         }
-        (self.md5.finalize().into(), self.crcs)
+        (self.md5.finalize(), self.crcs)
     }
 }
 
@@ -57,7 +62,7 @@ mod tests {
         for step in [1, 100, 512, 777, 5000] {
             let mut digest = Md5OfCrcs::default();
             data.chunks(step).for_each(|piece| digest.update(piece));
-            assert_eq!(digest.finish(), (Md5::digest(&crcs).into(), 10), "steps of {step}");
+            assert_eq!(digest.finish(), (fast_md5::digest(&crcs), 10), "steps of {step}");
         }
     }
 }

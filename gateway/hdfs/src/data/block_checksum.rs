@@ -82,7 +82,6 @@ pub async fn serve(
 
 #[cfg(test)]
 mod tests {
-    use md5::{Digest, Md5};
 
     use super::*;
 
@@ -95,8 +94,8 @@ mod tests {
             checksum.finish().0
         };
         // `hdfs dfs -checksum` of a file with this content: its client hashes the blocks' hashes, with zeros up to 32 bytes.
-        let md5 = Md5::digest([&of(BlockChecksumType::Md5crc)[..], &[0; 16]].concat());
-        assert_eq!(format!("{md5:x}"), "308c7d45692b54d2d4f59c2c22ff8dbc");
+        let md5 = fast_md5::digest(&[&of(BlockChecksumType::Md5crc)[..], &[0; 16]].concat());
+        assert_eq!(format!("{:032x}", u128::from_be_bytes(md5)), "308c7d45692b54d2d4f59c2c22ff8dbc");
         assert_eq!(of(BlockChecksumType::CompositeCrc), [0x08, 0x25, 0xb0, 0xc4][..]);
     }
 }

@@ -1,6 +1,5 @@
 //! The checksum of a file as HDFS computes it: it depends on the size of the blocks.
 
-use md5::{Digest, Md5};
 use serde_json::{Value, json};
 
 use super::notations::to_hex;
@@ -59,7 +58,7 @@ impl FileChecksum {
         self.digests.resize(self.digests.len().next_power_of_two().max(DIGESTS_BYTES), 0);
         let mut bytes = chunk_bytes.to_be_bytes().to_vec();
         bytes.extend_from_slice(&crcs_per_block.to_be_bytes());
-        bytes.extend_from_slice(&Md5::digest(&self.digests));
+        bytes.extend_from_slice(&fast_md5::digest(&self.digests));
         let length = bytes.len();
         // HDFS sends the buffer in which the checksum lies.
         bytes.resize(BUFFER_BYTES, 0);
@@ -97,11 +96,11 @@ mod tests {
         assert_eq!(found["algorithm"], "MD5-of-0MD5-of-512CRC32C");
         assert_eq!(found["length"], 28);
         let crcs: Vec<u8> = data.chunks(512).flat_map(|chunk| crc32c(chunk).to_be_bytes()).collect();
-        let mut digests = Md5::digest(&crcs).to_vec();
+        let mut digests = fast_md5::digest(&crcs).to_vec();
         digests.resize(32, 0);
         assert_eq!(
             found["bytes"],
-            format!("000002000000000000000000{}00000000", to_hex(&Md5::digest(&digests)))
+            format!("000002000000000000000000{}00000000", to_hex(&fast_md5::digest(&digests)))
         );
     }
 
