@@ -18,7 +18,6 @@ use crate::auth::KeyCache;
 use crate::config::Config;
 use crate::key_path::BucketDirectory;
 use crate::metrics::Metrics;
-use crate::open_objects::OpenObjects;
 use crate::{expiry, hidden, server, sweeper};
 
 /// Time for requests to end when the gateway stops. Clients repeat elsewhere what is cut off then.
@@ -40,8 +39,6 @@ pub struct Gateway {
     pub keys: KeyCache,
     /// Reads files for responses.
     pub content: ContentReader,
-    /// Files that are being sent.
-    pub open_objects: OpenObjects,
     /// Counters.
     pub metrics: Metrics,
     /// Whether it is ready, or stops.
@@ -89,7 +86,6 @@ async fn serve(
         () = process.watch(&gateway.cluster) => {}
         () = sweeper::run(&gateway) => {}
         () = expiry::run(&gateway) => {}
-        () = gateway.open_objects.close_regularly(&gateway.cluster) => {}
     }
     disconnect(&gateway.cluster).await
 }
@@ -109,7 +105,6 @@ async fn connect(config: Config, client: cairn_engine::Config, process: Process)
         buckets: BucketDirectory::new(&config.directory),
         keys: KeyCache::default(),
         content: ContentReader::default(),
-        open_objects: OpenObjects::default(),
         metrics: Metrics::default(),
         cluster,
         root,

@@ -33,7 +33,6 @@ mod lookup;
 mod metrics;
 mod multipart;
 mod object_record;
-mod open_objects;
 mod place;
 mod put;
 mod query;
