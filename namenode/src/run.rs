@@ -48,7 +48,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs a namenode until `shutdown` becomes true (or its sender is dropped), or until a fatal error. After an
 /// error the process should end: no more requests are served, and acknowledged changes are on disk.
 pub fn run(config: Config, shutdown: watch::Receiver<bool>) -> BoxFuture<'static, Result<(), Error>> {
-    // Boxed, so that the servers are compiled with this crate: see `profile.release` in the workspace's manifest.
+    // Boxed, so that the servers are compiled with this crate, in parallel with the others.
     Box::pin(async { run_checked(config.checked()?, shutdown).await })
 }
 

@@ -27,7 +27,7 @@ pub fn run(
     client: cairn_engine::Config,
     shutdown: watch::Receiver<bool>,
 ) -> BoxFuture<'static, Result<()>> {
-    // Boxed, so that the servers are compiled with this crate: see `profile.release` in the workspace's manifest.
+    // Boxed, so that the servers are compiled with this crate, in parallel with the others.
     Box::pin(serve(config, client, shutdown))
 }
 

@@ -1,14 +1,16 @@
 //! The operations of S3, each by its name.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use cairn_engine::for_user;
 use s3s::dto::*;
 use s3s::{S3, S3Request, S3Response, S3Result};
 
-use crate::auth::needs_key;
 use crate::call::Call;
+use crate::directories::prune;
+use crate::error::needs_key;
 use crate::gateway::Gateway;
 use crate::rights::canned;
 use crate::{bucket_settings, buckets, copy, cors, delete, expiry, listing, multipart, put, read, tags};
@@ -31,7 +33,7 @@ macro_rules! operations {
                     let call = call_of(&request)?;
                     let uid = call.caller.cred.uid;
                     let output = for_user(uid, $function(&call, request.input)).await;
-                    for_user(uid, call.clean_up(output.is_err())).await;
+                    for_user(uid, clean_up(&call, output.is_err())).await;
                     Ok(S3Response::new(output?))
                 }
             )*
@@ -94,4 +96,18 @@ operations! {
     abort_multipart_upload(AbortMultipartUploadInput) -> AbortMultipartUploadOutput = multipart::abort;
     list_parts(ListPartsInput) -> ListPartsOutput = multipart::list::parts;
     list_multipart_uploads(ListMultipartUploadsInput) -> ListMultipartUploadsOutput = multipart::list::uploads;
+}
+
+/// Removes the content that has got no key, and the directories of a key that has got no object. Content that stays is
+/// left to the sweeper.
+async fn clean_up(call: &Call, has_failed: bool) {
+    if let (true, Ok(path)) = (has_failed && call.has_parents.load(Ordering::Relaxed), call.path()) {
+        prune(call, &path).await;
+    }
+    let staged = std::mem::take(&mut *call.staged.lock());
+    for path in staged {
+        if let Err(error) = call.files.remove_file(&path).await {
+            tracing::debug!(%error, path, "content of a failed upload not removed; removing it later");
+        }
+    }
 }

@@ -1,14 +1,9 @@
 //! Who makes a request: the user of its access key.
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use cairn_gateway::user_table::{Table, number};
-use cairn_proto::fs::Cred;
-use http::StatusCode;
-use parking_lot::Mutex;
 use s3s::S3Result;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::{S3Auth, SecretKey};
@@ -17,21 +12,14 @@ use crate::access_key;
 use crate::api::Api;
 use crate::call::Call;
 use crate::config::GivenKey;
-use crate::error::{Error, Result, bail, custom, s3_error};
+use crate::error::{Result, bail, needs_key, not_configured, s3_error};
 use crate::gateway::Gateway;
+use crate::headers::Sent;
+use crate::key_cache::Key;
 use crate::metrics::RequestOperation;
-use crate::read::check_version;
-use crate::verified::Sent;
+use crate::understood::check_version;
 use crate::{query, understood};
 
-/// Time for which a key is used without asking the cluster, and after which one that was removed counts no longer.
-const CACHE_TIME: Duration = Duration::from_secs(30);
-/// Time for which an unknown key is remembered as such. A new one should work at once.
-const UNKNOWN_CACHE_TIME: Duration = Duration::from_secs(1);
-/// Maximum number of keys in memory: clients choose the ids.
-const MAX_CACHED: usize = 10_000;
-/// Number of the user and the group that stand for a client without a key.
-const NOBODY: u32 = 65_534;
 /// Operations that a client without a key may call on a bucket that is open to everybody.
 const ANONYMOUS_OPERATIONS: [&str; 7] = [
     "ListObjectVersions",
@@ -43,56 +31,11 @@ const ANONYMOUS_OPERATIONS: [&str; 7] = [
     "ListObjectsV2",
 ];
 
-/// The user of a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Caller {
-    /// Its numbers.
-    pub cred: Cred,
-    /// Its name; the number, if it has none.
-    pub name: String,
-    /// Whether it may use only what was made public: it has no key, and the bucket is not open to everybody.
-    pub public_only: bool,
-}
-
-impl Caller {
-    /// Returns a user without a name and further groups.
-    pub fn numbered(uid: u32, gid: u32) -> Caller {
-        Caller { cred: Cred { uid, gid, groups: Vec::new() }, name: uid.to_string(), public_only: false }
-    }
-
-    /// Returns the gateway itself.
-    pub fn root() -> Caller {
-        Caller::numbered(0, 0)
-    }
-
-    /// Returns a user who has only the rights that everybody has.
-    pub fn nobody() -> Caller {
-        Caller::numbered(NOBODY, NOBODY)
-    }
-
-    /// Returns a user with the name and the groups that the cluster's table has. Without an entry, it has the group `gid`.
-    pub fn in_table(table: &Table, uid: u32, gid: u32) -> Caller {
-        let Some((name, user)) = table.users.iter().find(|(_, user)| user.uid == uid) else {
-            return Caller::numbered(uid, gid);
-        };
-        let cred = Cred { uid, gid: user.gid, groups: user.groups.clone() };
-        Caller { cred, name: name.clone(), public_only: false }
-    }
-}
-
-/// The keys that were used lately, each with the time until which it counts.
-#[derive(Default)]
-pub struct KeyCache(Mutex<HashMap<String, (Instant, Option<Key>)>>);
-
-/// The user and the secret of a key.
-type Key = (Caller, SecretKey);
-
 impl Gateway {
     /// Returns the user and the secret of a key.
     pub async fn key(&self, id: &str) -> Result<Key> {
-        let cached = self.keys.0.lock().get(id).cloned();
-        let found = match cached.filter(|(until, _)| Instant::now() < *until) {
-            Some((_, found)) => found,
+        let found = match self.keys.get(id) {
+            Some(found) => found,
             None => {
                 let found = self.find_key(id).await?;
                 self.keys.insert(id, found.clone());
@@ -146,26 +89,6 @@ impl Gateway {
     }
 }
 
-/// Returns the error for a client without a key.
-pub fn needs_key() -> Error {
-    s3_error!(AccessDenied, "This needs an access key (`cairn s3 key create`).")
-}
-
-impl KeyCache {
-    fn insert(&self, id: &str, found: Option<Key>) {
-        let now = Instant::now();
-        let until = now + if found.is_some() { CACHE_TIME } else { UNKNOWN_CACHE_TIME };
-        let mut keys = self.0.lock();
-        if keys.len() >= MAX_CACHED {
-            keys.retain(|_, (until, _)| now < *until);
-        }
-        if keys.len() >= MAX_CACHED {
-            keys.clear();
-        }
-        keys.insert(id.to_owned(), (until, found));
-    }
-}
-
 /// Verifies signatures with the cluster's keys.
 #[async_trait]
 impl S3Auth for Api {
@@ -202,36 +125,5 @@ impl S3Access for Api {
         check_version(query::find(&parameters, "versionId"))?;
         extensions.insert(Arc::new(call));
         Ok(())
-    }
-}
-
-/// Returns the error for a setting that a bucket does not have.
-pub fn not_configured(code: &'static str) -> Error {
-    custom(code, StatusCode::NOT_FOUND, "The bucket has no such configuration.")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_clusters_table_decides_about_groups() {
-        let table = Table::parse("user anna 7000 7001 7002\n").unwrap();
-        let anna = Caller::in_table(&table, 7000, 5);
-        assert_eq!(
-            (anna.name.as_str(), anna.cred),
-            ("anna", Cred { uid: 7000, gid: 7001, groups: vec![7002] })
-        );
-        let other = Caller::in_table(&table, 7, 5);
-        assert_eq!((other.name.as_str(), other.cred), ("7", Cred { uid: 7, gid: 5, groups: vec![] }));
-    }
-
-    #[test]
-    fn memory_is_bounded_whatever_ids_clients_send() {
-        let cache = KeyCache::default();
-        for number in 0..MAX_CACHED + 10 {
-            cache.insert(&number.to_string(), None);
-        }
-        assert!(cache.0.lock().len() <= MAX_CACHED);
     }
 }

@@ -9,9 +9,8 @@ use cairn_proto::path::by_inode;
 use s3s::dto::{BucketLifecycleConfiguration, CORSConfiguration, Tagging};
 use s3s::xml;
 
-use crate::auth::not_configured;
 use crate::call::Call;
-use crate::error::{Result, bail, s3_error, unless_missing};
+use crate::error::{Result, bail, not_configured, s3_error, unless_missing};
 use crate::gateway::Gateway;
 use crate::key_path::{is_bucket_name, node};
 use crate::wire::with_xattr;

@@ -11,13 +11,13 @@ use s3s::dto::{
 use s3s::path::check_bucket_name;
 
 use crate::call::Call;
+use crate::caller::owner;
 use crate::directories::{make, remove_empty_tree};
-use crate::error::{Result, bail, s3_error};
+use crate::error::{Result, bail, no_such_bucket, s3_error};
 use crate::gateway::now_ns;
 use crate::key_path::{is_bucket_name, node};
-use crate::lookup::{Object, READ, no_such_bucket};
-use crate::object_record::{ATTRIBUTE, ObjectRecord};
-use crate::read::timestamp;
+use crate::lookup::{Object, READ};
+use crate::object_record::{ATTRIBUTE, ObjectRecord, timestamp};
 use crate::rights::canned::Canned;
 use crate::wire::{self, Entry};
 
@@ -117,9 +117,4 @@ pub async fn list(call: &Call, input: ListBucketsInput) -> Result<ListBucketsOut
     }
     let owner = Some(Owner { display_name: Some(call.caller.name.clone()), ..owner(call.caller.cred.uid) });
     Ok(ListBucketsOutput { buckets: Some(buckets), continuation_token, owner, prefix: input.prefix })
-}
-
-/// Returns a user as the owner of something.
-pub fn owner(uid: u32) -> Owner {
-    Owner { id: Some(uid.to_string()), display_name: Some(uid.to_string()) }
 }

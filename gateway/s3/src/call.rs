@@ -1,7 +1,7 @@
 //! One operation of one user.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use cairn_engine::{FileSystem, User};
 use cairn_proto::fs::mutation::Op;
@@ -10,12 +10,11 @@ use http::HeaderMap;
 use parking_lot::Mutex;
 use s3s::TrailingHeaders;
 
-use crate::auth::Caller;
-use crate::directories::prune;
+use crate::caller::Caller;
 use crate::error::Result;
 use crate::gateway::Gateway;
+use crate::headers::header_text;
 use crate::key_path::ObjectPath;
-use crate::verified::header_text;
 
 /// What an operation is about, and for whom it acts.
 pub struct Call {
@@ -82,19 +81,5 @@ impl Call {
         ops: Vec<Op>,
     ) -> cairn_proto::Result<Vec<outcome::Result>> {
         self.gateway.cluster.transact(&self.caller.cred, expected, ops).await
-    }
-
-    /// Removes the content that has got no key, and the directories of a key that has got no object. Content that stays is
-    /// left to the sweeper.
-    pub async fn clean_up(&self, has_failed: bool) {
-        if let (true, Ok(path)) = (has_failed && self.has_parents.load(Ordering::Relaxed), self.path()) {
-            prune(self, &path).await;
-        }
-        let staged = std::mem::take(&mut *self.staged.lock());
-        for path in staged {
-            if let Err(error) = self.files.remove_file(&path).await {
-                tracing::debug!(%error, path, "content of a failed upload not removed; removing it later");
-            }
-        }
     }
 }

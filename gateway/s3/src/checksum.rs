@@ -9,7 +9,7 @@ use s3s::dto::ChecksumType;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result, s3_error};
-use crate::verified::header_text;
+use crate::headers::header_text;
 
 /// A checksum's algorithm, by the name that S3 has for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,8 +4,8 @@ use http::HeaderMap;
 use s3s::dto::{Timestamp, TimestampFormat};
 
 use crate::error::{Error, Result, no_such_key, s3_error};
+use crate::headers::header_text;
 use crate::lookup::Object;
-use crate::verified::header_text;
 
 /// Returns the error for a condition that does not hold.
 pub fn precondition_failed() -> Error {

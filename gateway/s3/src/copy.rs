@@ -9,16 +9,16 @@ use s3s::dto::{CopyObjectInput, CopyObjectOutput, CopyObjectResult};
 use crate::call::Call;
 use crate::checksum::{Algorithm, set_checksum};
 use crate::conditions::{is_unmodified, precondition_failed};
-use crate::error::{Result, bail, content_for_directory, s3_error};
+use crate::error::{Result, bail, content_for_directory, no_such_bucket, s3_error};
 use crate::key_path::{ObjectPath, is_bucket_name};
-use crate::lookup::{Object, no_such_bucket};
-use crate::object_record::ObjectRecord;
-use crate::place::{NewObject, place};
+use crate::lookup::Object;
+use crate::object_record::{ObjectRecord, timestamp};
+use crate::place::place;
 use crate::put::description;
-use crate::read::{check_version, timestamp};
-use crate::receive::{Content, StagedFile, digested, policy_at, share_range, stage};
+use crate::receive::{Content, NewObject, StagedFile, digested, policy_at, share_range, stage};
 use crate::rights::Wanted;
 use crate::rights::canned::Canned;
+use crate::understood::check_version;
 use crate::{directories, query};
 
 /// Returns the source of a copy and its place, if the conditions on it hold.

@@ -11,7 +11,7 @@ use crate::bucket_settings;
 use crate::call::Call;
 use crate::error::{Result, bail, custom};
 use crate::gateway::Gateway;
-use crate::verified::{header_text, set_header};
+use crate::headers::{header_text, set_header};
 
 /// Maximum number of rules, as in AWS.
 const MAX_RULES: usize = 100;

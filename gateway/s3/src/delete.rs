@@ -17,7 +17,7 @@ use crate::directories;
 use crate::error::{MAX_ATTEMPTS, Result, bail, contended, is_missing, unless_missing};
 use crate::key_path::ObjectPath;
 use crate::lookup::Object;
-use crate::read::check_version;
+use crate::understood::check_version;
 use crate::wire::{unchanged, unlink};
 
 /// Maximum number of keys in one request, as in AWS.

@@ -15,10 +15,10 @@ use cairn_proto::{ErrorCode, acl};
 
 use crate::call::Call;
 use crate::conditions::Condition;
-use crate::error::{Error, MAX_ATTEMPTS, Result, bail, contended, custom, s3_error, unless_missing};
+use crate::error::{MAX_ATTEMPTS, Result, bail, contended, no_such_bucket, unless_missing};
 use crate::gateway::Gateway;
-use crate::key_path::{ObjectPath, PATHS, node};
-use crate::lookup::{Object, no_such_bucket};
+use crate::key_path::{ObjectPath, node, of_parent};
+use crate::lookup::Object;
 use crate::object_record::{ATTRIBUTE, IMPLICIT, ObjectRecord};
 use crate::rights::canned::Canned;
 use crate::rights::{Rights, SETGID, UMASK};
@@ -204,19 +204,4 @@ pub async fn remove_empty_tree(call: &Call, top: &str) -> cairn_proto::Result<()
         call.transact(Vec::new(), step.to_vec()).await?;
     }
     Ok(())
-}
-
-/// Returns the error for a key whose path is taken by something else.
-pub fn of_parent(error: cairn_proto::Error) -> Error {
-    let conflict = |cause| custom("KeyConflict", http::StatusCode::CONFLICT, format!("{PATHS}: {cause}"));
-    match error.code {
-        ErrorCode::NotDirectory | ErrorCode::Exists => {
-            conflict("a part of this key before a slash is the key of another object.")
-        }
-        ErrorCode::IsDirectory | ErrorCode::NotEmpty => {
-            conflict("there are keys that begin with this one and a slash, so it is a directory.")
-        }
-        ErrorCode::NotFound => s3_error!(ServiceUnavailable, "The directory was just removed; retry."),
-        _ => error.into(),
-    }
 }

@@ -105,6 +105,21 @@ pub fn unless_missing<T>(found: cairn_proto::Result<T>) -> cairn_proto::Result<O
     }
 }
 
+/// Returns the error for a client without a key.
+pub fn needs_key() -> Error {
+    s3_error!(AccessDenied, "This needs an access key (`cairn s3 key create`).")
+}
+
+/// Returns the error for a setting that a bucket does not have.
+pub fn not_configured(code: &'static str) -> Error {
+    custom(code, StatusCode::NOT_FOUND, "The bucket has no such configuration.")
+}
+
+/// Returns the error for a bucket that does not exist.
+pub fn no_such_bucket() -> Error {
+    s3_error!(NoSuchBucket, "The specified bucket does not exist.")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,8 +17,8 @@ use s3s::dto::{
     PutBucketLifecycleConfigurationInput, PutBucketLifecycleConfigurationOutput,
 };
 
-use crate::auth::Caller;
 use crate::call::Call;
+use crate::caller::Caller;
 use crate::error::{Result, bail, is_missing, s3_error};
 use crate::gateway::{Gateway, now_ns};
 use crate::key_path::node;

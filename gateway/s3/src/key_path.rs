@@ -3,11 +3,11 @@
 //! A bucket is a directory, a key the path of a file below it. A key with a slash at its end is a directory. Not every key
 //! is a path: `docs/s3.md` has a table of those that are not.
 
-use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::NodeRef;
 use cairn_proto::limits::MAX_NAME;
+use cairn_proto::{ErrorCode, ROOT_INODE};
 
-use crate::error::{Result, bail};
+use crate::error::{Error, Result, bail, custom, s3_error};
 
 /// The beginning of the messages about keys that cannot be written.
 pub const PATHS: &str = "Keys are paths of files here";
@@ -111,6 +111,21 @@ pub fn is_bucket_name(name: &str) -> bool {
     (1..=MAX_NAME).contains(&name.len())
         && !name.starts_with('.')
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+}
+
+/// Returns the error for a key whose path is taken by something else.
+pub fn of_parent(error: cairn_proto::Error) -> Error {
+    let conflict = |cause| custom("KeyConflict", http::StatusCode::CONFLICT, format!("{PATHS}: {cause}"));
+    match error.code {
+        ErrorCode::NotDirectory | ErrorCode::Exists => {
+            conflict("a part of this key before a slash is the key of another object.")
+        }
+        ErrorCode::IsDirectory | ErrorCode::NotEmpty => {
+            conflict("there are keys that begin with this one and a slash, so it is a directory.")
+        }
+        ErrorCode::NotFound => s3_error!(ServiceUnavailable, "The directory was just removed; retry."),
+        _ => error.into(),
+    }
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@ use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, ExpectedInode, FileKind};
 use cairn_proto::path::by_inode;
 
-use crate::auth::{Caller, needs_key};
 use crate::call::Call;
-use crate::error::{Error, MAX_ATTEMPTS, Result, contended, no_such_key, s3_error, unless_missing};
+use crate::caller::Caller;
+use crate::error::{MAX_ATTEMPTS, Result, contended, needs_key, no_such_bucket, no_such_key, unless_missing};
 use crate::key_path::{ObjectPath, is_bucket_name, node};
 use crate::object_record::{ATTRIBUTE, ObjectRecord, derived_etag};
 use crate::wire::{unchanged, with_xattr};
@@ -114,9 +114,4 @@ impl Call {
         let expected = vec![ExpectedInode { version, ..unchanged(at, &attr) }];
         Ok(unless_missing(self.transact(expected, first).await)?.is_some())
     }
-}
-
-/// Returns the error for a bucket that does not exist.
-pub fn no_such_bucket() -> Error {
-    s3_error!(NoSuchBucket, "The specified bucket does not exist.")
 }

@@ -6,10 +6,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cairn_gateway::process::UnderWay;
-use cairn_ops::metrics::{MetricsSource, MetricsWriter, NamedOperations};
+use cairn_ops::metrics::{MetricsWriter, NamedOperations};
 use parking_lot::Mutex;
-
-use crate::gateway::Gateway;
 
 /// All counters.
 #[derive(Debug, Default)]
@@ -59,7 +57,8 @@ impl Metrics {
         self.removed_uploads.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn write(&self, page: &mut MetricsWriter<'_>) {
+    /// Writes all counters.
+    pub fn write(&self, page: &mut MetricsWriter<'_>) {
         let help = "From a request to the head of its response, by operation";
         self.operations.write(page, "cairn_s3_request_duration_seconds", help);
         let statuses = self.statuses.lock().clone();
@@ -82,17 +81,9 @@ impl Metrics {
     }
 }
 
-impl MetricsSource for Gateway {
-    fn metrics(&self, page: &mut MetricsWriter<'_>) {
-        let ready = if self.process.ready().is_ok() { 1.0 } else { 0.0 };
-        page.gauge("cairn_s3_ready", "Whether the gateway can reach the cluster", ready);
-        self.metrics.write(page);
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use cairn_ops::metrics::render;
+    use cairn_ops::metrics::{MetricsSource, render};
 
     use super::*;
 

@@ -4,9 +4,11 @@
 //! are, and they count only for as long as the file has that size, time and number of overwrites.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
 
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, NodeRef};
+use s3s::dto::Timestamp;
 use s3s::dto::{ChecksumType, ETag};
 use serde::{Deserialize, Serialize};
 
@@ -161,6 +163,11 @@ pub fn derived_etag(attr: &Attr) -> String {
     }
     let hash = hasher.finalize().to_hex();
     format!("{}-1", &hash[..32])
+}
+
+/// Returns a time of the cluster as S3 has it.
+pub fn timestamp(time_ns: i64) -> Timestamp {
+    Timestamp::from(UNIX_EPOCH + Duration::from_nanos(u64::try_from(time_ns).unwrap_or(0)))
 }
 
 #[cfg(test)]

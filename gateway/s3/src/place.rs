@@ -13,14 +13,14 @@ use cairn_proto::{ErrorCode, acl};
 
 use crate::call::Call;
 use crate::conditions::{Condition, precondition_failed};
-use crate::directories::{create_parents, of_parent};
+use crate::directories::create_parents;
 use crate::error::{Result, contended};
 use crate::gateway::{Gateway, now_ns};
-use crate::key_path::{ObjectPath, node};
+use crate::key_path::{ObjectPath, node, of_parent};
 use crate::object_record::ObjectRecord;
-use crate::receive::{Content, StagedFile, new_file};
+use crate::receive::{Content, NewObject, StagedFile, new_file};
+use crate::rights::Rights;
 use crate::rights::canned::Canned;
-use crate::rights::{Rights, Wanted};
 use crate::wire::{unchanged, unlink};
 
 /// Mode of new files.
@@ -29,27 +29,6 @@ const MODE: u32 = 0o666;
 const MAX_ATTEMPTS: u32 = 64;
 /// Longest pause before another attempt. Of the writers of one key, one succeeds at a time.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
-
-/// Content with all that it gets together with its key.
-pub struct NewObject {
-    /// The content.
-    pub content: Content,
-    /// What S3 keeps about it.
-    pub record: ObjectRecord,
-    /// Who may use it.
-    pub wanted: Wanted,
-    /// A further change of the same step, with the directory that it expects unchanged.
-    pub also: Option<(Attr, Op)>,
-    /// The policy of the file; by default, that of its directory.
-    pub policy: Protection,
-}
-
-impl NewObject {
-    /// Returns an object of which nothing more is wanted.
-    pub fn new(content: Content, record: ObjectRecord) -> NewObject {
-        NewObject { content, record, wanted: Wanted::default(), also: None, policy: Protection::Default }
-    }
-}
 
 /// Puts content under its key, where it replaces what is there if the call's conditions hold. Returns the record as it was
 /// stored.

@@ -6,11 +6,11 @@ use s3s::dto::{Metadata, PutObjectInput, PutObjectOutput};
 use crate::call::Call;
 use crate::checksum::set_checksum;
 use crate::error::{Result, bail, content_for_directory};
+use crate::headers::header_text;
 use crate::object_record::{ObjectRecord, STORED_HEADERS};
 use crate::place::place;
 use crate::receive::{policy_at, receive};
 use crate::rights::canned::Canned;
-use crate::verified::header_text;
 use crate::{directories, tags};
 
 /// Maximum size of the metadata of an object, names and values together, in bytes.

@@ -2,7 +2,6 @@
 
 use std::ops::Range as ByteRange;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::Attr;
@@ -12,7 +11,7 @@ use s3s::S3Response;
 use s3s::dto::{
     GetObjectAttributesInput, GetObjectAttributesOutput, GetObjectAttributesParts, GetObjectInput,
     GetObjectOutput, HeadObjectInput, HeadObjectOutput, Metadata, ObjectAttributes, ObjectPart, Range,
-    StorageClass, StreamingBlob, Timestamp, TimestampFormat,
+    StorageClass, StreamingBlob, TimestampFormat,
 };
 use sync_wrapper::SyncStream;
 
@@ -20,9 +19,9 @@ use crate::call::Call;
 use crate::checksum::{set_checksum, type_of};
 use crate::conditions::is_unmodified;
 use crate::error::{Result, s3_error};
+use crate::headers::{header_text, set_header};
 use crate::lookup::Object;
-use crate::object_record::STORED_HEADERS;
-use crate::verified::{header_text, set_header};
+use crate::object_record::{STORED_HEADERS, timestamp};
 
 /// The type of content that nobody has named one for.
 const DEFAULT_TYPE: &str = "binary/octet-stream";
@@ -67,17 +66,6 @@ fn slice(object: &Object, range: Option<Range>, part: Option<i32>) -> Result<Sli
                 _ => Err(s3_error!(InvalidPart, "The object has no such part.")),
             }
         }
-    }
-}
-
-/// Rejects versions: the cluster has snapshots of directories instead.
-pub fn check_version(version: Option<&str>) -> Result<()> {
-    match version {
-        None | Some("" | "null") => Ok(()),
-        Some(_) => Err(s3_error!(
-            NoSuchVersion,
-            "Objects have no versions here; snapshots are below .snapshot/NAME/."
-        )),
     }
 }
 
@@ -217,11 +205,6 @@ pub async fn attributes(call: &Call, input: GetObjectAttributesInput) -> Result<
         });
     }
     Ok(output)
-}
-
-/// Returns a time of the cluster as S3 has it.
-pub fn timestamp(time_ns: i64) -> Timestamp {
-    Timestamp::from(UNIX_EPOCH + Duration::from_nanos(u64::try_from(time_ns).unwrap_or(0)))
 }
 
 #[cfg(test)]

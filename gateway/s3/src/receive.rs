@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use cairn_engine::File;
 use cairn_proto::ErrorCode;
+use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, CreateFile, Cred, NodeRef};
 use cairn_proto::protection::Protection;
 use futures::TryStreamExt;
@@ -20,12 +21,11 @@ use crate::call::Call;
 use crate::checksum::Algorithm;
 use crate::digests::{Digests, QUEUED_BLOCKS};
 use crate::error::{Result, bail};
+use crate::headers::{Sent, header_text};
 use crate::hidden::UPLOADS;
 use crate::key_path::{ObjectPath, join, node};
 use crate::object_record::ObjectRecord;
-use crate::place::NewObject;
-use crate::rights::UMASK;
-use crate::verified::{Sent, header_text};
+use crate::rights::{UMASK, Wanted};
 
 /// Where content is that has no key yet.
 pub enum Content {
@@ -41,6 +41,27 @@ pub struct StagedFile {
     pub path: String,
     /// Its inode.
     pub inode: u64,
+}
+
+/// Content with all that it gets together with its key.
+pub struct NewObject {
+    /// The content.
+    pub content: Content,
+    /// What S3 keeps about it.
+    pub record: ObjectRecord,
+    /// Who may use it.
+    pub wanted: Wanted,
+    /// A further change of the same step, with the directory that it expects unchanged.
+    pub also: Option<(Attr, Op)>,
+    /// The policy of the file; by default, that of its directory.
+    pub policy: Protection,
+}
+
+impl NewObject {
+    /// Returns an object of which nothing more is wanted.
+    pub fn new(content: Content, record: ObjectRecord) -> NewObject {
+        NewObject { content, record, wanted: Wanted::default(), also: None, policy: Protection::Default }
+    }
 }
 
 /// Returns the policy of a new object. All files that hold its bytes on the way have that policy, too: their chunks get

@@ -9,7 +9,7 @@ use cairn_gateway::http::{HttpService, HttpSettings, guarded};
 use cairn_gateway::process::UnderWay;
 use cairn_gateway::server_certificate::ServerCertificate;
 use cairn_host::trace::{self, RequestId};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri, header};
+use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body as _, Incoming};
 use s3s::config::{S3Config, StaticConfigProvider};
@@ -25,11 +25,9 @@ use crate::gateway::Gateway;
 use crate::key_path::is_bucket_name;
 use crate::metrics::RequestOperation;
 use crate::request_body::RequestBody;
-use crate::verified::{self, Verified};
+use crate::resource::{locate, split_host};
+use crate::verified::{self, MAX_DOCUMENT, Verified};
 use crate::{cors, document, form, signature};
-
-/// Maximum size of a document in a request, in bytes: the list of 10,000 parts with their checksums.
-pub const MAX_DOCUMENT: usize = 8 << 20;
 
 struct Server {
     gateway: Arc<Gateway>,
@@ -154,27 +152,6 @@ fn or_error(answered: Result<Response<Body>>) -> Response<Body> {
         *response.status_mut() = http::StatusCode::INTERNAL_SERVER_ERROR;
         response
     })
-}
-
-/// Returns the path of a request, still encoded, with its bucket also if that stands in the host's name.
-pub fn resource(domains: &[String], uri: &Uri, headers: &HeaderMap) -> String {
-    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    split_host(domains, host).1.map(|bucket| format!("/{bucket}")).unwrap_or_default() + uri.path()
-}
-
-/// Returns the bucket of a request, which is empty if it has none, and whether it has a key.
-pub fn locate(domains: &[String], uri: &Uri, headers: &HeaderMap) -> (String, bool) {
-    let resource = resource(domains, uri, headers);
-    let path = percent_encoding::percent_decode_str(&resource).decode_utf8_lossy();
-    let mut parts = path.splitn(3, '/').skip(1);
-    (parts.next().unwrap_or_default().into(), parts.next().is_some_and(|key| !key.is_empty()))
-}
-
-/// Returns the name of a host without its port, and the bucket in it.
-fn split_host<'a>(domains: &[String], host: &'a str) -> (&'a str, Option<&'a str>) {
-    let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
-    let bucket = domains.iter().find_map(|domain| name.strip_suffix(domain.as_str())?.strip_suffix('.'));
-    (name, bucket.filter(|bucket| !bucket.is_empty()))
 }
 
 /// Names of buckets are those of directories, so more are allowed than in AWS.

@@ -11,8 +11,8 @@ use http::{HeaderMap, Method, StatusCode, Uri, header};
 use s3s::crypto::{Checksum, Sha1};
 
 use crate::error::{Error, Result, bail, custom, s3_error};
+use crate::headers::{header_text, set_header};
 use crate::query;
-use crate::verified::{header_text, set_header};
 
 /// Maximum lifetime of a presigned URL, in seconds, as in AWS.
 const MAX_LIFETIME_S: i64 = 7 * 86_400;

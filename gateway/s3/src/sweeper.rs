@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use cairn_engine::FileSystem;
 use cairn_engine::filesystem::if_exists;
 use cairn_proto::Result;
 use cairn_proto::fs::{Attr, FileKind};
-use futures::{TryFutureExt as _, TryStreamExt};
+use futures::TryStreamExt;
 
 use crate::gateway::{Gateway, now_ns};
 use crate::hidden::UPLOADS;
@@ -20,8 +19,6 @@ const INTERVAL: Duration = Duration::from_secs(600);
 const COMPLETED_TIME: Duration = Duration::from_secs(3600);
 /// Time without a write after which the content of a single request is garbage.
 const STAGED_TIME: Duration = Duration::from_secs(86_400);
-/// Number of files that are removed at the same time.
-const CONCURRENT_REMOVALS: usize = 16;
 
 /// Looks for garbage regularly, for as long as the future is polled.
 pub async fn run(gateway: &Gateway) {
@@ -68,15 +65,6 @@ fn is_expired(attr: &Attr, record: &[u8], now_ns: i64, expiry: Duration) -> bool
         _ => STAGED_TIME,
     };
     u128::try_from(now_ns.saturating_sub(attr.mtime_ns)).is_ok_and(|age| age > limit.as_nanos())
-}
-
-/// Removes the parts of a completed upload. Those that stay go with its directory.
-pub async fn remove_parts(files: FileSystem, directory: String) {
-    let (files, parts) = (&files, files.read_dir(&directory).try_flatten_stream());
-    let remove = |part| async move { if_exists(files.remove_file(&part).await).map(drop) };
-    if let Err(error) = parts.try_for_each_concurrent(CONCURRENT_REMOVALS, remove).await {
-        tracing::debug!(%error, directory, "parts of a completed upload not removed; removing them later");
-    }
 }
 
 #[cfg(test)]

@@ -143,6 +143,17 @@ fn allows(word: &str, name: &str, value: &str) -> bool {
     }
 }
 
+/// Rejects versions: the cluster has snapshots of directories instead.
+pub fn check_version(version: Option<&str>) -> Result<()> {
+    match version {
+        None | Some("" | "null") => Ok(()),
+        Some(_) => Err(s3_error!(
+            NoSuchVersion,
+            "Objects have no versions here; snapshots are below .snapshot/NAME/."
+        )),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

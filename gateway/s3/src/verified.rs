@@ -7,21 +7,22 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use http::{
-    Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header,
-};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use s3s::route::S3Route;
 use s3s::service::S3Service;
 use s3s::{Body, S3Request, S3Response, S3Result, TrailingHeaders};
 
-use crate::auth::Caller;
 use crate::body_blocks::broken_off;
+use crate::caller::Caller;
 use crate::error::{Result, bail, s3_error};
 use crate::gateway::{Gateway, now_ns};
+use crate::headers::{Sent, set_header};
 use crate::object_record::STORED_HEADERS;
-use crate::server::{MAX_DOCUMENT, locate, resource};
+use crate::resource::{locate, resource};
 use crate::{query, receive, signature, strict_xml};
 
+/// Maximum size of a document in a request, in bytes: the list of 10,000 parts with their checksums.
+pub const MAX_DOCUMENT: usize = 8 << 20;
 /// The parameters of signatures of versions 4 and 2.
 const SIGNATURE: [&str; 9] = [
     "X-Amz-Algorithm",
@@ -36,15 +37,6 @@ const SIGNATURE: [&str; 9] = [
 ];
 /// The SDK for JavaScript puts the CRC-32 of no bytes into each URL that it signs for an upload, whatever will be sent.
 const EMPTY_CRC: (&str, &str) = ("x-amz-checksum-crc32", "AAAAAA==");
-
-/// All headers of a request, and its trailers.
-#[derive(Clone)]
-pub struct Sent {
-    /// The headers.
-    pub headers: HeaderMap,
-    /// The trailers, once the body was read.
-    pub trailers: Option<TrailingHeaders>,
-}
 
 /// Takes all requests from the library's first pass.
 #[derive(Clone)]
@@ -200,27 +192,10 @@ fn take_headers(query: &str, headers: &mut HeaderMap) -> Result<(String, HeaderM
     Ok((rest.join("&"), overrides))
 }
 
-/// Sets a header to a text of a client.
-pub fn set_header(headers: &mut HeaderMap, name: &str, value: &str) -> Result<()> {
-    let pair = name.parse::<HeaderName>().ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
-    let (name, value) =
-        pair.ok_or_else(|| s3_error!(InvalidArgument, "No header can be made of {name:?}."))?;
-    headers
-        .try_insert(name, value)
-        .map(drop)
-        .map_err(|_| s3_error!(InvalidArgument, "There are too many headers."))
-}
-
-/// Returns the text of a header, with commas between its lines. `None`: it is missing or empty.
-pub fn header_text(headers: &HeaderMap, name: &str) -> Option<String> {
-    let lines: Vec<_> =
-        headers.get_all(name).iter().map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
-    Some(lines.join(",")).filter(|text| !text.is_empty())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::headers::header_text;
 
     #[test]
     fn a_url_carries_headers() {

@@ -14,10 +14,11 @@ use sync_wrapper::SyncStream;
 
 use crate::body_blocks::IDLE_TIMEOUT;
 use crate::error::{Result, bail, s3_error};
+use crate::headers::{Sent, header_text, set_header};
 use crate::object_record::STORED_HEADERS;
 use crate::query::{encoded, parameters};
 use crate::tags::pairs_of;
-use crate::verified::{Sent, Verified, header_text, set_header};
+use crate::verified::Verified;
 use crate::{bucket_settings, strict_xml, understood};
 
 /// The fields before the file, by their names in lower case.

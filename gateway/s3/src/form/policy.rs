@@ -12,8 +12,7 @@ use serde_json::Value;
 use time::OffsetDateTime;
 
 use super::Fields;
-use crate::auth::needs_key;
-use crate::error::{Error, Result, bail, s3_error};
+use crate::error::{Error, Result, bail, needs_key, s3_error};
 use crate::signature::{hmac, is_same};
 
 #[derive(Deserialize)]

@@ -12,12 +12,12 @@ use s3s::dto::{
     ObjectVersionStorageClass,
 };
 
-use crate::buckets::owner;
 use crate::call::Call;
+use crate::caller::owner;
 use crate::error::{Result, bail, s3_error};
 use crate::lookup::READ;
-use crate::object_record::ObjectRecord;
-use crate::read::{check_version, timestamp};
+use crate::object_record::{ObjectRecord, timestamp};
+use crate::understood::check_version;
 use crate::wire::Entry;
 use directory::ClusterReader;
 use walk::Walk;

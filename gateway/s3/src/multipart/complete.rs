@@ -1,9 +1,12 @@
 //! Making one object of the parts of an upload.
 
+use cairn_engine::FileSystem;
+use cairn_engine::filesystem::if_exists;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{CloneRange, clone_range};
 use cairn_proto::protection::Protection;
+use futures::{TryFutureExt as _, TryStreamExt};
 use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart};
 
@@ -14,11 +17,12 @@ use crate::checksum::{self, Algorithm, StoredChecksum, set_checksum};
 use crate::error::{Error, MAX_ATTEMPTS, Result, bail, contended, s3_error};
 use crate::lookup::Object;
 use crate::object_record::ObjectRecord;
-use crate::place::{NewObject, place};
-use crate::receive::{Content, policy_at, share_range, stage};
+use crate::place::place;
+use crate::receive::{Content, NewObject, policy_at, share_range, stage};
 use crate::rights::Wanted;
-use crate::sweeper::remove_parts;
 
+/// Number of files that are removed at the same time.
+const CONCURRENT_REMOVALS: usize = 16;
 /// Minimum size of all parts but the last one, in bytes, as in AWS.
 const MIN_PART: u64 = 5 << 20;
 /// Number of parts that one step joins to the object.
@@ -225,6 +229,15 @@ fn output(call: &Call, record: &ObjectRecord) -> CompleteMultipartUploadOutput {
     };
     set_checksum!(output, record.checksum.as_ref());
     output
+}
+
+/// Removes the parts of a completed upload. Those that stay go with its directory.
+async fn remove_parts(files: FileSystem, directory: String) {
+    let (files, parts) = (&files, files.read_dir(&directory).try_flatten_stream());
+    let remove = |part| async move { if_exists(files.remove_file(&part).await).map(drop) };
+    if let Err(error) = parts.try_for_each_concurrent(CONCURRENT_REMOVALS, remove).await {
+        tracing::debug!(%error, directory, "parts of a completed upload not removed; removing them later");
+    }
 }
 
 #[cfg(test)]

@@ -10,15 +10,14 @@ use s3s::dto::{
 };
 
 use super::{ATTRIBUTE, UploadRecord, find_open, is_id, no_such_upload, part_name, part_number};
-use crate::buckets::owner;
 use crate::call::Call;
+use crate::caller::owner;
 use crate::checksum::set_checksum;
 use crate::error::{Result, is_missing};
 use crate::hidden::UPLOADS;
 use crate::listing::{common, encoded, group, limit};
 use crate::lookup::Object;
-use crate::object_record::{self, ObjectRecord};
-use crate::read::timestamp;
+use crate::object_record::{self, ObjectRecord, timestamp};
 use crate::wire::{self, Entry};
 
 /// Parts by their numbers.

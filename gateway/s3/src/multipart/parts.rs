@@ -11,10 +11,9 @@ use crate::copy::source_of;
 use crate::error::{Error, Result, bail};
 use crate::key_path::ObjectPath;
 use crate::lookup::Object;
-use crate::object_record::ObjectRecord;
-use crate::place::{NewObject, place};
-use crate::read::timestamp;
-use crate::receive::{digested, policy_at, receive};
+use crate::object_record::{ObjectRecord, timestamp};
+use crate::place::place;
+use crate::receive::{NewObject, digested, policy_at, receive};
 use crate::rights::canned::Canned;
 
 /// Stores a part.

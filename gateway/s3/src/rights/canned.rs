@@ -12,9 +12,8 @@ use s3s::dto::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::auth::Caller;
-use crate::buckets::owner;
 use crate::call::Call;
+use crate::caller::{Caller, owner};
 use crate::error::{Result, bail, unless_missing};
 use crate::key_path::{ObjectPath, node};
 use crate::lookup::Object;

@@ -11,11 +11,9 @@ use cairn_proto::{ErrorCode, Result, snapshot};
 
 use super::Rights;
 use crate::call::Call;
-use crate::directories::of_parent;
-use crate::error::{self, bail, unless_missing};
+use crate::error::{self, bail, no_such_bucket, unless_missing};
 use crate::gateway::Gateway;
-use crate::key_path::{ObjectPath, node};
-use crate::lookup::no_such_bucket;
+use crate::key_path::{ObjectPath, node, of_parent};
 use crate::wire::with_xattr;
 
 impl Gateway {
