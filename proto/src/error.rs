@@ -6,7 +6,7 @@
 
 use std::{fmt, io};
 
-use crate::fs;
+use crate::{fs, safe_mode};
 
 /// Reaction of the receiver of an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -179,6 +179,28 @@ mod errno {
     pub const EDQUOT: i32 = 122;
 }
 
+/// Tells errors apart that share a code. The released codes cannot be split, because older clients would not know the
+/// new ones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// The cluster is in safe mode.
+    SafeMode,
+    /// Nothing listens at the address.
+    ConnectionRefused,
+    /// What listens at the address speaks another protocol.
+    WrongProtocol,
+    /// A certificate has expired.
+    CertificateExpired,
+    /// TLS has failed for another reason.
+    Tls,
+    /// The peer did not answer in time.
+    NoAnswer,
+    /// The connection has failed for another reason.
+    Connection,
+    /// The request was retried until its timeout, and last rejected with this code.
+    Rejected(ErrorCode),
+}
+
 /// An error with its details.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
@@ -186,6 +208,8 @@ pub struct Error {
     pub code: ErrorCode,
     /// The path, chunk, address or value that the error is about.
     pub detail: String,
+    /// The cause, where the code has several that callers treat differently.
+    pub cause: Option<Cause>,
 }
 
 /// The result of any operation that can be rejected.
@@ -194,16 +218,24 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 impl Error {
     /// Returns an error with `code` about `detail`.
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Error {
-        Error { code, detail: detail.into() }
+        Error { code, detail: detail.into(), cause: None }
+    }
+
+    /// Returns the error with this cause.
+    pub fn caused_by(self, cause: Cause) -> Error {
+        Error { cause: Some(cause), ..self }
+    }
+
+    /// Returns the error with another detail.
+    pub fn with_detail(self, detail: impl Into<String>) -> Error {
+        Error { detail: detail.into(), ..self }
     }
 
     /// Whether a request was retried in vain, and the detail says all of why: it ends with the last error and its remedy,
     /// or is about TLS. The code's own text would repeat that, or mislead.
     fn names_another_cause(&self) -> bool {
-        let has_remedy = |code: &ErrorCode| !code.remedy().is_empty() && self.detail.contains(code.remedy());
         self.code == ErrorCode::NoLeader
-            && (ErrorCode::ALL.iter().any(has_remedy)
-                || ["TLS", "certificate"].iter().any(|word| self.detail.contains(word)))
+            && matches!(self.cause, Some(Cause::Rejected(_) | Cause::Tls | Cause::CertificateExpired))
     }
 }
 
@@ -265,6 +297,7 @@ impl From<fs::Error> for Error {
     /// Converts a number that this version does not know into an I/O error that names the number.
     fn from(error: fs::Error) -> Error {
         match ErrorCode::from_number(error.code) {
+            Some(ErrorCode::ReadOnly) if error.detail == safe_mode::DETAIL => safe_mode::error(),
             Some(code) => Error::new(code, error.detail),
             None => {
                 Error::new(ErrorCode::Io, format!("{} (unknown error code {})", error.detail, error.code))
@@ -293,7 +326,7 @@ mod tests {
     fn a_renamed_code_keeps_its_released_name_for_programs_and_in_logs() {
         assert_eq!(ErrorCode::PastEnd, ErrorCode::OutOfRange);
         let error = ErrorCode::OutOfRange.because("x");
-        assert_eq!(format!("{error:?}"), "Error { code: PastEnd, detail: \"x\" }");
+        assert_eq!(format!("{error:?}"), "Error { code: PastEnd, detail: \"x\", cause: None }");
         assert_eq!(format!("{:?}", ErrorCode::Corrupt), "Corrupt");
     }
 
@@ -306,11 +339,25 @@ mod tests {
 
     #[test]
     fn a_timeout_neither_repeats_nor_contradicts_its_cause() {
-        let shown = |cause: &str| {
-            ErrorCode::NoLeader.because(format!("namenodes a:1 after 8 s: {cause}")).to_string()
+        let shown = |cause, text: &str| {
+            ErrorCode::NoLeader
+                .because(format!("namenodes a:1 after 8 s: {text}"))
+                .caused_by(cause)
+                .to_string()
         };
-        assert_eq!(shown(&Error::from(ErrorCode::NoLeader).to_string()).matches("no leader").count(), 1);
-        assert!(shown("it does not speak TLS").ends_with("TLS"));
-        assert!(shown("connection refused").contains("start namenodes"));
+        let rejected = Error::from(ErrorCode::NoLeader);
+        assert_eq!(
+            shown(Cause::Rejected(rejected.code), &rejected.to_string()).matches("no leader").count(),
+            1
+        );
+        assert!(shown(Cause::Tls, "it does not speak TLS").ends_with("TLS"));
+        assert!(shown(Cause::ConnectionRefused, "certificates.example: refused").contains("start namenodes"));
+    }
+
+    #[test]
+    fn safe_mode_is_known_after_the_wire_and_no_path_is_taken_for_it() {
+        let cause = |error: Error| Error::from(fs::Error::from(error)).cause;
+        assert_eq!(cause(safe_mode::error()), Some(Cause::SafeMode));
+        assert_eq!(cause(ErrorCode::ReadOnly.because(format!("/.snapshot/{}", safe_mode::DETAIL))), None);
     }
 }

@@ -27,7 +27,7 @@ pub mod version;
 
 pub use datanode_name::datanode_name;
 pub use delegation_conflict::DelegationConflict;
-pub use error::{Error, ErrorCode, Result};
+pub use error::{Cause, Error, ErrorCode, Result};
 pub use mutation_class::MutationClass;
 
 // The nesting mirrors the protobuf packages: generated code refers to other packages by it.

@@ -1,12 +1,17 @@
 //! The operations that a cluster in safe mode rejects.
 
-use crate::MutationClass;
 use crate::fs::mutation;
+use crate::{Cause, Error, ErrorCode, MutationClass};
 
 /// Name of the setting that turns it on.
 pub const SETTING: &str = "safe_mode";
-/// Detail of the error `ReadOnly` for a rejected operation. Clients tell it from that of a snapshot by this text.
-pub const REASON: &str = "the cluster is in safe mode";
+/// Stands for [`Cause::SafeMode`] on the wire. Released namenodes and clients rely on these exact bytes.
+pub(crate) const DETAIL: &str = "the cluster is in safe mode";
+
+/// Returns the error for a rejected operation.
+pub fn error() -> Error {
+    ErrorCode::ReadOnly.because(DETAIL).caused_by(Cause::SafeMode)
+}
 
 /// Whether a cluster in safe mode rejects the operation. It accepts what ends the work that clients have begun: the bytes
 /// of files that they have open, and changes in delegated directories that programs believe to be done.

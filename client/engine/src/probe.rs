@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use cairn_host::Env;
 use cairn_proto::control::{GetLeaderReply, GetLeaderRequest};
-use cairn_proto::{ErrorCode, Result};
+use cairn_proto::{Cause, Error, ErrorCode, Result};
 use tokio::time::Instant;
 
-use crate::channel::{Namenodes, status_text};
+use crate::channel::{Namenodes, transport_error};
 
 /// Number of requests of one probe; the fastest answer is the most exact about the clock.
 const SAMPLES: usize = 3;
@@ -26,7 +26,11 @@ pub struct Probe {
 impl Probe {
     /// Probes the namenode at `address` from this machine, at most for `timeout`.
     pub async fn of(address: &str, machine: &Env, timeout: Duration) -> Result<Probe> {
-        let late = |_| ErrorCode::Timeout.because(format!("namenode {address} does not answer"));
+        let late = |_| {
+            ErrorCode::Timeout
+                .because(format!("namenode {address} does not answer"))
+                .caused_by(Cause::NoAnswer)
+        };
         tokio::time::timeout(timeout, query(address, machine)).await.map_err(late)?
     }
 }
@@ -37,8 +41,9 @@ async fn query(address: &str, machine: &Env) -> Result<Probe> {
     let mut best: Option<Probe> = None;
     for _ in 0..SAMPLES {
         let (sent, sent_ns) = (Instant::now(), clock.now_ns());
-        let answered = stub.get_leader(GetLeaderRequest {}).await.map_err(|status| {
-            ErrorCode::Unavailable.because(format!("namenode {address}: {}", status_text(&status)))
+        let answered = stub.get_leader(GetLeaderRequest {}).await.map_err(|status| Error {
+            code: ErrorCode::Unavailable,
+            ..transport_error::of_status(address, &status)
         })?;
         let (reply, round_trip) = (answered.into_inner(), sent.elapsed());
         let ahead_ns = ahead(reply.now_ns, sent_ns, round_trip);

@@ -1,7 +1,7 @@
 //! Java exceptions: clients tell errors apart by the name of the class.
 
 use cairn_proto::limits::{MAX_NAME, MAX_PATH};
-use cairn_proto::{Error, ErrorCode, safe_mode};
+use cairn_proto::{Cause, Error, ErrorCode};
 
 /// An exception as the client constructs it again.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,7 +112,7 @@ impl Exception {
             ErrorCode::QuotaExceeded => {
                 Exception::space_quota(format!("The quota of a directory above {path} is exceeded: {error}"))
             }
-            ErrorCode::ReadOnly if error.detail.contains(safe_mode::REASON) => Exception::safe_mode(format!(
+            ErrorCode::ReadOnly if error.cause == Some(Cause::SafeMode) => Exception::safe_mode(format!(
                 "Cannot change {path}. Name node is in safe mode.\nIt was turned on manually. Use \"hdfs dfsadmin \
                  -safemode leave\" to turn safe mode off."
             )),
@@ -172,7 +172,7 @@ mod tests {
         assert_eq!(class(ErrorCode::NotFound), "java.io.FileNotFoundException");
         assert_eq!(class(ErrorCode::PermissionDenied), "org.apache.hadoop.security.AccessControlException");
         assert_eq!(class(ErrorCode::NoLeader), "org.apache.hadoop.ipc.StandbyException");
-        let in_safe_mode = Exception::at("/a", ErrorCode::ReadOnly.because(safe_mode::REASON));
+        let in_safe_mode = Exception::at("/a", cairn_proto::safe_mode::error());
         assert_eq!(in_safe_mode.class, "org.apache.hadoop.hdfs.server.namenode.SafeModeException");
         assert_eq!(in_safe_mode.message.lines().next(), Some("Cannot change /a. Name node is in safe mode."));
         assert_eq!(Exception::at("/a", ErrorCode::NotFound.into()).message, "File does not exist: /a");

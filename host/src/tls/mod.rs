@@ -4,6 +4,7 @@
 //! certificates are renewed or revoked without a restart. Connections with a certificate that is no longer
 //! valid are closed.
 
+mod failure;
 pub mod files;
 mod network;
 pub mod peer;
@@ -20,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::{ClientConfig, ServerConfig};
 
+pub use failure::TlsFailure;
 use files::Loaded;
 pub use files::TlsError;
 pub use network::{TlsNetwork, accept_http};

@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use rustls::pki_types::ServerName;
-use rustls::{AlertDescription, ClientConfig, ServerConfig, ServerConnection};
+use rustls::{ClientConfig, ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::Tls;
+use super::failure::{TlsFailure, explained};
 use super::peer::{CertificateIdentity, PeerIdentity};
 use super::revalidate::PeerRevalidator;
 use crate::log_rate_limit::LogRateLimit;
@@ -49,36 +50,6 @@ pub(super) fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(host).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 
-/// Adds an explanation to an error. An alert carries no reason, so the text says where to look.
-pub(super) fn explained(error: io::Error) -> io::Error {
-    let Some(cause) = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
-        return match error.kind() {
-            io::ErrorKind::UnexpectedEof => io::Error::new(
-                error.kind(),
-                "the connection was closed while TLS was being set up: is TLS on there, too?",
-            ),
-            _ => error,
-        };
-    };
-    let (kind, hint) = match cause {
-        rustls::Error::AlertReceived(
-            AlertDescription::AccessDenied | AlertDescription::CertificateRequired,
-        ) => (
-            io::ErrorKind::PermissionDenied,
-            "it rejects this certificate, as revoked or of another authority; its log has the reason",
-        ),
-        rustls::Error::InvalidCertificate(_) => {
-            (io::ErrorKind::PermissionDenied, "its certificate is not to be trusted")
-        }
-        rustls::Error::AlertReceived(_) => {
-            (error.kind(), "it rejects this connection; its log has the reason")
-        }
-        rustls::Error::InvalidMessage(_) => (error.kind(), "it does not speak TLS"),
-        _ => return error,
-    };
-    io::Error::new(kind, format!("{hint} ({cause})"))
-}
-
 /// Connects to `address` with TLS.
 pub(super) fn connect(
     inner: &dyn Network,
@@ -91,7 +62,7 @@ pub(super) fn connect(
         let name = name?;
         let stream = connecting.await?;
         let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, connector.connect(name, stream));
-        let late = |_| io::Error::new(io::ErrorKind::TimedOut, "TLS was not set up in time");
+        let late = |_| TlsFailure::Other.error(io::ErrorKind::TimedOut, "TLS was not set up in time".into());
         let stream = handshake.await.map_err(late)?.map_err(explained)?;
         Ok(Box::new(ConnectedStream(stream)) as Stream)
     })

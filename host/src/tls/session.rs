@@ -12,7 +12,8 @@ use rustls::{ClientConnection, Connection, ServerConnection};
 use socket2::SockRef;
 
 use super::Tls;
-use super::network::{explained, server_name};
+use super::failure::explained;
+use super::network::server_name;
 use super::peer::CertificateIdentity;
 use super::revalidate::PeerRevalidator;
 

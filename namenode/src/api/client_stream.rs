@@ -305,7 +305,7 @@ async fn change(
 ) {
     let is_rejected = |op: &mutation::Op| member.replication.is_in_safe_mode() && safe_mode::is_rejected(op);
     if command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).is_some_and(is_rejected) {
-        return slot.reject(id, ErrorCode::ReadOnly.because(safe_mode::REASON));
+        return slot.reject(id, safe_mode::error());
     }
     if let Err(error) = check_level(member, &command) {
         return slot.reject(id, error);

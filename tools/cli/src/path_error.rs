@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
-use cairn_engine::{Error, ErrorCode};
+use cairn_engine::{Cause, Error, ErrorCode};
 
 use crate::exit::{io_text, is_like_hadoop, name};
 use crate::paths::ClusterPath;
@@ -63,8 +63,10 @@ impl PathError {
 /// Returns why requests were retried until the timeout, if it was not for the lack of a leader, which the error's code
 /// names in any case.
 fn last_cause(error: &Error) -> Option<&str> {
-    let (_, cause) = error.detail.split_once(" s: ").filter(|_| error.code == ErrorCode::NoLeader)?;
-    (!cause.contains("leader")).then_some(cause)
+    let has_other_cause =
+        error.code == ErrorCode::NoLeader && error.cause? != Cause::Rejected(ErrorCode::NoLeader);
+    // The addresses of the namenodes and the time would only distract.
+    has_other_cause.then(|| error.detail.split_once(" s: ").map_or(&*error.detail, |(_, cause)| cause))
 }
 
 fn hadoop_text(error: &Error) -> String {
@@ -111,11 +113,20 @@ mod tests {
 
     #[test]
     fn the_cause_of_a_timeout_comes_first() {
-        let of = |detail: &str| describe(&ClusterPath::new(b"/x"), &ErrorCode::NoLeader.because(detail));
+        let of = |code, detail: &str| {
+            describe(
+                &ClusterPath::new(b"/x"),
+                &ErrorCode::NoLeader.because(detail).caused_by(Cause::Rejected(code)),
+            )
+        };
         let lack = "not enough live datanodes for the wanted replicas (start datanodes)";
-        assert_eq!(of(&format!("namenodes a:1 after 8 s: {lack}")), format!("/x: {lack}"));
+        assert_eq!(
+            of(ErrorCode::InsufficientDatanodes, &format!("namenodes a:1 after 8 s: {lack}")),
+            format!("/x: {lack}")
+        );
         assert!(
-            of("namenodes a:1 after 8 s: no leader is known").starts_with("/x: the namenodes have no leader")
+            of(ErrorCode::NoLeader, "namenodes a:1 after 8 s: no leader is known")
+                .starts_with("/x: the namenodes have no leader")
         );
     }
 

@@ -6,7 +6,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use cairn_engine::fs::{ClusterStatus, Liveness};
-use cairn_engine::{Cluster, Probe};
+use cairn_engine::{Cause, Cluster, Probe};
 use cairn_host::Env;
 use futures::future::join_all;
 
@@ -60,7 +60,7 @@ async fn obstacle(address: &str, machine: &Env) -> Option<Obstacle> {
         }
         Ok(_) => because("a namenode without a leader; a majority of the namenodes must run", false),
         Err(error) => {
-            let known = in_words(&error.detail);
+            let known = error.cause.and_then(in_words);
             let is_known = known.is_some();
             let (why, is_permanent) = known.unwrap_or((last_part(&error.detail), false));
             Some(Obstacle { address: address.to_owned(), why: why.to_owned(), is_permanent, is_known })
@@ -69,18 +69,14 @@ async fn obstacle(address: &str, machine: &Env) -> Option<Obstacle> {
 }
 
 /// Says in a few words why a namenode does not answer, and whether the address is wrong.
-fn in_words(detail: &str) -> Option<(&'static str, bool)> {
-    let lower = detail.to_lowercase();
-    let has = |parts: &[&str]| parts.iter().any(|part| lower.contains(part));
-    match () {
-        () if has(&["refused"]) => Some(("connection refused; no namenode listens there", false)),
-        () if has(&["does not answer", "timed out", "timeout"]) => Some(("no answer", false)),
-        // A namenode that rejects the client closes the connection, too.
-        () if has(&["tls", "certificate"]) => None,
-        () if has(&["frame", "stream closed", "broken pipe", "http2", "unimplemented", "grpc"]) => {
+fn in_words(cause: Cause) -> Option<(&'static str, bool)> {
+    match cause {
+        Cause::ConnectionRefused => Some(("connection refused; no namenode listens there", false)),
+        Cause::NoAnswer => Some(("no answer", false)),
+        Cause::WrongProtocol => {
             Some(("not a namenode; is it the port of a datanode or of the dashboard?", true))
         }
-        () => None,
+        _ => None,
     }
 }
 
@@ -156,22 +152,29 @@ fn lack(status: &ClusterStatus) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use cairn_engine::fs::DatanodeInfo;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
-    #[test]
-    fn the_cause_is_said_in_words() {
-        for (detail, words, is_permanent) in [
-            ("namenode a:1: Connection refused (os error 111)", "connection refused", false),
-            ("namenode a:1 does not answer", "no answer", false),
-            ("namenode a:1: stream closed because of a broken pipe", "not a namenode", true),
-            ("namenode a:1: frame with invalid size", "not a namenode", true),
-        ] {
-            let (why, permanent) = in_words(detail).unwrap();
-            assert!(why.starts_with(words) && permanent == is_permanent, "{detail}: {why}");
-        }
-        let other = "namenode a:1: No route to host (os error 113)";
-        assert_eq!((in_words(other), last_part(other)), (None, "No route to host"));
+    #[tokio::test]
+    async fn the_cause_is_said_in_words() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, machine) = (listener.local_addr().unwrap().to_string(), Env::default());
+        let said =
+            async || obstacle(&address, &machine).await.map(|found| (found.why, found.is_permanent)).unwrap();
+        let web_server = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            // After the client's preface and its request.
+            stream.read_exact(&mut [0; 100]).await.unwrap();
+            stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
+            stream
+        };
+        let ((why, is_permanent), _stream) = tokio::join!(said(), web_server);
+        assert!(why.starts_with("not a namenode") && is_permanent, "{why}");
+        assert_eq!(said().await, ("no answer".into(), false));
+        drop(listener);
+        assert_eq!(said().await, ("connection refused; no namenode listens there".into(), false));
+        assert_eq!(last_part("namenode a:1: No route to host (os error 113)"), "No route to host");
     }
 
     #[test]

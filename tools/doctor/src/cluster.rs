@@ -5,7 +5,7 @@ use std::time::Duration;
 use cairn_cli::output;
 use cairn_cli::status::printable;
 use cairn_engine::fs::ClusterStatus;
-use cairn_engine::{Error, Probe};
+use cairn_engine::{Cause, Error, Probe};
 use cairn_ops::health::{Health, judge as evaluate};
 use cairn_ops::health_code::HealthCode;
 
@@ -74,12 +74,11 @@ pub fn check_namenodes(answers: &[ClusterAnswers], findings: &mut Findings) -> b
     false
 }
 
-/// Returns why a namenode has not answered. Of a failed handshake, only the text reaches the client.
+/// Returns why a namenode has not answered.
 fn code_of_silence(error: &Error) -> HealthCode {
-    match error.detail.to_lowercase() {
-        text if text.contains("certificate") && text.contains("expired") => HealthCode::CertificateExpired,
-        text if text.contains("certificate") => HealthCode::TlsFails,
-        text if text.contains("speak tls") || text.contains("is tls on") => HealthCode::TlsFails,
+    match error.cause {
+        Some(Cause::CertificateExpired) => HealthCode::CertificateExpired,
+        Some(Cause::Tls) => HealthCode::TlsFails,
         _ => HealthCode::NamenodeSilent,
     }
 }
@@ -188,12 +187,9 @@ mod tests {
     #[test]
     fn namenodes_that_run_are_not_advised_to_be_started() {
         let failure = |code| (false, vec![(Level::Failure, code)]);
-        let refused = |why: &str| codes(vec![Err(ErrorCode::Unavailable.because(why))]);
-        assert_eq!(
-            refused("invalid peer certificate: certificate expired"),
-            failure(HealthCode::CertificateExpired)
-        );
-        assert_eq!(refused("it does not speak TLS"), failure(HealthCode::TlsFails));
+        let refused = |cause| codes(vec![Err(Error::from(ErrorCode::Unavailable).caused_by(cause))]);
+        assert_eq!(refused(Cause::CertificateExpired), failure(HealthCode::CertificateExpired));
+        assert_eq!(refused(Cause::Tls), failure(HealthCode::TlsFails));
         let leaderless = |cluster_id: &str| {
             let reply = GetLeaderReply {
                 cluster_id: cluster_id.into(),

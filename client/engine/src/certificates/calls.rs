@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_host::net::{Connector, Network};
+use cairn_host::tls::TlsFailure;
 use cairn_proto::control::enrollment_client::EnrollmentClient;
 use cairn_proto::control::{AuthorityReply, CertificateReply, GetAuthorityReply};
 use cairn_proto::limits::MAX_MESSAGE;
@@ -52,6 +53,8 @@ impl Reply for GetAuthorityReply {
 pub struct Namenodes {
     /// With the caller's certificate, if it has one.
     pub network: Arc<dyn Network>,
+    /// Whether the caller has one.
+    pub has_certificate: bool,
     /// Some of them.
     pub addresses: Vec<String>,
     /// Time after which no further round over them begins.
@@ -124,22 +127,19 @@ impl Namenodes {
             Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ErrorCode::NotSupported
                 .because(format!("the namenode {address} is of a version that keeps no authority"))),
             Ok(Err(status)) => {
-                let mut causes =
+                let causes =
                     std::iter::successors(std::error::Error::source(&status), |error| error.source());
-                let is_rejection = |error: &(dyn std::error::Error + 'static)| {
-                    error
-                        .downcast_ref::<io::Error>()
-                        .is_some_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
-                };
+                let mut io_errors = causes.clone().filter_map(|error| error.downcast_ref::<io::Error>());
+                let rejection = io_errors.find(|error| error.kind() == io::ErrorKind::PermissionDenied);
                 let text =
                     causes.clone().last().map_or_else(|| status.message().to_owned(), ToString::to_string);
-                Err(match causes.any(is_rejection) {
-                    // The alert for a machine that has none: the cluster may just be starting.
-                    true if text.contains("CertificateRequired") => {
+                Err(match rejection.map(TlsFailure::of) {
+                    // Only an authority admits such a caller. The cluster may just be starting.
+                    Some(Some(TlsFailure::Rejected)) if !self.has_certificate => {
                         ErrorCode::Unavailable.because(NO_AUTHORITY)
                     }
-                    true => REJECTED.because(text),
-                    false => ErrorCode::Unavailable.because(text),
+                    Some(_) => REJECTED.because(text),
+                    None => ErrorCode::Unavailable.because(text),
                 })
             }
             Err(_) => Err(ErrorCode::Timeout.because("no answer")),

@@ -93,6 +93,7 @@ async fn ask_once(
         early: early.is_some(),
     };
     let namenodes = Namenodes {
+        has_certificate: true,
         network: Env::secured(Some(Tls::load(dir).map_err(not_asked)?)).network,
         addresses: [&known_namenodes(dir), configured].concat(),
         patience: early.unwrap_or_default(),

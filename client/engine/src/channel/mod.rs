@@ -12,6 +12,7 @@ mod replay;
 mod stream_task;
 #[cfg(test)]
 mod tests;
+pub(crate) mod transport_error;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -41,7 +42,7 @@ use inode_leases::InodeLeases;
 use open_files_reporter::OpenFilesReporter;
 use replay::LoggedCall;
 
-pub(crate) use namenodes::{Namenodes, RpcClient, is_rejection, status_text};
+pub(crate) use namenodes::{Namenodes, RpcClient};
 
 /// Maximum number of calls queued for the stream task.
 const MAX_QUEUED_CALLS: usize = 4096;
@@ -155,7 +156,7 @@ impl Channel {
                     namenodes.set_leader(leader);
                     break;
                 }
-                Ok(_) => namenodes.record_error("no cluster was formed yet"),
+                Ok(_) => namenodes.record_error(ErrorCode::NoLeader.because("no cluster was formed yet")),
                 Err(error) if matches!(error.code, ErrorCode::WrongCluster | ErrorCode::NotPermitted) => {
                     return Err(error);
                 }
@@ -482,11 +483,11 @@ impl Channel {
                         }
                         target = Some(leader.clone()).filter(|address| !address.is_empty());
                     }
-                    Ok(Err(status)) if is_rejection(&status) => {
+                    Ok(Err(status)) if transport_error::is_rejection(&status) => {
                         let detail = format!("namenode {address}: {}", status.message());
                         return Err(ErrorCode::NotPermitted.because(detail));
                     }
-                    Ok(Err(status)) => namenodes.record_error(format!("{address}: {}", status_text(&status))),
+                    Ok(Err(status)) => namenodes.record_error(transport_error::of_status(&address, &status)),
                     Err(_) => break,
                 }
             }

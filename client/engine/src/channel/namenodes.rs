@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::io::ErrorKind;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -10,12 +9,14 @@ use cairn_host::net::{Connector, Network};
 use cairn_proto::control::namenode_client::NamenodeClient;
 use cairn_proto::control::{GetLeaderReply, GetLeaderRequest};
 use cairn_proto::limits::MAX_MESSAGE;
-use cairn_proto::{Error, ErrorCode, Result};
+use cairn_proto::{Cause, Error, ErrorCode, Result};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::transport::{Channel, Endpoint};
+
+use super::transport_error;
 
 /// Time for one namenode to answer which one leads.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(700);
@@ -46,7 +47,7 @@ struct KnownNamenodes {
     learned: Vec<String>,
     stubs: BTreeMap<String, RpcClient>,
     leader: Option<String>,
-    last_error: Option<String>,
+    last_error: Option<Error>,
     /// The greatest incarnation of the group that has answered: a restore has replaced those below it.
     incarnation: u64,
 }
@@ -110,8 +111,8 @@ impl Namenodes {
     }
 
     /// Remembers why the leader cannot be reached, for the error of operations that time out.
-    pub(crate) fn record_error(&self, error: impl Into<String>) {
-        self.known().last_error = Some(error.into());
+    pub(crate) fn record_error(&self, error: Error) {
+        self.known().last_error = Some(error);
     }
 
     /// Returns the error of an operation that has timed out.
@@ -120,7 +121,8 @@ impl Namenodes {
         let waited = timeout.as_secs_f32();
         match self.known().last_error.clone() {
             Some(error) => {
-                ErrorCode::NoLeader.because(format!("namenodes {names} after {waited:.0} s: {error}"))
+                let detail = format!("namenodes {names} after {waited:.0} s: {}", error.detail);
+                Error { code: ErrorCode::NoLeader, detail, ..error }
             }
             None => ErrorCode::Timeout.because(format!("namenodes {names} after {waited:.0} s")),
         }
@@ -143,13 +145,12 @@ impl Namenodes {
 
     /// Connects to a namenode, and returns a stub over this connection.
     pub(crate) async fn dial(&self, address: &str) -> Result<RpcClient> {
-        let unreachable = |why: String| ErrorCode::Unavailable.because(format!("namenode {address}: {why}"));
         let endpoint = endpoint(address)?;
         let connecting = endpoint.connect_with_connector(self.connector());
         match timeout(CONNECT_TIMEOUT + CONNECT_TIMEOUT / 2, connecting).await {
             Ok(Ok(channel)) => Ok(sized(NamenodeClient::new(channel))),
-            Ok(Err(error)) => Err(unreachable(cause(&error))),
-            Err(_) => Err(unreachable("no connection in time".into())),
+            Ok(Err(error)) => Err(transport_error::of_connection(address, &error)),
+            Err(_) => Err(transport_error::unavailable(address, "no connection in time", Cause::NoAnswer)),
         }
     }
 
@@ -186,7 +187,7 @@ impl Namenodes {
         if let Some(reply) = best {
             self.learn(&reply);
             if reply.leader_address.is_empty() {
-                self.record_error("no leader is known");
+                self.record_error(ErrorCode::NoLeader.because("no leader is known"));
             }
             return Ok(reply);
         }
@@ -196,12 +197,14 @@ impl Namenodes {
         let error = errors
             .into_iter()
             .map(|error| match error.code {
-                ErrorCode::NotPermitted if !all_rejected => ErrorCode::Unavailable.because(error.detail),
+                ErrorCode::NotPermitted if !all_rejected => Error { code: ErrorCode::Unavailable, ..error },
                 _ => error,
             })
             .max_by_key(|error| error.code == ErrorCode::WrongCluster)
-            .unwrap_or_else(|| ErrorCode::Timeout.because("the namenodes do not answer"));
-        self.record_error(error.detail.clone());
+            .unwrap_or_else(|| {
+                ErrorCode::Timeout.because("the namenodes do not answer").caused_by(Cause::NoAnswer)
+            });
+        self.record_error(error.clone());
         Err(error)
     }
 
@@ -214,12 +217,12 @@ impl Namenodes {
         let mut stub = self.stub(address)?;
         let reply = match timeout(ROUND_TIMEOUT, stub.get_leader(GetLeaderRequest {})).await {
             Ok(Ok(reply)) => reply.into_inner(),
-            Ok(Err(status)) => {
-                let code =
-                    if is_rejection(&status) { ErrorCode::NotPermitted } else { ErrorCode::Unavailable };
-                return Err(code.because(format!("namenode {address}: {}", status_text(&status))));
+            Ok(Err(status)) => return Err(transport_error::of_status(address, &status)),
+            Err(_) => {
+                return Err(ErrorCode::Timeout
+                    .because(format!("namenode {address}"))
+                    .caused_by(Cause::NoAnswer));
             }
-            Err(_) => return Err(ErrorCode::Timeout.because(format!("namenode {address}"))),
         };
         if !reply.cluster_id.is_empty()
             && self.cluster_id.get_or_init(|| reply.cluster_id.clone()) != &reply.cluster_id
@@ -263,29 +266,4 @@ fn endpoint(address: &str) -> Result<Endpoint> {
 fn sized(stub: RpcClient) -> RpcClient {
     stub.max_decoding_message_size(MAX_MESSAGE + MESSAGE_SLACK)
         .max_encoding_message_size(MAX_MESSAGE + MESSAGE_SLACK)
-}
-
-/// The innermost cause of a transport error: the outer ones only say "transport error".
-fn cause(error: &dyn std::error::Error) -> String {
-    causes(error).last().map_or_else(|| error.to_string(), ToString::to_string)
-}
-
-/// Lists the causes of an error, the outermost first.
-fn causes(error: &dyn std::error::Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
-    std::iter::successors(error.source(), |&cause| cause.source())
-}
-
-/// Returns whether one side rejects the other for good, so that a retry would not help.
-pub(crate) fn is_rejection(status: &tonic::Status) -> bool {
-    let mut io_errors = causes(status).filter_map(|error| error.downcast_ref::<std::io::Error>());
-    status.code() == tonic::Code::PermissionDenied
-        || io_errors.any(|error| error.kind() == ErrorKind::PermissionDenied)
-}
-
-/// Returns the text of a status for messages.
-pub(crate) fn status_text(status: &tonic::Status) -> String {
-    match std::error::Error::source(status) {
-        Some(source) => cause(source),
-        None => format!("{}: {}", status.code(), status.message()),
-    }
 }

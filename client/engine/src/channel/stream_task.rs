@@ -23,7 +23,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::namenodes::RpcClient;
-use super::{ChannelState, Kind, Pending, Replied, expired, is_rejection, status_text};
+use super::transport_error;
+use super::{ChannelState, Kind, Pending, Replied, expired};
 use crate::backoff::Backoff;
 use crate::credentials::root;
 use crate::metrics::Counters;
@@ -144,7 +145,7 @@ impl StreamTask {
                         // certificates.
                         self.fail_all(&error);
                     }
-                    self.shared.namenodes.record_error(error.detail);
+                    self.shared.namenodes.record_error(error);
                 }
             }
             if self.queue.is_closed() && self.unanswered.is_empty() && self.queue.is_empty() {
@@ -193,11 +194,7 @@ impl StreamTask {
         let unavailable = |why: String| ErrorCode::Unavailable.because(format!("namenode {address}: {why}"));
         let incoming = match timeout(OPEN_TIMEOUT, stub.client_stream(ReceiverStream::new(batches))).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) if is_rejection(&status) => {
-                let detail = format!("namenode {address}: {}", status_text(&status));
-                return Err(ErrorCode::NotPermitted.because(detail));
-            }
-            Ok(Err(status)) => return Err(unavailable(status_text(&status))),
+            Ok(Err(status)) => return Err(transport_error::of_status(&address, &status)),
             Err(_) => return Err(unavailable("does not accept the client stream".into())),
         };
         self.shared.namenodes.set_leader(Some(address.clone()));
@@ -238,7 +235,7 @@ impl StreamTask {
                     }
                     Ok(None) => return StreamEnd::Lost(None),
                     Err(status) => {
-                        self.shared.namenodes.record_error(format!("{}: {}", stream.address, status_text(&status)));
+                        self.shared.namenodes.record_error(transport_error::of_status(&stream.address, &status));
                         return StreamEnd::Lost(None);
                     }
                 },

@@ -148,7 +148,7 @@ impl Tree {
         };
         let with_path = |error: Error| match place.path.is_empty() {
             true => error,
-            false => error.code.because(format!("{}: {}", path::shown(&place.path), error.detail)),
+            false => Error { detail: format!("{}: {}", path::shown(&place.path), error.detail), ..error },
         };
         let answer = self.cluster.query(&self.cred, ask).await.map_err(with_path)?;
         let mut listing = extract!(answer, Answered::Listing, "list")?;

@@ -84,7 +84,7 @@ impl Inode {
             };
             let is_lost = missing_since.is_some_and(|since: Instant| since.elapsed() >= LOST_TIMEOUT);
             if is_lost || Instant::now() >= deadline {
-                return Err(Error::new(error.code, format!("inode {}: {}", self.number(), error.detail)));
+                return Err(Error { detail: format!("inode {}: {}", self.number(), error.detail), ..error });
             }
             tokio::time::sleep(backoff.pause()).await;
         }

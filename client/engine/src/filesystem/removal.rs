@@ -63,8 +63,7 @@ impl FileSystem {
         }
         let mut first = None;
         self.remove_all(at, |kept| _ = first.get_or_insert(kept)).await?;
-        first
-            .map_or(Ok(()), |kept: RemoveError| Err(kept.error.code.because(kept.path.display().to_string())))
+        first.map_or(Ok(()), |kept: RemoveError| Err(kept.error.with_detail(kept.path.display().to_string())))
     }
 
     /// Removes a file or a tree for good, as `rm -r` does: it goes on after what the user may not remove, and calls `kept`

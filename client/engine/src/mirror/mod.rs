@@ -150,8 +150,8 @@ impl End {
 /// Says where an error has occurred.
 fn context(place: impl fmt::Display, error: Error) -> Error {
     match error.detail.is_empty() {
-        true => error.code.because(place.to_string()),
-        false => error.code.because(format!("{place}: {}", error.detail)),
+        true => error.with_detail(place.to_string()),
+        false => Error { detail: format!("{place}: {}", error.detail), ..error },
     }
 }
 

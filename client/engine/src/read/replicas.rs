@@ -85,10 +85,10 @@ impl ReadFailures {
             None => {
                 ErrorCode::Unavailable.because(format!("chunk {chunk} has no replica on a live datanode"))
             }
-            Some(Error { code, detail }) if detail.is_empty() => {
+            Some(Error { code, detail, .. }) if detail.is_empty() => {
                 code.because(format!("none of {replicas} replicas can be read"))
             }
-            Some(Error { code, detail }) => {
+            Some(Error { code, detail, .. }) => {
                 code.because(format!("none of {replicas} replicas can be read: {detail}"))
             }
         }

@@ -7,7 +7,7 @@ use cairn_engine::filesystem::Location;
 use cairn_engine::{FileSystem, Metadata, Protection, User};
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::Attr;
-use cairn_proto::{Error, ErrorCode, safe_mode, snapshot};
+use cairn_proto::{Cause, Error, ErrorCode, snapshot};
 use futures::StreamExt;
 
 use super::Hdfs;
@@ -156,7 +156,7 @@ async fn apply(files: &FileSystem, top: Metadata, policy: Protection) -> Result<
 }
 
 fn is_mirror(error: &Error) -> bool {
-    error.code == ErrorCode::ReadOnly && !error.detail.contains(safe_mode::REASON)
+    error.code == ErrorCode::ReadOnly && error.cause != Some(Cause::SafeMode)
 }
 
 #[cfg(test)]

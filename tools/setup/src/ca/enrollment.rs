@@ -112,7 +112,8 @@ pub async fn enroll(token: &JoinToken, machine: &Machine, dry_run: bool) -> Resu
     let dirs = [(token.role != TokenRole::Client).then_some(&machine.node_dir), Some(&machine.user_dir)];
     dirs.into_iter().flatten().try_for_each(|dir| check_authority(dir, &trusted))?;
     let network = Arc::new(StrangerNetwork::new(Some(&authority.der))?);
-    let namenodes = Namenodes { network, addresses: token.namenodes.clone(), patience: PATIENCE };
+    let namenodes =
+        Namenodes { has_certificate: false, network, addresses: token.namenodes.clone(), patience: PATIENCE };
     let ask = async |dry_run| {
         let request =
             EnrollRequest { secret: token.secret.to_vec().into(), ..request(machine, token.role, dry_run)? };
@@ -174,6 +175,7 @@ fn request(machine: &Machine, role: TokenRole, dry_run: bool) -> Result<EnrollRe
 /// Returns the certificate of the token's authority, and all that its cluster trusts. The token is not sent.
 async fn find_authority(token: &JoinToken) -> Result<(Certificate, String)> {
     let anybody = Namenodes {
+        has_certificate: false,
         network: Arc::new(StrangerNetwork::new(None)?),
         addresses: token.namenodes.clone(),
         patience: PATIENCE,

@@ -105,7 +105,7 @@ impl Cluster {
             let request = AuthorityRequest { action: action.clone() };
             async move { client.administer(request).await }
         };
-        Ok(Namenodes { network, addresses, patience: self.0.operation_timeout }
+        Ok(Namenodes { has_certificate: true, network, addresses, patience: self.0.operation_timeout }
             .call(call)
             .await
             .map_err(plain)?

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_proto::control::{self, ReplyBatch};
 use cairn_proto::error::RetryAction;
-use cairn_proto::{Error, ErrorCode, fs};
+use cairn_proto::{Cause, Error, ErrorCode, fs};
 use tokio::time::Instant;
 
 use super::{InFlightCall, StreamEnd, StreamTask};
@@ -32,7 +32,9 @@ impl StreamTask {
                         (ErrorCode::NotLeader, _) => {
                             let hint =
                                 Some(reply.leader_address).filter(|hint| !hint.is_empty() && hint != address);
-                            self.shared.namenodes.record_error(format!("{address} does not lead"));
+                            self.shared.namenodes.record_error(
+                                ErrorCode::NotLeader.because(format!("{address} does not lead")),
+                            );
                             ended = Some(StreamEnd::Lost(hint));
                             self.unanswered.insert(reply.id, flight);
                         }
@@ -132,7 +134,9 @@ impl StreamTask {
 
     /// Schedules another attempt of a call after a delay.
     fn retry_later(&mut self, id: u64, mut flight: InFlightCall, error: &Error) {
-        self.shared.namenodes.record_error(error.to_string());
+        self.shared
+            .namenodes
+            .record_error(error.code.because(error.to_string()).caused_by(Cause::Rejected(error.code)));
         flight.retry_at = Some(Instant::now() + flight.backoff.pause());
         flight.sent = None;
         self.unanswered.insert(id, flight);
