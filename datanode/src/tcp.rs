@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use cairn_host::tls::peer::PeerIdentity;
 use cairn_host::tls::{Session, Tls};
 use cairn_proto::{ErrorCode, Result};
 use futures::future::BoxFuture;
+use rustix::event::{PollFd, PollFlags, poll};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -59,7 +60,8 @@ impl Transport for Tcp {
     }
 
     fn wait(&self, direction: Direction, limit: Duration) -> bool {
-        polled(&self.tcp, if direction == Direction::In { libc::POLLIN } else { libc::POLLOUT }, limit) != 0
+        !polled(&self.tcp, if direction == Direction::In { PollFlags::IN } else { PollFlags::OUT }, limit)
+            .is_empty()
     }
 
     fn write_some(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
@@ -91,7 +93,7 @@ impl Transport for Tcp {
     }
 
     fn is_writable(&self) -> bool {
-        polled(&self.tcp, libc::POLLOUT, Duration::ZERO) & libc::POLLOUT != 0
+        polled(&self.tcp, PollFlags::OUT, Duration::ZERO).intersects(PollFlags::OUT)
     }
 
     fn set_write_timeout(&self, write_timeout: Duration) -> io::Result<()> {
@@ -179,16 +181,14 @@ fn connect_tcp(address: &str, timeout: Duration) -> Result<TcpStream> {
 }
 
 fn has_hung_up(stream: &TcpStream) -> bool {
-    let events = libc::POLLRDHUP | libc::POLLHUP | libc::POLLERR;
-    polled(stream, events, Duration::ZERO) & events != 0
+    let events = PollFlags::RDHUP | PollFlags::HUP | PollFlags::ERR;
+    polled(stream, events, Duration::ZERO).intersects(events)
 }
 
 /// Returns which of `events`, and of those that `poll` always reports, hold now or within `limit`.
-fn polled(stream: &TcpStream, events: i16, limit: Duration) -> i16 {
-    let mut poll = libc::pollfd { fd: stream.as_raw_fd(), events, revents: 0 };
-    // SAFETY: one valid descriptor, and a count of one.
-    let ready = unsafe { libc::poll(&mut poll, 1, limit.as_millis().try_into().unwrap_or(i32::MAX)) };
-    if ready > 0 { poll.revents } else { 0 }
+fn polled(stream: &TcpStream, events: PollFlags, limit: Duration) -> PollFlags {
+    let mut watched = [PollFd::new(stream, events)];
+    poll(&mut watched, limit.try_into().ok().as_ref()).map_or(PollFlags::empty(), |_| watched[0].revents())
 }
 
 impl Upstream for TcpStream {

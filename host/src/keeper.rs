@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
@@ -16,7 +15,9 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::{Condvar, Mutex};
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 
 use crate::sd_notify::{self, Stored};
 
@@ -25,7 +26,7 @@ const START_LIMIT: (usize, Duration) = (8, Duration::from_secs(10));
 /// Delay before a program is started again that ended before it was ready.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Interval between two looks at the program, in milliseconds: if the kernel reports its end, and if it does not.
-const CHECK_MS: (i32, i32) = (1000, 50);
+const CHECK_MS: (u64, u64) = (1000, 50);
 /// Time after which a killed program counts as ended, although one of its threads still waits in the kernel.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
@@ -97,9 +98,11 @@ impl Keeper {
     pub fn stop(&self, signal: i32) {
         let mut state = self.0.state.lock();
         state.is_stopping = true;
-        if let Some(pid) = state.pid {
-            // SAFETY: no memory is passed. The id is the child's until it is waited for, which needs the lock.
-            unsafe { libc::kill(pid as i32, signal) };
+        if let Some((pid, signal)) =
+            state.pid.and_then(|pid| Pid::from_raw(pid as i32)).zip(Signal::from_named_raw(signal))
+        {
+            // The id is the child's until it is waited for, which needs the lock.
+            let _ = kill_process(pid, signal);
         }
     }
 
@@ -176,12 +179,13 @@ impl Shared {
     /// Follows what a process reports, until it has ended. `None`: it is killed, but cannot end.
     fn watch(&self, socket: &UnixDatagram, mut child: Child) -> io::Result<Option<ExitStatus>> {
         let (pid, mut dead_since) = (child.id(), None);
-        let end = pidfd(pid);
+        // Becomes readable when the process has ended. Kernels before 5.3 have no such descriptor.
+        let end = pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).ok();
+        let interval = Duration::from_millis(if end.is_some() { CHECK_MS.0 } else { CHECK_MS.1 });
+        let mut watched = vec![PollFd::new(socket, PollFlags::IN)];
+        watched.extend(end.iter().map(|end| PollFd::new(end, PollFlags::IN)));
         loop {
-            let watched = |fd| libc::pollfd { fd, events: libc::POLLIN, revents: 0 };
-            let mut fds = [watched(socket.as_raw_fd()), watched(end.as_ref().map_or(-1, AsRawFd::as_raw_fd))];
-            // SAFETY: the array has the given length, and outlives the call.
-            unsafe { libc::poll(fds.as_mut_ptr(), 2, if end.is_some() { CHECK_MS.0 } else { CHECK_MS.1 }) };
+            let _ = poll(&mut watched, interval.try_into().ok().as_ref());
             let mut state = self.state.lock();
             // First, so that its last reports are read.
             let ended = child.try_wait().inspect_err(|_| state.pid = None)?;
@@ -251,15 +255,6 @@ fn receive(socket: &UnixDatagram) -> Option<(Option<u32>, String, Option<File>)>
         }
     }
     Some((sender, String::from_utf8_lossy(&text[..length]).into_owned(), file))
-}
-
-/// Returns a descriptor that becomes readable when the process has ended. Kernels before 5.3 have none.
-fn pidfd(pid: u32) -> Option<OwnedFd> {
-    // SAFETY: no memory is passed, and a result that is not negative is a new descriptor.
-    unsafe {
-        let fd = libc::syscall(libc::SYS_pidfd_open, pid, 0);
-        (fd >= 0).then(|| OwnedFd::from_raw_fd(fd as i32))
-    }
 }
 
 /// Whether the first thread of a process has ended.

@@ -403,7 +403,9 @@ pub fn digests(root: &Path) -> BTreeMap<PathBuf, String> {
 
 pub fn digest(path: &Path) -> String {
     let mut hasher = blake3::Hasher::new();
-    hasher.update_mmap(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    std::fs::File::open(path)
+        .and_then(|file| hasher.update_reader(file).map(drop))
+        .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     hasher.finalize().to_hex().to_string()
 }
 

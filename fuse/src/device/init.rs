@@ -110,8 +110,7 @@ fn agree(offer: Offer, terms: Terms) -> (Vec<u8>, Vec<&'static str>) {
     let wanted = WANTED.iter().copied().chain(optional.into_iter().flatten());
     let (agreed, missing): (Vec<_>, Vec<_>) = wanted.partition(|(bit, _)| offer.capabilities >> bit & 1 == 1);
     let capabilities = agreed.iter().fold(0u64, |all, (bit, _)| all | 1 << bit);
-    // SAFETY: `sysconf` has no preconditions.
-    let page_bytes = u32::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096);
+    let page_bytes = rustix::param::page_size() as u32;
     let mut reply = Vec::with_capacity(REPLY_BYTES);
     reply.put_u32_ne(MAJOR);
     reply.put_u32_ne(MINOR);

@@ -12,9 +12,10 @@ pub(crate) mod request;
 
 use std::fs::File;
 use std::io::{self, IoSlice, Read, Write};
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 
 use bytes::BufMut;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use self::request::{Header, Operation};
 
@@ -101,9 +102,7 @@ impl Device {
 
     /// Whether the file system is unmounted. Reads no request.
     pub(crate) fn is_disconnected(&self) -> bool {
-        let mut watched = libc::pollfd { fd: self.file.as_raw_fd(), events: 0, revents: 0 };
-        // SAFETY: one entry is passed, which outlives the call.
-        unsafe { libc::poll(&mut watched, 1, 0) > 0 }
+        poll(&mut [PollFd::new(&self.file, PollFlags::empty())], Some(&Timespec::default())) == Ok(1)
     }
 
     /// Answers a request with a body, or with an error number.

@@ -4,10 +4,11 @@ use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
+
+use rustix::fs::{Advice, FallocateFlags, StatVfs, fadvise, fallocate, statvfs};
 
 use super::{Access, Disk, DiskFile, DiskLock, FileType, Handle, Space};
 
@@ -84,14 +85,7 @@ impl Disk for RealDisk {
 
     fn space(&self, path: &Path) -> io::Result<Space> {
         let device = fs::metadata(path)?.dev();
-        let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
-        let mut out = std::mem::MaybeUninit::<libc::statvfs>::uninit();
-        // SAFETY: the path is NUL-terminated and `out` is large enough for what the call writes.
-        if unsafe { libc::statvfs(path.as_ptr(), out.as_mut_ptr()) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: the call succeeded, so it filled `out`.
-        let out = unsafe { out.assume_init() };
+        let out = statvfs(path)?;
         let (unit, total) = (out.f_frsize, usable_blocks(&out));
         Ok(Space { total: total * unit, available: out.f_bavail * unit, device })
     }
@@ -106,7 +100,7 @@ impl Disk for RealDisk {
 
 /// Returns the blocks that an ordinary user can fill, as df(1) counts them: without those reserved for root or
 /// withheld by a quota, with which an empty disk would look short of space.
-fn usable_blocks(file_system: &libc::statvfs) -> u64 {
+fn usable_blocks(file_system: &StatVfs) -> u64 {
     let withheld = file_system.f_bfree.saturating_sub(file_system.f_bavail);
     file_system.f_blocks.saturating_sub(withheld)
 }
@@ -138,23 +132,16 @@ impl DiskFile for File {
 
     fn reread(&self) -> io::Result<()> {
         File::sync_all(self)?;
-        // SAFETY: the descriptor is open for the length of the call; no memory is passed.
-        match unsafe { libc::posix_fadvise(self.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) } {
-            0 => Ok(()),
-            errno => Err(io::Error::from_raw_os_error(errno)),
-        }
+        Ok(fadvise(self, 0, None, Advice::DontNeed)?)
     }
 
     fn preallocate(&self, offset: u64, length: u64) {
-        // SAFETY: the descriptor is open for the length of the call; no memory is passed. The result does not
-        // matter: where this is not supported or there is no room, the write itself decides.
-        unsafe {
-            libc::fallocate(self.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, offset as i64, length as i64);
-        }
+        // Where this is not supported or there is no room, the write itself decides.
+        let _ = fallocate(self, FallocateFlags::KEEP_SIZE, offset, length);
     }
 
     fn start_writeback(&self, offset: u64, length: u64) {
-        // SAFETY: as above. The result does not matter: a sync follows, and reports any error.
+        // SAFETY: the descriptor is open, and no memory is passed. A sync follows, and reports any error.
         unsafe {
             libc::sync_file_range(
                 self.as_raw_fd(),
@@ -191,8 +178,7 @@ mod tests {
 
     #[test]
     fn blocks_reserved_for_root_are_no_capacity() {
-        // SAFETY: the structure consists of integers.
-        let mut reserved: libc::statvfs = unsafe { std::mem::zeroed() };
+        let mut reserved = statvfs("/").unwrap();
         (reserved.f_blocks, reserved.f_bfree, reserved.f_bavail) = (100, 90, 30);
         assert_eq!(usable_blocks(&reserved), 40);
     }

@@ -37,8 +37,7 @@ pub fn for_call(caller: &PeerIdentity, cred: Option<Cred>, kind: Option<&call::K
 
 /// Whether a user may administer the cluster, where certificates do not decide it.
 fn is_administrator(caller: &PeerIdentity, uid: u32) -> bool {
-    // SAFETY: the call only reads what the process is; it cannot fail.
-    let own = unsafe { libc::geteuid() };
+    let own = rustix::process::geteuid().as_raw();
     let is_root = matches!(
         caller.peer(),
         Some(CertificateIdentity { kind: Kind::User(User { uid: 0, subdir: None, .. }), .. })
@@ -251,8 +250,7 @@ mod tests {
     #[test]
     fn who_runs_the_namenode_administers_the_cluster_without_tls() {
         use cairn_proto::fs::{FsckNode, Query, Stat, query};
-        // SAFETY: as above.
-        let own = unsafe { libc::geteuid() };
+        let own = rustix::process::geteuid().as_raw();
         let call = |op| call::Kind::Query(Query { op: Some(op) });
         let uid = |caller: &PeerIdentity, uid, kind: &call::Kind| {
             for_call(caller, Some(Cred { uid, ..Cred::default() }), Some(kind)).unwrap().uid

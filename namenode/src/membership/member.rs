@@ -335,8 +335,7 @@ impl Member {
 
 /// Returns the cluster's first record, in case this namenode is its first leader.
 fn initial_record(config: &Config, identity: &Identity) -> InitializeCluster {
-    // SAFETY: these calls only read what the process is; they cannot fail.
-    let own = unsafe { (libc::getuid(), libc::getgid()) };
+    let own = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
     let (uid, gid) = if config.owned_by_root { (0, 0) } else { own };
     InitializeCluster {
         cluster_id: identity.cluster_id.clone(),

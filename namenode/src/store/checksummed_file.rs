@@ -12,7 +12,6 @@
 //! A group's checksums are read when one of its pages is first used, so the time to open does not grow with the file.
 
 use std::io;
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -175,12 +174,7 @@ fn drop_cached(file: &Handle, group: u64) -> io::Result<()> {
     let Some(file) = file.as_file() else { return Ok(()) };
     let start = group * (GROUP + 1) * PAGE / CACHE_UNIT * CACHE_UNIT;
     let length = ((group + 1) * (GROUP + 1) * PAGE).next_multiple_of(CACHE_UNIT) - start;
-    let (fd, advice) = (file.as_raw_fd(), libc::POSIX_FADV_DONTNEED);
-    // SAFETY: the descriptor is open for the length of the call; no memory is passed.
-    match unsafe { libc::posix_fadvise(fd, start as i64, length as i64, advice) } {
-        0 => Ok(()),
-        errno => Err(io::Error::from_raw_os_error(errno)),
-    }
+    Ok(rustix::fs::fadvise(file, start, std::num::NonZero::new(length), rustix::fs::Advice::DontNeed)?)
 }
 
 /// Returns the offset of a page in the file.

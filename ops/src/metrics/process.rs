@@ -3,13 +3,14 @@
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use rustix::param::{clock_ticks_per_second, page_size};
+use rustix::process::{Resource, getrlimit};
+
 use super::MetricsWriter;
 
 /// Writes memory, processor time, open files and the time of start. Values that cannot be read are left out.
 pub fn process(page: &mut MetricsWriter<'_>) {
-    // SAFETY: sysconf only reads.
-    let (ticks, page_size) = unsafe { (libc::sysconf(libc::_SC_CLK_TCK), libc::sysconf(libc::_SC_PAGESIZE)) };
-    let (ticks, page_size) = (ticks.max(1) as f64, page_size.max(1) as f64);
+    let (ticks, page_size) = (clock_ticks_per_second() as f64, page_size() as f64);
     if let Some([user, system, threads, started, resident_pages]) = stat() {
         let seconds = (user + system) / ticks;
         page.counter_f64("process_cpu_seconds", "Processor time used, in seconds", seconds);
@@ -24,7 +25,7 @@ pub fn process(page: &mut MetricsWriter<'_>) {
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         page.gauge("process_open_fds", "Open files and connections", open.count() as f64);
     }
-    if let Some(limit) = descriptor_limit() {
+    if let Some(limit) = getrlimit(Resource::Nofile).current {
         page.gauge("process_max_fds", "Files and connections that may be open", limit as f64);
     }
     let version = vec![("version", env!("CARGO_PKG_VERSION").to_owned())];
@@ -46,10 +47,4 @@ fn booted() -> Option<Duration> {
     let seconds: f64 = uptime.split_whitespace().next()?.parse().ok()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
     now.checked_sub(Duration::try_from_secs_f64(seconds).ok()?)
-}
-
-fn descriptor_limit() -> Option<u64> {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: getrlimit writes to the struct it is given and nowhere else.
-    (unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) } == 0).then_some(limit.rlim_cur)
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Result;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::exit::Usage;
 use crate::paths::ClusterPath;
@@ -28,10 +29,9 @@ pub fn stdout() -> Out {
 
 /// Whether stdout is a pipe that nobody reads any more. A command that waits would only notice at its next output.
 pub fn is_reader_gone() -> bool {
-    let mut stdout = libc::pollfd { fd: libc::STDOUT_FILENO, events: 0, revents: 0 };
-    // SAFETY: `stdout` is one valid entry, and lives across the call, which does not wait.
-    let ready = unsafe { libc::poll(&mut stdout, 1, 0) };
-    ready > 0 && stdout.revents & libc::POLLERR != 0
+    let stdout = std::io::stdout();
+    let mut watched = [PollFd::new(&stdout, PollFlags::empty())];
+    poll(&mut watched, Some(&Timespec::default())).is_ok() && watched[0].revents().contains(PollFlags::ERR)
 }
 
 /// Formats a name for stdout: on a terminal in quotes if it needs them, elsewhere unchanged.

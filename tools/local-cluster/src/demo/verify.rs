@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -82,8 +81,7 @@ fn through_mount(path: PathBuf, sample: &Sample) -> Result<u64, String> {
 /// Hashes a file without its cached pages, because the content in the cluster is to be verified.
 fn hash_uncached(path: &Path) -> io::Result<(u64, blake3::Hash)> {
     let file = File::open(path)?;
-    // SAFETY: the descriptor is open; the call only advises the kernel.
-    unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+    let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
     let mut hasher = blake3::Hasher::new();
     io::copy(&mut io::BufReader::with_capacity(1 << 20, file), &mut hasher)?;
     Ok((hasher.count(), hasher.finalize()))

@@ -1,10 +1,11 @@
 //! Finds and checks the address and the ports of this machine. Nothing here sends a packet, except to look up a name.
 
-use std::ffi::CStr;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 
 use anyhow::{Result, anyhow, bail};
 use cairn_cli::exit::{Usage, io_text};
+use nix::ifaddrs::getifaddrs;
+use nix::net::if_::InterfaceFlags;
 
 /// Returns the IP address of this machine: the one from which it reaches `namenodes`, or without any, its main one.
 pub fn own_address(namenodes: &[String]) -> Result<String> {
@@ -105,28 +106,13 @@ fn default_interface(routes: &str) -> Option<&str> {
 
 /// Returns the addresses of the interfaces that are up, each with the interface's name.
 fn interfaces() -> Vec<(String, IpAddr)> {
-    let (mut list, mut found) = (std::ptr::null_mut(), Vec::new());
-    // SAFETY: the C library returns a list whose entries, names and addresses are valid until it is freed, and each
-    // address has the type that its family names.
-    unsafe {
-        if libc::getifaddrs(&mut list) != 0 {
-            return found;
-        }
-        for entry in std::iter::successors(list.as_ref(), |entry| entry.ifa_next.as_ref()) {
-            let address = entry.ifa_addr;
-            let ip: IpAddr = match address.as_ref().map(|address| i32::from(address.sa_family)) {
-                _ if entry.ifa_flags & libc::IFF_UP as u32 == 0 => continue,
-                Some(libc::AF_INET) => {
-                    (*address.cast::<libc::sockaddr_in>()).sin_addr.s_addr.to_ne_bytes().into()
-                }
-                Some(libc::AF_INET6) => (*address.cast::<libc::sockaddr_in6>()).sin6_addr.s6_addr.into(),
-                _ => continue,
-            };
-            found.push((CStr::from_ptr(entry.ifa_name).to_string_lossy().into_owned(), ip));
-        }
-        libc::freeifaddrs(list);
-    }
-    found
+    let up = getifaddrs().into_iter().flatten().filter(|entry| entry.flags.contains(InterfaceFlags::IFF_UP));
+    up.filter_map(|entry| {
+        let address = entry.address?;
+        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
+        Some((entry.interface_name, v4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))?))
+    })
+    .collect()
 }
 
 #[cfg(test)]
