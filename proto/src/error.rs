@@ -116,23 +116,6 @@ codes! {
     InvalidCapability = 1031, EACCES, Redirect, "no valid capability for this chunk", "clients request a new one automatically; if it lasts, compare the machines' clocks";
 }
 
-/// Names that these codes had in the first release, for programs that use them.
-#[allow(missing_docs, non_upper_case_globals)]
-impl ErrorCode {
-    #[deprecated(note = "renamed to `UnsupportedVersion`")]
-    pub const Version: ErrorCode = ErrorCode::UnsupportedVersion;
-    #[deprecated(note = "renamed to `InsufficientDatanodes`")]
-    pub const NoDatanodes: ErrorCode = ErrorCode::InsufficientDatanodes;
-    #[deprecated(note = "renamed to `ChunkNotFound`")]
-    pub const ChunkUnknown: ErrorCode = ErrorCode::ChunkNotFound;
-    #[deprecated(note = "renamed to `OutOfRange`")]
-    pub const PastEnd: ErrorCode = ErrorCode::OutOfRange;
-    #[deprecated(note = "renamed to `Unverified`")]
-    pub const Unchecked: ErrorCode = ErrorCode::Unverified;
-    #[deprecated(note = "renamed to `InvalidCapability`")]
-    pub const NoCapability: ErrorCode = ErrorCode::InvalidCapability;
-}
-
 impl fmt::Debug for ErrorCode {
     /// Writes the name that the code had in the first release, because people search logs for it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -322,9 +305,7 @@ mod tests {
     }
 
     #[test]
-    #[allow(deprecated)]
-    fn a_renamed_code_keeps_its_released_name_for_programs_and_in_logs() {
-        assert_eq!(ErrorCode::PastEnd, ErrorCode::OutOfRange);
+    fn a_renamed_code_keeps_its_released_name_in_logs() {
         let error = ErrorCode::OutOfRange.because("x");
         assert_eq!(format!("{error:?}"), "Error { code: PastEnd, detail: \"x\", cause: None }");
         assert_eq!(format!("{:?}", ErrorCode::Corrupt), "Corrupt");

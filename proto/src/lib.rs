@@ -36,94 +36,16 @@ mod cairn {
     pub mod fs {
         pub mod v1 {
             tonic::include_proto!("cairn.fs.v1");
-
-            // Names that these messages had in the first release, for programs that use them.
-            #[deprecated(note = "renamed to `LeaderStats`")]
-            pub type WorkInfo = LeaderStats;
-            #[deprecated(note = "renamed to `IoCounters`")]
-            pub type Traffic = IoCounters;
-            #[deprecated(note = "renamed to `XattrNames`")]
-            pub type Names = XattrNames;
-            #[deprecated(note = "renamed to `UpdateAtimes`")]
-            pub type MarkRead = UpdateAtimes;
-            #[deprecated(note = "renamed to `AtimeUpdate`")]
-            pub type FileRead = AtimeUpdate;
-            #[deprecated(note = "renamed to `MoveToTrash`")]
-            pub type Discard = MoveToTrash;
-            #[deprecated(note = "renamed to `RestoreFromTrash`")]
-            pub type Restore = RestoreFromTrash;
-            #[deprecated(note = "renamed to `Empty`")]
-            pub type Nothing = Empty;
-            #[deprecated(note = "renamed to `FsckFile`")]
-            pub type CheckFile = FsckFile;
-            #[deprecated(note = "renamed to `FsckFileReply`")]
-            pub type FileCheck = FsckFileReply;
-            #[deprecated(note = "renamed to `FsckChunks`")]
-            pub type CheckChunks = FsckChunks;
-            #[deprecated(note = "renamed to `FsckChunksReply`")]
-            pub type ChunksCheck = FsckChunksReply;
-            #[deprecated(note = "renamed to `FsckNode`")]
-            pub type CheckNode = FsckNode;
-            #[deprecated(note = "renamed to `FsckNodeReply`")]
-            pub type NodeCheck = FsckNodeReply;
-
-            #[allow(non_snake_case)]
-            impl mutation::Op {
-                #[deprecated(note = "renamed to `UpdateAtimes`")]
-                pub fn MarkRead(request: UpdateAtimes) -> mutation::Op {
-                    mutation::Op::UpdateAtimes(request)
-                }
-
-                #[deprecated(note = "renamed to `MoveToTrash`")]
-                pub fn Discard(request: MoveToTrash) -> mutation::Op {
-                    mutation::Op::MoveToTrash(request)
-                }
-
-                #[deprecated(note = "renamed to `RestoreFromTrash`")]
-                pub fn Restore(request: RestoreFromTrash) -> mutation::Op {
-                    mutation::Op::RestoreFromTrash(request)
-                }
-            }
-
-            #[allow(non_snake_case)]
-            impl query::Op {
-                #[deprecated(note = "renamed to `FsckFile`")]
-                pub fn CheckFile(request: FsckFile) -> query::Op {
-                    query::Op::FsckFile(request)
-                }
-
-                #[deprecated(note = "renamed to `FsckChunks`")]
-                pub fn CheckChunks(request: FsckChunks) -> query::Op {
-                    query::Op::FsckChunks(request)
-                }
-
-                #[deprecated(note = "renamed to `FsckNode`")]
-                pub fn CheckNode(request: FsckNode) -> query::Op {
-                    query::Op::FsckNode(request)
-                }
-            }
         }
     }
     pub mod control {
         pub mod v1 {
             tonic::include_proto!("cairn.control.v1");
-
-            #[deprecated(note = "renamed to `GetLeaderReply`")]
-            pub type WhoLeadsReply = GetLeaderReply;
         }
     }
     pub mod data {
         pub mod v1 {
             tonic::include_proto!("cairn.data.v1");
-
-            #[deprecated(note = "renamed to `StatReplicaRequest`")]
-            pub type StatReplica = StatReplicaRequest;
-            #[deprecated(note = "renamed to `StatReplicaReply`")]
-            pub type ReplicaStat = StatReplicaReply;
-            #[deprecated(note = "renamed to `ListReplicasRequest`")]
-            pub type ListReplicas = ListReplicasRequest;
-            #[deprecated(note = "renamed to `ListReplicasReply`")]
-            pub type ReplicaList = ListReplicasReply;
         }
     }
     pub mod store {

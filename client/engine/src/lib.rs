@@ -66,7 +66,3 @@ pub use metrics::Metrics;
 pub use probe::Probe;
 pub use succession::{Replay, Succession};
 pub use traffic::for_user;
-
-/// The name of [`NamespaceSync`] in the first release.
-#[deprecated(note = "renamed to `NamespaceSync`")]
-pub type Names = NamespaceSync;

@@ -13,7 +13,7 @@ use crate::api::Api;
 use crate::call::Call;
 use crate::caller::Caller;
 use crate::config::GivenKey;
-use crate::error::{Error, Result, bail, custom, needs_key, not_configured, s3_error};
+use crate::error::{Result, bail, needs_key, not_configured, s3_error};
 use crate::gateway::Gateway;
 use crate::headers::Sent;
 use crate::key_cache::Key;
