@@ -37,6 +37,7 @@ mod hung_disk;
 mod install;
 mod isolation;
 mod kernel_caches;
+mod kernel_requests;
 mod library;
 mod local;
 mod local_clusters;

@@ -45,6 +45,8 @@ pub(super) const INIT_EXT: u32 = 30;
 /// The kernel can send requests again. It says so unasked.
 const HAS_RESEND: u32 = 39;
 const POSIX_ACL: (u32, &str) = (20, "POSIX_ACL");
+/// Tells when a list clears the set-group-id bit, but only if the kernel evaluates lists.
+const SETXATTR_EXT: (u32, &str) = (29, "SETXATTR_EXT");
 const REQUEST_TIMEOUT: (u32, &str) = (42, "REQUEST_TIMEOUT");
 
 /// What the kernel offers.
@@ -106,7 +108,11 @@ impl Device {
 
 /// Returns the reply to an offer, and the names of the capabilities that it lacks.
 fn agree(offer: Offer, terms: Terms) -> (Vec<u8>, Vec<&'static str>) {
-    let optional = [terms.acls.then_some(POSIX_ACL), terms.request_timeout.map(|_| REQUEST_TIMEOUT)];
+    let optional = [
+        terms.acls.then_some(POSIX_ACL),
+        terms.acls.then_some(SETXATTR_EXT),
+        terms.request_timeout.map(|_| REQUEST_TIMEOUT),
+    ];
     let wanted = WANTED.iter().copied().chain(optional.into_iter().flatten());
     let (agreed, missing): (Vec<_>, Vec<_>) = wanted.partition(|(bit, _)| offer.capabilities >> bit & 1 == 1);
     let capabilities = agreed.iter().fold(0u64, |all, (bit, _)| all | 1 << bit);

@@ -1,4 +1,17 @@
 //! Decodes the kernel's requests.
+//!
+//! These parts of a request are skipped:
+//!
+//! | request | field | reason |
+//! |---|---|---|
+//! | all | extensions | they are sent only after `SECURITY_CTX` or `CREATE_SUPP_GROUP` |
+//! | `read`, `write`, `setattr` | the lock owner | it serves mandatory locks, which are not supported |
+//! | `setattr` | `ctime` | it is sent only with `WRITEBACK_CACHE` |
+//! | `read`, `readdir` | the descriptor's flags | read-ahead fills pages for all descriptors; those of the open count |
+//! | `opendir` | the flags | a directory is always read-only, and the kernel has checked the rest |
+//! | `fsync`, `fsyncdir` | `FDATASYNC` | one commit carries both bytes and attributes |
+//! | `release` | `FLUSH`, `FLOCK_UNLOCK`, the lock owner | a release always commits, and ends the handle's locks |
+//! | `copy_file_range` | the flags, the target's node | Linux defines no flags, and the handle names the file |
 
 use bytes::{Buf, Bytes};
 
@@ -62,6 +75,8 @@ pub(crate) struct Change {
     pub size: Option<u64>,
     pub atime: Option<Time>,
     pub mtime: Option<Time>,
+    /// The caller may not keep set-id bits.
+    pub unprivileged: bool,
 }
 
 /// Where and how data is to be written.
@@ -139,12 +154,15 @@ pub(crate) enum Operation {
         file: Node,
         name: Bytes,
     },
+    /// `unprivileged`: a truncation clears the set-id bits.
     Open {
         flags: i32,
+        unprivileged: bool,
     },
     Create {
         flags: i32,
         mode: NewMode,
+        unprivileged: bool,
         name: Bytes,
     },
     Read {
@@ -184,6 +202,8 @@ pub(crate) enum Operation {
     StatFs,
     SetXattr {
         flags: i32,
+        /// Whether an access control list clears the set-group-id bit; `None` without `SETXATTR_EXT`.
+        drops_setgid: Option<bool>,
         name: Bytes,
         value: Bytes,
     },
@@ -260,16 +280,13 @@ impl Fields<'_> {
             11 => Rmdir { name: self.name()? },
             12 => Rename { to: Node(self.u64()?), flags: 0, name: self.name()?, new_name: self.name()? },
             13 => Link { file: Node(self.u64()?), name: self.name()? },
-            14 => Open { flags: self.i32()? },
+            14 => Open { flags: self.i32()?, unprivileged: self.u32()? & 1 != 0 },
             15 => Read { handle: self.u64()?, offset: self.u64()?, size: self.u32()? },
             16 => self.write()?,
             17 => StatFs,
             18 => Release { handle: self.u64()? },
             20 => Sync { handle: self.u64()? },
-            21 => {
-                let size = self.u32()?;
-                SetXattr { flags: self.i32()?, name: self.name()?, value: self.bytes(size as usize)? }
-            }
+            21 => self.set_xattr()?,
             22 => GetXattr { size: self.u32()?, name: self.skip(4)?.name()? },
             23 => ListXattr { size: self.u32()? },
             24 => RemoveXattr { name: self.name()? },
@@ -284,7 +301,12 @@ impl Fields<'_> {
             31 => GetLock(self.lock()?),
             32 | 33 => SetLock { lock: self.lock()?, wait: opcode == 33 },
             34 => Access { mask: self.i32()? },
-            35 => Create { flags: self.i32()?, mode: self.mode()?, name: self.skip(4)?.name()? },
+            35 => Create {
+                flags: self.i32()?,
+                mode: self.mode()?,
+                unprivileged: self.u32()? & 1 != 0,
+                name: self.name()?,
+            },
             36 => Interrupt { unique: self.u64()? },
             38 => Destroy,
             39 => Unsupported(libc::ENOTTY),
@@ -327,8 +349,21 @@ impl Fields<'_> {
             size: has(3).then_some(size),
             atime: has(4).then(|| time(has(7), seconds.0, nanoseconds.0)),
             mtime: has(5).then(|| time(has(8), seconds.1, nanoseconds.1)),
+            unprivileged: has(11),
         };
         Some(Operation::SetAttr { handle: has(6).then_some(handle), change })
+    }
+
+    fn set_xattr(&mut self) -> Option<Operation> {
+        let (size, flags) = (self.u32()? as usize, self.i32()?);
+        // A predecessor may have agreed on either form. The long one has zero bytes before the name's terminator.
+        let is_extended = self.0.get(..self.0.len().checked_sub(size + 1)?)?.contains(&0);
+        let mut drops_setgid = None;
+        if is_extended {
+            drops_setgid = Some(self.u32()? & 1 != 0);
+            self.skip(4)?;
+        }
+        Some(Operation::SetXattr { flags, drops_setgid, name: self.name()?, value: self.bytes(size)? })
     }
 
     fn write(&mut self) -> Option<Operation> {
@@ -425,6 +460,19 @@ mod tests {
             (mtime(1 << 40, 0), mtime(i64::MIN, 0)),
             (Some(Time::At(i64::MAX)), Some(Time::At(i64::MIN)))
         );
+    }
+
+    #[test]
+    fn an_attribute_is_decoded_in_both_forms() {
+        for (words, drops_setgid) in
+            [(&[2u32, 1][..], None), (&[2, 1, 0, 0], Some(false)), (&[2, 1, 1, 0], Some(true))]
+        {
+            let body: Vec<u8> =
+                words.iter().flat_map(|word| word.to_ne_bytes()).chain(*b"user.a\0\0v").collect();
+            let expected =
+                Operation::SetXattr { flags: 1, drops_setgid, name: "user.a".into(), value: "\0v".into() };
+            assert_eq!(decode(&message(21, &body)).unwrap().1, expected);
+        }
     }
 
     #[test]

@@ -26,7 +26,7 @@ const READ_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Change {
     fn is_empty(&self) -> bool {
-        *self == Change::default()
+        Change { unprivileged: false, ..*self } == Change::default()
     }
 
     fn request(&self, inode: u64) -> SetAttr {
@@ -129,10 +129,23 @@ impl MountState {
         }
         let attr = match is_needed {
             true => self.change(caller, inode, change, handle.is_some_and(|handle| handle.writable)).await?,
+            false if change.is_empty() => self.change_nothing(caller, inode).await?,
             false => self.current_attr(inode).await?,
         };
         self.kernel_cache.resized(inode, |_| attr.size);
         Ok((self.kernel_attr(&attr), self.ttl_of_changed(&attr)))
+    }
+
+    /// An empty change stands for `chown(-1, -1)`, or precedes an unprivileged write; both clear the set-id bits. The kernel
+    /// has not checked that the caller is the owner.
+    async fn change_nothing(&self, caller: Caller, inode: u64) -> Result<Attr> {
+        let (asked, attr) = (Instant::now(), self.current_attr(inode).await?);
+        match without_privileges(attr.mode, || caller.uid == 0 || is_member(caller, attr.gid)) {
+            Some(mode) if attr.kind() != FileKind::Directory && [0, attr.uid].contains(&caller.uid) => {
+                Ok(self.merge_attrs(self.set_mode(&ROOT, inode, mode).await?, asked))
+            }
+            _ => Ok(attr),
+        }
     }
 
     /// Recognizes the truncation with which the kernel undoes a failed asynchronous write beyond the end of a file. It
@@ -197,7 +210,7 @@ impl MountState {
         };
         let now = reply.or_else(|| Some(open.as_ref()?.attr()));
         if resized
-            && caller.uid != 0
+            && change.unprivileged
             && change.mode.is_none()
             && let Some(now) = now
             && let Some(mode) = without_privileges(now.mode, || is_member(caller, now.gid))

@@ -139,7 +139,13 @@ where
 
 impl MountState {
     /// Opens an existing file. The handle sees all data that any client closed or synced before.
-    pub(crate) async fn open(&self, caller: Caller, file_node: Node, flags: i32) -> Result<Opened> {
+    pub(crate) async fn open(
+        &self,
+        caller: Caller,
+        file_node: Node,
+        flags: i32,
+        unprivileged: bool,
+    ) -> Result<Opened> {
         let inode = file_node.inode();
         let wanted = OpenFlags::from(flags);
         if (wanted.writable || wanted.truncate) && is_inside(inode) {
@@ -154,7 +160,7 @@ impl MountState {
         self.require(caller, inode, access_of(flags)).await?;
         file.confirm(asked);
         match wanted.truncate {
-            true => self.truncate_to_zero(caller, &file).await?,
+            true => self.truncate_to_zero(caller, &file, unprivileged).await?,
             false => self.refresh_at_open(&file, &attr, wanted).await?,
         }
         self.end_loss(inode, ended);
@@ -206,6 +212,7 @@ impl MountState {
         name: Name<'_>,
         mode: NewMode,
         flags: i32,
+        unprivileged: bool,
     ) -> Result<(Entry, Opened)> {
         self.check_path(caller, name.0, None).await?;
         let wanted = OpenFlags::from(flags);
@@ -238,7 +245,7 @@ impl MountState {
             let ended = self.check_loss(inode, wanted.call()).await?;
             self.require(caller, inode, access_of(flags)).await?;
             if wanted.truncate {
-                self.truncate_to_zero(caller, &file).await?;
+                self.truncate_to_zero(caller, &file, unprivileged).await?;
             }
             self.end_loss(inode, ended);
         }
@@ -287,14 +294,14 @@ impl MountState {
     /// Truncates the file to zero bytes, after all earlier writes of this mount. Fails if there is no space to write as
     /// much again: the program is about to do that, and the old content would be lost. A large file may always be
     /// truncated, because that frees space.
-    async fn truncate_to_zero(&self, caller: Caller, open: &File) -> Result<()> {
+    async fn truncate_to_zero(&self, caller: Caller, open: &File, unprivileged: bool) -> Result<()> {
         let size = open.attr().size;
         if (1..=MAX_PROTECTED_SIZE).contains(&size) {
             self.cluster.check_space(size).await?;
         }
         open.truncate(0).await?;
         self.kernel_cache.resized(open.inode(), |_| 0);
-        if caller.uid != 0 {
+        if unprivileged {
             self.strip_privileges(caller, open).await?;
         }
         Ok(())

@@ -73,6 +73,7 @@ impl MountState {
         name: Bytes,
         value: Bytes,
         flags: i32,
+        drops_setgid: Option<bool>,
     ) -> Result<()> {
         check_settable(&name)?;
         if value.len() > MAX_XATTR_VALUE {
@@ -81,7 +82,11 @@ impl MountState {
         let request = SetXattr {
             at: Some(node(inode)),
             mode: xattr_mode(flags)?.into(),
-            drop_setgid: name == ACCESS_LIST && self.loses_setgid(caller, inode).await?,
+            drop_setgid: match drops_setgid {
+                _ if name != ACCESS_LIST => false,
+                Some(told) => told,
+                None => self.loses_setgid(caller, inode).await?,
+            },
             name,
             value,
         };
@@ -113,7 +118,7 @@ impl MountState {
     }
 
     /// Whether the set-group-id bit is removed when the caller, who is not a member of the group, sets an
-    /// access control list.
+    /// access control list. For kernels that do not tell.
     async fn loses_setgid(&self, caller: Caller, inode: u64) -> Result<bool> {
         if caller.uid == 0 {
             return Ok(false);

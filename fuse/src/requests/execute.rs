@@ -45,7 +45,7 @@ impl From<Error> for Failure {
 pub(super) fn effect(operation: &Operation) -> Effect {
     use Operation::*;
     match operation {
-        Open { flags } if flags & libc::O_TRUNC == 0 => Effect::None,
+        Open { flags, .. } if flags & libc::O_TRUNC == 0 => Effect::None,
         Lookup { .. } | GetAttr { .. } | ReadLink | Read { .. } | OpenDir | ReadDir { .. } | StatFs => {
             Effect::None
         }
@@ -60,7 +60,7 @@ pub(super) fn is_unrepeatable(operation: &Operation) -> bool {
     match operation {
         // Another client may have changed the file in between.
         Write { .. } | SetAttr { .. } | SetXattr { .. } | Fallocate { .. } | CopyRange { .. } => true,
-        Open { flags } => flags & libc::O_TRUNC != 0,
+        Open { flags, .. } => flags & libc::O_TRUNC != 0,
         Unlink { .. } | Rmdir { .. } | Rename { .. } | RemoveXattr { .. } => true,
         _ => adds_name(operation),
     }
@@ -168,11 +168,11 @@ async fn reply(
             done(mount.rename(caller, (node, &name), (to, &new_name), flags).await?)
         }
         Link { file, name } => Reply::Entry(mount.link(caller, file, (node, &name)).await?),
-        Open { flags } => {
-            Reply::Opened(deliver(mount, unique, mount.open(caller, node, flags).await?).await?)
+        Open { flags, unprivileged } => {
+            Reply::Opened(deliver(mount, unique, mount.open(caller, node, flags, unprivileged).await?).await?)
         }
-        Create { flags, mode, name } => {
-            let (entry, opened) = mount.create(caller, (node, &name), mode, flags).await?;
+        Create { flags, mode, unprivileged, name } => {
+            let (entry, opened) = mount.create(caller, (node, &name), mode, flags, unprivileged).await?;
             Reply::Created(entry, deliver(mount, unique, opened).await?)
         }
         Read { handle, offset, size } => {
@@ -218,7 +218,9 @@ async fn reply(
         }
         StatFs => Reply::Space(mount.statfs(inode).await?),
         SetXattr { name, .. } if name == ACCEPT_LOSS => done(mount.accept_loss(caller, inode).await?),
-        SetXattr { flags, name, value } => done(mount.setxattr(caller, inode, name, value, flags).await?),
+        SetXattr { flags, drops_setgid, name, value } => {
+            done(mount.setxattr(caller, inode, name, value, flags, drops_setgid).await?)
+        }
         GetXattr { size, name } => value(mount.getxattr(caller, inode, name).await?, size)?,
         ListXattr { size } => value(mount.listxattr(caller, inode).await?, size)?,
         RemoveXattr { name } => done(mount.removexattr(caller, inode, name).await?),
