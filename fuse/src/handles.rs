@@ -25,8 +25,6 @@ pub(crate) struct FileHandle {
     pub readable: bool,
     /// Opened for writing.
     pub writable: bool,
-    /// Every write must be durable before it is acknowledged, and the kernel sends no sync by itself.
-    pub sync: bool,
     /// The session in which a lock was last taken through the handle, or 0.
     pub locked_in: AtomicU64,
     /// What a successor needs of it.

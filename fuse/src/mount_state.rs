@@ -27,6 +27,7 @@ use crate::kernel_cache::ttl::Ttl;
 use crate::kernel_cache::versions::KernelCache;
 use crate::locks::Locks;
 use crate::op_metrics::OpMetrics;
+use crate::operations::append_order::AppendOrder;
 use crate::operations::xattrs::DirectoryAcls;
 use crate::options::MountOptions;
 use crate::request_timeout::RequestTimeout;
@@ -62,6 +63,7 @@ pub(crate) struct MountState {
     pub directory_acls: DirectoryAcls,
     pub op_metrics: OpMetrics,
     pub request_timeout: RequestTimeout,
+    pub append_order: AppendOrder,
     pub searches: Searches,
     pub device: Arc<Device>,
     /// The numbers of the file system.
@@ -119,6 +121,7 @@ impl MountState {
             directory_acls: DirectoryAcls::default(),
             op_metrics: OpMetrics::default(),
             request_timeout: RequestTimeout::of_this_kernel(),
+            append_order: AppendOrder::default(),
             searches: Searches::default(),
             device: Arc::new(device),
             device_number: fixed.device_number.clone(),

@@ -1,6 +1,8 @@
 //! What the kernel says in its requests, and what it expects of the replies.
 
 use std::fs;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -24,5 +26,32 @@ fn set_id_bits_are_cleared_as_on_a_local_disk() {
     for step in ["truncate -s 1 x", "sh -c ': > x'", "chown : x"] {
         let script = format!("echo a > x; chmod 4755 x; {without_capability} {step}; stat -c %a x");
         assert_eq!(bash(&pair.first, &script), "755\n", "{step}");
+    }
+}
+
+#[test]
+fn the_parts_of_an_asynchronous_append_keep_their_order() {
+    let Some(pair) = TwoMounts::up("30") else { return };
+    let data: Vec<u8> = (0..6).map(|part| vec![part; 1 << 20]).collect::<Vec<_>>().concat();
+    for (name, flags) in [("plain", 0), ("direct", libc::O_DIRECT)] {
+        let file = fs::File::options()
+            .create(true)
+            .append(true)
+            .custom_flags(flags)
+            .open(pair.first.join(name))
+            .unwrap();
+        let (mut context, mut event) = (0 as libc::c_ulong, [0u64; 4]);
+        // SAFETY: the request and the data outlive the wait for the event, and both structures have the kernel's sizes.
+        unsafe {
+            let mut request: libc::iocb = std::mem::zeroed();
+            (request.aio_lio_opcode, request.aio_fildes) = (1, file.as_raw_fd() as u32);
+            (request.aio_buf, request.aio_nbytes) = (data.as_ptr() as u64, data.len() as u64);
+            assert_eq!(libc::syscall(libc::SYS_io_setup, 1, &raw mut context), 0);
+            assert_eq!(libc::syscall(libc::SYS_io_submit, context, 1i64, [&raw mut request].as_ptr()), 1);
+            assert_eq!(libc::syscall(libc::SYS_io_getevents, context, 1i64, 1i64, &raw mut event, 0usize), 1);
+        }
+        assert_eq!(event[2], data.len() as u64);
+        drop(file);
+        assert!(fs::read(pair.second.join(name)).unwrap() == data, "{name}");
     }
 }

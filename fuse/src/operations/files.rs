@@ -34,6 +34,11 @@ impl Write {
         self.flags & libc::O_APPEND != 0 && !self.from_cache
     }
 
+    /// `O_SYNC` includes the bit of `O_DSYNC`, and `RWF_DSYNC` sets it for one write.
+    fn is_sync(self) -> bool {
+        self.flags & libc::O_DSYNC != 0
+    }
+
     /// `O_DIRECT`: the program takes success to mean that there was space for the data.
     fn is_direct(self) -> bool {
         self.flags & libc::O_DIRECT != 0 && !self.from_cache
@@ -47,7 +52,6 @@ struct OpenFlags {
     writable: bool,
     append: bool,
     direct: bool,
-    sync: bool,
     truncate: bool,
     exclusive: bool,
     /// `O_NOATIME`: reads do not update the access time.
@@ -62,8 +66,6 @@ impl From<i32> for OpenFlags {
             writable,
             append: writable && flags & libc::O_APPEND != 0,
             direct: flags & libc::O_DIRECT != 0,
-            // O_SYNC includes the bit of O_DSYNC.
-            sync: writable && flags & libc::O_DSYNC != 0,
             // Also for files opened read-only, as in local file systems; the kernel relies on it.
             truncate: flags & libc::O_TRUNC != 0,
             exclusive: flags & libc::O_EXCL != 0,
@@ -280,8 +282,6 @@ impl MountState {
             locked_in: AtomicU64::new(0),
             entry: Recorded::new(&self.ledger, [FILE, number, 0], entry),
             was_closed: AtomicBool::new(false),
-            // For cached files, the kernel requests a sync after each write by itself.
-            sync: (wanted.sync || self.options.sync) && wanted.writable && wanted.uncached(),
             no_atime: wanted.no_atime,
             uncached: wanted.uncached(),
         };
@@ -317,6 +317,11 @@ impl MountState {
     ) -> Result<u32> {
         let length = u32::try_from(data.len()).map_err(|_| ErrorCode::TooLarge.because("a write"))?;
         let end = write.offset.saturating_add(length.into());
+        let _turn = if write.is_append() {
+            Some(self.turn_to_append(handle.file.inode(), write.offset).await)
+        } else {
+            None
+        };
         let written = self.write_data(caller, handle, write, data).await;
         match &written {
             Ok(()) => self.kernel_cache.resized(handle.file.inode(), |size| size.max(end)),
@@ -359,7 +364,8 @@ impl MountState {
         }
         self.check_locks_after_write(handle)?;
         handle.check_usable()?;
-        if handle.sync && !write.from_cache {
+        // For cached files, the kernel requests a sync by itself.
+        if handle.uncached && !write.from_cache && (self.options.sync || write.is_sync()) {
             self.sync(handle).await?;
         } else if write.is_direct() {
             self.commit(handle).await?;
@@ -496,11 +502,11 @@ mod tests {
     }
 
     #[test]
-    fn both_kinds_of_synchronous_opens_count() {
+    fn both_kinds_of_synchronous_writes_count() {
         for flags in [libc::O_SYNC, libc::O_DSYNC] {
-            assert!(OpenFlags::from(flags | libc::O_WRONLY).sync);
+            assert!(Write { flags, ..Write::default() }.is_sync());
         }
-        assert!(!OpenFlags::from(libc::O_SYNC).sync);
+        assert!(!Write { flags: libc::O_APPEND, ..Write::default() }.is_sync());
     }
 
     /// Runs [`create_or_find`] with a name that is taken and exists as the given answers say, in turn. Also

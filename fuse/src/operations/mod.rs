@@ -1,5 +1,6 @@
 //! The operations that the kernel requests, by family. They do not know how a reply is sent.
 
+pub(crate) mod append_order;
 pub(crate) mod attributes;
 pub(crate) mod directories;
 pub(crate) mod entries;

@@ -1,7 +1,7 @@
 //! Stops the threads that read the kernel's requests, so that further requests stay with the kernel.
 
-use std::sync::Once;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
@@ -16,25 +16,51 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(1);
 #[derive(Default)]
 pub(crate) struct Readers {
     is_paused: AtomicBool,
-    /// Those that may read, by their `pthread_t`.
-    running: Mutex<Vec<usize>>,
+    /// Those that may read.
+    running: Mutex<Vec<Arc<Thread>>>,
     unpaused: Condvar,
+    /// Number of calls of [`Readers::catch_up`].
+    epoch: AtomicU64,
 }
 
 /// One of them, until it is dropped.
-pub(crate) struct Reader<'a>(&'a Readers, usize);
+pub(crate) struct Reader<'a>(&'a Readers, Arc<Thread>);
+
+struct Thread {
+    /// Its `pthread_t`.
+    id: usize,
+    /// The value of [`Readers::epoch`] before its latest read.
+    epoch: AtomicU64,
+}
 
 impl Readers {
     /// Adds the calling thread.
     pub(crate) fn join(&self) -> Reader<'_> {
         // SAFETY: the call has no preconditions.
-        let thread = unsafe { libc::pthread_self() } as usize;
-        self.running.lock().push(thread);
+        let id = unsafe { libc::pthread_self() } as usize;
+        let thread = Arc::new(Thread { id, epoch: AtomicU64::new(0) });
+        self.running.lock().push(thread.clone());
         Reader(self, thread)
     }
 
     /// Returns when all threads have begun the requests that they have read, and read no more.
     pub(crate) async fn pause(&self) {
+        self.is_paused.store(true, Ordering::SeqCst);
+        while self.wake_before(u64::MAX) {
+            tokio::time::sleep(WAKE_INTERVAL).await;
+        }
+    }
+
+    /// Returns when all requests that have been read by now are begun.
+    pub(crate) async fn catch_up(&self) {
+        let epoch = self.epoch.fetch_add(1, Ordering::SeqCst) + 1;
+        while self.wake_before(epoch) {
+            tokio::time::sleep(WAKE_INTERVAL).await;
+        }
+    }
+
+    /// Ends the reads that began before `epoch`. Returns whether there may be any.
+    fn wake_before(&self, epoch: u64) -> bool {
         static HANDLER: Once = Once::new();
         HANDLER.call_once(|| {
             extern "C" fn interrupt(_: libc::c_int) {}
@@ -42,19 +68,14 @@ impl Readers {
             // SAFETY: the handler does nothing.
             let _ = unsafe { sigaction(WAKE, &action) };
         });
-        self.is_paused.store(true, Ordering::SeqCst);
-        while self.wake_running() {
-            tokio::time::sleep(WAKE_INTERVAL).await;
+        let mut has_woken = false;
+        for thread in self.running.lock().iter().filter(|thread| thread.epoch.load(Ordering::SeqCst) < epoch)
+        {
+            // SAFETY: a thread leaves the list before it ends, and the list is locked.
+            unsafe { libc::pthread_kill(thread.id as libc::pthread_t, WAKE as i32) };
+            has_woken = true;
         }
-    }
-
-    fn wake_running(&self) -> bool {
-        let running = self.running.lock();
-        // SAFETY: a thread leaves the list before it ends, and the list is locked.
-        running
-            .iter()
-            .for_each(|&thread| _ = unsafe { libc::pthread_kill(thread as libc::pthread_t, WAKE as i32) });
-        !running.is_empty()
+        has_woken
     }
 
     /// Lets the threads read again.
@@ -68,19 +89,20 @@ impl Readers {
 impl Reader<'_> {
     /// Waits while reading is paused. To be called before each read.
     pub(crate) fn wait_for_turn(&self) {
-        let Reader(readers, thread) = *self;
+        let Reader(readers, thread) = self;
+        thread.epoch.store(readers.epoch.load(Ordering::SeqCst), Ordering::SeqCst);
         if readers.is_paused.load(Ordering::SeqCst) {
             let mut running = readers.running.lock();
-            running.retain(|other| *other != thread);
+            running.retain(|other| other.id != thread.id);
             readers.unpaused.wait_while(&mut running, |_| readers.is_paused.load(Ordering::SeqCst));
-            running.push(thread);
+            running.push(thread.clone());
         }
     }
 }
 
 impl Drop for Reader<'_> {
     fn drop(&mut self) {
-        self.0.running.lock().retain(|thread| *thread != self.1);
+        self.0.running.lock().retain(|thread| thread.id != self.1.id);
     }
 }
 

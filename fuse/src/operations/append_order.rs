@@ -1,0 +1,40 @@
+//! Keeps the parts of one append in order.
+//!
+//! The kernel sends all parts of a large asynchronous write at once, and several threads read them. An append goes to the
+//! end of the file, so its offset only tells its place among the parts.
+
+use std::collections::BTreeSet;
+
+use tokio::sync::watch;
+
+use crate::mount_state::MountState;
+
+/// The appends that are being executed, by inode and offset.
+#[derive(Default)]
+pub(crate) struct AppendOrder(watch::Sender<BTreeSet<(u64, u64)>>);
+
+/// One append, until it is dropped.
+pub(super) struct Turn<'a>(&'a AppendOrder, (u64, u64));
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.0.0.send_if_modified(|appends| appends.remove(&self.1));
+    }
+}
+
+impl MountState {
+    /// Waits for the earlier parts of an append. The request must not have waited for anything before.
+    pub(super) async fn turn_to_append(&self, inode: u64, offset: u64) -> Turn<'_> {
+        let order = &self.append_order;
+        order.0.send_if_modified(|appends| appends.insert((inode, offset)));
+        let turn = Turn(order, (inode, offset));
+        // A first part begins at the kernel's size, and each completed part raises the known size.
+        if offset > self.kernel_cache.least_size(inode) {
+            self.readers.catch_up().await;
+            let is_first =
+                |appends: &BTreeSet<_>| appends.range((inode, 0)..(inode, offset)).next().is_none();
+            let _ = order.0.subscribe().wait_for(is_first).await;
+        }
+        turn
+    }
+}
