@@ -23,6 +23,7 @@ use crate::kernel_cache::aliases::Aliases;
 use crate::kernel_cache::dentries::{Dentries, Name};
 use crate::kernel_cache::page_sessions::PageSessions;
 use crate::kernel_cache::pages::PendingReads;
+use crate::kernel_cache::removed::LastAttrs;
 use crate::kernel_cache::ttl::Ttl;
 use crate::kernel_cache::versions::KernelCache;
 use crate::locks::Locks;
@@ -64,6 +65,7 @@ pub(crate) struct MountState {
     pub op_metrics: OpMetrics,
     pub request_timeout: RequestTimeout,
     pub append_order: AppendOrder,
+    pub last_attrs: LastAttrs,
     pub searches: Searches,
     pub device: Arc<Device>,
     /// The numbers of the file system.
@@ -122,6 +124,7 @@ impl MountState {
             op_metrics: OpMetrics::default(),
             request_timeout: RequestTimeout::of_this_kernel(),
             append_order: AppendOrder::default(),
+            last_attrs: LastAttrs::default(),
             searches: Searches::default(),
             device: Arc::new(device),
             device_number: fixed.device_number.clone(),

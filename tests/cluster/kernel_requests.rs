@@ -55,3 +55,12 @@ fn the_parts_of_an_asynchronous_append_keep_their_order() {
         assert!(fs::read(pair.second.join(name)).unwrap() == data, "{name}");
     }
 }
+
+#[test]
+fn removed_pipes_and_directories_stay_usable_while_they_are_open() {
+    let Some(pair) = TwoMounts::up("30") else { return };
+    let script = "mkfifo p; exec 3<>p; rm p; echo x | cat >&3; head -1 <&3
+        mkdir d e; exec 4<e; rmdir e; chmod 710 /dev/fd/4; stat -Lc '%a %h' /dev/fd/4
+        touch f; cd d; rmdir ../d; ls ../f";
+    assert_eq!(bash(&pair.first, script), "x\n710 0\n../f\n");
+}

@@ -9,5 +9,6 @@ pub(crate) mod aliases;
 pub(crate) mod dentries;
 pub(crate) mod page_sessions;
 pub(crate) mod pages;
+pub(crate) mod removed;
 pub(crate) mod ttl;
 pub(crate) mod versions;

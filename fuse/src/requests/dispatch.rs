@@ -74,7 +74,10 @@ pub(crate) fn run(mount: &Arc<MountState>, runtime: &Handle) -> io::Result<()> {
             .decode(message)
             .ok_or_else(|| io::Error::other("a request of the kernel has no header"))?
         {
-            (_, Operation::Forget(nodes)) => mount.aliases.forget(&nodes),
+            (_, Operation::Forget(nodes)) => {
+                mount.aliases.forget(&nodes);
+                mount.last_attrs.forget(&nodes);
+            }
             (header, Operation::Interrupt { unique }) => interrupt(mount, runtime, header, unique),
             (header, operation) => begin(mount, runtime, (header, operation), message),
         }

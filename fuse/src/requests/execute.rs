@@ -4,6 +4,7 @@
 //! `poll` itself: after the reply "not implemented", it does not send them again.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_engine::write_back::Call;
@@ -12,7 +13,7 @@ use cairn_proto::{Error, ErrorCode};
 
 use super::errno::errno;
 use crate::device::reply::{Listing, Opened, Reply};
-use crate::device::request::{Header, Lock, OP_NAMES, Operation};
+use crate::device::request::{Change, Header, Lock, OP_NAMES, Operation};
 use crate::interrupts::{Effect, Signal};
 use crate::locks::LockOwner;
 use crate::losses::ACCEPT_LOSS;
@@ -103,7 +104,10 @@ pub(super) async fn execute(
         Err(Failure::Error(error)) if is_in_doubt && error.code == ErrorCode::Exists => {
             return in_doubt();
         }
-        Ok(reply) => return Ok(reply),
+        Ok(reply) => {
+            mount.last_attrs.record(header.node, &reply);
+            return Ok(reply);
+        }
         Err(Failure::Errno(errno)) => return Err(errno),
         Err(Failure::Error(error)) => error,
     };
@@ -134,11 +138,14 @@ async fn reply(
         Ok(handle)
     };
     let directory = |handle| mount.directories.get(handle).ok_or(Failure::Errno(libc::EBADF));
+    let removed =
+        |change| move |error| mount.attr_of_removed(node, change, error).map(|stat| (stat, Duration::ZERO));
     let done = |()| Reply::Empty;
     Ok(match operation {
         Lookup { name } => Reply::Entry(mount.lookup(caller, (node, &name)).await?),
         GetAttr { handle } => {
-            let (stat, ttl) = mount.getattr(inode, handle.is_some()).await?;
+            let (stat, ttl) =
+                mount.getattr(inode, handle.is_some()).await.or_else(removed(Change::default()))?;
             // The kernel would end reads at an older size without asking. `fstat` names no handle.
             match handle.and_then(|handle| mount.files.get(handle)) {
                 Some(handle) => handle.check_usable()?,
@@ -154,7 +161,8 @@ async fn reply(
                 (None, Some(_)) => mount.check_loss(inode, Call::Open).await?,
                 (None, None) => mount.check_loss(inode, Call::Stat).await?,
             };
-            let (stat, ttl) = mount.setattr(caller, inode, handle.as_deref(), change).await?;
+            let (stat, ttl) =
+                mount.setattr(caller, inode, handle.as_deref(), change).await.or_else(removed(change))?;
             mount.end_loss(inode, ended);
             Reply::Attr(stat, ttl)
         }
