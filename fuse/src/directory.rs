@@ -114,6 +114,11 @@ impl DirectoryStream {
         }
     }
 
+    /// Whether it has no position yet.
+    pub(crate) fn is_unread(&self) -> bool {
+        !self.loaded
+    }
+
     /// Drops all state, as `rewinddir` demands: the next page is listed anew.
     pub(crate) fn rewind(&mut self) {
         *self = DirectoryStream::default();

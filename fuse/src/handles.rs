@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cairn_engine::{Handle, NamespaceSync};
 use parking_lot::RwLock;
-use tokio::sync::Mutex;
 
-use crate::directory::DirectoryStream;
+use crate::directory_passes::SharedStream;
 use crate::succession::entries::{DirectoryEntry, FileEntry};
 use crate::succession::ledger::Recorded;
 
@@ -54,7 +53,7 @@ impl FileHandle {
 /// An open directory.
 pub(crate) struct DirectoryHandle {
     /// Its content, as it is read.
-    pub stream: Mutex<DirectoryStream>,
+    pub stream: SharedStream,
     /// Reports lost changes of names, once to this handle.
     pub names: NamespaceSync,
     /// The directory is read for the name of its `.snapshot`, which is not listed otherwise.

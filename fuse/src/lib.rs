@@ -13,6 +13,7 @@ mod attr_override;
 mod credentials;
 mod device;
 mod directory;
+mod directory_passes;
 mod export_handles;
 mod groups;
 mod handles;

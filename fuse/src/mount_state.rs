@@ -16,6 +16,7 @@ use crate::attr::file_attr;
 use crate::credentials::{Caller, ROOT};
 use crate::device::Device;
 use crate::device::reply::Stat;
+use crate::directory_passes::DirectoryPasses;
 use crate::export_handles::{Searches, generation_of};
 use crate::handles::{DirectoryHandle, FileHandle, Handles};
 use crate::interrupts::Interrupts;
@@ -66,6 +67,7 @@ pub(crate) struct MountState {
     pub request_timeout: RequestTimeout,
     pub append_order: AppendOrder,
     pub last_attrs: LastAttrs,
+    pub directory_passes: DirectoryPasses,
     pub searches: Searches,
     pub device: Arc<Device>,
     /// The numbers of the file system.
@@ -125,6 +127,7 @@ impl MountState {
             request_timeout: RequestTimeout::of_this_kernel(),
             append_order: AppendOrder::default(),
             last_attrs: LastAttrs::default(),
+            directory_passes: DirectoryPasses::default(),
             searches: Searches::default(),
             device: Arc::new(device),
             device_number: fixed.device_number.clone(),

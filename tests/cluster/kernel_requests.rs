@@ -64,3 +64,22 @@ fn removed_pipes_and_directories_stay_usable_while_they_are_open() {
         touch f; cd d; rmdir ../d; ls ../f";
     assert_eq!(bash(&pair.first, script), "x\n710 0\n../f\n");
 }
+
+#[test]
+fn a_listing_continues_through_new_handles_while_its_entries_are_removed() {
+    let Some(pair) = TwoMounts::up("30") else { return };
+    bash(&pair.first, "mkdir d; touch d/f{100..399}");
+    let (directory, mut offset) = (pair.first.join("d"), 0);
+    loop {
+        let handle = fs::File::open(&directory).unwrap();
+        rustix::fs::seek(&handle, rustix::fs::SeekFrom::Start(offset)).unwrap();
+        let part: Vec<_> = rustix::fs::Dir::new(handle).unwrap().take(7).map(Result::unwrap).collect();
+        let Some(last) = part.last() else { break };
+        offset = last.offset() as u64;
+        let names = part.iter().map(|entry| entry.file_name().to_str().unwrap());
+        names
+            .filter(|name| name.starts_with('f'))
+            .for_each(|name| fs::remove_file(directory.join(name)).unwrap());
+    }
+    assert_eq!(fs::read_dir(directory).unwrap().count(), 0);
+}

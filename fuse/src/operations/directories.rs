@@ -12,6 +12,7 @@ use crate::credentials::{Caller, ROOT};
 use crate::device::Node;
 use crate::device::reply::Listing;
 use crate::directory::{DOTS, DirectoryStream, PageRequest};
+use crate::directory_passes::{join, split};
 use crate::handles::DirectoryHandle;
 use crate::mount_state::{MountState, node};
 use crate::succession::entries;
@@ -37,7 +38,7 @@ impl MountState {
     /// Returns the handle with this number of a directory that has been read as far as `entry` says.
     pub(crate) fn directory_handle(&self, number: u64, entry: entries::DirectoryEntry) -> DirectoryHandle {
         DirectoryHandle {
-            stream: Mutex::new(DirectoryStream::after(entry.end, &entry.names)),
+            stream: Mutex::new(DirectoryStream::after(entry.end, &entry.names)).into(),
             names: self.cluster.names(),
             for_snapshots: entry.for_snapshots,
             entry: Recorded::new(&self.ledger, [entries::DIRECTORY, number, 0], entry),
@@ -50,14 +51,23 @@ impl MountState {
     pub(crate) async fn readdir(
         &self,
         directory: Node,
-        DirectoryHandle { stream, for_snapshots, entry: recorded, .. }: &DirectoryHandle,
+        DirectoryHandle { stream: shared, for_snapshots, entry: recorded, .. }: &DirectoryHandle,
         offset: u64,
         reply: &mut Listing,
     ) -> Result<()> {
         let inode = directory.inode();
-        let mut stream = stream.lock().await;
+        let (mut pass, offset) = split(offset);
+        let mut stream = shared.lock().await;
         if offset == 0 {
             stream.rewind();
+            pass = self.directory_passes.begin(inode, shared);
+        } else if stream.is_unread()
+            && let Some(previous) = self.directory_passes.take_over(inode, pass, shared)
+        {
+            // Only its names: its page may be of any age.
+            let (end, names) =
+                previous.lock().await.position(offset.saturating_sub(PAGE_ENTRIES.into()), offset);
+            *stream = DirectoryStream::after(end, &names);
         }
         // A page serves several replies, but its attributes are new only for the first one.
         let mut fetched = None;
@@ -77,7 +87,7 @@ impl MountState {
                 false => (b"..".as_slice(), self.parent_in_listing(directory, own).await),
             };
             for (next, (name, attr)) in (1..).zip([(b".".as_slice(), own), second]).skip(offset as usize) {
-                if !reply.add(name, &self.kernel_attr(&attr), next, || None) {
+                if !reply.add(name, &self.kernel_attr(&attr), join(pass, next), || None) {
                     return Ok(());
                 }
             }
@@ -96,10 +106,13 @@ impl MountState {
             });
             self.atimes.apply(&mut shown);
             let entry = || self.listed_entry((directory, name), &shown, request?.at.elapsed());
-            if !reply.add(name, &self.kernel_attr(&shown), next, entry) {
+            if !reply.add(name, &self.kernel_attr(&shown), join(pass, next), entry) {
                 break;
             }
             end = next;
+        }
+        if end == offset && offset >= DOTS {
+            self.directory_passes.finish(shared);
         }
         recorded.update(|entry| (entry.end, entry.names) = stream.position(offset, end));
         Ok(())
