@@ -11,7 +11,7 @@ use cairn_host::clock::Clock;
 use cairn_metadata::store::{Store, StoreError, View};
 use cairn_metadata::{backlog, chunk_index, records, snapshot_purge, trash_expiry};
 use cairn_proto::fs::{IndexChunks, PurgeSnapshot, PurgeTrash, ReduceBacklogs, mutation, outcome};
-use cairn_proto::limits::TREE_REMOVALS;
+use cairn_proto::limits::LEVEL_0_2;
 use tokio::time::Instant;
 
 use crate::fatal::FatalSignal;
@@ -100,7 +100,7 @@ impl EmptyTrash {
 impl PeriodicTask for EmptyTrash {
     fn step(&mut self, view: &dyn View, after: u64) -> Result<Option<(u64, mutation::Op)>, StoreError> {
         let wanted_bytes = self.datanodes.space_wanted(self.search.lasting_bytes(view)?);
-        if records::meta(view)?.is_none_or(|meta| meta.feature_level < TREE_REMOVALS) {
+        if records::meta(view)?.is_none_or(|meta| meta.feature_level < LEVEL_0_2) {
             let due = trash_expiry::due(view, self.clock.now_ns(), after)?;
             return Ok(due.map(|item| (item, mutation::Op::PurgeTrash(PurgeTrash { item }))));
         }

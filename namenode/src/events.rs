@@ -14,7 +14,7 @@ use cairn_proto::datanode_name;
 use cairn_proto::fs::{
     AdminState, ClusterStatus, DatanodeInfo, Event, EventKind, Liveness, RecordEvents, mutation,
 };
-use cairn_proto::limits::{ADMINISTRATION_EVENTS, EVENTS};
+use cairn_proto::limits::{EVENTS, LEVEL_0_2};
 use cairn_proto::store::EventLog;
 
 use crate::dashboard::status;
@@ -158,7 +158,7 @@ fn due_events(
         let event = Event { bytes: repair.bytes_left, ..chunk_event(kind, chunks) };
         add(Subject::Chunks, is_known && kind != recorded, event);
     }
-    if status.fs.as_ref().is_some_and(|fs| fs.feature_level >= ADMINISTRATION_EVENTS) {
+    if status.fs.as_ref().is_some_and(|fs| fs.feature_level >= LEVEL_0_2) {
         events.extend(changed_members(log, status));
         for node in &status.datanodes {
             let changes = changed_directories(log, node);
@@ -298,7 +298,7 @@ mod tests {
         (node.traffic, node.vacant, node.admin) =
             (Some(Default::default()), true, AdminState::Decommissioning.into());
         assert_eq!(due(&EventLog::default(), &status), [], "an earlier version would not keep their state");
-        status.fs = Some(FsStats { feature_level: ADMINISTRATION_EVENTS, ..Default::default() });
+        status.fs = Some(FsStats { feature_level: LEVEL_0_2, ..Default::default() });
         let log = EventLog { standing: due(&EventLog::default(), &status), ..EventLog::default() };
         assert_eq!(kinds(&log.standing), [NamenodeJoined, DirectoryFailed, DatanodeDrained]);
         assert_eq!(due(&log, &status), []);

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use cairn_host::disk::{self, Disk};
-use cairn_proto::limits::CHECKED_MEMBERS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Error, ErrorCode, checksummed_json};
 use serde::{Deserialize, Serialize};
 
@@ -24,8 +24,8 @@ const VERSION: u32 = 8;
 fn version_for(feature_level: u32) -> u32 {
     match feature_level {
         0 => 5,
-        1..CHECKED_MEMBERS => 6,
-        CHECKED_MEMBERS => 7,
+        1..LEVEL_0_2 => 6,
+        LEVEL_0_2 => 7,
         _ => VERSION,
     }
 }

@@ -85,83 +85,20 @@ pub const MAX_COUNTED_USERS: usize = 4096;
 /// Maximum number of files that one session keeps open by the query `OpenFile`.
 pub const MAX_OPEN_FILES: usize = 1 << 20;
 
+/// As the group of a new inode: that of its directory. POSIX has no group with this number. Not for delegated operations.
+pub const DIRECTORY_GID: u32 = u32::MAX;
+
 /// Level of the commands that a namenode supports beyond those of the first release. A client sends such a
 /// command only if the cluster has that level. Each release has one level, which all its additions share;
 /// `docs/upgrading.md` has the table.
-pub const FEATURE_LEVEL: u32 = 11;
-/// Feature level from which on a restored state keeps tails, every broken hold of a backup is recorded, and no quota keeps a
-/// mirror from undoing a round; see [`FEATURE_LEVEL`].
-pub const PROOFS: u32 = 11;
-/// Feature level of version 0.2.0, from which on namenodes tell each other their levels and reject a member below the
-/// cluster's; see [`FEATURE_LEVEL`].
-pub const CHECKED_MEMBERS: u32 = 10;
-/// Feature level from which on a snapshot keeps the attributes of a file that loses its only name outside of it; see
-/// [`FEATURE_LEVEL`].
-pub const KEPT_LINK_COUNTS: u32 = 10;
-/// Feature level from which on a directory can be a mirror, and the leader tells where snapshots differ; see
-/// [`FEATURE_LEVEL`].
-pub const MIRRORS: u32 = 10;
-/// Feature level from which on a client can promise that a chunk gets no commit records; see [`FEATURE_LEVEL`].
-pub const CHUNKS_WITHOUT_RECORDS: u32 = 10;
-/// Feature level from which on chunks are held for backups, a restore waits for an administrator, and there are
-/// schedules; see [`FEATURE_LEVEL`].
-pub const BACKUPS: u32 = 10;
-/// Feature level from which on a chunk has the strongest policy of the files and snapshots with bytes in it, and not the
-/// coding of the last one; see [`FEATURE_LEVEL`].
-pub const STRONGEST_POLICY: u32 = 10;
-/// Feature level from which on a create can name a coding, or prefer the directory's policy to its own; see
-/// [`FEATURE_LEVEL`].
-pub const CREATE_POLICIES: u32 = 10;
-/// Feature level from which on a lost part of a stripe can be restored on a datanode that was to delete its replica of
-/// it; see [`FEATURE_LEVEL`].
-pub const RECLAIMED_REPLICAS: u32 = 10;
-/// Feature level from which on the leader removes trees, and full disks purge what programs have deleted; see
-/// [`FEATURE_LEVEL`].
-pub const TREE_REMOVALS: u32 = 10;
-/// Feature level from which on directories are delegated with a set-group-id bit, with access control lists, below quotas,
-/// and without their entries; see [`FEATURE_LEVEL`].
-pub const SHARED_DELEGATIONS: u32 = 10;
-/// Feature level from which on the locks of a session can pass to its successor; see [`FEATURE_LEVEL`].
-pub const SUCCESSORS: u32 = 10;
-/// Feature level from which on a session can be confined to a directory; see [`FEATURE_LEVEL`].
-pub const CONFINED_SESSIONS: u32 = 10;
-/// Feature level from which on a new inode can ask for [`DIRECTORY_GID`]; see [`FEATURE_LEVEL`].
-pub const DIRECTORY_GROUPS: u32 = 10;
-/// As the group of a new inode: that of its directory. POSIX has no group with this number. Not for delegated operations.
-pub const DIRECTORY_GID: u32 = u32::MAX;
-/// Feature level from which on the overwrites of a file are counted; see [`FEATURE_LEVEL`].
-pub const COUNTED_OVERWRITES: u32 = 10;
-/// Feature level from which on the outcome of a call outlives its session; see [`FEATURE_LEVEL`].
-pub const KEPT_CALLS: u32 = 10;
-/// Feature level from which on a commit can depend on the size of its file; see [`FEATURE_LEVEL`].
-pub const EXPECTED_SIZES: u32 = 10;
-/// Feature level from which on a file can have a tail; see [`FEATURE_LEVEL`].
-pub const TAILS: u32 = 10;
-/// Feature level from which on chunks are listed by the work that they need, and summed up by datanode; see
-/// [`FEATURE_LEVEL`].
-pub const CHUNK_INDEX: u32 = 10;
-/// Feature level from which on a datanode can be forgotten; see [`FEATURE_LEVEL`].
-pub const FORGOTTEN_DATANODES: u32 = 10;
-/// Feature level from which on datanodes keep copies of small appends in their checksum files; see [`FEATURE_LEVEL`].
-pub const JOURNALS: u32 = 10;
-/// Feature level from which on the wait of repair for a dead datanode is a setting; see [`FEATURE_LEVEL`].
-pub const REPAIR_WAITS: u32 = 10;
-/// Feature level from which on a command leaves work on many extents to the leader; see [`FEATURE_LEVEL`].
-pub const BACKLOGS: u32 = 10;
-/// Feature level from which on fragmented files are rewritten, and a swap merges extents that no snapshot has; see
-/// [`FEATURE_LEVEL`].
-pub const REWRITES: u32 = 10;
-/// Feature level from which on a user can have a limit; see [`FEATURE_LEVEL`].
-pub const USER_LIMITS: u32 = 10;
-/// Feature level from which on kept records are indexed by snapshot; see [`FEATURE_LEVEL`].
-pub const SNAPSHOT_INDEX: u32 = 10;
-/// Feature level from which on new snapshots reuse the slots of removed ones; see [`FEATURE_LEVEL`].
-pub const REUSED_SLOTS: u32 = 10;
-/// The feature level from which on a cluster can keep its certificate authority.
-pub const AUTHORITY: u32 = 10;
-/// Feature level from which on quotas, members, data directories and the end of a decommissioning have events; see
-/// [`FEATURE_LEVEL`].
-pub const ADMINISTRATION_EVENTS: u32 = 10;
+pub const FEATURE_LEVEL: u32 = LEVEL_0_3;
+/// Feature level of version 0.3.0.
+pub const LEVEL_0_3: u32 = 11;
+/// Feature level of version 0.2.0.
+pub const LEVEL_0_2: u32 = 10;
+
+// Before version 0.2.0, additions had levels of their own, and a cluster may be at any of them.
+
 /// Feature level from which on extended attributes can be changed by delegated operations; see
 /// [`FEATURE_LEVEL`].
 pub const XATTR_OPS: u32 = 1;

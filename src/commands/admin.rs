@@ -12,7 +12,7 @@ use cairn_cli::quoting::one_line;
 use cairn_engine::fs::{ClusterStatus, NamenodeInfo};
 use cairn_engine::{Error, ErrorCode, control};
 use cairn_local_cluster::{ClusterSpec, local_config};
-use cairn_proto::limits::{CHECKED_MEMBERS, FEATURE_LEVEL};
+use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
 use cairn_proto::version::UNREPORTED;
 use cairn_transfer::pattern;
 use clap::{Args, Subcommand};
@@ -138,7 +138,7 @@ pub async fn remove_namenode(client: Client, args: Namenode) -> Result<()> {
 
 /// Refuses a removal that leaves no majority if the leader is of version 0.1.0, which would carry it out.
 fn check_old_leader(namenodes: &[NamenodeInfo], removed: u64) -> Result<()> {
-    let is_old = namenodes.iter().any(|node| node.leader && node.feature_level < CHECKED_MEMBERS);
+    let is_old = namenodes.iter().any(|node| node.leader && node.feature_level < LEVEL_0_2);
     let is_voter = namenodes.iter().any(|node| node.id == removed && node.voter);
     let (reachable, silent): (Vec<_>, Vec<_>) = namenodes
         .iter()

@@ -11,7 +11,7 @@ use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_cli::timeouts::millis;
 use cairn_engine::fs;
-use cairn_proto::limits::{BACKUPS, MAX_SCHEDULE_KEEP};
+use cairn_proto::limits::{LEVEL_0_2, MAX_SCHEDULE_KEEP};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -103,7 +103,7 @@ pub async fn backups(client: Client, args: BackupSchedule) -> Result<()> {
 
 /// Refuses a cluster in which a namenode may not know schedules.
 async fn require_level(client: &Client) -> Result<()> {
-    if client.cluster().fs_stats().await?.feature_level < BACKUPS {
+    if client.cluster().fs_stats().await?.feature_level < LEVEL_0_2 {
         bail!(
             "the cluster has no schedules yet: upgrade its namenodes, then run `cairn admin finalize-upgrade`"
         );

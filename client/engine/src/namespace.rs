@@ -1,9 +1,7 @@
 //! The typed operations on the namespace: each one query or one mutation.
 
 use bytes::Bytes;
-use cairn_proto::limits::{
-    FILE_DISCARDS, MAX_LAYOUT_PAGE, MAX_NAME, SETTINGS, SNAPSHOT_RENAMES, USER_LIMITS,
-};
+use cairn_proto::limits::{FILE_DISCARDS, LEVEL_0_2, MAX_LAYOUT_PAGE, MAX_NAME, SETTINGS, SNAPSHOT_RENAMES};
 use cairn_proto::{ErrorCode, Result, fs};
 use fs::answer::Result as Answered;
 use fs::mutation::Op as Mutate;
@@ -278,7 +276,7 @@ impl Cluster {
 
     /// Sets, changes or ends the limit of a user. `NotSupported`: not all namenodes know limits yet.
     pub async fn set_user_limit(&self, cred: &fs::Cred, ask: fs::SetUserLimit) -> Result<()> {
-        self.client().channel.require(USER_LIMITS).await?;
+        self.client().channel.require(LEVEL_0_2).await?;
         self.mutate(cred, Mutate::SetUserLimit(ask)).await.map(drop)
     }
 

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Authority, ChangeAuthority, Holder, Token, outcome};
-use cairn_proto::limits::AUTHORITY;
+use cairn_proto::limits::LEVEL_0_2;
 use prost::Message;
 
 use crate::error::{ApplyResult, NOTHING};
@@ -58,7 +58,7 @@ fn with_prefix<M: Message + Default>(view: &dyn View, prefix: &[u8]) -> Result<V
 
 /// Stores a decision, unless another one came first: two joins must not both get the last use of a token.
 pub(crate) fn change(batch: &mut Batch, request: &ChangeAuthority) -> ApplyResult<outcome::Result> {
-    require_level(&batch.meta, AUTHORITY)?;
+    require_level(&batch.meta, LEVEL_0_2)?;
     let stored = authority(batch)?.unwrap_or_default();
     if stored.version != request.version {
         return Err(ErrorCode::Unavailable.because("the authority has changed meanwhile").into());

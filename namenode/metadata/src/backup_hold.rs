@@ -5,7 +5,7 @@
 //! a chunk that died after the first of them, and was allocated before the newest, is taken to be in one.
 
 use cairn_proto::fs::{Event, EventKind, RecordBackup, outcome};
-use cairn_proto::limits::{BACKUPS, PROOFS};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::store::{BackupHold, Chunk, Meta};
 
 use crate::error::{ApplyResult, NOTHING};
@@ -52,7 +52,7 @@ impl Hold {
 
 /// Records that a backup is being written, or how a scheduled one has ended.
 pub(crate) fn record(batch: &mut Batch, request: &RecordBackup) -> ApplyResult<outcome::Result> {
-    require_level(&batch.meta, BACKUPS)?;
+    require_level(&batch.meta, LEVEL_0_2)?;
     match &request.result {
         Some(result) => schedule::backup_ended(batch, result)?,
         None => extend(batch, request.time_ns, request.next_chunk),
@@ -81,7 +81,7 @@ pub(crate) fn before_purge(batch: &mut Batch, id: u64) -> Result<(), StoreError>
     let Some(old) = batch.meta.backup_hold else { return Ok(()) };
     let hold = Hold::of(&batch.meta);
     let is_needed = |chunk: &Chunk| {
-        (chunk.compacted || batch.meta.feature_level >= PROOFS) && hold.covers(id, chunk, batch.now)
+        (chunk.compacted || batch.meta.feature_level >= LEVEL_0_3) && hold.covers(id, chunk, batch.now)
     };
     let Some(chunk) = records::chunk(batch, id)?.filter(is_needed) else {
         return Ok(());
@@ -97,7 +97,7 @@ pub(crate) fn before_purge(batch: &mut Batch, id: u64) -> Result<(), StoreError>
 
 /// Marks a chunk out of which compaction moves extents.
 pub(crate) fn note_compacted(batch: &mut Batch, id: u64) -> Result<(), StoreError> {
-    if batch.meta.feature_level >= BACKUPS
+    if batch.meta.feature_level >= LEVEL_0_2
         && let Some(chunk) = records::chunk(batch, id)?.filter(|chunk| !chunk.compacted)
     {
         batch.set_chunk(id, &Chunk { compacted: true, ..chunk });

@@ -4,7 +4,7 @@
 //! as dead does not die once more. So leaders can repeat their observations without a trace.
 
 use cairn_proto::fs::{Event, EventKind, EventList, ListEvents, RecordEvents, answer, outcome};
-use cairn_proto::limits::{ADMINISTRATION_EVENTS, EVENTS};
+use cairn_proto::limits::{EVENTS, LEVEL_0_2};
 use cairn_proto::store::{EventLog, SilentDatanode};
 
 use crate::error::{ApplyResult, NOTHING};
@@ -62,7 +62,7 @@ pub(crate) fn record(batch: &mut Batch, event: Event) -> Result<(), StoreError> 
         return Ok(());
     }
     let mut log = log(batch)?;
-    if batch.meta.feature_level >= ADMINISTRATION_EVENTS && event.kind() == EventKind::Administered {
+    if batch.meta.feature_level >= LEVEL_0_2 && event.kind() == EventKind::Administered {
         make_room_for_act(&mut log);
     }
     if add(&mut log, event, batch.now) {
@@ -73,7 +73,7 @@ pub(crate) fn record(batch: &mut Batch, event: Event) -> Result<(), StoreError> 
 
 /// Records an act of an administrator as a sentence.
 pub(crate) fn record_act(batch: &mut Batch, name: String, uid: u32) -> Result<(), StoreError> {
-    if batch.meta.feature_level < ADMINISTRATION_EVENTS {
+    if batch.meta.feature_level < LEVEL_0_2 {
         return Ok(());
     }
     record(batch, Event { kind: EventKind::Administered.into(), name, uid: Some(uid), ..Event::default() })

@@ -6,7 +6,7 @@
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{AcceptRestore, ChunkState, Cred, Event, EventKind, SettleChunk, outcome};
-use cairn_proto::limits::{BACKUPS, MAX_CHUNK_SIZE};
+use cairn_proto::limits::{LEVEL_0_2, MAX_CHUNK_SIZE};
 use cairn_proto::store::{Meta, Restore};
 
 use crate::data::chunk_index;
@@ -110,7 +110,7 @@ pub fn discard_index(txn: &mut dyn Txn) -> Result<bool, StoreError> {
 
 /// Gives a chunk that was open in the restored state the length of a replica. The first length counts.
 pub(crate) fn settle(batch: &mut Batch, request: &SettleChunk) -> ApplyResult<outcome::Result> {
-    require_level(&batch.meta, BACKUPS)?;
+    require_level(&batch.meta, LEVEL_0_2)?;
     let mut chunk = batch.chunk(request.chunk)?;
     if !chunk.unsettled {
         return Ok(NOTHING);
@@ -134,7 +134,7 @@ pub(crate) fn accept(
     cred: &Cred,
     request: &AcceptRestore,
 ) -> ApplyResult<outcome::Result> {
-    require_level(&batch.meta, BACKUPS)?;
+    require_level(&batch.meta, LEVEL_0_2)?;
     if cred.uid != 0 {
         return Err(ErrorCode::NotPermitted.because("only root may accept a restore").into());
     }

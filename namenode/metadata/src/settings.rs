@@ -3,7 +3,7 @@
 use cairn_proto::fs::{
     ChangeSetting, Cred, Event, EventKind, ListSettings, Setting, SettingInfo, SettingList, answer, outcome,
 };
-use cairn_proto::limits::{BACKUPS, REPAIR_WAITS};
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::Meta;
 use cairn_proto::{Error, ErrorCode};
 
@@ -87,8 +87,8 @@ const DEFINITIONS: [Definition; 9] = [
 fn definitions(meta: &Meta) -> impl Iterator<Item = &'static Definition> + use<> {
     let level = meta.feature_level;
     DEFINITIONS.iter().filter(move |definition| match definition.name {
-        BACKUP_HOLD_MS => level >= BACKUPS,
-        REPAIR_WAIT_MS => level >= REPAIR_WAITS,
+        BACKUP_HOLD_MS => level >= LEVEL_0_2,
+        REPAIR_WAIT_MS => level >= LEVEL_0_2,
         _ => true,
     })
 }

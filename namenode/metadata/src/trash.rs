@@ -13,7 +13,7 @@ use cairn_proto::fs::{
     Cred, FileKind, FreeTrash, ListTrash, Mkdir, MoveToTrash, NodeRef, RestoreFromTrash, SetTrash, TrashItem,
     TrashList, TrashPurged, answer, outcome,
 };
-use cairn_proto::limits::{FILE_DISCARDS, TREE_REMOVALS};
+use cairn_proto::limits::{FILE_DISCARDS, LEVEL_0_2};
 use cairn_proto::store::Trash;
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
@@ -260,7 +260,7 @@ pub(crate) fn purge_due(batch: &mut Batch, items: &[u64], for_space: bool) -> Ap
 
 /// Takes a step of the leader, as [`trash_expiry::Search`] has chosen it.
 pub(crate) fn free(batch: &mut Batch, request: &FreeTrash) -> ApplyResult<outcome::Result> {
-    if batch.meta.feature_level < TREE_REMOVALS {
+    if batch.meta.feature_level < LEVEL_0_2 {
         return Err(ErrorCode::NotSupported.because("some namenodes are older: upgrade them first").into());
     }
     if request.leftovers

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Cred, SetUserLimit, UserLimit, outcome};
-use cairn_proto::limits::{MAX_USER_LIMITS, MIN_USER_BYTES_PER_SECOND, USER_LIMITS};
+use cairn_proto::limits::{LEVEL_0_2, MAX_USER_LIMITS, MIN_USER_BYTES_PER_SECOND};
 
 use crate::error::{ApplyResult, NOTHING};
 use crate::store::{StoreError, Table, View};
@@ -29,7 +29,7 @@ pub fn all(view: &dyn View) -> Result<Vec<UserLimit>, StoreError> {
 
 /// Sets, changes or ends the limit of a user.
 pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetUserLimit) -> ApplyResult<outcome::Result> {
-    require_level(&batch.meta, USER_LIMITS)?;
+    require_level(&batch.meta, LEVEL_0_2)?;
     if cred.uid != 0 {
         return Err(ErrorCode::NotPermitted.because("only root may limit users").into());
     }

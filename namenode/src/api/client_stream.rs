@@ -12,7 +12,7 @@ use cairn_metadata::store::Store;
 use cairn_metadata::{Confinement, portion_recalls, records, require_level, user_limits};
 use cairn_proto::control::{Call, CallBatch, MutationCall, OpenFilesReport, ReplyBatch, call, reply};
 use cairn_proto::fs::{self, Command, Cred, Outcome, mutation, outcome};
-use cairn_proto::limits::{CONFINED_SESSIONS, MAX_BATCH_CALLS, MAX_COUNTED_USERS};
+use cairn_proto::limits::{LEVEL_0_2, MAX_BATCH_CALLS, MAX_COUNTED_USERS};
 use cairn_proto::{DelegationConflict, Error, ErrorCode, safe_mode};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -355,7 +355,7 @@ fn check_reach(member: &Member, confinement: Option<&Confinement>, command: &Com
 fn check_level(member: &Member, command: &Command) -> Result<(), Error> {
     match command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) {
         Some(mutation::Op::OpenSession(open)) if !open.subdir.is_empty() => {
-            require_level(&member.view(records::meta)?.unwrap_or_default(), CONFINED_SESSIONS)
+            require_level(&member.view(records::meta)?.unwrap_or_default(), LEVEL_0_2)
         }
         _ => Ok(()),
     }

@@ -17,7 +17,7 @@ use cairn_metadata::records;
 use cairn_metadata::store::{Store, View};
 use cairn_proto::control::MetadataPart;
 use cairn_proto::fs::{RecordBackup, mutation, outcome};
-use cairn_proto::limits::BACKUPS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Error, ErrorCode};
 use tokio::sync::{OwnedMutexGuard, mpsc};
 use tonic::Status;
@@ -66,7 +66,7 @@ async fn prepare(
 /// Returns the command that holds the chunks of a backup of `view`; `None` if a namenode may not know it.
 fn hold_of(view: &dyn View) -> Result<Option<RecordBackup>, Error> {
     let meta = records::meta(view).map_err(|error| ErrorCode::Io.because(error.to_string()))?;
-    let meta = meta.filter(|meta| meta.feature_level >= BACKUPS);
+    let meta = meta.filter(|meta| meta.feature_level >= LEVEL_0_2);
     Ok(meta.map(|meta| RecordBackup { time_ns: meta.time_ns, next_chunk: meta.next_chunk, result: None }))
 }
 

@@ -14,7 +14,7 @@ use cairn_host::disk::{self, Access, Disk, DiskLock, SharedDisk};
 use cairn_metadata::store::{Durability, Store, StoreError};
 use cairn_metadata::{records, restore};
 use cairn_proto::fs::{Command, CommandBatch, ExpireSession, RaiseFeatureLevel, mutation};
-use cairn_proto::limits::BACKUPS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::Meta;
 use cairn_proto::{Error, ErrorCode};
 
@@ -244,7 +244,7 @@ fn rewrite(
     now_ns: i64,
 ) -> Result<(), StoreError> {
     // A namenode of an earlier version would delete the replicas that the new group keeps.
-    apply(store, vec![own(mutation::Op::RaiseFeatureLevel(RaiseFeatureLevel { level: BACKUPS }))])?;
+    apply(store, vec![own(mutation::Op::RaiseFeatureLevel(RaiseFeatureLevel { level: LEVEL_0_2 }))])?;
     let mut is_gone = false;
     while !is_gone {
         store.write(Durability::Durable, &mut |txn| restore::discard_index(txn).map(|all| is_gone = all))?;

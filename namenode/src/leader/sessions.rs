@@ -18,7 +18,7 @@ use cairn_planner::commit_recovery::Connected;
 use cairn_proto::control::{EndSessionRequest, SucceedSessionReply, SucceedSessionRequest};
 use cairn_proto::fs::session_wait::Reason;
 use cairn_proto::fs::{ExpireSession, SessionWait, mutation};
-use cairn_proto::limits::SUCCESSORS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{DelegationConflict, Error, ErrorCode};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -399,7 +399,7 @@ pub async fn succeed(
         let level = records::meta(view)?.unwrap_or_default().feature_level;
         Ok((level, records::session(view, session)?, records::session(view, successor)?))
     })?;
-    if level < SUCCESSORS {
+    if level < LEVEL_0_2 {
         return Err(ErrorCode::NotSupported
             .because("the upgrade is not finalized; run `cairn admin finalize-upgrade`"));
     }

@@ -16,7 +16,7 @@ use cairn_host::net::Network;
 use cairn_metadata::records;
 use cairn_metadata::store::Store;
 use cairn_proto::control::GetLeaderRequest;
-use cairn_proto::limits::{CHECKED_MEMBERS, FEATURE_LEVEL};
+use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
 use cairn_proto::version::VERSION;
 use cairn_proto::{Error, ErrorCode};
 use futures::future::join_all;
@@ -78,7 +78,7 @@ impl RequiredLevel {
     /// that was taken back to an earlier version before it had applied the rise.
     pub fn check_member(&self, reported: u32) -> Result<(), String> {
         let required = self.level.load(Ordering::Acquire);
-        if required < CHECKED_MEMBERS || reported >= required {
+        if required < LEVEL_0_2 || reported >= required {
             return Ok(());
         }
         Err(format!("its version does not support the cluster's feature level {required}; upgrade it"))
@@ -107,7 +107,7 @@ fn first_level(others: &[Option<u32>]) -> Option<u32> {
     match silent {
         0 => Some(level),
         _ if 2 * silent > others.len() => None,
-        _ if level >= CHECKED_MEMBERS => Some(level),
+        _ if level >= LEVEL_0_2 => Some(level),
         _ => Some(0),
     }
 }

@@ -8,7 +8,7 @@ use cairn_proto::control::{ForgetDatanodeRequest, SetDatanodeRequest};
 use cairn_proto::fs::{
     AdminState, DatanodeForgotten, ForgetDatanode, Liveness, SetDatanodeState, mutation, outcome,
 };
-use cairn_proto::limits::FORGOTTEN_DATANODES;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Error, ErrorCode};
 
 use super::leader_state::LeaderState;
@@ -77,7 +77,7 @@ pub(super) async fn forget(
 
 /// Returns the datanodes whose replicas may be gone or bad, if `node` may be forgotten.
 fn doubtful_with(leader: &LeaderState, node: u32) -> Result<Vec<u32>, Error> {
-    cairn_metadata::require_level(&leader.meta, FORGOTTEN_DATANODES)?;
+    cairn_metadata::require_level(&leader.meta, LEVEL_0_2)?;
     let registry = &leader.replicas.registry;
     let Some(state) = registry.nodes.get(&node) else {
         return Err(ErrorCode::NotFound.because(format!("datanode {node}; `cairn status` lists them")));

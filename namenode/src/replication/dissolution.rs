@@ -7,7 +7,7 @@ use cairn_planner::chunk_health::evaluate;
 use cairn_planner::garbage::must_make_room;
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::Liveness;
-use cairn_proto::limits::STRONGEST_POLICY;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{Chunk, Stripe};
 
 use super::keepers::Removal;
@@ -70,7 +70,7 @@ impl Dissolution {
                     && !must_make_room(part, &replicas.registry.nodes, |node| replicas.is_bad(id, node))
             });
         }
-        let is_due = !is_needed || (level >= STRONGEST_POLICY && is_useless(stripe, read, replicas));
+        let is_due = !is_needed || (level >= LEVEL_0_2 && is_useless(stripe, read, replicas));
         if is_due
             && has_keepers(replicas, (first, stripe), read, now_ms)
             && replicas.propose(Proposal { chunk: first, node: 0, change: Change::DissolveStripe }, now_ms)

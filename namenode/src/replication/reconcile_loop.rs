@@ -7,7 +7,7 @@ use cairn_metadata::fragments::Position;
 use cairn_planner::repair_queue::Problem;
 use cairn_planner::scheduler::Work;
 use cairn_planner::space::{GarbageKind, Scarcity};
-use cairn_proto::limits::REWRITES;
+use cairn_proto::limits::LEVEL_0_2;
 
 use super::leader_state::LeaderState;
 use super::orders::OrderKind;
@@ -130,7 +130,7 @@ fn search(leader: &mut LeaderState, now_ms: u64, now_ns: i64) -> Option<(Positio
     let LeaderState { compactor, replicas, meta, .. } = leader;
     // A rewrite takes space until the old chunks are compacted.
     let is_allowed = replicas.settings.compaction
-        && meta.feature_level >= REWRITES
+        && meta.feature_level >= LEVEL_0_2
         && leader.reclaim.scarcity < Scarcity::greatest();
     if !is_allowed {
         compactor.pause_search();

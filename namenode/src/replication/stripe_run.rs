@@ -11,7 +11,7 @@ use cairn_planner::striping::Group;
 use cairn_proto::coding::Coding;
 use cairn_proto::control::{ComputeReplica, order};
 use cairn_proto::fs::{Liveness, StripeInfo, StripePart};
-use cairn_proto::limits::RECLAIMED_REPLICAS;
+use cairn_proto::limits::LEVEL_0_2;
 
 use super::orders::Making;
 use super::replicas::Replicas;
@@ -122,7 +122,7 @@ impl Run {
         // A bad replica is replaced in place.
         let mut excluded: Vec<u32> =
             holders.iter().copied().filter(|node| !replicas.is_bad(chunk, *node)).collect();
-        if level < RECLAIMED_REPLICAS {
+        if level < LEVEL_0_2 {
             excluded.extend(dropping);
         }
         let part = LostPart { length, excluded: &excluded, others: &others, failed };

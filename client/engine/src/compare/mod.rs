@@ -9,7 +9,7 @@ mod tree;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use cairn_proto::limits::{MAX_LIST_PAGE, MIRRORS};
+use cairn_proto::limits::{LEVEL_0_2, MAX_LIST_PAGE};
 use cairn_proto::{ErrorCode, Result};
 use futures::future::{try_join, try_join_all};
 
@@ -157,7 +157,7 @@ impl Comparison {
         self.hints = match (before.state, after.state) {
             (TreeState::Nothing, _) | (_, TreeState::Nothing) => Some(Hints::new()),
             (TreeState::Snapshot(_), TreeState::Snapshot(_))
-                if before.cluster.client().channel.supports_now(MIRRORS).await =>
+                if before.cluster.client().channel.supports_now(LEVEL_0_2).await =>
             {
                 let mut hints = Hints::new();
                 match before.add_hints(after, &[], &mut hints).await {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cairn_proto::acl::is_list;
 use cairn_proto::fs::{RenameMode, answer, mutation, outcome, query};
-use cairn_proto::limits::{SHARED_DELEGATIONS, XATTR_OPS};
+use cairn_proto::limits::{LEVEL_0_2, XATTR_OPS};
 use cairn_proto::pace::Urgency;
 use cairn_proto::{ErrorCode, Result, fs, safe_mode};
 use tokio::time::Instant;
@@ -82,7 +82,7 @@ impl Namespace {
             }
             self.prepare(op, effects, on_return).await?;
             let delegates = matches!(effects.update, LocalUpdate::Made(_)) && cred.uid == 0;
-            let shared = delegates && self.channel.supports_now(SHARED_DELEGATIONS).await;
+            let shared = delegates && self.channel.supports_now(LEVEL_0_2).await;
             let session = self.channel.session_in_time().await?;
             let changing = self.delegations.changing.read().await;
             if self.delegations.lock().trees != trees {

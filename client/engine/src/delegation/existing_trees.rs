@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::acl::{ACCESS, DEFAULT};
 use cairn_proto::fs::{DirectoryEntry, FileKind, answer, mutation, outcome, query};
-use cairn_proto::limits::{DELEGATED_TREES, MAX_LIST_PAGE, SHARED_DELEGATIONS};
+use cairn_proto::limits::{DELEGATED_TREES, LEVEL_0_2, MAX_LIST_PAGE};
 use cairn_proto::path::is_plain_name;
 use cairn_proto::{ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -76,7 +76,7 @@ impl Namespace {
         if !self.channel.supports_now(DELEGATED_TREES).await {
             return self.delegations.lock().history.record_rejection(Instant::now());
         }
-        let shared = self.channel.supports_now(SHARED_DELEGATIONS).await;
+        let shared = self.channel.supports_now(LEVEL_0_2).await;
         let exclusive = timeout(EXCLUSIVE_TIMEOUT, self.delegations.changing.write());
         let Ok(_exclusive) = exclusive.await else { return };
         let began = Instant::now();

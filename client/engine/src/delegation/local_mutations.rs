@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_proto::acl::{DEFAULT, is_list};
 use cairn_proto::fs::{FileKind, NodeRef, RenameMode, mutation, outcome};
-use cairn_proto::limits::{DELEGATED_TREES, SHARED_DELEGATIONS, XATTR_OPS};
+use cairn_proto::limits::{DELEGATED_TREES, LEVEL_0_2, XATTR_OPS};
 use cairn_proto::{Result, fs};
 
 use super::effects::{number, place};
@@ -19,7 +19,7 @@ impl Namespace {
     pub(super) fn apply_locally(&self, op: &mutation::Op) -> LocalResult {
         use mutation::Op;
         let delegations = &self.delegations;
-        let (now, shared) = (self.clock.now_ns(), self.channel.supports(SHARED_DELEGATIONS));
+        let (now, shared) = (self.clock.now_ns(), self.channel.supports(LEVEL_0_2));
         match op {
             Op::Create(ask) => {
                 let (directory, name) = place(&ask.at).ok_or(NotLocal)?;
@@ -123,7 +123,7 @@ impl Namespace {
         // Earlier namenodes delegate no directory whose entries inherit its group.
         let special = kind == FileKind::Directory
             && ask.mode.is_some_and(|mode| mode & SETGID != 0)
-            && !self.channel.supports(SHARED_DELEGATIONS);
+            && !self.channel.supports(LEVEL_0_2);
         let truncates =
             ask.size == Some(0) && kind == FileKind::File && self.channel.supports(DELEGATED_TREES);
         if (ask.size.is_some() && !truncates) || special {

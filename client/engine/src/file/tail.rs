@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::limits::TAILS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Result, fs};
 use tokio::time::Instant;
 
@@ -127,7 +127,7 @@ impl Inode {
             let mut state = self.state();
             let is_only_writer =
                 state.lock_owner != 0 && state.is_sequential && state.expected_size.is_some();
-            if !is_only_writer || state.entry.is_local() || !self.client.channel.supports(TAILS) {
+            if !is_only_writer || state.entry.is_local() || !self.client.channel.supports(LEVEL_0_2) {
                 return Ok(None);
             }
             state.tail.flushes = state.tail.flushes.saturating_add(1);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use cairn_proto::fs::{self, RemovalMode};
-use cairn_proto::limits::TREE_REMOVALS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Error, ErrorCode, Result};
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
@@ -131,7 +131,7 @@ impl FileSystem {
     }
 
     async fn leader_removes(&self) -> bool {
-        self.cluster.client().channel.supports_now(TREE_REMOVALS).await
+        self.cluster.client().channel.supports_now(LEVEL_0_2).await
     }
 
     async fn step(&self, ask: fs::RemoveTree) -> Result<fs::TreeRemoved> {

@@ -21,7 +21,7 @@ use std::fmt;
 use std::time::Duration;
 
 use cairn_proto::fs::change_mirror::Step;
-use cairn_proto::limits::MIRRORS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Error, ErrorCode, ROOT_INODE, Result, fs, path, snapshot};
 
 use self::content::{Meter, Transport};
@@ -181,7 +181,7 @@ async fn identify(source: &End) -> Result<fs::MirrorSource> {
 /// Refuses a target that overlaps with the source, and creates one that is missing.
 async fn prepare(source: &fs::MirrorSource, target: &End) -> Result<()> {
     let (cluster, cred) = (&target.cluster, target.user.cred());
-    cluster.client().channel.require(MIRRORS).await?;
+    cluster.client().channel.require(LEVEL_0_2).await?;
     let found = tolerate(cluster.stat(&cred, target.node(), true).await, &[ErrorCode::NotFound])?;
     if found.is_some_and(|attr| snapshot::is_inside(attr.inode)) {
         return Err(ErrorCode::Invalid.because("it is in a snapshot or in another mirror"));

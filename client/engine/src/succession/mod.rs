@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::control::SucceedSessionRequest;
-use cairn_proto::limits::SUCCESSORS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 
 use crate::Cluster;
@@ -70,7 +70,7 @@ impl Cluster {
 
     /// Fails unless the cluster can pass this client's locks to a successor.
     pub async fn check_succession(&self) -> Result<()> {
-        self.client().channel.require(SUCCESSORS).await
+        self.client().channel.require(LEVEL_0_2).await
     }
 
     /// Returns the number of changes in delegated directories so far, and how many of them are applied or lost.
@@ -131,7 +131,7 @@ impl Succession {
     /// so are all below feature level 10.
     pub async fn take_over(&self, successor: u64, predecessors: &[u64]) -> Result<Vec<u64>> {
         let (channel, mut inherited) = (&self.cluster.client().channel, Vec::new());
-        if channel.stats().await?.feature_level < SUCCESSORS {
+        if channel.stats().await?.feature_level < LEVEL_0_2 {
             return Ok(inherited);
         }
         for &session in predecessors {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, FileKind, Mkdir};
-use cairn_proto::limits::{DIRECTORY_GID, DIRECTORY_GROUPS};
+use cairn_proto::limits::{DIRECTORY_GID, LEVEL_0_2};
 use cairn_proto::snapshot::{self, SNAPSHOT_DIR_NAME};
 
 use super::Hdfs;
@@ -80,7 +80,7 @@ impl Hdfs<'_> {
     /// Returns the group to ask for with a new inode: in HDFS, that of its directory. Below that feature level, only the
     /// set-group-id bit has this effect.
     pub(super) async fn group_of_new(self) -> u32 {
-        if self.cluster.has_feature_level(DIRECTORY_GROUPS).await { DIRECTORY_GID } else { self.cred.gid }
+        if self.cluster.has_feature_level(LEVEL_0_2).await { DIRECTORY_GID } else { self.cred.gid }
     }
 
     /// Creates a directory, and those above it that are missing if `parents`. An existing directory is no error.

@@ -5,7 +5,7 @@
 //! the usage is exact at that point.
 
 use cairn_proto::fs::{ChangePortion, Cred, Portion, outcome};
-use cairn_proto::limits::SHARED_DELEGATIONS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{DirUsage, HeldPortion, PortionPlaces, Portions};
 use cairn_proto::{DelegationConflict, ErrorCode};
 
@@ -48,7 +48,7 @@ pub(crate) fn change(
     session: u64,
     request: &ChangePortion,
 ) -> ApplyResult<outcome::Result> {
-    if batch.meta.feature_level < SHARED_DELEGATIONS || cred.uid != 0 {
+    if batch.meta.feature_level < LEVEL_0_2 || cred.uid != 0 {
         // Other users could hold up the writers of directories in which they may change nothing.
         return Err(ErrorCode::NotPermitted
             .because("only root has portions, from feature level 10 on")

@@ -11,7 +11,7 @@ use std::collections::btree_map::Entry;
 
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::FileKind;
-use cairn_proto::limits::SHARED_DELEGATIONS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::DirUsage;
 
 use crate::accounting::{accounting_dir, dir_usage, limits, portion};
@@ -133,8 +133,8 @@ fn apply(batch: &mut Batch, has_limits: bool) -> ApplyResult<()> {
 fn note_acknowledged(batch: &mut Batch, id: u64, quota: u64, change: UsageDelta) -> ApplyResult<()> {
     let session = batch.caller_session.unwrap_or(0);
     let grows = change.names > 0 || change.bytes > 0;
-    let is_covered = batch.meta.feature_level >= SHARED_DELEGATIONS
-        && (!grows || portion::covers(batch, id, session, quota)?);
+    let is_covered =
+        batch.meta.feature_level >= LEVEL_0_2 && (!grows || portion::covers(batch, id, session, quota)?);
     if let Some(client_assigned) = &mut batch.client_assigned {
         client_assigned.limited |= !is_covered;
     }

@@ -10,7 +10,7 @@ use cairn_proto::fs::{
     FileCommit, FileKind, Link, Mkdir, Mknod, NodeRef, RemoveXattr, ReturnDelegations, Rmdir, SetAttr,
     SetXattr, Symlink, Unlink, file_commit, outcome,
 };
-use cairn_proto::limits::{COMMIT_RECORDS, MAX_DELEGATED_OPS, SHARED_DELEGATIONS};
+use cairn_proto::limits::{COMMIT_RECORDS, LEVEL_0_2, MAX_DELEGATED_OPS};
 use prost::Message;
 
 use crate::accounting::portion;
@@ -126,7 +126,7 @@ fn perform(
         Op::SetAttr(SetAttr { size: None | Some(0), .. }) | Op::Open(_) | Op::Close(_) => {}
         // Earlier namenodes delegate no directory whose entries inherit an access control list.
         Op::SetXattr(SetXattr { name, .. }) | Op::RemoveXattr(RemoveXattr { name, .. })
-            if &name[..] != DEFAULT || batch.meta.feature_level >= SHARED_DELEGATIONS => {}
+            if &name[..] != DEFAULT || batch.meta.feature_level >= LEVEL_0_2 => {}
         Op::Commit(request) if request.files.iter().all(is_plain) => {}
         Op::ReturnDelegations(request) => return return_delegations(batch, session, request),
         Op::ChangePortion(request) => return portion::change(batch, cred, session, request),

@@ -7,7 +7,7 @@ mod transaction;
 
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Command, CommandBatch, Cred, FileKind, InitializeCluster, Outcome, outcome};
-use cairn_proto::limits::{CHUNK_SIZE, DEFAULT_REPLICATION, MAX_CHUNK_SIZE, MAX_REPLICATION, TAILS};
+use cairn_proto::limits::{CHUNK_SIZE, DEFAULT_REPLICATION, LEVEL_0_2, MAX_CHUNK_SIZE, MAX_REPLICATION};
 use cairn_proto::store::Inode;
 use cairn_proto::{ErrorCode, ROOT_INODE};
 
@@ -115,7 +115,7 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
             backup_hold::before_purge(batch, request.chunk)?;
             chunk::purge(batch, request)
         }
-        Op::Seal(request) if session == 0 && batch.meta.feature_level >= TAILS => {
+        Op::Seal(request) if session == 0 && batch.meta.feature_level >= LEVEL_0_2 => {
             chunk::seal_tail(batch, request)
         }
         Op::SetChunkDigest(request) if session == 0 => chunk::set_digest(batch, request),

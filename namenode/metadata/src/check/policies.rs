@@ -15,7 +15,7 @@ use crate::store::{StoreError, Table, View};
 use crate::{key, records};
 
 /// Describes each chunk whose policy is weaker than that of a file or a snapshot with bytes in it. There is none in a
-/// cluster that has always had the feature level `STRONGEST_POLICY`. Files whose chunks are being relabeled are left out.
+/// cluster that has always had the feature level `LEVEL_0_2`. Files whose chunks are being relabeled are left out.
 pub fn policies(view: &dyn View) -> Result<Vec<String>, StoreError> {
     let mut problems = Vec::new();
     for (id, inode) in super::by_id::<Inode>(view, Table::Inode)? {

@@ -4,7 +4,7 @@ use cairn_proto::fs::{
     AddReplica, AllocateChunk, ChunkAllocated, ChunkInfo, ChunkState, MarkReplicaForDeletion, PurgeChunk,
     ReplicaDeleted, ReplicaInfo, SealChunk, SetChunkDigest, outcome,
 };
-use cairn_proto::limits::{CHUNKS_WITHOUT_RECORDS, MAX_CHUNK_SIZE, MAX_REPLICATION, RECLAIMED_REPLICAS};
+use cairn_proto::limits::{LEVEL_0_2, MAX_CHUNK_SIZE, MAX_REPLICATION};
 use cairn_proto::store::Chunk;
 use cairn_proto::{ErrorCode, fs};
 
@@ -88,7 +88,7 @@ pub(crate) fn allocate(
         session,
         replication: wanted,
         replicas: targets,
-        without_records: request.without_records && batch.meta.feature_level >= CHUNKS_WITHOUT_RECORDS,
+        without_records: request.without_records && batch.meta.feature_level >= LEVEL_0_2,
         dead_since_ns: batch.now,
         ..Chunk::default()
     };
@@ -206,7 +206,7 @@ pub(crate) fn add_replica(batch: &mut Batch, request: &AddReplica) -> ApplyResul
     // A lost part may have no other place than a datanode that was to delete it, which waits for a good replica. Only a
     // replica that was computed comes with a digest.
     let is_restored = chunk.stripe.is_some() && !request.blake3.is_empty();
-    if is_restored && batch.meta.feature_level >= RECLAIMED_REPLICAS {
+    if is_restored && batch.meta.feature_level >= LEVEL_0_2 {
         chunk.pending_deletion.retain(|node| *node != request.node);
     }
     if records::datanode(batch, request.node)?.is_none() || chunk.pending_deletion.contains(&request.node) {

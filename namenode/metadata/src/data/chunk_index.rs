@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{ChunkState, outcome};
 use cairn_proto::inventory;
-use cairn_proto::limits::CHUNK_INDEX;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{Chunk, ChunkIndex, Meta};
 
 use crate::data::stripe::{is_parity, needs_stripe, parts, wanted_replicas};
@@ -72,7 +72,7 @@ pub fn complete(meta: &Meta) -> Option<&ChunkIndex> {
 
 /// Whether the cluster can have the index, and chunks are missing in it.
 pub fn is_due(meta: &Meta) -> bool {
-    meta.feature_level >= CHUNK_INDEX && complete(meta).is_none()
+    meta.feature_level >= LEVEL_0_2 && complete(meta).is_none()
 }
 
 /// Returns the bytes of the sealed replicas that the records place on a datanode.

@@ -5,7 +5,7 @@ use cairn_proto::fs::{
     Attr, CommitExtents, CommitMode, CommitOutcome, Cred, Extent, FileCommit, FileOutcome, file_commit,
     file_outcome, outcome,
 };
-use cairn_proto::limits::{EXPECTED_SIZES, MAX_COMMIT_EXTENTS, MAX_FILE_SIZE, WRITER_LOCKS};
+use cairn_proto::limits::{LEVEL_0_2, MAX_COMMIT_EXTENTS, MAX_FILE_SIZE, WRITER_LOCKS};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::store::Inode;
 
@@ -64,7 +64,7 @@ fn commit_file(
     } else {
         tail::check(batch, &inode).map(|()| 0..0)?
     };
-    if batch.meta.feature_level >= EXPECTED_SIZES
+    if batch.meta.feature_level >= LEVEL_0_2
         && known.is_empty()
         && request.expected_size.is_some_and(|size| size != inode.size)
     {

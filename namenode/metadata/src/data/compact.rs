@@ -11,7 +11,7 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::{
     BeginCompaction, ChunkAllocated, ChunkPiece, ChunkState, Extent, ExtentsSwapped, SwapExtents, outcome,
 };
-use cairn_proto::limits::{MAX_REPLICATION, REWRITES};
+use cairn_proto::limits::{LEVEL_0_2, MAX_REPLICATION};
 use cairn_proto::store::{Chunk, Inode};
 
 use crate::accounting::usage;
@@ -148,7 +148,7 @@ fn references(view: &dyn View, piece: &ChunkPiece, limit: usize) -> Result<Vec<R
 /// Whether a snapshot may read extents of this file, which therefore keep their keys.
 fn may_be_in_snapshot(batch: &mut Batch, id: u64, inode: &Inode) -> Result<bool, StoreError> {
     Ok(batch.meta.snapshots > 0
-        && (batch.meta.feature_level < REWRITES || coverage::of_inode(batch, id, inode, 0)? != 0))
+        && (batch.meta.feature_level < LEVEL_0_2 || coverage::of_inode(batch, id, inode, 0)? != 0))
 }
 
 /// Moves the part of an extent that lies in the piece. Returns its length.

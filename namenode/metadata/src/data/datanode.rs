@@ -6,7 +6,7 @@ use cairn_proto::fs::{
     AdminState, ChunkState, DatanodeForgotten, DatanodeRegistered, Event, EventKind, ForgetDatanode,
     RegisterDatanode, SetDatanodeState, outcome,
 };
-use cairn_proto::limits::FORGOTTEN_DATANODES;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{Chunk, Datanode, EventLog};
 use cairn_proto::{ErrorCode, datanode_name, fs};
 
@@ -87,7 +87,7 @@ pub(crate) fn set_state(batch: &mut Batch, request: &SetDatanodeState) -> ApplyR
 /// Takes a datanode out of the records of some chunks, and removes its own after the last. If it ever returns, it is a new
 /// datanode whose replicas are adopted where they are needed.
 pub(crate) fn forget(batch: &mut Batch, request: &ForgetDatanode) -> ApplyResult<outcome::Result> {
-    require_level(&batch.meta, FORGOTTEN_DATANODES)?;
+    require_level(&batch.meta, LEVEL_0_2)?;
     let node = request.node;
     let Some(record) = records::datanode(batch, node)? else {
         return Err(ErrorCode::NotFound.because(format!("datanode {node}")).into());

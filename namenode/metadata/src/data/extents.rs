@@ -10,7 +10,7 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::Extent;
-use cairn_proto::limits::{BACKLOGS, MAX_FILE_SIZE};
+use cairn_proto::limits::{LEVEL_0_2, MAX_FILE_SIZE};
 use cairn_proto::store::{ExtentTail, Inode};
 use prost::Message;
 
@@ -166,7 +166,7 @@ pub(crate) fn overwrite(
     start: u64,
     end: u64,
 ) -> ApplyResult<()> {
-    if start < end.min(inode.size) && batch.meta.feature_level >= cairn_proto::limits::COUNTED_OVERWRITES {
+    if start < end.min(inode.size) && batch.meta.feature_level >= cairn_proto::limits::LEVEL_0_2 {
         inode.overwrites += 1;
     }
     punch(batch, id, inode, start, end)
@@ -175,7 +175,7 @@ pub(crate) fn overwrite(
 /// Removes `[start, end)` from the file: extents inside are removed, those across an edge are trimmed.
 pub(crate) fn punch(batch: &mut Batch, id: u64, inode: &mut Inode, start: u64, end: u64) -> ApplyResult<()> {
     let may_leave = inode.spilled
-        && batch.meta.feature_level >= BACKLOGS
+        && batch.meta.feature_level >= LEVEL_0_2
         && (end == u64::MAX || spans::of(inode).len() < MAX_SPANS);
     let most = if may_leave { batch.extents_allowed() } else { usize::MAX };
     let found = touching(batch, id, inode, (start, end), most.saturating_add(1))?;

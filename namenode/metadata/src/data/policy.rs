@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{ChunkState, Extent};
-use cairn_proto::limits::{SHARED_CHUNKS, STRONGEST_POLICY};
+use cairn_proto::limits::{LEVEL_0_2, SHARED_CHUNKS};
 use cairn_proto::store::{Chunk, ChunkShare, Inode, Relabeling};
 
 use crate::data::{backlog, extents};
@@ -21,7 +21,7 @@ use crate::txn::batch::Batch;
 
 /// Maximum number of extents that are read to find out who uses a chunk: enough for files of 2 KiB.
 pub(crate) const MAX_REFERENCES: usize = if cfg!(test) { 512 } else { 32_768 };
-/// The same below [`STRONGEST_POLICY`].
+/// The same below [`LEVEL_0_2`].
 const RELEASED_MAX_REFERENCES: usize = 4096;
 /// Number of extents that are read for a quick answer.
 const SAMPLE: usize = 128;
@@ -78,7 +78,7 @@ pub(crate) fn raise(batch: &mut Batch, id: u64, wanted: Policy) -> ApplyResult<(
     let chunk = batch.chunk(id)?;
     let mut policy = Policy::of_chunk(&chunk).join(wanted);
     let is_first = chunk.live_bytes == 0 && chunk.kept_bytes == 0;
-    if is_first || batch.meta.feature_level < STRONGEST_POLICY {
+    if is_first || batch.meta.feature_level < LEVEL_0_2 {
         policy.coding = wanted.coding;
     }
     store(batch, id, chunk, policy);
@@ -88,7 +88,7 @@ pub(crate) fn raise(batch: &mut Batch, id: u64, wanted: Policy) -> ApplyResult<(
 /// As [`raise`], for bytes of `file` that move from one chunk into another.
 pub(crate) fn carry_over(batch: &mut Batch, (from, into): (u64, u64), file: &Inode) -> ApplyResult<()> {
     let mut wanted = Policy::of_file(file);
-    if batch.meta.snapshots > 0 && batch.meta.feature_level >= STRONGEST_POLICY {
+    if batch.meta.snapshots > 0 && batch.meta.feature_level >= LEVEL_0_2 {
         // A snapshot may share the extent, with a policy that the file had before.
         wanted = Policy::pending(file).unwrap_or(wanted).join(Policy::of_chunk(&batch.chunk(from)?));
     }
@@ -111,7 +111,7 @@ fn relabeling(file: &mut Inode) -> Option<&mut Relabeling> {
 
 /// Stores a file with another policy, and adapts its chunks, or the first ones of many.
 pub(crate) fn change(batch: &mut Batch, file: &mut InodeRef, wanted: Policy) -> ApplyResult<()> {
-    let is_released_rule = batch.meta.feature_level < STRONGEST_POLICY;
+    let is_released_rule = batch.meta.feature_level < LEVEL_0_2;
     if is_released_rule {
         change_as_released(batch, file, wanted)?;
     }

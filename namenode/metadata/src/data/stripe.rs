@@ -11,7 +11,7 @@ use cairn_proto::fs::{
     BeginStripe, ChunkAllocated, ChunkState, DissolveStripe, FormStripe, PlacedPart, ReplicaInfo, StripeInfo,
     StripePart, outcome,
 };
-use cairn_proto::limits::STRONGEST_POLICY;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{Chunk, Datanode, Stripe};
 use cairn_proto::{Error, ErrorCode};
 
@@ -123,7 +123,7 @@ pub(crate) fn form(batch: &mut Batch, request: &FormStripe) -> ApplyResult<outco
 pub(crate) fn dissolve(batch: &mut Batch, request: &DissolveStripe) -> ApplyResult<outcome::Result> {
     let Some(stripe) = batch.chunk(request.chunk)?.stripe else { return Ok(NOTHING) };
     // A stripe that has lost too many parts is of no use to files that want it, either.
-    let objects = if batch.meta.feature_level >= STRONGEST_POLICY { lacks_replicas } else { needs_stripe };
+    let objects = if batch.meta.feature_level >= LEVEL_0_2 { lacks_replicas } else { needs_stripe };
     for &id in &stripe.chunks {
         if objects(&batch.chunk(id)?) {
             return Err(invalid(format!("chunk {id} needs its stripe")).into());

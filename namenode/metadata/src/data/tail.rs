@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{ChunkState, CommitMode, Cred, Extent, FileCommit, NodeRef};
-use cairn_proto::limits::{PROOFS, TAILS};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::store::{Chunk, Inode, Tail};
 use cairn_proto::{DelegationConflict, ROOT_INODE};
 
@@ -69,7 +69,7 @@ pub(crate) fn begin(
     before: Option<Tail>,
 ) -> ApplyResult<()> {
     let is_asked =
-        request.begins_tail && request.mode() == CommitMode::Set && batch.meta.feature_level >= TAILS;
+        request.begins_tail && request.mode() == CommitMode::Set && batch.meta.feature_level >= LEVEL_0_2;
     let Some(last) = request.extents.last().filter(|_| is_asked) else { return Ok(()) };
     let mut chunk = batch.chunk(last.chunk)?;
     // A chunk with commit records may be sealed only after these are applied.
@@ -79,7 +79,7 @@ pub(crate) fn begin(
     // No quota holds for a tail. One that goes on cannot be refused: its writer relies on it while this commit is on its way.
     let goes_on = before.is_some_and(|tail| tail.chunk == last.chunk);
     if is_free && is_at_the_ends && (goes_on || limits::above_inode(batch, id)?.is_empty()) {
-        let ends_chunk = request.tail_ends_chunk && batch.meta.feature_level >= PROOFS;
+        let ends_chunk = request.tail_ends_chunk && batch.meta.feature_level >= LEVEL_0_3;
         inode.tail = Some(Tail {
             chunk: last.chunk,
             chunk_offset: chunk.length,

@@ -3,8 +3,7 @@
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{Attr, CreateFile, Created, Cred, FileKind, Mkdir, Mknod, NodeRef, Symlink, outcome};
 use cairn_proto::limits::{
-    BLOCK_SIZES, CREATE_POLICIES, DIRECTORY_GID, DIRECTORY_GROUPS, MAX_PATH, MAX_REPLICATION,
-    REPLACING_CREATES, WRITER_LOCKS,
+    BLOCK_SIZES, DIRECTORY_GID, LEVEL_0_2, MAX_PATH, MAX_REPLICATION, REPLACING_CREATES, WRITER_LOCKS,
 };
 use cairn_proto::store::Inode;
 use cairn_proto::{ErrorCode, path};
@@ -152,7 +151,7 @@ pub(crate) fn mkdir(
 
 /// Returns the policy of a new file: the request's, else the directory's, else the cluster's default.
 fn policy(batch: &Batch, directory: &Inode, request: &CreateFile) -> ApplyResult<Policy> {
-    let is_known = batch.meta.feature_level >= CREATE_POLICIES;
+    let is_known = batch.meta.feature_level >= LEVEL_0_2;
     let coding = if is_known { request.coding } else { 0 };
     if coding != 0 && Coding::from_number(coding).is_none() {
         return Err(ErrorCode::Invalid.because(format!("{coding} is no erasure coding")).into());
@@ -255,7 +254,7 @@ pub(crate) fn make(
         return Err(ErrorCode::NotPermitted.because("files are made in one's own name").into());
     }
     let kind = seed.kind();
-    let inherits_group = creator.gid == DIRECTORY_GID && batch.meta.feature_level >= DIRECTORY_GROUPS;
+    let inherits_group = creator.gid == DIRECTORY_GID && batch.meta.feature_level >= LEVEL_0_2;
     let gid = if inherits_group { parent.inode.gid } else { creator.gid };
     // A program must not run with a group that its owner lacks.
     let is_foreign = inherits_group && kind != FileKind::Directory && !permission::in_group(cred, gid);

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, FileKind, RemovalMode, RemoveTree, TreeRemoved, Unlink, outcome};
-use cairn_proto::limits::TREE_REMOVALS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::Trash;
 use cairn_proto::{Error, ErrorCode, path};
 
@@ -24,7 +24,7 @@ pub(crate) fn remove_tree(
     cred: &Cred,
     request: &RemoveTree,
 ) -> ApplyResult<outcome::Result> {
-    if batch.meta.feature_level < TREE_REMOVALS {
+    if batch.meta.feature_level < LEVEL_0_2 {
         return Err(ErrorCode::NotSupported.because("some namenodes are older: upgrade them first").into());
     }
     let mode =

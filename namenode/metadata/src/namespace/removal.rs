@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, FileKind, KeptEntry, TreeRemoved};
-use cairn_proto::limits::TREE_REMOVALS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::Dentry;
 use cairn_proto::{ErrorCode, path};
 
@@ -145,7 +145,7 @@ impl<'a> Step<'a> {
 
     fn enter(&mut self, batch: &Batch, id: u64) -> ApplyResult<()> {
         let inode = batch.inode(id)?;
-        if batch.meta.feature_level >= TREE_REMOVALS {
+        if batch.meta.feature_level >= LEVEL_0_2 {
             delegation::check(batch, id, &inode)?;
         }
         if let Some(cred) = self.cred() {

@@ -11,7 +11,7 @@ use cairn_proto::fs::{
     CreateSnapshot, Cred, Event, EventKind, FileKind, NodeRef, RemoveSnapshot, RunSchedule, ScheduleInfo,
     ScheduleList, ScheduledBackup, SetSchedule, answer, outcome,
 };
-use cairn_proto::limits::{BACKUPS, MAX_SCHEDULE_KEEP, MAX_SCHEDULES};
+use cairn_proto::limits::{LEVEL_0_2, MAX_SCHEDULE_KEEP, MAX_SCHEDULES};
 use cairn_proto::store::{Schedule, ScheduledSnapshot};
 use cairn_proto::{ErrorCode, path};
 
@@ -66,7 +66,7 @@ fn save(batch: &mut Batch, schedule: &Schedule) {
 
 /// Begins, changes or ends a schedule.
 pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetSchedule) -> ApplyResult<outcome::Result> {
-    require_level(&batch.meta, BACKUPS)?;
+    require_level(&batch.meta, LEVEL_0_2)?;
     let (directory, name) = subject(batch, cred, &request.at)?;
     let &SetSchedule { every_ms, keep, .. } = request;
     let is_meant = |old: &Schedule| old.every_ms == every_ms || every_ms == 0 || directory == METADATA;
@@ -137,7 +137,7 @@ fn check(batch: &Batch, request: &SetSchedule) -> ApplyResult<()> {
 
 /// Does a run of a schedule, unless it is done.
 pub(crate) fn run(batch: &mut Batch, request: &RunSchedule) -> ApplyResult<outcome::Result> {
-    require_level(&batch.meta, BACKUPS)?;
+    require_level(&batch.meta, LEVEL_0_2)?;
     let &RunSchedule { directory, every_ms, due_ns } = request;
     let is_meant = |schedule: &Schedule| schedule.every_ms == every_ms && timing::is_open(schedule, due_ns);
     let Some(mut schedule) = of(batch, directory)?.into_iter().find(is_meant) else { return Ok(NOTHING) };

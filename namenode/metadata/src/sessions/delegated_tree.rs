@@ -9,7 +9,7 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, DelegateTree, DelegatedTree, FileKind, outcome};
-use cairn_proto::limits::{DELEGATED_TREES, MAX_DELEGATED_TREE, SHARED_DELEGATIONS};
+use cairn_proto::limits::{DELEGATED_TREES, LEVEL_0_2, MAX_DELEGATED_TREE};
 use cairn_proto::store::{Dentry, Inode};
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 
@@ -36,7 +36,7 @@ pub(crate) fn delegate(
     if batch.meta.feature_level < DELEGATED_TREES {
         return Err(refused("a namenode does not support it").into());
     }
-    let shared = request.shared && batch.meta.feature_level >= SHARED_DELEGATIONS;
+    let shared = request.shared && batch.meta.feature_level >= LEVEL_0_2;
     let top = common_ancestor(batch, &request.inodes)?;
     // A file inside may be counted in a directory outside, where it has another name.
     confinement::require(batch, top)?;

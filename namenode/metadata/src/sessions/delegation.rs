@@ -18,7 +18,7 @@
 //! any more, and session numbers are never reused.
 
 use cairn_proto::fs::{DelegatedTree, FileCommit, InodesReserved, Outcome, ReserveInodes, outcome};
-use cairn_proto::limits::{MAX_RESERVED_INODES, SHARED_DELEGATIONS};
+use cairn_proto::limits::{LEVEL_0_2, MAX_RESERVED_INODES};
 use cairn_proto::store::{Inode, InodeRange, Session};
 use cairn_proto::{DelegationConflict, ErrorCode};
 
@@ -77,7 +77,7 @@ pub(crate) fn must_wait(outcome: &Outcome) -> bool {
 /// Delegates a new directory to the session that created it. If a set-group-id bit, an access control list or a quota
 /// affects what is created in it, its client has to know their rules: `shared`.
 pub(crate) fn grant(batch: &mut Batch, session: u64, id: u64, shared: bool) -> ApplyResult<outcome::Result> {
-    let shared = shared && batch.meta.feature_level >= SHARED_DELEGATIONS;
+    let shared = shared && batch.meta.feature_level >= LEVEL_0_2;
     let mut inode = batch.inode(id)?;
     let quota = match &batch.client_assigned {
         Some(client_assigned) => client_assigned.quota,
@@ -110,7 +110,7 @@ pub(crate) fn describe(batch: &Batch, id: u64) -> ApplyResult<DelegatedTree> {
 /// Has a delegated directory recalled before it moves below another quota, of which its client takes no portion.
 pub(crate) fn check_move(batch: &Batch, moved: &InodeRef, into: u64) -> ApplyResult<()> {
     let (session, own) = (moved.inode.delegated_to, moved.inode.delegated_quota);
-    if session == 0 || batch.client_assigned.is_some() || batch.meta.feature_level < SHARED_DELEGATIONS {
+    if session == 0 || batch.client_assigned.is_some() || batch.meta.feature_level < LEVEL_0_2 {
         return Ok(());
     }
     let quota = limits::nearest(batch, into)?;
@@ -158,7 +158,7 @@ pub(crate) fn enforce_quotas(
         return Ok(());
     }
     let own = records::inode(batch, file.parent)?.filter(|parent| parent.delegated_to == session);
-    let is_asked = request.checks_quota && batch.meta.feature_level >= SHARED_DELEGATIONS;
+    let is_asked = request.checks_quota && batch.meta.feature_level >= LEVEL_0_2;
     if let Some(client_assigned) = &mut batch.client_assigned {
         client_assigned.held = own.is_none() || is_asked;
     }

@@ -7,7 +7,7 @@
 use std::ops::{ControlFlow, Range};
 
 use cairn_proto::fs::{Command, Outcome, outcome};
-use cairn_proto::limits::{CALL_KEEP_SECONDS, KEPT_CALLS, MAX_KEPT_CALL_BYTES, REPEATED_CALLS};
+use cairn_proto::limits::{CALL_KEEP_SECONDS, LEVEL_0_2, MAX_KEPT_CALL_BYTES, REPEATED_CALLS};
 use cairn_proto::store::OutcomeCall;
 use prost::Message;
 
@@ -40,7 +40,7 @@ pub(crate) fn record(batch: &mut Batch, command: &Command, outcome: &Outcome) ->
     let mut bytes = outcome.encode_to_vec();
     let has_failed = matches!(outcome.result, Some(outcome::Result::Error(_)) | None);
     let (call, level) = (if has_failed { 0 } else { command.call }, batch.meta.feature_level);
-    if call != 0 && level >= KEPT_CALLS {
+    if call != 0 && level >= LEVEL_0_2 {
         keep(batch, call, bytes.clone(), MAX_KEPT_CALL_BYTES)?;
     } else if call != 0 && level >= REPEATED_CALLS {
         // Messages are joined by writing one after the other.

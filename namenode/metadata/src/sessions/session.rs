@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use cairn_proto::fs::{
     Command, ListSessions, OpenSession, Outcome, SessionInfo, SessionList, SessionOpened, answer, outcome,
 };
-use cairn_proto::limits::{CONFINED_SESSIONS, MAX_CLIENT_NAME, SUCCESSORS};
+use cairn_proto::limits::{LEVEL_0_2, MAX_CLIENT_NAME};
 use cairn_proto::store::Session;
 use cairn_proto::{Error, ErrorCode};
 
@@ -30,7 +30,7 @@ pub(crate) fn begin(batch: &mut Batch, request: &OpenSession) -> ApplyResult<out
         return Err(ErrorCode::TooLarge.because("the client's description").into());
     }
     if !request.subdir.is_empty() {
-        require_level(&batch.meta, CONFINED_SESSIONS)?;
+        require_level(&batch.meta, LEVEL_0_2)?;
         batch.meta.confined_sessions += 1;
     }
     let id = batch.meta.next_session;
@@ -49,7 +49,7 @@ pub(crate) fn begin(batch: &mut Batch, request: &OpenSession) -> ApplyResult<out
 
 /// Gives the locks of a session that is about to end to its successor, if both exist.
 pub(crate) fn pass_locks(batch: &mut Batch, from: u64, to: u64) -> ApplyResult<()> {
-    if to == 0 || to == from || batch.meta.feature_level < SUCCESSORS {
+    if to == 0 || to == from || batch.meta.feature_level < LEVEL_0_2 {
         return Ok(());
     }
     let (Some(old), Some(mut new)) = (records::session(batch, from)?, records::session(batch, to)?) else {

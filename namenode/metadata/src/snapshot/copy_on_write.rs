@@ -7,7 +7,7 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::Extent;
-use cairn_proto::limits::KEPT_LINK_COUNTS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{ExtentTail, Inode};
 use prost::Message;
 
@@ -53,7 +53,7 @@ pub(crate) fn before_write(
             let newest = coverage::of_inode(batch, owner, &inode, carried)?;
             // The list of a file's directories ends with its second name: only the new record has the one that is left.
             match next.filter(|next| inode.nlink > 1 && next.nlink == 1) {
-                Some(next) if batch.meta.feature_level >= KEPT_LINK_COUNTS => {
+                Some(next) if batch.meta.feature_level >= LEVEL_0_2 => {
                     newest.max(coverage::of_inode(batch, owner, &next, carried)?)
                 }
                 _ => newest,

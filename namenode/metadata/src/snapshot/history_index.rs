@@ -4,7 +4,7 @@
 
 use std::ops::ControlFlow;
 
-use cairn_proto::limits::SNAPSHOT_INDEX;
+use cairn_proto::limits::LEVEL_0_2;
 
 use crate::key;
 use crate::store::{StoreError, Table, View};
@@ -32,14 +32,14 @@ pub(crate) fn removed(seq: u64) -> [u8; 16] {
 
 /// Adds a key to the index, if the cluster has one. Of a `kept` value, it has the byte that tells whether there was a record.
 pub(super) fn add(batch: &mut Batch, at: &[u8], kept: &[u8]) {
-    if batch.meta.feature_level >= SNAPSHOT_INDEX {
+    if batch.meta.feature_level >= LEVEL_0_2 {
         batch.set(Table::SnapshotIndex, at, Vec::from_iter(kept.first().copied()));
     }
 }
 
 /// Removes a key from the index, if the cluster has one.
 pub(super) fn remove(batch: &mut Batch, at: &[u8]) {
-    if batch.meta.feature_level >= SNAPSHOT_INDEX {
+    if batch.meta.feature_level >= LEVEL_0_2 {
         batch.remove(Table::SnapshotIndex, at);
     }
 }
@@ -56,7 +56,7 @@ pub(super) fn keys(view: &dyn View, first: u64, limit: usize) -> Result<Vec<Vec<
 
 /// Adds the next kept records to the index, if the cluster can have it and any are missing. Returns whether it did.
 pub(crate) fn extend(batch: &mut Batch) -> Result<bool, StoreError> {
-    if batch.meta.feature_level < SNAPSHOT_INDEX || batch.meta.history_indexed {
+    if batch.meta.feature_level < LEVEL_0_2 || batch.meta.history_indexed {
         return Ok(false);
     }
     let mut found = Vec::new();

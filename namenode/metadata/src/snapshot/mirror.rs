@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 
 use cairn_proto::fs::change_mirror::Step;
 use cairn_proto::fs::{ChangeMirror, ClaimMirror, Cred, FileKind, Mirror, MirroredSnapshot, outcome};
-use cairn_proto::limits::{MAX_MIRRORS, MIRRORS, PROOFS};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, MAX_MIRRORS};
 use cairn_proto::store::Inode;
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
@@ -76,7 +76,7 @@ pub(crate) fn is_reverting(batch: &Batch) -> Result<bool, StoreError> {
         batch.caller_session == Some(mirror.session)
             && mirror.round.as_ref().is_some_and(|round| round.to.is_none())
     };
-    Ok(batch.meta.feature_level >= PROOFS && all(batch)?.iter().any(reverts))
+    Ok(batch.meta.feature_level >= LEVEL_0_3 && all(batch)?.iter().any(reverts))
 }
 
 /// Returns all mirrors as clients see them.
@@ -133,7 +133,7 @@ pub(crate) fn change(
     session: u64,
     request: &ChangeMirror,
 ) -> ApplyResult<outcome::Result> {
-    if batch.meta.feature_level < MIRRORS {
+    if batch.meta.feature_level < LEVEL_0_2 {
         return Err(ErrorCode::NotSupported.because("some namenodes are older: upgrade them first").into());
     }
     if cred.uid != 0 {

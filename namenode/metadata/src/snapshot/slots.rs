@@ -3,7 +3,7 @@
 //! Numbers of snapshots only grow, so slots come round again. A new snapshot skips the numbers whose slot is taken, or
 //! was until lately: a mount may still have inode numbers of the removed snapshot.
 
-use cairn_proto::limits::REUSED_SLOTS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::snapshot::MAX_SNAPSHOTS;
 
 use crate::store::{StoreError, Table, View};
@@ -21,7 +21,7 @@ pub(crate) fn seq_of(view: &dyn View, slot: u64) -> Result<u64, StoreError> {
 /// Returns the number for a new snapshot, if there is one.
 pub(super) fn take(batch: &mut Batch) -> Result<Option<u64>, StoreError> {
     let first = batch.meta.next_snapshot.max(1);
-    let end = if batch.meta.feature_level < REUSED_SLOTS { MAX_SNAPSHOTS } else { key::SEQ_END };
+    let end = if batch.meta.feature_level < LEVEL_0_2 { MAX_SNAPSHOTS } else { key::SEQ_END };
     for seq in first..end.min(first.saturating_add(2 * MAX_SNAPSHOTS)) {
         let slot = seq % MAX_SNAPSHOTS;
         if seq != slot {
@@ -42,7 +42,7 @@ pub(super) fn take(batch: &mut Batch) -> Result<Option<u64>, StoreError> {
 
 /// Frees the slot of a purged snapshot. If its turn comes too soon, a record stays in it, for which it is skipped once.
 pub(super) fn release(batch: &mut Batch, seq: u64) {
-    if batch.meta.feature_level < REUSED_SLOTS {
+    if batch.meta.feature_level < LEVEL_0_2 {
         return;
     }
     let at = key::one(seq % MAX_SNAPSHOTS);

@@ -4,7 +4,7 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::{
     CloseInodes, FsckChunks, FsckFile, OpenInode, ReduceBacklogs, SealChunk, SetAttr, SetReplication, Unlink,
 };
-use cairn_proto::limits::BACKLOGS;
+use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
 
@@ -123,7 +123,7 @@ fn commands_and_their_steps_cost_the_same_with_ten_times_the_extents() {
         cases.iter().flat_map(|case| [(case, false), (case, true)])
     {
         let [small, large] = [60, 600].map(|lines| {
-            let mut log = Log::new(BACKLOGS, lines, 10);
+            let mut log = Log::new(LEVEL_0_2, lines, 10);
             let before = log.cluster.extents(log.inode);
             let snapshot = has_snapshot.then(|| log.cluster.snapshot("d", "s").unwrap().seq);
             command(&mut log);
@@ -149,7 +149,7 @@ fn commands_and_their_steps_cost_the_same_with_ten_times_the_extents() {
 
 #[test]
 fn an_earlier_level_has_no_backlogs() {
-    let mut log = Log::new(BACKLOGS - 1, 60, 10);
+    let mut log = Log::new(LEVEL_0_2 - 1, 60, 10);
     log.replicate(5);
     log.truncate(300);
     assert_eq!((log.replicas(), log.live_bytes()), ([5, 5], 300));
@@ -159,7 +159,7 @@ fn an_earlier_level_has_no_backlogs() {
 
 #[test]
 fn a_deleted_file_is_gone_before_its_extents_are() {
-    let mut log = Log::new(BACKLOGS, 60, 10);
+    let mut log = Log::new(LEVEL_0_2, 60, 10);
     log.delete();
     assert_eq!(log.live_bytes(), 600);
     assert_eq!(log.cluster.view(|view| crate::meta(view).unwrap().unwrap().files), 0);
@@ -171,7 +171,7 @@ fn a_deleted_file_is_gone_before_its_extents_are() {
 
 #[test]
 fn a_file_that_grows_again_after_a_truncation_shows_none_of_its_old_bytes() {
-    let mut log = Log::new(BACKLOGS, 60, 10);
+    let mut log = Log::new(LEVEL_0_2, 60, 10);
     log.truncate(15);
     log.truncate(600);
     let chunk = log.cluster.allocate();
@@ -198,7 +198,7 @@ fn a_file_that_grows_again_after_a_truncation_shows_none_of_its_old_bytes() {
 
 #[test]
 fn the_holes_among_many_remaining_extents_count_until_the_steps_are_done() {
-    let mut log = Log::new(BACKLOGS, 60, 20);
+    let mut log = Log::new(LEVEL_0_2, 60, 20);
     log.truncate(400);
     assert_eq!(log.counted_bytes(), 400);
     log.cluster.end_backlogs();
@@ -208,7 +208,7 @@ fn the_holes_among_many_remaining_extents_count_until_the_steps_are_done() {
 
 #[test]
 fn a_policy_falls_for_a_chunk_with_more_extents_of_one_file_than_can_be_searched() {
-    let mut log = Log::new(BACKLOGS, 2 * crate::data::policy::MAX_REFERENCES as u64 + 20, 10);
+    let mut log = Log::new(LEVEL_0_2, 2 * crate::data::policy::MAX_REFERENCES as u64 + 20, 10);
     log.replicate(1);
     assert_eq!(log.replicas(), [3, 3]);
     log.cluster.end_backlogs();
@@ -219,7 +219,7 @@ fn a_policy_falls_for_a_chunk_with_more_extents_of_one_file_than_can_be_searched
 fn a_policy_that_only_a_snapshot_has_reaches_the_chunks() {
     let interruptions: [fn(&mut Log); 3] = [Log::delete, |log| log.truncate(0), |log| log.replicate(1)];
     for interrupt in interruptions {
-        let mut log = Log::new(BACKLOGS, 60, 10);
+        let mut log = Log::new(LEVEL_0_2, 60, 10);
         let last = log.cluster.allocate();
         log.cluster.commit(log.inode, vec![extent(600, last, 0, 10)]).unwrap();
         log.replicate(5);

@@ -5,7 +5,7 @@ use cairn_proto::fs::{
     AcceptRestore, AddReplica, BeginCompaction, ChangeSetting, ChunkPiece, EventKind, MarkReplicaForDeletion,
     PurgeChunk, RecordBackup, SealChunk, SettleChunk, SwapExtents, Unlink,
 };
-use cairn_proto::limits::BACKUPS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::Meta;
 
 use super::*;
@@ -16,7 +16,7 @@ const HOLD_NS: i64 = DEFAULT_HOLD_MS as i64 * 1_000_000;
 
 fn cluster() -> TestCluster {
     let mut cluster = TestCluster::new();
-    cluster.upgrade(BACKUPS);
+    cluster.upgrade(LEVEL_0_2);
     cluster
 }
 
@@ -103,10 +103,10 @@ fn the_hold_has_a_setting_from_its_feature_level_on() {
     let off =
         || Op::ChangeSetting(ChangeSetting { name: "backup_hold_ms".into(), value: Some(0), uid: None });
     let mut cluster = TestCluster::new();
-    cluster.upgrade(BACKUPS - 1);
+    cluster.upgrade(LEVEL_0_2 - 1);
     assert!(back_up(&mut cluster).is_err() && meta(&cluster).backup_hold.is_none());
     assert_eq!(cluster.run(off()).unwrap_err().code, ErrorCode::Invalid);
-    cluster.upgrade(BACKUPS);
+    cluster.upgrade(LEVEL_0_2);
     let chunk = write(&mut cluster, "f");
     back_up(&mut cluster).unwrap();
     remove(&mut cluster, "f");
@@ -189,7 +189,7 @@ fn a_restore_forgets_deletions_and_lets_open_chunks_grow() {
 #[test]
 fn a_purge_of_held_bytes_of_removed_files_breaks_the_hold_too() {
     let mut cluster = cluster();
-    cluster.upgrade(cairn_proto::limits::PROOFS);
+    cluster.upgrade(cairn_proto::limits::LEVEL_0_3);
     let chunk = write(&mut cluster, "removed");
     back_up(&mut cluster).unwrap();
     remove(&mut cluster, "removed");

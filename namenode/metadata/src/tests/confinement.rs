@@ -5,7 +5,7 @@ mod seeded;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::query::Op as Ask;
 use cairn_proto::fs::{self, Command, Mutation, NodeRef, Query, answer, outcome};
-use cairn_proto::limits::{CONFINED_SESSIONS, FEATURE_LEVEL};
+use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
 use cairn_proto::path::by_inode;
 use cairn_proto::snapshot::number;
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
@@ -137,7 +137,7 @@ impl Teams {
 #[test]
 fn a_confined_session_needs_the_feature_level() {
     let mut cluster = TestCluster::new();
-    cluster.upgrade(CONFINED_SESSIONS - 1);
+    cluster.upgrade(LEVEL_0_2 - 1);
     assert_eq!(cluster.leader(open_confined()).unwrap_err().code, ErrorCode::NotSupported);
 }
 

@@ -181,7 +181,7 @@ fn a_setgid_directory_hands_its_group_down() {
 
 #[test]
 fn a_new_inode_can_ask_for_the_group_of_its_directory() {
-    use cairn_proto::limits::{DIRECTORY_GID, DIRECTORY_GROUPS};
+    use cairn_proto::limits::{DIRECTORY_GID, LEVEL_0_2};
     let mut cluster = TestCluster::new();
     cluster.mkdir("d").unwrap();
     let request = SetAttr { at: at("d"), mode: Some(0o777), gid: Some(50), ..SetAttr::default() };
@@ -190,7 +190,7 @@ fn a_new_inode_can_ask_for_the_group_of_its_directory() {
     let mkdir = Op::Mkdir(cairn_proto::fs::Mkdir { at, mode, uid, gid, parents: true, ..Default::default() });
     cluster.cred = super::user(7);
     assert_eq!(code(cluster.run(mkdir.clone())), ErrorCode::NotPermitted, "below the feature level");
-    cluster.upgrade(DIRECTORY_GROUPS);
+    cluster.upgrade(LEVEL_0_2);
     cluster.run(mkdir).unwrap();
     assert_eq!(cluster.stat("d/e/f").unwrap().gid, 50);
 }

@@ -5,7 +5,7 @@ use cairn_proto::fs::{
     CreateSnapshot, ListSchedules, ListSnapshots, RecordBackup, RemoveSnapshot, RenameSnapshot, Rmdir,
     RunSchedule, ScheduleInfo, ScheduledBackup, SetSchedule,
 };
-use cairn_proto::limits::BACKUPS;
+use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
 
@@ -14,7 +14,7 @@ const HOUR_NS: i64 = 3_600_000_000_000;
 
 fn with_directory() -> (TestCluster, u64) {
     let mut cluster = TestCluster::new();
-    cluster.upgrade(BACKUPS);
+    cluster.upgrade(LEVEL_0_2);
     let directory = cluster.mkdir("d").unwrap().inode;
     (cluster, directory)
 }

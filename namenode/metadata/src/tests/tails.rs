@@ -5,7 +5,7 @@ use cairn_proto::fs::{
     AllocateChunk, Attr, ClearRange, CloseSession, CreateFile, ExpireSession, Extent, FileCommit, Link,
     Query, SealChunk, SetAttr, SetQuota, Stat, Unlink, answer, file_commit, outcome, query,
 };
-use cairn_proto::limits::{PROOFS, TAILS};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::{Error, ErrorCode};
 
 use super::writers::lock;
@@ -36,7 +36,7 @@ impl Log {
 
     /// As [`Log::new`], with 10 bytes and a tail.
     fn with_tail() -> Log {
-        let mut log = Log::new(TAILS);
+        let mut log = Log::new(LEVEL_0_2);
         assert!(log.commit(0, &[(0, log.chunk, 0, 10)], false).unwrap().has_tail);
         log
     }
@@ -151,7 +151,7 @@ fn the_writers_own_seal_commits_a_tail_and_that_of_a_deleted_file_is_garbage() {
 
 #[test]
 fn no_tail_begins_under_a_quota_or_below_its_level_but_a_new_quota_cuts_none() {
-    let mut log = Log::new(TAILS - 1);
+    let mut log = Log::new(LEVEL_0_2 - 1);
     assert!(!log.commit(0, &[(0, log.chunk, 0, 10)], false).unwrap().has_tail);
     let mut log = Log::with_tail();
     log.limit(20);
@@ -166,7 +166,7 @@ fn no_tail_begins_under_a_quota_or_below_its_level_but_a_new_quota_cuts_none() {
 
 #[test]
 fn a_restored_state_takes_a_tail_only_if_no_other_file_can_follow_it() {
-    for (level, size) in [(TAILS, 10), (PROOFS, 25)] {
+    for (level, size) in [(LEVEL_0_2, 10), (LEVEL_0_3, 25)] {
         let mut log = Log::new(level);
         assert!(log.commit(0, &[(0, log.chunk, 0, 10)], false).unwrap().has_tail);
         let doubt = &mut |txn: &mut dyn crate::store::Txn| crate::restore::doubt_chunks(txn, 0).map(drop);

@@ -2,7 +2,7 @@
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{ListEvents, ListUserLimits, SetUserLimit};
-use cairn_proto::limits::USER_LIMITS;
+use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
 
@@ -22,9 +22,9 @@ fn limits(cluster: &TestCluster) -> Vec<(u32, u64, u64)> {
 #[test]
 fn root_sets_changes_and_ends_limits() {
     let mut cluster = TestCluster::new();
-    cluster.upgrade(USER_LIMITS - 1);
+    cluster.upgrade(LEVEL_0_2 - 1);
     assert_eq!(set(&mut cluster, 7, Some(10), None), Some(ErrorCode::NotSupported));
-    cluster.upgrade(USER_LIMITS);
+    cluster.upgrade(LEVEL_0_2);
     assert_eq!(set(&mut cluster, u32::MAX, Some(1), None), None);
     assert_eq!(set(&mut cluster, 7, Some(10), None), None);
     assert_eq!(set(&mut cluster, 7, None, Some(1 << 20)), None);

@@ -7,7 +7,7 @@ use cairn_proto::fs::{
     LockMode, LockRange, Mutation, RaiseFeatureLevel, Rename, SetLock, answer, file_commit, file_outcome,
     outcome, query,
 };
-use cairn_proto::limits::{CALL_KEEP_SECONDS, EXPECTED_SIZES, KEPT_CALLS, REPEATED_CALLS, WRITER_LOCKS};
+use cairn_proto::limits::{CALL_KEEP_SECONDS, LEVEL_0_2, REPEATED_CALLS, WRITER_LOCKS};
 use cairn_proto::lock::END_OF_FILE;
 
 use super::{TestCluster, at, opened};
@@ -130,7 +130,7 @@ fn the_outcome_of_a_call_outlives_its_session_for_ten_minutes() {
     let mut cluster = cluster();
     create_once(&mut cluster, 99);
     assert!(!is_done(&cluster, 99), "not below the level");
-    cluster.upgrade(KEPT_CALLS);
+    cluster.upgrade(LEVEL_0_2);
     let outcomes: Vec<_> = (1..=6).map(|call| create_once(&mut cluster, call)).collect();
     cluster.time_ns += (CALL_KEEP_SECONDS as i64 - 1) * 1_000_000_000;
     assert_eq!(create_once(&mut cluster, 1), outcomes[0]);
@@ -168,7 +168,7 @@ fn a_commit_is_refused_if_the_file_has_another_size_than_its_writer_expects() {
         cluster.commit_file(file).map(|attr| attr.size).map_err(|error| error.code)
     };
     assert_eq!(grow(&mut cluster, 1, 5), Ok(5), "ignored below the level");
-    cluster.upgrade(EXPECTED_SIZES);
+    cluster.upgrade(LEVEL_0_2);
     assert_eq!([4, 6].map(|from| grow(&mut cluster, from, 9)), [Err(ErrorCode::Busy); 2]);
     assert_eq!(grow(&mut cluster, 5, 9), Ok(9));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{self, ClearRange, GetLayout, answer, query};
-use cairn_proto::limits::REWRITES;
+use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
 use crate::propose::own;
@@ -178,7 +178,7 @@ async fn a_leader_may_die_at_any_moment_and_nothing_is_left_behind() {
 
 impl TestLeader {
     fn allow_rewrites(&self) {
-        apply_one(&self.store, own(Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level: REWRITES })));
+        apply_one(&self.store, own(Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level: LEVEL_0_2 })));
     }
 
     /// Writes a file of 100 extents that alternate between two chunks. Returns the first of these.

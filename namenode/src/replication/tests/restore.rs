@@ -4,7 +4,7 @@ use cairn_metadata::store::{Txn, View};
 use cairn_metadata::{records, restore};
 use cairn_proto::control::SetDatanodeRequest;
 use cairn_proto::fs::{AcceptRestore, AdminState, RaiseFeatureLevel, RecordBackup};
-use cairn_proto::limits::BACKUPS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::Meta;
 
 use super::*;
@@ -64,7 +64,7 @@ impl TestLeader {
 
 async fn upgraded() -> (TestLeader, Vec<FakeDatanode>) {
     let (cluster, fakes) = TestLeader::with_nodes(4).await;
-    apply_one(&cluster.store, own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: BACKUPS })));
+    apply_one(&cluster.store, own(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: LEVEL_0_2 })));
     (cluster, fakes)
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cairn_host::Env;
 use cairn_host::disk::simulated::SimulatedDisk;
-use cairn_proto::limits::{FEATURE_LEVEL, STRONGEST_POLICY};
+use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -323,7 +323,7 @@ impl Cluster {
                 (Role::Namenode, Some(disk)) => {
                     let mut config = namenode::config(&address, &peers, disk, env, &plan);
                     // Below that level, a chunk has the coding of its last file, and an upgrade does not change that.
-                    config.observer = (plan.initial_level >= STRONGEST_POLICY).then_some(observer);
+                    config.observer = (plan.initial_level >= LEVEL_0_2).then_some(observer);
                     namenode::run(config, stop)
                         .await
                         .map_or_else(|error| error.to_string(), |()| "stopped".into())

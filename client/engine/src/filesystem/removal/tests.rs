@@ -6,7 +6,7 @@ use crate::fake::{Datanode, FaultMode, Group};
 
 /// Runs a test on both sides of the feature level, with root, user 7, and a directory `/home` of that user.
 async fn at_both_levels(test: impl AsyncFn(&FileSystem, &FileSystem)) {
-    for level in [TREE_REMOVALS - 1, TREE_REMOVALS] {
+    for level in [LEVEL_0_2 - 1, LEVEL_0_2] {
         let datanodes = [Datanode::start(FaultMode::Well).await];
         let group = Group::start(1, &datanodes).await;
         group.upgrade(level);

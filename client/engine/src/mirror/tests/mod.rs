@@ -33,7 +33,7 @@ async fn start() -> Group {
     let datanodes = [Datanode::sharing(FaultMode::Well, Arc::clone(&first.chunks)).await, first];
     datanodes.iter().for_each(|datanode| datanode.sealed.store(true, Ordering::Relaxed));
     let group = Group::start(1, &datanodes).await;
-    group.upgrade(MIRRORS);
+    group.upgrade(LEVEL_0_2);
     group
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, CreateFile, Created, Cred, FileKind, NodeRef, Rename};
-use cairn_proto::limits::CREATE_POLICIES;
+use cairn_proto::limits::LEVEL_0_2;
 
 use super::pipeline::{block_for_writing, pipeline_length};
 use super::{author, file_at};
@@ -99,7 +99,7 @@ async fn with_coding(gateway: &Gateway, request: &CreateRequest, ask: CreateFile
     let Some(coding) = erasure_coding::named(request.ec_policy_name())? else {
         return Ok(CreateFile { prefer_directory: false, ..ask });
     };
-    if !gateway.cluster.has_feature_level(CREATE_POLICIES).await {
+    if !gateway.cluster.has_feature_level(LEVEL_0_2).await {
         return Err(Exception::unsupported(
             "a policy for a single file needs `cairn admin finalize-upgrade`",
         ));

@@ -1,7 +1,7 @@
 //! The search for fragmented files, together with the swaps that follow from it.
 
 use cairn_proto::fs::SetChunkDigest;
-use cairn_proto::limits::REWRITES;
+use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
 use crate::fragments::{Position, Rewrite, search};
@@ -14,7 +14,7 @@ const CHANGING: i64 = 0;
 
 fn upgraded() -> TestCluster {
     let mut cluster = TestCluster::new();
-    cluster.upgrade(REWRITES);
+    cluster.upgrade(LEVEL_0_2);
     cluster
 }
 
@@ -83,7 +83,7 @@ fn a_file_from_before_the_upgrade_becomes_one_extent_between_its_holes_and_is_ot
     let file = cluster.aged("f", 64 * KIB);
     let hole = ClearRange { inode: file, offset: MIB, length: 100, ..ClearRange::default() };
     cluster.run(Op::ClearRange(hole)).unwrap();
-    cluster.upgrade(REWRITES);
+    cluster.upgrade(LEVEL_0_2);
     let before = (cluster.stat("f").unwrap(), cluster.usage("").unwrap());
     let [new] = cluster.heal()[..] else { panic!("one chunk is enough") };
     assert_eq!(cluster.extents(file), [extent(0, new, 0, MIB), extent(MIB + 100, new, MIB, MIB - 100)]);

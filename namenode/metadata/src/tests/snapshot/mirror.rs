@@ -5,7 +5,7 @@ use cairn_proto::fs::{
     ChangeMirror, ClaimMirror, ClearRange, DelegateTree, Empty, ExpireSession, MirrorRound, MirrorSource,
     MirroredSnapshot,
 };
-use cairn_proto::limits::MIRRORS;
+use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
 
@@ -31,7 +31,7 @@ impl TestCluster {
     /// Also returns those two inodes.
     fn in_round() -> (TestCluster, u64, u64) {
         let mut cluster = TestCluster::new();
-        cluster.upgrade(MIRRORS);
+        cluster.upgrade(LEVEL_0_2);
         cluster.mkdir("/up").unwrap();
         cluster.mkdir("/up/m").unwrap();
         cluster.step("/up/m", claim(7, false)).unwrap();
@@ -138,7 +138,7 @@ fn only_root_makes_a_mirror_and_only_of_an_empty_directory() {
     let mut cluster = TestCluster::new();
     cluster.mkdir("/m").unwrap();
     assert_eq!(code(cluster.step("/m", claim(7, false))), ErrorCode::NotSupported);
-    cluster.upgrade(MIRRORS);
+    cluster.upgrade(LEVEL_0_2);
     cluster.create("/m/f").unwrap();
     assert_eq!(code(cluster.step("/m", claim(7, true))), ErrorCode::NotEmpty);
     assert_eq!(code(cluster.step("/m/f", claim(7, true))), ErrorCode::NotDirectory);

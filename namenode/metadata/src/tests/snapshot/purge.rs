@@ -130,11 +130,11 @@ fn a_removal_costs_the_same_among_ten_times_the_snapshots() {
 
 #[test]
 fn an_upgraded_state_gets_its_index_while_snapshots_come_and_go() {
-    let mut cluster = history(cairn_proto::limits::SNAPSHOT_INDEX - 1, 6);
+    let mut cluster = history(cairn_proto::limits::LEVEL_0_2 - 1, 6);
     let seq = parts(cluster.stat("d/.snapshot/2").unwrap().inode).unwrap().0;
     cluster.remove_snapshot("d", "2").unwrap();
     assert_eq!(cluster.view(|view| rows(view, Table::SnapshotIndex)), 0);
-    cluster.upgrade(cairn_proto::limits::SNAPSHOT_INDEX);
+    cluster.upgrade(cairn_proto::limits::LEVEL_0_2);
     cluster.snapshot("d", "6").unwrap();
     for file in 0..4 {
         cluster.leader(Op::PurgeSnapshot(PurgeSnapshot { seq })).unwrap();

@@ -1,6 +1,6 @@
 //! Numbers of snapshots beyond those that fit into an inode number.
 
-use cairn_proto::limits::REUSED_SLOTS;
+use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::snapshot::MAX_SNAPSHOTS;
 use cairn_proto::store::Meta;
 use prost::Message;
@@ -28,7 +28,7 @@ impl TestCluster {
 #[test]
 fn numbers_go_on_where_an_earlier_level_has_run_out() {
     let mut cluster = TestCluster::new();
-    cluster.upgrade(REUSED_SLOTS - 1);
+    cluster.upgrade(LEVEL_0_2 - 1);
     cluster.mkdir("d").unwrap();
     let file = cluster.create("d/f").unwrap().inode;
     let mut seqs = Vec::new();
@@ -37,7 +37,7 @@ fn numbers_go_on_where_an_earlier_level_has_run_out() {
             cluster.skip_snapshots(MAX_SNAPSHOTS - 1);
         } else if size == 2 {
             assert_eq!(code(cluster.snapshot("d", "refused")), ErrorCode::NoSpace);
-            cluster.upgrade(REUSED_SLOTS);
+            cluster.upgrade(LEVEL_0_2);
         }
         seqs.push(cluster.snapshot("d", &size.to_string()).unwrap().seq);
         cluster.truncate("d/f", size + 1).unwrap();
@@ -60,7 +60,7 @@ fn numbers_go_on_where_an_earlier_level_has_run_out() {
 fn the_inodes_of_a_removed_snapshot_stay_stale_for_half_a_round_at_least() {
     for (removed_at, rests) in [(10, false), (MAX_SNAPSHOTS - 10, true)] {
         let mut cluster = TestCluster::new();
-        cluster.upgrade(REUSED_SLOTS);
+        cluster.upgrade(LEVEL_0_2);
         cluster.mkdir("d").unwrap();
         let file = cluster.create("d/f").unwrap().inode;
         let held = number(cluster.snapshot("d", "old").unwrap().seq, file);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{FreeTrash, Link, OpenInode, RemovalMode, RemoveTree, SetAttr, SetXattr, TreeRemoved};
-use cairn_proto::limits::TREE_REMOVALS;
+use cairn_proto::limits::LEVEL_0_2;
 
 use super::*;
 use crate::namespace::removal::{MAX_CHECKED, MAX_REMOVED};
@@ -14,7 +14,7 @@ use crate::trash_expiry::Search;
 impl TestCluster {
     fn removing(keep_ns: i64) -> TestCluster {
         let mut cluster = TestCluster::keeping();
-        cluster.upgrade(TREE_REMOVALS);
+        cluster.upgrade(LEVEL_0_2);
         cluster.run(Op::SetTrash(SetTrash { keep_ns })).unwrap();
         cluster
     }
