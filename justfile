@@ -26,6 +26,10 @@ semver:
 long-tests:
     cargo test --workspace -- --ignored --test-threads=2
 
+# Builds the manual as a web site, and checks its links. Needs mdBook and Python.
+book:
+    mdbook build
+
 # Rewrite what a tool can rewrite.
 fix:
     cargo fmt --all

@@ -8,7 +8,11 @@ import json
 import os
 import re
 import sys
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
+
+Chapter = dict[str, Any]
 
 DOCS = Path(__file__).resolve().parent
 FENCED = r"^ *```.*?^ *```"
@@ -16,7 +20,7 @@ FENCED = r"^ *```.*?^ *```"
 LINK = re.compile(FENCED + r"|`[^`]*`|\[(?P<text>[^\[\]]*)\]\((?P<target>[^):\s]+)\)", re.M | re.S)
 
 
-def chapters(items):
+def chapters(items: list[Any]) -> Iterator[Chapter]:
     for item in items:
         if isinstance(item, dict) and "Chapter" in item:
             if item["Chapter"]["path"]:
@@ -24,18 +28,18 @@ def chapters(items):
             yield from chapters(item["Chapter"]["sub_items"])
 
 
-def anchors(page):
+def anchors(page: Path) -> set[str]:
     text = re.sub(FENCED, "", page.read_text(encoding="utf-8"), flags=re.M | re.S)
     return {re.sub(r"[^\w -]", "", title).lower().replace(" ", "-") for title in re.findall(r"^#+ (.*)", text, re.M)}
 
 
-def site_path(file):
+def site_path(file: Path) -> Path:
     path = file.relative_to(DOCS) if file.is_relative_to(DOCS) else "project" / file.relative_to(DOCS.parent)
     return path.with_name("index.md") if path.name == "README.md" else path
 
 
-def rewrite(page, pages, errors):
-    def link(match):
+def rewrite(page: Path, pages: dict[Path, Chapter], errors: list[str]) -> str:
+    def link(match: re.Match[str]) -> str:
         if not match["target"]:
             return match[0]
         name, mark, anchor = match["target"].partition("#")
@@ -51,7 +55,7 @@ def rewrite(page, pages, errors):
     return LINK.sub(link, pages[page]["content"])
 
 
-def main():
+def main() -> None:
     _context, book = json.load(sys.stdin)
     pages = {(DOCS / chapter["path"]).resolve(): chapter for chapter in chapters(book["items"])}
     unlisted = set(DOCS.rglob("*.md")) - set(pages) - {DOCS / "SUMMARY.md"}
