@@ -58,7 +58,6 @@ fn keys_are_known_everywhere_until_they_are_removed() {
             String::from_utf8(cluster.run_elsewhere(&[&["s3", "key", "create"], more].concat()).stdout)
                 .unwrap()
         };
-        // Gateways that an earlier test has killed keep their sessions for a lease.
         let sessions = || cluster.ok(&["sessions", "--json"]);
         let (before, found, after) = (sessions(), exports(&[]), sessions());
         let url = found.lines().find_map(|line| line.strip_prefix("export AWS_ENDPOINT_URL=")).expect(&found);
