@@ -1,7 +1,7 @@
 //! One renewal: asks the leader what a directory of certificates is to contain, and writes that.
 
 use std::fs::{self, File, Permissions, TryLockError};
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -11,12 +11,16 @@ use cairn_host::tls::Tls;
 use cairn_host::tls::files::{CA, CERTIFICATE, NAMENODES, REVOKED};
 use cairn_proto::control::{CertificateReply, RenewRequest};
 use cairn_proto::{Error, ErrorCode};
+use tokio::time::Instant;
 use tonic::transport::Uri;
 use x509_parser::certificate::Validity;
 use x509_parser::pem::parse_x509_pem;
 
 use super::calls::{Client, Namenodes};
 use crate::replacement::Replacement;
+
+/// Time for which a renewal waits for that of another process.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a directory was not refreshed.
 #[derive(Debug)]
@@ -83,11 +87,8 @@ async fn ask_once(
     configured: &[String],
     early: Option<Duration>,
 ) -> Result<CertificateReply, RefreshError> {
-    // Several processes share a directory, and an older answer must not replace a newer one.
-    let lock = File::open(dir).map_err(not_asked)?;
-    while let Err(TryLockError::WouldBlock) = lock.try_lock() {
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let lock = lock(dir).await.map_err(not_asked)?;
+    let before = contents(dir);
     let request = RenewRequest {
         certificate: fs::read_to_string(dir.join(CERTIFICATE)).map_err(not_asked)?,
         early: early.is_some(),
@@ -107,12 +108,36 @@ async fn ask_once(
     // The disk may be slow, and the runtime serves others.
     tokio::task::spawn_blocking(move || {
         let _lock = lock;
+        // An older answer must not replace a newer one.
+        if contents(&target) != before {
+            return Err(local_error("another process has changed them meanwhile"));
+        }
         install(&target, &news, news.certificates.first().map(|own| own.chain.as_str()))
     })
     .await
     .unwrap_or_else(|panic| Err(local_error(panic)))
     .map_err(RefreshError::NotInstalled)?;
     Ok(reply)
+}
+
+/// Lets the processes that share a directory take turns. One that is stopped in its turn must not let the certificate of
+/// all expire, so the wait is limited.
+async fn lock(dir: &Path) -> io::Result<File> {
+    let (lock, began) = (File::open(dir)?, Instant::now());
+    while matches!(lock.try_lock(), Err(TryLockError::WouldBlock)) && began.elapsed() < LOCK_TIMEOUT {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    Ok(lock)
+}
+
+fn contents(dir: &Path) -> [Option<Vec<u8>>; 3] {
+    [CA, REVOKED, CERTIFICATE].map(|name| fs::read(dir.join(name)).ok())
+}
+
+/// Whether less than half of the certificate's lifetime is left.
+pub(super) fn is_past_half_life(dir: &Path, now_s: i64) -> bool {
+    let term = fs::read_to_string(dir.join(CERTIFICATE)).ok().and_then(|pem| validity(&pem));
+    term.is_some_and(|term| now_s > term.not_before.timestamp().midpoint(term.not_after.timestamp()))
 }
 
 /// Writes the files of a reply, in an order in which each state between them can be loaded.
@@ -166,4 +191,17 @@ fn replace(dir: &Path, name: &str, content: &str) -> Result<(), Error> {
         replacement.publish_durably(&path)
     };
     write().map_err(|error| local_error(format!("cannot write {}: {error}", path.display())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stopped_process_does_not_block_the_renewal() {
+        let dir = tempfile::tempdir().unwrap();
+        let _stopped = lock(dir.path()).await.unwrap();
+        let other = tokio::time::timeout(2 * LOCK_TIMEOUT, lock(dir.path())).await.unwrap().unwrap();
+        assert!(other.try_lock().is_err(), "the first still has the lock");
+    }
 }

@@ -11,7 +11,7 @@ use rustix::fs::{Access, access};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
-use super::renewal::{RefreshError, is_kept, refresh};
+use super::renewal::{RefreshError, is_kept, is_past_half_life, refresh};
 use crate::Config;
 
 /// Time after a failure until the next question.
@@ -47,8 +47,12 @@ pub(crate) async fn keep_for_client(config: &Config) {
     let (dir, left_ns) = (tls.dir(), tls.not_after_ns().saturating_sub(config.machine.clock.now_ns()));
     let fresh_for = FRESH_FOR.min(Duration::from_nanos(left_ns.try_into().unwrap_or(0)) / 12);
     let age = fs::metadata(dir.join(NAMENODES)).and_then(|file| file.modified()).map(|at| at.elapsed());
-    let is_due =
-        age.is_ok_and(|age| !age.is_ok_and(|age| age < fresh_for)) && access(dir, Access::WRITE_OK).is_ok();
+    let is_old = match age {
+        Ok(age) => !age.is_ok_and(|age| age < fresh_for),
+        // No answer yet: the authority may be kept offline, so only a due renewal is worth the question.
+        Err(_) => is_past_half_life(dir, config.machine.clock.now_ns() / 1_000_000_000),
+    };
+    let is_due = is_old && access(dir, Access::WRITE_OK).is_ok();
     let pause = if is_due { Duration::ZERO } else { fresh_for.max(RETRY_AFTER) };
     match start(dir, &config.namenodes, pause) {
         Ok(mut has_asked) if is_due => {
