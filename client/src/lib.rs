@@ -28,6 +28,8 @@ mod tests;
 
 #[doc(inline)]
 pub use admin::Admin;
+pub use cairn_host::Env;
+pub use cairn_host::tls::Tls;
 pub use cairn_proto::coding::Coding;
 pub use cluster::{Cluster, Metrics, for_user};
 pub use compare::{Change, Difference, TreeEntry, TreeState};
