@@ -46,9 +46,11 @@ impl<T, E: fmt::Display> Reloaded<T, E> {
         files: fn(&Path) -> Vec<PathBuf>,
         load: fn(&Path) -> Result<T, E>,
     ) -> Result<Reloaded<T, E>, E> {
+        // The process may change its working directory.
+        let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
         let stamps = stamps(&files(dir));
         let state = Mutex::new(State { loaded: Arc::new(load(dir)?), stamps, checked: Instant::now() });
-        Ok(Reloaded { dir: dir.to_owned(), files, load, state })
+        Ok(Reloaded { dir: absolute, files, load, state })
     }
 
     /// Returns the directory.

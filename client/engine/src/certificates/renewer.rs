@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fs, io};
+use std::{fs, io, mem, process};
 
 use cairn_host::tls::files::NAMENODES;
 use parking_lot::Mutex;
@@ -21,12 +21,20 @@ const FRESH_FOR: Duration = Duration::from_secs(60);
 /// Time by which the question may delay a connection.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
 
-static RENEWERS: Mutex<Renewers> = Mutex::new(Renewers { runtime: None, by_dir: BTreeMap::new() });
+static RENEWERS: Mutex<Renewers> = Mutex::new(Renewers::new(0));
 
 struct Renewers {
+    /// The process in which the runtime's thread exists.
+    pid: u32,
     /// Not the caller's runtime, which a program may drop or leave idle between its calls.
     runtime: Option<Runtime>,
     by_dir: BTreeMap<PathBuf, Renewer>,
+}
+
+impl Renewers {
+    const fn new(pid: u32) -> Renewers {
+        Renewers { pid, runtime: None, by_dir: BTreeMap::new() }
+    }
 }
 
 struct Renewer {
@@ -68,7 +76,12 @@ pub(crate) async fn keep_for_client(config: &Config) {
 /// Starts the renewer of `dir` unless it runs, and returns its `has_asked`.
 fn start(dir: &Path, namenodes: &[String], pause: Duration) -> io::Result<watch::Receiver<bool>> {
     let dir = std::path::absolute(dir)?;
-    let Renewers { runtime, by_dir } = &mut *RENEWERS.lock();
+    let mut renewers = RENEWERS.lock();
+    if renewers.pid != process::id() {
+        // After a fork, dropping the runtime would wait for a thread that does not exist.
+        mem::forget(mem::replace(&mut *renewers, Renewers::new(process::id())));
+    }
+    let Renewers { runtime, by_dir, .. } = &mut *renewers;
     let runtime = match runtime {
         Some(runtime) => runtime,
         None => runtime.insert(
