@@ -188,6 +188,12 @@ impl Error {
         Error { code, detail: detail.into() }
     }
 
+    /// Whether the cluster has rejected a change because it is in safe mode.
+    pub fn is_safe_mode(&self) -> bool {
+        // The released fields leave no room for a cause.
+        self.code == ErrorCode::ReadOnly && self.detail.ends_with(&cairn_proto::safe_mode::error().detail)
+    }
+
     /// Whether a request was retried in vain, and the detail says all of why: it ends with the last error and its remedy,
     /// or is about TLS. The code's own text would repeat that, or mislead.
     ///

@@ -163,7 +163,7 @@ impl Channel {
                 Err(_) => {}
             }
             if Instant::now() >= deadline {
-                return Err(namenodes.timeout_error(config.operation_timeout));
+                return Err(namenodes.timeout_error(&config.machine, config.operation_timeout));
             }
             tokio::time::sleep(backoff.pause()).await;
         }
@@ -331,7 +331,7 @@ impl Channel {
     /// Returns the session, opened now if there is none, within the timeout of an operation.
     pub(crate) async fn session_in_time(&self) -> Result<Arc<Session>> {
         let timeout = self.shared.config.operation_timeout;
-        let late = |_| self.shared.namenodes.timeout_error(timeout);
+        let late = |_| self.shared.namenodes.timeout_error(&self.shared.config.machine, timeout);
         tokio::time::timeout(timeout, self.session()).await.map_err(late)?
     }
 
@@ -493,7 +493,7 @@ impl Channel {
             }
             tokio::time::sleep(backoff.pause()).await;
         }
-        Err(namenodes.timeout_error(timeout))
+        Err(namenodes.timeout_error(&self.shared.config.machine, timeout))
     }
 
     /// Returns the session, if there is one.
@@ -543,7 +543,7 @@ impl Channel {
         };
         let result = match timeout_at(deadline, wait).await {
             Ok(Some(result)) => result,
-            _ => Err(self.shared.namenodes.timeout_error(timeout)),
+            _ => Err(self.shared.namenodes.timeout_error(&self.shared.config.machine, timeout)),
         };
         timer.done(name, since.elapsed(), result.is_err());
         result

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use cairn_host::Env;
 use cairn_host::net::{Connector, Network};
 use cairn_proto::control::namenode_client::NamenodeClient;
 use cairn_proto::control::{GetLeaderReply, GetLeaderRequest};
@@ -116,10 +117,16 @@ impl Namenodes {
     }
 
     /// Returns the error of an operation that has timed out.
-    pub(crate) fn timeout_error(&self, timeout: Duration) -> Error {
+    pub(crate) fn timeout_error(&self, machine: &Env, timeout: Duration) -> Error {
         let names = self.configured.join(", ");
         let waited = timeout.as_secs_f32();
-        match self.known().last_error.clone() {
+        // A namenode's refusal gives no reason.
+        let expired =
+            machine.tls.as_ref().filter(|tls| tls.not_after_ns() < machine.clock.now_ns()).map(|tls| {
+                let detail = format!("the certificate in {} has expired; get a new one", tls.dir().display());
+                ErrorCode::NotPermitted.because(detail).caused_by(Cause::CertificateExpired)
+            });
+        match expired.or_else(|| self.known().last_error.clone()) {
             Some(error) => {
                 let detail = format!("namenodes {names} after {waited:.0} s: {}", error.detail);
                 Error { code: ErrorCode::NoLeader, detail, ..error }
