@@ -97,7 +97,17 @@ impl Device {
         if let Operation::Rename { to: other, .. } | Operation::Link { file: other, .. } = &mut operation {
             *other = self.node(*other);
         }
+        if let Operation::Write { write, .. } = &mut operation {
+            write.is_resent = header.is_resent();
+        }
         Some((header, operation))
+    }
+
+    /// Whether requests wait to be read.
+    pub(crate) fn has_requests(&self) -> bool {
+        let mut watched = [PollFd::new(&self.file, PollFlags::IN)];
+        poll(&mut watched, Some(&Timespec::default())).is_err()
+            || watched[0].revents().contains(PollFlags::IN)
     }
 
     /// Whether the file system is unmounted. Reads no request.

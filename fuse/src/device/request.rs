@@ -87,6 +87,8 @@ pub(crate) struct Write {
     pub unprivileged: bool,
     /// The data comes from a mapping: its offset is exact, and its handle is a guess of the kernel.
     pub from_cache: bool,
+    /// See [`Header::is_resent`].
+    pub is_resent: bool,
     /// The current flags of the descriptor, which may differ from those of its open.
     pub flags: i32,
 }
@@ -369,7 +371,8 @@ impl Fields<'_> {
     fn write(&mut self) -> Option<Operation> {
         let (handle, offset, size, kind) = (self.u64()?, self.u64()?, self.u32()?, self.u32()?);
         let flags = self.skip(8)?.i32()?;
-        let write = Write { offset, from_cache: kind & 1 != 0, unprivileged: kind & 4 != 0, flags };
+        let write =
+            Write { offset, from_cache: kind & 1 != 0, unprivileged: kind & 4 != 0, is_resent: false, flags };
         Some(Operation::Write { handle, write, data: self.skip(4)?.bytes(size as usize)? })
     }
 

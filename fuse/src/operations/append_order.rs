@@ -4,9 +4,12 @@
 //! end of the file, so its offset only tells its place among the parts.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::device::request::Write;
 use crate::mount_state::MountState;
 
 /// The appends that are being executed, by inode and offset.
@@ -24,12 +27,23 @@ impl Drop for Turn<'_> {
 
 impl MountState {
     /// Waits for the earlier parts of an append. The request must not have waited for anything before.
-    pub(super) async fn turn_to_append(&self, inode: u64, offset: u64) -> Turn<'_> {
+    pub(super) async fn turn_to_append(
+        &self,
+        inode: u64,
+        Write { offset, is_resent, .. }: Write,
+    ) -> Turn<'_> {
         let order = &self.append_order;
         order.0.send_if_modified(|appends| appends.insert((inode, offset)));
         let turn = Turn(order, (inode, offset));
+        // After a crash, the kernel repeats requests in any order, but before all new ones.
+        while is_resent
+            && !self.activity.has_new_requests.load(Ordering::Relaxed)
+            && self.device.has_requests()
+        {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
         // A first part begins at the kernel's size, and each completed part raises the known size.
-        if offset > self.kernel_cache.least_size(inode) {
+        if is_resent || offset > self.kernel_cache.least_size(inode) {
             self.readers.catch_up().await;
             let is_first =
                 |appends: &BTreeSet<_>| appends.range((inode, 0)..(inode, offset)).next().is_none();

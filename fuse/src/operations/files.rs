@@ -318,7 +318,7 @@ impl MountState {
         let length = u32::try_from(data.len()).map_err(|_| ErrorCode::TooLarge.because("a write"))?;
         let end = write.offset.saturating_add(length.into());
         let _turn = if write.is_append() {
-            Some(self.turn_to_append(handle.file.inode(), write.offset).await)
+            Some(self.turn_to_append(handle.file.inode(), write).await)
         } else {
             None
         };

@@ -102,7 +102,7 @@ fn begin(
     let lock_wait = signal.clone().filter(|_| matches!(operation, Operation::SetLock { wait: true, .. }));
     let lock_wait = lock_wait.map(|signal| (Bytes::copy_from_slice(message), signal));
     mount.activity.requests(lock_wait.is_some()).fetch_add(1, Ordering::SeqCst);
-    if mount.is_in_doubt && !header.is_resent() {
+    if !header.is_resent() && !mount.activity.has_new_requests.load(Ordering::Relaxed) {
         mount.activity.has_new_requests.store(true, Ordering::Relaxed);
     }
     let _logged = is_unrepeatable(&operation).then(|| mount.cluster.begin_request(header.number())).flatten();

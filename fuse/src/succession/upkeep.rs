@@ -22,7 +22,8 @@ impl MountState {
         let cause = self.cluster.loss_of_closed_file().map(Into::into);
         self.ledger.put([UNREPORTED_LOSS, 0, 0], &UnreportedLossEntry { is_lost: cause.is_some(), cause });
         // The kernel sends the repeated requests first, and those in doubt are answered without a wait.
-        if self.activity.has_new_requests.load(Ordering::Relaxed)
+        if self.is_in_doubt
+            && self.activity.has_new_requests.load(Ordering::Relaxed)
             && self.activity.requests(false).load(Ordering::SeqCst) == 0
         {
             self.ledger.remove([IN_DOUBT, 0, 0]);
