@@ -124,7 +124,7 @@ impl LocalNode for Thin {
                 self.0.tally.deleted.fetch_add(u64::from(was_there), Ordering::Relaxed);
                 return done;
             }
-            Some(order::Kind::Inventory(_) | order::Kind::Scrub(_)) => return done,
+            Some(order::Kind::Inventory(_) | order::Kind::Scrub(_) | order::Kind::Probe(_)) => return done,
             Some(order::Kind::ReadCommits(_)) | None => {
                 return OrderResult {
                     error: Some(ErrorCode::ChunkNotFound.because("a thin datanode").into()),
