@@ -33,10 +33,15 @@ impl Cluster {
     /// Opens a file with the rights of root. The handle sees all data that any client has closed or synced before. `Stale`:
     /// the file is deleted.
     pub async fn open_handle(&self, inode: u64) -> Result<Handle> {
+        self.open_handle_with(inode, None).await
+    }
+
+    /// As [`Cluster::open_handle`]. Attributes that the caller has just read save a query if the file is still registered.
+    pub async fn open_handle_with(&self, inode: u64, known: Option<fs::Attr>) -> Result<Handle> {
         let hold = self.client().registrations.hold(inode);
         // A snapshot keeps its files by itself.
         let layout = if is_inside(inode) { None } else { hold.register(self).await? };
-        let attr = match layout.as_ref().and_then(|layout| layout.attr) {
+        let attr = match layout.as_ref().and_then(|layout| layout.attr).or(known) {
             Some(attr) => attr,
             None => self.stat(&root(), by_number(inode), false).await?,
         };

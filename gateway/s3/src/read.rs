@@ -147,7 +147,7 @@ pub async fn get(call: &Call, input: GetObjectInput) -> Result<S3Response<GetObj
 /// Streams a range of a file, which the cluster keeps meanwhile.
 async fn content(call: &Call, file: &Attr, bytes: ByteRange<u64>) -> cairn_proto::Result<StreamingBlob> {
     let (gateway, counting) = (&call.gateway, Arc::clone(&call.gateway));
-    let open = gateway.cluster.open_handle(file.inode).await?;
+    let open = gateway.cluster.open_handle_with(file.inode, Some(*file)).await?;
     let (length, on_read) = (bytes.end - bytes.start, move |length| counting.metrics.read(length));
     let pieces = gateway.content.stream(&gateway.cluster, file, bytes.start, length, on_read);
     Ok(StreamingBlob::wrap(SyncStream::new(pieces.inspect(move |_| _ = &open))))
