@@ -25,6 +25,8 @@ pub struct Reloaded<T, E> {
 struct State<T> {
     loaded: Arc<T>,
     stamps: FileStamps,
+    /// Loading the files with these stamps has failed, perhaps only for a lack of descriptors.
+    has_failed: bool,
     checked: Instant,
 }
 
@@ -49,7 +51,12 @@ impl<T, E: fmt::Display> Reloaded<T, E> {
         // The process may change its working directory.
         let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
         let stamps = stamps(&files(dir));
-        let state = Mutex::new(State { loaded: Arc::new(load(dir)?), stamps, checked: Instant::now() });
+        let state = Mutex::new(State {
+            loaded: Arc::new(load(dir)?),
+            stamps,
+            has_failed: false,
+            checked: Instant::now(),
+        });
         Ok(Reloaded { dir: absolute, files, load, state })
     }
 
@@ -79,19 +86,42 @@ impl<T, E: fmt::Display> Reloaded<T, E> {
     fn reload(&self, state: &mut State<T>) {
         state.checked = Instant::now();
         let stamps = stamps(&(self.files)(&self.dir));
-        if stamps == state.stamps {
+        let is_retry = stamps == state.stamps;
+        if is_retry && !state.has_failed {
             return;
         }
-        // The files are read again only after their next change, so that an error is logged once.
-        state.stamps = stamps;
-        match (self.load)(&self.dir) {
+        let loaded = (self.load)(&self.dir);
+        (state.stamps, state.has_failed) = (stamps, loaded.is_err());
+        match loaded {
             Ok(loaded) => {
                 tracing::info!(dir = %self.dir.display(), "certificates reloaded");
                 state.loaded = Arc::new(loaded);
             }
+            Err(_) if is_retry => {}
             Err(error) => {
                 tracing::error!(%error, "cannot load the new certificates; the old ones stay in use")
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_reload_is_repeated_although_the_files_stay_the_same() {
+        let dir = tempfile::tempdir().unwrap();
+        let (watched, read) = (dir.path().join("watched"), dir.path().join("read"));
+        fs::write(&read, "old").unwrap();
+        let files =
+            Reloaded::load(dir.path(), |dir| vec![dir.join("watched")], |dir| fs::read(dir.join("read")))
+                .unwrap();
+        fs::rename(&read, watched).unwrap();
+        files.check();
+        assert_eq!(*files.current(), b"old");
+        fs::write(&read, "new").unwrap();
+        files.check();
+        assert_eq!(*files.current(), b"new");
     }
 }
