@@ -11,6 +11,8 @@ use crate::channel::{Namenodes, transport_error};
 
 /// Number of requests of one probe; the fastest answer is the most exact about the clock.
 const SAMPLES: usize = 3;
+/// Maximum number of connections that fail without a known cause.
+const MAX_ATTEMPTS: usize = 8;
 
 /// The answer of a namenode to a probe.
 #[derive(Debug, Clone)]
@@ -31,7 +33,17 @@ impl Probe {
                 .because(format!("namenode {address} does not answer"))
                 .caused_by(Cause::NoAnswer)
         };
-        tokio::time::timeout(timeout, query(address, machine)).await.map_err(late)?
+        let attempts = async {
+            // If the peer's refusal arrives before the first request is sent, the HTTP/2 library only says "connection closed".
+            for _ in 1..MAX_ATTEMPTS {
+                match query(address, machine).await {
+                    Err(error) if error.cause == Some(Cause::Connection) => {}
+                    explained => return explained,
+                }
+            }
+            query(address, machine).await
+        };
+        tokio::time::timeout(timeout, attempts).await.map_err(late)?
     }
 }
 
