@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 
 /// Number of bytes at the end of a log that are searched for its last lines.
 const LAST_BYTES: u64 = 16 << 10;
-/// The kernel's flag of a thread that has begun to end.
-const PF_EXITING: u32 = 4;
+/// The flag of the kernel's own threads.
+const PF_KTHREAD: u32 = 0x20_0000;
 
 /// A process: its pid, and its start time in clock ticks since the boot, because pids are reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,18 +67,21 @@ struct Stat {
     started: u64,
     /// The main thread has ended, and the parent has not reaped the process.
     zombie: bool,
-    /// The main thread has begun to end.
-    exiting: bool,
+    is_kernel_thread: bool,
     threads: u64,
 }
 
 impl Stat {
-    /// A process that ends keeps ports and locks until its last thread is gone, but its arguments can no longer be read.
+    /// A process has no arguments while it loads a program, which lasts beyond the return of `spawn`, and while it ends,
+    /// when it keeps ports and locks until its last thread is gone.
     fn runs(&self, arguments: &[u8], marker: &OsStr) -> bool {
         if self.zombie {
             return self.threads > 1;
         }
-        self.exiting || arguments.split(|&byte| byte == 0).any(|argument| argument == marker.as_bytes())
+        if arguments.is_empty() {
+            return !self.is_kernel_thread;
+        }
+        arguments.split(|&byte| byte == 0).any(|argument| argument == marker.as_bytes())
     }
 }
 
@@ -92,7 +95,7 @@ fn parse(stat: &str) -> Option<Stat> {
     Some(Stat {
         started: fields.get(19)?.parse().ok()?,
         zombie: matches!(*fields.first()?, "Z" | "X"),
-        exiting: fields.get(6)?.parse::<u32>().ok()? & PF_EXITING != 0,
+        is_kernel_thread: fields.get(6)?.parse::<u32>().ok()? & PF_KTHREAD != 0,
         threads: fields.get(17)?.parse().ok()?,
     })
 }
@@ -102,7 +105,6 @@ impl Identity {
     pub fn alive(&self, marker: &OsStr) -> bool {
         // A child of this process stays a zombie until it is reaped.
         let _ = waitpid(Pid::from_raw(self.pid as i32), Some(WaitPidFlag::WNOHANG));
-        // Before the state: a process is marked as exiting before it loses its arguments.
         let arguments = fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
         stat(self.pid).is_some_and(|stat| stat.started == self.started && stat.runs(&arguments, marker))
     }
@@ -160,8 +162,9 @@ mod tests {
         let pid = child.id();
         let started = stat(pid).unwrap().started;
         let identity = Identity { pid, started };
+        assert!(identity.alive(OsStr::new("600")), "also before the program is loaded");
         let deadline = Instant::now() + Duration::from_secs(10);
-        while !identity.alive(OsStr::new("600")) && Instant::now() < deadline {
+        while identity.alive(OsStr::new("601")) && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(5));
         }
         assert!(identity.alive(OsStr::new("600")));
@@ -174,13 +177,13 @@ mod tests {
     }
 
     #[test]
-    fn an_exiting_process_runs_although_it_has_no_arguments() {
+    fn a_starting_or_exiting_process_runs_although_it_has_no_arguments() {
         let runs = |state: &str, flags: u32| {
             let stat = format!("7 (cairn) {state} 1 7 7 0 -1 {flags} 0 0 0 0 0 0 0 0 20 0 1 0 99");
             parse(&stat).unwrap().runs(b"", OsStr::new("dir"))
         };
-        assert!(runs("R", 0x40_0004));
-        assert!(!runs("R", 0x40_0000) && !runs("Z", 0x40_0004));
+        assert!(runs("R", 0x40_0000) && runs("R", 0x40_0004));
+        assert!(!runs("S", PF_KTHREAD) && !runs("Z", 0x40_0004));
     }
 
     #[test]
