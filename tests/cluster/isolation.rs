@@ -21,6 +21,9 @@ const ISOLATED: &str = "CAIRN_TEST_ISOLATED";
 /// The first process of a PID namespace. It reaps daemons, and the kernel kills what is left when it exits.
 const INIT: &str = r#"PATH=$PATH:/usr/sbin:/sbin ip link set lo up && "$@"; exit $?"#;
 
+/// Number of lines of the first panic that are repeated.
+const PANIC_LINES: usize = 8;
+
 static HAS_NAMESPACES: LazyLock<bool> =
     LazyLock::new(|| in_namespaces("true").output().is_ok_and(|output| output.status.success()));
 
@@ -54,6 +57,9 @@ pub fn run(path: &str, body: fn()) {
     }
     print!("{output}");
     if !status.success() || !output.contains("running 1 test") {
+        // Again after the nodes' logs, because of a long output often only the end is kept.
+        let panic = output.lines().skip_while(|line| !line.contains("panicked at"));
+        panic.take(PANIC_LINES).for_each(|line| println!("{line:.300}"));
         println!("the process of {name} failed: {status}");
         // Without a second message and backtrace, which would only point here.
         std::panic::resume_unwind(Box::new(()));
