@@ -6,7 +6,6 @@ use std::io::{ErrorKind, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Barrier, Mutex};
 use std::thread;
@@ -14,7 +13,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::mount_command::mount_helper;
 use crate::support::text;
-use crate::two_mounts::{MountPoint, TwoMounts};
+use crate::two_mounts::{MountPoint, TwoMounts, detach};
 
 /// Long enough that no session expires on a busy machine.
 const LEASE: &str = "20";
@@ -37,7 +36,7 @@ impl Eager {
 
 impl Drop for Eager {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&*self.path).status();
+        detach(&self.path);
     }
 }
 

@@ -377,8 +377,8 @@ fn without_delegation_everything_is_done_at_once() {
     fs::write(third.path().join("d/f"), "content").unwrap();
     serving.kill().unwrap();
     serving.wait().unwrap();
-    let unmounted = std::process::Command::new("umount").arg("-l").arg(point).status().unwrap();
-    assert!(unmounted.success());
+    crate::two_mounts::detach(third.path());
+    assert!(!fs::read_to_string("/proc/mounts").unwrap().contains(point));
     assert_eq!(fs::read_to_string(mounts.first.join("d/f")).unwrap(), "content");
 }
 

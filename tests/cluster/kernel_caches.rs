@@ -11,7 +11,7 @@ use std::sync::mpsc;
 use std::{ptr, thread};
 
 use crate::support::text;
-use crate::two_mounts::{MountPoint, TwoMounts, open};
+use crate::two_mounts::{MountPoint, TwoMounts, detach, open};
 
 /// Long enough that no session expires on a busy machine.
 const LEASE: &str = "20";
@@ -95,7 +95,7 @@ fn a_mount_in_its_own_pid_namespace_keeps_the_promises() {
     }));
     let _ = serving.kill();
     let _ = serving.wait();
-    let _ = Command::new("umount").arg("-l").arg(&*point).status();
+    detach(&point);
     checked.unwrap();
 }
 

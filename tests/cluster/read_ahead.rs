@@ -15,7 +15,7 @@ use crate::mounting::can_mount;
 use crate::prerequisites::is_installed;
 use crate::raw_connection::use_certificate;
 use crate::support::{Cluster, Killed, text};
-use crate::two_mounts::{MountPoint, TIMEOUT, TwoMounts, open};
+use crate::two_mounts::{MountPoint, TIMEOUT, TwoMounts, detach, open};
 
 const FILE_BYTES: usize = 3000;
 
@@ -92,7 +92,7 @@ struct Mounted(MountPoint);
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&*self.0).status();
+        detach(&self.0);
     }
 }
 
