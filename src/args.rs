@@ -45,7 +45,7 @@ pub enum Command {
     Mv(WithConnection<commands::mv::Mv>),
     /// Copy files and directories within the cluster
     Cp(WithConnection<commands::copy::Cp>),
-    /// Make one tree like another: to or from this machine, in the cluster, or between clusters
+    /// Synchronize two directory trees, local or in clusters
     Sync(WithConnection<sync::Sync>),
     /// Keep a read-only copy of a directory in another cluster
     #[command(subcommand)]
@@ -66,10 +66,10 @@ pub enum Command {
     /// Set and show quotas of directories
     #[command(subcommand)]
     Quota(commands::quota::Quota),
-    /// Set and show how data is protected: by replicas, or by erasure coding in half the space
+    /// Set and show storage policies: replication or erasure coding
     #[command(subcommand)]
     Policy(commands::policy::Policy),
-    /// Name users and groups for Hadoop's clients, the same on every gateway
+    /// Manage user and group names and rate limits
     #[command(subcommand)]
     User(commands::user::User),
     /// Show how much space the cluster has
@@ -95,22 +95,26 @@ pub enum Command {
     Chunks(WithConnection<commands::chunks::Chunks>),
     /// Check files, chunks and replicas, and report problems
     Fsck(WithConnection<commands::fsck::Fsck>),
-    /// Show the cluster's health (exit code 0 healthy, 1 degraded, 2 data missing or unreachable)
+    /// Show the cluster's health
+    ///
+    /// Exit code: 0 healthy, 1 degraded, 2 data missing or cluster unreachable.
     Status(WithConnection<commands::status::Status>),
     /// Watch the cluster work, as top(1) shows a machine
     Top(WithConnection<top::Top>),
-    /// Check this machine's set-up and the cluster's health (exit code 0 nothing is wrong, 1 warnings, 2 failures)
+    /// Diagnose this machine's setup and the cluster
+    ///
+    /// Exit code: 0 no problems, 1 warnings, 2 failures.
     Doctor(WithConnection<cairn_doctor::Doctor>),
-    /// Show what happened: which datanodes died and returned, who led, when repair was complete
+    /// Show the event log: node failures, leader changes and repairs
     Events(WithConnection<commands::events::Events>),
-    /// List the connected clients: mounts, gateways and commands, with their open files and locks; end a session
+    /// List or end client sessions, with their open files and locks
     Sessions(commands::sessions::SessionsCommand),
     /// Show and change settings of the running cluster, such as the rate of repair
     #[command(subcommand)]
     Config(commands::config::Config),
     /// Show the cluster as `hdfs dfsadmin -report` would
     Report(WithConnection<commands::report::Report>),
-    /// Move replicas from full datanodes to empty ones until all are filled about evenly
+    /// Even out the disk usage of the datanodes
     Balance(WithConnection<commands::balance::Balance>),
     /// Back up all metadata, and restore a lost namenode group from a backup
     #[command(subcommand)]
@@ -121,14 +125,14 @@ pub enum Command {
     /// Name of `metadata restore` in the first release
     #[command(hide = true)]
     RestoreMetadata(commands::metadata::RestoreMetadata),
-    /// Administer the cluster: change the namenode group, start a scrub
+    /// Finalize an upgrade, change the namenode group, or start a scrub
     #[command(subcommand)]
     Admin(commands::admin::Admin),
     /// Mount the cluster on a directory
     Mount(WithConnection<cairn_mount::Mount>),
     /// Unmount it
     Umount(cairn_mount::unmount::Umount),
-    /// Issue TLS certificates for nodes and users
+    /// Manage the certificate authority, TLS certificates and join tokens
     #[command(subcommand)]
     Ca(ca::Verb),
     /// Make this machine the first of a new cluster, and print how others join
@@ -145,14 +149,15 @@ pub enum Command {
     S3(WithConnection<roles::s3::S3>),
     /// Run a part of the driver for Kubernetes
     #[cfg_attr(feature = "full", command(subcommand))]
+    #[command(hide = true)]
     Csi(roles::csi::Csi),
-    /// Do the chores of the Helm chart's pods
-    #[command(subcommand)]
+    /// Internal commands for the Helm chart
+    #[command(subcommand, hide = true)]
     Kubernetes(kubernetes::Verb),
     /// Run a whole cluster on this machine
     #[command(subcommand)]
     Cluster(cairn_local_cluster::Verb),
-    /// Watch a cluster survive: start one, fill it, kill parts of it, verify every byte
+    /// Start a temporary cluster, kill nodes, and verify the data
     Demo(demo::Demo),
     /// Measure how fast the cluster is
     Bench(WithConnection<cairn_bench::Bench>),
@@ -165,6 +170,7 @@ pub enum Command {
     #[command(hide = true)]
     Complete(completion::Complete),
     /// Write the manual pages into a directory
+    #[command(hide = true)]
     Man(manual::Man),
 }
 

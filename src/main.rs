@@ -8,6 +8,7 @@ mod commands;
 mod completion;
 mod dfs;
 mod habits;
+mod help;
 #[cfg(not(feature = "full"))]
 mod left_out;
 mod manual;
@@ -29,7 +30,7 @@ use cairn_local_cluster::demo;
 use cairn_mount::helper;
 use cairn_ops::trace;
 use cairn_setup::{ServerFile, ca, install, kubernetes, ok_to_stop};
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 use futures::future::BoxFuture;
 use tracing_subscriber::EnvFilter;
 
@@ -61,8 +62,10 @@ fn main() -> ExitCode {
     if let Some(helper) = helper::called_as(arguments.next().as_deref()) {
         return ExitCode::from(helper(arguments.collect()));
     }
-    let program = Cli::command();
-    let parsed = Cli::try_parse_from(habits::translated(std::env::args_os().collect(), &program));
+    let program = help::program();
+    let matches =
+        program.clone().try_get_matches_from(habits::translated(std::env::args_os().collect(), &program));
+    let parsed = matches.and_then(|matches| Cli::from_arg_matches(&matches));
     let parsed = parsed.map_err(|error| commands::help_flag::checked(error, std::env::args_os(), &program));
     let cli = match parsed.unwrap_or_else(|error| habits::advised(error, &program).exit()) {
         Cli { connection, command: Command::Mount(on) } if on.args.daemon => {

@@ -58,6 +58,7 @@ fn page(command: &Command) -> Result<Vec<u8>> {
     let mut rest = Roff::new();
     exit_status(&mut rest, command);
     environment(&mut rest);
+    examples(&mut rest, command);
     see_also(&mut rest, command);
     text.extend(rest.render().into_bytes());
     Ok(text)
@@ -65,6 +66,14 @@ fn page(command: &Command) -> Result<Vec<u8>> {
 
 fn entry(page: &mut Roff, term: &str, meaning: &str) {
     page.control("TP", []).text([bold(term)]).text([roman(meaning)]);
+}
+
+fn examples(page: &mut Roff, command: &Command) {
+    let examples = crate::help::examples::of(name_of(command).trim_start_matches("cairn-"));
+    if !examples.is_empty() {
+        page.control("SH", ["EXAMPLES"]);
+    }
+    examples.iter().for_each(|(comment, line)| entry(page, line, comment.trim_start_matches("# ")));
 }
 
 fn exit_status(page: &mut Roff, command: &Command) {
