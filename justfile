@@ -70,3 +70,43 @@ mutations *NAMES:
 explore SECONDS='300' *FLAGS:
     cargo build --workspace --bin cairn --bin cairn-explorer
     "${CARGO_TARGET_DIR:-target}/debug/cairn-explorer" --cairn "${CARGO_TARGET_DIR:-target}/debug/cairn" --seconds {{SECONDS}} {{FLAGS}}
+
+# What CI runs for each change: the README's two commands, format and lints.
+ci:
+    .ci/run
+
+# Checks the licenses and sources of all dependencies. Needs cargo-deny.
+deny:
+    cargo deny --workspace check licenses sources
+
+# Checks the dependencies against the RustSec advisory database, which it downloads.
+advisories:
+    cargo deny --workspace check advisories
+
+# The tarball, the Debian package, the image and the chart, with checksums, in target/dist/.
+release:
+    deploy/release.sh
+
+[private]
+install-lints:
+    rustup component add clippy rustfmt
+
+[private]
+install-deny:
+    cargo install --locked cargo-deny
+
+# Installs what `verify-all` needs, on Debian 12.
+install-test-tools: install-lints install-deny
+    just apt acl attr chromium curl debootstrap default-jdk-headless e2fsprogs fio fuse3 iproute2 libacl1-dev postgresql \
+        python3-venv rclone rsync sqlite3 stress-ng systemd-container
+    cargo install --locked cargo-semver-checks fsx pjdfstest
+
+# Installs what `release` needs, except Helm, on Debian or Ubuntu.
+install-release-tools:
+    just apt binutils buildah busybox dpkg-dev fuse3 python3-venv
+    python3 -m venv target/release-tools
+    target/release-tools/bin/pip install cargo-zigbuild
+
+[private]
+apt *PACKAGES:
+    $([ "$(id -u)" = 0 ] || echo sudo) sh -c 'apt-get update -q && apt-get install -y -q --no-install-recommends {{PACKAGES}}'
