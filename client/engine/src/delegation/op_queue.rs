@@ -236,9 +236,10 @@ impl State {
 
 impl Delegations {
     /// Adds delegated operations for one entry of the log, and waits for the outcome of the last, or the first error.
-    pub(super) async fn perform(&self, ops: Ops) -> Result<fs::outcome::Result> {
+    pub(super) async fn perform(&self, (ops, part): Ops) -> Result<fs::outcome::Result> {
+        let part = part.or_else(|| Part::of_request(request::of(first_op(&ops)?)));
         let (reply, outcome) = oneshot::channel();
-        self.lock().push_back(ops, 0, Some(reply));
+        self.lock().push_back((ops, part), 0, Some(reply));
         self.hurry(u64::MAX);
         match timeout(self.timeout, outcome).await {
             Ok(Ok(result)) => result,

@@ -29,8 +29,7 @@ impl File {
                     mtime_ns: Some(inode.client.now_ns()),
                 };
                 let step = inode.client.change_range(&cred, fs::mutation::Op::ClearRange(ask));
-                // A logged length counts from the start of the range.
-                let (attr, done) = Request::scope(if cleared == 0 { request } else { 0 }, step).await?;
+                let (attr, done) = Request::step(request, cleared, step).await?;
                 inode.learn(&attr, Source::Change);
                 if done == 0 {
                     return Err(ErrorCode::Malformed.because("a range that is never cleared"));
@@ -67,7 +66,7 @@ impl File {
                     whole: false,
                 };
                 let step = to.client.change_range(&cred, fs::mutation::Op::CloneRange(ask));
-                match Request::scope(if cloned == 0 { request } else { 0 }, step).await {
+                match Request::step(request, cloned, step).await {
                     Ok((_, 0)) => break,
                     Ok((attr, done)) => {
                         to.state().note_unconfirmed(to_offset.saturating_add(cloned), done);

@@ -15,7 +15,8 @@ pub(crate) struct Record {
     /// The request that must not make this change a second time; 0: none.
     #[prost(uint64, tag = "3")]
     pub request: u64,
-    /// The inode that the request has created or truncated, the offset of its write, or the length of its range.
+    /// The inode that the request has created or truncated, the offset of its write, or the length of its range. With
+    /// [`Sent`]: the length that earlier mutations of the request have changed.
     #[prost(uint64, tag = "4")]
     pub result: u64,
     #[prost(oneof = "Body", tags = "5, 6, 7, 8")]
@@ -114,11 +115,18 @@ pub(crate) struct Part {
     pub operation: u64,
     #[prost(message, optional, tag = "3")]
     pub writes: Option<Settled>,
+    /// The request that waits for this delegated commit, and must not make it a second time; 0: none.
+    #[prost(uint64, tag = "4")]
+    pub request: u64,
 }
 
 impl Part {
     pub(crate) fn of_operation(stamp: u64) -> Part {
         Part { operation: stamp, ..Part::default() }
+    }
+
+    pub(crate) fn of_request(request: u64) -> Option<Part> {
+        (request != 0).then(|| Part { request, ..Part::default() })
     }
 
     pub(crate) fn of_writes(writes: Settled) -> Part {

@@ -116,10 +116,12 @@ impl ReplayLog {
         for (record, Found { slot, reasons, .. }) in decode(found).0 {
             (state.last_stamp, state.session) =
                 (record.stamp, if reasons & PENDING != 0 { record.session } else { state.session });
-            if reasons & UNANSWERED != 0
-                || (record.request != 0 && matches!(record.body, Some(Body::Sent(_))))
-            {
-                state.requests.entry(record.request).or_default();
+            let unanswered = match &record.body {
+                Some(Body::Sent(sent)) => sent.parts.iter().map(|part| part.request).chain([record.request]).collect(),
+                _ => Vec::from_iter((reasons & UNANSWERED != 0).then_some(record.request)),
+            };
+            for request in unanswered.into_iter().filter(|&request| request != 0) {
+                state.requests.entry(request).or_default();
             }
             state.index(record, Some(slot.at), reasons);
         }
@@ -199,23 +201,24 @@ impl ReplayLog {
     }
 
     /// Logs a mutation that is about to be sent.
-    pub(crate) fn sending(&self, seq: u64, Purpose { request, parts }: Purpose) {
-        self.state.lock().add(Some(Body::Sent(Sent { seq, parts })), (request, 0), None);
+    pub(crate) fn sending(&self, seq: u64, Purpose { request, done, parts }: Purpose) {
+        self.state.lock().add(Some(Body::Sent(Sent { seq, parts })), (request, done), None);
     }
 
     /// Releases a mutation, and what it has stored according to its outcome. A successor may repeat this.
     pub(crate) fn finish(&self, session: u64, seq: u64, outcome: Option<&fs::outcome::Result>) {
         let mut state = self.state.lock();
-        let Some((position, Purpose { request, parts })) = state.sent.remove(&(session, seq)) else { return };
+        let Some((position, Purpose { request, done, parts })) = state.sent.remove(&(session, seq)) else { return };
         if let Some(outcome) = outcome {
             for part in parts.into_iter().filter(|part| matches!(part.result(outcome), Some(Ok(_)))) {
+                state.add_result(part.request, 0);
                 match part.writes {
                     Some(ranges) => state.settle(ranges),
                     None => state.release_operation(part.operation),
                 }
             }
-            if let (true, Some(Ok(result))) = (state.requests.contains_key(&request), result_of(outcome)) {
-                state.add(None, (request, result), None);
+            if let Some(Ok(result)) = result_of(outcome) {
+                state.add_result(request, done + result);
             }
         }
         state.arena.release(position, PENDING);
@@ -333,9 +336,15 @@ impl State {
             }
             Some(Body::Operation(_)) => _ = self.operations.insert(stamp, position),
             Some(Body::Sent(Sent { seq, parts })) => {
-                _ = self.sent.insert((session, seq), (position, Purpose { request, parts }))
+                _ = self.sent.insert((session, seq), (position, Purpose { request, done: result, parts }))
             }
             None => {}
+        }
+    }
+
+    fn add_result(&mut self, request: u64, result: u64) {
+        if self.requests.contains_key(&request) {
+            self.add(None, (request, result), None);
         }
     }
 

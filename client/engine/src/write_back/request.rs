@@ -9,6 +9,7 @@ use super::records::Part;
 
 tokio::task_local! {
     static REQUEST: u64;
+    static PROGRESS: u64;
     static PARTS: Vec<Part>;
 }
 
@@ -27,6 +28,11 @@ impl Request {
         REQUEST.scope(number, work)
     }
 
+    /// As [`Request::scope`], for one of the mutations that change a long range. Its result includes the bytes `done` before.
+    pub(crate) fn step<F: Future>(number: u64, done: u64, work: F) -> impl Future<Output = F::Output> {
+        REQUEST.scope(number, PROGRESS.scope(done, work))
+    }
+
     /// Returns the number of the request that the calling task executes; 0: none.
     pub fn current() -> u64 {
         REQUEST.try_with(|number| *number).unwrap_or(0)
@@ -42,12 +48,9 @@ impl Drop for Request {
 /// Returns the current request if a second execution of `op` could have another result or undo another client's change,
 /// and otherwise 0.
 pub(crate) fn of(op: &Op) -> u64 {
-    let extends = |file: &fs::FileCommit| {
-        file.mode() == fs::CommitMode::Append || (file.size.is_some() && file.extents.is_empty())
-    };
     match op {
-        Op::Commit(commit) if commit.files.iter().any(extends) => Request::current(),
-        Op::Create(_)
+        Op::Commit(_)
+        | Op::Create(_)
         | Op::Mkdir(_)
         | Op::Mknod(_)
         | Op::Symlink(_)
@@ -72,6 +75,8 @@ pub(crate) fn storing<F: Future>(parts: Vec<Part>, work: F) -> impl Future<Outpu
 /// What depends on the outcome of a mutation.
 pub(crate) struct Purpose {
     pub(super) request: u64,
+    /// See [`Request::step`].
+    pub(super) done: u64,
     pub(super) parts: Vec<Part>,
 }
 
@@ -82,7 +87,9 @@ impl Purpose {
             Op::Commit(_) | Op::ApplyDelegatedOps(_) => PARTS.try_with(Clone::clone).unwrap_or_default(),
             _ => Vec::new(),
         };
-        Some(Purpose { request: of(op), parts })
+        // A commit of earlier writes is not the request's own change.
+        let request = if parts.is_empty() { of(op) } else { 0 };
+        Some(Purpose { request, done: PROGRESS.try_with(|done| *done).unwrap_or(0), parts })
             .filter(|purpose| purpose.request != 0 || !purpose.parts.is_empty())
     }
 }
