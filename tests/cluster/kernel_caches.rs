@@ -137,8 +137,15 @@ fn changed_pages_are_written_back_before_an_unlock() {
     here.unlock().and_then(|()| there.lock()).unwrap();
     assert_eq!(fs::read(mounts.first.join("turns")).unwrap(), b"A...");
     there.write_all_at(b"NEW", 1).and_then(|()| there.unlock()).unwrap();
+    // Programs use one byte, also beyond the end, as a lock for the whole file.
+    for (offset, byte) in [(0, b'B'), (1 << 30, b'C')] {
+        crate::locking::set(&here, libc::F_WRLCK, offset, 1).unwrap();
+        mapping.store(byte);
+        crate::locking::set(&here, libc::F_UNLCK, offset, 1).unwrap();
+        assert_eq!(fs::read(mounts.first.join("turns")).unwrap(), [byte, b'N', b'E', b'W']);
+    }
     drop((mapping, here));
-    assert_eq!(fs::read(mounts.first.join("turns")).unwrap(), b"ANEW");
+    assert_eq!(fs::read(mounts.first.join("turns")).unwrap(), b"CNEW");
 }
 
 /// The process is killed when it wants the kernel to drop pages whose read waits for a datanode.

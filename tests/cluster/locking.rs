@@ -47,7 +47,7 @@ fn fcntl(file: &File, command: i32, kind: i32, start: i64, length: i64) -> io::R
     Ok(lock)
 }
 
-fn set(file: &File, kind: i32, start: i64, length: i64) -> io::Result<()> {
+pub fn set(file: &File, kind: i32, start: i64, length: i64) -> io::Result<()> {
     fcntl(file, libc::F_SETLK, kind, start, length).map(drop)
 }
 

@@ -245,7 +245,8 @@ async fn reply(
         SetLock { lock, wait } => {
             let signal = signal.ok_or(Failure::Errno(libc::EINVAL))?;
             // Boxed, so that other requests need less memory.
-            let is_granted = Box::pin(mount.setlk(lock_request(inode, lock)?, wait, signal)).await?;
+            let is_granted =
+                Box::pin(mount.setlk(lock_request(inode, lock)?, caller.pid, wait, signal)).await?;
             is_granted.then_some(Reply::Empty).ok_or(Failure::Errno(libc::EAGAIN))?
         }
         Fallocate { handle, offset, length, mode } => {

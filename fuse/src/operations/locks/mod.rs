@@ -14,6 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 use self::waits::{MAX_QUERY_DELAY, interrupt_at, is_in_doubt, sleep_or_signal, until_free, with_deadline};
 use crate::handles::FileHandle;
 use crate::interrupts::{INTERRUPT_TIMEOUT, Signal};
+use crate::kernel_cache::mappings::may_be_mapped;
+use crate::kernel_cache::pages::ALL;
 use crate::locks::{LockOwner, ReleaseState, Waiter};
 use crate::mount_state::MountState;
 
@@ -79,6 +81,7 @@ impl MountState {
     pub(crate) async fn setlk(
         self: &Arc<MountState>,
         request: LockRequest,
+        thread: u32,
         wait: bool,
         signal: &Signal,
     ) -> Result<bool> {
@@ -102,9 +105,11 @@ impl MountState {
         // The next holder of the lock must see the data written under it.
         let flushed = match request.range.mode() {
             LockMode::Exclusive => Ok(()),
-            LockMode::Shared => Ok(with_deadline(deadline, self.flush_locked(&handle, request)).await?),
+            LockMode::Shared => {
+                Ok(with_deadline(deadline, self.flush_locked(&handle, request, thread)).await?)
+            }
             // The lock is released even if the flush fails.
-            LockMode::Unlocked => with_deadline(deadline, self.flush_locked(&handle, request)).await,
+            LockMode::Unlocked => with_deadline(deadline, self.flush_locked(&handle, request, thread)).await,
         };
         let had_some = self.locks.overlaps(request.owner, &request.range);
         let mut in_doubt = false;
@@ -124,13 +129,22 @@ impl MountState {
 
     /// Commits what was written under the locks that a request gives up. A changed page that stayed with the kernel would be
     /// written back whole, over the next holder's bytes.
-    async fn flush_locked(self: &Arc<MountState>, handle: &FileHandle, request: LockRequest) -> Result<()> {
+    async fn flush_locked(
+        self: &Arc<MountState>,
+        handle: &FileHandle,
+        request: LockRequest,
+        thread: u32,
+    ) -> Result<()> {
         let inode = request.owner.inode;
         let mut ranges = self.locks.exclusive_within(request.owner, &request.range);
-        // Programs use a lock of one byte as a semaphore, SQLite several times in each transaction. It covers no data, and the
-        // kernel cannot write pages back without dropping them.
-        ranges.retain(|range| range.end - range.start > 1 && range.start < handle.file.attr().size);
-        for range in ranges.into_iter().filter(|_| self.page_sessions.has(inode)) {
+        ranges.retain(|_| self.page_sessions.has(inode));
+        if !ranges.is_empty() && may_be_mapped(inode, thread).await {
+            // A lock on any byte may stand for the whole file.
+            ranges = vec![ALL];
+        }
+        // Otherwise the other pages stay, because the kernel cannot write pages back without dropping them.
+        ranges.retain(|range| range.start < handle.file.attr().size);
+        for range in ranges {
             let mount = self.clone();
             // In a task of its own, which outlasts the deadline of the request.
             let written = tokio::spawn(async move { mount.invalidate_pages(inode, range).await }).await;
