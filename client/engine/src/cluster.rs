@@ -41,6 +41,11 @@ impl NamespaceSync {
         self.client.namespace.delegations.flush(&self.cursor).await
     }
 
+    /// Has the next sync report what [`NamespaceSync::has_lost_changes`] has said in an earlier process.
+    pub fn inherit_lost_changes(&self) {
+        self.cursor.inherit();
+    }
+
     /// Whether the next sync would report a loss.
     pub fn has_lost_changes(&self) -> bool {
         self.client.namespace.delegations.is_behind(&self.cursor)

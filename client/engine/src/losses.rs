@@ -40,7 +40,7 @@ impl Cluster {
         self.client.namespace.delegations.has_unreported_error()
     }
 
-    fn losses(&self) -> &Losses {
+    pub(crate) fn losses(&self) -> &Losses {
         &self.client.channel.write_back().losses
     }
 }

@@ -170,7 +170,7 @@ impl Namespace {
         let op = change(&mut state.tree, inode)?;
         let attr = state.tree.node(inode).ok_or(NotLocal)?.attr();
         if let Some(op) = op {
-            state.push(now, 0, op, Vec::new());
+            state.push(now, 0, op, vec![inode]);
         }
         drop(state);
         Ok(match is_list(name) {

@@ -55,7 +55,7 @@ use op_queue::QueuedOp;
 use portions::Portions;
 use reserved_commit::ClosedFile;
 pub(crate) use reserved_commit::{CommitPath, QueuedCommit, ReservedCommit};
-use revocation::{Acknowledged, IncompleteFiles};
+use revocation::Acknowledged;
 
 /// Approximate number of inodes kept in memory; above it, delegations are returned after a shorter idle time.
 const MAX_INODES: usize = 256 << 10;
@@ -115,8 +115,6 @@ struct State {
     /// Inodes created or truncated by delegated operations that are not done, and open files that they remove, with the
     /// number of the last such operation.
     pending_inodes: HashMap<u64, u64>,
-    /// Delegated operations that were acknowledged and then rejected, or lost with their session.
-    losses: ErrSeq,
     /// Directories that were recalled before this client knew of their delegation.
     recalled_early: BTreeMap<u64, Instant>,
     /// Changes that the namenode had to make, and the number of existing directories delegated for that.
@@ -124,13 +122,15 @@ struct State {
     trees: u64,
     /// Number of returns that were queued, plus those that have ended.
     returns: u64,
-    /// Files whose writes were dropped at the end of their delegation.
-    incomplete: IncompleteFiles,
     /// Time at which the loans of all delegated inodes have lapsed.
     loans_lapse: Option<Instant>,
 }
 
 impl State {
+    fn losses(&self) -> MutexGuard<'_, ErrSeq> {
+        self.write_back.losses.operations.lock()
+    }
+
     /// As [`Delegations::defers`].
     fn defers(&self, inode: u64) -> bool {
         self.tree.delegated(inode).is_some() && !self.is_fenced() && !self.is_stalled()
@@ -155,7 +155,7 @@ impl State {
         self.lose_operations(self.acknowledged.len(), &lost);
         if delegated_ops > 0 {
             // Waiters and later syncs must not take these operations for done.
-            self.losses.record(lost);
+            self.losses().record(lost);
         }
         let submitted = self.submitted;
         *self = State {
@@ -163,8 +163,6 @@ impl State {
             completed: submitted,
             urgent: submitted,
             tree: LocalNamespace::new(Arc::clone(&self.tree.inodes)),
-            incomplete: std::mem::take(&mut self.incomplete),
-            losses: std::mem::take(&mut self.losses),
             write_back: Arc::clone(&self.write_back),
             trees: self.trees,
             returns: self.returns,
@@ -215,33 +213,33 @@ impl Delegations {
         if !self.enabled {
             return ErrSeqCursor::default();
         }
-        ErrSeqCursor::since_last_reported(&self.lock().losses)
+        ErrSeqCursor::since_last_reported(&self.lock().losses())
     }
 
     /// Returns the latest loss of a change, if it was not reported yet.
     pub(crate) fn take_unreported_error(&self) -> Option<cairn_proto::Error> {
-        self.lock().losses.take_unreported()
+        self.lock().losses().take_unreported()
     }
 
     /// Returns the number of losses so far.
     pub(crate) fn losses(&self) -> u64 {
-        self.lock().losses.count()
+        self.lock().losses().count()
     }
 
     /// Whether this cursor has a loss to report.
     pub(crate) fn is_behind(&self, cursor: &ErrSeqCursor) -> bool {
-        cursor.check(&self.lock().losses).is_some()
+        cursor.check(&self.lock().losses()).is_some()
     }
 
     /// Whether a change was lost, and that was not reported yet.
     pub(crate) fn has_unreported_error(&self) -> bool {
-        self.lock().losses.has_unreported()
+        self.lock().losses().has_unreported()
     }
 
     /// Records the loss of an acknowledged operation. False: this client has no delegations, and no sync would report it.
     pub(crate) fn lose(&self, error: cairn_proto::Error) -> bool {
         if self.enabled {
-            self.lock().losses.record(error);
+            self.lock().losses().record(error);
         }
         self.enabled
     }

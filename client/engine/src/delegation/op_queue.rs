@@ -18,7 +18,7 @@ use crate::file::committed_file;
 use crate::session::Session;
 use crate::write_back::errseq::ErrSeqCursor;
 use crate::write_back::records::{Operation, Part};
-use crate::write_back::request;
+use crate::write_back::{Item, request};
 
 /// Time for which an operation without a waiter is delayed for batching.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
@@ -106,12 +106,13 @@ impl State {
         let is_needed =
             self.session.is_some() && !matches!(op, fs::mutation::Op::Open(_) | fs::mutation::Op::Close(_));
         let op = delegated(time_ns, created, op);
+        let item = Item::of(&op);
         let log = self.write_back.log.get().filter(|_| is_needed);
         let stamp =
             log.map(|log| log.operation(Operation { op: op.clone(), subjects: subjects.clone() }, request));
         if let Some(number) = self.push_back((vec![op], stamp.map(Part::of_operation)), inode, None) {
             self.last_change = number;
-            self.acknowledged.push_back(Acknowledged { stamp, subjects });
+            self.acknowledged.push_back(Acknowledged { stamp, subjects, item });
         }
     }
 
@@ -224,7 +225,7 @@ impl State {
                 (None, Err(error)) => {
                     tracing::error!(%error, "delegated change failed: an acknowledged change is lost");
                     self.lose_operations(1, &error);
-                    self.losses.record(error);
+                    self.losses().record(error);
                     all_done = false;
                 }
             }
@@ -251,11 +252,8 @@ impl Delegations {
     /// Waits until all operations so far are applied. If any was lost since `cursor` last reported an error,
     /// returns the latest loss.
     pub(crate) async fn flush(&self, cursor: &ErrSeqCursor) -> Result<()> {
-        if !self.enabled {
-            return Ok(());
-        }
         self.wait_until_applied().await?;
-        cursor.check_and_advance(&mut self.lock().losses).map_or(Ok(()), Err)
+        cursor.check_and_advance(&mut self.lock().losses()).map_or(Ok(()), Err)
     }
 
     /// As [`Delegations::flush`], for the client as a whole.

@@ -102,7 +102,7 @@ impl State {
         let can_record = self.defers(inode)
             && self.last_change.max(self.last_closed) <= self.completed
             && self.submitted - self.completed < MAX_PENDING
-            && cursor.is_some_and(|cursor| cursor.check(&self.losses).is_none());
+            && cursor.is_some_and(|cursor| cursor.check(&self.losses()).is_none());
         if can_record { CommitPath::Record } else { CommitPath::Queue }
     }
 

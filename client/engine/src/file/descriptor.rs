@@ -21,8 +21,6 @@ pub(crate) struct Descriptor {
     pub(super) since_open: ErrSeqCursor,
     /// Losses of delegated operations.
     pub(super) names: ErrSeqCursor,
-    /// The file's revocations when it was opened.
-    revocations: u64,
     /// See [`File::in_session`](super::File::in_session).
     pub(super) sessions_lost: Option<u64>,
 }
@@ -40,7 +38,6 @@ impl Descriptor {
             since_open: ErrSeqCursor::sample(&state.losses),
             sessions_lost: None,
             names,
-            revocations: state.revocations,
         }
     }
 
@@ -66,7 +63,7 @@ impl Descriptor {
     /// Fails if changes of the file were lost with its delegation since it was opened. The program's offsets rest on
     /// them: its next bytes would land in the old content, behind a hole, or on those of another client.
     fn check_offsets(&self, state: &State) -> Result<()> {
-        if self.revocations == state.revocations {
+        if !self.since_open.is_revoked(&state.losses) {
             return Ok(());
         }
         Err(ErrorCode::Io.because("earlier changes of the file were lost with its delegation; open it again"))

@@ -63,8 +63,6 @@ pub(super) struct State {
     pub(super) tail: Tail,
     /// Time of the last own write.
     pub(super) written_ns: i64,
-    /// Number of times that changes were lost with the delegation ([`Inode::revoke`]).
-    pub(super) revocations: u64,
     /// Number of descriptors so far, and that of the last one to change the content.
     pub(super) descriptors: u64,
     pub(super) writer: u64,
@@ -203,7 +201,7 @@ impl Inode {
 
     /// As [`Inode::lose_writes`], if the programs' offsets rest on what is lost: the descriptors that are open refuse writes.
     pub(super) fn revoke_writes(&self, mut state: MutexGuard<'_, State>, error: Error) {
-        state.revocations += 1;
+        state.losses.revoke();
         self.lose_writes(state, error);
     }
 
@@ -255,7 +253,6 @@ impl State {
             expected_size: None,
             tail: Tail::default(),
             written_ns: 0,
-            revocations: 0,
             descriptors: 0,
             writer: 0,
             held: None,

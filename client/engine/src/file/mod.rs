@@ -214,6 +214,11 @@ impl File {
         self.inode.client.namespace.delegations.is_behind(&self.descriptor.names)
     }
 
+    /// Has the next sync report what [`File::has_lost_changes`] has said in an earlier process.
+    pub fn inherit_lost_changes(&self) {
+        self.descriptor.names.inherit();
+    }
+
     /// Whether all writes are committed, and this descriptor has reported those that were lost.
     pub fn is_flushed(&self) -> bool {
         !self.inode.is_dirty() && self.check_losses().is_ok()

@@ -4,7 +4,7 @@
 //! slow client, and the namenodes need to know nothing of a replay. The replay logs its mutations like any others, so the next
 //! successor continues one that is cut short.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -14,17 +14,18 @@ use cairn_proto::{Error, ErrorCode, Result};
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
+use tokio::sync::watch;
 
 use super::Succession;
 use crate::credentials::root;
 use crate::delegation::QueuedCommit;
 use crate::file::{extents_in, push_merged};
-use crate::session::Session;
+use crate::session::{MutationSeq, Session};
 use crate::write::ChunkRange;
 use crate::write_back::plan::{Content, Plan};
 use crate::write_back::records::{Part, Settled};
 use crate::write_back::request::storing;
-use crate::write_back::{Backlog, Cause, Loss, ReplayLog, UNKNOWN_FILES};
+use crate::write_back::{Backlog, Cause, Item, Loss, ReplayLog, UNKNOWN_FILES};
 use crate::{Cluster, Config};
 
 /// Number of bytes, of any files, that are appended and synced together, and the number of such bundles in flight.
@@ -54,12 +55,19 @@ impl Succession {
     /// Stores the changes in the log of a process that has ended. To be called before [`Succession::take_over`], and again
     /// after an error.
     pub async fn replay(&self, log: &Arc<ReplayLog>) -> Result<Replay> {
+        // First, so that its lease is renewed while a long log is verified.
+        let replayer = match log.session() {
+            Some(session) => Some(self.adopt(session, log).await?),
+            None => None,
+        };
         let Backlog { records, is_complete } = log.backlog();
         let plan = Plan::of(records);
-        let replayed = match Vec::from_iter(plan.sessions.iter().copied())[..] {
+        let replayed = match replayer {
             _ if !is_complete => Err(ErrorCode::Io.because("the replay log is incomplete or damaged")),
-            _ if !plan.has_changes() && plan.in_doubt.is_empty() => Ok(()),
-            [session] if session != 0 => self.replay_in(session, log, plan).await,
+            _ if !plan.has_changes() && !plan.has_doubts => Ok(()),
+            Some(mut replayer) if plan.sessions.iter().eq([&replayer.session.id()]) => {
+                replayer.run(plan).await
+            }
             _ => Err(ErrorCode::SessionExpired.because("before the crash")),
         };
         match replayed {
@@ -77,11 +85,14 @@ impl Succession {
                     if !left.operations.is_empty() {
                         self.cluster.inherit_loss(error.clone());
                     }
+                    let loss = Loss::new(Cause::Crash, error.clone());
+                    let items = left.operations.iter().filter_map(|(_, operation)| Item::of(&operation.op));
+                    self.cluster.losses().record_items(items, &loss);
                     let subjects = left.operations.into_iter().flat_map(|(_, operation)| operation.subjects);
                     for inode in
                         left.files.into_keys().chain(subjects).chain((!is_complete).then_some(UNKNOWN_FILES))
                     {
-                        self.cluster.add_loss(inode, Loss { cause: Cause::Crash, error: error.clone() });
+                        self.cluster.add_loss(inode, loss.clone());
                     }
                     Ok(Replay::Failed(error))
                 }
@@ -89,33 +100,20 @@ impl Succession {
         }
     }
 
-    async fn replay_in(&self, session: u64, log: &Arc<ReplayLog>, mut plan: Plan) -> Result<()> {
+    async fn adopt<'a>(&'a self, session: u64, log: &'a Arc<ReplayLog>) -> Result<Replayer<'a>> {
         let config = Config { delegate: false, leases: false, ..self.cluster.client.config.clone() };
         let stand_in = Cluster::connect(config).await?;
         let channel = &stand_in.client.channel;
         let (session, in_doubt) =
-            Session::resume(session, log.unused_seqs(), plan.in_doubt.iter().map(|sent| sent.seq));
-        let (expire, mut expired) = tokio::sync::watch::channel(());
+            Session::resume(session, log.unused_seqs(), log.in_doubt(session).into_iter());
+        let (expire, expired) = watch::channel(());
         stand_in.on_session_lost(move |_| expire.send_replace(()));
         channel.report_open(&self.open);
         channel.adopt(&session, log);
-        let replayer = Replayer { successor: &self.cluster, stand_in: &stand_in, session, log };
-        if !in_doubt.is_empty() {
-            try_join_all(in_doubt.into_iter().map(|seq| channel.resolve(seq))).await?;
-            plan = Plan::of(log.backlog().records);
-        }
-        let (operations, files) = (plan.operations.len(), plan.files.len());
-        tokio::select! {
-            biased;
-            stored = replayer.store(plan) => stored?,
-            // The lanes would wait for another session.
-            _ = expired.changed() => return Err(ErrorCode::SessionExpired.because("before the replay")),
-        }
-        tracing::info!(operations, files, "changes of the crashed process replayed");
-        Ok(())
+        Ok(Replayer { successor: &self.cluster, stand_in, session, in_doubt, expired, log })
     }
 
-    /// Extends the losses of a failed replay to the directories further up, whose trees are incomplete, too. To be called after
+    /// Extends the losses of a replay to the directories further up, whose trees are incomplete, too. To be called after
     /// [`Succession::take_over`], which ends their delegations.
     pub async fn extend_losses(&self) -> Result<()> {
         let cluster = &self.cluster;
@@ -124,12 +122,12 @@ impl Succession {
                 return Ok(());
             };
             loop {
-                inode = match cluster.stat(&root(), fs::NodeRef { inode, path: "..".into() }, false).await {
-                    Ok(parent) if cluster.loss_of(parent.inode).is_none() => parent.inode,
+                inode = match parent_of(cluster, inode).await {
+                    Ok(parent) if parent != 0 && cluster.loss_of(parent).is_none() => parent,
                     Err(error) if !error.code.is_final() => return Err(error),
                     _ => return Ok(()),
                 };
-                cluster.add_loss(inode, loss.clone());
+                cluster.add_loss(inode, Loss::new(loss.cause, loss.error.clone()));
             }
         };
         futures::stream::iter(cluster.inodes_with_losses())
@@ -140,12 +138,25 @@ impl Succession {
     }
 }
 
+/// Returns the directory above a directory, or the one that counts a file.
+async fn parent_of(cluster: &Cluster, inode: u64) -> Result<u64> {
+    let above = fs::NodeRef { inode, path: "..".into() };
+    match cluster.stat(&root(), above.clone(), false).await {
+        Err(error) if error.code == ErrorCode::NotDirectory => {
+            Ok(cluster.usage(&root(), above).await?.tree.unwrap_or_default().inode)
+        }
+        found => Ok(found?.inode),
+    }
+}
+
 /// Mutations in the predecessor's session.
 struct Replayer<'a> {
     successor: &'a Cluster,
     /// A client of its own, since chunks and lanes belong to one session.
-    stand_in: &'a Cluster,
+    stand_in: Cluster,
     session: Arc<Session>,
+    in_doubt: Vec<MutationSeq>,
+    expired: watch::Receiver<()>,
     log: &'a ReplayLog,
 }
 
@@ -208,12 +219,35 @@ fn commits(content: &Content, extents: &[fs::Extent]) -> Vec<QueuedCommit> {
 }
 
 impl Replayer<'_> {
-    async fn store(&self, Plan { operations, files, .. }: Plan) -> Result<()> {
+    async fn run(&mut self, mut plan: Plan) -> Result<()> {
+        if plan.has_doubts {
+            try_join_all(self.in_doubt.drain(..).map(|seq| self.stand_in.client.channel.resolve(seq)))
+                .await?;
+            plan = Plan::of(self.log.backlog().records);
+        }
+        let (operations, files, mut expired) =
+            (plan.operations.len(), plan.files.len(), self.expired.clone());
+        tokio::select! {
+            biased;
+            stored = self.store(plan) => stored?,
+            // The lanes would wait for another session.
+            _ = expired.changed() => return Err(ErrorCode::SessionExpired.because("before the replay")),
+        }
+        tracing::info!(operations, files, "changes of the crashed process replayed");
+        Ok(())
+    }
+
+    async fn store(&self, Plan { operations, mut files, .. }: Plan) -> Result<()> {
         let appends: Vec<_> = bundles(&files).into_iter().map(|bundle| self.append(bundle)).collect();
         // The places hold their chunks until the commits are applied.
         let placed: Vec<_> = futures::stream::iter(appends).buffered(BUNDLES_AT_ONCE).try_collect().await?;
         let mut extents: BTreeMap<u64, Vec<fs::Extent>> = BTreeMap::new();
+        let mut needs_records = false;
         for (bundle, places) in &placed {
+            let Some(places) = places else {
+                needs_records |= self.give_up(bundle, &mut files);
+                continue;
+            };
             let mut at = 0;
             for (inode, offset, data) in &bundle.spans {
                 for (extent, _) in extents_in(places, at, *offset, data.len() as u64) {
@@ -239,22 +273,49 @@ impl Replayer<'_> {
             }
         }
         steps.sort_by_key(|(stamp, ..)| *stamp);
-        self.send_in_order(steps).await?;
+        self.send_in_order(steps, needs_records).await?;
         futures::stream::iter(shared).buffer_unordered(CALLS_AT_ONCE).try_collect().await
     }
 
-    /// Puts a bundle on the datanodes' disks.
-    async fn append(&self, bundle: Bundle) -> Result<(Bundle, Vec<ChunkRange>)> {
+    /// Turns the files of a bundle that has no room into losses. Returns whether the datanodes' commit records are needed: they
+    /// may have synced writes of a delegated file. They would undo the replay of any such file, so all those are given up.
+    fn give_up(&self, bundle: &Bundle, files: &mut BTreeMap<u64, Content>) -> bool {
+        let inodes: BTreeSet<u64> = bundle.spans.iter().map(|(inode, ..)| *inode).collect();
+        let needs_records =
+            inodes.iter().filter_map(|inode| files.get(inode)).any(|file| file.last.is_delegated);
+        let error = ErrorCode::NoSpace.because("writes were lost with an earlier process of the mount");
+        for (inode, _) in files
+            .extract_if(.., |inode, file| inodes.contains(inode) || (needs_records && file.last.is_delegated))
+        {
+            self.lose(inode, error.clone());
+        }
+        needs_records
+    }
+
+    fn lose(&self, inode: u64, error: Error) {
+        tracing::warn!(inode, %error, "write-back failed: written bytes are lost");
+        self.successor.add_loss(inode, Loss::new(Cause::Crash, error.clone()));
+        self.successor.inherit_loss_of_closed_file(error);
+    }
+
+    /// Puts a bundle on the datanodes' disks. It gets no places if they are full.
+    async fn append(&self, bundle: Bundle) -> Result<(Bundle, Option<Vec<ChunkRange>>)> {
         let (mut bytes, mut at) = (vec![0; bundle.bytes], 0);
         for (.., data) in &bundle.spans {
             self.log.read(data.start, &mut bytes[at..at + data.len()]);
             at += data.len();
         }
-        let places = self.stand_in.client.place_durably(bundle.class, bytes.into()).await?;
-        Ok((bundle, places))
+        match self.stand_in.client.place_durably(bundle.class, bytes.into()).await {
+            Err(error) if error.code == ErrorCode::NoSpace => Ok((bundle, None)),
+            places => Ok((bundle, Some(places?))),
+        }
     }
 
-    async fn send_in_order(&self, steps: Vec<(u64, Vec<fs::DelegatedOp>, Option<Part>)>) -> Result<()> {
+    async fn send_in_order(
+        &self,
+        steps: Vec<(u64, Vec<fs::DelegatedOp>, Option<Part>)>,
+        needs_records: bool,
+    ) -> Result<()> {
         let mut steps = steps.into_iter().peekable();
         while steps.peek().is_some() {
             let (mut ops, mut parts, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -267,7 +328,7 @@ impl Replayer<'_> {
             }
             // The end of the session must apply the datanodes' commit records if this replay never ends, and otherwise must
             // not: they would undo later writes.
-            let last = if steps.peek().is_none() { LAST_OPERATION } else { 0 };
+            let last = if steps.peek().is_none() && !needs_records { LAST_OPERATION } else { 0 };
             self.send(Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last }), parts).await?;
         }
         Ok(())
@@ -285,11 +346,7 @@ impl Replayer<'_> {
                 (Ok(_), _) => {}
                 // The file is deleted.
                 (Err(error), Some(_)) if error.code == ErrorCode::Stale => {}
-                (Err(error), Some(Settled { inode, .. })) if error.code.is_final() => {
-                    tracing::warn!(inode, %error, "write-back failed: written bytes are lost");
-                    self.successor.add_loss(inode, error.clone().into());
-                    self.successor.inherit_loss_of_closed_file(error);
-                }
+                (Err(error), Some(Settled { inode, .. })) if error.code.is_final() => self.lose(inode, error),
                 (Err(error), _) => return Err(error),
             }
         }

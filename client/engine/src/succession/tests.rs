@@ -14,6 +14,7 @@ use rand::{Rng, SeedableRng};
 use super::Replay;
 use crate::credentials::root;
 use crate::fake::{Datanode, FaultMode, Group, Memory, at};
+use crate::write_back::request::Purpose;
 use crate::write_back::{Cause, ReplayLog, Request};
 use crate::{Cluster, Config, File};
 
@@ -26,6 +27,7 @@ enum Step {
     /// With the offset that it has to return.
     Append(usize, Bytes),
     Truncate(usize),
+    Allocate(u64),
     Rename(String),
     Unlink,
     Close,
@@ -114,6 +116,7 @@ async fn execute(cluster: &Cluster, path: &str, step: Step) -> Result<()> {
             landed => Err(ErrorCode::Invalid.because(format!("appended at {landed} instead of {offset}"))),
         },
         Step::Truncate(size) => file.await?.truncate(size as u64).await.map(drop),
+        Step::Allocate(size) => file.await?.allocate(Some(size)).await.map(drop),
         Step::Rename(to) => {
             cluster
                 .rename(&root(), fs::Rename { from: at, to: Some(name(cluster, &to).await?), mode: 0 })
@@ -304,6 +307,60 @@ async fn a_repeated_request_does_not_undo_the_write_of_another_client() {
 }
 
 #[tokio::test]
+async fn a_repeated_request_does_not_grow_a_delegated_file_again() {
+    let program = on_one_file([Step::Allocate(9)]);
+    let mut truncated = 0;
+    for writes in (0..).step_by(3) {
+        let world = World::new(FEATURE_LEVEL, program.clone()).await;
+        let memory = world.run(new_memory(), writes).await.unwrap();
+        let answered = world.answered.swap(program.len(), Ordering::SeqCst);
+        let successor = Box::pin(world.serve(Memory::with(memory))).await.unwrap();
+        if answered == 2 && world.files().await["d/f"].len() == 9 {
+            open(&world.group.client().await, "d/f").await.unwrap().truncate(1).await.unwrap();
+            let _repeated = successor.begin_request(3);
+            Request::scope(3, Box::pin(execute(&successor, "d/f", Step::Allocate(9)))).await.unwrap();
+            assert_eq!(world.files().await["d/f"].len(), 1, "{writes}");
+            truncated += 1;
+        }
+        world.killed.lock().clear();
+        if answered == program.len() {
+            break;
+        }
+    }
+    assert!(truncated > 0);
+}
+
+#[tokio::test]
+async fn the_result_of_a_range_counts_all_its_steps() {
+    let memory = Memory::with(new_memory());
+    let (log, op) = (ReplayLog::open(memory.clone()), fs::mutation::Op::ClearRange(Default::default()));
+    let _unanswered = log.begin_request(9);
+    let done = fs::outcome::Result::Range(fs::RangeDone { attr: None, length: 5 });
+    Request::step(9, 0, async { log.sending(1, Purpose::of(&op).unwrap()) }).await;
+    log.finish(0, 1, Some(&done));
+    Request::step(9, 5, async { log.sending(2, Purpose::of(&op).unwrap()) }).await;
+    for (outcome, length) in [(None, 5), (Some(&done), 10)] {
+        let inherited = ReplayLog::open(Memory::with(memory.bytes()));
+        inherited.finish(0, 2, outcome);
+        assert_eq!(inherited.take_result(9), Some(length));
+    }
+}
+
+#[tokio::test]
+async fn a_replay_on_full_disks_keeps_names_and_synced_bytes() {
+    let write = |data: &'static str| Step::Write(0, data.into());
+    let steps = [Step::Sync, write("synced"), Step::Sync, write("latest"), Step::Rename("d/g".into())];
+    let world = World::new(FEATURE_LEVEL, on_one_file(steps)).await;
+    let log = ReplayLog::open(Memory::with(world.run(new_memory(), usize::MAX).await.unwrap()));
+    world.group.fill(true);
+    let cluster = world.connect().await.unwrap();
+    assert_eq!(cluster.succession(Vec::new()).replay(&log).await, Ok(Replay::Complete));
+    world.end_session();
+    assert_eq!(world.files().await["d/g"], b"synced");
+    assert_eq!(cluster.inodes_with_losses(), [open(&cluster, "d/g").await.unwrap().inode()]);
+}
+
+#[tokio::test]
 async fn commit_records_do_not_undo_replayed_writes() {
     let write = |data: &'static str| Step::Write(0, data.into());
     let world =
@@ -341,7 +398,10 @@ async fn changes_that_cannot_be_replayed_become_losses() {
         }
         let cluster = world.connect().await.unwrap();
         let replay = cluster.succession(Vec::new()).replay(&ReplayLog::open(Memory::with(memory))).await;
-        assert!(matches!(replay, Ok(Replay::Failed(_))), "{fault}: {replay:?}");
+        match fault {
+            "full disks" => assert_eq!(replay, Ok(Replay::Complete), "other files are not concerned"),
+            _ => assert!(matches!(replay, Ok(Replay::Failed(_))), "{fault}: {replay:?}"),
+        }
         let loss = cluster.loss_of(open(&cluster, "d/f").await.unwrap().inode());
         assert_eq!(loss.map(|loss| loss.cause), Some(Cause::Crash), "{fault}");
         assert_eq!(world.files().await["d/f"], b"old", "{fault}");

@@ -4,10 +4,17 @@
 //! was open when it happened, whichever of them caused it. Only the latest error is kept, so that neither
 //! many errors nor descriptors that never sync take memory.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 
-use cairn_proto::Error;
+use cairn_proto::{Error, ErrorCode};
+
+/// The position of a cursor that has to report a loss of an earlier process.
+const INHERITED: u64 = u64::MAX;
+static INHERITED_LOSS: LazyLock<Error> = LazyLock::new(|| {
+    ErrorCode::Io
+        .because("changes of names that were not synced may be lost with an earlier process of the mount")
+});
 
 /// Number of errors of one kind, and the latest of them.
 #[derive(Default)]
@@ -15,6 +22,8 @@ pub(crate) struct ErrSeq {
     count: u64,
     /// Number of errors at the time of the last report.
     reported: u64,
+    /// Number of the last error that has revoked the descriptors.
+    revoked: u64,
     latest: Option<Error>,
 }
 
@@ -23,6 +32,11 @@ impl ErrSeq {
     pub(crate) fn record(&mut self, error: Error) {
         self.count += 1;
         self.latest = Some(error);
+    }
+
+    /// Has the next error revoke the descriptors that are open: their offsets rest on what is lost.
+    pub(crate) fn revoke(&mut self) {
+        self.revoked = self.count + 1;
     }
 
     /// Returns the number of errors so far.
@@ -59,9 +73,22 @@ impl ErrSeqCursor {
         ErrSeqCursor(Arc::new(AtomicU64::new(losses.reported)))
     }
 
+    /// Has the cursor report a loss that it had yet to report in an earlier process.
+    pub(crate) fn inherit(&self) {
+        self.0.store(INHERITED, Ordering::Relaxed);
+    }
+
+    /// Returns whether an error after the cursor has revoked the descriptors.
+    pub(crate) fn is_revoked(&self, losses: &ErrSeq) -> bool {
+        losses.revoked > self.0.load(Ordering::Relaxed)
+    }
+
     /// Returns the latest error, if this cursor has not reported it.
     pub(crate) fn check<'a>(&self, losses: &'a ErrSeq) -> Option<&'a Error> {
-        losses.latest.as_ref().filter(|_| losses.count > self.0.load(Ordering::Relaxed))
+        match self.0.load(Ordering::Relaxed) {
+            INHERITED => Some(&INHERITED_LOSS),
+            seen => losses.latest.as_ref().filter(|_| losses.count > seen),
+        }
     }
 
     /// As [`ErrSeqCursor::check`], and marks the error as reported.

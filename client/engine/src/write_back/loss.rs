@@ -5,10 +5,14 @@
 //! accepts the loss.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use cairn_proto::{Error, ErrorCode};
 use parking_lot::{Mutex, RwLock};
+
+use super::errseq::ErrSeq;
+use super::incomplete::IncompleteFiles;
+use super::{Item, Scope};
 
 /// In place of an inode, if it is not known which files have lost changes.
 pub const UNKNOWN_FILES: u64 = 0;
@@ -38,6 +42,10 @@ pub enum Call {
     Sync,
     /// Opens the file with its content.
     Open,
+    /// Opens it for writing only, as `truncate` does. The descriptor is good for nothing but a [`Call::Reset`].
+    OpenToReset,
+    /// Asks for something in the [`Scope`] of the loss, or for a list that would have it.
+    Inspect,
     /// Reads or changes the attributes.
     Stat,
     /// Renames or links it, which could replace a good file or tell readers that it is complete.
@@ -64,12 +72,18 @@ pub enum Verdict {
 pub fn verdict(cause: Cause, call: Call, is_open: bool) -> Verdict {
     use Cause::{Crash, Expiry, Failure, NoRoom, RefusedPages};
     match (cause, is_open, call) {
-        (RefusedPages, true, Call::Use | Call::Open | Call::Stat) => Verdict::Works,
+        (RefusedPages, true, Call::Use | Call::Open | Call::OpenToReset | Call::Stat) => Verdict::Works,
         (RefusedPages, true, Call::Sync | Call::Reset) => Verdict::Clears,
         (Failure | Expiry | NoRoom | Crash, true, Call::Use | Call::Sync) => Verdict::FailsWithCause,
-        (Failure | Expiry | NoRoom | Crash, true, Call::Open | Call::Stat | Call::Reset) => Verdict::Fails,
-        (_, false, Call::Use | Call::Sync | Call::Open) | (_, _, Call::Publish) => Verdict::Fails,
-        (_, false, Call::Stat) => Verdict::Works,
+        (
+            Failure | Expiry | NoRoom | Crash,
+            true,
+            Call::Open | Call::OpenToReset | Call::Stat | Call::Reset,
+        ) => Verdict::Fails,
+        (_, false, Call::Use | Call::Sync | Call::Open) | (_, _, Call::Publish | Call::Inspect) => {
+            Verdict::Fails
+        }
+        (_, false, Call::Stat | Call::OpenToReset) => Verdict::Works,
         (_, false, Call::Reset) => Verdict::Clears,
     }
 }
@@ -81,6 +95,15 @@ pub struct Loss {
     pub cause: Cause,
     /// What the descriptors report.
     pub error: Error,
+    /// The entries and extended attributes that are lost.
+    pub scope: Arc<Scope>,
+}
+
+impl Loss {
+    /// Returns a loss with an empty scope.
+    pub fn new(cause: Cause, error: Error) -> Loss {
+        Loss { cause, error, scope: Arc::default() }
+    }
 }
 
 impl From<Error> for Loss {
@@ -90,7 +113,7 @@ impl From<Error> for Loss {
             ErrorCode::QuotaExceeded | ErrorCode::NoSpace => Cause::NoRoom,
             _ => Cause::Failure,
         };
-        Loss { cause, error }
+        Loss::new(cause, error)
     }
 }
 
@@ -104,6 +127,10 @@ pub(crate) struct Losses {
     observer: OnceLock<Observer>,
     /// The latest loss that no descriptor is left to report.
     pub(crate) unreported: Mutex<Option<Error>>,
+    /// Delegated operations that were acknowledged and then rejected, or lost with their session.
+    pub(crate) operations: Mutex<ErrSeq>,
+    /// In place of `inodes` if there is no observer.
+    pub(crate) incomplete: Mutex<IncompleteFiles>,
 }
 
 impl Losses {
@@ -116,13 +143,27 @@ impl Losses {
         self.observer.get().is_some()
     }
 
-    /// Records a loss, unless the inode has one that fails at least the same calls.
-    pub(crate) fn record(&self, inode: u64, loss: Loss) {
+    /// Records a loss. An earlier one that fails at least the same calls keeps its cause, and the scopes add up.
+    pub(crate) fn record(&self, inode: u64, mut loss: Loss) {
         let Some(observer) = self.observer.get() else { return };
         let mut inodes = self.inodes.write();
-        if inodes.get(&inode).is_none_or(|earlier| earlier.cause == Cause::RefusedPages) {
-            observer(inode, Some(&loss));
-            inodes.insert(inode, loss);
+        if let Some(earlier) = inodes.get(&inode).filter(|earlier| earlier.cause != Cause::RefusedPages) {
+            if loss.scope.items().all(|item| earlier.scope.has(item)) {
+                return;
+            }
+            let scope = Arc::new(earlier.scope.items().chain(loss.scope.items()).collect());
+            loss = Loss { scope, ..earlier.clone() };
+        }
+        observer(inode, Some(&loss));
+        inodes.insert(inode, loss);
+    }
+
+    /// Records the loss of items, each with its inode.
+    pub(crate) fn record_items(&self, items: impl Iterator<Item = (u64, Item)>, loss: &Loss) {
+        let mut by_inode: BTreeMap<u64, Vec<Item>> = BTreeMap::new();
+        items.for_each(|(inode, item)| by_inode.entry(inode).or_default().push(item));
+        for (inode, items) in by_inode {
+            self.record(inode, Loss { scope: Arc::new(Scope::from_iter(items)), ..loss.clone() });
         }
     }
 
@@ -153,6 +194,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_scopes_of_several_losses_add_up() {
+        let losses = Losses::default();
+        losses.observe(Box::new(|_, _| {}));
+        let [first, second] =
+            [Cause::Expiry, Cause::Crash].map(|cause| Loss::new(cause, ErrorCode::Io.into()));
+        losses.record_items([(7, Item::name(b"a")), (8, Item::name(b"b"))].into_iter(), &first);
+        losses.record(7, second.clone());
+        losses.record_items([(7, Item::xattr(b"b"))].into_iter(), &second);
+        let Loss { cause, scope, .. } = losses.of(7).unwrap();
+        assert_eq!(cause, Cause::Expiry);
+        assert_eq!(Vec::from_iter(scope.items()), [Item::name(b"a"), Item::xattr(b"b")]);
+    }
+
+    #[test]
     fn the_manual_prints_the_table() {
         let causes = [Cause::Failure, Cause::Expiry, Cause::NoRoom, Cause::Crash, Cause::RefusedPages];
         let columns = [(&causes[..4], true), (&causes[4..], true), (&causes[..], false)];
@@ -160,9 +215,11 @@ mod tests {
             (Call::Use, "`read`, `write`, `ftruncate`, a new lock, a writer's `close`"),
             (Call::Sync, "`fsync`"),
             (Call::Open, "`open`"),
+            (Call::OpenToReset, "`open` with `O_WRONLY` and without `O_APPEND`"),
+            (Call::Inspect, "asking for a lost name or extended attribute, or for their list"),
             (Call::Stat, "`stat`, `chmod` and the like"),
             (Call::Publish, "`rename`, `link`"),
-            (Call::Reset, "`open` with `O_TRUNC`, accepting the loss"),
+            (Call::Reset, "a truncation to zero, accepting the loss"),
         ];
         let manual =
             std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/mounting.md")).unwrap();

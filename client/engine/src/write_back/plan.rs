@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::records::{Body, Operation, Record, Sent, Write};
+use super::records::{Body, Operation, Record, Write};
 
 /// The changes that are left, if none of the mutations in doubt was applied.
 #[derive(Default)]
 pub(crate) struct Plan {
     /// The sessions of the records.
     pub(crate) sessions: BTreeSet<u64>,
-    pub(crate) in_doubt: Vec<Sent>,
+    pub(crate) has_doubts: bool,
     /// With their stamps, in order.
     pub(crate) operations: Vec<(u64, Operation)>,
     /// By inode.
@@ -48,7 +48,7 @@ impl Plan {
                     settled.bounds.as_chunks().0.iter().for_each(|&[start, end]| content.cut(start, end));
                 }
                 Some(Body::Operation(operation)) => plan.operations.push((stamp, *operation)),
-                Some(Body::Sent(sent)) => plan.in_doubt.push(sent),
+                Some(Body::Sent(_)) => plan.has_doubts = true,
                 None => {}
             }
         }

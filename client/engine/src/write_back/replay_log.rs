@@ -117,7 +117,9 @@ impl ReplayLog {
             (state.last_stamp, state.session) =
                 (record.stamp, if reasons & PENDING != 0 { record.session } else { state.session });
             let unanswered = match &record.body {
-                Some(Body::Sent(sent)) => sent.parts.iter().map(|part| part.request).chain([record.request]).collect(),
+                Some(Body::Sent(sent)) => {
+                    sent.parts.iter().map(|part| part.request).chain([record.request]).collect()
+                }
                 _ => Vec::from_iter((reasons & UNANSWERED != 0).then_some(record.request)),
             };
             for request in unanswered.into_iter().filter(|&request| request != 0) {
@@ -136,6 +138,11 @@ impl ReplayLog {
     /// Returns the session of the latest record, which a successor has to take over after a replay.
     pub fn session(&self) -> Option<u64> {
         Some(self.state.lock().session).filter(|&session| session != 0)
+    }
+
+    /// Returns the sequence numbers of the session's mutations whose outcome is not known.
+    pub(crate) fn in_doubt(&self, session: u64) -> Vec<u64> {
+        self.state.lock().sent.range((session, 0)..=(session, u64::MAX)).map(|((_, seq), _)| *seq).collect()
     }
 
     /// Returns the maximum length of one write.
@@ -208,7 +215,9 @@ impl ReplayLog {
     /// Releases a mutation, and what it has stored according to its outcome. A successor may repeat this.
     pub(crate) fn finish(&self, session: u64, seq: u64, outcome: Option<&fs::outcome::Result>) {
         let mut state = self.state.lock();
-        let Some((position, Purpose { request, done, parts })) = state.sent.remove(&(session, seq)) else { return };
+        let Some((position, Purpose { request, done, parts })) = state.sent.remove(&(session, seq)) else {
+            return;
+        };
         if let Some(outcome) = outcome {
             for part in parts.into_iter().filter(|part| matches!(part.result(outcome), Some(Ok(_)))) {
                 state.add_result(part.request, 0);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cairn_proto::fs::{self, mutation::Op};
+use cairn_proto::fs::mutation::Op;
 
 use super::ReplayLog;
 use super::records::Part;
