@@ -114,9 +114,17 @@ impl DirectoryStream {
         }
     }
 
-    /// Whether it has no position yet.
-    pub(crate) fn is_unread(&self) -> bool {
-        !self.loaded
+    /// Returns the name after which `offset` goes on, if it is still known.
+    pub(crate) fn name_before(&self, offset: u64) -> Option<&Bytes> {
+        let entry = offset.checked_sub(DOTS + 1)?;
+        let trail_start = self.page_start - self.trail.len() as u64;
+        match (entry.checked_sub(self.page_start), entry.checked_sub(trail_start)) {
+            (Some(at), _) => Some(&self.page.get(at as usize)?.name),
+            (None, Some(at)) => self.trail.get(at as usize),
+            (None, None) => {
+                self.checkpoints.iter().find(|(number, _)| *number == entry).map(|(_, name)| name)
+            }
+        }
     }
 
     /// Drops all state, as `rewinddir` demands: the next page is listed anew.

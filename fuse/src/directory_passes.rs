@@ -1,67 +1,89 @@
 //! Lets a listing continue through another handle. NFS servers open a directory again for each part, and seek.
 //!
-//! Offsets count entries ([`crate::directory`]), and only the stream of the same pass knows the name that a count stands
-//! for. So an offset also has the number of its pass. That is 0 unless another pass of the directory is unfinished.
+//! A stream counts entries ([`crate::directory`]), and counts shift when names come and go. So the kernel's offset also has a
+//! checksum of the name after which it continues. That name is looked for in the streams of recent passes, and then at its
+//! count in the directory. If it is in neither, the listing fails.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use cairn_proto::checksum::crc32c;
 use parking_lot::Mutex;
 
 use crate::directory::DirectoryStream;
 
-/// The pass lies in bits 26 to 30, so that the offsets of 67 million entries fit programs of 32 bits.
-const LOW_COUNTS: u64 = 1 << 26;
-const PASSES: u64 = 32;
+/// Marks an offset with 14 bits of count and 16 of checksum, which fits programs of 32 bits. Lower offsets are bare counts: those
+/// of `.` and `..`, and those of version 0.2.0.
+const SHORT: u64 = 1 << 30;
+const SHORT_CHECK_BITS: u32 = 16;
+/// Marks an offset with 34 bits of count and 28 of checksum.
+const LONG: u64 = 1 << 62;
+const LONG_CHECK_BITS: u32 = 28;
 /// Maximum number of unfinished passes that a mount remembers.
 const MAX_UNFINISHED: usize = 128;
 
 /// A stream that may outlive its handle.
 pub(crate) type SharedStream = Arc<tokio::sync::Mutex<DirectoryStream>>;
 
-/// Returns the kernel's offset for a count in a pass.
-pub(crate) fn join(pass: u64, count: u64) -> u64 {
-    (count / LOW_COUNTS * PASSES + pass) * LOW_COUNTS + count % LOW_COUNTS
+/// Returns the kernel's offset for the count that follows a name.
+pub(crate) fn offset_after(name: &[u8], count: u64) -> u64 {
+    let (mark, bits) =
+        if count < SHORT >> SHORT_CHECK_BITS { (SHORT, SHORT_CHECK_BITS) } else { (LONG, LONG_CHECK_BITS) };
+    mark | count << bits | u64::from(crc32c(name) >> (32 - bits))
 }
 
-/// Returns the pass and the count of an offset.
-pub(crate) fn split(offset: u64) -> (u64, u64) {
-    (offset / LOW_COUNTS % PASSES, offset / LOW_COUNTS / PASSES * LOW_COUNTS + offset % LOW_COUNTS)
+/// Returns the count in an offset.
+pub(crate) fn count_of(offset: u64) -> u64 {
+    match offset {
+        ..SHORT => offset,
+        SHORT..LONG => (offset - SHORT) >> SHORT_CHECK_BITS,
+        LONG.. => (offset - LONG) >> LONG_CHECK_BITS,
+    }
+}
+
+/// Whether a stream has the name that an offset stands for, at the offset's count.
+pub(crate) fn continues(stream: &DirectoryStream, offset: u64) -> bool {
+    let count = count_of(offset);
+    offset < SHORT || stream.name_before(count).is_some_and(|name| offset_after(name, count) == offset)
 }
 
 struct Pass {
     directory: u64,
-    number: u64,
     stream: SharedStream,
-    /// Another handle has continued it. Such a reader may ask for the end more than once.
+    /// It continues that of another handle. Such a reader may ask for the end more than once.
     is_continued: bool,
 }
 
-/// The unfinished passes of one mount, the least recently used first.
+/// The unfinished passes of one mount, in the order in which they are forgotten.
 #[derive(Default)]
 pub(crate) struct DirectoryPasses(Mutex<VecDeque<Pass>>);
 
 impl DirectoryPasses {
-    /// Begins a pass with this stream, and returns its number.
-    pub(crate) fn begin(&self, directory: u64, stream: &SharedStream) -> u64 {
+    /// Remembers a stream that begins or continues a pass.
+    pub(crate) fn begin(&self, directory: u64, stream: &SharedStream, is_continued: bool) {
         let mut passes = self.0.lock();
         passes.retain(|pass| !Arc::ptr_eq(&pass.stream, stream));
-        let taken: Vec<u64> =
-            passes.iter().filter(|pass| pass.directory == directory).map(|pass| pass.number).collect();
-        let number = (0..PASSES).find(|number| !taken.contains(number)).unwrap_or_else(|| taken[0]);
-        replace(&mut passes, Pass { directory, number, stream: stream.clone(), is_continued: false });
-        number
+        if passes.len() >= MAX_UNFINISHED {
+            passes.pop_front();
+        }
+        passes.push_back(Pass { directory, stream: stream.clone(), is_continued });
     }
 
-    /// Gives a pass to another stream, and returns the previous one.
-    pub(crate) fn take_over(
-        &self,
-        directory: u64,
-        number: u64,
-        stream: &SharedStream,
-    ) -> Option<SharedStream> {
-        let pass = Pass { directory, number, stream: stream.clone(), is_continued: true };
-        replace(&mut self.0.lock(), pass).filter(|previous| !Arc::ptr_eq(previous, stream))
+    /// Returns a new stream at `offset`, if a pass has its name. The caller must not have a stream locked.
+    pub(crate) async fn resume(&self, directory: u64, offset: u64) -> Option<DirectoryStream> {
+        let of_directory = |pass: &Pass| (pass.directory == directory).then(|| pass.stream.clone());
+        let streams: Vec<SharedStream> = self.0.lock().iter().rev().filter_map(of_directory).collect();
+        for shared in streams {
+            let stream = shared.lock().await;
+            if continues(&stream, offset) {
+                // The parts of one long listing must not displace all other passes.
+                self.0.lock().make_contiguous().sort_by_key(|pass| !Arc::ptr_eq(&pass.stream, &shared));
+                // Only the name: its page may be of any age.
+                let (end, names) = stream.position(count_of(offset), count_of(offset));
+                return Some(DirectoryStream::after(end, &names));
+            }
+        }
+        None
     }
 
     /// Records that a stream has reported the end of its directory.
@@ -70,37 +92,33 @@ impl DirectoryPasses {
     }
 }
 
-fn replace(passes: &mut VecDeque<Pass>, new: Pass) -> Option<SharedStream> {
-    let same = passes.iter().position(|pass| (pass.directory, pass.number) == (new.directory, new.number));
-    let previous = same.and_then(|at| passes.remove(at));
-    if passes.len() >= MAX_UNFINISHED {
-        passes.pop_front();
-    }
-    passes.push_back(new);
-    previous.map(|pass| pass.stream)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn an_offset_has_its_pass_and_any_count() {
-        for (pass, count) in [(0, 7), (31, LOW_COUNTS - 1), (5, LOW_COUNTS), (1, 1 << 40)] {
-            assert_eq!(split(join(pass, count)), (pass, count));
+    fn an_offset_has_any_count_and_tells_names_apart() {
+        for count in [3, (1 << 14) - 1, 1 << 14, (1 << 34) - 1] {
+            let offset = offset_after(b"a", count);
+            assert_eq!((count_of(offset), i32::try_from(offset).is_ok()), (count, count < 1 << 14));
+            assert!(offset != offset_after(b"b", count) && i64::try_from(offset).is_ok());
         }
-        assert_eq!((join(0, 7), join(31, LOW_COUNTS - 1)), (7, i32::MAX as u64));
+        assert_eq!(count_of(7), 7);
     }
 
-    #[test]
-    fn unfinished_passes_of_a_directory_stay_apart() {
-        let (passes, [a, b, c]) = (DirectoryPasses::default(), <[SharedStream; 3]>::default());
-        assert_eq!([passes.begin(7, &a), passes.begin(7, &b)], [0, 1]);
-        assert!(Arc::ptr_eq(&passes.take_over(7, 1, &c).unwrap(), &b));
-        passes.finish(&a);
-        passes.finish(&c);
-        assert_eq!([passes.begin(7, &b), passes.begin(7, &a)], [0, 2]);
-        (0..1000).for_each(|directory| _ = passes.begin(directory % 9, &SharedStream::default()));
-        assert_eq!(passes.0.lock().len(), MAX_UNFINISHED);
+    #[tokio::test]
+    async fn unfinished_passes_of_a_directory_stay_apart() {
+        let passes = DirectoryPasses::default();
+        let begin = |name: &'static str| {
+            passes.begin(7, &Arc::new(DirectoryStream::after(5, &[name.into()]).into()), false)
+        };
+        let resume = async |directory, name: &str| {
+            passes.resume(directory, offset_after(name.as_bytes(), 7)).await?.name_before(7).cloned()
+        };
+        ["a", "b"].into_iter().for_each(begin);
+        assert_eq!([resume(7, "a").await.unwrap(), resume(7, "b").await.unwrap()], ["a", "b"]);
+        assert_eq!([resume(7, "c").await, resume(8, "a").await], [None, None]);
+        (0..MAX_UNFINISHED).for_each(|_| begin("c"));
+        assert_eq!((resume(7, "a").await, passes.0.lock().len()), (None, MAX_UNFINISHED));
     }
 }

@@ -1,4 +1,4 @@
-//! The supplementary groups of a process, which the kernel's requests do not carry.
+//! The credentials of a process that the kernel's requests do not carry.
 
 use std::fs;
 
@@ -6,6 +6,12 @@ use std::fs;
 /// is not visible from here.
 pub(crate) fn of(pid: u32) -> Vec<u32> {
     fs::read_to_string(format!("/proc/{pid}/status")).map(|status| parse(&status)).unwrap_or_default()
+}
+
+/// Returns the user as whom the process accesses files, if it is visible.
+pub(crate) fn user_of(pid: u32) -> Option<u32> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("Uid:"))?.split_ascii_whitespace().nth(3)?.parse().ok()
 }
 
 fn parse(status: &str) -> Vec<u32> {

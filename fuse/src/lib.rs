@@ -29,8 +29,10 @@ mod mount_state;
 mod op_metrics;
 mod operations;
 mod options;
+mod polled;
 mod request_timeout;
 mod requests;
+mod root_path;
 mod sparse;
 mod succession;
 mod system_call;
@@ -42,9 +44,11 @@ pub mod limits {
 }
 
 pub use attr_override::AttrOverride;
+pub use device::kernel::Kernel;
 pub use mount::{MountHandle, mount};
 pub use mount_point::{Unmounting, is_dead_soon, real_path, unmount, unmount_as, users_may_allow_other};
 pub use options::{Atime, MountOptions};
+pub use polled::PolledMount;
 pub use request_timeout::max_request_duration;
 pub use succession::KEPT_FILES;
 pub use succession::leave::Leaving;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_engine::Cluster;
-use cairn_engine::write_back::{Call, Cause, Loss, UNKNOWN_FILES, Verdict, verdict};
+use cairn_engine::write_back::{Call, Cause, Loss, Scope, UNKNOWN_FILES, Verdict, verdict};
 use cairn_proto::fs::NodeRef;
 use cairn_proto::{Error, ErrorCode, Result};
 
 use crate::credentials::{Caller, ROOT};
 use crate::handles::{DirectoryHandle, FileHandle};
-use crate::mount_state::MountState;
+use crate::mount_state::{MountState, node};
 use crate::succession::entries::{LOSS, LossEntry};
 use crate::succession::ledger::Ledger;
 
@@ -24,8 +24,9 @@ const RELEASE_WAIT: Duration = Duration::from_millis(100);
 pub(crate) fn keep_in_ledger(cluster: &Cluster, ledger: &Arc<Ledger>) {
     let ledger = Arc::clone(ledger);
     cluster.keep_losses(move |inode, loss| match loss.cloned() {
-        Some(Loss { cause, error }) => {
-            ledger.put([LOSS, inode, 0], &LossEntry { cause: cause.into(), error: error.into() })
+        Some(Loss { cause, error, scope }) => {
+            let scope = Scope::clone(&scope);
+            ledger.put([LOSS, inode, 0], &LossEntry { cause: cause.into(), error: error.into(), scope })
         }
         None => ledger.remove([LOSS, inode, 0]),
     });
@@ -58,17 +59,6 @@ fn judge(loss: Option<Loss>, call: Call, is_open: impl FnOnce() -> bool) -> Resu
     }
 }
 
-/// Returns the result of a sync by a handle that has a loss of names to report, once.
-fn with_lost_names(synced: Result<()>, has_lost_names: &mut bool) -> Result<()> {
-    // After a timeout, programs try again.
-    let is_final = synced.as_ref().err().is_none_or(|error| error.code != ErrorCode::Timeout);
-    if is_final && std::mem::take(has_lost_names) {
-        synced.and(Err(lost("changes of names")))
-    } else {
-        synced
-    }
-}
-
 impl FileHandle {
     /// Fails for good once the file has lost writes, or a crash has lost anything.
     pub(crate) fn check_usable(&self) -> Result<()> {
@@ -97,7 +87,8 @@ impl DirectoryHandle {
     /// Executes an `fsync`.
     pub(crate) async fn sync(&self) -> Result<()> {
         let synced = self.names.sync().await.and(self.check_usable());
-        self.entry.update(|entry| with_lost_names(synced, &mut entry.has_lost_names))
+        self.entry.update(|entry| entry.has_lost_names = self.names.has_lost_changes());
+        synced
     }
 }
 
@@ -108,8 +99,16 @@ impl MountState {
         // The kernel sends the request only after it has reported refused pages.
         self.end_loss(inode, handle.check(Call::Sync).unwrap_or_default());
         let synced = handle.file.sync().await.and(handle.check_usable());
-        let synced = handle.entry.update(|entry| with_lost_names(synced, &mut entry.has_lost_names));
+        handle.entry.update(|entry| entry.has_lost_names = handle.file.has_lost_changes());
         synced.inspect_err(|_| self.kernel_cache.mark_pages_invalid(inode))
+    }
+
+    /// Executes a `syncfs`. It does not count as the report of a loss: `sync` sends the same request, and ignores the result.
+    pub(crate) async fn sync_all(&self) -> Result<()> {
+        self.cluster.write_back().await?;
+        let loss =
+            self.cluster.inodes_with_losses().into_iter().find_map(|inode| self.cluster.loss_of(inode));
+        loss.map_or(Ok(()), |loss| Err(loss.error))
     }
 
     fn is_open(&self, inode: u64) -> bool {
@@ -126,13 +125,64 @@ impl MountState {
         if !self.cluster.has_losses() {
             return Ok(None);
         }
-        judge(self.cluster.loss_of(UNKNOWN_FILES), call, || false)?;
+        // A descriptor knows only the loss of its own file.
+        let on_any_file = if call == Call::OpenToReset { Call::Open } else { call };
+        judge(self.cluster.loss_of(UNKNOWN_FILES), on_any_file, || false)?;
         let check =
             |is_open: bool| judge(self.cluster.loss_of(inode), call, || is_open && self.is_open(inode));
         if check(true).is_err() && check(false).is_ok() {
             tokio::time::sleep(RELEASE_WAIT).await;
         }
+        if let Some(loss) =
+            self.cluster.loss_of(inode).filter(|_| call == Call::OpenToReset && !self.is_open(inode))
+        {
+            // The kernel would not report refused pages to the new descriptor.
+            self.cluster.add_loss(inode, loss.error.into());
+        }
         check(true)
+    }
+
+    /// As [`MountState::check_loss`], for a truncation to zero through a descriptor.
+    pub(crate) fn check_reset(&self, handle: &FileHandle) -> Result<Option<Loss>> {
+        let Err(error) = handle.check_usable() else { return Ok(None) };
+        let inode = handle.file.inode();
+        let has_seen_content =
+            handle.readable || handle.entry.get().is_revoked || handle.file.loss_since_open().is_some();
+        if has_seen_content
+            || self.files.any(|other| other.file.inode() == inode && !std::ptr::eq(other, handle))
+        {
+            return Err(error);
+        }
+        judge(self.cluster.loss_of(inode), Call::Reset, || false)
+    }
+
+    /// Fails if an answer about the inode would lack something that is lost. To be called after the answer was fetched.
+    pub(crate) fn check_scope(&self, inode: u64, is_lost: impl FnOnce(&Scope) -> bool) -> Result<()> {
+        judge(self.cluster.loss_of(inode).filter(|loss| is_lost(&loss.scope)), Call::Inspect, || false)
+            .map(drop)
+    }
+
+    /// Returns the inode of a name that is about to be removed, if it has a loss.
+    pub(crate) async fn lost_inode_at(&self, name: NodeRef) -> Option<u64> {
+        if !self.cluster.has_losses() {
+            return None;
+        }
+        let inode = Box::pin(self.cluster.stat(&ROOT, name, false)).await.ok()?.inode;
+        self.cluster.loss_of(inode).map(|_| inode)
+    }
+
+    /// Forgets the loss of an inode that has neither a name nor a descriptor left.
+    pub(crate) async fn end_loss_if_removed(&self, inode: Option<u64>) {
+        let Some((inode, loss)) = inode.and_then(|inode| Some((inode, self.cluster.loss_of(inode)?))) else {
+            return;
+        };
+        let is_removed = match Box::pin(self.cluster.stat(&ROOT, node(inode), false)).await {
+            Ok(attr) => attr.nlink == 0,
+            Err(error) => error.code == ErrorCode::Stale,
+        };
+        if is_removed && !self.is_open(inode) {
+            self.end_loss(inode, Some(loss));
+        }
     }
 
     /// Fails if a name must not be renamed because of a loss.
@@ -166,7 +216,7 @@ impl MountState {
     pub(crate) async fn accept_loss(&self, caller: Caller, inode: u64) -> Result<()> {
         self.require(caller, inode, libc::W_OK).await?;
         let is_root = inode == self.device.root();
-        if is_root && ![0, nix::unistd::geteuid().as_raw()].contains(&caller.uid) {
+        if is_root && caller.uid != nix::unistd::geteuid().as_raw() && !caller.is_root() {
             return Err(ErrorCode::NotPermitted.because("only the mount's owner can accept all losses"));
         }
         let (mut ended, mut result) = (Vec::new(), Ok(()));
@@ -201,8 +251,8 @@ impl MountState {
     pub(crate) fn lose_pages(&self, handle: &FileHandle, error: &Error) {
         match Loss::from(error.clone()) {
             _ if handle.lost_writes().is_some() => {}
-            Loss { cause: Cause::NoRoom, error } => {
-                self.cluster.add_loss(handle.file.inode(), Loss { cause: Cause::RefusedPages, error })
+            Loss { cause: Cause::NoRoom, error, .. } => {
+                self.cluster.add_loss(handle.file.inode(), Loss::new(Cause::RefusedPages, error))
             }
             Loss { error, .. } => handle.file.record_loss(error),
         }
@@ -212,7 +262,7 @@ impl MountState {
     pub(crate) fn release_loss(&self, handle: &FileHandle) {
         match handle.file.loss() {
             // The kernel may have told no `close`, so the unmount has to.
-            Some(Loss { cause: Cause::RefusedPages, error }) if handle.can_change_pages() => {
+            Some(Loss { cause: Cause::RefusedPages, error, .. }) if handle.can_change_pages() => {
                 self.cluster.inherit_loss_of_closed_file(error)
             }
             Some(Loss { cause: Cause::RefusedPages, .. }) | None => {}

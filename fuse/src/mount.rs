@@ -11,6 +11,7 @@ use cairn_host::mountinfo::mounted_at;
 use cairn_host::sd_notify::Stored;
 use cairn_ops::http::StatusSource;
 use cairn_proto::fs::{FileKind, NodeRef};
+use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::{Error, ErrorCode, ROOT_INODE, Result};
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::Handle;
@@ -20,7 +21,7 @@ use crate::device::Device;
 use crate::device::attach::{attach, fixed_options};
 use crate::device::init::Terms;
 use crate::housekeeping::{
-    abort_overdue_requests, age_dentries, follow_open_files, report_atimes, update_ledger,
+    abort_overdue_requests, age_dentries, follow_open_files, report_atimes, update_ledger, watch_root,
 };
 use crate::http_status::HttpStatus;
 use crate::losses::keep_in_ledger;
@@ -32,25 +33,30 @@ use crate::requests::dispatch;
 use crate::succession::entries::MountEntry;
 use crate::succession::leave::Leaving;
 use crate::succession::ledger::Ledger;
-use crate::succession::replay_memory::new_log;
+use crate::succession::replay_memory::{log_bytes, new_log};
 
 /// Mounts `cluster`, and returns as soon as the mount exists. Requests that have to wait run on the caller's runtime, which
 /// must live as long as the mount.
 pub async fn mount(cluster: Cluster, options: MountOptions) -> Result<MountHandle> {
+    if options.idmap && !options.default_permissions {
+        return Err(ErrorCode::Invalid
+            .because("mount option idmap: the kernel allows it only with default_permissions"));
+    }
     let root = find_root(&cluster, &options.subdir).await?;
-    let mounted = tokio::task::spawn_blocking(move || mount_at(cluster, options, root)).await;
+    let terms = terms(&cluster, &options).await;
+    let mounted = tokio::task::spawn_blocking(move || mount_at(cluster, options, root, terms)).await;
     mounted.map_err(|error| ErrorCode::Io.because(format!("mounting: {error}")))?
 }
 
 /// Returns the inode of the directory to mount. The mount stays with it, wherever it is moved.
-async fn find_root(cluster: &Cluster, subdir: &str) -> Result<u64> {
+pub(crate) async fn find_root(cluster: &Cluster, subdir: &str) -> Result<u64> {
     let at = NodeRef {
         inode: ROOT_INODE,
         path: Bytes::copy_from_slice(subdir.trim_start_matches('/').as_bytes()),
     };
-    let failed = |error: Error| match error.detail.as_str() {
-        "" => error.code.because(format!("subdir {subdir:?}")),
-        detail => error.code.because(format!("subdir {subdir:?}: {detail}")),
+    let failed = |error: Error| {
+        let separator = if error.detail.is_empty() { "" } else { ": " };
+        Error { detail: format!("subdir {subdir:?}{separator}{}", error.detail), ..error }
     };
     let attr = cluster.stat(&ROOT, at, true).await.map_err(failed)?;
     match attr.kind() {
@@ -62,53 +68,70 @@ async fn find_root(cluster: &Cluster, subdir: &str) -> Result<u64> {
     }
 }
 
-fn mount_at(cluster: Cluster, mut options: MountOptions, root: u64) -> Result<MountHandle> {
+fn mount_at(cluster: Cluster, mut options: MountOptions, root: u64, terms: Terms) -> Result<MountHandle> {
     options.mount_point = mount_point::real_path(&options.mount_point)?;
     mount_point::check(&options)?;
     let (path, read_ahead_kib) = (options.mount_point.clone(), options.read_ahead_kib);
     let failed = |error: io::Error| ErrorCode::Io.because(format!("mounting on {}: {error}", path.display()));
-    let ledger = Arc::new(Ledger::create().map_err(failed)?);
     let device = Device::new(attach(&options).map_err(|error| mount_error(&path, &error))?, root);
-    let started = device.init(terms(&options)).map_err(failed).and_then(|offer| {
-        let mut fixed = MountEntry {
-            mount_point: path.as_os_str().as_bytes().to_vec(),
-            cluster_id: cluster.cluster_id(),
-            root,
-            kernel_minor: offer.minor,
-            can_resend: offer.can_resend(),
-            default_permissions: options.default_permissions,
-            allow_other: options.allow_other,
-            fixed_options: fixed_options(&options),
-            successors: 0,
-            keeps_losses: true,
-            replay_bytes: 0,
-            device_number: mounted_at(&path).map(|mount| mount.device).unwrap_or_default(),
-        };
-        keep_in_ledger(&cluster, &ledger);
-        if let Some(log) = new_log(&ledger, &mut fixed) {
-            cluster.log_to(log);
-        }
-        start(MountState::new(cluster, options, (device, &fixed), ledger, false), &[])
-    });
+    let started =
+        initialize(cluster, options, device, terms, log_bytes()).map_err(failed).and_then(start_threads);
     let handle = started.inspect_err(|_| drop(mount_point::unmount(&path, true)))?;
     mount_point::raise_read_ahead(&path, read_ahead_kib);
     tracing::info!(mount_point = %path.display(), "mounted");
     Ok(handle)
 }
 
-/// Serves a mount, beginning with the requests that a predecessor has passed on.
-pub(crate) fn start(mount: Arc<MountState>, passed_on: &[Bytes]) -> Result<MountHandle> {
+/// Agrees with the kernel on a new mount, and starts its tasks.
+pub(crate) fn initialize(
+    cluster: Cluster,
+    options: MountOptions,
+    device: Device,
+    terms: Terms,
+    log_bytes: Option<u64>,
+) -> io::Result<Arc<MountState>> {
+    let (offer, ledger) = (device.init(terms)?, Arc::new(Ledger::create()?));
+    let mut fixed = MountEntry {
+        mount_point: options.mount_point.as_os_str().as_bytes().to_vec(),
+        cluster_id: cluster.cluster_id(),
+        root: device.root(),
+        kernel_minor: offer.minor,
+        can_resend: offer.can_resend(),
+        default_permissions: options.default_permissions,
+        allow_other: options.allow_other,
+        fixed_options: fixed_options(&options),
+        successors: 0,
+        keeps_losses: true,
+        replay_bytes: 0,
+        has_long_setxattr: offer.has_long_setxattr(terms),
+        device_number: mounted_at(&options.mount_point).map(|mount| mount.device).unwrap_or_default(),
+    };
+    keep_in_ledger(&cluster, &ledger);
+    if let Some(log) = new_log(&ledger, &mut fixed, log_bytes) {
+        cluster.log_to(log);
+    }
+    Ok(start_tasks(MountState::new(cluster, options, (device, &fixed), ledger, false), &[]))
+}
+
+/// Starts the background work of a mount, and the requests that a predecessor has passed on.
+pub(crate) fn start_tasks(mount: Arc<MountState>, passed_on: &[Bytes]) -> Arc<MountState> {
     let runtime = Handle::current();
     passed_on.iter().for_each(|message| dispatch::begin_again(&mount, &runtime, message));
     runtime.spawn(update_ledger(Arc::downgrade(&mount)));
     runtime.spawn(age_dentries(Arc::downgrade(&mount)));
     runtime.spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
     runtime.spawn(report_atimes(Arc::downgrade(&mount)));
+    runtime.spawn(watch_root(Arc::downgrade(&mount)));
     if let Some(within) = mount.request_timeout.max_duration() {
         mount.request_timeout.warn_if_below(mount.cluster.operation_timeout());
         runtime.spawn(abort_overdue_requests(Arc::downgrade(&mount), within));
     }
+    mount
+}
 
+/// Starts the threads that read the kernel's requests.
+pub(crate) fn start_threads(mount: Arc<MountState>) -> Result<MountHandle> {
+    let runtime = Handle::current();
     let (mount_point, weak) = (mount.options.mount_point.clone(), Arc::downgrade(&mount));
     let end = Arc::<SessionEnd>::default();
     let ended = end.clone();
@@ -125,10 +148,14 @@ pub(crate) fn start(mount: Arc<MountState>, passed_on: &[Bytes]) -> Result<Mount
     Ok(MountHandle { mount_point, ended: end, mount: weak })
 }
 
-fn terms(options: &MountOptions) -> Terms {
+pub(crate) async fn terms(cluster: &Cluster, options: &MountOptions) -> Terms {
+    // The kernel then checks permissions in any case. A list does not match attributes that are overridden.
+    let acls = options.default_permissions && options.attr_override.is_empty();
     Terms {
-        // The kernel then checks permissions in any case. A list does not match attributes that are overridden.
-        acls: options.default_permissions && options.attr_override.is_empty(),
+        acls,
+        // Until the upgrade is finalized, the mount may have to go back to version 0.2.0.
+        long_setxattr: acls && cluster.has_feature_level(LEVEL_0_3).await,
+        idmap: options.idmap,
         read_ahead_bytes: u32::try_from(options.read_ahead_kib.saturating_mul(1024)).unwrap_or(u32::MAX),
         request_timeout: RequestTimeout::of_this_kernel().seconds(),
     }
@@ -213,6 +240,11 @@ impl MountHandle {
     /// Returns the files that a keeper has to have, so that the mount outlives this process.
     pub fn kept_files(&self) -> io::Result<Stored> {
         self.mount.upgrade().map_or(Ok(Stored::new()), |mount| mount.kept_files())
+    }
+
+    /// Whether the kernel sends requests that version 0.2.0 cannot decode.
+    pub fn has_long_setxattr(&self) -> bool {
+        self.mount.upgrade().is_some_and(|mount| mount.has_long_setxattr)
     }
 
     /// Commits everything, and makes programs wait for a successor. After an error, the mount goes on as before.

@@ -33,6 +33,7 @@ use crate::operations::append_order::AppendOrder;
 use crate::operations::xattrs::DirectoryAcls;
 use crate::options::MountOptions;
 use crate::request_timeout::RequestTimeout;
+use crate::root_path::RootPath;
 use crate::sparse::is_all_hole;
 use crate::succession::entries::{FileEntry, MountEntry};
 use crate::succession::leave::Activity;
@@ -74,6 +75,8 @@ pub(crate) struct MountState {
     pub device_number: String,
     /// The minor version of the kernel's protocol.
     pub kernel_minor: u32,
+    pub has_long_setxattr: bool,
+    pub root_path: RootPath,
     /// Generation of all inodes but the root.
     pub generation: u64,
     /// Time of the last change through this mount that alters attributes of inodes it does not name, as an unlink does.
@@ -132,6 +135,8 @@ impl MountState {
             device: Arc::new(device),
             device_number: fixed.device_number.clone(),
             kernel_minor: fixed.kernel_minor,
+            has_long_setxattr: fixed.has_long_setxattr,
+            root_path: RootPath::default(),
             indirect_change: Mutex::new(Instant::now()),
             times: AtomicU64::new(0),
             options,

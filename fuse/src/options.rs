@@ -32,6 +32,8 @@ pub struct MountOptions {
     pub allow_other: bool,
     /// Let the kernel check permissions. Otherwise the namenode does, knowing only a user's own group.
     pub default_permissions: bool,
+    /// Allow ID-mapped mounts of this one. The kernel then names the caller only in requests that create an inode.
+    pub idmap: bool,
     /// Which reads update access times.
     pub atime: Atime,
     /// Honour device files.
@@ -75,6 +77,7 @@ impl MountOptions {
             read_only: false,
             allow_other: false,
             default_permissions: true,
+            idmap: false,
             atime: Atime::Relative,
             devices: false,
             set_id: false,

@@ -18,6 +18,7 @@ use crate::mounting::{can_mount, unmount};
 use crate::support::{Cluster, Killed, text};
 use crate::two_mounts::{MountPoint, TIMEOUT, open, wait_until};
 
+mod directories;
 mod replay;
 
 /// So long that a successor which waited for the lease would fail the test.
@@ -344,9 +345,11 @@ fn no_program_builds_on_a_closed_file_that_a_crash_has_lost() {
     let (cluster, point) = (&mounts.cluster, &*mounts.point);
     fs::create_dir(point.join("own")).unwrap();
     let log = synced(&point.join("own/log"), "intact");
-    drop(["own/closed", "own/other"].map(|name| synced(&point.join(name), "old")));
+    drop(["own/closed", "own/cut", "own/tagged", "own/other"].map(|name| synced(&point.join(name), "old")));
     mounts.lose(|| {
-        fs::write(point.join("own/closed"), "new").and_then(|()| fs::create_dir(point.join("own/first")))
+        ["own/closed", "own/cut"].iter().try_for_each(|name| fs::write(point.join(name), "new"))?;
+        rustix::fs::setxattr(point.join("own/tagged"), "user.tag", b"new", rustix::fs::XattrFlags::empty())?;
+        fs::create_dir(point.join("own/first"))
     });
     assert_eq!(cluster.ok(&["cat", "/own/closed"]), "old");
     assert_eq!(mounts.newcomer("sync own"), None);
@@ -358,7 +361,17 @@ fn no_program_builds_on_a_closed_file_that_a_crash_has_lost() {
     drop(log);
     assert_eq!(mounts.newcomer("cat own/closed || /bin/echo more >> own/closed || ln own/closed link"), None);
     assert_eio(thread::scope(|scope| scope.spawn(|| fs::read(point.join("own/closed"))).join().unwrap()));
-    assert_eq!(mounts.newcomer("printf anew > own/closed && cat own/closed && rm -r own").unwrap(), "anew");
+    assert_eq!(mounts.newcomer("printf anew > own/closed && cat own/closed").unwrap(), "anew");
+    assert_eq!(mounts.newcomer("/bin/echo x | dd of=own/cut conv=notrunc"), None);
+    assert_eq!(mounts.newcomer("truncate -s 0 own/cut && cat own/cut").unwrap(), "");
+
+    // What is lost does not read as absent, and other names are not concerned.
+    assert_eio(fs::metadata(point.join("own/first")));
+    assert_eio(rustix::fs::getxattr(point.join("own/tagged"), "user.tag", &mut [0; 8]).map_err(Into::into));
+    assert_eq!(mounts.newcomer("ls own"), None);
+    assert_eq!(mounts.newcomer("mkdir own/second").unwrap(), "");
+    accept_loss(&point.join("own")).unwrap();
+    assert_eq!(mounts.newcomer("mkdir own/first && rm -r own").unwrap(), "");
     mounts.unmount_with_loss();
 }
 

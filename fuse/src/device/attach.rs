@@ -60,7 +60,8 @@ fn fuse_options(options: &MountOptions) -> impl Iterator<Item = &'static str> {
 
 /// Returns the options that are fixed once the kernel has mounted.
 pub(crate) fn fixed_options(options: &MountOptions) -> String {
-    format!("{},subdir={}", helper_options(options), options.subdir)
+    let idmap = if options.idmap { ",idmap" } else { "" };
+    format!("{},subdir={}{idmap}", helper_options(options), options.subdir)
 }
 
 fn helper_options(options: &MountOptions) -> String {

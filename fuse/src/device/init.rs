@@ -48,6 +48,10 @@ const POSIX_ACL: (u32, &str) = (20, "POSIX_ACL");
 /// Tells when a list clears the set-group-id bit, but only if the kernel evaluates lists.
 const SETXATTR_EXT: (u32, &str) = (29, "SETXATTR_EXT");
 const REQUEST_TIMEOUT: (u32, &str) = (42, "REQUEST_TIMEOUT");
+/// Only requests that create an inode then name their caller.
+const ALLOW_IDMAP: (u32, &str) = (40, "ALLOW_IDMAP");
+/// Offered only to a process with `CAP_SYS_ADMIN`, so its absence is not logged.
+const HAS_SYNCFS: (u32, &str) = (44, "HAS_SYNCFS");
 
 /// What the kernel offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,7 +65,16 @@ pub(crate) struct Offer {
 impl Offer {
     /// Whether the kernel can send the requests again that a process has read and not answered.
     pub(crate) fn can_resend(&self) -> bool {
-        self.capabilities >> HAS_RESEND & 1 == 1
+        self.has(HAS_RESEND)
+    }
+
+    /// Whether `setxattr` requests have their long form under these terms.
+    pub(crate) fn has_long_setxattr(&self, terms: Terms) -> bool {
+        terms.long_setxattr && self.has(SETXATTR_EXT.0)
+    }
+
+    fn has(&self, capability: u32) -> bool {
+        self.capabilities >> capability & 1 == 1
     }
 }
 
@@ -70,6 +83,9 @@ impl Offer {
 pub(crate) struct Terms {
     /// The kernel is to evaluate access control lists.
     pub acls: bool,
+    /// Asks for [`SETXATTR_EXT`], whose requests version 0.2.0 cannot decode.
+    pub long_setxattr: bool,
+    pub idmap: bool,
     pub read_ahead_bytes: u32,
     /// Seconds without a reply after which the kernel may end the mount, if it insists on such a time.
     pub request_timeout: Option<u16>,
@@ -96,6 +112,10 @@ impl Device {
                 "the kernel speaks FUSE {version}, which is not supported"
             )));
         }
+        if terms.idmap && !offer.has(ALLOW_IDMAP.0) {
+            self.answer(header.unique, Err(libc::EPROTO));
+            return Err(io::Error::other("the option idmap needs Linux 6.12"));
+        }
         let (reply, missing) = agree(offer, terms);
         if !missing.is_empty() {
             let missing = missing.join(", ");
@@ -110,11 +130,13 @@ impl Device {
 fn agree(offer: Offer, terms: Terms) -> (Vec<u8>, Vec<&'static str>) {
     let optional = [
         terms.acls.then_some(POSIX_ACL),
-        terms.acls.then_some(SETXATTR_EXT),
+        terms.long_setxattr.then_some(SETXATTR_EXT),
+        terms.idmap.then_some(ALLOW_IDMAP),
+        offer.has(HAS_SYNCFS.0).then_some(HAS_SYNCFS),
         terms.request_timeout.map(|_| REQUEST_TIMEOUT),
     ];
     let wanted = WANTED.iter().copied().chain(optional.into_iter().flatten());
-    let (agreed, missing): (Vec<_>, Vec<_>) = wanted.partition(|(bit, _)| offer.capabilities >> bit & 1 == 1);
+    let (agreed, missing): (Vec<_>, Vec<_>) = wanted.partition(|(bit, _)| offer.has(*bit));
     let capabilities = agreed.iter().fold(0u64, |all, (bit, _)| all | 1 << bit);
     let page_bytes = rustix::param::page_size() as u32;
     let mut reply = Vec::with_capacity(REPLY_BYTES);
@@ -147,13 +169,13 @@ mod tests {
     fn only_what_both_sides_want_is_agreed() {
         let word = |reply: &[u8], offset: usize| (&reply[offset..]).get_u32_ne();
         let old = Offer { major: 7, minor: 37, max_read_ahead: 1 << 17, capabilities: (1 << 34) - 1 };
-        let terms = Terms { acls: false, read_ahead_bytes: 1 << 22, request_timeout: Some(99) };
+        let terms = Terms { read_ahead_bytes: 1 << 22, request_timeout: Some(99), ..Terms::default() };
         let (reply, missing) = agree(old, terms);
         assert_eq!(missing, ["DIRECT_IO_ALLOW_MMAP", "REQUEST_TIMEOUT"]);
         assert_eq!((word(&reply, 8), word(&reply, 12) >> POSIX_ACL.0 & 1, word(&reply, 32)), (1 << 17, 0, 0));
         let (reply, missing) = agree(Offer { capabilities: u64::MAX, ..old }, Terms { acls: true, ..terms });
         assert!(missing.is_empty() && reply.len() == REPLY_BYTES);
-        assert_eq!((word(&reply, 12) >> POSIX_ACL.0 & 1, word(&reply, 32)), (1, 1 << 4 | 1 << 10));
+        assert_eq!((word(&reply, 12) >> POSIX_ACL.0 & 1, word(&reply, 32)), (1, 1 << 4 | 1 << 10 | 1 << 12));
         assert_eq!((&reply[40..]).get_u16_ne(), 99);
     }
 }

@@ -6,17 +6,16 @@
 
 pub(crate) mod attach;
 pub(crate) mod init;
+pub(crate) mod kernel;
 mod notify;
 pub(crate) mod reply;
 pub(crate) mod request;
 
-use std::fs::File;
-use std::io::{self, IoSlice, Read, Write};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::io;
 
 use bytes::BufMut;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
+use self::kernel::Kernel;
 use self::request::{Header, Operation};
 
 /// Path of the device.
@@ -36,9 +35,8 @@ pub(crate) struct Node(pub u64);
 const ROOT: Node = Node(1);
 
 /// The connection to the kernel of one mount.
-#[derive(Debug)]
 pub(crate) struct Device {
-    file: File,
+    pub kernel: Box<dyn Kernel>,
     /// The inode that the kernel knows as [`ROOT`].
     root: u64,
 }
@@ -53,13 +51,8 @@ pub(crate) enum Received<'a> {
 
 impl Device {
     /// Returns the device of a mount whose root is the inode `root`.
-    pub(crate) fn new(file: File, root: u64) -> Device {
-        Device { file, root }
-    }
-
-    /// Returns the descriptor. The mount lasts as long as any process has it open.
-    pub(crate) fn file(&self) -> BorrowedFd<'_> {
-        self.file.as_fd()
+    pub(crate) fn new(kernel: impl Kernel + 'static, root: u64) -> Device {
+        Device { kernel: Box::new(kernel), root }
     }
 
     /// Returns the inode that is the mount's root.
@@ -79,7 +72,7 @@ impl Device {
 
     /// Waits for a request.
     pub(crate) fn receive<'a>(&self, buffer: &'a mut [u8]) -> io::Result<Received<'a>> {
-        match (&self.file).read(buffer) {
+        match self.kernel.receive(buffer) {
             Ok(length) => Ok(Received::Request(&buffer[..length])),
             Err(error) => match error.raw_os_error() {
                 // ENOENT: the request was interrupted while it was being read.
@@ -103,18 +96,6 @@ impl Device {
         Some((header, operation))
     }
 
-    /// Whether requests wait to be read.
-    pub(crate) fn has_requests(&self) -> bool {
-        let mut watched = [PollFd::new(&self.file, PollFlags::IN)];
-        poll(&mut watched, Some(&Timespec::default())).is_err()
-            || watched[0].revents().contains(PollFlags::IN)
-    }
-
-    /// Whether the file system is unmounted. Reads no request.
-    pub(crate) fn is_disconnected(&self) -> bool {
-        poll(&mut [PollFd::new(&self.file, PollFlags::empty())], Some(&Timespec::default())) == Ok(1)
-    }
-
     /// Answers a request with a body, or with an error number.
     pub(crate) fn answer(&self, unique: u64, result: Result<&[u8], i32>) {
         let sent = match result {
@@ -136,6 +117,6 @@ impl Device {
         fields.put_u32_ne((REPLY_HEADER_BYTES + body.len()) as u32);
         fields.put_i32_ne(status);
         fields.put_u64_ne(unique);
-        (&self.file).write_vectored(&[IoSlice::new(&header), IoSlice::new(body)]).map(drop)
+        self.kernel.send(&header, body)
     }
 }

@@ -12,6 +12,16 @@ const NOTIFY_STORE: i32 = 4;
 const NOTIFY_RESEND: i32 = 7;
 
 impl Device {
+    /// Runs notifications that block in another thread, and waits for them.
+    pub(crate) async fn in_notifier(
+        &self,
+        notify: impl FnOnce() -> io::Result<()> + Send + 'static,
+    ) -> io::Result<()> {
+        let (done, result) = tokio::sync::oneshot::channel();
+        self.kernel.spawn_notifier(Box::new(move || drop(done.send(notify()))));
+        result.await.map_err(io::Error::other)?
+    }
+
     /// Invalidates the attributes of a node, and replies with attributes that are on their way. Waits for no lock.
     pub(crate) fn invalidate_attributes(&self, node: Node) -> io::Result<()> {
         self.invalidate(node, -1, 0)

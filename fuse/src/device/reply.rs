@@ -12,7 +12,9 @@ pub(crate) const DIRECT_IO: u32 = 1 << 0;
 pub(crate) const KEEP_CACHE: u32 = 1 << 1;
 /// Writes that bypass the page cache need not take turns.
 pub(crate) const PARALLEL_DIRECT_WRITES: u32 = 1 << 6;
-/// The unit of space, and the preferred size of a transfer, in bytes.
+/// The `st_blksize` of regular files, by which programs size their buffers. Each append to a shared file is a commit.
+const TRANSFER_BYTES: u32 = 64 << 10;
+/// The unit of space, in bytes.
 pub(crate) const BLOCK_BYTES: u32 = 4096;
 
 /// Sizes of `fuse_entry_out`, and of `fuse_dirent` without its name.
@@ -182,7 +184,8 @@ fn put_stat(body: &mut Vec<u8>, stat: &Stat) {
         &times.map(|time| time.div_euclid(SECOND_NS) as u64),
         &times.map(|time| time.rem_euclid(SECOND_NS) as u32),
     );
-    put(body, &[], &[stat.mode, stat.nlink, stat.uid, stat.gid, stat.rdev, BLOCK_BYTES, 0]);
+    let transfer = if stat.mode & libc::S_IFMT == libc::S_IFREG { TRANSFER_BYTES } else { BLOCK_BYTES };
+    put(body, &[], &[stat.mode, stat.nlink, stat.uid, stat.gid, stat.rdev, transfer, 0]);
 }
 
 #[cfg(test)]

@@ -26,7 +26,8 @@ pub(crate) const OP_NAMES: &[&str] = &[
     "unlink", "rmdir", "rename", "link", "open", "read", "write", "statfs", "release", "",
     "fsync", "setxattr", "getxattr", "listxattr", "removexattr", "flush", "init", "opendir", "readdir", "releasedir",
     "fsyncdir", "getlk", "setlk", "setlkw", "access", "create", "interrupt", "bmap", "destroy", "ioctl",
-    "poll", "", "", "fallocate", "readdirplus", "rename2", "lseek", "copy_file_range",
+    "poll", "", "", "fallocate", "readdirplus", "rename2", "lseek", "copy_file_range", "", "",
+    "syncfs",
 ];
 
 /// What all requests have.
@@ -202,6 +203,7 @@ pub(crate) enum Operation {
         handle: u64,
     },
     StatFs,
+    SyncFs,
     SetXattr {
         flags: i32,
         /// Whether an access control list clears the set-group-id bit; `None` without `SETXATTR_EXT`.
@@ -329,6 +331,7 @@ impl Fields<'_> {
                 let from = (self.u64()?, self.u64()?);
                 CopyRange { from, to: (self.skip(8)?.u64()?, self.u64()?), length: self.u64()? }
             }
+            50 => SyncFs,
             _ => Unsupported(libc::ENOSYS),
         })
     }

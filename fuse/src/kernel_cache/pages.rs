@@ -144,7 +144,7 @@ impl MountState {
             let _notifying = notifying;
             nodes.try_for_each(|node| notify(&device, node))
         };
-        let notified = tokio::task::spawn_blocking(all).await.unwrap_or_else(|error| Err(error.into()));
+        let notified = self.device.in_notifier(all).await;
         notified
             .map_err(|error| ErrorCode::Io.because(format!("the kernel's pages of inode {inode}: {error}")))
     }

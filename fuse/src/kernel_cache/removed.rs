@@ -46,6 +46,11 @@ impl LastAttrs {
 }
 
 impl MountState {
+    /// Whether `error` says that a node is removed which a program still uses.
+    pub(crate) fn is_removed(&self, node: Node, error: &Error) -> bool {
+        error.code == ErrorCode::Stale && self.attr_of_removed(node, Change::default(), error.clone()).is_ok()
+    }
+
     /// Returns the attributes of a node after `change`, if `error` says that it is removed; else the error.
     pub(crate) fn attr_of_removed(&self, node: Node, change: Change, error: Error) -> Result<Stat> {
         // If the caller may have come by a cached name, `ESTALE` makes the kernel look it up again.

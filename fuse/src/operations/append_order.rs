@@ -38,7 +38,7 @@ impl MountState {
         // After a crash, the kernel repeats requests in any order, but before all new ones.
         while is_resent
             && !self.activity.has_new_requests.load(Ordering::Relaxed)
-            && self.device.has_requests()
+            && self.device.kernel.has_requests()
         {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }

@@ -15,7 +15,6 @@ use crate::attr::without_privileges;
 use crate::credentials::{Caller, ROOT};
 use crate::device::reply::Stat;
 use crate::device::request::{Change, Time};
-use crate::groups;
 use crate::handles::FileHandle;
 use crate::mount_state::{MountState, node};
 
@@ -140,8 +139,10 @@ impl MountState {
     /// has not checked that the caller is the owner.
     async fn change_nothing(&self, caller: Caller, inode: u64) -> Result<Attr> {
         let (asked, attr) = (Instant::now(), self.current_attr(inode).await?);
-        match without_privileges(attr.mode, || caller.uid == 0 || is_member(caller, attr.gid)) {
-            Some(mode) if attr.kind() != FileKind::Directory && [0, attr.uid].contains(&caller.uid) => {
+        match without_privileges(attr.mode, || caller.is_root() || caller.is_member(attr.gid)) {
+            Some(mode)
+                if attr.kind() != FileKind::Directory && (caller.uid == attr.uid || caller.is_root()) =>
+            {
                 Ok(self.merge_attrs(self.set_mode(&ROOT, inode, mode).await?, asked))
             }
             _ => Ok(attr),
@@ -188,7 +189,9 @@ impl MountState {
             // Below, the size is changed with the rights of the mount.
             self.require(caller, inode, libc::W_OK).await?;
         }
+        // With other attributes, the size is set by the same mutation: a request has one result for a successor.
         if let Some(open) = &open
+            && (Change { size: None, ..change }).is_empty()
             && let Some(size) = change.size.take()
         {
             // After earlier writes of this mount, which the namenode does not know yet.
@@ -213,7 +216,7 @@ impl MountState {
             && change.unprivileged
             && change.mode.is_none()
             && let Some(now) = now
-            && let Some(mode) = without_privileges(now.mode, || is_member(caller, now.gid))
+            && let Some(mode) = without_privileges(now.mode, || caller.is_member(now.gid))
         {
             reply = Some(self.set_mode(&ROOT, inode, mode).await?);
         }
@@ -237,7 +240,7 @@ impl MountState {
             self.refresh(open).await?;
         }
         let attr = open.attr();
-        let Some(mode) = without_privileges(attr.mode, || is_member(caller, attr.gid)) else { return Ok(()) };
+        let Some(mode) = without_privileges(attr.mode, || caller.is_member(attr.gid)) else { return Ok(()) };
         let asked = Instant::now();
         // Not with the caller's rights: a writer need not be the owner.
         let attr = self.set_mode(&ROOT, open.inode(), mode).await?;
@@ -258,10 +261,6 @@ impl MountState {
         let wanted = (mask & 0o7) as u32;
         self.cluster.access(&self.cred(caller), node(inode), false, wanted).await.map(drop)
     }
-}
-
-fn is_member(caller: Caller, gid: u32) -> bool {
-    caller.gid == gid || groups::of(caller.pid).contains(&gid)
 }
 
 #[cfg(test)]

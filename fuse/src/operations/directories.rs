@@ -2,17 +2,17 @@
 
 use std::time::Instant;
 
-use cairn_engine::write_back::Request;
-use cairn_proto::Result;
+use cairn_engine::write_back::{Request, Scope};
 use cairn_proto::fs::{Attr, DirectoryEntry};
 use cairn_proto::snapshot::{SNAPSHOT_DIR_NAME, is_inside, number};
+use cairn_proto::{ErrorCode, Result};
 use tokio::sync::Mutex;
 
 use crate::credentials::{Caller, ROOT};
 use crate::device::Node;
 use crate::device::reply::Listing;
 use crate::directory::{DOTS, DirectoryStream, PageRequest};
-use crate::directory_passes::{join, split};
+use crate::directory_passes::{continues, count_of, offset_after};
 use crate::handles::DirectoryHandle;
 use crate::mount_state::{MountState, node};
 use crate::succession::entries;
@@ -26,8 +26,10 @@ impl MountState {
     pub(crate) async fn opendir(&self, caller: Caller, directory: Node) -> Result<u64> {
         let inode = directory.inode();
         // The kernel retries an open of a directory that is gone, but no `readdir`.
-        let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
-        self.check_path(caller, directory, Some(&attr)).await?;
+        match self.cluster.stat(&ROOT, node(inode), false).await {
+            Err(error) if self.is_removed(directory, &error) => {}
+            attr => self.check_path(caller, directory, Some(&attr?)).await?,
+        }
         self.require(caller, inode, libc::R_OK).await?;
         let for_snapshots = self.searches.end(caller.pid, inode);
         let entry =
@@ -37,45 +39,61 @@ impl MountState {
 
     /// Returns the handle with this number of a directory that has been read as far as `entry` says.
     pub(crate) fn directory_handle(&self, number: u64, entry: entries::DirectoryEntry) -> DirectoryHandle {
+        let names = self.cluster.names();
+        if entry.has_lost_names {
+            names.inherit_lost_changes();
+        }
         DirectoryHandle {
             stream: Mutex::new(DirectoryStream::after(entry.end, &entry.names)).into(),
-            names: self.cluster.names(),
+            names,
             for_snapshots: entry.for_snapshots,
             entry: Recorded::new(&self.ledger, [entries::DIRECTORY, number, 0], entry),
         }
     }
 
-    /// Adds the entries from `offset` on to `reply`, as long as it has room.
+    /// Adds the entries from an offset on to `reply`, as long as it has room.
     ///
     /// A reply ends with a page, so that the page is still here if the kernel goes back within the reply.
     pub(crate) async fn readdir(
         &self,
         directory: Node,
         DirectoryHandle { stream: shared, for_snapshots, entry: recorded, .. }: &DirectoryHandle,
-        offset: u64,
+        kernel_offset: u64,
         reply: &mut Listing,
     ) -> Result<()> {
         let inode = directory.inode();
-        let (mut pass, offset) = split(offset);
+        let offset = count_of(kernel_offset);
+        let is_own = continues(&*shared.lock().await, kernel_offset);
+        let resumed = if is_own { None } else { self.directory_passes.resume(inode, kernel_offset).await };
         let mut stream = shared.lock().await;
-        if offset == 0 {
-            stream.rewind();
-            pass = self.directory_passes.begin(inode, shared);
-        } else if stream.is_unread()
-            && let Some(previous) = self.directory_passes.take_over(inode, pass, shared)
-        {
-            // Only its names: its page may be of any age.
-            let (end, names) =
-                previous.lock().await.position(offset.saturating_sub(PAGE_ENTRIES.into()), offset);
-            *stream = DirectoryStream::after(end, &names);
+        match resumed {
+            Some(resumed) => *stream = resumed,
+            None if offset == 0 => stream.rewind(),
+            None => {}
+        }
+        if offset <= DOTS || !is_own {
+            self.directory_passes.begin(inode, shared, !is_own);
         }
         // A page serves several replies, but its attributes are new only for the first one.
         let mut fetched = None;
         while let Some(fetch) = stream.next_fetch(offset) {
             fetched = Some(Instant::now());
             stream.request = Some(PageRequest { at: Instant::now(), changes: self.cluster.changes() });
-            let listing = self.cluster.list_ahead(inode, fetch.after.clone(), PAGE_ENTRIES).await?;
-            stream.store_page(&fetch, listing);
+            match self.cluster.list_ahead(inode, fetch.after.clone(), PAGE_ENTRIES).await {
+                // A removed directory is empty.
+                Err(error)
+                    if error.code == ErrorCode::Stale && inode != self.device.root() && !is_inside(inode) =>
+                {
+                    return self.check_scope(inode, Scope::has_names);
+                }
+                listing => stream.store_page(&fetch, listing?),
+            }
+        }
+        self.check_scope(inode, Scope::has_names)?;
+        if !is_own && !continues(&stream, kernel_offset) {
+            return Err(
+                ErrorCode::Stale.because("the directory has changed since this offset; list it again")
+            );
         }
         let own = stream.attr().cloned().unwrap_or(Attr { inode, ..Attr::default() });
         if offset == 0 && stream.attr().is_some() {
@@ -87,7 +105,7 @@ impl MountState {
                 false => (b"..".as_slice(), self.parent_in_listing(directory, own).await),
             };
             for (next, (name, attr)) in (1..).zip([(b".".as_slice(), own), second]).skip(offset as usize) {
-                if !reply.add(name, &self.kernel_attr(&attr), join(pass, next), || None) {
+                if !reply.add(name, &self.kernel_attr(&attr), next, || None) {
                     return Ok(());
                 }
             }
@@ -106,7 +124,7 @@ impl MountState {
             });
             self.atimes.apply(&mut shown);
             let entry = || self.listed_entry((directory, name), &shown, request?.at.elapsed());
-            if !reply.add(name, &self.kernel_attr(&shown), join(pass, next), entry) {
+            if !reply.add(name, &self.kernel_attr(&shown), offset_after(name, next), entry) {
                 break;
             }
             end = next;

@@ -18,7 +18,9 @@ use crate::mount_state::{MountState, child, node};
 impl MountState {
     /// Returns the target of a symbolic link.
     pub(crate) async fn readlink(&self, inode: u64) -> Result<Bytes> {
-        self.cluster.read_link(&ROOT, node(inode)).await
+        let target = self.cluster.read_link(&ROOT, node(inode)).await;
+        // A rename that had replaced the link may be lost.
+        self.check_scope(inode, |_| true).and(target)
     }
 
     /// Makes a directory.
@@ -89,6 +91,7 @@ impl MountState {
             self.check_publishable(child(to)?).await?;
         }
         let request = Rename { from: Some(child(from)?), to: Some(child(to)?), mode: mode.into() };
+        let lost = self.lost_inode_at(child(to)?).await;
         let renamed = self.cluster.rename(&self.cred(caller), request).await;
         self.note_indirect_change();
         match mode {
@@ -96,6 +99,7 @@ impl MountState {
             RenameMode::Exchange => self.dentries.exchanged(from, to),
             _ => {
                 self.dentries.moved(from, Some(to));
+                self.end_loss_if_removed(lost).await;
                 self.free_space().await;
             }
         }
@@ -104,10 +108,12 @@ impl MountState {
 
     /// Removes a name of anything but a directory.
     pub(crate) async fn unlink(&self, caller: Caller, name: Name<'_>) -> Result<()> {
+        let lost = self.lost_inode_at(child(name)?).await;
         let removed = self.cluster.unlink(&self.cred(caller), child(name)?).await;
         self.note_indirect_change();
         if removed.is_ok() {
             self.dentries.moved(name, None);
+            self.end_loss_if_removed(lost).await;
             self.free_space().await;
         }
         removed
@@ -115,8 +121,10 @@ impl MountState {
 
     /// Removes an empty directory.
     pub(crate) async fn rmdir(&self, caller: Caller, name: Name<'_>) -> Result<()> {
+        let lost = self.lost_inode_at(child(name)?).await;
         let removed = self.cluster.rmdir(&self.cred(caller), child(name)?).await;
         self.note_indirect_change();
+        self.end_loss_if_removed(lost).await;
         removed.inspect(|()| self.dentries.moved(name, None))
     }
 

@@ -83,7 +83,11 @@ impl OpenFlags {
     }
 
     fn call(self) -> Call {
-        if self.truncate { Call::Reset } else { Call::Open }
+        match self {
+            OpenFlags { truncate: true, .. } => Call::Reset,
+            OpenFlags { readable: false, append: false, .. } => Call::OpenToReset,
+            _ => Call::Open,
+        }
     }
 
     fn kernel_flags(self, pages_are_current: bool) -> u32 {
@@ -226,7 +230,6 @@ impl MountState {
             uid: caller.uid,
             gid: caller.gid,
             exclusive: wanted.exclusive || self.options.default_permissions,
-            truncate: wanted.truncate && !self.options.default_permissions,
             replication: 0,
             umask: mode.umask,
             ..CreateFile::default()
@@ -452,6 +455,7 @@ impl MountState {
         self.unlock_closed(&handle, number).await;
         drop(handle);
         // It may have been removed while it was open.
+        self.end_loss_if_removed(Some(inode)).await;
         self.free_space().await;
     }
 }

@@ -92,7 +92,7 @@ impl MountState {
     /// Removes the set-id bits, as the kernel leaves that to the mount. Unlike for a write, it
     /// does not say when.
     async fn strip_for(&self, caller: Caller, open: &File) -> Result<()> {
-        if caller.uid != 0 { self.strip_privileges(caller, open).await } else { Ok(()) }
+        if caller.is_root() { Ok(()) } else { self.strip_privileges(caller, open).await }
     }
 }
 

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use cairn_engine::write_back::{Item, Scope};
 use cairn_proto::fs::{FileKind, RemoveXattr, SetXattr, XattrMode, mutation, outcome};
 use cairn_proto::limits::MAX_XATTR_VALUE;
 use cairn_proto::{ErrorCode, Result, path};
 use parking_lot::Mutex;
 
 use crate::credentials::{Caller, ROOT};
-use crate::groups;
 use crate::mount_state::{MountState, node};
 
 /// Not supported: a change of content must remove capabilities, and the mount does not see every change.
@@ -37,7 +37,10 @@ impl MountState {
         if name == ACCESS_LIST && self.attr_ttl.is_exact() {
             return self.access_list(inode).await;
         }
-        self.cluster.get_xattr(&self.cred(caller), node(inode), name).await
+        let value = self.cluster.get_xattr(&self.cred(caller), node(inode), name.clone()).await;
+        // Like the mode, the access list stays readable: the kernel needs it to let anybody accept the loss.
+        self.check_scope(inode, |scope| name != ACCESS_LIST && scope.has(Item::xattr(&name)))?;
+        value
     }
 
     async fn access_list(&self, inode: u64) -> Result<Bytes> {
@@ -62,6 +65,7 @@ impl MountState {
     /// Returns all names, each terminated by a NUL.
     pub(crate) async fn listxattr(&self, caller: Caller, inode: u64) -> Result<Bytes> {
         let names = self.cluster.list_xattr(&self.cred(caller), node(inode)).await?;
+        self.check_scope(inode, Scope::has_xattrs)?;
         Ok(name_list(names.iter().filter(|name| is_visible(caller, name))))
     }
 
@@ -120,18 +124,18 @@ impl MountState {
     /// Whether the set-group-id bit is removed when the caller, who is not a member of the group, sets an
     /// access control list. For kernels that do not tell.
     async fn loses_setgid(&self, caller: Caller, inode: u64) -> Result<bool> {
-        if caller.uid == 0 {
+        if caller.is_root() {
             return Ok(false);
         }
         let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
-        Ok(attr.mode & SETGID != 0 && caller.gid != attr.gid && !groups::of(caller.pid).contains(&attr.gid))
+        Ok(attr.mode & SETGID != 0 && !caller.is_member(attr.gid))
     }
 }
 
 /// Whether the attribute is listed for the caller. Only root sees `trusted` ones, which only root can read,
 /// as in local file systems.
 fn is_visible(caller: Caller, name: &[u8]) -> bool {
-    caller.uid == 0 || !name.starts_with(b"trusted.")
+    !name.starts_with(b"trusted.") || caller.is_root()
 }
 
 fn name_list<'a>(names: impl Iterator<Item = &'a Bytes>) -> Bytes {

@@ -64,24 +64,29 @@ pub(crate) fn run(mount: &Arc<MountState>, runtime: &Handle) -> io::Result<()> {
     let (mut buffer, reader) = (vec![0; REQUEST_BYTES], mount.readers.join());
     loop {
         reader.wait_for_turn();
-        let message = match mount.device.receive(&mut buffer)? {
-            Received::Request(message) => message,
-            Received::Nothing => continue,
+        match mount.device.receive(&mut buffer)? {
+            Received::Request(message) => accept(mount, runtime, message)?,
+            Received::Nothing => {}
             Received::Unmounted => return Ok(()),
-        };
-        match mount
-            .device
-            .decode(message)
-            .ok_or_else(|| io::Error::other("a request of the kernel has no header"))?
-        {
-            (_, Operation::Forget(nodes)) => {
-                mount.aliases.forget(&nodes);
-                mount.last_attrs.forget(&nodes);
-            }
-            (header, Operation::Interrupt { unique }) => interrupt(mount, runtime, header, unique),
-            (header, operation) => begin(mount, runtime, (header, operation), message),
         }
     }
+}
+
+/// Handles one message of the kernel, without waiting.
+pub(crate) fn accept(mount: &Arc<MountState>, runtime: &Handle, message: &[u8]) -> io::Result<()> {
+    match mount
+        .device
+        .decode(message)
+        .ok_or_else(|| io::Error::other("a request of the kernel has no header"))?
+    {
+        (_, Operation::Forget(nodes)) => {
+            mount.aliases.forget(&nodes);
+            mount.last_attrs.forget(&nodes);
+        }
+        (header, Operation::Interrupt { unique }) => interrupt(mount, runtime, header, unique),
+        (header, operation) => begin(mount, runtime, (header, operation), message),
+    }
+    Ok(())
 }
 
 /// Begins a request whose wait for a lock was ended without an answer.
@@ -121,21 +126,18 @@ fn begin(
             drop(request);
         }
     };
-    serve(
-        runtime,
-        cairn_engine::for_user(header.caller.uid, Request::scope(header.number(), executed)),
-        || {
-            let Header { unique, caller, .. } = header;
-            let guard = mount.interrupts.register(unique, caller.pid, effect, signal);
-            if is_close {
-                let (interrupts, cluster) = (mount.interrupts.clone(), mount.cluster.clone());
-                let aborts =
-                    async move { interrupts.wait_for_abort_of_close(unique, || cluster.silent_for()).await };
-                abort_if(mount, runtime, unique, aborts);
-            }
-            Some(guard)
-        },
-    );
+    let user = header.caller.user().unwrap_or_else(|| rustix::process::geteuid().as_raw());
+    serve(runtime, cairn_engine::for_user(user, Request::scope(header.number(), executed)), || {
+        let Header { unique, caller, .. } = header;
+        let guard = mount.interrupts.register(unique, caller.pid, effect, signal);
+        if is_close {
+            let (interrupts, cluster) = (mount.interrupts.clone(), mount.cluster.clone());
+            let aborts =
+                async move { interrupts.wait_for_abort_of_close(unique, || cluster.silent_for()).await };
+            abort_if(mount, runtime, unique, aborts);
+        }
+        Some(guard)
+    });
 }
 
 /// Handles a signal to the thread that waits for the request `unique`.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_engine::write_back::Call;
+use cairn_engine::write_back::{Call, Item};
 use cairn_proto::fs::{LockKind, LockMode, LockRange};
 use cairn_proto::{Error, ErrorCode};
 
@@ -72,6 +72,20 @@ fn adds_name(operation: &Operation) -> bool {
     matches!(operation, Create { .. } | Mkdir { .. } | Mknod { .. } | Symlink { .. } | Link { .. })
 }
 
+/// Refuses a change while the mounted directory is in the trash.
+async fn check_root(mount: &MountState, operation: &Operation) -> Result<(), Error> {
+    match operation {
+        // The kernel would drop these pages, which were changed before.
+        Operation::Write { write, .. } if write.from_cache => Ok(()),
+        Operation::Write { .. } | Operation::Sync { .. } => mount.root_path.check(),
+        Operation::Open { flags, .. } if flags & libc::O_ACCMODE != libc::O_RDONLY => {
+            Box::pin(mount.check_root()).await
+        }
+        _ if is_unrepeatable(operation) => Box::pin(mount.check_root()).await,
+        _ => Ok(()),
+    }
+}
+
 /// Executes a request, and returns its reply or its error number. A request for a lock has a `signal`.
 pub(super) async fn execute(
     mount: &Arc<MountState>,
@@ -98,6 +112,10 @@ pub(super) async fn execute(
     let overwrites = matches!(&operation, Operation::Write { write, .. } if !write.is_append());
     if is_in_doubt && is_unrepeatable(&operation) && !adds_name(&operation) && !overwrites {
         return in_doubt();
+    }
+    // A repeated request may have been executed.
+    if mount.has_movable_root() && !header.is_resent() {
+        check_root(mount, &operation).await.map_err(|error| errno(name, header.node.inode(), &error))?;
     }
     let error = match reply(mount, header, operation, signal).await {
         // The name may be the one that this request has made, or another client's.
@@ -140,9 +158,17 @@ async fn reply(
     let directory = |handle| mount.directories.get(handle).ok_or(Failure::Errno(libc::EBADF));
     let removed =
         |change| move |error| mount.attr_of_removed(node, change, error).map(|stat| (stat, Duration::ZERO));
+    let is_removed = |error: &Error| mount.is_removed(node, error);
     let done = |()| Reply::Empty;
     Ok(match operation {
-        Lookup { name } => Reply::Entry(mount.lookup(caller, (node, &name)).await?),
+        Lookup { name } => match mount.lookup(caller, (node, &name)).await {
+            Err(error) if error.code == ErrorCode::NotFound || is_removed(&error) => {
+                // As a number, so that it never becomes `EINTR`: programs would repeat the call for ever.
+                let lost = mount.check_scope(inode, |scope| scope.has(Item::name(&name))).err();
+                return Err(Failure::Errno(lost.map_or(libc::ENOENT, |lost| errno("lookup", inode, &lost))));
+            }
+            found => Reply::Entry(found?),
+        },
         GetAttr { handle } => {
             let (stat, ttl) =
                 mount.getattr(inode, handle.is_some()).await.or_else(removed(Change::default()))?;
@@ -156,6 +182,7 @@ async fn reply(
         SetAttr { handle, change } => {
             let handle = handle.and_then(|handle| mount.files.get(handle));
             let ended = match (&handle, change.size) {
+                (Some(handle), Some(0)) => mount.check_reset(handle)?,
                 (Some(handle), _) => handle.check_usable().map(|()| None)?,
                 (None, Some(0)) => mount.check_loss(inode, Call::Reset).await?,
                 (None, Some(_)) => mount.check_loss(inode, Call::Open).await?,
@@ -224,13 +251,20 @@ async fn reply(
             mount.releasedir(handle);
             Reply::Empty
         }
+        SyncFs => done(Box::pin(mount.sync_all()).await?),
         StatFs => Reply::Space(mount.statfs(inode).await?),
         SetXattr { name, .. } if name == ACCEPT_LOSS => done(mount.accept_loss(caller, inode).await?),
         SetXattr { flags, drops_setgid, name, value } => {
             done(mount.setxattr(caller, inode, name, value, flags, drops_setgid).await?)
         }
-        GetXattr { size, name } => value(mount.getxattr(caller, inode, name).await?, size)?,
-        ListXattr { size } => value(mount.listxattr(caller, inode).await?, size)?,
+        GetXattr { size, name } => match mount.getxattr(caller, inode, name).await {
+            Err(error) if is_removed(&error) => return Err(Failure::Errno(libc::ENODATA)),
+            found => value(found?, size)?,
+        },
+        ListXattr { size } => match mount.listxattr(caller, inode).await {
+            Err(error) if is_removed(&error) => value(Bytes::new(), size)?,
+            found => value(found?, size)?,
+        },
         RemoveXattr { name } => done(mount.removexattr(caller, inode, name).await?),
         Access { mask } => done(mount.require(caller, inode, mask).await?),
         GetLock(lock) => {

@@ -1,8 +1,10 @@
 //! The entries of the ledger. A successor of another version reads them, so fields are only added
 //! (`docs/formats/ledger.md`).
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use cairn_engine::write_back::Cause;
+use cairn_engine::write_back::{Cause, Scope};
 use cairn_proto::fs::{self, LockRange};
 use prost::Message;
 
@@ -62,6 +64,9 @@ pub(crate) struct MountEntry {
     /// The size of the replay log; 0: there is none.
     #[prost(uint64, tag = "12")]
     pub replay_bytes: u64,
+    /// The kernel sends `setxattr` in a form that version 0.2.0 cannot decode.
+    #[prost(bool, tag = "13")]
+    pub has_long_setxattr: bool,
 }
 
 /// The sessions that may still exist, the oldest first.
@@ -112,6 +117,8 @@ pub(crate) struct LossEntry {
     pub cause: i32,
     #[prost(message, required, tag = "2")]
     pub error: fs::Error,
+    #[prost(message, required, tag = "3")]
+    pub scope: Scope,
 }
 
 /// An open directory, with the names of the latest reply: the kernel goes on anywhere in them.
@@ -164,4 +171,8 @@ pub(crate) struct LeftEntry {
     /// Requests that wait for a lock, as the kernel sent them.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub waiting: Vec<Bytes>,
+    /// The directories that are being listed, by handle. They have no [`DIRECTORY`] meanwhile, so that version 0.2.0 fails their
+    /// handles: it would take their offsets for the end.
+    #[prost(btree_map = "uint64, message", tag = "2")]
+    pub listings: BTreeMap<u64, DirectoryEntry>,
 }

@@ -14,7 +14,8 @@ use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::KEPT_FILES;
-use super::entries::{LEFT, LeftEntry};
+use super::entries::{DIRECTORY, DirectoryEntry, LEFT, LeftEntry};
+use super::ledger::Ledger;
 use crate::mount_state::MountState;
 use crate::requests::dispatch;
 
@@ -75,6 +76,7 @@ impl Drop for Leaving {
     fn drop(&mut self) {
         let mount = &self.mount;
         if self.has_left {
+            restore_listings(&mount.ledger);
             mount.ledger.remove([LEFT, 0, 0]);
             mount.ledger.set_frozen(false);
         }
@@ -87,10 +89,18 @@ impl Drop for Leaving {
     }
 }
 
+/// Gives the directories in [`LeftEntry::listings`] their own entries again.
+pub(super) fn restore_listings(ledger: &Ledger) {
+    for (_, left) in ledger.all::<LeftEntry>(LEFT).unwrap_or_default() {
+        left.listings.iter().for_each(|(&number, entry)| ledger.put([DIRECTORY, number, 0], entry));
+    }
+}
+
 impl MountState {
     /// Returns copies of the descriptors of the device and the ledger.
     pub(crate) fn kept_files(&self) -> std::io::Result<Stored> {
-        let files = KEPT_FILES.into_iter().zip([self.device.file(), self.ledger.file()]);
+        let device = self.device.kernel.file().ok_or(std::io::ErrorKind::Unsupported)?;
+        let files = KEPT_FILES.into_iter().zip([device, self.ledger.file()]);
         files.map(|(name, file)| Ok((name.to_owned(), file.try_clone_to_owned()?.into()))).collect()
     }
 
@@ -148,10 +158,16 @@ impl MountState {
             });
         }
         self.update_ledger();
-        self.ledger.put(
-            [LEFT, 0, 0],
-            &LeftEntry { waiting: self.activity.passed_on.lock().clone().unwrap_or_default() },
-        );
+        let directories = self.ledger.all::<DirectoryEntry>(DIRECTORY).unwrap_or_default().into_iter();
+        let left = LeftEntry {
+            waiting: self.activity.passed_on.lock().clone().unwrap_or_default(),
+            listings: directories
+                .filter(|(_, entry)| entry.end > 0)
+                .map(|(key, entry)| (key[1], entry))
+                .collect(),
+        };
+        self.ledger.put([LEFT, 0, 0], &left);
+        left.listings.keys().for_each(|&number| self.ledger.remove([DIRECTORY, number, 0]));
         if !self.ledger.is_current() {
             return Err(
                 ErrorCode::Io.because("the mount's ledger could not be written; unmount, and mount again")

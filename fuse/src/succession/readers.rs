@@ -78,6 +78,11 @@ impl Readers {
         has_woken
     }
 
+    /// Whether requests have to stay with the kernel.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::SeqCst)
+    }
+
     /// Lets the threads read again.
     pub(crate) fn unpause(&self) {
         let _running = self.running.lock();

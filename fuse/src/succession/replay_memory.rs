@@ -78,16 +78,18 @@ pub(super) fn open_log(ledger: &Ledger, bytes: u64) -> io::Result<Arc<ReplayLog>
     Ok(ReplayLog::open(Arc::new(Mapping { file, base: base.cast(), size })))
 }
 
-/// Replaces the ledger's log by an empty one, or by none if no successor can follow a crash. Records `mount` with it.
-pub(crate) fn new_log(ledger: &Ledger, mount: &mut MountEntry) -> Option<Arc<ReplayLog>> {
-    mount.replay_bytes = 0;
-    ledger.put([MOUNT, 0, 0], &*mount);
-    if !mount.can_resend || env::var_os("NOTIFY_SOCKET").is_none() {
-        return None;
-    }
+/// Returns the size of the log for this process; `None` if it has no keeper.
+pub(crate) fn log_bytes() -> Option<u64> {
     // The limit applies to files in memory, too.
     let limit = getrlimit(Resource::RLIMIT_FSIZE).map_or(u64::MAX, |(soft, _)| soft);
-    let bytes = (ReplayLog::BYTES as u64).min(limit / 2);
+    env::var_os("NOTIFY_SOCKET").map(|_| (ReplayLog::BYTES as u64).min(limit / 2))
+}
+
+/// Replaces the ledger's log by an empty one, or by none if no successor can follow a crash. Records `mount` with it.
+pub(crate) fn new_log(ledger: &Ledger, mount: &mut MountEntry, bytes: Option<u64>) -> Option<Arc<ReplayLog>> {
+    mount.replay_bytes = 0;
+    ledger.put([MOUNT, 0, 0], &*mount);
+    let bytes = bytes.filter(|_| mount.can_resend)?;
     let log = ledger.reserve(bytes).and_then(|()| open_log(ledger, bytes)).inspect_err(|error| {
         tracing::warn!(%error, "no replay log: a crash of this process loses unsynced changes; raise `ulimit -f` and `-v`")
     });

@@ -20,13 +20,15 @@ use super::entries::{
     self, DirectoryEntry, FileEntry, LeftEntry, LocksEntry, LossEntry, MountEntry, SessionsEntry,
     UnreportedLossEntry,
 };
+use super::leave::restore_listings;
 use super::ledger::{Key, Ledger, Recorded};
-use super::replay_memory::{new_log, open_log};
+use super::replay_memory::{log_bytes, new_log, open_log};
 use crate::device::attach::fixed_options;
+use crate::device::kernel::Kernel;
 use crate::device::{Device, Node};
 use crate::locks::LockOwner;
 use crate::losses::{keep_in_ledger, lost};
-use crate::mount::{MountHandle, start};
+use crate::mount::{MountHandle, start_tasks, start_threads};
 use crate::mount_state::MountState;
 use crate::options::MountOptions;
 
@@ -57,6 +59,7 @@ pub struct Inheritance {
 /// What the cluster has passed to the successor.
 pub struct Claim {
     replay: Replay,
+    has_new_losses: bool,
     session: u64,
     /// The sessions whose locks it has now.
     inherited: Vec<u64>,
@@ -71,6 +74,11 @@ impl Inheritance {
         let [Some(device), Some(ledger)] = KEPT_FILES.map(|name| passed.remove(name)) else {
             return Ok(None);
         };
+        Inheritance::new(device, ledger).map(Some)
+    }
+
+    /// Takes the device and the ledger of a mount.
+    pub fn new(device: impl Kernel + 'static, ledger: std::fs::File) -> io::Result<Inheritance> {
         let read = Inheritance::read(device, ledger)?;
         if read.left.is_none() && !read.mount.can_resend {
             return Err(io::Error::other("its process has crashed, and the kernel is older than 6.9"));
@@ -78,14 +86,15 @@ impl Inheritance {
             // At once: until then, not even SIGKILL ends a program that waits for such a request.
             read.device.resend()?;
         }
-        Ok(Some(read))
+        Ok(read)
     }
 
-    fn read(device: std::fs::File, ledger: std::fs::File) -> io::Result<Inheritance> {
+    fn read(device: impl Kernel + 'static, ledger: std::fs::File) -> io::Result<Inheritance> {
         fn only<T>(mut entries: Vec<(Key, T)>) -> Option<T> {
             entries.pop().map(|(_, value)| value)
         }
         let ledger = Arc::new(Ledger::open(ledger)?);
+        restore_listings(&ledger);
         let mount: MountEntry =
             only(ledger.all(entries::MOUNT)?).ok_or(io::Error::other("its ledger is empty"))?;
         let locks: Vec<(Key, LocksEntry)> =
@@ -131,7 +140,7 @@ impl Inheritance {
 
     /// Whether the file system has been unmounted meanwhile.
     pub fn is_unmounted(&self) -> bool {
-        self.device.is_disconnected()
+        self.device.kernel.is_disconnected()
     }
 
     /// Replaces those of the options that the kernel has got with the mount.
@@ -169,8 +178,11 @@ impl Inheritance {
         self.restore_losses(cluster);
         let replay = self.replay(cluster, &succession).await?;
         let inherited = succession.take_over(session, &sessions).await?;
-        if let Replay::Failed(error) = &replay {
+        let has_new_losses = cluster.inodes_with_losses().len() > self.losses.len();
+        if has_new_losses || matches!(replay, Replay::Failed(_)) {
             succession.extend_losses().await?;
+        }
+        if let Replay::Failed(error) = &replay {
             cluster.inherit_loss_of_closed_file(error.clone());
         }
         if self.has_lost_names {
@@ -195,13 +207,14 @@ impl Inheritance {
         };
         let opened = futures::stream::iter(self.files.clone()).map(open).buffer_unordered(OPENS_AT_ONCE);
         let files: Vec<_> = opened.try_collect().await?;
-        Ok(Claim { replay, session, inherited, files: files.into_iter().flatten().collect() })
+        Ok(Claim { replay, has_new_losses, session, inherited, files: files.into_iter().flatten().collect() })
     }
 
     fn restore_losses(&self, cluster: &Cluster) {
         keep_in_ledger(cluster, &self.ledger);
         for (key, entry) in &self.losses {
-            cluster.add_loss(key[1], Loss { cause: entry.cause(), error: entry.error.clone().into() });
+            let (error, scope) = (entry.error.clone().into(), entry.scope.clone().into());
+            cluster.add_loss(key[1], Loss { cause: entry.cause(), error, scope });
         }
         // Version 0.2.0 only marks the handles.
         for (_, file) in self.files.iter().filter(|(_, file)| file.is_unsynced || file.has_lost_writes) {
@@ -219,7 +232,7 @@ impl Inheritance {
             Some(log) => succession.replay(log).await,
             // The marks of version 0.2.0 say whether anything was pending, and name the files only while they are open.
             None if self.mount.keeps_losses || self.has_lost_names => {
-                cluster.add_loss(UNKNOWN_FILES, Loss { cause: Cause::Crash, error: lost("changes") });
+                cluster.add_loss(UNKNOWN_FILES, Loss::new(Cause::Crash, lost("changes")));
                 Ok(Replay::Failed(lost("changes")))
             }
             None if self.files.iter().any(|(_, file)| file.is_unsynced) => Ok(Replay::Failed(lost("writes"))),
@@ -228,7 +241,7 @@ impl Inheritance {
     }
 
     /// Records the consequences of a replay in the ledger, before the log that shows them goes: this process may end, too.
-    fn conclude(&mut self, replay: &Replay) {
+    fn conclude(&mut self, replay: &Replay, has_new_losses: bool) {
         let open_files = self.files.len();
         match replay {
             Replay::Failed(error) => tracing::error!(
@@ -236,6 +249,12 @@ impl Inheritance {
             %error,
             "mount resumed after a crash: changes could not be replayed, and all open files fail; restart the programs that use the mount"
             ),
+            _ if self.left.is_none() && has_new_losses => {
+                tracing::error!(
+                    open_files,
+                    "mount resumed after a crash: the cluster has rejected the writes of some files, which now fail"
+                )
+            }
             _ if self.left.is_none() => {
                 tracing::error!(open_files, "mount resumed after a crash: nothing is lost")
             }
@@ -256,13 +275,24 @@ impl Inheritance {
     }
 
     /// Serves the mount. Requests that have to wait run on the caller's runtime, which must live as long as the mount.
-    pub fn resume(mut self, cluster: Cluster, options: MountOptions, claim: Claim) -> Result<MountHandle> {
-        let Claim { replay, session, inherited, files } = claim;
-        self.conclude(&replay);
+    pub fn resume(self, cluster: Cluster, options: MountOptions, claim: Claim) -> Result<MountHandle> {
+        start_threads(self.restore(cluster, options, claim, log_bytes()))
+    }
+
+    /// Rebuilds the state of the mount, and starts its tasks.
+    pub(crate) fn restore(
+        mut self,
+        cluster: Cluster,
+        options: MountOptions,
+        claim: Claim,
+        log_bytes: Option<u64>,
+    ) -> Arc<MountState> {
+        let Claim { replay, has_new_losses, session, inherited, files } = claim;
+        self.conclude(&replay, has_new_losses);
         (self.mount.successors, self.mount.keeps_losses) = (self.mount.successors + 1, true);
         self.ledger.put([entries::MOUNT, 0, 0], &self.mount);
         let log = self.log.filter(|_| replay == Replay::Complete);
-        if let Some(log) = log.or_else(|| new_log(&self.ledger, &mut self.mount)) {
+        if let Some(log) = log.or_else(|| new_log(&self.ledger, &mut self.mount, log_bytes)) {
             cluster.log_to(log);
         }
         let mount =
@@ -302,7 +332,7 @@ impl Inheritance {
         }
         mount.ledger.remove([entries::LEFT, 0, 0]);
         let waiting: Vec<Bytes> = self.left.map(|left| left.waiting).unwrap_or_default();
-        start(mount, &waiting)
+        start_tasks(mount, &waiting)
     }
 }
 
@@ -328,6 +358,9 @@ impl MountState {
             // one that is mapped.
             self.kernel_cache.resized(entry.inode, |size| size.max(entry.kernel_size));
             self.invalidate_attributes(entry.inode, 0);
+            if entry.has_lost_names {
+                file.inherit_lost_changes();
+            }
             let handle = self.file_handle(key[1], file, entry);
             if let Some(error) = handle.lost_writes() {
                 // For the unmount, unless a descriptor reports it.

@@ -11,12 +11,12 @@ impl MountState {
         for handle in self.files.all() {
             let kernel_size = self.kernel_cache.least_size(handle.file.inode());
             handle.entry.update(|entry| {
-                entry.has_lost_names |= handle.file.has_lost_changes();
+                entry.has_lost_names = handle.file.has_lost_changes();
                 entry.kernel_size = kernel_size;
             });
         }
-        for handle in self.directories.all().iter().filter(|handle| handle.names.has_lost_changes()) {
-            handle.entry.update(|entry| entry.has_lost_names |= handle.names.has_lost_changes());
+        for handle in self.directories.all() {
+            handle.entry.update(|entry| entry.has_lost_names = handle.names.has_lost_changes());
         }
         self.ledger.put([LOST_NAMES, 0, 0], &self.cluster.has_unreported_lost_changes());
         let cause = self.cluster.loss_of_closed_file().map(Into::into);

@@ -125,6 +125,7 @@ pub fn served(options: &MountOptions) -> String {
         word("delegate", options.delegate),
         // Only if it is off: the program that remounts may be an earlier one, which does not know the option.
         (!options.delegate_existing).then(|| "nodelegate_existing".into()),
+        options.idmap.then(|| "idmap".into()),
         word("shortcircuit", options.short_circuit),
         named("uid", attrs.uid.map(|uid| uid.to_string())),
         named("gid", attrs.gid.map(|gid| gid.to_string())),
@@ -160,6 +161,7 @@ fn flag(option: &str, options: &mut MountOptions) -> bool {
         "dirsync" => options.dirsync = true,
         "delegate" | "nodelegate" => options.delegate = is_on,
         "delegate_existing" | "nodelegate_existing" => options.delegate_existing = is_on,
+        "idmap" | "noidmap" => options.idmap = is_on,
         "shortcircuit" | "noshortcircuit" => options.short_circuit = is_on,
         _ => return false,
     }

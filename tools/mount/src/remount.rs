@@ -83,6 +83,7 @@ fn unsupported(now: &MountOptions, wanted: &MountOptions) -> Vec<&'static str> {
         ("default_permissions", now.default_permissions != wanted.default_permissions),
         ("delegate", now.delegate != wanted.delegate),
         ("delegate_existing", now.delegate_existing != wanted.delegate_existing),
+        ("idmap", now.idmap != wanted.idmap),
         ("shortcircuit", now.short_circuit != wanted.short_circuit),
         ("uid", now.attr_override.uid != wanted.attr_override.uid),
         ("gid", now.attr_override.gid != wanted.attr_override.gid),

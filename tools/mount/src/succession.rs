@@ -26,6 +26,8 @@ const MOUNT_POINT: &str = "CAIRN_MOUNT_POINT";
 const LEFT: i32 = 75;
 /// Environment variable with the [`Terms`] of a mount: the process only checks that it could take it over.
 const TRIAL: &str = "CAIRN_MOUNT_TRIAL";
+/// What such a process prints if it decodes the long form of `setxattr`. Version 0.2.0 prints nothing.
+const KNOWS_LONG_SETXATTR: &str = "capability: SETXATTR_EXT";
 /// Time after which a restart is given up: before its command is, so that none happens after it was refused.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(50);
 /// Delay before the cluster is asked again after an error.
@@ -156,6 +158,14 @@ pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Pat
                 said.trim().lines().last().unwrap_or_default()
             );
         }
+        if mounted.has_long_setxattr()
+            && !String::from_utf8_lossy(&tried.stdout).contains(KNOWS_LONG_SETXATTR)
+        {
+            bail!(
+                "{} is too old for this mount, and could not set extended attributes; unmount, and mount with it",
+                program.display()
+            );
+        }
         let mut successor = same_command(program, mounted.mount_point());
         let leaving = mounted.leave().await?;
         sd_notify::pass(&mut successor, &leaving.files()?)?;
@@ -208,5 +218,7 @@ pub async fn try_out(config: cairn_engine::Config, terms: &Terms) -> Result<()> 
         bail!("the configuration names another cluster now");
     }
     cluster.open_session().await?;
-    Ok(cluster.close().await?)
+    cluster.close().await?;
+    cairn_cli::output::print_line(KNOWS_LONG_SETXATTR)?;
+    Ok(())
 }
