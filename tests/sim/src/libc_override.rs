@@ -18,6 +18,18 @@ use crate::nodes::fiber;
 
 static SEEDED: AtomicBool = AtomicBool::new(false);
 static STATE: AtomicU64 = AtomicU64::new(0);
+/// The monotonic clock outside of fibers, in nanoseconds; 0: it is the real one.
+static MONOTONIC_NS: AtomicU64 = AtomicU64::new(0);
+
+/// Has `std::time::Instant` follow the time of the run, for a mount. Between two calls, each reading adds a nanosecond.
+pub fn advance_monotonic(now_ns: u64) {
+    // Beyond any uptime, so that the clock does not go back.
+    MONOTONIC_NS.fetch_max((1 << 60) + now_ns, Ordering::Relaxed);
+}
+
+fn monotonic_ns() -> Option<u64> {
+    (MONOTONIC_NS.load(Ordering::Relaxed) != 0).then(|| MONOTONIC_NS.fetch_add(1, Ordering::Relaxed))
+}
 
 /// Makes all later random numbers of the process follow from `seed`.
 pub fn seed(seed: u64) {
@@ -80,7 +92,7 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
         unsafe { time.write(libc::timespec { tv_sec: FIXED_TIME, tv_nsec: 0 }) };
         return 0;
     }
-    if let (libc::CLOCK_MONOTONIC, Some(now_ns)) = (clock, fiber::now_ns()) {
+    if let (libc::CLOCK_MONOTONIC, Some(now_ns)) = (clock, fiber::now_ns().or_else(monotonic_ns)) {
         let now = Duration::from_nanos(now_ns);
         // SAFETY: the caller vouches for `time`.
         unsafe {

@@ -26,6 +26,8 @@ type Action = Box<dyn FnOnce(&mut Cluster) + Send>;
 
 /// What a script controls.
 pub struct Stage {
+    /// The seed of the run.
+    pub seed: u64,
     /// The network.
     pub net: Net,
     /// The machines of the namenodes.
@@ -45,6 +47,7 @@ impl Cluster {
     pub fn play(mut self, scenario: &Scenario) -> Arc<History> {
         let (actions, mut requested) = mpsc::unbounded_channel();
         let script = (scenario.script)(Stage {
+            seed: self.plan.seed,
             net: self.net.clone(),
             namenodes: self.namenodes(),
             addresses: self.addresses(),
@@ -117,6 +120,21 @@ impl Stage {
     /// Starts servers that are down.
     pub async fn start(&self, servers: &[Id]) {
         self.apply(servers, Cluster::start).await;
+    }
+
+    /// Runs a process on a machine of its own from the next step on.
+    pub fn spawn(&self, place: Id, name: &'static str, process: impl Future<Output = ()> + Send + 'static) {
+        let _ = self.actions.send(Box::new(move |cluster| cluster.machines.start(place, name, process)));
+    }
+
+    /// Ends such a process.
+    pub async fn end(&self, place: Id) {
+        self.apply(&[place], |cluster, id| cluster.machines.crash(id)).await;
+    }
+
+    /// Suspends such a process.
+    pub fn freeze(&self, place: Id, time: Duration) {
+        let _ = self.actions.send(Box::new(move |cluster| cluster.machines.freeze(place, time)));
     }
 
     async fn apply(&self, servers: &[Id], change: fn(&mut Cluster, Id)) {

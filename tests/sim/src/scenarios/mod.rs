@@ -25,6 +25,7 @@ mod actor;
 mod chunks;
 mod delegations;
 mod leaders;
+mod mounts;
 mod power;
 mod sessions;
 mod tails;
@@ -52,6 +53,9 @@ macro_rules! scenarios {
 
 /// All scenarios.
 pub const ALL: &[Scenario] = scenarios![
+    mounts::programs_notice_no_crash_of_their_mount,
+    mounts::programs_get_no_other_bytes_after_an_expiry,
+    mounts::programs_get_no_other_bytes_without_room,
     leaders::a_leader_answers_no_read_after_its_lease,
     leaders::late_answers_do_not_extend_a_lease,
     leaders::a_leader_keeps_its_lease_over_slow_links,
