@@ -67,6 +67,12 @@ fn programs_that_have_shown_faults_behave_as_on_a_local_disk() {
         "mounts defaults defaults; a mkdir d; a open 1 creat d/f; a put d/g 9x1; restart a; a put d/h 9x2; restart a
          a unlink d/f; restart a; a fchmod 1 6; b stat d/g; settle",
     );
+    // They outlive a crash, too.
+    replay(
+        &mut explorer,
+        "mounts defaults defaults; a mkdir d; a open 1 creat d/f; a write pwrite 1 0 5x2; a put d/g 9x1; crash a 0
+         a rename d/g d/h; crash a 1; a put d/g 9x2; a close 1; settle",
+    );
     // A name from before a delegation is not trusted.
     replay(
         &mut explorer,

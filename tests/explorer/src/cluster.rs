@@ -9,6 +9,8 @@ use std::process::{Child, Command, Stdio};
 use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 
+use cairn_host::keeper::Keeper;
+
 use crate::finding::Finding;
 use crate::program::Mount;
 use crate::site::Site;
@@ -17,6 +19,11 @@ use crate::sys;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Time in which a process has to mount, or to end.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of crashes of one mount. A keeper gives up after a few more in a short time.
+const MAX_CRASHES: usize = 6;
+/// What each process of a mount logs when it serves, and what one logs after a crash.
+const READY: &str = "mount ready";
+const RESUMED: &str = "mount resumed after a crash: nothing is lost";
 
 /// Removes the mount point `$1`, whatever state its process is in.
 const DETACH: &str = r#"umount -c -i -f -l "$1" || fusermount3 -u -z "$1""#;
@@ -56,8 +63,9 @@ impl Settings {
 struct MountProcess {
     point: PathBuf,
     log: PathBuf,
-    child: Child,
-    /// The thread that ends a pause, or waits for a restart.
+    keeper: Keeper,
+    crashes: usize,
+    /// The thread that ends a pause, or waits for a successor.
     interruption: Option<JoinHandle<Result<()>>>,
     failed_restart: Option<Finding>,
     /// It was killed or fenced, so it may lose changes and say so.
@@ -92,11 +100,32 @@ fn wait_until(mut is_reached: impl FnMut() -> bool) -> bool {
     true
 }
 
+/// Returns a command for the cluster in `directory`.
+fn command(program: &Path, directory: &Path, args: &[&str]) -> Command {
+    let mut command = Command::new(program);
+    command.args(args).stdin(Stdio::null()).env("NO_COLOR", "1");
+    command.env("CAIRN_CONFIG", directory.join("cluster/cairn.toml"));
+    command.env("XDG_STATE_HOME", directory.join("state"));
+    command.env_remove("CAIRN_NAMENODES").env_remove("CAIRN_TLS").env_remove("CAIRN_CLUSTER_DIR");
+    command
+}
+
+/// Returns the number of processes that have served the mount with this log.
+fn starts(log: &Path) -> usize {
+    fs::read_to_string(log).map_or(0, |text| text.matches(READY).count())
+}
+
 /// Runs a command that has to succeed, and returns its output.
 fn succeed(command: &mut Command) -> Result<Vec<u8>> {
     let output = command.output()?;
     let printed = String::from_utf8_lossy(&output.stderr);
     output.status.success().then_some(output.stdout).ok_or_else(|| Error::other(printed.trim().to_owned()))
+}
+
+/// Whether a mount can outlive a crash on this kernel.
+fn kernel_resends() -> bool {
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+    release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).ge([6, 9])
 }
 
 /// Returns a finding for the first error or panic in a log. Its place is the first words of the event.
@@ -111,7 +140,26 @@ fn logged_error(source: &str, log: &str) -> Option<Finding> {
 
 impl MountProcess {
     fn has_ended(&mut self) -> bool {
-        !matches!(self.child.try_wait(), Ok(None))
+        self.keeper.wait(Some(Duration::ZERO)).is_some()
+    }
+
+    fn signal(&self, signal: i32) {
+        self.keeper.pid().into_iter().for_each(|pid| sys::signal(pid, signal));
+    }
+
+    /// Ends the process without a successor. Returns whether it has ended in time.
+    fn kill(&self) -> bool {
+        self.keeper.stop(libc::SIGKILL);
+        let has_ended = self.keeper.wait(Some(PROCESS_TIMEOUT)).is_some();
+        drop(self.keeper.take_stored());
+        has_ended
+    }
+
+    /// Returns the log without the reports of the crashes that were meant.
+    fn unexpected_log(&self) -> String {
+        let (log, mut meant) = (fs::read(&self.log).unwrap_or_default(), 0..self.crashes);
+        let is_unexpected = |line: &&str| !line.contains(RESUMED) || meant.next().is_none();
+        String::from_utf8_lossy(&log).split_inclusive('\n').filter(is_unexpected).collect()
     }
 
     fn finish_interruption(&mut self) {
@@ -172,12 +220,7 @@ impl Cluster {
     }
 
     fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(&self.settings.program);
-        command.args(args).stdin(Stdio::null()).env("NO_COLOR", "1");
-        command.env("CAIRN_CONFIG", self.directory.join("cluster/cairn.toml"));
-        command.env("XDG_STATE_HOME", self.directory.join("state"));
-        command.env_remove("CAIRN_NAMENODES").env_remove("CAIRN_TLS").env_remove("CAIRN_CLUSTER_DIR");
-        command
+        command(&self.settings.program, &self.directory, args)
     }
 
     /// Runs `cairn`, and returns its output.
@@ -192,15 +235,30 @@ impl Cluster {
         let timeout = format!("timeout={}", self.settings.timeout_s);
         let is_known = |option: &&str| self.knows_delegate_existing || !option.ends_with("delegate_existing");
         let options: Vec<&str> = [&*timeout].into_iter().chain(options.split(',').filter(is_known)).collect();
-        let mut command = self.command(&["mount", "-o", &options.join(",")]);
-        command.arg(&point).process_group(self.janitor.id() as i32);
-        let child = command.stdout(Stdio::null()).stderr(File::create(&log)?).spawn()?;
-        Ok(MountProcess { point, log, child, interruption: None, failed_restart: None, is_harmed: false })
+        let (program, directory) = (self.settings.program.clone(), self.directory.clone());
+        let (options, target, output) = (options.join(","), point.clone(), File::create(&log)?);
+        let (kept, group) = (self.knows_restart.then_some("--kept"), self.janitor.id() as i32);
+        let start = move |_: Option<&Path>| {
+            let mut command = command(&program, &directory, &["mount", "-o", &options]);
+            command.args(kept).arg(&target).process_group(group);
+            command.stdout(Stdio::null()).stderr(output.try_clone().expect("a free descriptor"));
+            command
+        };
+        let keeper = Keeper::start(start, Default::default())?;
+        Ok(MountProcess {
+            point,
+            log,
+            keeper,
+            crashes: 0,
+            interruption: None,
+            failed_restart: None,
+            is_harmed: false,
+        })
     }
 
     fn unmount(&self, mount: &mut MountProcess) -> Option<Finding> {
-        if let Ok(Some(status)) = mount.child.try_wait() {
-            return Some(Finding::new("died", "mount", format!("a mount's process has ended with {status}")));
+        if mount.has_ended() {
+            return Some(Finding::new("died", "mount", "a mount's process has ended"));
         }
         let mut umount = self.command(&["umount", "--timeout", &self.settings.timeout_s.to_string()]);
         umount.arg(&mount.point);
@@ -262,8 +320,8 @@ impl Site for Cluster {
 
     fn pause(&mut self, mount: Mount, time: Duration) {
         let mount = &mut self.mounts[mount.0];
-        let pid = mount.child.id();
         mount.finish_interruption();
+        let Some(pid) = mount.keeper.pid() else { return };
         sys::signal(pid, libc::SIGSTOP);
         mount.interruption = Some(std::thread::spawn(move || {
             sleep(time);
@@ -283,8 +341,26 @@ impl Site for Cluster {
         let log = mount.log.clone();
         mount.interruption = Some(std::thread::spawn(move || {
             // The kernel shows a mount before its process takes requests of commands.
-            wait_until(|| fs::read_to_string(&log).is_ok_and(|text| text.contains("mount ready")));
+            wait_until(|| starts(&log) > 0);
             succeed(&mut restart).map(drop)
+        }));
+    }
+
+    fn crash(&mut self, mount: Mount, after: Duration) {
+        let mount = &mut self.mounts[mount.0];
+        mount.finish_interruption();
+        let can_crash = self.knows_restart && kernel_resends() && mount.crashes < MAX_CRASHES;
+        let Some(pid) = mount.keeper.pid().filter(|_| can_crash) else { return };
+        mount.crashes += 1;
+        let log = mount.log.clone();
+        mount.interruption = Some(std::thread::spawn(move || {
+            wait_until(|| starts(&log) > 0);
+            let before = starts(&log);
+            sleep(after);
+            sys::signal(pid, libc::SIGKILL);
+            wait_until(|| starts(&log) > before)
+                .then_some(())
+                .ok_or_else(|| Error::other("no successor serves"))
         }));
     }
 
@@ -292,12 +368,12 @@ impl Site for Cluster {
         let mount = &mut self.mounts[mount.0];
         mount.finish_interruption();
         mount.is_harmed = true;
-        sys::signal(mount.child.id(), libc::SIGSTOP);
+        mount.signal(libc::SIGSTOP);
         sleep(Duration::from_secs(self.settings.lease_s + 1));
     }
 
     fn wake(&mut self, mount: Mount) {
-        sys::signal(self.mounts[mount.0].child.id(), libc::SIGCONT);
+        self.mounts[mount.0].signal(libc::SIGCONT);
     }
 
     fn accept_losses(&mut self, mount: Mount) {
@@ -305,13 +381,15 @@ impl Site for Cluster {
         // By a mutation, the mount learns that its session has expired.
         let _ = sys::set_xattr(point, "user.woken", b"");
         wait_until(|| sys::set_xattr(point, "user.cairn.accept_loss", b"").is_ok());
+        // The next sync reports lost changes of names.
+        let _ = Command::new("sync").arg(point).output();
     }
 
     fn kill(&mut self, mount: Mount) {
         let mount = &mut self.mounts[mount.0];
         mount.finish_interruption();
         mount.is_harmed = true;
-        let _ = mount.child.kill();
+        mount.kill();
     }
 
     fn snapshot(&mut self) -> Result<PathBuf> {
@@ -332,14 +410,13 @@ impl Site for Cluster {
         let mut findings = Vec::new();
         for mut mount in mounts {
             let failure = if mount.is_harmed { None } else { self.unmount(&mut mount) };
-            let _ = mount.child.kill();
-            if !wait_until(|| mount.has_ended()) {
+            if !mount.kill() {
                 findings.push(Finding::new("hang", "exit", "a killed mount's process does not end"));
             }
             if mount.is_harmed || failure.is_some() {
                 mount.detach();
             }
-            let logged = self.check_log(&mount.log, &fs::read(&mount.log).unwrap_or_default());
+            let logged = self.check_log(&mount.log, mount.unexpected_log().as_bytes());
             findings.extend(logged.filter(|error| !mount.is_harmed || error.matches(":panic")));
             findings.extend(failure.into_iter().chain(mount.failed_restart));
         }
@@ -351,9 +428,9 @@ impl Site for Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.mounts.iter_mut().for_each(MountProcess::finish_interruption);
+        self.mounts.iter().for_each(|mount| _ = mount.kill());
         // Waiting closes the janitor's input.
         let _ = self.janitor.wait();
-        self.mounts.iter_mut().for_each(|mount| drop(mount.child.try_wait()));
     }
 }
 

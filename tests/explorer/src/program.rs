@@ -27,6 +27,8 @@ words! {
         "pause" Pause(mount: Mount, ms: u64),
         /// Has a mount's process replaced by a successor, while the program goes on.
         "restart" Restart(mount: Mount),
+        /// Kills a mount's process after so many milliseconds, while the program goes on. Its keeper starts a successor.
+        "crash" Crash(mount: Mount, ms: u64),
         /// Takes a snapshot of the directory above the tree, and reads it.
         "snapshot" Snapshot,
         /// Sets a quota on the tree, with room for so many more names than the program ever has.
@@ -75,7 +77,11 @@ impl Step {
             Step::Call(actor, _) | Step::Concurrent(actor, _) => vec![actor.mount],
             Step::Race(actors, _) => actors.iter().map(|actor| actor.mount).collect(),
             Step::Event(
-                Event::Pause(mount, _) | Event::Restart(mount) | Event::Kill(mount) | Event::Expire(mount),
+                Event::Pause(mount, _)
+                | Event::Crash(mount, _)
+                | Event::Restart(mount)
+                | Event::Kill(mount)
+                | Event::Expire(mount),
             ) => vec![*mount],
             Step::Event(Event::Settle | Event::Snapshot | Event::Quota(_)) => Vec::new(),
         }

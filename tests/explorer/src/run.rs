@@ -138,6 +138,10 @@ impl Run<'_> {
                 self.site.restart(*mount);
                 Ok(())
             }
+            Action::Crash(mount, after) => {
+                self.site.crash(*mount, *after);
+                Ok(())
+            }
             Action::Quota(spare) => {
                 let set = self.site.set_quota(self.peak.0 + spare, 2 * self.peak.1 + SPARE_BYTES);
                 set.map_err(|error| Finding::new("error", "quota", error.to_string()))
@@ -273,22 +277,47 @@ impl Run<'_> {
         Ok((witness, found))
     }
 
+    /// Reads each file on a woken mount, as a server would that goes on after errors. It may fail, but not be old or absent.
+    fn read_acknowledged(&mut self, mount: Mount, window: &Window) -> Result<(), Finding> {
+        for (path, acknowledged) in window.acknowledged_on(mount) {
+            let file = self.tops[mount.0].join(&path.0);
+            let result = self.workers.start(mount.thread(INSPECTOR), move |_| std::fs::read(file));
+            let found = match self.wait(&result, "wake", format_args!("reading {path} on {mount}"))? {
+                // Another mount has appended its mark.
+                Ok(found) if found.starts_with(&acknowledged) => continue,
+                Err(error) if matches!(error.raw_os_error(), Some(libc::EIO | libc::ESTALE)) => continue,
+                found => found.map_or_else(|error| error.to_string(), |found| tree::describe(&found)),
+            };
+            let detail =
+                format!("on {mount}, {path} gives {found}, expected {}", tree::describe(&acknowledged));
+            return Err(Finding::new("silent-loss", "wake", detail));
+        }
+        Ok(())
+    }
+
+    /// Appends to each file of a tree, and syncs it.
+    fn mark(&mut self, mount: Mount, tree: &Tree) -> Result<(), Finding> {
+        let actor = mount.thread(INSPECTOR);
+        let files = tree.iter().filter(|(_, entry)| entry.attributes.is_file());
+        let calls = files.flat_map(|(path, _)| [Call::Add(path.clone(), MARK), Call::Sync(path.clone())]);
+        let expect = |call| Expectation { actor, call, outcome: Ok(Value::Done), rule: Rule::Exact };
+        self.calls(&calls.map(expect).collect::<Vec<_>>())
+    }
+
     /// Fences a mount, and checks that it undoes nothing of what another one writes until it wakes.
     fn expire(&mut self, mount: Mount, window: &Window, only_appends: bool) -> Result<(), Finding> {
         self.site.fence(mount);
         let marked = self.read_remains(mount, window, "expire").and_then(|(witness, remains)| {
-            let actor = witness.thread(INSPECTOR);
-            let files = remains.iter().filter(|(_, entry)| entry.attributes.is_file());
-            let calls = files.flat_map(|(path, _)| [Call::Add(path.clone(), MARK), Call::Sync(path.clone())]);
-            let expect = |call| Expectation { actor, call, outcome: Ok(Value::Done), rule: Rule::Exact };
-            self.calls(&calls.map(expect).collect::<Vec<_>>())?;
+            self.mark(witness, &remains)?;
             Ok((witness, self.read_tree(witness, self.tops[witness.0].clone(), "expire")?))
         });
         self.site.wake(mount);
         let (witness, marked) = marked?;
+        self.read_acknowledged(mount, window)?;
         if !self.workers.end(self.patience, |actor| actor.mount == mount) {
             return Err(Finding::new("hang", "wake", "a thread of the woken mount cannot close its files"));
         }
+        self.read_acknowledged(mount, window)?;
         self.site.accept_losses(mount);
         for reader in [mount, witness] {
             let found = self.read_tree(reader, self.tops[reader.0].clone(), "wake")?;
@@ -306,6 +335,8 @@ impl Run<'_> {
                 return Err(Finding::new("undone", "wake", format!("on {reader}, {}", undone.join("; "))));
             }
         }
-        Ok(())
+        self.mark(mount, &marked)?;
+        let written = self.read_tree(mount, self.tops[mount.0].clone(), "wake")?;
+        self.compare(witness, &written, "wake")
     }
 }

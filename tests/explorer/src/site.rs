@@ -23,6 +23,9 @@ pub trait Site {
     /// Has a mount's process replaced by a successor. Returns at once.
     fn restart(&mut self, _mount: Mount) {}
 
+    /// Kills a mount's process after a time, and has a successor take over. Returns at once.
+    fn crash(&mut self, _mount: Mount, _after: Duration) {}
+
     /// Stops a mount, and returns when its session must have expired.
     fn fence(&mut self, mount: Mount);
 

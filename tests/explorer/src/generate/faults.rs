@@ -45,6 +45,14 @@ pub fn restart(g: &mut Generator) {
     }
 }
 
+/// Kills a mount that has changes to replay, perhaps in the middle of a call.
+pub fn crash(g: &mut Generator) {
+    g.work();
+    let (mount, ms) = (if g.chance(80) { g.me.mount } else { g.any_mount() }, g.pick(&[0, 1, 3, 10, 30]));
+    g.steps.push(Step::Event(Event::Crash(mount, ms)));
+    g.work();
+}
+
 pub fn snapshot(g: &mut Generator) {
     work_alone(g);
     g.steps.push(Step::Event(Event::Snapshot));

@@ -57,6 +57,7 @@ const SHARED: &[(&str, Idiom)] = &[
     ("reload", threads::reload),
     ("pause", faults::pause),
     ("restart", faults::restart),
+    ("crash", faults::crash),
     ("snapshot", faults::snapshot),
 ];
 

@@ -50,6 +50,7 @@ pub enum Action {
     Settle(Tree),
     Pause(Mount, Duration),
     Restart(Mount),
+    Crash(Mount, Duration),
     Quota(u64),
     Snapshot(Window),
     Kill(Mount, Window),
@@ -284,6 +285,7 @@ impl Reference {
             }
             Event::Pause(mount, ms) => Action::Pause(mount, Duration::from_millis(ms)),
             Event::Restart(mount) => Action::Restart(mount),
+            Event::Crash(mount, ms) => Action::Crash(mount, Duration::from_millis(ms)),
             Event::Quota(spare) => Action::Quota(spare),
             Event::Snapshot => Action::Snapshot(self.window.clone()?),
             Event::Kill(mount) => Action::Kill(mount, self.window.take()?.for_end_of(mount)),

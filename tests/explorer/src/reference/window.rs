@@ -67,6 +67,14 @@ impl Window {
         self
     }
 
+    /// Returns the regular files with the content that `mount` has acknowledged, or that another has flushed.
+    pub fn acknowledged_on(&self, mount: Mount) -> Vec<(Path, Vec<u8>)> {
+        let (tree, unflushed) = &self.states[self.states.len() - 1];
+        let is_known = |file: &Entry| self.writer == Some(mount) || !unflushed.contains(&file.inode);
+        let files = tree.iter().filter(|(_, entry)| entry.attributes.is_file() && is_known(entry));
+        files.filter_map(|(path, file)| Some((path.clone(), file.content.clone()?))).collect()
+    }
+
     /// Returns the kind of finding and its detail, unless `found` is an allowed state.
     pub fn check(&self, found: &Tree) -> Result<(), (&'static str, String)> {
         let wrong_names = |(tree, _): &(Tree, Vec<u64>)| differences(tree, found, Entry::has_metadata_of);
