@@ -251,10 +251,21 @@ impl MountState {
     pub(crate) fn lose_pages(&self, handle: &FileHandle, error: &Error) {
         match Loss::from(error.clone()) {
             _ if handle.lost_writes().is_some() => {}
-            Loss { cause: Cause::NoRoom, error, .. } => {
+            Loss { cause: Cause::NoRoom, error, .. }
+                if !self.page_sessions.is_invalidating(handle.file.inode()) =>
+            {
                 self.cluster.add_loss(handle.file.inode(), Loss::new(Cause::RefusedPages, error))
             }
             Loss { error, .. } => handle.file.record_loss(error),
+        }
+    }
+
+    /// To be called when the mount has the kernel drop pages. Programs would then read the bytes from before refused ones.
+    pub(crate) fn lose_refused_pages(&self, inode: u64) {
+        if let Some(Loss { cause: Cause::RefusedPages, error, .. }) = self.cluster.loss_of(inode)
+            && let Some(open) = self.cluster.opened(inode)
+        {
+            open.record_loss(error);
         }
     }
 

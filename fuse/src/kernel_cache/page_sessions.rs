@@ -70,6 +70,10 @@ impl PageSessions {
         self.0.lock().entry(inode).and_modify(|pages| _ = pages.deferred.get_or_insert(false));
     }
 
+    pub(crate) fn is_invalidating(&self, inode: u64) -> bool {
+        self.0.lock().get(&inode).is_some_and(|pages| pages.deferred.is_some())
+    }
+
     /// Leaves the commit of a written page to an invalidation. False: none is under way.
     pub(crate) fn defer_commit(&self, inode: u64) -> bool {
         self.0

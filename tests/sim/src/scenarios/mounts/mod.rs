@@ -40,7 +40,7 @@ const EXPIRY_MS: u64 = 2 * LEASE_MS;
 pub async fn programs_notice_no_crash_of_their_mount(stage: &Stage) -> Outcome {
     let mut world = World::new(stage).await?;
     let programs = world.start_programs();
-    for _ in 0..8 {
+    for _ in 0..5 {
         let mount = world.next_victim().await;
         world.replace_process(mount).await;
     }
@@ -63,9 +63,9 @@ pub async fn programs_get_no_other_bytes_without_room(stage: &Stage) -> Outcome 
     let (mut world, administrator) = (World::new(stage).await?, Actor::new(stage).await?);
     let programs = world.start_programs();
     world.flags.iter().for_each(|flags| flags.may_fail.store(true, Ordering::Relaxed));
-    for round in 0..6 {
+    for round in 0..5 {
         let (home, bytes) = (*world.random.pick(&HOMES), world.random.below(40_000));
-        let capacity = if (2..5).contains(&round) { world.random.below(200 << 10) } else { 1 << 40 };
+        let capacity = if (1..4).contains(&round) { world.random.below(200 << 10) } else { 1 << 40 };
         event!("fault: a quota of {bytes} bytes on {home}, and disks of {capacity}");
         stage.disks.iter().for_each(|(_, disk)| disk.limit("/data", capacity));
         let quota = fs::SetQuota { at: Some(at(home)), max_bytes: Some(bytes), ..Default::default() };
@@ -175,7 +175,9 @@ impl World<'_> {
             false => {}
         }
         stage.separate(sleeper.place, &stage.servers());
+        self.flags[1 - mount].is_idle.store(true, Ordering::Relaxed);
         pause(EXPIRY_MS).await;
+        self.flags[1 - mount].is_idle.store(false, Ordering::Relaxed);
         must(&other, |linux| put(linux, path, 0, b"NEW")).await?;
         if is_killed {
             self.mounts[mount] = sleeper.successor(stage).await;

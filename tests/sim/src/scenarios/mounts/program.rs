@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::kernel::{Linux, Sys, sleep};
+use super::kernel::{Linux, Sys, sleep, until};
 use crate::event;
 use crate::random::Random;
 use crate::scenarios::Outcome;
@@ -14,6 +14,8 @@ use crate::scenarios::Outcome;
 pub struct Flags {
     /// A session may have expired, or room may have run out. Until then, no call may fail.
     pub may_fail: AtomicBool,
+    /// Nothing happens for a while, so calls would only cost time.
+    pub is_idle: AtomicBool,
     pub is_over: AtomicBool,
 }
 
@@ -27,6 +29,7 @@ impl Program {
     /// Pauses now and then. False: the program is to end.
     pub async fn goes_on(&mut self) -> bool {
         sleep(*self.random.pick(&[0, 0, 10, 30, 120])).await;
+        until(|| (!self.flags.is_idle.load(Ordering::Relaxed)).then_some(())).await;
         !self.flags.is_over.load(Ordering::Relaxed)
     }
 

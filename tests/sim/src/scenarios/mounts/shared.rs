@@ -22,6 +22,7 @@ pub type Counts = Arc<Mutex<[RangeInclusive<u8>; 2]>>;
 pub async fn take_turns(mut program: Program, own: usize, counts: Counts) -> Outcome {
     while program.goes_on().await {
         let Some(fd) = program.judge("open turns", program.linux.open(TURNS, libc::O_RDWR).await)? else {
+            sleep(300).await;
             continue;
         };
         while program.goes_on().await && take_turn(&mut program, &fd, own, &counts).await? {
