@@ -78,6 +78,8 @@ pub(crate) struct Record {
     authority: Authority,
     /// The latest version that no commit of own writes explains.
     foreign_version: u64,
+    /// Its value if that version turns out to be an own commit, whose outcome another answer has overtaken.
+    foreign_unless_own: Option<u64>,
     /// The whole content of a delegated file, if it was committed at once.
     extents: Vec<Extent>,
 }
@@ -114,6 +116,11 @@ impl Record {
     /// overwrite synced bytes. So they never replace a later version.
     pub(crate) fn merge(&mut self, new: &Attr, source: Source) {
         let own = &mut self.attr;
+        if matches!(source, Source::Commit([_, ..]))
+            && (new.inode, new.version) == (own.inode, self.foreign_version)
+        {
+            self.foreign_version = self.foreign_unless_own.take().unwrap_or(new.version);
+        }
         if new.inode != own.inode || new.version < own.version {
             return;
         }
@@ -131,6 +138,7 @@ impl Record {
             }
         } else if is_later {
             if !matches!(source, Source::Commit(_)) || new.version > own.version + 1 {
+                self.foreign_unless_own = (new.version == own.version + 1).then_some(self.foreign_version);
                 self.foreign_version = new.version;
             }
             *own = *new;
@@ -184,6 +192,17 @@ mod tests {
         ];
         for (authority, successors) in table {
             assert_eq!(EVENTS.map(|event| authority.after(event)), successors, "{authority:?}");
+        }
+    }
+
+    #[test]
+    fn an_own_commit_is_no_foreign_change_if_an_answer_overtakes_its_outcome() {
+        let attr = |version| Attr { version, ..Attr::default() };
+        for (version, foreign) in [(4, 3), (5, 5)] {
+            let mut record = Record::new(attr(3));
+            record.merge(&attr(version), Source::Answer);
+            record.merge(&attr(version), Source::Commit(&[Extent::default()]));
+            assert_eq!(record.foreign_version(), foreign);
         }
     }
 
