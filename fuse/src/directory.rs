@@ -7,7 +7,7 @@
 //! [`CHECKPOINT_STRIDE`] is kept, and entries are counted from there. Whatever is created or removed
 //! meanwhile, an entry that stays is listed exactly once by one pass forward.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -19,6 +19,8 @@ pub(crate) const DOTS: u64 = 2;
 pub const MAX_TRAIL: usize = 8192;
 /// Of the names that fall out of the trail, one in this many is kept.
 const CHECKPOINT_STRIDE: u64 = 1024;
+/// Number of names from before a seek at which the older ones are dropped.
+const MAX_FORMER: usize = 2 * MAX_TRAIL;
 
 /// A page that must be listed before an offset can be served.
 #[derive(Debug, PartialEq, Eq)]
@@ -49,6 +51,8 @@ pub(crate) struct DirectoryStream {
     ended: bool,
     trail: VecDeque<Bytes>,
     checkpoints: Vec<(u64, Bytes)>,
+    /// The names that were known before a seek, each with the offset after it. The reader may return to them.
+    former: BTreeSet<(u64, Bytes)>,
 }
 
 impl DirectoryStream {
@@ -127,9 +131,33 @@ impl DirectoryStream {
         }
     }
 
-    /// Drops all state, as `rewinddir` demands: the next page is listed anew.
+    /// Returns the names after which `offset` goes on, or went on before a seek.
+    pub(crate) fn names_before(&self, offset: u64) -> impl Iterator<Item = &Bytes> {
+        let former = self.former.range((offset, Bytes::new())..(offset + 1, Bytes::new()));
+        self.name_before(offset).into_iter().chain(former.map(|(_, name)| name))
+    }
+
+    /// Goes back to the start, as `rewinddir` demands: the next page is listed anew.
     pub(crate) fn rewind(&mut self) {
-        *self = DirectoryStream::default();
+        self.seek(0, &[]);
+    }
+
+    /// Goes on as [`DirectoryStream::after`] does.
+    pub(crate) fn seek(&mut self, end: u64, names: &[Bytes]) {
+        self.keep_names();
+        *self = DirectoryStream {
+            former: std::mem::take(&mut self.former),
+            ..DirectoryStream::after(end, names)
+        };
+    }
+
+    fn keep_names(&mut self) {
+        if self.former.len() >= MAX_FORMER {
+            self.former.clear();
+        }
+        let first = self.page_start - self.trail.len() as u64 + DOTS + 1;
+        let names = self.trail.iter().chain(self.page.iter().map(|entry| &entry.name));
+        self.former.extend((first..).zip(names.cloned()));
     }
 
     /// Stores the page that `fetch` requested.
@@ -138,6 +166,7 @@ impl DirectoryStream {
         if self.loaded && fetch.start == page_end {
             self.trail.extend(self.page.drain(..).map(|entry| entry.name));
         } else {
+            self.keep_names();
             let trail_start = self.page_start - self.trail.len() as u64;
             self.trail.truncate(fetch.start.saturating_sub(trail_start) as usize);
             if fetch.start < trail_start {

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use cairn_proto::checksum::crc32c;
 use parking_lot::Mutex;
 
@@ -47,6 +48,12 @@ pub(crate) fn continues(stream: &DirectoryStream, offset: u64) -> bool {
     offset < SHORT || stream.name_before(count).is_some_and(|name| offset_after(name, count) == offset)
 }
 
+/// Returns the name that an offset stands for, if a stream knows it.
+pub(crate) fn name_in(stream: &DirectoryStream, offset: u64) -> Option<Bytes> {
+    let count = count_of(offset);
+    stream.names_before(count).find(|name| offset_after(name, count) == offset).cloned()
+}
+
 struct Pass {
     directory: u64,
     stream: SharedStream,
@@ -69,18 +76,16 @@ impl DirectoryPasses {
         passes.push_back(Pass { directory, stream: stream.clone(), is_continued });
     }
 
-    /// Returns a new stream at `offset`, if a pass has its name. The caller must not have a stream locked.
-    pub(crate) async fn resume(&self, directory: u64, offset: u64) -> Option<DirectoryStream> {
+    /// Returns the name that an offset stands for, if a pass has it. The caller must not have a stream locked.
+    pub(crate) async fn resume(&self, directory: u64, offset: u64) -> Option<Bytes> {
         let of_directory = |pass: &Pass| (pass.directory == directory).then(|| pass.stream.clone());
         let streams: Vec<SharedStream> = self.0.lock().iter().rev().filter_map(of_directory).collect();
         for shared in streams {
             let stream = shared.lock().await;
-            if continues(&stream, offset) {
+            if let Some(name) = name_in(&stream, offset) {
                 // The parts of one long listing must not displace all other passes.
                 self.0.lock().make_contiguous().sort_by_key(|pass| !Arc::ptr_eq(&pass.stream, &shared));
-                // Only the name: its page may be of any age.
-                let (end, names) = stream.position(count_of(offset), count_of(offset));
-                return Some(DirectoryStream::after(end, &names));
+                return Some(name);
             }
         }
         None
@@ -106,15 +111,25 @@ mod tests {
         assert_eq!(count_of(7), 7);
     }
 
+    #[test]
+    fn a_stream_knows_its_offsets_after_a_seek() {
+        let mut stream = DirectoryStream::after(5, &["a".into(), "b".into()]);
+        stream.seek(5, &["c".into()]);
+        assert!(!continues(&stream, offset_after(b"b", 7)));
+        stream.rewind();
+        for (name, count) in [("a", 6), ("b", 7), ("c", 7)] {
+            assert_eq!(name_in(&stream, offset_after(name.as_bytes(), count)).unwrap(), name);
+        }
+    }
+
     #[tokio::test]
     async fn unfinished_passes_of_a_directory_stay_apart() {
         let passes = DirectoryPasses::default();
         let begin = |name: &'static str| {
             passes.begin(7, &Arc::new(DirectoryStream::after(5, &[name.into()]).into()), false)
         };
-        let resume = async |directory, name: &str| {
-            passes.resume(directory, offset_after(name.as_bytes(), 7)).await?.name_before(7).cloned()
-        };
+        let resume =
+            async |directory, name: &str| passes.resume(directory, offset_after(name.as_bytes(), 7)).await;
         ["a", "b"].into_iter().for_each(begin);
         assert_eq!([resume(7, "a").await.unwrap(), resume(7, "b").await.unwrap()], ["a", "b"]);
         assert_eq!([resume(7, "c").await, resume(8, "a").await], [None, None]);

@@ -244,6 +244,13 @@ impl MountState {
             tracing::info!(inode, caller.uid, "loss accepted");
         }
         ended.into_iter().for_each(|(inode, loss)| self.end_loss(inode, loss));
+        // Or the first sync of a program that starts now would fail. The unmount still reports it.
+        if is_root && result.is_ok() && self.cluster.has_unreported_lost_changes() {
+            match self.cluster.names().sync().await {
+                Err(error) if error.code.is_final() => self.cluster.inherit_loss_of_closed_file(error),
+                synced => synced?,
+            }
+        }
         result
     }
 

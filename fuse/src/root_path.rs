@@ -36,6 +36,12 @@ impl Known {
 }
 
 impl RootPath {
+    /// Whether this process has looked, and the directory was not in the trash at the last look.
+    pub(crate) fn is_outside_trash(&self) -> bool {
+        let known = self.0.lock();
+        known.asked.is_some() && !known.is_in_trash()
+    }
+
     /// Fails if the directory was in the trash at the last look.
     pub(crate) fn check(&self) -> Result<()> {
         match self.0.lock().is_in_trash() {

@@ -73,6 +73,11 @@ fn programs_that_have_shown_faults_behave_as_on_a_local_disk() {
         "mounts defaults defaults; a mkdir d; a open 1 creat d/f; a write pwrite 1 0 5x2; a put d/g 9x1; crash a 0
          a rename d/g d/h; crash a 1; a put d/g 9x2; a close 1; settle",
     );
+    // A lost name fails until that is accepted, and nothing fails afterwards.
+    replay(
+        &mut explorer,
+        "mounts defaults defaults; a put f 9x1; settle; a mkdir d; a put d/g 9x2; a put d/h 9x3; expire a",
+    );
     // A name from before a delegation is not trusted.
     replay(
         &mut explorer,

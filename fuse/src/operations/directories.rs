@@ -12,7 +12,7 @@ use crate::credentials::{Caller, ROOT};
 use crate::device::Node;
 use crate::device::reply::Listing;
 use crate::directory::{DOTS, DirectoryStream, PageRequest};
-use crate::directory_passes::{continues, count_of, offset_after};
+use crate::directory_passes::{continues, count_of, name_in, offset_after};
 use crate::handles::DirectoryHandle;
 use crate::mount_state::{MountState, node};
 use crate::succession::entries;
@@ -66,8 +66,8 @@ impl MountState {
         let is_own = continues(&*shared.lock().await, kernel_offset);
         let resumed = if is_own { None } else { self.directory_passes.resume(inode, kernel_offset).await };
         let mut stream = shared.lock().await;
-        match resumed {
-            Some(resumed) => *stream = resumed,
+        match name_in(&stream, kernel_offset).filter(|_| !is_own).or(resumed) {
+            Some(name) => stream.seek(offset - DOTS, &[name]),
             None if offset == 0 => stream.rewind(),
             None => {}
         }

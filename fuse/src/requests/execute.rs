@@ -77,7 +77,10 @@ async fn check_root(mount: &MountState, operation: &Operation) -> Result<(), Err
     match operation {
         // The kernel would drop these pages, which were changed before.
         Operation::Write { write, .. } if write.from_cache => Ok(()),
-        Operation::Write { .. } | Operation::Sync { .. } => mount.root_path.check(),
+        Operation::Write { .. } if mount.root_path.is_outside_trash() => Ok(()),
+        // The parts of an asynchronous append lose their order if they wait here.
+        Operation::Write { write, .. } if write.is_append() => mount.root_path.check(),
+        Operation::Sync { .. } => Box::pin(mount.check_root()).await,
         Operation::Open { flags, .. } if flags & libc::O_ACCMODE != libc::O_RDONLY => {
             Box::pin(mount.check_root()).await
         }

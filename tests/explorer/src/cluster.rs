@@ -381,8 +381,6 @@ impl Site for Cluster {
         // By a mutation, the mount learns that its session has expired.
         let _ = sys::set_xattr(point, "user.woken", b"");
         wait_until(|| sys::set_xattr(point, "user.cairn.accept_loss", b"").is_ok());
-        // The next sync reports lost changes of names.
-        let _ = Command::new("sync").arg(point).output();
     }
 
     fn kill(&mut self, mount: Mount) {
