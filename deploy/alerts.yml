@@ -76,6 +76,34 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Less than a tenth of the space is left"
+      - alert: CairnDiskLow
+        expr: cairn_disk_step >= 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A disk of {{ $labels.role }} {{ $labels.address }} is low on bytes or inodes"
+          description: "Remove files, run `cairn balance`, or add space."
+      - alert: CairnDiskRestricted
+        expr: cairn_disk_step >= 2
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A disk of {{ $labels.role }} {{ $labels.address }} is restricted"
+          description: "It takes no backups and no balancing."
+      - alert: CairnDatanodeDiskFull
+        expr: cairn_disk_step{role="datanode"} == 3
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A disk of {{ $labels.role }} {{ $labels.address }} is full"
+          description: "It takes no new data."
+      - alert: CairnNamenodeDiskFull
+        expr: cairn_disk_step{role="namenode"} == 3
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A disk of {{ $labels.role }} {{ $labels.address }} is full"
+          description: "The cluster serves only reads and removals. Enlarge the disk, or remove files."
       - alert: CairnRestoreUnaccepted
         expr: max(cairn_restore_unaccepted) > 0
         for: 1h

@@ -90,6 +90,15 @@ codes! {
     /// The datanodes are nearly full.
     SpaceLow => "SPACE_LOW",
         "Delete files, or add disks or datanodes.";
+    /// A datanode's disk runs out of inodes.
+    InodesLow => "INODES_LOW",
+        "Remove other programs' files from the disk (`df -i`), or drain it and format it with more inodes.";
+    /// A namenode's disk is nearly full.
+    NamenodeDiskLow => "NAMENODE_DISK_LOW",
+        "Enlarge the disk, or move backups and other programs' files off it.";
+    /// A namenode's disk is down to its reserve.
+    NamenodeDiskFull => "NAMENODE_DISK_FULL",
+        "Enlarge the disk, move backups and other programs' files off it, or remove files and snapshots.";
     /// The leader waits for sessions that hold up other clients.
     SessionsBlocking => "SESSIONS_BLOCKING",
         "Start the datanodes or look at the client that it names, or end the wait with `cairn sessions end`.";

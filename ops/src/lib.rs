@@ -9,6 +9,7 @@
 pub mod backups;
 pub mod certificates;
 pub mod config_key;
+pub mod disks;
 pub mod events;
 pub mod health;
 pub mod health_code;

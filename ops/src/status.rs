@@ -22,6 +22,7 @@ pub fn as_json(status: &fs::ClusterStatus) -> Value {
             json!({
                 "id": node.id, "address": node.address, "leader": node.leader, "voter": node.voter,
                 "matched": node.matched, "reachable": node.reachable, "version": namenode_version(node),
+                "disk": node.disk.map(crate::disks::as_json),
                 "certificate_ends_ns": node.certificate.map(|ends| ends.own_ns),
             })
         })
@@ -106,7 +107,7 @@ fn repair_json(status: &fs::ClusterStatus) -> Value {
 pub fn disk_json(disk: &fs::DiskInfo) -> Value {
     json!({
         "path": disk.path, "capacity": disk.capacity, "available": disk.available, "used": disk.used,
-        "replicas": disk.replicas,
+        "replicas": disk.replicas, "step": disk.step().name(), "lacks_inodes": disk.lacks_inodes,
     })
 }
 

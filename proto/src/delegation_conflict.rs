@@ -5,11 +5,23 @@ pub use crate::fs::DelegationConflict;
 
 /// Set in a recalled directory: the recall is for the portion of its quota. No delegated inode has such a number.
 const PORTION: u64 = 1 << 63;
+/// Set in the quota of a portion: it is the session's reservation for writes.
+const RESERVATION: u64 = 1 << 62;
 
 impl DelegationConflict {
     /// Returns the conflict with a session's portion of a quota.
     pub fn with_portion(session: u64, quota: u64) -> DelegationConflict {
         DelegationConflict { directory: quota | PORTION, session, tail_chunk: 0 }
+    }
+
+    /// Returns the number under which a reservation is recorded and recalled, as a portion is under that of its quota.
+    pub fn reservation_key(quota: u64) -> u64 {
+        quota | RESERVATION
+    }
+
+    /// Returns the quota, if a portion's number is a [`DelegationConflict::reservation_key`].
+    pub fn reserved_quota(key: u64) -> Option<u64> {
+        (key & RESERVATION != 0).then_some(key & !RESERVATION)
     }
 
     /// Returns the quota, if a recall is for a portion.

@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_head_reads_back() {
-        let sent = Response { kind: Some(response::Kind::Ack(Ack { length: 7, synced: 3 })) };
+        let sent = Response { kind: Some(response::Kind::Ack(Ack { length: 7, synced: 3, grant: None })) };
         let head = encode_head(&sent, 99).unwrap();
         let read = Lengths::parse(head[..PREFIX_BYTES].try_into().unwrap()).unwrap();
         assert_eq!(read, Lengths { header: head.len() - PREFIX_BYTES, payload: 99 });
@@ -198,7 +198,7 @@ mod tests {
     }
 
     fn ack(length: u64) -> Response {
-        Response { kind: Some(response::Kind::Ack(Ack { length, synced: 0 })) }
+        Response { kind: Some(response::Kind::Ack(Ack { length, synced: 0, grant: None })) }
     }
 
     /// Decodes all frames of a connection that delivers `step` bytes at a time.

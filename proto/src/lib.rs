@@ -13,6 +13,7 @@ pub mod error;
 mod extent;
 pub mod frame;
 pub mod inventory;
+pub mod ladder;
 pub mod limits;
 pub mod lock;
 mod mutation_class;

@@ -10,6 +10,8 @@ pub const MAX_HEADER: usize = 64 << 10;
 pub const CHUNK_SIZE: u64 = 64 << 20;
 /// Maximum chunk size that a cluster may be formed with, in bytes.
 pub const MAX_CHUNK_SIZE: u64 = 1 << 30;
+/// Number of datanodes, live or not, from which the setting `min_replicas` holds. A smaller cluster could not lose one.
+pub const MIN_REPLICAS_DATANODES: usize = 3;
 /// Default number of replicas of a chunk.
 pub const DEFAULT_REPLICATION: u32 = 3;
 /// Maximum number of replicas of a chunk.

@@ -49,6 +49,30 @@ pub enum MutationClass {
 }
 
 impl Op {
+    /// Whether the mutation adds to the metadata, and is needed neither for a removal nor to store what was acknowledged.
+    pub fn is_growth(&self) -> bool {
+        match self {
+            Op::Unlink(_)
+            | Op::Rmdir(_)
+            | Op::RemoveTree(_)
+            | Op::MoveToTrash(_)
+            | Op::RestoreFromTrash(_)
+            | Op::PurgeTrash(_)
+            | Op::RemoveXattr(_)
+            | Op::RemoveSnapshot(_)
+            | Op::RenameSnapshot(_)
+            | Op::Rename(_)
+            | Op::SetAttr(_)
+            | Op::SetQuota(_)
+            | Op::SetReplication(_)
+            | Op::ClearRange(_)
+            | Op::ChangeMirror(_) => false,
+            Op::Transaction(all) => all.mutations.iter().filter_map(|one| one.op.as_ref()).any(Op::is_growth),
+            Op::Allocate(request) => !request.is_owed,
+            _ => self.class() == MutationClass::Change,
+        }
+    }
+
     /// Returns the class of the mutation.
     pub fn class(&self) -> MutationClass {
         match self {
@@ -92,6 +116,7 @@ impl Op {
             | Op::SetLock(_)
             | Op::UpdateAtimes(_)
             | Op::ReserveInodes(_)
+            | Op::ReserveQuota(_)
             | Op::ApplyDelegatedOps(_)
             | Op::ReturnDelegations(_)
             | Op::ChangePortion(_) => MutationClass::Session,

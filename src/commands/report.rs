@@ -143,6 +143,7 @@ mod tests {
                 available: 75,
                 used: 25,
                 replicas: 2,
+                ..DiskInfo::default()
             }],
             ..DatanodeInfo::default()
         };

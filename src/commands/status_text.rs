@@ -2,6 +2,7 @@
 
 use cairn_cli::output::{self, Table};
 use cairn_engine::fs::{self, Liveness};
+use cairn_ops::disks::{datanode_note, namenode_note};
 use cairn_ops::health::{is_drained, namenode_failures_tolerated, repair_obstacle, replaced};
 use cairn_ops::upgrade::{Upgrade, namenode_version};
 use cairn_proto::datanode_name;
@@ -195,7 +196,7 @@ fn namenodes(status: &fs::ClusterStatus) -> String {
             node.address.clone(),
             role.into(),
             node.matched.to_string(),
-            state.into(),
+            state.to_owned() + &namenode_note(node),
             namenode_version(node).unwrap_or("-").into(),
         ]);
     }
@@ -261,6 +262,7 @@ fn datanodes(status: &fs::ClusterStatus) -> String {
         if node.failed_dirs > 0 {
             state.push_str(&format!(", {} dirs failed", node.failed_dirs));
         }
+        state += &datanode_note(node);
         let heard = match node.liveness() {
             Liveness::Unknown if node.silent_since_ns == 0 => "-".into(),
             _ => format!("{} ago", output::span(node.last_heard_ms)),
