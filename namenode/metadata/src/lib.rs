@@ -38,7 +38,8 @@ pub mod user_limits;
 
 pub use accounting::migrate::migrate;
 pub use accounting::portion::recalls_for as portion_recalls;
-pub use apply::{apply, apply_and_report};
+pub use accounting::removed_files;
+pub use apply::{apply, apply_and_report, is_without_operation};
 pub use confinement::Confinement;
 pub use data::{backlog, chunk_index, fragments, live_pieces, stripe, tail};
 pub use feature_level::require_level;
@@ -47,4 +48,4 @@ pub use namespace::resolve::path_of;
 pub use query::{answer, answer_confined, answer_to, stats};
 pub use records::meta;
 pub use sessions::commit_records;
-pub use snapshot::purge as snapshot_purge;
+pub use snapshot::{kept_refs, purge as snapshot_purge};

@@ -3,7 +3,7 @@
 use cairn_proto::fs::{
     ChangeSetting, Cred, Event, EventKind, ListSettings, Setting, SettingInfo, SettingList, answer, outcome,
 };
-use cairn_proto::limits::LEVEL_0_2;
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::store::Meta;
 use cairn_proto::{Error, ErrorCode};
 
@@ -22,6 +22,8 @@ pub const SAFE_MODE: &str = cairn_proto::safe_mode::SETTING;
 pub const BACKUP_HOLD_MS: &str = "backup_hold_ms";
 /// Name of the setting for the longest time for which repair waits for a dead datanode.
 pub const REPAIR_WAIT_MS: &str = "repair_wait_ms";
+/// Name of the setting for the fewest replicas of a new chunk.
+pub const MIN_REPLICAS: &str = "min_replicas";
 const DEFAULT_REPLICATION: &str = "default_replication";
 /// Name of the setting for the trash, which has a command of its own, too.
 pub const TRASH_KEEP_MS: &str = "trash_keep_ms";
@@ -46,7 +48,7 @@ const fn define(
 }
 
 /// All settings. A new one needs a feature level of its own, because earlier versions reject it.
-const DEFINITIONS: [Definition; 9] = [
+const DEFINITIONS: [Definition; 10] = [
     define(
         BACKUP_HOLD_MS,
         "ms",
@@ -61,6 +63,12 @@ const DEFINITIONS: [Definition; 9] = [
     ),
     define("dead_after_ms", "ms", (1000, 30 * DAY_MS), "silence after which a datanode is dead"),
     define(DEFAULT_REPLICATION, "", (1, 16), "replicas of new files"),
+    define(
+        MIN_REPLICAS,
+        "",
+        (1, 16),
+        "fewest replicas of new data while datanodes are down (from 3 datanodes on)",
+    ),
     define(
         "repair_bytes_per_second",
         "bytes/s",
@@ -89,6 +97,7 @@ fn definitions(meta: &Meta) -> impl Iterator<Item = &'static Definition> + use<>
     DEFINITIONS.iter().filter(move |definition| match definition.name {
         BACKUP_HOLD_MS => level >= LEVEL_0_2,
         REPAIR_WAIT_MS => level >= LEVEL_0_2,
+        MIN_REPLICAS => level >= LEVEL_0_3,
         _ => true,
     })
 }
@@ -107,6 +116,11 @@ pub fn value(meta: &Meta, name: &str) -> Option<u64> {
         TRASH_KEEP_MS => Some(u64::try_from(meta.trash_keep_ns / MS).unwrap_or(0)),
         _ => meta.settings.iter().find(|setting| setting.name == name).map(|setting| setting.value),
     }
+}
+
+/// Returns the value of [`MIN_REPLICAS`].
+pub fn min_replicas(meta: &Meta) -> u64 {
+    value(meta, MIN_REPLICAS).unwrap_or(1)
 }
 
 /// Changes a setting, or goes back to the configuration of the namenodes.

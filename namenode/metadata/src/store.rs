@@ -72,11 +72,13 @@ pub enum Table {
     SnapshotSlot = 29,
     /// The certificate authority, the holders of its certificates, and tokens.
     Authority = 30,
+    /// (chunk, chunk offset, length, key in [`Table::SnapshotHistory`]) -> `""`: the kept extents in a chunk.
+    KeptRef = 31,
 }
 
 impl Table {
     /// Every table, in order of number.
-    pub const ALL: [Table; 31] = [
+    pub const ALL: [Table; 32] = [
         Table::Meta,
         Table::Inode,
         Table::Dentry,
@@ -108,6 +110,7 @@ impl Table {
         Table::SnapshotIndex,
         Table::SnapshotSlot,
         Table::Authority,
+        Table::KeptRef,
     ];
 
     /// Returns the table's name on disk.
@@ -144,6 +147,7 @@ impl Table {
             Table::SnapshotIndex => "snapshot_index",
             Table::SnapshotSlot => "snapshot_slot",
             Table::Authority => "authority",
+            Table::KeptRef => "kept_ref",
         }
     }
 

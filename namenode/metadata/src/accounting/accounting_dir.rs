@@ -7,6 +7,7 @@
 
 use std::ops::ControlFlow;
 
+use crate::accounting::removed_files;
 use crate::key;
 use crate::records::InodeRef;
 use crate::store::{StoreError, Table, View};
@@ -16,6 +17,7 @@ use crate::txn::batch::Batch;
 pub(crate) fn add_name(batch: &mut Batch, directory: u64, file: &mut InodeRef) -> Result<(), StoreError> {
     let current = file.inode.parent;
     if current == 0 {
+        removed_files::discharge(batch, &mut file.inode);
         move_to(batch, file, directory);
         return Ok(());
     }
@@ -34,7 +36,7 @@ pub(crate) fn add_name(batch: &mut Batch, directory: u64, file: &mut InodeRef) -
 pub(crate) fn remove_name(batch: &mut Batch, directory: u64, file: &mut InodeRef) -> Result<(), StoreError> {
     if directories(batch, file.id)?.is_empty() {
         move_to(batch, file, 0);
-        return Ok(());
+        return removed_files::note_quota(batch, directory, &mut file.inode);
     }
     let names = names_in(batch, file.id, directory)?;
     count(batch, file.id, directory, names.saturating_sub(1));

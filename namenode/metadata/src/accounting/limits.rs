@@ -71,7 +71,8 @@ pub(crate) fn directories_above(view: &dyn View, id: u64) -> Result<Vec<(u64, Di
 /// Returns the limits that hold for an inode, of whatever kind. A deleted one has none.
 pub(crate) fn above_inode(view: &dyn View, id: u64) -> Result<Vec<TreeUsage>, StoreError> {
     let Some(inode) = records::inode(view, id)? else { return Ok(Vec::new()) };
-    let directory = if inode.kind() == FileKind::Directory { id } else { inode.parent };
+    let directory =
+        if inode.kind() == FileKind::Directory { id } else { inode.parent.max(inode.former_quota) };
     if directory == 0 || records::tree(view, directory)?.is_none() {
         return Ok(Vec::new());
     }

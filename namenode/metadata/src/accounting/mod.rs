@@ -6,4 +6,6 @@ pub(crate) mod limits;
 pub(crate) mod migrate;
 pub(crate) mod portion;
 pub(crate) mod quota;
+pub mod removed_files;
+pub(crate) mod reservation;
 pub(crate) mod usage;

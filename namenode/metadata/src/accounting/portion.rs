@@ -9,7 +9,7 @@ use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{DirUsage, HeldPortion, PortionPlaces, Portions};
 use cairn_proto::{DelegationConflict, ErrorCode};
 
-use crate::accounting::limits;
+use crate::accounting::{limits, reservation};
 use crate::error::ApplyResult;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -57,21 +57,30 @@ pub(crate) fn change(
     if let Some(client_assigned) = &mut batch.client_assigned {
         client_assigned.covered.clear();
     }
+    let accept = |fair: Portion| (request.renew && fair.names >= request.names).then_some(fair);
+    replace(batch, session, (request.quota, request.quota), accept)
+}
+
+/// Replaces what a session holds below the quota of `directory`, under the number `quota`, by what it accepts of a fair share.
+pub(crate) fn replace(
+    batch: &mut Batch,
+    session: u64,
+    (directory, quota): (u64, u64),
+    accept: impl FnOnce(Portion) -> Option<Portion>,
+) -> ApplyResult<outcome::Result> {
     let mut record = batch.session(session)?;
-    for places in record.portions.extract_if(.., |places| places.quota == request.quota) {
+    for places in record.portions.extract_if(.., |places| places.quota == quota) {
         release(batch, session, &places)?;
     }
     let mut portion = Portion::default();
-    if request.renew
-        && record.portions.len() < MAX_PORTIONS
-        && records::tree(batch, request.quota)?.is_some()
-        && confinement::is_under_quota_of(batch, request.quota)?
+    if record.portions.len() < MAX_PORTIONS
+        && records::tree(batch, directory)?.is_some()
+        && confinement::is_under_quota_of(batch, directory)?
     {
-        let limited = limits::directories_above(batch, request.quota)?;
-        portion =
-            fair_portion(batch, &limited)?.filter(|fair| fair.names >= request.names).unwrap_or_default();
+        let limited = limits::directories_above(batch, directory)?;
+        portion = fair_portion(batch, &limited)?.and_then(accept).unwrap_or_default();
         if portion.is_held {
-            let (quota, directories) = (request.quota, limited.into_iter().map(|(id, _)| id).collect());
+            let directories = limited.into_iter().map(|(id, _)| id).collect();
             let places = PortionPlaces { quota, directories };
             for &directory in &places.directories {
                 let mut held = of(batch, directory)?;
@@ -165,7 +174,11 @@ pub(crate) fn check(batch: &Batch, id: u64, grown: &DirUsage, grows: (bool, bool
         return recall_beyond(id, grown, &held, grows);
     }
     // Other sessions may have acknowledged removals. Those of the caller are applied.
-    recall(id, held.iter().find(|held| Some(held.session) != batch.caller_session))
+    recall(
+        id,
+        held.iter()
+            .find(|held| Some(held.session) != batch.caller_session && !reservation::is_reservation(held)),
+    )
 }
 
 /// Reports the portions of which a limit has a record, and their session has none.

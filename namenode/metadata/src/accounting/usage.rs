@@ -14,7 +14,7 @@ use cairn_proto::fs::FileKind;
 use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::DirUsage;
 
-use crate::accounting::{accounting_dir, dir_usage, limits, portion};
+use crate::accounting::{accounting_dir, dir_usage, limits, portion, reservation};
 use crate::error::ApplyResult;
 use crate::records::{self, InodeRef};
 use crate::sessions::delegation;
@@ -70,26 +70,38 @@ pub(crate) fn remove_child(batch: &mut Batch, directory: u64, child: &mut InodeR
     Ok(())
 }
 
-/// Notes that the allocated bytes of a file changed. A file without a name is not counted.
+/// Notes that the allocated bytes of a file changed.
 pub(crate) fn resized(batch: &mut Batch, file: &InodeRef, allocated_before: u64) {
     let change = file.inode.allocated as i64 - allocated_before as i64;
     if file.inode.parent != 0 && change != 0 {
         batch.usage_deltas.bytes(file.inode.parent, change);
+    } else if file.inode.is_charged {
+        batch.usage_deltas.removed_bytes(file.inode.former_quota, change);
     }
 }
 
 /// Applies the changes of the command up to the root. Refuses the command if a directory exceeds its limit,
 /// unless by inherited bytes: removing a name must not need room elsewhere.
 pub(crate) fn apply_deltas(batch: &mut Batch) -> ApplyResult<()> {
-    apply(batch, true)
+    apply(batch, true, 0)
+}
+
+/// As [`apply_deltas`], for a commit that may use the caller's reservation below `quota`; 0: none.
+pub(crate) fn apply_reserved_deltas(batch: &mut Batch, quota: u64) -> ApplyResult<()> {
+    apply(batch, true, quota)
 }
 
 /// As [`apply_deltas`], whatever the limits are: for what is on its way out.
 pub(crate) fn apply_deltas_unlimited(batch: &mut Batch) -> ApplyResult<()> {
-    apply(batch, false)
+    apply(batch, false, 0)
 }
 
-fn apply(batch: &mut Batch, has_limits: bool) -> ApplyResult<()> {
+fn apply(batch: &mut Batch, has_limits: bool, reserved_quota: u64) -> ApplyResult<()> {
+    for (directory, bytes) in std::mem::take(&mut batch.usage_deltas.removed) {
+        if records::tree(batch, directory)?.is_some() {
+            batch.usage_deltas.bytes(directory, bytes);
+        }
+    }
     let mut sums: BTreeMap<u64, (DirUsage, UsageDelta)> = BTreeMap::new();
     for (directory, change) in std::mem::take(&mut batch.usage_deltas).summed() {
         if change == UsageDelta::default() {
@@ -117,9 +129,13 @@ fn apply(batch: &mut Batch, has_limits: bool) -> ApplyResult<()> {
         tree.inodes = tree.inodes.saturating_add_signed(sum.names);
         tree.bytes = tree.bytes.saturating_add_signed(sum.bytes);
         if limits::is_limited(&tree) {
+            let is_reserved = reserved_quota != 0
+                && sum.names <= 0
+                && sum.bytes > 0
+                && reservation::draw(batch, id, reserved_quota, sum.bytes as u64)?;
             match batch.client_assigned.as_ref().filter(|client_assigned| !client_assigned.held) {
                 Some(client_assigned) => note_acknowledged(batch, id, client_assigned.quota, sum)?,
-                None if has_limits => limits::check(batch, id, &tree, sum)?,
+                None if has_limits && !is_reserved => limits::check(batch, id, &tree, sum)?,
                 None => {}
             }
         }

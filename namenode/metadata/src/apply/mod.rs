@@ -7,12 +7,14 @@ mod transaction;
 
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Command, CommandBatch, Cred, FileKind, InitializeCluster, Outcome, outcome};
-use cairn_proto::limits::{CHUNK_SIZE, DEFAULT_REPLICATION, LEVEL_0_2, MAX_CHUNK_SIZE, MAX_REPLICATION};
+use cairn_proto::limits::{
+    CHUNK_SIZE, DEFAULT_REPLICATION, LEVEL_0_2, LEVEL_0_3, MAX_CHUNK_SIZE, MAX_REPLICATION,
+};
 use cairn_proto::store::Inode;
-use cairn_proto::{ErrorCode, ROOT_INODE};
+use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 
-use crate::accounting::dir_usage;
 use crate::accounting::migrate::migrate;
+use crate::accounting::{dir_usage, removed_files};
 use crate::confinement::{self, Confinement};
 use crate::data::{backlog, chunk, chunk_index, compact, datanode, stripe};
 use crate::error::{ApplyResult, NOTHING};
@@ -83,12 +85,21 @@ fn perform(
     operation::attempt(batch, |batch| dispatch(batch, command))
 }
 
+fn no_operation() -> Error {
+    ErrorCode::Malformed.because("the request has no operation")
+}
+
+/// Whether this is the outcome of a command without an operation.
+pub fn is_without_operation(outcome: &Outcome) -> bool {
+    matches!(&outcome.result, Some(outcome::Result::Error(error)) if *error == no_operation().into())
+}
+
 fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result> {
     let nobody = Cred { uid: u32::MAX, gid: u32::MAX, groups: Vec::new() };
     let cred = command.cred.as_ref().unwrap_or(&nobody);
     let session = command.session;
     let Some(op) = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) else {
-        return Err(ErrorCode::Malformed.because("the request has no operation").into());
+        return Err(no_operation().into());
     };
     confinement::admit_mutation(batch, cred, op)?;
     if let Op::InitializeCluster(request) = op {
@@ -132,15 +143,22 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
         Op::RecordBackup(request) if session == 0 => backup_hold::record(batch, request),
         Op::SettleChunk(request) if session == 0 => restore::settle(batch, request),
         Op::RecordEvents(request) if session == 0 => events::observe(batch, request),
+        Op::Open(request) if session == 0 && batch.meta.feature_level >= LEVEL_0_3 => {
+            removed_files::charge_open(batch, request.inode)
+        }
         Op::Close(request) if session == 0 => open::close(batch, session, &request.inodes),
         Op::RaiseFeatureLevel(request) if session == 0 => {
             batch.meta.feature_level = batch.meta.feature_level.max(request.level);
             // For a new cluster these are the whole indexes.
             snapshot::history_index::extend(batch)?;
+            snapshot::kept_refs::extend(batch)?;
             chunk_index::step(batch)
         }
         Op::ChangeAuthority(request) if session == 0 => crate::authority::change(batch, request),
-        Op::IndexChunks(_) if session == 0 => chunk_index::step(batch),
+        Op::IndexChunks(_) if session == 0 => {
+            snapshot::kept_refs::extend(batch)?;
+            chunk_index::step(batch)
+        }
         Op::ForgetDatanode(request) if session == 0 => datanode::forget(batch, request),
         _ if session == 0 => Err(ErrorCode::SessionExpired.because("this needs a session").into()),
         Op::ApplyDelegatedOps(request) => delegated_ops::series(batch, cred, session, request),

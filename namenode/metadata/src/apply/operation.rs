@@ -4,7 +4,7 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Cred, Outcome, outcome};
 
-use crate::accounting::{quota, usage};
+use crate::accounting::{quota, reservation, usage};
 use crate::apply::{acts, transaction};
 use crate::data::{chunk, commit, ranges};
 use crate::error::{ApplyResult, refusal, split_error};
@@ -45,6 +45,7 @@ pub(crate) fn operate(batch: &mut Batch, cred: &Cred, session: u64, op: &Op) -> 
         Op::SetAttr(request) => namespace::attributes::set_attr(batch, cred, request),
         Op::SetReplication(request) => namespace::attributes::set_replication(batch, cred, request),
         Op::SetQuota(request) => quota::set(batch, cred, request),
+        Op::ReserveQuota(request) => reservation::change(batch, cred, session, request),
         Op::SetTrash(request) => trash::configure(batch, cred, request),
         Op::ChangeSetting(request) => settings::change(batch, cred, request),
         Op::SetUserLimit(request) => crate::user_limits::set(batch, cred, request),

@@ -256,7 +256,7 @@ fn check_usage(
         if inode.parent != home {
             problems.push(format!("the bytes of inode {id} belong to {home} but it says {}", inode.parent));
         }
-        if let Some(tree) = direct.get_mut(&home) {
+        if let Some(tree) = direct.get_mut(if inode.is_charged { &inode.former_quota } else { &home }) {
             tree.bytes += inode.allocated;
         }
         if names.values().sum::<u64>() > 1 {

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use cairn_proto::snapshot::MAX_SNAPSHOTS;
 use cairn_proto::store::{Chunk, DirUsage, Snapshot};
 
-use crate::snapshot::{copy_on_write, history_index, slots};
+use crate::snapshot::{copy_on_write, history_index, kept_refs, slots};
 use crate::store::{StoreError, Table, View};
 use crate::{key, records};
 
@@ -58,6 +58,8 @@ fn check_kept(
 ) -> Result<(), StoreError> {
     let mut kept: BTreeMap<u64, u64> = BTreeMap::new();
     let mut sums: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
+    let meta = records::meta(view)?.unwrap_or_default();
+    let (indexed, mut derived) = (super::keys(view, Table::KeptRef)?, BTreeSet::new());
     for (at, value) in rows(view, Table::SnapshotHistory)? {
         let parts =
             key::parts_of_old(&at).and_then(|(table, _, seq)| Some((Table::from_number(table)?, seq)));
@@ -68,6 +70,10 @@ fn check_kept(
         let sum = sums.entry(seq).or_default();
         sum.0 += 1;
         for extent in copy_on_write::extents(table, copy_on_write::record(&value))? {
+            let reference = kept_refs::key_of(&extent, &at);
+            if meta.kept_refs_indexed || at[..] < meta.kept_refs_cursor[..] || indexed.contains(&reference) {
+                derived.insert(reference);
+            }
             sum.1 += extent.length;
             *kept.entry(extent.chunk).or_default() += extent.length;
             let held = chunks.get(&extent.chunk).map_or(0, |chunk| chunk.length);
@@ -75,6 +81,9 @@ fn check_kept(
                 problems.push(format!("snapshot {seq}: extent past the end of chunk {}", extent.chunk));
             }
         }
+    }
+    if indexed != derived {
+        problems.push("table kept_ref does not match the kept extents".into());
     }
     for (&id, chunk) in chunks {
         let counted = kept.get(&id).copied().unwrap_or(0);

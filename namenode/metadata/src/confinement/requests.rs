@@ -50,7 +50,7 @@ pub(crate) fn admit_mutation(view: &dyn View, cred: &Cred, op: &mutation::Op) ->
         // One file that was moved out does not fail the others: `data::commit` and `namespace::atime` check each.
         Op::Commit(_) | Op::UpdateAtimes(_) => Ok(()),
         // The old portion is returned in any case; `accounting::portion` checks the new one.
-        Op::ChangePortion(_) => Ok(()),
+        Op::ChangePortion(_) | Op::ReserveQuota(_) => Ok(()),
         Op::ClearRange(request) => require(view, request.inode),
         // `data::commit` checks the target.
         Op::CloneRange(request) => require(view, request.source),

@@ -23,7 +23,7 @@ use crate::{key, records};
 const CHUNKS_PER_STEP: usize = 2048;
 /// A chunk is small if its length is at most the chunk size divided by this.
 pub const SMALL_PART: u64 = 4;
-/// Number of lists of sparse chunks: no setting has a chunk compacted of which nine tenths are live.
+/// Number of lists of sparse chunks: a chunk of which nine tenths are live is compacted only in a full cluster.
 const SPARSE_LISTS: u64 = 9;
 
 /// Chunks that may need the same kind of work. A chunk can be in several lists; most are in none.
@@ -105,7 +105,7 @@ fn lists(chunk: &Chunk, chunk_size: u64) -> impl Iterator<Item = List> + Clone +
         || chunk.blake3.is_empty()
         || chunk.replicas.len() != wanted_replicas(chunk) as usize
         || !chunk.pending_deletion.is_empty();
-    // Bytes that are kept for snapshots stay where they are.
+    // The counts say little about a chunk with kept bytes. The leader finds it by `kept_refs`, and measures it.
     let may_compact = is_sealed && chunk.live_bytes > 0 && chunk.kept_bytes == 0;
     let tenths = chunk.live_bytes.saturating_mul(10) / chunk.length.max(1);
     let all = [

@@ -9,7 +9,7 @@ use cairn_proto::limits::{LEVEL_0_2, MAX_COMMIT_EXTENTS, MAX_FILE_SIZE, WRITER_L
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::store::Inode;
 
-use crate::accounting::usage;
+use crate::accounting::{removed_files, usage};
 use crate::confinement;
 use crate::data::policy::{self, Policy};
 use crate::data::{chunk, extents, tail};
@@ -32,7 +32,7 @@ pub(crate) fn commit(
     for file in &request.files {
         let point = batch.savepoint();
         let done = commit_file(batch, cred, session, file)
-            .and_then(|outcome| usage::apply_deltas(batch).map(|()| outcome));
+            .and_then(|outcome| usage::apply_reserved_deltas(batch, file.reserved_quota).map(|()| outcome));
         if let Err(ApplyError::Delegated(conflict)) = done {
             // The client retries the whole commit.
             return Err(conflict.into());
@@ -73,6 +73,7 @@ fn commit_file(
             .into());
     }
     delegation::enforce_quotas(batch, session, &inode, request)?;
+    removed_files::charge(batch, &mut inode)?;
     let allocated = inode.allocated;
     let base = if request.mode() == CommitMode::Append { inode.size } else { 0 };
     let mut size = inode.size.max(request.size.unwrap_or(0));

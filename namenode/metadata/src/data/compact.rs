@@ -3,7 +3,7 @@
 //!
 //! A swap names pieces of chunks, never files: the extents in a piece are looked up when the command is
 //! applied. So any overwrite, truncation, deletion or clone in the meantime takes precedence, and an extent
-//! is moved because it references *these* bytes, in however many files they are.
+//! is moved because it references *these* bytes, in however many files and snapshots they are.
 
 use std::ops::ControlFlow;
 
@@ -11,14 +11,14 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::{
     BeginCompaction, ChunkAllocated, ChunkPiece, ChunkState, Extent, ExtentsSwapped, SwapExtents, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, MAX_REPLICATION};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, MAX_REPLICATION};
 use cairn_proto::store::{Chunk, Inode};
 
 use crate::accounting::usage;
 use crate::data::{chunk, extents, policy, spans};
 use crate::error::ApplyResult;
 use crate::records::{self, InodeRef};
-use crate::snapshot::coverage;
+use crate::snapshot::{coverage, kept_refs};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{backup_hold, key};
@@ -63,7 +63,7 @@ pub(crate) fn swap(batch: &mut Batch, request: &SwapExtents) -> ApplyResult<outc
     }
     let mut done = ExtentsSwapped::default();
     for piece in &request.pieces {
-        check_piece(batch, piece, (request.into, &into))?;
+        check_piece(batch, piece, request, &into)?;
         backup_hold::note_compacted(batch, piece.chunk)?;
         let left = MAX_EXTENTS - done.extents as usize;
         let found = references(batch, piece, left + 1)?;
@@ -74,24 +74,40 @@ pub(crate) fn swap(batch: &mut Batch, request: &SwapExtents) -> ApplyResult<outc
         if found.len() > left {
             break;
         }
+        // After the files, whose move may have kept further records.
+        let left = left - found.len();
+        let kept = if batch.meta.kept_refs_indexed {
+            kept_refs::within(batch, piece, left + 1)?
+        } else {
+            Vec::new()
+        };
+        for old in kept.iter().take(left) {
+            done.bytes += kept_refs::repoint(batch, old, piece, request.into)?;
+            done.extents += 1;
+        }
+        if kept.len() > left {
+            break;
+        }
         done.pieces += 1;
     }
     Ok(outcome::Result::Swapped(done))
 }
 
-/// Refuses a chunk of which snapshots keep bytes: it stays in any case, so moving its other bytes frees
-/// nothing.
+/// Refuses a chunk of which snapshots keep bytes that no index leads to: it stays in any case, so moving its
+/// other bytes frees nothing.
 fn refuse_kept(batch: &Batch, chunk: u64) -> ApplyResult<()> {
     match records::chunk(batch, chunk)? {
-        Some(record) if record.kept_bytes > 0 => {
+        Some(record) if record.kept_bytes > 0 && !batch.meta.kept_refs_indexed => {
             Err(ErrorCode::Invalid.because(format!("snapshots have bytes of chunk {chunk}")).into())
         }
         _ => Ok(()),
     }
 }
 
-/// Checks a piece. Bytes never move to a chunk with fewer replicas than the old one has, or than are wanted.
-fn check_piece(batch: &Batch, piece: &ChunkPiece, (id, into): (u64, &Chunk)) -> ApplyResult<()> {
+/// Checks a piece. Bytes never move to a chunk with fewer replicas than the old one has, or than are wanted,
+/// unless the leader has found the others dead.
+fn check_piece(batch: &Batch, piece: &ChunkPiece, request: &SwapExtents, into: &Chunk) -> ApplyResult<()> {
+    let id = request.into;
     let end = |offset: u64| offset.checked_add(piece.length);
     let (old_end, new_end) = (end(piece.offset), end(piece.new_offset));
     // A purged chunk has no extents, and so nothing to move.
@@ -107,6 +123,8 @@ fn check_piece(batch: &Batch, piece: &ChunkPiece, (id, into): (u64, &Chunk)) -> 
         return Err(ErrorCode::Invalid.because(detail).into());
     }
     let wanted = old.map_or(0, |old| old.replicas.len().min(into.replication.max(1) as usize));
+    let enough = request.enough_replicas.filter(|_| batch.meta.feature_level >= LEVEL_0_3);
+    let wanted = enough.map_or(wanted, |enough| wanted.min(enough.max(1) as usize));
     if into.replicas.len() < wanted {
         let detail = format!("chunk {id} has {} replicas of {wanted}", into.replicas.len());
         return Err(ErrorCode::Invalid.because(detail).into());

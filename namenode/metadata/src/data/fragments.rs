@@ -9,10 +9,11 @@ use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{ChunkPiece, ChunkState, Extent};
-use cairn_proto::store::{Chunk, Inode};
+use cairn_proto::store::{Chunk, Inode, Meta};
 
 use crate::data::extents::{self, end_of};
 use crate::data::policy::Policy;
+use crate::data::sharers::Sharers;
 use crate::store::{StoreError, Table, View};
 use crate::{key, records};
 
@@ -63,7 +64,7 @@ pub struct Step {
 /// Searches a bounded number of extents from a position on, up to the first rewrite. A file that has not changed after
 /// `quiet_since_ns` is worth more copying than one that has.
 pub fn search(view: &dyn View, from: Position, quiet_since_ns: i64) -> Result<Step, StoreError> {
-    let chunk_size = records::meta(view)?.unwrap_or_default().chunk_size;
+    let meta = records::meta(view)?.unwrap_or_default();
     let mut step = Step { next: Some(from), ..Step::default() };
     while let Some(at) = step.next.filter(|_| step.found.is_none() && step.records < RECORDS_PER_STEP) {
         step.next = None;
@@ -77,7 +78,7 @@ pub fn search(view: &dyn View, from: Position, quiet_since_ns: i64) -> Result<St
         step.records += 3 * LOOKUP;
         // A backlog is about to free extents, or to change the policy of their chunks.
         if let Some(inode) = records::inode(view, id)?.filter(|inode| inode.backlog.is_none()) {
-            let rule = Rule::of(chunk_size, inode.ctime_ns <= quiet_since_ns);
+            let rule = Rule::of(&meta, inode.ctime_ns <= quiet_since_ns);
             examine(view, (id, &inode), if id == at.inode { at.offset } else { 0 }, rule, &mut step)?;
         }
     }
@@ -90,17 +91,21 @@ struct Rule {
     chunk_size: u64,
     bytes_per_seam: u64,
     min_seams: u64,
+    /// Whether fragments that snapshots or clones share may move.
+    moves_shared: bool,
 }
 
 impl Rule {
     /// In a cluster with small chunks, the limits are so low that a chunk can meet them.
-    fn of(chunk_size: u64, is_quiet: bool) -> Rule {
+    fn of(meta: &Meta, is_quiet: bool) -> Rule {
+        let chunk_size = meta.chunk_size;
         let bytes_per_seam = if is_quiet { BYTES_PER_SEAM.0 } else { BYTES_PER_SEAM.1 };
         Rule {
             chunk_size,
             bytes_per_seam: bytes_per_seam.min(chunk_size / (2 * LONG_FACTOR)),
             // At least three: each end of a page may lie inside a fragment, and become a seam.
             min_seams: (chunk_size / BYTES_PER_SEAM.0).clamp(3, MIN_SEAMS),
+            moves_shared: meta.kept_refs_indexed,
         }
     }
 
@@ -133,6 +138,7 @@ fn examine(
     page.truncate(MAX_EXTENTS);
     page.dedup_by(|after, before| before.absorb(after));
     let (mut chunks, mut movable, mut bytes) = (BTreeMap::new(), Vec::new(), 0);
+    let mut sharers = Sharers::default();
     for fragment in rule.select(page) {
         let is_one_too_many = chunks.len() == MAX_SOURCES && !chunks.contains_key(&fragment.chunk);
         if is_one_too_many || bytes + fragment.length > rule.chunk_size {
@@ -146,14 +152,17 @@ fn examine(
                 unknown.insert(records::chunk(view, fragment.chunk)?.filter(|chunk| may_leave(chunk, inode)))
             }
         };
-        if chunk.is_some() {
+        if let Some(chunk) = chunk {
             step.records += 1;
-            if !is_shared(view, id, &fragment)? {
+            let is_alone =
+                chunk.kept_bytes == 0 && chunk.live_bytes <= chunk.length && !is_shared(view, id, &fragment)?;
+            if is_alone || (rule.moves_shared && sharers.follow(view, id, &fragment)?) {
                 bytes += fragment.length;
                 movable.push(fragment);
             }
         }
     }
+    step.records += sharers.records;
     if let Some(offset) = rest {
         step.next = Some(Position { inode: id, offset });
     }
@@ -171,10 +180,8 @@ fn examine(
 fn may_leave(chunk: &Chunk, file: &Inode) -> bool {
     // Without a digest, its replicas may not be sealed, or not be synced to disk.
     let is_final = chunk.state() == ChunkState::Sealed && !chunk.blake3.is_empty() && !chunk.unsettled;
-    // Snapshots or clones would keep the old bytes beside the new ones.
-    let is_held = chunk.kept_bytes > 0 || chunk.live_bytes > chunk.length;
     // Otherwise the new chunk could get a policy that none of its bytes needs.
-    is_final && !is_held && Policy::of_chunk(chunk) == Policy::of_file(file)
+    is_final && Policy::of_chunk(chunk) == Policy::of_file(file)
 }
 
 /// Whether an extent of a clone begins in a fragment. A swap would move it, too, and might cut it.

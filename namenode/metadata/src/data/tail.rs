@@ -9,14 +9,14 @@ use std::ops::ControlFlow;
 
 use cairn_proto::fs::{ChunkState, CommitMode, Cred, Extent, FileCommit, NodeRef};
 use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
-use cairn_proto::store::{Chunk, Inode, Tail};
+use cairn_proto::store::{Chunk, Dentry, Inode, Tail};
 use cairn_proto::{DelegationConflict, ROOT_INODE};
 
 use crate::accounting::{dir_usage, limits, usage};
 use crate::data::commit;
 use crate::error::{ApplyError, ApplyResult};
 use crate::key;
-use crate::namespace::resolve::resolve;
+use crate::namespace::resolve::{path_of, resolve};
 use crate::records::{self, InodeRef};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -163,4 +163,33 @@ pub fn chunks_in(view: &dyn View, tree: Option<(&Cred, &Option<NodeRef>)>) -> Re
         }
     }
     Ok(found)
+}
+
+/// Returns the paths of the files whose tails a new group cannot commit, because their ends are unknown.
+pub fn lost_in_recovery(view: &dyn View) -> Result<Vec<String>, StoreError> {
+    let mut by_directory: BTreeMap<u64, BTreeMap<u64, NodeRef>> = BTreeMap::new();
+    for chunk in chunks_in(view, None)? {
+        let id = records::chunk(view, chunk)?.map_or(0, |chunk| chunk.tail_of);
+        if let Some(inode) =
+            records::inode(view, id)?.filter(|inode| of(inode).is_some_and(|tail| !tail.ends_chunk))
+        {
+            by_directory
+                .entry(inode.parent)
+                .or_default()
+                .insert(id, NodeRef { inode: id, ..NodeRef::default() });
+        }
+    }
+    let mut paths = Vec::new();
+    for (directory, mut files) in by_directory {
+        view.scan(Table::Dentry, &key::one(directory), &key::after(directory), &mut |at, value| {
+            if let Ok(dentry) = records::decode::<Dentry>(Table::Dentry, value)
+                && let Some(file) = files.get_mut(&dentry.inode)
+            {
+                *file = NodeRef { inode: directory, path: at[8..].to_vec().into() };
+            }
+            ControlFlow::Continue(())
+        })?;
+        paths.extend(files.values().map(|file| path_of(view, file)));
+    }
+    Ok(paths)
 }

@@ -11,6 +11,7 @@ use cairn_proto::fs::{self, outcome};
 use cairn_proto::limits::{MAX_CLOSED_INODES, OPEN_BY_QUERY};
 use cairn_proto::snapshot::is_inside;
 
+use crate::accounting::removed_files;
 use crate::data::{backlog, extents, tail};
 use crate::error::{ApplyResult, NOTHING};
 use crate::key;
@@ -21,7 +22,7 @@ use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 
 /// Number in place of a session for files that the leader keeps open.
-const LEADER: u64 = 0;
+pub(crate) const LEADER: u64 = 0;
 
 pub(crate) fn open(batch: &mut Batch, session: u64, id: u64) -> ApplyResult<outcome::Result> {
     if is_inside(id) {
@@ -57,7 +58,8 @@ pub(crate) fn close(batch: &mut Batch, session: u64, ids: &[u64]) -> ApplyResult
 /// Deletes a file that has lost its last name, or keeps it if a session may have it open.
 pub(crate) fn drop_last_link(batch: &mut Batch, file: InodeRef) -> ApplyResult<()> {
     if is_open(batch, file.id)? {
-        return Ok(());
+        // The leader charges it to its quota if it stays open.
+        return if file.inode.former_quota == 0 { Ok(()) } else { leave_to_leader(batch, file) };
     }
     match &batch.client_assigned {
         Some(client_assigned) if client_assigned.has_private_files => destroy(batch, file),
@@ -123,6 +125,7 @@ pub(crate) fn is_open(view: &dyn View, id: u64) -> Result<bool, StoreError> {
 /// Deletes a file: its bytes become garbage in their chunks, at once or with the steps of its backlog.
 pub(crate) fn destroy(batch: &mut Batch, file: InodeRef) -> ApplyResult<()> {
     let InodeRef { id, mut inode } = file;
+    removed_files::discharge(batch, &mut inode);
     if inode.kind() == fs::FileKind::File {
         extents::punch(batch, id, &mut inode, 0, u64::MAX)?;
     }

@@ -12,7 +12,7 @@ use cairn_proto::store::{ExtentTail, Inode};
 use prost::Message;
 
 use crate::data::chunk;
-use crate::snapshot::{coverage, history_index};
+use crate::snapshot::{coverage, history_index, kept_refs};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};
@@ -103,12 +103,12 @@ pub(crate) fn put(
     seq: u64,
     kept: Vec<u8>,
 ) -> Result<(), StoreError> {
-    let mut bytes = 0;
+    let (at, mut bytes) = (key::old(table as u8, key, seq), 0);
     for extent in extents(table, record(&kept))? {
+        kept_refs::add(batch, &extent, &at);
         chunk::count_kept(batch, extent.chunk, extent.length as i64)?;
         bytes += extent.length;
     }
-    let at = key::old(table as u8, key, seq);
     history_index::add(batch, &history_index::key_of(&at), &kept);
     batch.set(Table::SnapshotHistory, &at, kept);
     count(batch, seq, 1, bytes as i64)
@@ -122,12 +122,12 @@ pub(crate) fn release(
     seq: u64,
     kept: &[u8],
 ) -> Result<(), StoreError> {
-    let mut bytes = 0;
+    let (at, mut bytes) = (key::old(table as u8, key, seq), 0);
     for extent in extents(table, record(kept))? {
+        kept_refs::remove(batch, &extent, &at);
         chunk::count_kept(batch, extent.chunk, -(extent.length as i64))?;
         bytes += extent.length;
     }
-    let at = key::old(table as u8, key, seq);
     batch.remove(Table::SnapshotHistory, &at);
     history_index::remove(batch, &history_index::key_of(&at));
     count(batch, seq, -1, -(bytes as i64))

@@ -14,6 +14,7 @@ pub(crate) mod copy_on_write;
 pub(crate) mod coverage;
 pub(crate) mod history_index;
 pub(crate) mod index;
+pub mod kept_refs;
 pub(crate) mod lookup;
 pub(crate) mod membership;
 pub(crate) mod mirror;

@@ -123,7 +123,7 @@ fn compact(cluster: &mut TestCluster, chunk: u64) {
         cluster.leader(Op::AddReplica(AddReplica { chunk: into, node, ..AddReplica::default() })).unwrap();
     }
     let pieces = vec![ChunkPiece { chunk, offset: 0, length: 10, new_offset: 0 }];
-    cluster.leader(Op::SwapExtents(SwapExtents { into, pieces })).unwrap();
+    cluster.leader(Op::SwapExtents(SwapExtents { into, pieces, enough_replicas: None })).unwrap();
 }
 
 #[test]

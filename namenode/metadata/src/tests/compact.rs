@@ -7,6 +7,7 @@ use cairn_proto::fs::{
 
 use super::*;
 
+mod kept;
 mod rewrites;
 
 fn piece(chunk: u64, offset: u64, length: u64, new_offset: u64) -> ChunkPiece {
@@ -41,7 +42,7 @@ impl TestCluster {
     }
 
     fn swap(&mut self, into: u64, pieces: Vec<ChunkPiece>) -> Result<ExtentsSwapped, Error> {
-        match self.leader(Op::SwapExtents(SwapExtents { into, pieces }))? {
+        match self.leader(Op::SwapExtents(SwapExtents { into, pieces, enough_replicas: None }))? {
             outcome::Result::Swapped(done) => Ok(done),
             other => panic!("{other:?}"),
         }
@@ -208,7 +209,12 @@ fn bytes_never_move_to_fewer_replicas_or_past_an_end() {
         cluster.run(Op::BeginCompaction(BeginCompaction { length: 10, replication: 3 })).is_err(),
         "a client"
     );
-    assert!(cluster.run(Op::SwapExtents(SwapExtents { into: new, pieces: vec![] })).is_err(), "a client");
+    assert!(
+        cluster
+            .run(Op::SwapExtents(SwapExtents { into: new, pieces: vec![], enough_replicas: None }))
+            .is_err(),
+        "a client"
+    );
     cluster.assert_sound();
 }
 

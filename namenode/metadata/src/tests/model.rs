@@ -436,7 +436,11 @@ fn compact(cluster: &mut TestCluster, model: &mut Model, tail: &mut (u64, u64), 
 
 fn swap(cluster: &mut TestCluster, model: &mut Model, count: usize) {
     let Some((into, pieces)) = &mut model.under_way else { return };
-    let request = SwapExtents { into: *into, pieces: pieces.drain(..count.min(pieces.len())).collect() };
+    let request = SwapExtents {
+        into: *into,
+        pieces: pieces.drain(..count.min(pieces.len())).collect(),
+        enough_replicas: None,
+    };
     let requested = request.pieces.len();
     match cluster.leader(Op::SwapExtents(request)).unwrap() {
         outcome::Result::Swapped(done) => assert_eq!(done.pieces as usize, requested),

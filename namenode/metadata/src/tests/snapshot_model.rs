@@ -287,7 +287,7 @@ impl State {
         }
         let pieces = pieces.into_iter().take(count).collect();
         // Refused if a swap of the same chunk had to keep records for a snapshot.
-        let _ = cluster.leader(Op::SwapExtents(SwapExtents { into, pieces }));
+        let _ = cluster.leader(Op::SwapExtents(SwapExtents { into, pieces, enough_replicas: None }));
     }
 
     fn take(&mut self, cluster: &mut TestCluster, step: &Step) {

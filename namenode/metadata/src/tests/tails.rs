@@ -188,3 +188,12 @@ fn a_snapshot_waits_only_for_the_tails_in_its_tree() {
     };
     log.cluster.store.read(&mut read).unwrap();
 }
+
+#[test]
+fn a_recovery_names_the_files_whose_tails_it_cannot_commit() {
+    for (level, expected) in [(LEVEL_0_2, &["/d/f"][..]), (LEVEL_0_3, &[])] {
+        let mut log = Log::new(level);
+        assert!(log.commit(0, &[(0, log.chunk, 0, 10)], false).unwrap().has_tail);
+        assert_eq!(log.cluster.view(|view| tail::lost_in_recovery(view).unwrap()), expected);
+    }
+}

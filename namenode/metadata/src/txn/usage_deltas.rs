@@ -18,6 +18,8 @@ pub(crate) struct UsageDeltas {
     /// Files that lost their name in their oldest directory, with the directory that inherited their bytes,
     /// and how many.
     inherited: BTreeMap<u64, (u64, i64)>,
+    /// Bytes of files without names, by the directory that they are charged to. It may be gone.
+    pub removed: BTreeMap<u64, i64>,
 }
 
 impl UsageDeltas {
@@ -27,6 +29,10 @@ impl UsageDeltas {
 
     pub fn bytes(&mut self, directory: u64, bytes: i64) {
         self.note(directory, UsageDelta { bytes, ..UsageDelta::default() });
+    }
+
+    pub fn removed_bytes(&mut self, directory: u64, bytes: i64) {
+        *self.removed.entry(directory).or_default() += bytes;
     }
 
     /// Notes that so many bytes of a directory are there only because their file lost a name.

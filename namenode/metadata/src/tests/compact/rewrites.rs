@@ -1,7 +1,7 @@
 //! The search for fragmented files, together with the swaps that follow from it.
 
 use cairn_proto::fs::SetChunkDigest;
-use cairn_proto::limits::LEVEL_0_2;
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 
 use super::*;
 use crate::fragments::{Position, Rewrite, search};
@@ -225,4 +225,24 @@ fn the_new_chunk_has_the_policy_of_the_file_and_open_chunks_wait() {
     let new = cluster.heal()[0];
     assert_eq!(cluster.extents(file), [extent(0, new, 0, 2000), extent(2000, open, 0, 100)]);
     assert_eq!(cluster.chunk(new).map(|chunk| (chunk.replication, chunk.coding)), Some((3, 0x201)));
+}
+
+#[test]
+fn clones_and_kept_extents_follow_a_rewrite_unless_they_would_be_cut() {
+    let mut cluster = upgraded();
+    cluster.upgrade(LEVEL_0_3);
+    cluster.mkdir("d").unwrap();
+    let file = cluster.aged("f", 64 * KIB);
+    let copy = cluster.clone_all(file, "g");
+    cluster.clone_all(file, "d/gone");
+    let image = cluster.create("d/image").unwrap().inode;
+    cluster.write_ranges(image, [(0, 2 * MIB)]);
+    cluster.snapshot("d", "s").unwrap();
+    cluster.run(Op::SetAttr(SetAttr { at: at("d/gone"), size: Some(0), ..SetAttr::default() })).unwrap();
+    cluster.write_ranges(image, (0..32).map(|part| (part * 64 * KIB, 4 * KIB)));
+    cluster.end_backlogs();
+    let [new] = cluster.heal()[..] else { panic!("the image would take twice the space") };
+    assert_eq!([cluster.extents(file), cluster.extents(copy)], [[extent(0, new, 0, 2 * MIB)]; 2]);
+    let kept = cluster.extents(cluster.stat("d/.snapshot/s/gone").unwrap().inode);
+    assert!(kept.len() == 65 && kept.iter().all(|at| (at.chunk, at.chunk_offset) == (new, at.file_offset)));
 }

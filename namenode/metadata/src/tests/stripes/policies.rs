@@ -60,7 +60,7 @@ impl TestCluster {
             self.leader(Op::AddReplica(AddReplica { chunk: into, node, blake3: vec![7; 32].into() }))
                 .unwrap();
         }
-        self.leader(Op::SwapExtents(SwapExtents { into, pieces })).unwrap();
+        self.leader(Op::SwapExtents(SwapExtents { into, pieces, enough_replicas: None })).unwrap();
     }
 
     fn weak_chunks(&self) -> Vec<String> {
