@@ -127,7 +127,15 @@ fn fill(nodes: &mut Nodes, chunks: u64) -> Vec<Vec<u32>> {
     let avoid = BTreeSet::new();
     let mut placed = Vec::new();
     for seed in 0..chunks {
-        let request = PlacementRequest { replicas: REPLICAS, room: CHUNK, host: "", avoid: &avoid, seed };
+        let request = PlacementRequest {
+            replicas: REPLICAS,
+            min_replicas: 1,
+            is_owed: false,
+            room: CHUNK,
+            host: "",
+            avoid: &avoid,
+            seed,
+        };
         let mut holders = choose(nodes, &request).expect("room");
         take(nodes, &holders);
         holders.sort_unstable();

@@ -5,6 +5,7 @@
 //! interrupted.
 
 use cairn_proto::fs::{AdminState, Liveness};
+use cairn_proto::ladder::{self, Ladder, Supply};
 use cairn_proto::redundancy::Excess;
 
 use super::chunk_health::{ChunkView, evaluate};
@@ -94,7 +95,7 @@ pub fn is_worth(source: &Node, target: &Node, mean: u64, threshold: u32) -> bool
 }
 
 /// Whether a chunk may be moved: it needs no other change, its replicas lie as far apart afterwards as
-/// before, and the target does not become fuller than the source.
+/// before, and the target becomes neither restricted nor fuller than the source.
 pub fn may_move(chunk: &ChunkView, nodes: &Nodes, from: u32, to: u32) -> bool {
     let (Some(source), Some(target)) = (nodes.get(&from), nodes.get(&to)) else { return false };
     let held = chunk.replicas.contains(&from) && chunk.has_nothing_on(to);
@@ -103,7 +104,8 @@ pub fn may_move(chunk: &ChunkView, nodes: &Nodes, from: u32, to: u32) -> bool {
     }
     let others: Vec<u32> = chunk.replicas.iter().copied().filter(|node| *node != from).collect();
     let after = |node: &Node, used: u64| share(used, node.capacity);
-    target.for_writers() >= chunk.length.saturating_add(FULL_BELOW)
+    let margin = ladder::margin(target.capacity).max(FULL_BELOW);
+    Ladder::new(target.available, Supply::default(), target.kept, margin).optional_room() >= chunk.length
         && misplacement::excess(chunk, nodes, &[&others[..], &[to]].concat()) == Excess::NONE
         && crowding(nodes, &others, target) <= crowding(nodes, &others, source)
         && after(source, used(source).saturating_sub(chunk.length))
@@ -211,5 +213,12 @@ mod tests {
             assert!(moves < 200);
         }
         assert!(spread(&nodes, 5).unwrap().excess == 0);
+    }
+
+    #[test]
+    fn no_move_makes_its_target_restricted() {
+        let chunk =
+            ChunkView { length: 1 << 20, wanted: 1, live: true, replicas: vec![1], ..ChunkView::default() };
+        assert_eq!([949, 950].map(|used| may_move(&chunk, &large(&[1000, used]), 1, 2)), [true, false]);
     }
 }

@@ -5,6 +5,8 @@
 //! the leader, the inventories and the datanodes' directories. Either way, a byte is copied only a bounded
 //! number of times: a sparse chunk has more dead bytes than are copied, and the bytes of a small chunk end up
 //! in one at least twice as large.
+//!
+//! A *pressed* cluster has hardly any room for files. It compacts whatever has garbage, within the reserves of its disks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +14,15 @@ use cairn_metadata::chunk_index::SMALL_PART;
 use cairn_metadata::fragments::Rewrite;
 use cairn_metadata::stripe::wanted_replicas;
 use cairn_proto::fs::{ChunkPiece, ChunkState, Liveness};
-use cairn_proto::limits::BLOCK_SIZE;
+use cairn_proto::ladder::max_chunk_bytes;
+use cairn_proto::limits::{BLOCK_SIZE, LEVEL_0_3};
 use cairn_proto::store::Chunk;
 
 use super::backoff::Backoff;
 use super::chunk_health::{ChunkView, evaluate};
-use super::placement::{FULL_BELOW, Filter, Target, choose_for_compaction, choose_target, crowding};
+use super::placement::{Filter, Target, choose_for_compaction, choose_target, crowding};
 use super::space::Scarcity;
+use super::usage::Usage;
 use super::{Node, Nodes};
 
 /// Maximum number of candidates that are remembered; the scan brings more as these are done.
@@ -29,6 +33,8 @@ const MAX_SOURCES: usize = 256;
 const MIN_SMALL_CHUNKS: usize = 8;
 /// Factor by which chunks that keep changing are delayed longer than unchanged ones.
 const HOT_DELAY_FACTOR: u64 = 10;
+/// Part of the free space that a new replica leaves for its checksums, as the divisor.
+const CHECKSUM_PART: u64 = 64;
 
 /// Thresholds that make a chunk worth compacting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,14 +47,38 @@ pub struct Policy {
     /// soon be dead altogether, and purging it costs nothing; a chunk that keeps changing is compacted after
     /// ten times as long.
     pub quiet_ms: u64,
+    /// Whether writers depend on compaction for their space.
+    pub is_pressed: bool,
+    /// Whether a new chunk may lack the replicas that the old ones have on dead datanodes.
+    pub spares_dead: bool,
 }
 
 /// Without free space, a chunk is compacted if less than this share of it is live, in percent ...
-const SCARCE_LIVE_PERCENT: u64 = 80;
+pub const SCARCE_LIVE_PERCENT: u64 = 80;
 /// ... and as soon as it is unchanged for this time, in milliseconds.
 const SCARCE_QUIET_MS: u64 = 500;
+/// The live share for a pressed cluster, in percent: it copies up to a hundred bytes to free one.
+const PRESSED_LIVE_PERCENT: u64 = 99;
+/// Fewest replicas that may replace more. With one, the next failure would lose what a dead datanode could bring back.
+const MIN_REPLACING_REPLICAS: usize = 2;
 
 impl Policy {
+    /// Returns the policy for a pressed cluster at a feature level.
+    pub fn pressed(self, level: u32) -> Policy {
+        Policy {
+            live_percent: PRESSED_LIVE_PERCENT,
+            is_pressed: true,
+            spares_dead: level >= LEVEL_0_3,
+            ..self.for_scarcity(Scarcity::greatest())
+        }
+    }
+
+    /// Whether a chunk is compacted for its garbage, with the datanodes that there are.
+    pub fn frees(self, chunk: &Chunk, usage: Usage, nodes: &Nodes) -> bool {
+        usage.is_sparse(self.live_percent)
+            && Candidate::of(chunk, usage).needed(nodes, self.spares_dead).is_some()
+    }
+
     /// Returns the policy for scarce space: a chunk that is being overwritten may not die by itself before
     /// its space is needed.
     pub fn for_scarcity(self, scarcity: Scarcity) -> Policy {
@@ -62,7 +92,9 @@ impl Policy {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Candidate {
     length: u64,
-    live: u64,
+    usage: Usage,
+    /// The first chunk of its stripe.
+    stripe: Option<u64>,
     replication: u32,
     /// Replicas that it needs now: fewer than `replication` in a stripe.
     wanted: u32,
@@ -73,10 +105,11 @@ struct Candidate {
 }
 
 impl Candidate {
-    fn of(chunk: &Chunk) -> Candidate {
+    fn of(chunk: &Chunk, usage: Usage) -> Candidate {
         Candidate {
             length: chunk.length,
-            live: chunk.live_bytes,
+            usage,
+            stripe: chunk.stripe.as_ref().and_then(|stripe| stripe.chunks.first().copied()),
             replication: chunk.replication,
             wanted: wanted_replicas(chunk),
             coding: chunk.coding,
@@ -86,13 +119,29 @@ impl Candidate {
         }
     }
 
-    /// Maximum number of bytes to copy: `live` counts a byte once for each clone.
+    /// Maximum number of bytes to copy.
     fn weight(&self) -> u64 {
-        self.live.min(self.length)
+        self.usage.bytes
     }
 
-    fn is_sparse(&self, policy: Policy) -> bool {
-        is_sparse(self.length, self.live, policy)
+    /// Returns the replicas that its bytes have, or have to get: the new chunk is in no stripe at first.
+    fn held(&self) -> usize {
+        let replication = self.replication.max(1);
+        if self.wanted < replication {
+            replication as usize
+        } else {
+            self.replicas.len().min(replication as usize)
+        }
+    }
+
+    /// Returns the replicas that a new chunk needs to replace this one; `None`: there are too few datanodes.
+    fn needed(&self, nodes: &Nodes, spares_dead: bool) -> Option<usize> {
+        let possible = takers(nodes).take(self.held()).count();
+        let is_left = |id: &&u32| nodes.get(id).is_some_and(|node| node.liveness != Liveness::Dead);
+        let suffices = spares_dead
+            && self.stripe.is_none()
+            && possible >= self.replicas.iter().filter(is_left).count().max(MIN_REPLACING_REPLICAS);
+        (possible == self.held() || suffices).then_some(possible)
     }
 
     fn is_due(&self, policy: Policy, now_ms: u64) -> bool {
@@ -101,25 +150,19 @@ impl Candidate {
     }
 }
 
-fn is_sparse(length: u64, live: u64, policy: Policy) -> bool {
-    u128::from(live) * 100 < u128::from(length) * u128::from(policy.live_percent)
-}
-
 /// Sealed chunks worth compacting, by id.
 #[derive(Debug, Clone, Default)]
 pub struct Candidates(BTreeMap<u64, Candidate>);
 
 impl Candidates {
     /// Adds, updates or removes a chunk according to its current record.
-    pub fn update(&mut self, id: u64, chunk: &Chunk, policy: Policy, now_ms: u64) {
+    pub fn update(&mut self, (id, chunk): (u64, &Chunk), usage: Usage, policy: Policy, now_ms: u64) {
         let is_small = chunk.length <= policy.chunk_size / SMALL_PART;
         let is_worth = chunk.state() == ChunkState::Sealed
-            && chunk.live_bytes > 0
-            // Bytes that are kept for snapshots stay where they are, and so does the chunk.
-            && chunk.kept_bytes == 0
+            && usage.bytes > 0
             // Without a hash, its replicas may not be sealed, or not be synced to disk.
             && !chunk.blake3.is_empty()
-            && (is_small || is_sparse(chunk.length, chunk.live_bytes, policy));
+            && (is_small || usage.is_sparse(policy.live_percent));
         if !is_worth {
             self.forget(id);
             return;
@@ -128,11 +171,11 @@ impl Candidates {
         if before.is_none() && self.0.len() >= MAX_CANDIDATES {
             return;
         }
-        let unchanged = before.filter(|before| before.live == chunk.live_bytes);
+        let unchanged = before.filter(|before| before.usage.bytes == usage.bytes);
         let candidate = Candidate {
             first_ms: before.map_or(now_ms, |before| before.first_ms),
             changed_ms: unchanged.map_or(now_ms, |before| before.changed_ms),
-            ..Candidate::of(chunk)
+            ..Candidate::of(chunk, usage)
         };
         self.0.insert(id, candidate);
     }
@@ -169,8 +212,11 @@ pub struct Group {
     pub bytes: u64,
     /// Wanted replicas of the new chunk.
     pub replication: u32,
-    /// Replicas that the new chunk needs before it replaces the old ones: as many as these have.
+    /// Replicas that the new chunk needs before it replaces the old ones: as many as these have, unless it
+    /// [spares dead datanodes](Policy::spares_dead).
     pub needed: usize,
+    /// Whether it does.
+    pub spares_dead: bool,
 }
 
 /// Inputs of a plan besides the candidates and the policy.
@@ -184,72 +230,117 @@ pub struct PlanContext<'a> {
     pub is_busy: &'a dyn Fn(u64) -> bool,
     /// Chunks whose compaction failed, recorded with node 0.
     pub failures: &'a Backoff,
+    /// Bytes that compactions have taken on each datanode, and not given back yet.
+    pub lent: &'a BTreeMap<u32, u64>,
     /// Number of groups that may be started now.
     pub groups: usize,
     /// The leader's monotonic clock.
     pub now_ms: u64,
 }
 
-/// Returns the groups to compact now. For each replication, sparse chunks with the smallest live share come
-/// first, then small chunks.
+/// A candidate with its id.
+type Source<'a> = (u64, &'a Candidate);
+
+/// Returns the groups to compact now. In each class, sparse chunks with the smallest live share come first, then small
+/// chunks.
 pub fn plan(candidates: &Candidates, policy: Policy, context: PlanContext<'_>) -> Vec<Group> {
-    let mut classes: BTreeMap<(u32, u32), Vec<(u64, &Candidate)>> = BTreeMap::new();
-    for (id, candidate) in &candidates.0 {
-        if candidate.is_due(policy, context.now_ms) {
-            classes.entry((candidate.replication, candidate.coding)).or_default().push((*id, candidate));
-        }
-    }
-    let mut groups = Vec::new();
-    for ((replication, _), chunks) in classes {
+    let (nodes, mut lent, mut groups) = (context.nodes, context.lent.clone(), Vec::new());
+    let longest = takers(nodes).map(|node| max_chunk_bytes(node.kept)).min().unwrap_or(0);
+    let mut rooms = BTreeMap::new();
+    for class in classes(candidates, policy, context) {
+        let Candidate { replication, coding, .. } = *class[0].1;
         // Nearly full disks are emptied in small steps.
-        let max_bytes = room(context.nodes, replication).min(policy.chunk_size);
-        let (mut sparse, mut small): (Vec<_>, Vec<_>) =
-            chunks.into_iter().partition(|(_, candidate)| candidate.is_sparse(policy));
-        let share = |candidate: &Candidate| candidate.live * 1000 / candidate.length.max(1);
-        sparse.sort_by_key(|(id, candidate)| (share(candidate), *id));
+        let max_bytes =
+            *rooms.entry(replication).or_insert_with(|| room(nodes, replication).min(policy.chunk_size));
+        // The new chunk has to fit the reserves when its own turn comes. But short chunks would never be coded.
+        let joined_bytes = if coding == 0 { max_bytes.min(longest) } else { max_bytes };
+        let (sparse, mut small): (Vec<_>, Vec<_>) =
+            class.into_iter().partition(|(_, candidate)| candidate.usage.is_sparse(policy.live_percent));
+        small.retain(|(_, candidate)| candidate.length <= policy.chunk_size / SMALL_PART);
         small.sort_by_key(|(id, candidate)| (candidate.weight(), *id));
-        for (sorted, enough) in
-            [(sparse, fill as fn(&[(u64, &Candidate)], u64) -> usize), (small, doubling as _)]
-        {
+        for (sorted, enough) in [(sparse, fill as fn(&[Source<'_>], u64) -> usize), (small, doubling as _)] {
             // Candidates are checked only while groups are wanted, not all of them in every round.
-            let mut rest =
-                sorted.into_iter().filter(|(id, candidate)| is_fit(*id, candidate, context)).peekable();
-            while groups.len() < context.groups && rest.peek().is_some() {
-                let mut taken: Vec<(u64, &Candidate)> = Vec::new();
-                let mut bytes = 0;
+            let may_go = |(id, candidate): &Source<'_>| {
+                candidate.weight() <= max_bytes && is_fit(*id, candidate, context)
+            };
+            let mut rest = sorted.into_iter().filter(may_go).peekable();
+            while groups.len() < context.groups
+                && let Some(first) = rest.next()
+            {
+                let (mut taken, mut bytes) = (vec![first], first.1.weight());
                 while taken.len() < MAX_SOURCES
-                    && let Some((id, candidate)) =
-                        rest.next_if(|(_, candidate)| bytes + candidate.weight() <= max_bytes)
+                    && let Some(next) =
+                        rest.next_if(|(_, candidate)| bytes + candidate.weight() <= joined_bytes)
                 {
-                    bytes += candidate.weight();
-                    taken.push((id, candidate));
-                }
-                if taken.is_empty() {
-                    // The chunk has more live bytes than fit on the datanodes or into a chunk of the current
-                    // size: skip it.
-                    rest.next();
-                    continue;
+                    bytes += next.1.weight();
+                    taken.push(next);
                 }
                 taken.truncate(enough(&taken, policy.chunk_size));
-                if taken.is_empty() {
-                    continue;
+                let Some(group) = group(&taken, nodes, policy.spares_dead) else { continue };
+                if policy.is_pressed && !borrow(&mut lent, &group, nodes) {
+                    break;
                 }
-                groups.push(group(&taken));
+                groups.push(group);
             }
         }
     }
     groups
 }
 
+/// Divides the candidates that are due into those that may share a new chunk, each by ascending live share.
+fn classes<'a>(candidates: &'a Candidates, policy: Policy, context: PlanContext<'_>) -> Vec<Vec<Source<'a>>> {
+    let mut sorted: Vec<Source<'a>> = candidates.0.iter().map(|(id, candidate)| (*id, candidate)).collect();
+    sorted.sort_by_key(|(id, candidate)| (candidate.usage.share, candidate.stripe, *id));
+    let mut free = takers(context.nodes).map(|node| node.available).fold(0, u64::saturating_add);
+    let mut classes: BTreeMap<(u32, u32, Vec<u32>), Vec<Source<'a>>> = BTreeMap::new();
+    for parts in sorted.chunk_by(|one, next| one.1.stripe == next.1.stripe) {
+        if parts[0].1.stripe.is_some() {
+            // A stripe frees nothing until all its bytes have replicas elsewhere, and these need room for new parity.
+            let need = parts.iter().map(|(_, part)| part.weight() * (part.held() as u64 + 1)).sum();
+            let Some(left) = free.checked_sub(need) else { continue };
+            free = left;
+        }
+        for &(id, candidate) in parts {
+            if candidate.is_due(policy, context.now_ms)
+                && candidate.needed(context.nodes, policy.spares_dead).is_some()
+            {
+                // A datanode gets its reserve back only if it holds all sources.
+                let is_bound = policy.is_pressed && candidate.coding == 0;
+                let mut holders = if is_bound { candidate.replicas.clone() } else { Vec::new() };
+                holders.sort_unstable();
+                classes
+                    .entry((candidate.replication, candidate.coding, holders))
+                    .or_default()
+                    .push((id, candidate));
+            }
+        }
+    }
+    let mut classes: Vec<_> = classes.into_values().collect();
+    classes.sort_by_key(|class| class[0].1.usage.share);
+    classes
+}
+
+/// Counts a group against the reserves of its holders, unless these are taken: the rest of the space is the writers'.
+fn borrow(lent: &mut BTreeMap<u32, u64>, group: &Group, nodes: &Nodes) -> bool {
+    let fits = group.holders.iter().all(|id| match (lent.get(id), nodes.get(id)) {
+        (Some(&taken @ 1..), Some(node)) => !node.is_present() || taken + group.bytes <= node.kept,
+        _ => true,
+    });
+    if fits {
+        group.holders.iter().for_each(|id| *lent.entry(*id).or_default() += group.bytes);
+    }
+    fits
+}
+
 /// Returns the group of a rewrite, with the replicas of its sources. `None`: a source needs repair or has just failed, or the
 /// new chunk does not fit on the datanodes.
 pub fn plan_rewrite(rewrite: &Rewrite, context: PlanContext<'_>) -> Option<(Group, Candidates)> {
-    let sources = Candidates(rewrite.sources.iter().map(|(id, chunk)| (*id, Candidate::of(chunk))).collect());
-    let taken: Vec<(u64, &Candidate)> = sources.0.iter().map(|(id, candidate)| (*id, candidate)).collect();
-    let group = Group { bytes: rewrite.pieces.iter().map(|piece| piece.length).sum(), ..group(&taken) };
-    let may_begin = group.bytes <= room(context.nodes, group.replication)
-        // With fewer, the copies would be made in vain, in each pass.
-        && takers(context.nodes).count() >= group.needed
+    let candidate = |chunk: &Chunk| Candidate::of(chunk, Usage::new(chunk.live_bytes, chunk.length));
+    let sources = Candidates(rewrite.sources.iter().map(|(id, chunk)| (*id, candidate(chunk))).collect());
+    let taken: Vec<Source<'_>> = sources.0.iter().map(|(id, candidate)| (*id, candidate)).collect();
+    let bytes = rewrite.pieces.iter().map(|piece| piece.length).sum();
+    let group = Group { bytes, ..group(&taken, context.nodes, false)? };
+    let may_begin = bytes <= room(context.nodes, group.replication)
         && taken.iter().all(|(id, candidate)| is_fit(*id, candidate, context));
     may_begin.then_some((group, sources))
 }
@@ -269,7 +360,8 @@ fn takers(nodes: &Nodes) -> impl Iterator<Item = &Node> {
 
 /// Returns the bytes that fit on as many datanodes as a chunk wants replicas, or on all if there are fewer.
 fn room(nodes: &Nodes, replication: u32) -> u64 {
-    let mut room: Vec<u64> = takers(nodes).map(|node| node.available.saturating_sub(FULL_BELOW)).collect();
+    let mut room: Vec<u64> =
+        takers(nodes).map(|node| node.available - node.available / CHECKSUM_PART).collect();
     room.sort_unstable_by_key(|room| std::cmp::Reverse(*room));
     room.truncate(replication.max(1) as usize);
     room.last().copied().unwrap_or(0)
@@ -316,21 +408,20 @@ fn doubling(taken: &[(u64, &Candidate)], chunk_size: u64) -> usize {
     best
 }
 
-fn group(taken: &[(u64, &Candidate)]) -> Group {
-    let mut group = Group::default();
+/// Returns the group of some chunks; `None` without any, or if the copies would be too few, and so made in vain.
+fn group(taken: &[Source<'_>], nodes: &Nodes, spares_dead: bool) -> Option<Group> {
+    let mut group = Group { replication: taken.first()?.1.replication.max(1), ..Group::default() };
     let mut holders = BTreeSet::new();
     for (id, candidate) in taken {
+        let needed = candidate.needed(nodes, spares_dead)?;
         group.sources.push(*id);
         group.bytes += candidate.weight();
-        group.replication = candidate.replication.max(1);
-        // The new chunk is in no stripe at first.
-        let is_coded = candidate.wanted < group.replication;
-        let held = if is_coded { group.replication as usize } else { candidate.replicas.len() };
-        group.needed = group.needed.max(held.min(group.replication as usize));
+        group.needed = group.needed.max(needed);
+        group.spares_dead |= needed < candidate.held();
         holders.extend(candidate.replicas.iter().copied());
     }
     group.holders = holders.into_iter().collect();
-    group
+    Some(group)
 }
 
 /// Returns the datanode that should gather the next replica, when `holders` have or get one. Replicas are
@@ -344,221 +435,18 @@ pub fn choose_gatherer(
     seed: u64,
     (may, is_free): (Filter<'_>, Filter<'_>),
 ) -> Option<Target> {
-    let Target::Free(best) = choose_for_compaction(nodes, holders, length, seed, may, is_free)? else {
+    let choose = |may: Filter<'_>| choose_for_compaction(nodes, holders, length, seed, may, is_free);
+    let is_near = |node| group.holders.binary_search(&node).is_ok() && may(node);
+    // The reserve of a datanode without sources is the last resort, because this run frees nothing there.
+    let can_afford =
+        |id| is_near(id) || (nodes.get(&id).is_some_and(|node| node.for_writers() >= length) && may(id));
+    let Target::Free(best) = choose(&can_afford).or_else(|| choose(may))? else {
         return Some(Target::Busy);
     };
-    let is_near = |node| group.holders.binary_search(&node).is_ok() && may(node);
-    let near = choose_for_compaction(nodes, holders, length, seed, is_near, is_free).and_then(Target::free);
+    let near = choose(&is_near).and_then(Target::free);
     let crowded = |node: u32| nodes.get(&node).map(|node| crowding(nodes, holders, node));
     Some(Target::Free(near.filter(|near| crowded(*near) <= crowded(best)).unwrap_or(best)))
 }
 
 #[cfg(test)]
-mod tests {
-
-    use super::*;
-
-    const POLICY: Policy = Policy { live_percent: 50, chunk_size: 1000, quiet_ms: 100 };
-
-    fn nodes(count: u32) -> Nodes {
-        Node::live(count)
-    }
-
-    fn sealed(length: u64, live: u64) -> Chunk {
-        Chunk {
-            state: ChunkState::Sealed as i32,
-            length,
-            live_bytes: live,
-            replication: 3,
-            replicas: vec![1, 2, 3],
-            blake3: vec![0; 32].into(),
-            ..Chunk::default()
-        }
-    }
-
-    fn filed(chunks: &[(u64, Chunk)]) -> Candidates {
-        let mut candidates = Candidates::default();
-        chunks.iter().for_each(|(id, chunk)| candidates.update(*id, chunk, POLICY, 0));
-        candidates
-    }
-
-    fn planned(candidates: &Candidates, nodes: &Nodes) -> Vec<Vec<u64>> {
-        let failures = Backoff::default();
-        let context = PlanContext {
-            nodes,
-            is_bad: &|_, _| false,
-            is_busy: &|_| false,
-            failures: &failures,
-            groups: 100,
-            now_ms: 100,
-        };
-        plan(candidates, POLICY, context).into_iter().map(|group| group.sources).collect()
-    }
-
-    #[test]
-    fn sparse_chunks_go_together_as_far_as_they_fit_and_full_ones_stay() {
-        let candidates = filed(&[
-            (1, sealed(1000, 499)),
-            (2, sealed(1000, 500)),
-            (3, sealed(1000, 400)),
-            (4, sealed(1000, 0)),
-            (5, Chunk { state: ChunkState::Open as i32, ..sealed(1000, 1) }),
-            (6, Chunk { blake3: Default::default(), ..sealed(1000, 1) }),
-            (7, sealed(1000, 101)),
-        ]);
-        assert_eq!(planned(&candidates, &nodes(4)), [vec![7, 3, 1]]);
-        assert_eq!(planned(&filed(&[(9, sealed(1000, 1))]), &nodes(4)), [vec![9]]);
-    }
-
-    #[test]
-    fn small_chunks_wait_for_company_and_no_byte_is_copied_for_less_than_a_doubling() {
-        let few: Vec<_> = (1..=7).map(|id| (id, sealed(10, 10))).collect();
-        assert!(planned(&filed(&few), &nodes(4)).is_empty());
-        let mut more: Vec<_> = (1..=8).map(|id| (id, sealed(10, 10))).collect();
-        more.push((20, sealed(240, 240)));
-        assert_eq!(planned(&filed(&more), &nodes(4)), [(1..=8).collect::<Vec<_>>()]);
-        let large: Vec<_> = (1..=3).map(|id| (id, sealed(200, 200))).collect();
-        assert_eq!(planned(&filed(&large), &nodes(4)), [vec![1, 2, 3]]);
-    }
-
-    #[test]
-    fn thousands_of_tiny_chunks_end_as_a_few_and_no_byte_moves_often() {
-        let mut chunks: BTreeMap<u64, Chunk> = (1..=3000).map(|id| (id, sealed(2, 2))).collect();
-        let mut moved: BTreeMap<u64, u32> = BTreeMap::new();
-        let mut next = 10_000;
-        for _ in 0..100 {
-            let all: Vec<_> = chunks.clone().into_iter().collect();
-            let groups = planned(&filed(&all), &nodes(4));
-            if groups.is_empty() {
-                break;
-            }
-            for sources in groups {
-                let gone: Vec<(u64, Chunk)> =
-                    sources.iter().map(|id| (*id, chunks.remove(id).unwrap())).collect();
-                let length: u64 = gone.iter().map(|(_, chunk)| chunk.length).sum();
-                let most = gone.iter().map(|(id, _)| moved.get(id).copied().unwrap_or(0)).max().unwrap();
-                assert!(gone.iter().all(|(_, chunk)| chunk.length * 2 <= length));
-                moved.insert(next, most + 1);
-                chunks.insert(next, sealed(length, length));
-                next += 1;
-            }
-        }
-        assert!(chunks.len() <= 16, "{} chunks", chunks.len());
-        assert_eq!(chunks.values().map(|chunk| chunk.length).sum::<u64>(), 6000);
-        assert!(moved.values().all(|times| *times <= 10), "{moved:?}");
-    }
-
-    #[test]
-    fn chunks_that_change_wait_longer_but_not_for_ever() {
-        let nodes = nodes(4);
-        let failures = Backoff::default();
-        let mut candidates = Candidates::default();
-        let mut taken_at = None;
-        for now_ms in (0..2000).step_by(50) {
-            candidates.update(1, &sealed(1000, 400 - now_ms / 50), POLICY, now_ms);
-            let context = PlanContext {
-                nodes: &nodes,
-                is_bad: &|_, _| false,
-                is_busy: &|_| false,
-                failures: &failures,
-                groups: 1,
-                now_ms,
-            };
-            if !plan(&candidates, POLICY, context).is_empty() {
-                taken_at = Some(now_ms);
-                break;
-            }
-        }
-        assert_eq!(taken_at, Some(1000));
-    }
-
-    #[test]
-    fn endangered_bad_and_busy_chunks_are_left_to_repair() {
-        let short = Chunk { replicas: vec![1, 2], ..sealed(1000, 1) };
-        let candidates = filed(&[(1, short.clone())]);
-        assert!(planned(&candidates, &nodes(4)).is_empty(), "repair can make a third replica");
-        assert_eq!(planned(&candidates, &nodes(2)), [vec![1]], "nobody can");
-        let candidates = filed(&[(1, sealed(1000, 1)), (2, sealed(1000, 1)), (3, sealed(1000, 1))]);
-        let (nodes, mut failures) = (nodes(4), Backoff::default());
-        failures.fail(3, 0, 100);
-        let context = PlanContext {
-            nodes: &nodes,
-            is_bad: &|chunk, node| (chunk, node) == (1, 2),
-            is_busy: &|chunk| chunk == 2,
-            failures: &failures,
-            groups: 9,
-            now_ms: 100,
-        };
-        assert!(plan(&candidates, POLICY, context).is_empty());
-    }
-
-    #[test]
-    fn a_rewrite_needs_sound_sources_and_room_and_pays_for_whole_blocks() {
-        let piece = |chunk, offset, length| ChunkPiece { chunk, offset, length, new_offset: 0 };
-        let pieces = vec![piece(1, 0, 100), piece(2, 65_500, 100), piece(1, 500, 100)];
-        assert_eq!(bytes_read(&pieces), 3 * 65_536);
-        let elsewhere = Chunk { replicas: vec![2, 3, 4], ..sealed(70_000, 70_000) };
-        let rewrite = Rewrite { pieces, sources: [(1, sealed(1000, 1000)), (2, elsewhere)].into() };
-        let (mut nodes, failures) = (nodes(4), Backoff::default());
-        let planned = |nodes: &Nodes, bad: (u64, u32)| {
-            let is_bad = &|chunk, node| (chunk, node) == bad;
-            let context =
-                PlanContext { nodes, is_bad, is_busy: &|_| false, failures: &failures, groups: 1, now_ms: 0 };
-            plan_rewrite(&rewrite, context).map(|(group, _)| group)
-        };
-        let expected =
-            Group { sources: vec![1, 2], holders: vec![1, 2, 3, 4], bytes: 300, replication: 3, needed: 3 };
-        assert_eq!(planned(&nodes, (0, 0)), Some(expected));
-        assert_eq!(planned(&nodes, (2, 4)), None);
-        let mut two = nodes.clone();
-        [1, 4].iter().for_each(|node| two.get_mut(node).unwrap().liveness = Liveness::Dead);
-        assert_eq!(planned(&two, (0, 0)), None);
-        nodes.values_mut().for_each(|node| node.available = FULL_BELOW + 299);
-        assert_eq!(planned(&nodes, (0, 0)), None);
-    }
-
-    #[test]
-    fn replications_do_not_mix() {
-        let two = Chunk { replication: 2, replicas: vec![1, 2], ..sealed(1000, 100) };
-        let candidates = filed(&[(1, sealed(1000, 100)), (2, two)]);
-        assert_eq!(planned(&candidates, &nodes(4)), [vec![2], vec![1]]);
-    }
-
-    #[test]
-    fn nearly_full_disks_are_emptied_in_small_steps() {
-        let candidates = filed(&[(1, sealed(1000, 300)), (2, sealed(1000, 200)), (3, sealed(1000, 100))]);
-        let mut nodes = nodes(4);
-        for node in [1, 2] {
-            nodes.get_mut(&node).unwrap().available = FULL_BELOW + 250;
-        }
-        assert_eq!(planned(&candidates, &nodes), [vec![3], vec![2]]);
-        nodes.values_mut().for_each(|node| node.available = FULL_BELOW);
-        assert!(planned(&candidates, &nodes).is_empty());
-    }
-
-    #[test]
-    fn candidates_that_were_purged_are_removed() {
-        let mut candidates = filed(&[(1, sealed(10, 1)), (5, sealed(10, 1)), (9, sealed(10, 1))]);
-        candidates.forget(1);
-        assert_eq!(candidates.ids(0).collect::<Vec<_>>(), [5, 9]);
-        candidates.update(5, &sealed(10, 0), POLICY, 1);
-        assert_eq!(candidates.count(), 1);
-    }
-
-    #[test]
-    fn gatherers_are_near_the_bytes_unless_that_crowds_a_rack() {
-        let mut nodes = nodes(4);
-        nodes.get_mut(&4).unwrap().rack = "other".into();
-        let group = Group { holders: vec![1, 2], ..Group::default() };
-        for seed in 0..20 {
-            let choose = |holders: &[u32], may: Filter<'_>, is_free: Filter<'_>| {
-                choose_gatherer(&nodes, &group, holders, 10, seed, (may, is_free)).unwrap()
-            };
-            let first = choose(&[], &|_| true, &|_| true).free().unwrap();
-            assert!(group.holders.contains(&first));
-            assert_eq!(choose(&[first], &|_| true, &|_| true), Target::Free(4));
-            assert_eq!(choose(&[first], &|_| true, &|node| node != 4), Target::Busy);
-            assert_eq!(choose(&[], &|node| node == 3, &|_| true), Target::Free(3));
-        }
-    }
-}
+mod tests;

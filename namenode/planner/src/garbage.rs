@@ -158,8 +158,23 @@ fn can_stay(chunk: &Chunk, nodes: &Nodes, is_bad: impl Fn(u32) -> bool) -> bool 
 }
 
 /// Whether held garbage has to be purged all the same: a datanode needs its space, and no other holder can keep it.
+///
+/// A dead holder may only be rebooting. So the garbage stays while repair awaits it, and then until writes would fail.
 pub fn must_make_room(chunk: &Chunk, nodes: &Nodes, is_bad: impl Fn(u32) -> bool) -> bool {
-    chunk.replicas.iter().chain(&chunk.pending_deletion).any(|id| Held::of(chunk).burdens(nodes, *id))
+    // A part loses only its stripe, and keeps its replicas.
+    let good = chunk
+        .replicas
+        .iter()
+        .filter(|id| chunk.stripe.is_none() && !is_bad(**id))
+        .filter_map(|id| nodes.get(id));
+    let dead: Vec<&Node> =
+        good.filter(|node| node.liveness == Liveness::Dead && !node.is_leaving()).collect();
+    let cannot_wait = |id: &u32| {
+        Held::of(chunk).burdens(nodes, *id)
+            && (dead.is_empty() || nodes.get(id).is_some_and(|node| node.for_writers() < 2 * FULL_BELOW))
+    };
+    chunk.replicas.iter().chain(&chunk.pending_deletion).any(cannot_wait)
+        && !dead.iter().any(|node| node.is_awaited)
         && !can_stay(chunk, nodes, is_bad)
 }
 
@@ -378,5 +393,19 @@ mod tests {
         assert_eq!(actions(&chunk, &nodes).drop_bad, Some(2));
         nodes.entry(3).and_modify(|node| node.liveness = Liveness::Dead);
         assert!(actions(&Chunk { replicas: vec![1, 3], ..chunk }, &nodes).is_fine(), "it is not copied back");
+    }
+
+    #[test]
+    fn held_garbage_outlasts_a_reboot_of_its_other_holder() {
+        let goes = |free_percent: u64, is_awaited| {
+            let mut nodes = Node::live(2);
+            nodes.entry(1).and_modify(|node| node.available = node.capacity / 100 * free_percent);
+            nodes.entry(2).and_modify(|node| (node.liveness, node.is_awaited) = (Liveness::Dead, is_awaited));
+            must_make_room(&Chunk { replicas: vec![1, 2], ..dead(1) }, &nodes, |_| false)
+        };
+        assert_eq!(
+            [goes(20, false), goes(1, false), goes(0, true), goes(0, false)],
+            [false, false, false, true]
+        );
     }
 }

@@ -28,6 +28,7 @@ pub mod short_chains;
 pub mod space;
 pub mod striping;
 pub mod tail_length;
+pub mod usage;
 
 #[cfg(test)]
 mod model;

@@ -130,6 +130,8 @@ impl Cluster {
         let none = BTreeSet::new();
         let request = PlacementRequest {
             replicas: wanted as usize,
+            min_replicas: 1,
+            is_owed: false,
             room: LENGTH,
             host: "",
             avoid: &none,

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{AdminState, Liveness};
+use cairn_proto::limits::MIN_REPLICAS_DATANODES;
 
 use super::random::Random;
 use super::{Node, Nodes};
@@ -27,6 +28,10 @@ const AT_LEAST: usize = 2;
 pub struct PlacementRequest<'a> {
     /// Wanted replicas.
     pub replicas: usize,
+    /// Replicas without which the chunk is not allocated, if it wants as many.
+    pub min_replicas: usize,
+    /// The chunk is for bytes that were acknowledged: it may use the datanodes' reserve, and leave out full ones.
+    pub is_owed: bool,
     /// Bytes that a replica may grow to.
     pub room: u64,
     /// The first replica goes to a node on this host, if one can take it.
@@ -39,24 +44,30 @@ pub struct PlacementRequest<'a> {
 
 /// Returns distinct datanodes for a new chunk, in the order of its chain.
 ///
-/// There are fewer than wanted if fewer can take the chunk: it keeps its replication, and repair adds the
-/// rest once the chunk is sealed, which is soon after more can ([`super::short_chains`]). Suspect datanodes are not
-/// used even then, as they would stall the chain.
-/// Errors: `NoSpace` if all available datanodes are full; `InsufficientDatanodes`, after which clients wait
-/// and retry, if none is available, or if one with space is only suspect: it may be back in a moment.
+/// There are fewer than wanted if datanodes are missing, but not because they are full. The chunk keeps its replication,
+/// and repair adds the rest once it is sealed ([`super::short_chains`]). Suspect datanodes are not used even then, as they
+/// would stall the chain.
+///
+/// Errors: `NoSpace` if the chunk would lack a replica that a full datanode could have; `InsufficientDatanodes`, after
+/// which clients wait and retry, if it would have fewer than its minimum, or if suspect datanodes have the space.
 pub fn choose(nodes: &Nodes, request: &PlacementRequest<'_>) -> Result<Vec<u32>, ErrorCode> {
-    let eligible = || nodes.iter().filter(|(_, node)| node.takes_replicas());
-    let open: Vec<(u32, &Node)> = eligible()
-        .filter(|(_, node)| node.for_writers() >= FULL_BELOW)
-        .map(|(id, node)| (*id, node))
-        .collect();
-    if open.is_empty() {
-        let may_be_back = |node: &Node| {
-            node.liveness == Liveness::Suspect
-                && node.admin == AdminState::Normal
-                && node.for_writers() >= FULL_BELOW
+    let has_room = |node: &Node| match request.is_owed {
+        true => node.available > node.kept / 4,
+        false => node.for_writers() >= FULL_BELOW,
+    };
+    // A datanode without a working disk has failed, and is not full.
+    let eligible =
+        || nodes.iter().filter(|(_, node)| node.takes_replicas() && (node.capacity > 0 || has_room(node)));
+    let open: Vec<(u32, &Node)> =
+        eligible().filter(|(_, node)| has_room(node)).map(|(id, node)| (*id, node)).collect();
+    let possible = request.replicas.min(eligible().count());
+    let minimum = minimum(nodes, request);
+    let required = if request.is_owed { minimum } else { possible.max(minimum) };
+    if open.len() < required {
+        let may_be_back = |node: &&Node| {
+            node.liveness == Liveness::Suspect && node.admin == AdminState::Normal && has_room(node)
         };
-        let is_full = eligible().next().is_some() && !nodes.values().any(may_be_back);
+        let is_full = open.len() + nodes.values().filter(may_be_back).count() < possible.min(required);
         return Err(if is_full { ErrorCode::NoSpace } else { ErrorCode::InsufficientDatanodes });
     }
     let mut random = Random::new(request.seed);
@@ -66,11 +77,17 @@ pub fn choose(nodes: &Nodes, request: &PlacementRequest<'_>) -> Result<Vec<u32>,
             open.iter().filter(|(id, node)| rank(*id, node, request) == Some(tier)).copied().collect();
         selection.fill(candidates, request.replicas, request.host, &mut random);
     }
-    selection.fill(open, request.replicas.min(AT_LEAST), request.host, &mut random);
-    if selection.chosen.is_empty() {
+    selection.fill(open, request.replicas.min(AT_LEAST).max(minimum), request.host, &mut random);
+    if selection.chosen.len() < minimum {
         return Err(ErrorCode::InsufficientDatanodes);
     }
     Ok(selection.in_chain_order())
+}
+
+/// Returns the fewest replicas that a new chunk may have.
+fn minimum(nodes: &Nodes, request: &PlacementRequest<'_>) -> usize {
+    let members = nodes.values().filter(|node| !node.is_leaving()).count();
+    if members < MIN_REPLICAS_DATANODES { 1 } else { request.min_replicas.min(request.replicas).max(1) }
 }
 
 /// Highest rank that `rank` returns.
@@ -138,7 +155,9 @@ pub(super) fn choose_for_compaction(
     may: impl Fn(u32) -> bool,
     is_free: impl Fn(u32) -> bool,
 ) -> Option<Target> {
-    choose_by(|node| node.available, nodes, holders, length, (seed, &may, &is_free))
+    // It needs room for its checksums, but not the margin that other copies leave.
+    let room = |node: &Node| node.available.saturating_add(FULL_BELOW).saturating_sub(length / 64);
+    choose_by(room, nodes, holders, length, (seed, &may, &is_free))
 }
 
 /// Whether a copy of `length` bytes can be ordered to the datanode, of whose free bytes it may use `room`.
@@ -285,7 +304,15 @@ mod tests {
     }
 
     fn request(seed: u64, avoid: &BTreeSet<u32>) -> PlacementRequest<'_> {
-        PlacementRequest { replicas: 3, room: 64 << 20, host: "", avoid, seed }
+        PlacementRequest {
+            replicas: 3,
+            min_replicas: 1,
+            is_owed: false,
+            room: 64 << 20,
+            host: "",
+            avoid,
+            seed,
+        }
     }
 
     #[test]
@@ -341,9 +368,39 @@ mod tests {
         nodes.get_mut(&3).unwrap().admin = AdminState::Decommissioning;
         nodes.get_mut(&4).unwrap().available = FULL_BELOW - 1;
         for seed in 0..50 {
-            let chosen: BTreeSet<_> = choose(&nodes, &request(seed, &none)).unwrap().into_iter().collect();
+            let two = PlacementRequest { replicas: 2, ..request(seed, &none) };
+            let chosen: BTreeSet<_> = choose(&nodes, &two).unwrap().into_iter().collect();
             assert_eq!(chosen, [5, 6].into());
         }
+    }
+
+    #[test]
+    fn a_full_datanode_costs_no_replica_and_a_failed_one_does() {
+        let (none, mut nodes) = (BTreeSet::new(), cluster(&["a"; 3]));
+        let count = |nodes: &Nodes, is_owed| {
+            choose(nodes, &PlacementRequest { is_owed, ..request(0, &none) }).map(|chosen| chosen.len())
+        };
+        nodes.get_mut(&1).unwrap().kept = 10 * GIB;
+        assert_eq!((count(&nodes, false), count(&nodes, true)), (Err(ErrorCode::NoSpace), Ok(3)));
+        nodes.get_mut(&1).unwrap().available = 0;
+        assert_eq!(count(&nodes, true), Ok(2), "acknowledged bytes take what there is");
+        nodes.get_mut(&1).unwrap().capacity = 0;
+        assert_eq!(count(&nodes, false), Ok(2), "its disks have failed");
+    }
+
+    #[test]
+    fn the_minimum_of_replicas_holds_from_three_datanodes_on() {
+        let (none, mut nodes) = (BTreeSet::new(), cluster(&["a"; 3]));
+        let count = |nodes: &Nodes, replicas| {
+            choose(nodes, &PlacementRequest { replicas, min_replicas: 2, ..request(0, &none) })
+                .map(|chosen| chosen.len())
+        };
+        nodes.get_mut(&1).unwrap().liveness = Liveness::Dead;
+        assert_eq!(count(&nodes, 3), Ok(2));
+        nodes.get_mut(&2).unwrap().liveness = Liveness::Dead;
+        assert_eq!((count(&nodes, 3), count(&nodes, 1)), (Err(ErrorCode::InsufficientDatanodes), Ok(1)));
+        nodes.remove(&1);
+        assert_eq!(count(&nodes, 3), Ok(1));
     }
 
     #[test]

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 
 use cairn_proto::control::FileSystem;
-use cairn_proto::fs::{ChunkState, Liveness};
-use cairn_proto::store::Chunk;
+use cairn_proto::fs::Liveness;
+use cairn_proto::ladder;
 
 use super::placement::FULL_BELOW;
 use super::{Node, Nodes};
-use cairn_metadata::records;
-use cairn_metadata::stripe::is_parity;
 
 /// Scale of shares: thousandths.
 const FULL_SCALE: u64 = 1_000;
@@ -40,6 +38,14 @@ impl Scarcity {
         Scarcity::of(sum(|node| node.available), sum(Node::for_replicas), sum(|node| node.capacity))
     }
 
+    /// Returns the scarcity for files with so many replicas: on unequal disks, not all free space is of use to them.
+    pub fn for_files(nodes: &Nodes, replicas: u32) -> Scarcity {
+        let present = || nodes.values().filter(|node| node.is_present());
+        let placed = |of: fn(&Node) -> u64| placeable(present().map(of).collect(), replicas);
+        Scarcity::of(placed(|node| node.available), placed(Node::for_replicas), placed(|node| node.capacity))
+            .max(Scarcity::overall(nodes))
+    }
+
     fn of(available: u64, for_replicas: u64, capacity: u64) -> Scarcity {
         if capacity == 0 {
             // The datanode has not reported it yet.
@@ -67,10 +73,10 @@ impl Scarcity {
 /// Garbage on each datanode that is removed when its space is needed, counted during every pass of a scan.
 #[derive(Debug, Default)]
 pub struct Reclaimable {
-    /// For each of the two kinds.
-    counting: [BTreeMap<u32, u64>; 2],
+    /// For each kind.
+    counting: [BTreeMap<u32, u64>; 3],
     /// Results of the last complete passes.
-    counted: [BTreeMap<u32, u64>; 2],
+    counted: [BTreeMap<u32, u64>; 3],
     forecasts: BTreeMap<u32, Forecast>,
 }
 
@@ -91,32 +97,23 @@ impl Forecast {
     }
 }
 
-/// The two kinds of garbage, which are counted in passes of their own.
+/// The kinds of garbage, which are counted in passes of their own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GarbageKind {
     /// Chunks that nothing needs.
     Dead,
-    /// Parts of chunks that compaction frees.
+    /// Parts of chunks that compaction frees, and that the index lists.
     Sparse,
+    /// The others, which the survey finds.
+    Surveyed,
 }
 
 impl Reclaimable {
-    /// Counts the next chunk. `is_released`: no more bytes of it will be committed. `live_percent`: a chunk
-    /// with a smaller live share is compacted.
-    pub fn count(&mut self, kind: GarbageKind, chunk: &Chunk, is_released: bool, live_percent: u64) {
-        let is_compacted = chunk.kept_bytes == 0
-            && !chunk.stripe.as_ref().is_some_and(is_parity)
-            && u128::from(chunk.live_bytes) * 100 < u128::from(chunk.length) * u128::from(live_percent);
-        let is_reclaimable = match kind {
-            GarbageKind::Dead => records::is_dead(chunk) && is_released,
-            GarbageKind::Sparse => !records::is_dead(chunk) && is_compacted,
-        };
-        if chunk.state() == ChunkState::Sealed && is_reclaimable {
-            let garbage = chunk.length.saturating_sub(chunk.live_bytes);
-            for node in &chunk.replicas {
-                let bytes = self.counting[kind as usize].entry(*node).or_default();
-                *bytes = bytes.saturating_add(garbage);
-            }
+    /// Counts the garbage of the next chunk, on each of its `holders`.
+    pub fn count(&mut self, kind: GarbageKind, holders: &[u32], garbage: u64) {
+        for node in holders {
+            let bytes = self.counting[kind as usize].entry(*node).or_default();
+            *bytes = bytes.saturating_add(garbage);
         }
     }
 
@@ -203,7 +200,19 @@ pub fn usable(bytes: u64, node: &Node) -> u64 {
 /// is gone. A datanode that has more space than all others together cannot hold two replicas of a chunk.
 pub fn available_for_files(nodes: &Nodes, garbage: &Reclaimable, replicas: u32) -> u64 {
     let present = nodes.iter().filter(|(_, node)| has_space_for_files(node));
-    let mut rooms: Vec<u64> = present.map(|(id, node)| usable(garbage.available(*id, node), node)).collect();
+    placeable(present.map(|(id, node)| usable(garbage.available(*id, node), node)).collect(), replicas)
+}
+
+/// Whether files with so many replicas have less room than the disks have in reserve, and less than their margin.
+pub fn is_pressed(nodes: &Nodes, replicas: u32) -> bool {
+    let reserves = nodes.values().filter(|node| has_space_for_files(node)).map(|node| node.kept);
+    let least =
+        reserves.fold(1, u64::saturating_add).min(ladder::margin(capacity_for_files(nodes, replicas)));
+    available_for_files(nodes, &Reclaimable::default(), replicas) < least
+}
+
+/// Returns how many bytes of these `rooms` chunks with so many replicas can fill.
+fn placeable(mut rooms: Vec<u64>, replicas: u32) -> u64 {
     rooms.sort_unstable();
     let replicas = (replicas.max(1) as usize).min(rooms.len());
     let mut sum: u128 = rooms.iter().map(|room| u128::from(*room)).sum();
@@ -320,27 +329,20 @@ mod tests {
     }
 
     #[test]
-    fn garbage_counts_that_goes_when_it_must() {
-        let chunk = |live_bytes, kept_bytes, state: ChunkState| Chunk {
-            state: state.into(),
-            length: 100,
-            live_bytes,
-            kept_bytes,
-            replicas: vec![1, 2],
-            ..Chunk::default()
-        };
+    fn an_empty_large_disk_does_not_hide_that_the_small_ones_are_full() {
+        let unequal = nodes(&[(0, 1 << 30), (0, 1 << 30), (1 << 40, 1 << 40)]);
+        assert_eq!(
+            [1, 3].map(|replicas| Scarcity::for_files(&unequal, replicas)),
+            [Scarcity(0), Scarcity(1000)]
+        );
+        assert_eq!([1, 3].map(|replicas| is_pressed(&unequal, replicas)), [false, true]);
+    }
+
+    #[test]
+    fn garbage_counts_when_its_pass_has_ended() {
         let mut garbage = Reclaimable::default();
-        let kinds = [GarbageKind::Dead, GarbageKind::Sparse];
-        for kind in kinds {
-            garbage.count(kind, &chunk(0, 0, ChunkState::Sealed), true, 80);
-            garbage.count(kind, &chunk(0, 0, ChunkState::Sealed), false, 80);
-            garbage.count(kind, &chunk(0, 0, ChunkState::Open), true, 80);
-            garbage.count(kind, &chunk(70, 0, ChunkState::Sealed), false, 80);
-            garbage.count(kind, &chunk(80, 0, ChunkState::Sealed), true, 80);
-            garbage.count(kind, &chunk(0, 1, ChunkState::Sealed), true, 80);
-            let stripe = Some(cairn_proto::store::Stripe { coding: 0x201, index: 2, chunks: vec![1, 2, 3] });
-            garbage.count(kind, &Chunk { stripe, ..chunk(0, 0, ChunkState::Sealed) }, true, 80);
-        }
+        let kinds = [GarbageKind::Dead, GarbageKind::Sparse, GarbageKind::Surveyed];
+        kinds.into_iter().zip([100, 20, 10]).for_each(|(kind, bytes)| garbage.count(kind, &[1, 2], bytes));
         let before = nodes(&[(10, 1000), (950, 1000), (5, 1000)]);
         garbage.forecast(&before, 0, |_| 0);
         assert_eq!(garbage.without(&before), before, "the pass goes on");
@@ -355,9 +357,7 @@ mod tests {
         let step = |(second, &(found, reported)): (u64, &(Option<u64>, u64))| {
             let nodes = nodes(&[(reported, 1000)]);
             if let Some(length) = found {
-                let state = ChunkState::Sealed.into();
-                let chunk = Chunk { state, length, replicas: vec![1], ..Chunk::default() };
-                garbage.count(GarbageKind::Dead, &chunk, true, 0);
+                garbage.count(GarbageKind::Dead, &[1], length);
                 garbage.end(GarbageKind::Dead);
                 garbage.forecast(&nodes, second * 1000, |_| 2000);
             }

@@ -11,7 +11,7 @@ use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::store::Chunk;
 
 use super::Nodes;
-use super::placement::{Target, choose_free_target, crowding};
+use super::placement::{Target, choose_for_compaction, choose_free_target, crowding};
 use super::scheduler::{Role, Scheduler, Task, TaskId, Work};
 
 /// Maximum number of candidates that are remembered; the scan brings more as these are done.
@@ -167,6 +167,10 @@ fn with_parity(mut group: Group, nodes: &Nodes, scheduler: &Scheduler, seed: u64
     let is_free = |node| scheduler.admits(Work::Coding, Role::Target, node);
     for index in 0..group.coding.parity() as u64 {
         let target = choose_free_target(nodes, &taken, group.length(), seed ^ index, |_| true, is_free);
+        // Coding frees more than it takes, so it may use the reserves.
+        let target = target.or_else(|| {
+            choose_for_compaction(nodes, &taken, group.length(), seed ^ index, |_| true, is_free)
+        });
         let node = target.and_then(Target::free)?;
         taken.push(node);
         group.parity.push(node);

@@ -12,7 +12,7 @@ use cairn_planner::repair::Copy;
 use cairn_planner::scheduler::TransferLimiter;
 use cairn_planner::scheduler::{Role, Task, TaskId, Work};
 use cairn_proto::control::{BalanceReply, BalanceRequest};
-use cairn_proto::fs::Liveness;
+use cairn_proto::fs::{Liveness, SpaceStep};
 use cairn_proto::store::Chunk;
 
 use super::compaction::Compactor;
@@ -189,7 +189,9 @@ impl Balancer {
             || replicas.is_busy(chunk, to)
             || replicas.is_busy(chunk, from)
             || replicas.copy_failures.is_delayed(chunk, to, now_ms);
-        if is_busy || !may_move(&view, nodes, from, to) {
+        // Only the datanode knows of its inodes.
+        let best_disk = replicas.registry.datanodes.get(&to)?.disks.iter().map(|disk| disk.step()).min();
+        if is_busy || best_disk >= Some(SpaceStep::Restricted) || !may_move(&view, nodes, from, to) {
             return None;
         }
         let mut sources = view.sources(&replicas.registry.nodes);

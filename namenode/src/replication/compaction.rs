@@ -17,6 +17,7 @@ use cairn_planner::placement::Target;
 use cairn_planner::repair::free_targets;
 use cairn_planner::scheduler::{Role, Task, TaskId, Work};
 use cairn_planner::space::Scarcity;
+use cairn_planner::usage::Usage;
 use cairn_proto::Error;
 use cairn_proto::control::{GatherPiece, GatherReplica, GatherSource, OrderResult, order};
 use cairn_proto::fs::{ChunkPiece, CompactionInfo, Liveness, Outcome, outcome};
@@ -43,6 +44,8 @@ const FAILED_TARGETS: usize = 3;
 const PIECES_PER_COMMAND: usize = 512;
 /// Minimum interval between two plans, in milliseconds.
 const PLAN_EVERY_MS: u64 = 500;
+/// Time from the end of a run until a full datanode reports the space of its sources as free, in milliseconds.
+const REPAYMENT_MS: u64 = 3_500;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -86,6 +89,8 @@ pub(super) struct Compactor {
     /// The sources of a rewrite that waits for compactions to end. No further ones begin with them.
     awaited: BTreeSet<u64>,
     bytes_rewritten: u64,
+    /// Runs whose sources may still take space, with the time of their end.
+    finished: Vec<(u64, Group)>,
 }
 
 impl Run {
@@ -186,9 +191,9 @@ impl Compactor {
     }
 
     /// Updates the candidates from a chunk record that was just read.
-    pub fn update(&mut self, id: u64, record: Option<&Chunk>, policy: Policy, now_ms: u64) {
+    pub fn update(&mut self, id: u64, record: Option<(&Chunk, Usage)>, policy: Policy, now_ms: u64) {
         match record {
-            Some(record) => self.candidates.update(id, record, policy, now_ms),
+            Some((record, usage)) => self.candidates.update((id, record), usage, policy, now_ms),
             None => self.candidates.forget(id),
         }
     }
@@ -209,6 +214,7 @@ impl Compactor {
 
     /// Starts new runs and advances the current ones.
     pub fn step(&mut self, replicas: &mut Replicas, policy: Policy, scarcity: Scarcity, now_ms: u64) {
+        self.finished.retain(|(at_ms, _)| now_ms < at_ms + REPAYMENT_MS);
         self.begin(replicas, policy, now_ms);
         let (pace, mut waits) = (replicas.settings.saving_pace(scarcity, 1), 0);
         let ids: Vec<u64> = self.runs.keys().copied().collect();
@@ -228,14 +234,30 @@ impl Compactor {
                 }
                 Stage::Swap(from) => {
                     let pieces = run.pieces.iter().skip(from).take(PIECES_PER_COMMAND).copied().collect();
-                    let chunk = run.chunk;
+                    let (chunk, enough_replicas) =
+                        (run.chunk, run.group.spares_dead.then_some(run.group.needed as u32));
                     replicas.propose(
-                        Proposal { chunk, node: 0, change: Change::Swap { run: id, pieces } },
+                        Proposal {
+                            chunk,
+                            node: 0,
+                            change: Change::Swap { run: id, pieces, enough_replicas },
+                        },
                         now_ms,
                     );
                 }
             }
         }
+    }
+
+    /// Returns the bytes that runs have taken on the holders of their sources, and not given back yet.
+    pub fn lent(&self) -> BTreeMap<u32, u64> {
+        let mut lent = BTreeMap::new();
+        for group in
+            self.runs.values().map(|run| &run.group).chain(self.finished.iter().map(|(_, group)| group))
+        {
+            group.holders.iter().for_each(|node| *lent.entry(*node).or_default() += group.bytes);
+        }
+        lent
     }
 
     /// Plans new runs, while datanodes are free.
@@ -250,7 +272,7 @@ impl Compactor {
         }
         self.planned_ms = now_ms;
         self.failures.prune(now_ms);
-        let runs = &self.runs;
+        let (runs, lent) = (&self.runs, self.lent());
         let busy: BTreeSet<u64> =
             runs.values().flat_map(|run| run.group.sources.iter().copied().chain([run.chunk])).collect();
         let context = PlanContext {
@@ -258,6 +280,7 @@ impl Compactor {
             is_bad: &|chunk, node| replicas.is_bad(chunk, node),
             is_busy: &|chunk| busy.contains(&chunk) || self.awaited.contains(&chunk),
             failures: &self.failures,
+            lent: &lent,
             groups: room,
             now_ms,
         };
@@ -426,7 +449,7 @@ impl Compactor {
                 }
             }
             (Change::Swap { run, .. }, Ok(Some(outcome::Result::Swapped(done)))) => {
-                self.swap_done(replicas, *run, done.pieces as usize);
+                self.swap_done(replicas, *run, done.pieces as usize, now_ms);
             }
             (Change::Begin { run, .. } | Change::Gathered { run, .. } | Change::Swap { run, .. }, result) => {
                 let why = result.err().map_or_else(|| "odd outcome".to_string(), |error| error.to_string());
@@ -436,7 +459,7 @@ impl Compactor {
         }
     }
 
-    fn swap_done(&mut self, replicas: &mut Replicas, id: u64, done: usize) {
+    fn swap_done(&mut self, replicas: &mut Replicas, id: u64, done: usize, now_ms: u64) {
         let Some(run) = self.runs.get_mut(&id) else { return };
         let Stage::Swap(from) = run.stage else { return };
         run.stage = Stage::Swap(from + done);
@@ -458,7 +481,8 @@ impl Compactor {
             None => self.chunks_emptied += run.group.sources.len() as u64,
         }
         replicas.rechecks.insert(run.chunk);
-        replicas.rechecks.extend(run.group.sources);
+        replicas.rechecks.extend(&run.group.sources);
+        self.finished.push((now_ms, run.group));
     }
 
     /// Ends a run. Completed steps remain; the usual garbage collection and inventories clean up the rest.
@@ -509,6 +533,8 @@ pub(super) fn policy(settings: &Settings, chunk_size: u64, scarcity: Scarcity) -
         live_percent: u64::from(settings.compaction_live_percent),
         chunk_size,
         quiet_ms: millis(settings.compaction_after),
+        is_pressed: false,
+        spares_dead: false,
     };
     policy.for_scarcity(scarcity)
 }

@@ -35,13 +35,6 @@ fn empty_parts<'a>(stripe: &'a Stripe, read: &'a Records) -> impl Iterator<Item 
     read.parts(stripe).filter(|(_, part)| is_empty(part) && !part.stripe.as_ref().is_some_and(is_parity))
 }
 
-/// Whether half of the data in this chunk's stripe is garbage. Then the rest is compacted, too, so that the stripe goes.
-pub(super) fn is_mostly_garbage(record: &Chunk, read: &Records) -> bool {
-    let Some(stripe) = record.stripe.as_ref().filter(|stripe| !is_parity(stripe)) else { return false };
-    Coding::from_number(stripe.coding)
-        .is_some_and(|coding| empty_parts(stripe, read).count() * 2 >= coding.data())
-}
-
 impl Dissolution {
     /// Dissolves the stripe that begins with this chunk if no file and no backup needs it any more, or if it is broken and
     /// its other chunks have got replicas.
@@ -49,7 +42,7 @@ impl Dissolution {
         &mut self,
         replicas: &mut Replicas,
         (first, read): (u64, &Records),
-        level: u32,
+        (level, is_pressed): (u32, bool),
         (now_ms, now_ns): (u64, i64),
     ) {
         let before = self.unneeded.remove(&first);
@@ -64,11 +57,12 @@ impl Dissolution {
             if self.unneeded.len() < MAX_UNNEEDED {
                 self.unneeded.insert(first, (count, died_ns));
             }
-            // Empty parts that a backup holds have one replica, so their stripe has to stay.
-            is_needed = empty.any(|(id, part)| {
-                replicas.settings.hold.names(id, died_ns, now_ns)
-                    && !must_make_room(part, &replicas.registry.nodes, |node| replicas.is_bad(id, node))
-            });
+            // Empty parts that a backup holds have one replica, so their stripe has to stay, unless writers need its space.
+            is_needed = !is_pressed
+                && empty.any(|(id, part)| {
+                    replicas.settings.hold.names(id, died_ns, now_ns)
+                        && !must_make_room(part, &replicas.registry.nodes, |node| replicas.is_bad(id, node))
+                });
         }
         let is_due = !is_needed || (level >= LEVEL_0_2 && is_useless(stripe, read, replicas));
         if is_due

@@ -7,14 +7,15 @@ use cairn_planner::garbage;
 use cairn_planner::repair_queue::Problem;
 use cairn_planner::short_chains::ShortChains;
 use cairn_planner::space::Scarcity;
+use cairn_planner::usage::{Survey, Usage};
 use cairn_proto::fs::{Liveness, RestoreInfo};
 use cairn_proto::limits::CHUNK_SIZE;
-use cairn_proto::store::{ChunkIndex, Datanode, Meta};
+use cairn_proto::store::{Chunk, ChunkIndex, Datanode, Meta};
 
 use super::audit::Audit;
 use super::balancer::Balancer;
 use super::compaction::{self, Compactor};
-use super::dissolution::{Dissolution, is_mostly_garbage};
+use super::dissolution::Dissolution;
 use super::inventory::UnknownReplicas;
 use super::inventory_calls::InventoryCalls;
 use super::lost_checksums::LostChecksums;
@@ -46,6 +47,7 @@ pub(super) struct LeaderState {
     pub purges: Purges,
     /// Space that is being reclaimed.
     pub reclaim: SpaceReclaim,
+    pub survey: Survey,
     pub compactor: Compactor,
     pub balancer: Balancer,
     pub audit: Audit,
@@ -71,6 +73,7 @@ impl LeaderState {
             short_chains: ShortChains::default(),
             purges: Purges::new(now_ms),
             reclaim: SpaceReclaim::default(),
+            survey: Survey::default(),
             compactor: Compactor::default(),
             balancer: Balancer::default(),
             audit: Audit::default(),
@@ -88,9 +91,16 @@ impl LeaderState {
         if self.meta.chunk_size == 0 { CHUNK_SIZE } else { self.meta.chunk_size }
     }
 
-    /// Returns compaction's policy at the given scarcity of space.
-    pub fn compaction_policy(&self, scarcity: Scarcity) -> Policy {
-        compaction::policy(&self.replicas.settings, self.chunk_size(), scarcity)
+    /// Returns compaction's policy in this round.
+    pub fn compaction_policy(&self) -> Policy {
+        let policy = compaction::policy(&self.replicas.settings, self.chunk_size(), self.reclaim.scarcity);
+        if self.reclaim.is_pressed { policy.pressed(self.meta.feature_level) } else { policy }
+    }
+
+    /// Returns the usage of a chunk, if compaction can free its space.
+    pub fn usage(&self, id: u64, record: &Chunk, read: &Records) -> Option<Usage> {
+        let parts = record.stripe.iter().flat_map(|stripe| read.parts(stripe));
+        self.survey.usage((id, record), parts, self.reclaim.scarcity == Scarcity::greatest())
     }
 
     /// Returns the sums over all chunks.
@@ -122,6 +132,7 @@ impl LeaderState {
             }
         }
         self.replicas.settings = settings;
+        self.survey.moves_kept = meta.kept_refs_indexed;
         self.meta = meta;
     }
 
@@ -146,13 +157,16 @@ impl LeaderState {
     /// Updates the state from a chunk record that was just read. Returns the chunk's problem if the queue of repair has no
     /// room for it.
     pub fn update(&mut self, id: u64, read: &Records, now_ms: u64, now_ns: i64) -> Option<Problem> {
-        let (record, mut policy) = (read.get(id), self.compaction_policy(self.reclaim.scarcity));
+        let (record, policy) = (read.get(id), self.compaction_policy());
         self.stripes.update(id, record, self.chunk_size(), now_ms);
-        self.dissolution.update(&mut self.replicas, (id, read), self.meta.feature_level, (now_ms, now_ns));
-        if record.is_some_and(|record| is_mostly_garbage(record, read)) {
-            policy.live_percent = 101;
-        }
-        self.compactor.update(id, record, policy, now_ms);
+        self.dissolution.update(
+            &mut self.replicas,
+            (id, read),
+            (self.meta.feature_level, policy.is_pressed),
+            (now_ms, now_ns),
+        );
+        let usage = record.and_then(|record| self.usage(id, record, read));
+        self.compactor.update(id, record.zip(usage), policy, now_ms);
         self.balancer.update(id, record);
         self.polls.update(id, record);
         self.short_chains.update(id, record, &self.replicas.registry.nodes, now_ms);
@@ -163,6 +177,7 @@ impl LeaderState {
             self.repair.queue.forget(id);
             if record.is_none() {
                 self.replicas.forget(id);
+                self.survey.forget(id);
                 self.purges.chunk_gone(&mut self.replicas.registry, id, now_ms);
             }
             return None;

@@ -22,6 +22,7 @@ mod decommission;
 mod deletes;
 mod dissolution;
 mod fragment_search;
+mod garbage_count;
 mod health_map;
 mod inventory;
 mod inventory_calls;
@@ -166,6 +167,8 @@ impl ReplicationManager {
                 let avoid = leader.short_chains.avoided(&request.exclude, replicas, nodes, now_ms);
                 let request = PlacementRequest {
                     replicas,
+                    min_replicas: cairn_metadata::settings::min_replicas(&leader.meta) as usize,
+                    is_owed: request.is_owed,
                     room: leader.chunk_size(),
                     host: &request.client_host,
                     avoid: &avoid,

@@ -55,6 +55,7 @@ pub(super) enum Change {
     Swap {
         run: u64,
         pieces: Vec<ChunkPiece>,
+        enough_replicas: Option<u32>,
     },
     /// Steps of the erasure coding `run`: allocate parity, record a computed part, form the stripe.
     BeginStripe {
@@ -99,9 +100,11 @@ impl Proposal {
             Change::Gathered { blake3, .. } | Change::Computed { blake3, .. } => {
                 mutation::Op::AddReplica(AddReplica { chunk, node, blake3: blake3.clone() })
             }
-            Change::Swap { pieces, .. } => {
-                mutation::Op::SwapExtents(SwapExtents { into: chunk, pieces: pieces.clone() })
-            }
+            Change::Swap { pieces, enough_replicas, .. } => mutation::Op::SwapExtents(SwapExtents {
+                into: chunk,
+                pieces: pieces.clone(),
+                enough_replicas: *enough_replicas,
+            }),
             Change::BeginStripe { coding, length, .. } => {
                 mutation::Op::BeginStripe(BeginStripe { coding: *coding, length: *length })
             }

@@ -7,11 +7,14 @@ use std::ops::ControlFlow;
 use cairn_metadata::fragments::{self, Position, Step};
 use cairn_metadata::live_pieces;
 use cairn_metadata::store::{Store, StoreError, Table, View};
-use cairn_metadata::{key, records};
+use cairn_metadata::{kept_refs, key, records};
 use cairn_proto::fs::{ChunkPiece, ChunkState};
 use cairn_proto::store::{Chunk, Meta, Stripe};
 
 use super::scan::{Purpose, Slice, Source};
+
+/// Number of extents after which the survey measures no further chunk in a round.
+const SURVEYED_EXTENTS: usize = 16_384;
 
 /// Chunk records of one moment; `None`: the chunk does not exist. With a part of a stripe come all its other parts, so the
 /// leader has to remember nothing about stripes that are in order.
@@ -82,6 +85,8 @@ pub(super) struct Reading {
     pub orphans: Vec<(u64, u64)>,
     /// What each scan has passed.
     pub ranges: Vec<(Purpose, ScannedRange)>,
+    /// The chunks that the survey has passed, each with its referenced bytes.
+    pub measured: Vec<(u64, u64)>,
     /// Compaction runs, and the pieces that each gathers.
     pub pieces: Vec<(u64, Vec<ChunkPiece>)>,
     /// What the search for fragmented files has found.
@@ -116,7 +121,11 @@ pub(super) fn read(store: &dyn Store, request: &Request) -> Result<Reading, Stor
             read.records.load(view, chunk)?;
         }
         for Slice { purpose, from, limit, sources } in &request.slices {
-            read.ranges.push((*purpose, read_range(view, sources, (*from, *limit), &mut read.records)?));
+            let mut range = read_range(view, sources, (*from, *limit), &mut read.records)?;
+            if *purpose == Purpose::Survey {
+                read.measured = measure(view, &mut range)?;
+            }
+            read.ranges.push((*purpose, range));
         }
         for (run, chunks) in &request.pieces {
             read.pieces.push((*run, live_pieces::pieces(view, chunks, read.meta.chunk_size)?));
@@ -154,6 +163,7 @@ fn read_range(
         let listed = |list| records::seconds_between(view, list, (from, next), limit);
         ids.extend(match source {
             Source::All => chunk_ids(view, from, limit)?,
+            Source::Kept => kept_refs::chunks(view, from, limit)?,
             Source::List(list) => listed((Table::ChunkList, list.number()))?,
             Source::Node(node) => listed((Table::NodeChunk, u64::from(*node)))?,
             Source::Remembered(ids) => ids.clone(),
@@ -173,6 +183,22 @@ fn read_range(
         range.ids.push(id);
     }
     Ok(range)
+}
+
+/// Measures the chunks of a range, and ends it early if they have many extents.
+fn measure(view: &dyn View, range: &mut ScannedRange) -> Result<Vec<(u64, u64)>, StoreError> {
+    let (mut measured, mut read) = (Vec::new(), 0);
+    for &id in &range.ids {
+        if read >= SURVEYED_EXTENTS {
+            range.next = id;
+            break;
+        }
+        let (bytes, extents) = live_pieces::measure(view, id)?;
+        measured.push((id, bytes));
+        read += extents;
+    }
+    range.ids.truncate(measured.len());
+    Ok(measured)
 }
 
 fn chunk_ids(view: &dyn View, from: u64, limit: usize) -> Result<Vec<u64>, StoreError> {

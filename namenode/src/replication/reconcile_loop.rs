@@ -6,9 +6,10 @@ use cairn_metadata::chunk_index::{self, List};
 use cairn_metadata::fragments::Position;
 use cairn_planner::repair_queue::Problem;
 use cairn_planner::scheduler::Work;
-use cairn_planner::space::{GarbageKind, Scarcity};
+use cairn_planner::space::{self, GarbageKind, Scarcity};
 use cairn_proto::limits::LEVEL_0_2;
 
+use super::garbage_count;
 use super::leader_state::LeaderState;
 use super::orders::OrderKind;
 use super::reading::{Reading, Records, Request, ScannedRange};
@@ -16,6 +17,7 @@ use super::registry::DatanodeChange;
 use super::replicas::Replicas;
 use super::scan::{Purpose, Slice, Source};
 use super::settings::millis;
+use super::space_reclaim::RECLAIM_TIMEOUT_MS;
 
 /// Maximum number of touched chunks read in one round.
 const RECHECKS_PER_ROUND: usize = 4096;
@@ -70,8 +72,13 @@ fn evaluate_datanodes(leader: &mut LeaderState, now_ms: u64, now_ns: i64) {
         }
         leader.scans.node_changed(may_be_lost);
     }
-    let scarcity = Scarcity::overall(&registry.nodes);
-    leader.reclaim.scarcity = scarcity;
+    let replication = leader.meta.default_replication;
+    // A writer that waits may want more replicas than the default.
+    let is_pressed = space::is_pressed(&registry.nodes, replication)
+        || leader.purges.writer_waited_ms.is_some_and(|at_ms| now_ms < at_ms + RECLAIM_TIMEOUT_MS);
+    let scarcity =
+        if is_pressed { Scarcity::greatest() } else { Scarcity::for_files(&registry.nodes, replication) };
+    (leader.reclaim.scarcity, leader.reclaim.is_pressed) = (scarcity, is_pressed);
     let disks =
         registry.datanodes.iter().map(|(node, entry)| (*node, entry.space.map_or(1, |space| space.disks)));
     scheduler.begin_round(disks.map(|(node, disks)| (node, settings.budget(disks, scarcity))), now_ms);
@@ -100,13 +107,14 @@ fn slice(leader: &mut LeaderState, purpose: Purpose, due: bool, now_ms: u64) -> 
         Purpose::Purge => (vec![List::Dead], vec![remembered(&mut leader.purges.pending_deletes.ids(from))]),
         Purpose::Compaction => {
             let small = settings.compaction.then_some(List::Small);
-            let below = if settings.compaction {
-                leader.compaction_policy(leader.reclaim.scarcity).live_percent
-            } else {
-                0
-            };
+            let below = if settings.compaction { leader.compaction_policy().live_percent } else { 0 };
             let lists = List::sparse_below(below).chain(small).chain([List::SparePart]);
             (lists.collect(), vec![remembered(&mut leader.compactor.candidates(from))])
+        }
+        Purpose::Survey => {
+            let source =
+                if leader.reclaim.scarcity == Scarcity::greatest() { Source::All } else { Source::Kept };
+            (Vec::new(), Vec::from_iter(settings.compaction.then_some(source)))
         }
         Purpose::Coding => {
             let uncoded = settings.compaction.then_some(List::Uncoded);
@@ -142,15 +150,6 @@ fn search(leader: &mut LeaderState, now_ms: u64, now_ns: i64) -> Option<(Positio
     Some((from, now_ns.max(meta.time_ns).saturating_sub(quiet_ns)))
 }
 
-/// Returns the share of live bytes below which a chunk is compacted when space runs out, in percent.
-fn reclaimed_below(leader: &LeaderState) -> u64 {
-    if leader.replicas.settings.compaction {
-        leader.compaction_policy(Scarcity::greatest()).live_percent
-    } else {
-        0
-    }
-}
-
 /// Second part: processes the records, and orders what follows from them. `answered` are the replicas whose
 /// proposals had been answered before the reading. Returns whether more is waiting to be read.
 pub(super) fn end(
@@ -166,6 +165,9 @@ pub(super) fn end(
     for &(chunk, node) in &answered {
         leader.replicas.proposals.pending.remove(&(chunk, node));
         leader.replicas.in_flight.end(chunk, node);
+    }
+    for &(id, bytes) in &read.measured {
+        read.records.get(id).into_iter().for_each(|chunk| leader.survey.record(id, chunk, bytes));
     }
     let update = |&id| Some((id, leader.update(id, &read.records, now_ms, now_ns)?));
     let mut unqueued: BTreeMap<u64, Problem> = read.records.0.keys().filter_map(update).collect();
@@ -217,17 +219,9 @@ fn count(
             let problems = range.ids.iter().chain(parts).filter_map(|id| unqueued.remove(id)).collect();
             leader.repair.queue.scanned(range.from, range.next, problems);
         }
-        Purpose::Purge | Purpose::Compaction => {
-            let kind = if purpose == Purpose::Purge { GarbageKind::Dead } else { GarbageKind::Sparse };
-            let live_percent = reclaimed_below(leader);
-            leader.reclaim.count_range(
-                (kind, range, read),
-                (&leader.meta, &leader.replicas),
-                live_percent,
-                &leader.purges.released,
-                now,
-            );
-        }
+        Purpose::Purge => count_garbage(leader, GarbageKind::Dead, (range, read), now),
+        Purpose::Compaction => count_garbage(leader, GarbageKind::Sparse, (range, read), now),
+        Purpose::Survey => count_garbage(leader, GarbageKind::Surveyed, (range, read), now),
         Purpose::Coding => {}
         Purpose::Audit => {
             let problem = |id| leader.repair.queue.get(id).or_else(|| unqueued.get(&id));
@@ -236,15 +230,29 @@ fn count(
     }
 }
 
+fn count_garbage(
+    leader: &mut LeaderState,
+    kind: GarbageKind,
+    (range, read): (&ScannedRange, &Records),
+    (now_ms, now_ns): (u64, i64),
+) {
+    let own = range.chunks(read).filter(|(_, chunk)| garbage_count::kind_of(chunk) == kind);
+    let garbage: Vec<_> = own
+        .map(|(id, chunk)| (&chunk.replicas[..], garbage_count::freed(leader, (id, chunk), read, now_ns)))
+        .collect();
+    leader.reclaim.count_range((kind, range), &garbage, (&leader.meta, &leader.replicas), now_ms);
+}
+
 /// Has each job start what the scheduler admits, the most urgent first.
 fn schedule(leader: &mut LeaderState, move_candidates: (&[(u32, ScannedRange)], &Records), now_ms: u64) {
     let (level, scarcity) = (leader.meta.feature_level, leader.reclaim.scarcity);
-    let policy = leader.compaction_policy(scarcity);
-    let LeaderState { replicas, repair, stripes, compactor, balancer, .. } = leader;
+    let policy = leader.compaction_policy();
+    let LeaderState { replicas, repair, stripes, compactor, balancer, reclaim, .. } = leader;
     stripes.restore(replicas, &repair.queue, (true, level), now_ms);
     repair.copy(replicas, now_ms);
     stripes.restore(replicas, &repair.queue, (false, level), now_ms);
     compactor.step(replicas, policy, scarcity, now_ms);
+    reclaim.compacting_on(compactor.lent().into_keys(), now_ms);
     stripes.step(replicas, &repair.queue, scarcity, now_ms);
     balancer.step(replicas, compactor, move_candidates, now_ms);
 }

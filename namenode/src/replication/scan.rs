@@ -18,6 +18,8 @@ pub(super) enum Purpose {
     Purge,
     /// Chunks to compact, and stripes to dissolve.
     Compaction,
+    /// Garbage that the index does not list: beside the bytes of snapshots, and anywhere while space is scarce.
+    Survey,
     /// Chunks to join to stripes.
     Coding,
     /// Anything; and the figures that only all chunks together give.
@@ -25,8 +27,14 @@ pub(super) enum Purpose {
 }
 
 impl Purpose {
-    pub const ALL: [Purpose; 5] =
-        [Purpose::Repair, Purpose::Purge, Purpose::Compaction, Purpose::Coding, Purpose::Audit];
+    pub const ALL: [Purpose; 6] = [
+        Purpose::Repair,
+        Purpose::Purge,
+        Purpose::Compaction,
+        Purpose::Survey,
+        Purpose::Coding,
+        Purpose::Audit,
+    ];
 }
 
 /// Chunks that a scan goes through.
@@ -34,6 +42,8 @@ impl Purpose {
 pub(super) enum Source {
     All,
     List(List),
+    /// Those with bytes that are kept for snapshots.
+    Kept,
     /// Those that the records place on a datanode.
     Node(u32),
     /// The next of those that a job remembers, in ascending order: as many as the slice reads at most.

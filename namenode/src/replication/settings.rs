@@ -126,6 +126,7 @@ impl Settings {
     pub(super) fn configured(&self, name: &str) -> Option<u64> {
         match name {
             settings::BACKUP_HOLD_MS => Some(DEFAULT_HOLD_MS),
+            settings::MIN_REPLICAS => Some(1),
             DEAD_AFTER => Some(millis(self.dead_after)),
             SUSPECT_AFTER => Some(millis(self.suspect_after)),
             settings::REPAIR_WAIT_MS => Some(millis(self.repair_wait)),

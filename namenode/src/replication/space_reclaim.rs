@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use cairn_planner::garbage::ReleasedChunks;
 use cairn_planner::placement::{self, PlacementRequest};
 use cairn_planner::space::{GarbageKind, Reclaimable, Scarcity};
 use cairn_planner::{Node, Nodes};
@@ -15,7 +14,7 @@ use cairn_proto::fs::FsStats;
 use cairn_proto::store::Meta;
 use cairn_proto::{Error, ErrorCode};
 
-use super::reading::{Records, ScannedRange};
+use super::reading::ScannedRange;
 use super::replicas::Replicas;
 
 /// Time for which writers wait while no space is freed, in milliseconds: a compaction may take so long.
@@ -23,10 +22,6 @@ pub(super) const RECLAIM_TIMEOUT_MS: u64 = 15_000;
 
 /// Time until a datanode reports freed space, in milliseconds: a heartbeat, and the time to measure it.
 const NEWS_MS: u64 = 2_000;
-
-/// Time within which a writer releases a chunk, in nanoseconds: within 5 s, its data is committed, or its
-/// file found to be deleted.
-const RELEASE_NS: i64 = 7_000_000_000;
 
 /// Part of the datanodes' capacity that the trash frees at a time, as the divisor.
 const TRASH_SHARE: u64 = 100;
@@ -36,6 +31,8 @@ const TRASH_SHARE: u64 = 100;
 pub(super) struct SpaceReclaim {
     /// Scarcity of space as of this round.
     pub scarcity: Scarcity,
+    /// Whether writers depend on compaction for their space.
+    pub is_pressed: bool,
     garbage: Reclaimable,
     /// Bytes that files and snapshots used at the start of the current pass, and of the last complete one.
     named: (u64, u64),
@@ -43,10 +40,8 @@ pub(super) struct SpaceReclaim {
     due: Option<u64>,
     /// Time of the last event that may free space.
     progress_ms: u64,
-    /// Time of the last deletion on each datanode.
+    /// Time of the last deletion or compaction on each datanode.
     deleted_ms: BTreeMap<u32, u64>,
-    /// Since when a chunk has waited for full datanodes, while others have space.
-    short_since_ms: Option<u64>,
     /// Whether a writer has met full datanodes. Garbage does not count: that of unfinished writes looks the same.
     is_wanted: bool,
     /// Bytes in the trash that are known to stay there when the disks are full.
@@ -58,6 +53,11 @@ impl SpaceReclaim {
     pub fn deleted_on(&mut self, node: u32, now_ms: u64) {
         self.progress_ms = now_ms;
         self.deleted_ms.insert(node, now_ms);
+    }
+
+    /// Notes the datanodes on which compactions have borrowed space. No count of garbage includes it.
+    pub fn compacting_on(&mut self, nodes: impl Iterator<Item = u32>, now_ms: u64) {
+        self.deleted_ms.extend(nodes.map(|node| (node, now_ms)));
     }
 
     /// Returns how many bytes the trash should free, once for all writers that have met full datanodes.
@@ -79,15 +79,13 @@ fn named(live_bytes: u64, kept_bytes: u64) -> u64 {
 }
 
 impl SpaceReclaim {
-    /// Counts the garbage of one kind in a range that its scan has passed. Chunks with a smaller share of live bytes than
-    /// `live_percent` are garbage in part.
+    /// Counts the garbage of one kind in a range that its scan has passed: the holders and the bytes of each chunk.
     pub fn count_range(
         &mut self,
-        (kind, range, records): (GarbageKind, &ScannedRange, &Records),
+        (kind, range): (GarbageKind, &ScannedRange),
+        garbage: &[(&[u32], u64)],
         (meta, replicas): (&Meta, &Replicas),
-        live_percent: u64,
-        released: &ReleasedChunks,
-        (now_ms, now_ns): (u64, i64),
+        now_ms: u64,
     ) {
         if range.from == 0 && kind == GarbageKind::Dead {
             let named = named(meta.live_bytes, meta.kept_bytes);
@@ -97,10 +95,7 @@ impl SpaceReclaim {
             }
             self.named.0 = named;
         }
-        for (id, chunk) in range.chunks(records) {
-            let is_fresh = now_ns.saturating_sub(chunk.dead_since_ns) < RELEASE_NS;
-            self.garbage.count(kind, chunk, is_fresh || released.contains(id, chunk), live_percent);
-        }
+        garbage.iter().for_each(|(holders, bytes)| self.garbage.count(kind, holders, *bytes));
         if range.next == 0 {
             self.garbage.end(kind);
         }
@@ -129,21 +124,11 @@ impl SpaceReclaim {
     ) -> Result<Vec<u32>, Error> {
         let in_progress =
             || ErrorCode::Unavailable.because("space is being freed: the datanodes are deleting garbage");
-        let short_since_ms = self.short_since_ms.take();
         let nodes = &replicas.registry.nodes;
         let chosen = placement::choose(nodes, request);
         let count = chosen.as_ref().map_or(0, Vec::len);
         self.is_wanted |= count < request.replicas && nodes.values().any(is_full);
         match chosen {
-            Ok(chosen) if self.gets_more_replicas(replicas, chosen.len(), request, now_ms) => {
-                // The writer waits for space for all replicas, at most this long.
-                let since = *self.short_since_ms.insert(short_since_ms.unwrap_or(now_ms));
-                if now_ms.saturating_sub(since) < RECLAIM_TIMEOUT_MS {
-                    Err(in_progress())
-                } else {
-                    Ok(chosen)
-                }
-            }
             Ok(chosen) => {
                 self.due = None;
                 Ok(chosen)
@@ -152,28 +137,11 @@ impl SpaceReclaim {
                 Err(in_progress())
             }
             Err(ErrorCode::NoSpace) => Err(ErrorCode::NoSpace.because(reclaimable_data(stats))),
+            Err(code) if request.min_replicas > 1 => {
+                Err(code.because(format!("the setting min_replicas is {}", request.min_replicas)))
+            }
             Err(error) => Err(error.into()),
         }
-    }
-
-    /// Whether the chunk gets more replicas if its writer waits for garbage on full datanodes to be deleted.
-    fn gets_more_replicas(
-        &self,
-        replicas: &Replicas,
-        chosen: usize,
-        request: &PlacementRequest<'_>,
-        now_ms: u64,
-    ) -> bool {
-        let mut full = replicas.registry.nodes.iter().filter(|(_, node)| is_full(node));
-        chosen < request.replicas
-            && (full.any(|(node, _)| is_freeing(replicas, &self.deleted_ms, *node, now_ms))
-                || self.finds_garbage_for(&replicas.registry.nodes, chosen, request))
-    }
-
-    /// Whether more than `chosen` datanodes have space once the garbage is deleted.
-    fn finds_garbage_for(&self, nodes: &Nodes, chosen: usize, request: &PlacementRequest<'_>) -> bool {
-        let later = placement::choose(&self.garbage.without(nodes), request);
-        later.is_ok_and(|later| later.len() > chosen)
     }
 
     /// Whether a full cluster will have space soon.
@@ -201,8 +169,10 @@ impl SpaceReclaim {
         }
         let nodes = &replicas.registry.nodes;
         passes < due
-            || nodes.keys().any(|&node| is_deleting(replicas, node))
-            || self.finds_garbage_for(nodes, 0, request)
+            || nodes
+                .iter()
+                .any(|(&id, node)| is_full(node) && is_freeing(replicas, &self.deleted_ms, id, now_ms))
+            || placement::choose(&self.garbage.without(nodes), request).is_ok()
     }
 }
 

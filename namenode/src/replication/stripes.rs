@@ -207,7 +207,9 @@ impl Stripes {
                 && !self.failures.is_delayed(chunk, 0, now_ms)
                 && replicas.is_confirmed(chunk, node, now_ms)
         };
-        let when = (millis(replicas.settings.compaction_after), rand::random(), now_ms);
+        // Coding frees space, so it hurries as compaction does.
+        let quiet_ms = super::compaction::policy(&replicas.settings, 0, scarcity).quiet_ms;
+        let when = (quiet_ms, rand::random(), now_ms);
         let mut nodes = Cow::Borrowed(&replicas.registry.nodes);
         for node in self.unable.keys().filter(|node| self.lacks_coding(&replicas.registry, **node)) {
             nodes.to_mut().remove(node);

@@ -1,5 +1,7 @@
 //! Rewrites: runs whose pieces are the fragments of a file, in the order of the file (`docs/decisions/0039-rewrites.md`).
 
+use std::collections::BTreeMap;
+
 use cairn_metadata::fragments::{Position, Step};
 use cairn_planner::compact::{Candidates, PlanContext, bytes_read, plan_rewrite};
 
@@ -50,6 +52,7 @@ impl Compactor {
                 is_bad: &|chunk, node| replicas.is_bad(chunk, node),
                 is_busy: &|_| false,
                 failures: &self.failures,
+                lent: &BTreeMap::new(),
                 groups: 1,
                 now_ms,
             };

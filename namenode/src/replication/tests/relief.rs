@@ -1,13 +1,12 @@
 //! Space that is reclaimed when the cluster is full.
 
-use cairn_planner::garbage::ReleasedChunks;
 use cairn_planner::placement::{FULL_BELOW, PlacementRequest};
 use cairn_planner::space::GarbageKind;
 use cairn_proto::fs::FsStats;
 use cairn_proto::store::Meta;
 
 use super::*;
-use crate::replication::reading::{Records, ScannedRange};
+use crate::replication::reading::ScannedRange;
 use crate::replication::scan::Purpose;
 use crate::replication::space_reclaim::SpaceReclaim;
 
@@ -77,7 +76,7 @@ async fn a_chunk_waits_for_all_its_replicas_while_room_for_them_is_being_made() 
     let chunk = cluster.write();
     leave(&fakes[..1], FULL_BELOW - 1);
     cluster
-        .until("one datanode is full for good", |cluster| replicas(cluster).is_ok_and(|count| count == 2))
+        .until("one datanode is full for good", |cluster| refusal(cluster) == Some(ErrorCode::NoSpace))
         .await;
     cluster.remove(chunk);
     cluster.until("garbage is seen there", |cluster| refusal(cluster) == Some(ErrorCode::Unavailable)).await;
@@ -86,11 +85,19 @@ async fn a_chunk_waits_for_all_its_replicas_while_room_for_them_is_being_made() 
 }
 
 #[tokio::test]
-async fn each_shortage_of_replicas_waits_its_own_time() {
+async fn a_chunk_gets_no_fewer_replicas_however_long_its_writer_waits() {
     let (cluster, _fakes) = TestLeader::with_settings(3, patient()).await;
     let stats = cluster.replication.0.read_stats().unwrap();
     let avoid = BTreeSet::new();
-    let request = PlacementRequest { replicas: 3, room: 1 << 20, host: "", avoid: &avoid, seed: 0 };
+    let request = PlacementRequest {
+        replicas: 3,
+        min_replicas: 1,
+        is_owed: false,
+        room: 1 << 20,
+        host: "",
+        avoid: &avoid,
+        seed: 0,
+    };
     let outcomes = cluster.replication.0.with(None, |leader, now_ms| {
         let mut replicas = |full: &[u32], later_ms: u64| {
             for (number, node) in &mut leader.replicas.registry.nodes {
@@ -110,7 +117,7 @@ async fn each_shortage_of_replicas_waits_its_own_time() {
         [replicas(&[1], 0), replicas(&[1], 20_000), replicas(&[1, 2, 3], 21_000), replicas(&[1], 40_000)]
     });
     let delayed = Err(ErrorCode::Unavailable);
-    assert_eq!(outcomes, Some([delayed, Ok(2), delayed, delayed]));
+    assert_eq!(outcomes, Some([delayed; 4]));
 }
 
 #[tokio::test]
@@ -122,21 +129,23 @@ async fn a_writer_waits_for_what_was_removed_before_it_asked() {
     cluster.remove(id);
     let removed = Chunk { length: 1 << 39, ..cluster.chunk(id).unwrap() };
     let avoid = BTreeSet::new();
-    let request = PlacementRequest { replicas: 3, room: 1 << 20, host: "", avoid: &avoid, seed: 0 };
+    let request = PlacementRequest {
+        replicas: 3,
+        min_replicas: 1,
+        is_owed: false,
+        room: 1 << 20,
+        host: "",
+        avoid: &avoid,
+        seed: 0,
+    };
     let outcomes = cluster.replication.0.with(None, |leader, _| {
         let mut reclaim = SpaceReclaim::default();
         let mut passes = 0;
         let mut outcome = |live_bytes: u64, chunks: &[(u64, Chunk)], now_ms: u64| {
             let meta = Meta { live_bytes, ..Meta::default() };
             let range = ScannedRange { from: 0, next: 0, ids: chunks.iter().map(|(id, _)| *id).collect() };
-            let read = Records(chunks.iter().map(|(id, chunk)| (*id, Some(chunk.clone()))).collect());
-            reclaim.count_range(
-                (GarbageKind::Dead, &range, &read),
-                (&meta, &leader.replicas),
-                0,
-                &ReleasedChunks::default(),
-                (now_ms, removed.dead_since_ns),
-            );
+            let garbage = Vec::from_iter(chunks.iter().map(|(_, chunk)| (&chunk.replicas[..], chunk.length)));
+            reclaim.count_range((GarbageKind::Dead, &range), &garbage, (&meta, &leader.replicas), now_ms);
             passes += 1;
             let stats = FsStats { live_bytes, ..FsStats::default() };
             let chosen = reclaim.choose(&leader.replicas, passes, &request, &stats, now_ms);
