@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use cairn_host::disk::{self, Access, Disk, DiskLock, SharedDisk};
 use cairn_metadata::store::{Durability, Store, StoreError};
-use cairn_metadata::{records, restore};
+use cairn_metadata::{records, restore, tail};
 use cairn_proto::fs::{Command, CommandBatch, ExpireSession, RaiseFeatureLevel, mutation};
 use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::Meta;
@@ -186,6 +186,11 @@ impl NewGroup {
     /// Returns the group that the state is from.
     pub fn old_group(&self) -> &OldGroup {
         &self.old
+    }
+
+    /// Returns the paths of the files that would lose what was flushed to them since their last commit.
+    pub fn lost_tails(&self) -> Result<Vec<String>, Error> {
+        self.store.snapshot().and_then(|view| tail::lost_in_recovery(&*view)).map_err(refuse)
     }
 
     /// Whether the survivor is a group by itself that no other has replaced, as after an earlier run.

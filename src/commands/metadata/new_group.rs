@@ -42,6 +42,9 @@ pub struct Recover {
     /// The namenode's address for others (else the one that it had)
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
+    /// Go on although files that Hadoop clients were writing lose the bytes since their last commit
+    #[arg(long)]
+    drop_tails: bool,
     #[command(flatten)]
     survey: Survey,
 }
@@ -106,6 +109,16 @@ pub async fn recover(connection: &Connection, args: Recover) -> Result<u8> {
         let dir = args.dir.display();
         output::print_line(format!("{dir} is a group by itself, and stays as it is; start its namenode"))?;
         return Ok(0);
+    }
+    let lost = group.lost_tails().map_err(refused)?;
+    for path in &lost {
+        output::print_line(format!("loses its last flushed bytes: {path:?}"))?;
+    }
+    if !lost.is_empty() && !args.drop_tails {
+        bail!(
+            "nothing was changed: the files above were being written below feature level 11 or by version 0.2.0, so \
+             only the old group can tell where they end; bring back a majority of it, or give --drop-tails"
+        );
     }
     create(connection, &args.survey, group, &args.dir, &address).await
 }
