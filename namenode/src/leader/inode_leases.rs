@@ -408,13 +408,12 @@ impl InodeLeases {
     }
 
     /// Drops the leases of sessions that have ended, and changes whose outcome no command waits for any more.
-    /// `existing` is sorted; a session that is newer than all of them may have been opened meanwhile.
-    pub fn forget_ended(&self, existing: &[u64]) {
+    /// `existing` is sorted; the sessions from `next_session` on were opened after it was read.
+    pub fn forget_ended(&self, existing: &[u64], next_session: u64) {
         let mut table = self.lock();
-        let newest = existing.last().copied().unwrap_or(0);
         let ended: Vec<u64> = table.sessions.keys().copied().collect();
         for session in ended {
-            if session <= newest && existing.binary_search(&session).is_err() {
+            if session < next_session && existing.binary_search(&session).is_err() {
                 table.drop_session(session);
             }
         }

@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_metadata::records;
 use cairn_metadata::store::{Store, StoreError, View};
+use cairn_metadata::{records, removed_files};
 use cairn_proto::control::OpenFilesReport;
-use cairn_proto::fs::{CloseInodes, mutation};
+use cairn_proto::fs::{CloseInodes, OpenInode, mutation};
 use cairn_proto::limits::{MAX_CLOSED_INODES, MAX_OPEN_FILES};
 use cairn_proto::{Error, ErrorCode};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::fatal::FatalSignal;
 use crate::leader::inode_leases::InodeLeases;
@@ -26,6 +26,8 @@ use crate::propose::{Proposer, own};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay after an unlink, so that one command deletes many files.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
+/// Time after which a file without names counts towards its quota again. Clients report a close a few seconds late.
+const CHARGE_DELAY: Duration = Duration::from_secs(5);
 
 /// The open files of all sessions. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -49,11 +51,11 @@ struct Table {
 }
 
 impl Table {
-    /// Forgets the sessions that have ended. `existing` is sorted; a session that is newer than all of them may
-    /// have been opened meanwhile.
-    fn forget_ended(&mut self, existing: &[u64]) {
-        let newest = existing.last().copied().unwrap_or(0);
-        self.sessions.retain(|session, _| *session > newest || existing.binary_search(session).is_ok());
+    /// Forgets the sessions that have ended. `existing` is sorted; those from `next_session` on were opened after
+    /// it was read.
+    fn forget_ended(&mut self, existing: &[u64], next_session: u64) {
+        self.sessions
+            .retain(|session, _| *session >= next_session || existing.binary_search(session).is_ok());
     }
 
     /// Returns those of the files without names that no session has open, and keeps them from being opened;
@@ -147,6 +149,7 @@ impl OpenFiles {
     /// Whether files without names will be deleted soon, which frees their space.
     pub fn is_deleting(&self, view: &dyn View) -> Result<bool, StoreError> {
         let unlinked = cairn_metadata::unlinked(view, 0, MAX_CLOSED_INODES)?;
+        let unlinked = removed_files::without_recorded_opens(view, &unlinked)?;
         let table = self.lock();
         Ok(unlinked.into_iter().any(|inode| !table.is_open(inode)))
     }
@@ -161,29 +164,45 @@ impl OpenFiles {
     ) {
         // The files up to this one were checked since the last full pass: some of them may stay open for long.
         let mut checked = 0;
+        let mut uncharged_since: BTreeMap<u64, Instant> = BTreeMap::new();
         loop {
             if checked == 0 && timeout(CHECK_INTERVAL, self.0.unlinked.notified()).await.is_ok() {
                 tokio::time::sleep(BATCH_DELAY).await;
             }
-            let (mut unlinked, mut existing) = (Vec::new(), Vec::new());
+            let (mut page, mut unlinked, mut uncharged, mut existing) =
+                (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+            let mut next_session = 0;
             let read = store.read(&mut |view| {
-                unlinked = cairn_metadata::unlinked(view, checked, MAX_CLOSED_INODES)?;
+                page = cairn_metadata::unlinked(view, checked, MAX_CLOSED_INODES)?;
+                unlinked = removed_files::without_recorded_opens(view, &page)?;
+                uncharged = removed_files::uncharged(view, &page)?;
                 existing = records::sessions(view)?;
+                next_session = records::meta(view)?.map_or(0, |meta| meta.next_session);
                 Ok(())
             });
             if let Err(error) = read {
                 return alarm.raise(error.to_string());
             }
             existing.sort_unstable();
-            leases.forget_ended(&existing);
-            checked = unlinked.last().copied().filter(|_| unlinked.len() == MAX_CLOSED_INODES).unwrap_or(0);
+            leases.forget_ended(&existing, next_session);
+            checked = page.last().copied().filter(|_| page.len() == MAX_CLOSED_INODES).unwrap_or(0);
             // Before the open files: a client reports what it has open when it acknowledges the end of a lease.
             leases.retain_unleased(&mut unlinked);
             let inodes = {
                 let mut table = self.lock();
-                table.forget_ended(&existing);
+                table.forget_ended(&existing, next_session);
                 table.begin_to_delete(&existing, unlinked)
             };
+            let (now, leads) = (Instant::now(), self.lock().leads);
+            uncharged.retain(|inode| {
+                leads
+                    && inodes.binary_search(inode).is_err()
+                    && *uncharged_since.entry(*inode).or_insert(now) + CHARGE_DELAY <= now
+            });
+            uncharged_since.retain(|_, since| now < *since + 2 * CHARGE_DELAY);
+            // After an error, the next pass finds the file again.
+            let charge = |inode| proposer.propose(own(mutation::Op::Open(OpenInode { inode })));
+            futures::future::join_all(uncharged.into_iter().map(charge)).await;
             if inodes.is_empty() {
                 continue;
             }
@@ -223,11 +242,10 @@ mod tests {
         files.record(1, Some(&report(false, &[], &[7])));
         files.open(2, 7).unwrap();
         assert!(to_delete(&[1, 2], &[7]).is_empty());
-        files.lock().forget_ended(&[1]);
+        files.lock().forget_ended(&[1], 2);
         assert!(to_delete(&[1], &[7]).is_empty(), "session 2 may have been opened after the list was read");
-        files.lock().forget_ended(&[1, 3]);
-        files.record(3, None);
-        assert_eq!(to_delete(&[1, 3], &[7]), [7]);
+        files.lock().forget_ended(&[1], 3);
+        assert_eq!(to_delete(&[1], &[7]), [7], "the newest session has ended");
     }
 
     #[test]

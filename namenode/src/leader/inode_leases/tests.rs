@@ -115,7 +115,7 @@ async fn a_silent_client_holds_changes_up_once() {
     let mut unlinked = vec![7, 8, 9];
     leases.retain_unleased(&mut unlinked);
     assert_eq!(unlinked, [9], "it may have them open");
-    leases.forget_ended(&[2]);
+    leases.forget_ended(&[], 2);
     let mut unlinked = vec![7, 8, 9];
     leases.retain_unleased(&mut unlinked);
     assert_eq!(unlinked, [7, 8, 9]);
