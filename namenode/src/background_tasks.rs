@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use cairn_host::clock::Clock;
 use cairn_metadata::store::{Store, StoreError, View};
-use cairn_metadata::{backlog, chunk_index, records, snapshot_purge, trash_expiry};
+use cairn_metadata::{backlog, chunk_index, kept_refs, records, snapshot_purge, trash_expiry};
 use cairn_proto::fs::{IndexChunks, PurgeSnapshot, PurgeTrash, ReduceBacklogs, mutation, outcome};
 use cairn_proto::limits::LEVEL_0_2;
 use tokio::time::Instant;
@@ -164,12 +164,13 @@ impl PeriodicTask for WorkOffBacklogs {
     }
 }
 
-/// Builds the index of the chunks that a cluster had before its feature level allowed one.
+/// Builds the indexes of the chunks and the kept extents that a cluster had before its feature level allowed them.
 pub struct BuildChunkIndex;
 
 impl PeriodicTask for BuildChunkIndex {
     fn step(&mut self, view: &dyn View, _: u64) -> Result<Option<(u64, mutation::Op)>, StoreError> {
-        let is_due = records::meta(view)?.is_some_and(|meta| chunk_index::is_due(&meta));
+        let is_due =
+            records::meta(view)?.is_some_and(|meta| chunk_index::is_due(&meta) || kept_refs::is_due(&meta));
         Ok(is_due.then_some((0, mutation::Op::IndexChunks(IndexChunks {}))))
     }
 

@@ -28,6 +28,8 @@ cairn_ops::settings! {
         peers: Vec<String> = Vec::new(), "";
         /// Replicas of a chunk when the cluster is formed, 1 to 16; `cairn config set default_replication` changes it later.
         default_replication: u32 = DEFAULT_REPLICATION, "";
+        /// Fewest replicas with which new data is written while datanodes are down, when the cluster is formed; 1 to 16. It holds from three datanodes on. `cairn config set min_replicas` changes it later.
+        min_replicas: u32 = 1, "";
         /// Policy of the root directory when the cluster is formed, such as `2x` or `ec-4+2`; new files and directories inherit it. `cairn policy set` changes it later.
         default_policy: String = "default".into(), "";
         /// Give the root directory to root when the cluster is formed; else it belongs to the user of the namenode. `cairn chown` changes it later.
@@ -137,6 +139,9 @@ impl Config {
                 "default_replication: {} is not in 1..={MAX_REPLICATION}",
                 self.default_replication
             ));
+        }
+        if !(1..=MAX_REPLICATION).contains(&self.min_replicas) {
+            return bad(format!("min_replicas: {} is not in 1..={MAX_REPLICATION}", self.min_replicas));
         }
         if let Err(why) = self.default_policy.parse::<Protection>() {
             return bad(format!("default_policy: {why}"));

@@ -10,6 +10,7 @@ mod background_tasks;
 pub mod backup;
 mod config;
 mod dashboard;
+mod disk_space;
 mod disk_watchdog;
 mod events;
 mod fatal;

@@ -28,6 +28,7 @@ use crate::backup::files::{self, BackupFiles};
 use crate::backup::{restore, schedules};
 use crate::config::Config;
 use crate::dashboard::HttpStatus;
+use crate::disk_space::DiskSpace;
 use crate::disk_watchdog;
 use crate::events;
 use crate::fatal::FatalSignal;
@@ -59,6 +60,8 @@ pub async fn run_checked(mut config: Config, shutdown: watch::Receiver<bool>) ->
     let _lock = lock_directory(&*config.disk, &config.dir)?;
     restore::require_finished(&*config.disk, &config.dir)?;
     replaced::require_current(&*config.disk, &config.dir)?;
+    // Before the first write to the directory.
+    let space = DiskSpace::open(config.disk.clone(), &config.dir, config.log_segment_bytes);
     let listener = config.host.network.bind(config.listen).await.map_err(|error| {
         ErrorCode::Unavailable.because(format!("listening on {}: {error}", config.listen))
     })?;
@@ -79,7 +82,7 @@ pub async fn run_checked(mut config: Config, shutdown: watch::Receiver<bool>) ->
     tokio::pin!(stopped, replaced);
 
     let result = tokio::select! {
-        result = join_group(&config, &node_state, &alarm) => result,
+        result = join_group(&config, &node_state, space, &alarm) => result,
         () = &mut stopped => Ok(false),
         error = &mut replaced => Err(error),
         ended = &mut server => Err(server_error(ended)),
@@ -162,13 +165,18 @@ async fn stop_requested(mut shutdown: watch::Receiver<bool>) {
 }
 
 /// Makes the namenode a member of its group.
-async fn join_group(config: &Config, node_state: &NodeState, alarm: &FatalSignal) -> Result<bool, Error> {
+async fn join_group(
+    config: &Config,
+    node_state: &NodeState,
+    space: DiskSpace,
+    alarm: &FatalSignal,
+) -> Result<bool, Error> {
     let known = node_state.identity().filter(|identity| identity.phase != Phase::Awaiting);
     let mut identity = match known {
         Some(identity) => identity,
         None => bootstrap::join_or_form(config, node_state).await?,
     };
-    let member = Member::start(config, &mut identity, alarm.clone()).await?;
+    let member = Member::start(config, &mut identity, space, alarm.clone()).await?;
     let backup_dir = config.backup_dir.clone().unwrap_or_else(|| config.dir.join(files::DEFAULT_DIR));
     let backups = BackupFiles::new(backup_dir, &identity.cluster_id, identity.id);
     node_state.set_identity(identity);

@@ -20,6 +20,7 @@ use tonic::{Status, Streaming};
 
 use crate::api::audit::AuditEntry;
 use crate::api::auth;
+use crate::api::full_disk;
 use crate::api::queries::{self, PendingQuery};
 use crate::api::reply_queue::{Disconnected, Outgoing, Replies, ReplySlot, reject_all, reserve_slot};
 use crate::api::reply_sender::send_replies;
@@ -351,11 +352,14 @@ fn check_reach(member: &Member, confinement: Option<&Confinement>, command: &Com
     }
 }
 
-/// Keeps a confined session out of the log while a namenode may take it for an unconfined one.
+/// Keeps a confined session and a reservation out of the log while a namenode may not know them.
 fn check_level(member: &Member, command: &Command) -> Result<(), Error> {
     match command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) {
         Some(mutation::Op::OpenSession(open)) if !open.subdir.is_empty() => {
             require_level(&member.view(records::meta)?.unwrap_or_default(), LEVEL_0_2)
+        }
+        Some(mutation::Op::ReserveQuota(_)) => {
+            require_level(&member.view(records::meta)?.unwrap_or_default(), cairn_proto::limits::LEVEL_0_3)
         }
         _ => Ok(()),
     }
@@ -366,7 +370,7 @@ async fn propose(
     member: &Member,
     recalls: &Arc<Recalls>,
     (request, id): (RequestId, u64),
-    command: Command,
+    mut command: Command,
     slot: ReplySlot,
 ) {
     let leases = member.leases.clone();
@@ -384,20 +388,26 @@ async fn propose(
         Some(mutation::Op::ApplyDelegatedOps(series)) => {
             (Return::of(command.session, series), open_recalls::portions_in(command.session, series))
         }
+        Some(mutation::Op::ReserveQuota(request)) => {
+            let key = DelegationConflict::reservation_key(request.quota);
+            (None, vec![DelegationConflict::with_portion(command.session, key)])
+        }
         _ => (None, Vec::new()),
     };
     let returned = returned.map(|returned| (returned, member.commit_barrier.clone()));
-    let (recalls, sessions) = (Arc::clone(recalls), member.sessions.clone());
     let (replication, store) = (member.replication.clone(), member.store.clone());
     let changes_setting = matches!(op, Some(mutation::Op::ChangeSetting(_)));
     let limits_user = matches!(op, Some(mutation::Op::SetUserLimit(_))).then(|| member.users.clone());
     let allocating = matches!(op, Some(mutation::Op::Allocate(_))).then_some(command.session);
+    full_disk::withhold(member, recalls, &mut command);
+    let (recalls, sessions) = (Arc::clone(recalls), member.sessions.clone());
     let on_outcome = move |result: Result<Outcome, Error>| match result {
         Ok(mut outcome) => {
+            full_disk::explain(&mut outcome);
             if let Some(session) = allocating {
                 replication.capabilities().sign_outcome(&mut outcome, session);
             }
-            if let Some(outcome::Result::DelegatedOps(_)) = &outcome.result {
+            if let Some(outcome::Result::DelegatedOps(_) | outcome::Result::Portion(_)) = &outcome.result {
                 portions.into_iter().for_each(|portion| sessions.answered(portion));
             }
             if conflict_in(&outcome).is_none() {

@@ -4,6 +4,7 @@ pub mod audit;
 pub mod auth;
 pub mod client_stream;
 pub mod connection_limit;
+mod full_disk;
 mod held_replies;
 pub mod queries;
 pub mod reply_queue;

@@ -140,6 +140,7 @@ fn check(op: &mutation::Op) -> Result<()> {
         }
         Op::ClearRange(_)
         | Op::Seal(_)
+        | Op::ReserveQuota(_)
         | Op::Open(_)
         | Op::CloseSession(_)
         | Op::SetLock(_)

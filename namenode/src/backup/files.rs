@@ -17,6 +17,9 @@ pub const DEFAULT_DIR: &str = "backups";
 const SYNC_BYTES: u64 = 8 << 20;
 const SUFFIX: &str = ".backup";
 
+/// Returns the bytes that backups may still take on the disk with a path.
+pub type Room<'a> = &'a dyn Fn(&Path) -> io::Result<u64>;
+
 /// The scheduled backups of one namenode. Their names have its cluster and its id, which no other namenode ever has.
 #[derive(Debug, Clone)]
 pub struct BackupFiles {
@@ -30,16 +33,28 @@ impl BackupFiles {
         BackupFiles { dir, prefix: format!("auto-{cluster_id}-nn{id}-") }
     }
 
-    /// Writes a backup of the time `time_ns`, and verifies it. Only then it removes all but the newest `keep`.
-    pub fn add(&self, disk: &dyn Disk, view: &dyn View, time_ns: i64, keep: usize) -> io::Result<PathBuf> {
+    /// Writes a backup of the time `time_ns`, and verifies it. Only then it removes the oldest of the `keep` before it.
+    pub fn add(
+        &self,
+        disk: &dyn Disk,
+        room: Room<'_>,
+        view: &dyn View,
+        time_ns: i64,
+        keep: usize,
+    ) -> io::Result<PathBuf> {
         let name = format!("{}{}{SUFFIX}", self.prefix, timing::stamp(time_ns));
         let (path, partial) = (self.dir.join(&name), self.dir.join(format!("{}partial", self.prefix)));
-        let added = disk::create_dirs(disk, &self.dir).and_then(|()| {
-            write(disk, view, &partial).inspect_err(|_| drop(disk.remove(&partial)))?;
-            disk.rename(&partial, &path)?;
-            disk.sync_dir(&self.dir)?;
+        let trim = |keep: usize| {
             let names = disk.list(&self.dir)?.into_iter().filter_map(|name| name.into_string().ok());
             self.surplus(names, &name, keep).iter().try_for_each(|old| disk.remove(&self.dir.join(old)))
+        };
+        let added = disk::create_dirs(disk, &self.dir).and_then(|()| {
+            // A lower `keep` has to free space although no new backup fits.
+            trim(keep + 1)?;
+            write(disk, room, view, &partial).inspect_err(|_| drop(disk.remove(&partial)))?;
+            disk.rename(&partial, &path)?;
+            disk.sync_dir(&self.dir)?;
+            trim(keep)
         });
         added.map(|()| path).map_err(|error| io::Error::other(format!("{}: {error}", self.dir.display())))
     }
@@ -64,25 +79,31 @@ impl BackupFiles {
 }
 
 /// Writes a backup of `view` to a new file at `path`, durably, and reads it back.
-pub fn write(disk: &dyn Disk, view: &dyn View, path: &Path) -> io::Result<()> {
+fn write(disk: &dyn Disk, room: Room<'_>, view: &dyn View, path: &Path) -> io::Result<()> {
     let file = disk.open(path, Access::Create)?;
     // It has a secret of the cluster.
     file.as_file().map_or(Ok(()), |file| file.set_permissions(Permissions::from_mode(0o600)))?;
-    snapshot_format::write(view, SyncingWriter { file: file.clone(), at: 0, synced: 0 })
+    snapshot_format::write(view, SyncingWriter { file: file.clone(), path, room, at: 0, synced: 0 })
         .map_err(io::Error::other)?;
     file.sync_all()?;
     file.reread()?;
     snapshot_format::verify(BufReader::new(Reader::new(file))).map_err(io::Error::other)
 }
 
-struct SyncingWriter {
+struct SyncingWriter<'a> {
+    path: &'a Path,
+    room: Room<'a>,
     file: Handle,
     at: u64,
     synced: u64,
 }
 
-impl Write for SyncingWriter {
+impl Write for SyncingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if (self.room)(self.path)? < bytes.len() as u64 {
+            let why = "the disk has no room for backups; lower `--keep`, or set `backup_dir` to another disk";
+            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+        }
         self.file.write_at(bytes, self.at)?;
         self.at += bytes.len() as u64;
         if self.at - self.synced >= SYNC_BYTES {
@@ -110,7 +131,7 @@ mod tests {
         let (machine, view) = (SimulatedDisk::new(1), MemoryStore::default().snapshot().unwrap());
         let (disk, dir) = (machine.mount(), Path::new("/backups"));
         let files = BackupFiles::new(dir.into(), "c", 1);
-        let add = |second: i64| files.add(&disk, &*view, second * 1_000_000_000, 2);
+        let add = |second: i64| files.add(&disk, &|_| Ok(u64::MAX), &*view, second * 1_000_000_000, 2);
         let oldest = add(1).unwrap();
         let foreign = ["auto-c-nn11-19700101-000000.backup", "auto-c-nn1-before-upgrade.backup", "notes"];
         foreign.iter().for_each(|name| disk::replace(&disk, &dir.join(name), b"mine").unwrap());
@@ -124,5 +145,9 @@ mod tests {
         machine.limit(dir, 1);
         assert!(add(4).is_err());
         assert_eq!(machine.files(dir), all);
+        machine.limit(dir, 1 << 30);
+        let refused = files.add(&disk, &|_| Ok(0), &*view, 5_000_000_000, 1).unwrap_err();
+        assert!(refused.to_string().contains("no room for backups"), "{refused}");
+        assert!(machine.content(&third).is_some() && machine.files(dir).len() == 1 + foreign.len());
     }
 }

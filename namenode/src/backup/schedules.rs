@@ -136,8 +136,11 @@ async fn write_backup(member: &Member, files: &BackupFiles, keep: usize) -> Resu
     let hold = super::hold_of(&*view)?.unwrap_or_default();
     let time_ns = hold.time_ns;
     super::record(member, hold).await?;
-    let (files, disk) = (files.clone(), member.store.disk().clone());
-    let written = run_blocking(member.store.disk(), move || files.add(&*disk, &*view, time_ns, keep)).await;
+    let (files, disk, space) = (files.clone(), member.store.disk().clone(), member.space.clone());
+    let written = run_blocking(member.store.disk(), move || {
+        files.add(&*disk, &|path| space.room_for_backups(path), &*view, time_ns, keep)
+    })
+    .await;
     let failure = match written {
         Ok(Ok(path)) => {
             tracing::info!(path = %path.display(), "scheduled backup written");

@@ -1,11 +1,12 @@
 //! The first commands of a new cluster.
 
-use cairn_metadata::settings::DEFAULT_TRASH_KEEP_MS;
+use cairn_metadata::settings::{DEFAULT_TRASH_KEEP_MS, MIN_REPLICAS};
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::{
-    CloseSession, Command, Cred, InitializeCluster, Mutation, NodeRef, OpenSession, RaiseFeatureLevel,
-    SetReplication, SetTrash, mutation,
+    ChangeSetting, CloseSession, Command, Cred, InitializeCluster, Mutation, NodeRef, OpenSession,
+    RaiseFeatureLevel, SetReplication, SetTrash, mutation,
 };
+use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::protection::Protection;
 
 use crate::propose::own;
@@ -18,7 +19,12 @@ const FIRST_SESSION: u64 = 1;
 /// Returns the commands that form a cluster whose namenodes all support `feature_level`; they belong into one log entry.
 /// The settings are made in a session, as by an administrator, because namenodes of the first release accept the trash
 /// in no other way.
-pub fn commands(record: InitializeCluster, feature_level: u32, policy: Protection) -> Vec<Command> {
+pub fn commands(
+    record: InitializeCluster,
+    feature_level: u32,
+    policy: Protection,
+    min_replicas: u32,
+) -> Vec<Command> {
     let client = "formation of the cluster".to_owned();
     let mut commands = vec![own(mutation::Op::InitializeCluster(record))];
     if feature_level > 0 {
@@ -34,6 +40,15 @@ pub fn commands(record: InitializeCluster, feature_level: u32, policy: Protectio
             replication,
             coding: Some(coding),
         }));
+    }
+    if min_replicas > 1 && feature_level >= LEVEL_0_3 {
+        let (name, value) = (MIN_REPLICAS.into(), Some(min_replicas.into()));
+        in_session.push(mutation::Op::ChangeSetting(ChangeSetting { name, value, uid: None }));
+    } else if min_replicas > 1 {
+        tracing::warn!(
+            "min_replicas has no effect: a namenode has an earlier version; upgrade it, then run \
+             `cairn admin finalize-upgrade` and `cairn config set min_replicas`"
+        );
     }
     in_session.push(mutation::Op::CloseSession(CloseSession {}));
     commands.extend((1..).zip(in_session).map(|(seq, op)| Command {

@@ -26,6 +26,7 @@ use tokio::time::Instant;
 use crate::background_tasks::{BuildChunkIndex, EmptyTrash, ReleaseSnapshots, WorkOffBacklogs, run_task};
 use crate::backup::schedules;
 use crate::config::Config;
+use crate::disk_space::DiskSpace;
 use crate::fatal::FatalSignal;
 use crate::identity::{Identity, Phase};
 use crate::leader::commit_barrier::CommitBarrier;
@@ -59,6 +60,8 @@ pub struct Member {
     pub group: RaftHandle,
     /// The namespace.
     pub store: Arc<RedbStore>,
+    /// The space on its disk.
+    pub space: DiskSpace,
     /// Proposes commands to the log.
     pub proposer: Proposer,
     /// Manages datanodes while this namenode leads.
@@ -103,6 +106,7 @@ impl Member {
     pub async fn start(
         config: &Config,
         identity: &mut Identity,
+        space: DiskSpace,
         alarm: FatalSignal,
     ) -> Result<Arc<Member>, Error> {
         let (log, store) = open(config, identity).await?;
@@ -126,6 +130,7 @@ impl Member {
             network: config.host.network.clone(),
             tls: config.host.tls.clone(),
             disk: config.disk.clone(),
+            space: space.clone(),
             leases: leases.clone(),
             required_level,
             incarnation: identity.incarnation,
@@ -163,6 +168,7 @@ impl Member {
             ready: ready.clone(),
             form: initial_record(config, identity),
             max_initial_level: config.max_initial_level,
+            min_replicas: config.min_replicas,
             default_policy: config
                 .default_policy
                 .parse()
@@ -201,6 +207,7 @@ impl Member {
             alarm.spawn("the task that releases snapshots", releasing),
             alarm.spawn("the task that indexes the chunks", indexing),
             alarm.spawn("the task that reduces backlogs", reducing),
+            alarm.spawn("the task that measures the disk", space.clone().watch(Arc::downgrade(&store))),
         ];
         if is_new {
             // The namenode that forms the group is campaigning, and several candidates would split the votes.
@@ -212,6 +219,7 @@ impl Member {
         Ok(Arc::new(Member {
             group,
             store,
+            space,
             proposer,
             replication: datanodes,
             sessions,
@@ -286,6 +294,11 @@ impl Member {
     /// Adds the data that only the leader has to an answer.
     pub fn complete_answer(&self, answer: &mut Answer) {
         self.replication.complete_answer(answer);
+        if let Some(answer::Result::Fs(stats)) = &mut answer.result
+            && self.group.full_member().is_some()
+        {
+            (stats.available, stats.garbage) = (0, 0);
+        }
         if let Some(answer::Result::Sessions(list)) = &mut answer.result {
             for info in &mut list.sessions {
                 info.open_files += self.open_files.count(info.session);
@@ -387,6 +400,7 @@ struct LeaderTasks {
     form: InitializeCluster,
     max_initial_level: u32,
     default_policy: Protection,
+    min_replicas: u32,
     clock: LeaderClock,
     network: Arc<dyn Network>,
 }
@@ -480,7 +494,7 @@ impl LeaderTasks {
             );
             policy = Protection::Default;
         }
-        Ok(formation::commands(self.form.clone(), level, policy))
+        Ok(formation::commands(self.form.clone(), level, policy, self.min_replicas))
     }
 
     fn is_formed(&self) -> Result<bool, Error> {

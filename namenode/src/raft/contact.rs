@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use cairn_proto::control::RaftBytes;
-use cairn_proto::fs::CertificateEnds;
+use cairn_proto::fs::{CertificateEnds, NamenodeDisk};
 use cairn_proto::version;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -23,6 +23,8 @@ struct State {
     programs: Mutex<BTreeMap<u64, (String, u32)>>,
     /// The ends of the certificate in that answer.
     certificates: Mutex<BTreeMap<u64, Option<CertificateEnds>>>,
+    /// The disk in that answer.
+    disks: Mutex<BTreeMap<u64, Option<NamenodeDisk>>>,
     /// Why the last message to a member failed, by the member's id.
     failures: Mutex<BTreeMap<u64, String>>,
     /// The members that are sent a snapshot, and this one while it installs one.
@@ -40,6 +42,7 @@ impl Contact {
             required_level,
             programs: Mutex::default(),
             certificates: Mutex::default(),
+            disks: Mutex::default(),
             failures: Mutex::default(),
             receivers: Mutex::default(),
             leader: Mutex::default(),
@@ -51,6 +54,7 @@ impl Contact {
     pub fn check_answer(&self, member: u64, answer: &RaftBytes) -> Result<(), String> {
         self.0.programs.lock().insert(member, (version::of_node(&answer.version), answer.feature_level));
         self.0.certificates.lock().insert(member, answer.certificate);
+        self.0.disks.lock().insert(member, answer.disk);
         self.0.required_level.check_member(answer.feature_level)
     }
 
@@ -62,6 +66,16 @@ impl Contact {
     /// Returns the ends of the certificate that a member last reported.
     pub fn certificate(&self, member: u64) -> Option<CertificateEnds> {
         self.0.certificates.lock().get(&member).copied().flatten()
+    }
+
+    /// Returns the disk that a member last reported.
+    pub fn disk(&self, member: u64) -> Option<NamenodeDisk> {
+        self.0.disks.lock().get(&member).copied().flatten()
+    }
+
+    /// Whether the last report of any member, present or former, meets a condition.
+    pub fn any_disk(&self, condition: impl Fn(NamenodeDisk) -> bool) -> bool {
+        self.0.disks.lock().values().flatten().copied().any(condition)
     }
 
     /// Records whether a message to a member failed.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cairn_metadata::store::{Store, View};
-use cairn_proto::fs::{CertificateEnds, NamenodeInfo};
+use cairn_proto::fs::{CertificateEnds, NamenodeDisk, NamenodeInfo, SpaceStep};
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::version::VERSION;
 use cairn_proto::{Error, ErrorCode};
@@ -182,6 +182,18 @@ impl RaftHandle {
         Some(CertificateEnds { own_ns: tls.not_after_ns(), authority_ns: tls.authority_not_after_ns() })
     }
 
+    /// Returns a voter that answers and has a full disk. Every member stores all, so one is enough to stop growth.
+    pub fn full_member(&self) -> Option<NamenodeInfo> {
+        let is_full = |disk: NamenodeDisk| disk.step() == SpaceStep::Full;
+        // Most mutations pass here, and must not pay for the list.
+        if !self.settings.space.report().is_some_and(is_full) && !self.contact.any_disk(is_full) {
+            return None;
+        }
+        self.namenodes()
+            .into_iter()
+            .find(|node| node.voter && node.reachable && node.disk.is_some_and(is_full))
+    }
+
     /// Returns the members for display.
     pub fn namenodes(&self) -> Vec<NamenodeInfo> {
         let metrics = self.raft.metrics();
@@ -203,6 +215,7 @@ impl RaftHandle {
             let (version, feature_level) = program.unwrap_or_default();
             NamenodeInfo {
                 certificate: if here { self.certificate() } else { self.contact.certificate(id) },
+                disk: if here { self.settings.space.report() } else { self.contact.disk(id) },
                 id,
                 address: node.addr.clone(),
                 leader: metrics.current_leader == Some(id),

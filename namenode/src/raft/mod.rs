@@ -53,6 +53,7 @@ pub use service::RaftService;
 pub use snapshot::highest_id;
 pub use snapshot_send::send_parts;
 
+use crate::disk_space::DiskSpace;
 use crate::disk_watchdog;
 use crate::fatal::FatalSignal;
 use crate::leader::inode_leases::InodeLeases;
@@ -100,6 +101,8 @@ pub struct GroupSettings {
     pub tls: Option<cairn_host::tls::Tls>,
     /// Disk with the log and the store.
     pub disk: SharedDisk,
+    /// The space on it.
+    pub space: DiskSpace,
     /// Leases that applied commands invalidate.
     pub leases: InodeLeases,
     /// The feature level that applied commands raise, and that the other members must support.
@@ -125,6 +128,7 @@ impl GroupSettings {
             network: cairn_host::Env::default().network,
             tls: None,
             required_level: RequiredLevel::new(disk.clone(), dir.into()),
+            space: DiskSpace::open(disk.clone(), dir, 0),
             disk,
             leases: InodeLeases::default(),
             incarnation: 0,
@@ -245,6 +249,7 @@ impl RaftHandle {
             log: log.clone(),
             store: store.clone(),
             retention: retention.clone(),
+            space: settings.space.clone(),
             log_keep: settings.log_keep,
             log_keep_bytes: settings.log_keep_bytes,
         };

@@ -188,6 +188,7 @@ impl Peer {
     fn envelope(&self, message: &impl Serialize) -> Result<RaftBytes, RPCError<Types>> {
         Ok(RaftBytes {
             certificate: None,
+            disk: None,
             cluster_id: self.network.cluster_id.clone(),
             payload: encode(message).map_err(garbled)?,
             from: self.network.id,

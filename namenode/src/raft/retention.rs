@@ -1,6 +1,7 @@
 //! Decides how far the log is purged.
 //!
-//! `log_keep` entries before the last snapshot always stay. Older ones stay while a member lacks them:
+//! `log_keep` entries before the last snapshot stay, unless the disk is short of space. Older ones stay while a member
+//! lacks them:
 //!
 //! - up to about the size of the store, beyond which it is cheaper to send the store. Any member may lead when the
 //!   absent one returns, so the leader's appends tell the followers from which index on entries are needed;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use cairn_host::blocking::run_blocking;
 use cairn_host::disk::Space;
+use cairn_proto::ladder::SpaceStep;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{LogIdOptionExt, Raft};
 use parking_lot::Mutex;
@@ -25,6 +27,7 @@ use super::snapshot_receive::{LEAVE_BYTES, SnapshotReceiver};
 use super::snapshot_send::MAX_PATIENCE;
 use super::state_machine::StateMachine;
 use super::types::Types;
+use crate::disk_space::DiskSpace;
 use crate::log::Log;
 use crate::store::RedbStore;
 
@@ -167,6 +170,7 @@ pub struct Purger {
     pub raft: Raft<Types, StateMachine>,
     pub log: Log,
     pub store: Arc<RedbStore>,
+    pub space: DiskSpace,
     pub retention: Retention,
     pub receiver: Arc<SnapshotReceiver>,
     /// As in [`super::GroupSettings`].
@@ -187,9 +191,22 @@ impl Purger {
     async fn round(&self) {
         let members = self.raft.metrics().borrow_watched().replication.clone();
         let members = members.map(|all| all.into_iter().map(|(id, at)| (id, at.next_index())).collect());
-        let needs = self.retention.0.lock().needs(members, self.log_keep, Instant::now());
+        let mut needs = self.retention.0.lock().needs(members, self.log_keep, Instant::now());
         let first = self.log.purged().map_or(0, |purged| purged.index + 1);
-        let damaged = self.log.damaged_until().min(self.retention.0.lock().after_snapshot);
+        let (after_snapshot, segments) = (self.retention.0.lock().after_snapshot, self.log.segments());
+        let damaged = self.log.damaged_until().min(after_snapshot);
+        if let [_, .., (current, segment_bytes)] = segments[..]
+            && self
+                .space
+                .report()
+                .is_some_and(|disk| disk.step() > SpaceStep::Normal || disk.room < 2 * segment_bytes)
+        {
+            // Snapshots are due by the number of entries, and a few large ones can fill the disk.
+            if after_snapshot < current {
+                drop(self.raft.trigger().snapshot().await);
+            }
+            needs.always = needs.always.max(current.min(after_snapshot));
+        }
         if needs.always.max(damaged) <= first {
             return;
         }
@@ -203,7 +220,7 @@ impl Purger {
         };
         let absent_bytes =
             if self.receiver.was_used() { 0 } else { self.log_keep_bytes.unwrap_or(absent_bytes) };
-        let from = needs.kept_from(&self.log.segments(), absent_bytes, room).max(damaged);
+        let from = needs.kept_from(&segments, absent_bytes, room).max(damaged);
         {
             let mut state = self.retention.0.lock();
             (state.kept_from, state.is_urgent) =
@@ -249,7 +266,7 @@ mod tests {
     #[test]
     fn the_limits_follow_the_store_and_the_free_space() {
         assert_eq!([1 << 20, 500 << 20, 100 << 30].map(absent_bytes), [8 << 20, 1 << 30, 100 << 30]);
-        let space = |available| Space { total: 1 << 40, available, device: 0 };
+        let space = |available| Space { total: 1 << 40, available, ..Space::default() };
         assert_eq!(room(0, space((10 << 30) + LEAVE_BYTES)), 5 << 30);
         assert_eq!(room(5 << 30, space((5 << 30) + LEAVE_BYTES)), 5 << 30);
         assert_eq!(room(1 << 20, space(0)), 0);

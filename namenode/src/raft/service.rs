@@ -149,6 +149,7 @@ impl RaftHandle {
         let (to, address) = self.leadership().leader.ok_or(ErrorCode::NoLeader)?;
         let message = RaftBytes {
             certificate: None,
+            disk: None,
             cluster_id: self.cluster_id.clone(),
             payload: backup.encode_to_vec().into(),
             from: self.id,
@@ -172,6 +173,7 @@ impl RaftHandle {
         let payload = encode(message).map_err(|error| Status::internal(error.to_string()))?;
         Ok(Response::new(RaftBytes {
             certificate: self.certificate(),
+            disk: self.settings.space.report(),
             cluster_id: self.cluster_id.clone(),
             payload,
             from: self.id,

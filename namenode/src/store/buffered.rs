@@ -67,6 +67,11 @@ impl<'t> BufferedTxn<'t> {
         std::mem::take(&mut self.changes).write_to(txn)
     }
 
+    /// Returns by how many bytes the records in the engine have shrunk.
+    pub fn freed_bytes(&self) -> i64 {
+        self.flushed.as_ref().map_or(0, |txn| txn.freed_bytes)
+    }
+
     /// Ends the transaction, and returns the changes that the engine does not have.
     pub fn finish(self) -> WriteBuffer {
         self.changes

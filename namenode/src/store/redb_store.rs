@@ -4,6 +4,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use cairn_host::disk::{Access, FileType, Handle, SharedDisk, Space};
 use cairn_metadata::store::{Durability, ReadBody, Store, StoreError, Table, View, WriteBody};
@@ -22,6 +23,7 @@ pub struct RedbStore {
     current: RwLock<BufferedView>,
     /// Held during a transaction.
     writer: Mutex<()>,
+    freed_bytes: AtomicI64,
     path: PathBuf,
     cache_bytes: usize,
     disk: SharedDisk,
@@ -55,7 +57,14 @@ impl RedbStore {
         disk: SharedDisk,
     ) -> Result<RedbStore, StoreError> {
         let current = RwLock::new(BufferedView::of(Arc::new(database))?);
-        Ok(RedbStore { current, writer: Mutex::default(), path, cache_bytes, disk })
+        Ok(RedbStore {
+            current,
+            writer: Mutex::default(),
+            freed_bytes: AtomicI64::default(),
+            path,
+            cache_bytes,
+            disk,
+        })
     }
 
     /// Builds a new store with `fill` beside this one and replaces this one atomically: earlier views keep
@@ -102,6 +111,11 @@ impl RedbStore {
         Ok((length, self.disk.space(&self.path)?))
     }
 
+    /// Returns by how many bytes the records have shrunk since the last call; negative if they have grown.
+    pub fn take_freed_bytes(&self) -> i64 {
+        self.freed_bytes.swap(0, Ordering::Relaxed)
+    }
+
     fn view(&self) -> BufferedView {
         self.current.read().clone()
     }
@@ -126,6 +140,7 @@ impl RedbStore {
         let changes = {
             let mut txn = BufferedTxn::begin(self.view(), &mut flushed);
             body(&mut txn)?;
+            self.freed_bytes.fetch_add(txn.freed_bytes(), Ordering::Relaxed);
             txn.finish()
         };
         match flushed {

@@ -67,12 +67,14 @@ impl View for ReadView {
 pub struct WriteTxn<'t> {
     transaction: &'t WriteTransaction,
     tables: [OnceCell<OpenWrite<'t>>; TABLES],
+    /// Bytes of keys and values that it has removed, less those that it has added.
+    pub freed_bytes: i64,
 }
 
 impl<'t> WriteTxn<'t> {
     /// Opens no table yet.
     pub fn new(transaction: &'t WriteTransaction) -> WriteTxn<'t> {
-        WriteTxn { transaction, tables: [const { OnceCell::new() }; TABLES] }
+        WriteTxn { transaction, freed_bytes: 0, tables: [const { OnceCell::new() }; TABLES] }
     }
 
     fn table(&self, table: Table) -> Result<&OpenWrite<'t>, StoreError> {
@@ -103,12 +105,14 @@ impl View for WriteTxn<'_> {
 
 impl Txn for WriteTxn<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.table_mut(table)?.insert(key, value).map_err(engine)?;
+        let old = self.table_mut(table)?.insert(key, value).map_err(engine)?.map(|old| old.value().len());
+        self.freed_bytes += old.map_or(0, |old| key.len() + old) as i64 - (key.len() + value.len()) as i64;
         Ok(())
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
-        self.table_mut(table)?.remove(key).map_err(engine)?;
+        let old = self.table_mut(table)?.remove(key).map_err(engine)?.map(|old| old.value().len());
+        self.freed_bytes += old.map_or(0, |old| key.len() + old) as i64;
         Ok(())
     }
 }

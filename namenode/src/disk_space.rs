@@ -1,0 +1,244 @@
+//! Places the namenode's own disk on the [ladder](cairn_proto::ladder).
+//!
+//! Its reserve is what the log and the store need in order to go on with removals. Another program can take free space, so
+//! a part of the reserve is held in a *ballast* file, which is removed when the disk runs out.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cairn_host::blocking::run_blocking;
+use cairn_host::disk::{self, Access, FileType, SharedDisk, Space};
+use cairn_proto::fs::NamenodeDisk;
+use cairn_proto::ladder::{self, Ladder, SpaceStep, Supply};
+use parking_lot::Mutex;
+
+use crate::membership::member::{LOG, STORE};
+use crate::store::RedbStore;
+
+/// Name of the ballast in a namenode's directory.
+const BALLAST: &str = "ballast";
+/// Name of the file that keeps [`State::reusable`] over a restart, as a decimal number.
+const REUSABLE: &str = "reusable";
+/// Interval between two measurements.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// Segments that the log needs: the current one, the next, and one that is being purged or shortened.
+const LOG_SEGMENTS: u64 = 3;
+/// On a large disk, a small store needs no more headroom and no wider margin than this, in bytes.
+const AMPLE_BYTES: u64 = 1 << 30;
+
+/// The sizes that decide the step, in bytes.
+#[derive(Debug, Clone, Copy, Default)]
+struct Sizes {
+    space: Space,
+    segment: u64,
+    log: u64,
+    store: u64,
+    ballast: u64,
+    reusable: u64,
+}
+
+impl Sizes {
+    /// Returns what the store may take without new files: it copies each page that changes.
+    fn headroom(self) -> u64 {
+        (self.space.total / 32).min(AMPLE_BYTES).max(self.segment / 2) + self.store / 16
+    }
+
+    fn ladder(self) -> Ladder {
+        let reserve = (LOG_SEGMENTS * self.segment).saturating_sub(self.log)
+            + self.headroom().saturating_sub(self.reusable);
+        let margin = ladder::margin(self.space.total).min(self.store.max(AMPLE_BYTES));
+        Ladder::new(self.space.available + self.ballast, inodes(self.space), reserve, margin)
+    }
+
+    /// Returns the size that the ballast should have. It returns only with room to spare, so that it does not come and go.
+    fn wanted_ballast(self) -> u64 {
+        let size = self.segment / 2 * 3;
+        let least = if self.ballast > 0 { size } else { 2 * size + self.segment };
+        // A directory without a store has to stay empty for a restore.
+        if self.store > 0 && self.space.available >= least && self.ladder().available() > 0 {
+            size
+        } else {
+            0
+        }
+    }
+}
+
+fn inodes(space: Space) -> Supply {
+    Supply { total: space.inodes, free: space.free_inodes }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    report: Option<NamenodeDisk>,
+    /// Bytes that removals have freed inside the store's file, which seldom shrinks.
+    reusable: u64,
+    /// Its value in the file [`REUSABLE`].
+    saved: u64,
+    /// The file system cannot allocate the ballast.
+    lacks_allocation: bool,
+}
+
+/// The space in a namenode's directory. Clones share it.
+#[derive(Debug, Clone)]
+pub struct DiskSpace {
+    disk: SharedDisk,
+    dir: PathBuf,
+    segment_bytes: u64,
+    state: Arc<Mutex<State>>,
+}
+
+impl DiskSpace {
+    /// Measures the disk for the first time. On a full one, this makes the room to open the log and the store.
+    pub fn open(disk: SharedDisk, dir: &Path, segment_bytes: u32) -> DiskSpace {
+        let saved = disk::read(&*disk, &dir.join(REUSABLE)).unwrap_or_default();
+        let saved = String::from_utf8_lossy(&saved).parse().unwrap_or(0);
+        let state = Arc::new(Mutex::new(State { reusable: saved, saved, ..State::default() }));
+        let space = DiskSpace { disk, dir: dir.into(), segment_bytes: segment_bytes.into(), state };
+        space.measure(0);
+        space
+    }
+
+    /// Returns the last measurement, if there is one.
+    pub fn report(&self) -> Option<NamenodeDisk> {
+        self.state.lock().report
+    }
+
+    /// Measures the disk for as long as the store is open.
+    pub async fn watch(self, store: Weak<RedbStore>) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let Some(freed_bytes) = store.upgrade().map(|store| store.take_freed_bytes()) else { return };
+            let space = self.clone();
+            if run_blocking(&self.disk, move || space.measure(freed_bytes)).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns the bytes that a backup may take at a path, on this disk or another.
+    pub fn room_for_backups(&self, path: &Path) -> io::Result<u64> {
+        let (there, own) = (self.disk.space(path)?, self.sizes()?);
+        if there.device == own.space.device {
+            return Ok(own.ladder().optional_room().min(there.available.saturating_sub(own.headroom())));
+        }
+        Ok(Ladder::new(there.available, inodes(there), 0, ladder::margin(there.total).min(AMPLE_BYTES))
+            .optional_room())
+    }
+
+    fn sizes(&self) -> io::Result<Sizes> {
+        let length = |path: PathBuf| match self.disk.look(&path)? {
+            Some(FileType::File { length }) => io::Result::Ok(length),
+            _ => Ok(0),
+        };
+        let (space, segment, log_dir) = (self.disk.space(&self.dir)?, self.segment_bytes, self.dir.join(LOG));
+        let mut log = 0;
+        // A new namenode has no log yet.
+        for name in self.disk.list(&log_dir).unwrap_or_default() {
+            if log < LOG_SEGMENTS * segment {
+                log += length(log_dir.join(name))?;
+            }
+        }
+        let (store, ballast) = (length(self.dir.join(STORE))?, length(self.dir.join(BALLAST))?);
+        Ok(Sizes { space, segment, log, store, ballast, reusable: self.state.lock().reusable.min(store) })
+    }
+
+    fn measure(&self, freed_bytes: i64) {
+        {
+            let mut state = self.state.lock();
+            state.reusable = state.reusable.saturating_add_signed(freed_bytes);
+        }
+        let done = self.sizes().and_then(|sizes| {
+            self.publish(sizes);
+            self.adjust_ballast(sizes)?;
+            self.save_reusable(sizes)
+        });
+        // The log and the store report a disk that has failed.
+        if let Err(error) = done {
+            tracing::debug!(%error, "cannot measure the disk or keep its reserve; retrying");
+        }
+    }
+
+    fn publish(&self, sizes: Sizes) {
+        let ladder = sizes.ladder();
+        let (step, room, lacks_inodes) = (ladder.step(), ladder.room(), ladder.lacks_inodes());
+        let report = NamenodeDisk { capacity: sizes.space.total, room, step: step.into(), lacks_inodes };
+        let before = self.state.lock().report.replace(report).unwrap_or_default().step();
+        if step > before {
+            tracing::warn!(
+                step = step.name(),
+                room,
+                lacks_inodes,
+                "disk is short of space; free some or enlarge it"
+            );
+        } else if step < before {
+            tracing::info!(step = step.name(), room, "disk has more space again");
+        }
+    }
+
+    fn adjust_ballast(&self, sizes: Sizes) -> io::Result<()> {
+        let (path, wanted) = (self.dir.join(BALLAST), sizes.wanted_ballast());
+        if wanted == 0 && sizes.ballast > 0 {
+            return self.disk.remove(&path);
+        }
+        if wanted == sizes.ballast || self.state.lock().lacks_allocation {
+            return Ok(());
+        }
+        let file = self.disk.open(&path, Access::Create)?;
+        file.preallocate(0, wanted).and_then(|()| file.set_length(wanted)).or_else(|error| {
+            self.state.lock().lacks_allocation = error.kind() == io::ErrorKind::Unsupported;
+            self.disk.remove(&path)
+        })
+    }
+
+    /// Saves the number while it matters, and has changed noticeably.
+    fn save_reusable(&self, sizes: Sizes) -> io::Result<()> {
+        let matters = Sizes { reusable: 0, ..sizes }.ladder().step() > SpaceStep::Normal;
+        let reusable = if matters { sizes.reusable } else { 0 };
+        if self.state.lock().saved.abs_diff(reusable) > sizes.headroom() / 64 {
+            disk::replace(&*self.disk, &self.dir.join(REUSABLE), reusable.to_string().as_bytes())?;
+            self.state.lock().saved = reusable;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_host::disk::simulated::SimulatedDisk;
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn a_new_segment_costs_no_room_and_a_large_disk_is_not_low_early() {
+        let ladder = |total: u64, available: u64, log: u64| {
+            let space = Space { total: total * MIB, available: available * MIB, ..Space::default() };
+            Sizes { space, segment: 32 * MIB, log: log * MIB, ..Sizes::default() }.ladder()
+        };
+        assert_eq!([ladder(200, 100, 32).room(), ladder(200, 68, 64).room()], [20 * MIB; 2]);
+        assert_eq!(ladder(1_000_000, 4_000, 32).step(), SpaceStep::Normal);
+    }
+
+    #[test]
+    fn a_full_disk_gets_the_ballast_and_removals_count_beyond_a_restart() {
+        let (machine, dir) = (SimulatedDisk::new(1), Path::new("/node"));
+        let disk: SharedDisk = Arc::new(machine.mount());
+        disk::create_dirs(&*disk, dir).unwrap();
+        disk::replace(&*disk, &dir.join(STORE), &vec![1; MIB as usize]).unwrap();
+        let open = |capacity| {
+            machine.limit(dir, capacity);
+            DiskSpace::open(disk.clone(), dir, MIB as u32)
+        };
+        let step = |capacity| open(capacity).report().unwrap().step();
+        assert_eq!(step(100 * MIB), SpaceStep::Normal);
+        machine.limit(dir, 2 * MIB);
+        assert_eq!(disk.space(dir).unwrap().available, 0);
+        assert_eq!((step(2 * MIB), disk.space(dir).unwrap().available), (SpaceStep::Full, MIB));
+        assert_eq!(step(9 * MIB / 2), SpaceStep::Full);
+        open(9 * MIB / 2).measure(MIB as i64);
+        assert!(step(9 * MIB / 2) < SpaceStep::Full);
+    }
+}
