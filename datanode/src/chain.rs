@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_host::trace::{self as requests, RequestId};
-use cairn_proto::data::{Append, ChainOpened, OpenChain, Request, Response, response};
+use cairn_proto::data::{Append, ChainOpened, GrantRequest, OpenChain, Request, Response, response};
 use cairn_proto::{ErrorCode, Result};
 
 use crate::chain_open::{Downstream, open_links};
 use crate::chain_progress::ChainProgress;
-use crate::chain_rules::ChainRequest;
+use crate::chain_rules::{ChainRequest, Grants};
 use crate::downlink::{self, Downlink};
 use crate::limits::HEARTBEAT_INTERVAL;
 use crate::peer::PeerError;
@@ -42,7 +42,7 @@ struct Chain {
 /// the upstream peer before returning.
 pub fn serve(reader: &mut FrameReader, shared: &Arc<ServerState>, open: OpenChain) -> Result<()> {
     let upstream = reader.stream().clone();
-    let (appender, downstream) = match open_links(&upstream, shared, &open) {
+    let (appender, downstream, grants) = match open_links(&upstream, shared, &open) {
         Ok(opened) => opened,
         Err(PeerError { error, node, .. }) => {
             let failure = uplink::failure(error.clone(), node);
@@ -56,6 +56,7 @@ pub fn serve(reader: &mut FrameReader, shared: &Arc<ServerState>, open: OpenChai
         heartbeat_ms: HEARTBEAT_INTERVAL.as_millis() as u32,
         commit_records: downstream.as_ref().is_none_or(|downstream| downstream.keeps_commits),
         tails: downstream.as_ref().is_none_or(|downstream| downstream.keeps_tails),
+        grant: grants.map(|grants| grants.common(0)),
     };
     let opened = Response { kind: Some(response::Kind::Opened(opened)) };
     socket::write_message(&upstream, &opened, shared.settings.frame)?;
@@ -65,6 +66,7 @@ pub fn serve(reader: &mut FrameReader, shared: &Arc<ServerState>, open: OpenChai
         None => progress,
     };
     let uplink = Uplink::new(upstream, shared.settings.clone(), shared.node_handle().clone(), progress);
+    uplink.state().grants = grants;
     let chain = Arc::new(Chain {
         shared: shared.clone(),
         chunk: open.chunk,
@@ -109,6 +111,7 @@ impl Chain {
         if let Some(downlink) = downlink {
             downlink.close(failed);
         }
+        self.replica.free_grant();
         for thread in threads.into_iter().chain(syncing) {
             if self.platform().wait(thread, None) != Some(Ok(())) {
                 let error = ErrorCode::Io.because("the thread of a chain panicked");
@@ -206,6 +209,11 @@ impl Receiver<'_> {
                     shared.counters.appended(length, since.elapsed());
                     unacked += length as u64;
                 }
+                ChainRequest::Grant(asked) => {
+                    if !self.grant(request, asked)? {
+                        return Ok(());
+                    }
+                }
                 ChainRequest::Sync => {
                     if !self.sync(request, reader.is_empty())? {
                         return Ok(());
@@ -233,8 +241,32 @@ impl Receiver<'_> {
             self.chain.platform().delay_disk();
             self.appender.write(tail, &crcs, commits, data)?;
         }
-        uplink.state().progress.written(self.appender.length(), Instant::now());
+        let mut state = uplink.state();
+        state.progress.written(self.appender.length(), Instant::now());
+        if let Some(grants) = &mut state.grants {
+            grants.own.is_ending = self.appender.lacks_log_room();
+        }
         Ok(true)
+    }
+
+    /// Allocates space while the downstream datanodes do the same; `false` as for an append.
+    fn grant(&mut self, request: RequestId, asked: GrantRequest) -> Result<bool> {
+        let uplink = &self.chain.uplink;
+        if uplink.state().grants.is_none() {
+            return Err(ErrorCode::Malformed.because("the chain was opened without a grant"));
+        }
+        uplink.state().progress.ask_grant(Instant::now());
+        if let Some(downlink) = &mut self.downlink
+            && !downlink.grant(request, asked)?
+        {
+            return Ok(false);
+        }
+        uplink.state().progress.write(Instant::now());
+        let own = self.appender.grant(asked)?;
+        let mut state = uplink.state();
+        state.grants = state.grants.map(|grants| Grants { own, ..grants });
+        state.progress.granted(Instant::now());
+        uplink.acknowledge(&mut state).map(|()| true)
     }
 
     /// Syncs all appends so far: in this thread if the sync should be quick and no request waits (`idle`),

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::capability::Rights;
-use cairn_proto::data::{ChainLink, OpenChain, request, response};
+use cairn_proto::data::{ChainLink, Grant, GrantRequest, OpenChain, request, response};
 use cairn_proto::limits::MAX_REPLICATION;
 use cairn_proto::{ErrorCode, Result};
 
-use crate::chain_rules::{blame_for_opening, broken_link};
+use crate::chain_rules::{Grants, blame_for_opening, broken_link};
 use crate::limits::ConnectionLimits;
 use crate::peer::{Peer, PeerError};
 use crate::server_state::ServerState;
@@ -32,12 +32,12 @@ pub struct Downstream {
 }
 
 /// Connects to the downstream datanode, opens the own replica, and waits until all downstream datanodes are
-/// ready.
+/// ready. Returns their grants, too, if each has given one.
 pub fn open_links(
     upstream: &Arc<Socket>,
     shared: &ServerState,
     open: &OpenChain,
-) -> Result<(Appender, Option<Downstream>), PeerError> {
+) -> Result<(Appender, Option<Downstream>, Option<Grants>), PeerError> {
     if open.links.len() >= MAX_REPLICATION as usize {
         let error = ErrorCode::TooLarge.because(format!("a chain of {} links", open.links.len() + 1));
         return Err((error, shared.node()).into());
@@ -58,8 +58,10 @@ pub fn open_links(
     }
     // Meanwhile the downstream datanodes open theirs.
     let own = shared.store.open_appender(open.chunk, open.length, upstream);
-    let appender = own.map_err(|error| (error, shared.node()))?;
-    let Some((mut peer, next, after)) = peer else { return Ok((appender, None)) };
+    let mut appender = own.map_err(|error| (error, shared.node()))?;
+    let own = open.grant.map(|request| first_grant(&mut appender, request)).transpose();
+    let grants = own.map_err(|error| (error, shared.node()))?.map(|own| Grants { own, downstream: None });
+    let Some((mut peer, next, after)) = peer else { return Ok((appender, None, grants)) };
     // A dead datanode is not given the time that those behind it may take.
     let hello_timeout = open_timeout(&shared.settings, 0);
     let timeout = open_timeout(&shared.settings, after);
@@ -68,11 +70,24 @@ pub fn open_links(
         Ok(Some((response::Kind::Opened(opened), 0))) => {
             let heartbeat = Duration::from_millis(opened.heartbeat_ms.into());
             let (link, keeps_commits, keeps_tails) = (next.clone(), opened.commit_records, opened.tails);
-            Ok((appender, Some(Downstream { peer, link, after, heartbeat, keeps_commits, keeps_tails })))
+            let grants = opened.grant.and(grants).map(|grants| Grants { downstream: opened.grant, ..grants });
+            Ok((
+                appender,
+                Some(Downstream { peer, link, after, heartbeat, keeps_commits, keeps_tails }),
+                grants,
+            ))
         }
         Ok(_) => Err(broken_link(next, &ErrorCode::Malformed.because("no answer to OpenChain")).into()),
         Err(PeerError { error, node, .. }) => Err(blame_for_opening(next, error, node).into()),
     }
+}
+
+fn first_grant(appender: &mut Appender, request: GrantRequest) -> Result<Grant> {
+    let grant = appender.grant(request)?;
+    if grant.length < request.needed.min(grant.max_length) {
+        return Err(ErrorCode::DiskFull.because(appender.replica().dir().path().display().to_string()));
+    }
+    Ok(grant)
 }
 
 /// Rejects a request for another cluster than `own`; a datanode with empty disks has no cluster yet.

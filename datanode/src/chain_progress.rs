@@ -20,15 +20,30 @@ pub struct Offsets {
     pub length: u64,
     /// Bytes written and synced.
     pub synced: u64,
+    /// Number of requests for a grant. They have the time limits of appends.
+    pub grants: u64,
 }
 
 impl Offsets {
     fn min(self, other: Offsets) -> Offsets {
-        Offsets { length: self.length.min(other.length), synced: self.synced.min(other.synced) }
+        Offsets {
+            length: self.length.min(other.length),
+            synced: self.synced.min(other.synced),
+            grants: self.grants.min(other.grants),
+        }
     }
 
     fn max(self, other: Offsets) -> Offsets {
-        Offsets { length: self.length.max(other.length), synced: self.synced.max(other.synced) }
+        Offsets {
+            length: self.length.max(other.length),
+            synced: self.synced.max(other.synced),
+            grants: self.grants.max(other.grants),
+        }
+    }
+
+    /// Whether appends or grants are outstanding.
+    fn is_behind(self, requested: Offsets) -> bool {
+        self.length < requested.length || self.grants < requested.grants
     }
 
     fn covers(self, other: Offsets) -> bool {
@@ -59,7 +74,7 @@ struct StageProgress {
 
 impl StageProgress {
     fn request(&mut self, requested: Offsets, now: Instant) {
-        if self.reached.length < requested.length {
+        if self.reached.is_behind(requested) {
             self.appending.get_or_insert(now);
         }
         if self.reached.synced < requested.synced {
@@ -74,7 +89,7 @@ impl StageProgress {
             return;
         }
         // Appends may have waited for the sync that has just ended: their time limit starts again.
-        self.appending = (self.reached.length < requested.length).then_some(now);
+        self.appending = self.reached.is_behind(requested).then_some(now);
         if self.reached.synced != before.synced {
             self.syncing = (self.reached.synced < requested.synced).then_some(now);
         }
@@ -118,7 +133,7 @@ pub struct ChainProgress {
 impl ChainProgress {
     /// Creates the state for the last datanode of a chain, for a chunk of `length` bytes.
     pub fn new(length: u64, now: Instant) -> ChainProgress {
-        let start = Offsets { length, synced: 0 };
+        let start = Offsets { length, synced: 0, grants: 0 };
         let disk = StageProgress { reached: start, appending: None, syncing: None };
         ChainProgress { requested: start, disk, downstream: None, acked: start, sent_at: now }
     }
@@ -132,7 +147,21 @@ impl ChainProgress {
 
     /// Records an append up to `end`, which is forwarded downstream first.
     pub fn append(&mut self, end: u64, now: Instant) {
-        self.request(Offsets { length: end, synced: 0 }, now);
+        self.request(Offsets { length: end, synced: 0, grants: 0 }, now);
+    }
+
+    /// Records a request for a grant, which is forwarded downstream first.
+    pub fn ask_grant(&mut self, now: Instant) {
+        self.request(Offsets { grants: self.requested.grants + 1, ..Offsets::default() }, now);
+    }
+
+    /// Records that the own disk has answered it.
+    pub fn granted(&mut self, now: Instant) {
+        self.disk.advance(
+            Offsets { grants: self.requested.grants, ..Offsets::default() },
+            self.requested,
+            now,
+        );
     }
 
     /// Records that the append is now being written to the own disk.
@@ -142,7 +171,7 @@ impl ChainProgress {
 
     /// Records a request to sync all appends so far on all disks.
     pub fn sync(&mut self, now: Instant) {
-        self.request(Offsets { length: 0, synced: self.requested.length }, now);
+        self.request(Offsets { length: 0, synced: self.requested.length, grants: 0 }, now);
         self.disk.request(self.requested, now);
     }
 
@@ -158,18 +187,18 @@ impl ChainProgress {
 
     /// Records that the own disk holds `length` bytes.
     pub fn written(&mut self, length: u64, now: Instant) {
-        self.disk.advance(Offsets { length, synced: 0 }, self.requested, now);
+        self.disk.advance(Offsets { length, synced: 0, grants: 0 }, self.requested, now);
     }
 
     /// Records a finished sync of the own disk that covers `length` bytes.
     pub fn synced(&mut self, length: u64, now: Instant) {
-        self.disk.advance(Offsets { length: 0, synced: length }, self.requested, now);
+        self.disk.advance(Offsets { length: 0, synced: length, grants: 0 }, self.requested, now);
     }
 
     /// Records an acknowledgement from downstream; `false` if its offsets cannot have been reached.
     pub fn heard(&mut self, offsets: Offsets, now: Instant) -> bool {
         let Some(downstream) = &mut self.downstream else { return false };
-        if offsets.length > self.requested.length || offsets.synced > offsets.length {
+        if self.requested.is_behind(offsets) || offsets.synced > offsets.length {
             return false;
         }
         downstream.last_message = now;
@@ -252,7 +281,7 @@ mod tests {
     }
 
     fn offsets(length: u64, synced: u64) -> Offsets {
-        Offsets { length, synced }
+        Offsets { length, synced, grants: 0 }
     }
 
     #[test]

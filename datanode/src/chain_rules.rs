@@ -2,7 +2,7 @@
 //!
 //! Uses no socket. An error comes with the number of the datanode at fault; 0: it names none.
 
-use cairn_proto::data::{Append, ChainLink, request};
+use cairn_proto::data::{Append, ChainLink, Grant, GrantRequest, request};
 use cairn_proto::{Error, ErrorCode, Result};
 
 /// A request on an open chain.
@@ -12,6 +12,8 @@ pub enum ChainRequest {
     Append(Append),
     /// Sync all appends so far.
     Sync,
+    /// Allocate space for later appends.
+    Grant(GrantRequest),
 }
 
 impl ChainRequest {
@@ -20,7 +22,30 @@ impl ChainRequest {
         match (kind, payload) {
             (Some(request::Kind::Append(append)), _) => Ok(ChainRequest::Append(append)),
             (Some(request::Kind::Sync(_)), 0) => Ok(ChainRequest::Sync),
-            _ => Err(ErrorCode::Malformed.because("a chain carries Append and Sync only")),
+            (Some(request::Kind::Grant(request)), 0) => Ok(ChainRequest::Grant(request)),
+            _ => Err(ErrorCode::Malformed.because("a chain carries Append, Sync and GrantRequest only")),
+        }
+    }
+}
+
+/// The latest grants of this datanode and of those after it.
+#[derive(Debug, Clone, Copy)]
+pub struct Grants {
+    /// That of this datanode.
+    pub own: Grant,
+    /// `None` on the last datanode.
+    pub downstream: Option<Grant>,
+}
+
+impl Grants {
+    /// Returns what they all grant, once they have answered so many `requests`.
+    pub fn common(self, requests: u64) -> Grant {
+        let (own, downstream) = (self.own, self.downstream.unwrap_or(self.own));
+        Grant {
+            length: own.length.min(downstream.length),
+            max_length: own.max_length.min(downstream.max_length),
+            requests,
+            is_ending: own.is_ending || downstream.is_ending,
         }
     }
 }

@@ -244,7 +244,7 @@ impl Served {
                 return malformed("OpenReplica is for the short-circuit socket only");
             }
             request::Kind::Hello(_) => return malformed("a second Hello"),
-            request::Kind::Append(_) | request::Kind::Sync(_) => {
+            request::Kind::Append(_) | request::Kind::Sync(_) | request::Kind::Grant(_) => {
                 return malformed("there is no open chain on this connection");
             }
         }

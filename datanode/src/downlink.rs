@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cairn_host::trace::RequestId;
-use cairn_proto::data::{Ack, Append, ChainLink, Sync, request, response};
+use cairn_proto::data::{Ack, Append, ChainLink, GrantRequest, Sync, request, response};
 use cairn_proto::{ErrorCode, Result};
 
 use crate::chain_open::Downstream;
@@ -83,6 +83,12 @@ impl Downlink {
         Ok(self.flush())
     }
 
+    /// Forwards a request for a grant, at once.
+    pub fn grant(&mut self, request: RequestId, asked: GrantRequest) -> Result<bool> {
+        self.buffer.extend_from_slice(&request_head(request::Kind::Grant(asked), request, 0)?);
+        Ok(self.flush())
+    }
+
     /// Sends the buffered frames; `false` if the connection broke.
     pub fn flush(&mut self) -> bool {
         if self.buffer.is_empty() {
@@ -156,9 +162,13 @@ fn is_closing(uplink: &Uplink) -> bool {
 /// Records an acknowledgement from downstream; `false` if its offsets cannot have been reached.
 fn record_ack(uplink: &Uplink, ack: Ack, more: bool) -> bool {
     let mut state = uplink.state();
-    let Ack { length, synced } = ack;
+    let Ack { length, synced, grant } = ack;
+    if let Some(grants) = &mut state.grants {
+        grants.downstream = grant.or(grants.downstream);
+    }
+    let grants = grant.map_or(0, |grant| grant.requests);
     let now = Instant::now();
-    if !state.progress.heard(Offsets { length, synced }, now) {
+    if !state.progress.heard(Offsets { length, synced, grants }, now) {
         return false;
     }
     if !state.broken {

@@ -10,6 +10,7 @@ use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::chain_progress::{ChainProgress, Offsets};
+use crate::chain_rules::Grants;
 use crate::limits::{ConnectionLimits, HEARTBEAT_INTERVAL};
 use crate::socket::{self, Socket};
 
@@ -29,6 +30,8 @@ pub struct Uplink {
 pub struct State {
     /// Offsets that are requested, written, synced and acknowledged.
     pub progress: ChainProgress,
+    /// `None`: the chain was opened without a grant.
+    pub grants: Option<Grants>,
     /// Since when the downstream datanode is expected to close its connection.
     pub closing: Option<Instant>,
     /// Forwarding failed: the downstream datanode is at fault, and may still send the reason.
@@ -54,7 +57,8 @@ impl Uplink {
         node: Arc<AtomicU32>,
         progress: ChainProgress,
     ) -> Uplink {
-        let state = State { progress, closing: None, broken: false, over: false, failure: None };
+        let state =
+            State { progress, grants: None, closing: None, broken: false, over: false, failure: None };
         Uplink { socket, settings, node, state: Mutex::new(state) }
     }
 
@@ -79,8 +83,9 @@ impl Uplink {
         }
     }
 
-    fn send_ack(&self, state: &mut State, Offsets { length, synced }: Offsets) -> Result<()> {
-        let response = Response { kind: Some(response::Kind::Ack(Ack { length, synced })) };
+    fn send_ack(&self, state: &mut State, Offsets { length, synced, grants }: Offsets) -> Result<()> {
+        let grant = state.grants.map(|latest| latest.common(grants));
+        let response = Response { kind: Some(response::Kind::Ack(Ack { length, synced, grant })) };
         let sent = socket::write_message(&self.socket, &response, self.settings.stall);
         state.over |= sent.is_err();
         sent

@@ -39,7 +39,15 @@ fn placement(criterion: &mut Criterion) {
             seed += 1;
             black_box(choose(
                 &nodes,
-                &PlacementRequest { replicas: 3, room: CHUNK, host: "", avoid: &avoid, seed },
+                &PlacementRequest {
+                    replicas: 3,
+                    min_replicas: 1,
+                    is_owed: false,
+                    room: CHUNK,
+                    host: "",
+                    avoid: &avoid,
+                    seed,
+                },
             ))
         });
     });
@@ -68,7 +76,10 @@ fn repair(criterion: &mut Criterion) {
     let mut queue = RepairQueue::default();
     (0..LOST).for_each(|chunk| drop(queue.update(chunk, view(chunk), &nodes)));
     let mut idle = Scheduler::default();
-    idle.begin_round(nodes.keys().map(|node| (*node, Budget { disks: 1, copies: 2, ..Budget::default() })), 0);
+    idle.begin_round(
+        nodes.keys().map(|node| (*node, Budget { disks: 1, copies: 2, ..Budget::default() })),
+        0,
+    );
     let context = PlanContext { nodes: &nodes, is_barred: &|_, _| false, looks: 512, from: None, seed: 1 };
     criterion.bench_function("plan a round of repair with 100,000 chunks to repair", |bench| {
         bench.iter(|| black_box(plan(&queue, &mut InFlightCopies::default(), &mut idle.clone(), context)));

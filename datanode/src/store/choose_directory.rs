@@ -1,27 +1,15 @@
-//! Choice of the data directory for the next replica, and the space in it that clients leave free.
+//! Choice of the data directory for the next replica.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use cairn_proto::ladder::datanode_reserve;
 use cairn_proto::{ErrorCode, Result};
 
 use super::{Directory, Store};
 
 /// Room in bytes with which a directory takes new chunks however much the others have: they will not find it full.
 const AMPLE_ROOM: u64 = 4 << 30;
-
-/// Returns how many of `total` bytes clients leave free. Compaction removes garbage by copying the live bytes
-/// around it, which takes room: a disk that is full to its last byte would stay full.
-pub(super) fn kept(total: u64) -> u64 {
-    const MIB: u64 = 1 << 20;
-    match total {
-        0..MIN_RESERVED_DISK => 0,
-        _ => (total / 32).clamp(16 * MIB, 64 * MIB),
-    }
-}
-
-/// Size in bytes below which a disk has nothing to spare.
-const MIN_RESERVED_DISK: u64 = 128 << 20;
 
 /// What writes a new replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,7 +95,7 @@ impl Store {
         // Each heartbeat measures all disks. As long as there is room, a new chunk waits for no disk but its own.
         let (dir, writing) = self.take_turn(bytes, purpose)?;
         let space = dir.measure();
-        if space.available >= bytes.saturating_add(kept(space.total)).max(1) {
+        if space.available >= bytes.saturating_add(datanode_reserve(space.total)).max(1) {
             return Ok((dir, writing));
         }
         drop(writing);
@@ -126,7 +114,7 @@ impl Store {
         let describe = |(number, dir): (usize, &Arc<Directory>)| {
             let space = dir.last_space();
             let [chains, copies] = dir.writers.0.each_ref().map(|count| count.load(Ordering::Relaxed));
-            let room = space.available.saturating_sub(kept(space.total));
+            let room = space.available.saturating_sub(datanode_reserve(space.total));
             Candidate { number, available: space.available, room, chains, copies }
         };
         let Some(number) = turns.next(&working.map(describe).collect::<Vec<_>>(), bytes, purpose) else {
@@ -182,11 +170,5 @@ mod tests {
         // Only the space that clients leave free is left.
         let kept = with_room([5, 9]).map(|one| Candidate { room: 0, ..one });
         assert_eq!(shares(kept, 10, 7, Purpose::Copy), [0, 10]);
-    }
-
-    #[test]
-    fn large_disks_keep_a_chunk_and_small_ones_less() {
-        let mib = |count: u64| count << 20;
-        assert_eq!([mib(100), mib(200), mib(1024), mib(1 << 20)].map(kept), [0, mib(16), mib(32), mib(64)]);
     }
 }

@@ -10,10 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use cairn_host::disk::{self, Access, Disk, DiskFile, DiskLock, Handle, SharedDisk, Space};
+use cairn_proto::ladder::{Ladder, Supply};
 use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::{Mutex, RwLock};
 
-use super::choose_directory::{self, Writers};
+use super::allocation::Allocated;
+use super::choose_directory::Writers;
 use super::hang_detector::HangDetector;
 use super::index::Index;
 use super::pending_reports::PendingReports;
@@ -28,6 +30,8 @@ const OPEN_FILES: usize = 256;
 pub struct SpaceUsage {
     used: AtomicU64,
     limit: u64,
+    /// Bytes that are allocated for chains and copies, and not counted as used yet.
+    pub(super) allocated: AtomicU64,
     /// Bytes of replicas that were copied here, since the start.
     copied: AtomicU64,
 }
@@ -35,7 +39,12 @@ pub struct SpaceUsage {
 impl SpaceUsage {
     /// Creates the counter, at zero bytes.
     pub fn new(limit: Option<u64>) -> SpaceUsage {
-        SpaceUsage { used: AtomicU64::new(0), limit: limit.unwrap_or(u64::MAX), copied: AtomicU64::new(0) }
+        SpaceUsage {
+            used: AtomicU64::new(0),
+            allocated: AtomicU64::new(0),
+            limit: limit.unwrap_or(u64::MAX),
+            copied: AtomicU64::new(0),
+        }
     }
 
     /// Returns the number of bytes held.
@@ -50,7 +59,7 @@ impl SpaceUsage {
 
     /// Returns the number of bytes that may still be added.
     pub fn room(&self) -> u64 {
-        self.limit.saturating_sub(self.used())
+        self.limit.saturating_sub(self.used()).saturating_sub(self.allocated.load(Ordering::Relaxed))
     }
 
     /// Returns the limit, if there is one.
@@ -66,10 +75,13 @@ pub struct Directory {
     path: PathBuf,
     device: u64,
     reserve: u64,
-    usage: Arc<SpaceUsage>,
+    pub(super) usage: Arc<SpaceUsage>,
     reports: Arc<PendingReports>,
     used: AtomicU64,
-    room: AtomicI64,
+    /// Free bytes at the last measurement, with the changes since.
+    pub(super) room: AtomicI64,
+    inodes: Mutex<Supply>,
+    pub(super) allocated: Allocated,
     /// Bytes that an ordinary user can fill on its file system at the last measurement, less the reserve.
     total: AtomicU64,
     pub(super) index: Index,
@@ -130,6 +142,8 @@ impl Directory {
             reports,
             used: AtomicU64::new(0),
             room: AtomicI64::new(0),
+            inodes: Mutex::default(),
+            allocated: Allocated::default(),
             total: AtomicU64::new(0),
             index: Index::default(),
             chunks: RwLock::default(),
@@ -344,19 +358,32 @@ impl Directory {
             self.fence(&format!("{}: {cause}", self.path.display()));
             return Space::default();
         }
-        let mut space = found.unwrap_or_default();
-        space.available = space.available.saturating_sub(self.reserve);
-        space.total = space.total.saturating_sub(self.reserve);
-        self.room.store(space.available.min(i64::MAX as u64) as i64, Ordering::Relaxed);
-        self.total.store(space.total, Ordering::Relaxed);
-        space
+        let space = found.unwrap_or_default();
+        let free = space.available.saturating_sub(self.reserve).saturating_sub(self.allocated.unbacked());
+        self.room.store(free.min(i64::MAX as u64) as i64, Ordering::Relaxed);
+        self.total.store(space.total.saturating_sub(self.reserve), Ordering::Relaxed);
+        *self.inodes.lock() = Supply { total: space.inodes, free: space.free_inodes };
+        self.last_space()
     }
 
     /// Returns the result of the last [`Directory::measure`], less the bytes written since, without a request
     /// to the disk.
     pub fn last_space(&self) -> Space {
-        let available = u64::try_from(self.room.load(Ordering::Relaxed)).unwrap_or(0);
-        Space { total: self.total.load(Ordering::Relaxed), available, device: self.device }
+        let Supply { total: inodes, free: free_inodes } = *self.inodes.lock();
+        let (total, available) = (self.total.load(Ordering::Relaxed), self.disk_ladder().available());
+        Space { total, available, inodes, free_inodes, device: self.device }
+    }
+
+    fn disk_ladder(&self) -> Ladder {
+        let free = u64::try_from(self.room.load(Ordering::Relaxed)).unwrap_or(0);
+        Ladder::of_datanode(Supply { total: self.total.load(Ordering::Relaxed), free }, *self.inodes.lock())
+    }
+
+    /// Returns the ladder of the disk as last measured, and that of the datanode's capacity limit if there is one.
+    pub(super) fn ladders(&self) -> impl Iterator<Item = Ladder> {
+        let of_limit =
+            |total| Ladder::of_datanode(Supply { total, free: self.usage.room() }, Supply::default());
+        std::iter::once(self.disk_ladder()).chain(self.usage.limit().map(of_limit))
     }
 
     /// Returns why the path does not lead to the opened directory any more. Open files still work then, so no
@@ -369,38 +396,6 @@ impl Directory {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Some("the directory is gone"),
             Err(_) => None,
         }
-    }
-
-    /// Makes sure that `bytes` more may be written. Measures the space only if the last measurement, less the
-    /// bytes written since, does not suffice.
-    pub fn reserve(&self, bytes: u64) -> Result<()> {
-        self.reserve_with_spare(bytes, 0, 0)
-    }
-
-    /// As [`Directory::reserve`], for appends of clients, which leave room for compaction.
-    pub fn reserve_for_clients(&self, bytes: u64) -> Result<()> {
-        let total = self.total.load(Ordering::Relaxed);
-        self.reserve_with_spare(
-            bytes,
-            choose_directory::kept(total),
-            self.usage.limit().map_or(0, choose_directory::kept),
-        )
-    }
-
-    fn reserve_with_spare(&self, bytes: u64, kept: u64, kept_of_limit: u64) -> Result<()> {
-        self.check_usable()?;
-        if self.usage.room() < bytes.saturating_add(kept_of_limit) {
-            return Err(ErrorCode::DiskFull.because(format!("capacity limit of {} bytes", self.usage.limit)));
-        }
-        let (bytes, needed) = (bytes as i64, bytes.saturating_add(kept) as i64);
-        if self.room.fetch_sub(bytes, Ordering::Relaxed) >= needed {
-            return Ok(());
-        }
-        self.measure();
-        if self.room.fetch_sub(bytes, Ordering::Relaxed) >= needed {
-            return Ok(());
-        }
-        Err(ErrorCode::DiskFull.because(self.path.display().to_string()))
     }
 
     /// Writes all of `bytes` at `offset`.
@@ -544,11 +539,13 @@ impl Directory {
         )
     }
 
-    /// Allocates blocks for a range past the file's end that is about to be written, and leaves the length
-    /// alone. Some file systems otherwise reserve blocks page by page: on ext4 that was measured to slow
-    /// appends to a tenth of the speed.
-    pub fn preallocate(&self, file: &dyn DiskFile, offset: u64, length: u64) {
-        file.preallocate(offset, length);
+    /// Allocates blocks for a range that is about to be written, and leaves the file's length alone. False: the file
+    /// system cannot do that.
+    pub(super) fn preallocate(&self, file: &dyn DiskFile, offset: u64, length: u64) -> Result<bool> {
+        match file.preallocate(offset, length) {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(false),
+            allocated => self.check_io(allocated, "fallocate").map(|()| true),
+        }
     }
 
     /// Converts an I/O error to a protocol error, and fences the disk if the error shows that it has failed.

@@ -175,9 +175,9 @@ impl DiskFile for WatchedFile {
         self.file.reread()
     }
 
-    fn preallocate(&self, offset: u64, length: u64) {
+    fn preallocate(&self, offset: u64, length: u64) -> io::Result<()> {
         let _guard = self.detector.begin("fallocate");
-        self.file.preallocate(offset, length);
+        self.file.preallocate(offset, length)
     }
 
     fn start_writeback(&self, offset: u64, length: u64) {

@@ -9,6 +9,7 @@ use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::{ErrorCode, Result};
 
 use super::Store;
+use super::allocation::{Allocation, Claim};
 use super::choose_directory::Writing;
 use super::directory::Directory;
 use super::format::{Seal, encode_file};
@@ -31,6 +32,7 @@ pub struct Incoming {
     hasher: blake3::Hasher,
     /// The replica that is copied and then replaced by the copy.
     original: Option<Arc<Replica>>,
+    allocation: Allocation,
     _writing: Writing,
 }
 
@@ -42,8 +44,8 @@ impl Incoming {
     ) -> Result<Incoming> {
         let path = dir.tmp_path(&format!("{chunk:016x}.data"));
         let data = dir.create(&path)?;
-        dir.preallocate(&*data, 0, length);
-        Ok(Incoming {
+        let mut incoming = Incoming {
+            allocation: Allocation::new(&dir),
             chunk,
             length,
             dir,
@@ -54,7 +56,9 @@ impl Incoming {
             hasher: blake3::Hasher::new(),
             original: None,
             _writing: writing,
-        })
+        };
+        incoming.allocation.grow(&*incoming.data, 0, (length, length), Claim::Copy)?;
+        Ok(incoming)
     }
 
     /// The copy counts only if `original` is still this datanode's replica in the end.
@@ -80,7 +84,7 @@ impl Incoming {
                 ErrorCode::Malformed.because(format!("chunk {}: more bytes than expected", self.chunk))
             );
         }
-        self.dir.reserve(bytes.len() as u64)?;
+        self.dir.check_usable()?;
         self.dir.write_at(&*self.data, bytes, self.held())?;
         self.dir.count_copied(bytes.len() as u64);
         let (before, after) =
@@ -138,6 +142,7 @@ impl Incoming {
         // The replica to be replaced may be good, and its files are about to be removed.
         dir.check_not_fenced()?;
         dir.gained(self.length);
+        self.allocation.shrink(self.length);
         dir.index.add(&dir, chunk, &seal);
         let state = State::Sealed(Sealed::whole(seal));
         store.supersede(Arc::new(Replica::new(chunk, dir, state, seal.length)))?;

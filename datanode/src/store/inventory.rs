@@ -6,8 +6,9 @@ use bytes::Bytes;
 use cairn_host::disk::Space;
 use cairn_proto::control::{DiskSpace, FileSystem, Inventory, ReplicaReport};
 use cairn_proto::fs::{DiskInfo, FailedDirectory};
+use cairn_proto::ladder::datanode_reserve;
 
-use super::{Directory, Replica, ReplicaState, Store, choose_directory};
+use super::{Directory, Replica, ReplicaState, Store};
 
 impl Store {
     /// Returns the space and the number of replicas, for a heartbeat. Directories on one device count its
@@ -40,7 +41,7 @@ impl Store {
             }
             if !dir.is_draining() && open.insert(dir.device()) {
                 space.available += measured.available;
-                space.kept += choose_directory::kept(measured.total);
+                space.kept += datanode_reserve(measured.total);
             }
         }
         if let Some(limit) = self.usage.limit() {
@@ -48,8 +49,7 @@ impl Store {
             // Whichever limit is reached first, clients find room here only as long as both have some to
             // spare.
             let for_clients = space.available.saturating_sub(space.kept);
-            let for_clients =
-                for_clients.min(self.usage.room().saturating_sub(choose_directory::kept(limit)));
+            let for_clients = for_clients.min(self.usage.room().saturating_sub(datanode_reserve(limit)));
             space.available = space.available.min(self.usage.room());
             space.kept = space.available.saturating_sub(for_clients);
         }
@@ -78,7 +78,18 @@ impl Store {
         let disks = usable.map(|dir| {
             let Space { total: capacity, available, .. } = dir.last_space();
             let path = dir.path().display().to_string();
-            DiskInfo { path, capacity, available, used: dir.used(), replicas: dir.replica_count() }
+            let worst = dir.ladders().max_by_key(|ladder| ladder.step());
+            let (step, lacks_inodes) =
+                worst.map_or((0, false), |worst| (worst.step().into(), worst.lacks_inodes()));
+            DiskInfo {
+                path,
+                capacity,
+                available,
+                used: dir.used(),
+                replicas: dir.replica_count(),
+                step,
+                lacks_inodes,
+            }
         });
         disks.collect()
     }

@@ -3,6 +3,7 @@
 //! Everything here blocks: callers are threads of the data plane, or tasks' blocking threads.
 
 mod absent_disks;
+mod allocation;
 mod choose_directory;
 mod commits;
 #[cfg(test)]
@@ -13,6 +14,7 @@ mod directory;
 mod drain;
 mod duplicates;
 pub mod format;
+mod grant;
 mod hang_detector;
 mod identity;
 mod incarnation;

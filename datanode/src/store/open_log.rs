@@ -40,8 +40,8 @@ pub(super) struct OpenLog {
     pub is_original: bool,
     /// A seal is under way: appends are rejected.
     pub sealing: bool,
-    /// Length up to which the data file has blocks allocated.
-    pub allocated: u64,
+    /// Length up to which the checksum file has blocks allocated.
+    pub log_allocated: u64,
     pub prewritten: Prewritten,
 }
 
@@ -61,7 +61,7 @@ impl OpenLog {
             named: false,
             is_original: true,
             sealing: false,
-            allocated: 0,
+            log_allocated: 0,
             prewritten: Prewritten::default(),
         }
     }
@@ -85,6 +85,8 @@ impl OpenLog {
         self.sums = dir.replace(&dir.sums_path(chunk), &content)?;
         (self.records, self.is_journal) = (records, is_journal);
         self.prewritten.note_new_log();
+        self.log_allocated = 0;
+        self.allocate_log(dir);
         Ok(())
     }
 
@@ -105,7 +107,6 @@ impl OpenLog {
             synced: length,
             named: true,
             is_original: false,
-            allocated: length,
             ..OpenLog::empty(data, sums)
         })
     }

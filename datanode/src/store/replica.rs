@@ -12,15 +12,15 @@ use cairn_proto::limits::{BLOCK_SIZE, MAX_CHUNK_SIZE};
 use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::{Mutex, MutexGuard};
 
+use super::allocation::{Allocation, Claim};
 use super::choose_directory::{Purpose, Writing};
 use super::commits;
 use super::directory::Directory;
 use super::format::{HEADER, RECORD, Record, Seal};
 use super::journal;
 use super::open_log::OpenLog;
-use super::prewritten::Prewritten;
 
-/// Number of bytes allocated for an open chunk's data file beyond its length; a seal releases the rest.
+/// Number of bytes allocated at a time for a writer without a grant. Page by page, appends on ext4 are ten times slower.
 const ALLOCATED_AHEAD: u64 = 4 << 20;
 
 /// State of a replica, for reports.
@@ -101,7 +101,7 @@ pub struct Replica {
     digest: OnceLock<[u8; 32]>,
     /// False while only the index of its directory has described it.
     is_confirmed: AtomicBool,
-    writer: Mutex<Option<Arc<Writer>>>,
+    pub(super) writer: Mutex<Option<Arc<Writer>>>,
 }
 
 /// The chain that appends to a replica: at most one at a time.
@@ -276,6 +276,8 @@ impl Replica {
             tail,
             writer,
             may_journal,
+            allocation: Allocation::new(&self.dir),
+            lacks_log_room: false,
             _writing: Writing::begin(&self.dir, Purpose::Chain),
         })
     }
@@ -419,6 +421,9 @@ pub struct Appender {
     tail: BlockCrc,
     writer: Arc<Writer>,
     may_journal: bool,
+    /// The space behind the last append.
+    pub(super) allocation: Allocation,
+    pub(super) lacks_log_room: bool,
     _writing: Writing,
 }
 
@@ -482,7 +487,12 @@ impl Appender {
         log.commits.check(chunk, &commits)?;
         let (before, after) = (self.tail.length(), tail.length());
         dir.record_client_io();
-        dir.reserve_for_clients(data.len() as u64)?;
+        dir.check_usable()?;
+        if self.allocation.bytes() < after - before {
+            self.allocation.grow(&*log.data, before, (after - before, ALLOCATED_AHEAD), Claim::Client)?;
+        }
+        self.lacks_log_room |= !log.allocate_log(dir);
+        self.may_journal &= !self.lacks_log_room;
         let first = before / BLOCK_SIZE as u64;
         let mut records = Vec::with_capacity(crcs.len() * RECORD);
         let is_journaled = self.may_journal && log.is_journal && log.suits_journal(data.len() as u64);
@@ -496,25 +506,19 @@ impl Appender {
             records.extend_from_slice(&record.encode(chunk));
         }
         commits.iter().for_each(|commit| records.extend_from_slice(&commits::encode(commit, chunk)));
-        if after > log.allocated {
-            let ahead = (after - log.allocated).max(ALLOCATED_AHEAD);
-            dir.preallocate(&*log.data, log.allocated, ahead);
-            log.allocated += ahead;
-        }
         let at = HEADER as u64 + log.records * RECORD as u64;
         let log_end = at + records.len() as u64;
         let put = dir
             .write_at(&*log.data, data, before)
             .and_then(|()| dir.write_at(&*log.sums, &records, at))
             .and_then(|()| {
-                let data = (!is_journaled).then_some((&*log.data, after, log.allocated));
-                log.prewritten.extend(dir, data, (&*log.sums, log_end))
+                let data = (!is_journaled).then_some((&*log.data, after, before + self.allocation.bytes()));
+                unless_full(log.prewritten.extend(dir, data, (&*log.sums, log_end)))
             });
         if let Err(error) = put {
             // Bytes past the end belong to no append; a full disk gets their space back at once.
-            let _ = log.data.set_length(before);
-            log.allocated = before;
-            log.prewritten = Prewritten::default();
+            log.free_unwritten();
+            self.allocation.shrink(u64::MAX);
             return Err(error);
         }
         log.records += (records.len() / RECORD) as u64;
@@ -527,9 +531,11 @@ impl Appender {
         }
         self.tail = tail;
         dir.gained(data.len() as u64);
+        self.allocation.shrink(data.len() as u64);
         replica.length.store(after, Ordering::Release);
         drop(state);
-        replica.rewrite_log(is_journaled, |log| !log.sealing && log.is_long())
+        let rewritten = replica.rewrite_log(is_journaled, |log| !log.sealing && log.is_long());
+        if replica.phase() == ReplicaState::Open { unless_full(rewritten) } else { rewritten }
     }
 
     /// Makes the log a journal, if an append of `bytes` suits one.
@@ -562,6 +568,11 @@ impl Drop for Appender {
             *slot = None;
         }
     }
+}
+
+/// Ignores a full disk in work that only saves time: an append within its grant must not fail for that.
+fn unless_full(result: Result<()>) -> Result<()> {
+    result.or_else(|error| if error.code == ErrorCode::DiskFull { Ok(()) } else { Err(error) })
 }
 
 /// Returns whether an error shows that the replica is damaged; a full disk, for example, does not.

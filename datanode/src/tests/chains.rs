@@ -253,7 +253,7 @@ fn a_datanode_sends_heartbeats_until_its_disk_exceeds_the_time_limit() {
     client.sync();
     client.append(b"more");
     let acks: Vec<Ack> = (0..3).map(|_| client.ack()).collect();
-    assert!(acks.iter().all(|ack| *ack == Ack { length: 1000, synced: 0 }), "{acks:?}");
+    assert!(acks.iter().all(|ack| *ack == Ack { length: 1000, synced: 0, grant: None }), "{acks:?}");
     let (error, node) = client.failure();
     assert_eq!((error.code, node), (ErrorCode::ChainBroken, 2), "{error}");
     assert!(error.detail.contains("the disk has not answered"), "{error}");

@@ -4,6 +4,7 @@
 mod chains;
 mod crowds;
 mod gather;
+mod grants;
 mod namenode_session;
 mod orders;
 mod probes;
@@ -158,6 +159,7 @@ impl Client {
             heartbeat_ms: HEARTBEAT_INTERVAL.as_millis() as u32,
             commit_records: true,
             tails: true,
+            grant: None,
         };
         assert_eq!(self.receive(), Some(response::Kind::Opened(opened)));
     }

@@ -62,6 +62,10 @@ pub struct Space {
     pub total: u64,
     /// Number of bytes that an ordinary user may still write.
     pub available: u64,
+    /// Number of inodes, used ones included; 0 if the file system has no fixed number.
+    pub inodes: u64,
+    /// Number of files that an ordinary user may still create.
+    pub free_inodes: u64,
     /// Id of the file system: paths with the same number share its space.
     pub device: u64,
 }
@@ -138,8 +142,9 @@ pub trait DiskFile: Debug + Send + Sync {
     /// that error again.
     fn reread(&self) -> io::Result<()>;
 
-    /// Hint to allocate the blocks of a range that is about to be written. Does not change the length.
-    fn preallocate(&self, offset: u64, length: u64);
+    /// Allocates the blocks of a range, so that writing it needs no more space. Does not change the length; setting the
+    /// length frees the blocks beyond it. Fails with `Unsupported` if the file system cannot do that.
+    fn preallocate(&self, offset: u64, length: u64) -> io::Result<()>;
 
     /// Hint to start writing a range to the disk, so that the next sync does not find it all in memory. Does not wait.
     /// A `length` of 0 reaches to the end of the file.

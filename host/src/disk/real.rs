@@ -9,6 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustix::fs::{Advice, FallocateFlags, StatVfs, fadvise, fallocate, statvfs};
+use rustix::io::{Errno, retry_on_intr};
 
 use super::{Access, Disk, DiskFile, DiskLock, FileType, Handle, Space};
 
@@ -87,7 +88,13 @@ impl Disk for RealDisk {
         let device = fs::metadata(path)?.dev();
         let out = statvfs(path)?;
         let (unit, total) = (out.f_frsize, usable_blocks(&out));
-        Ok(Space { total: total * unit, available: out.f_bavail * unit, device })
+        Ok(Space {
+            total: total * unit,
+            available: out.f_bavail * unit,
+            inodes: out.f_files,
+            free_inodes: out.f_favail,
+            device,
+        })
     }
 
     fn machine(&self) -> Option<u64> {
@@ -135,9 +142,11 @@ impl DiskFile for File {
         Ok(fadvise(self, 0, None, Advice::DontNeed)?)
     }
 
-    fn preallocate(&self, offset: u64, length: u64) {
-        // Where this is not supported or there is no room, the write itself decides.
-        let _ = fallocate(self, FallocateFlags::KEEP_SIZE, offset, length);
+    fn preallocate(&self, offset: u64, length: u64) -> io::Result<()> {
+        match retry_on_intr(|| fallocate(self, FallocateFlags::KEEP_SIZE, offset, length)) {
+            Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Err(io::ErrorKind::Unsupported.into()),
+            allocated => Ok(allocated?),
+        }
     }
 
     fn start_writeback(&self, offset: u64, length: u64) {

@@ -120,7 +120,7 @@ fn examine_usable(path: &Path) -> State {
     if let Err(error) = fs::remove_file(&probe) {
         return State::Unusable(format!("{}: {}", probe.display(), io_text(&error)));
     }
-    let Space { device, total, available } = match cairn_host::disk::real().space(path) {
+    let Space { device, total, available, .. } = match cairn_host::disk::real().space(path) {
         Ok(space) => space,
         Err(error) => return State::Unusable(io_text(&error)),
     };

@@ -18,13 +18,16 @@ fn a_full_datanode_refuses_appends_and_gets_its_space_back() {
     let store = open(&[dir.path()], Some(100_000)).unwrap();
     let (ours, _theirs) = stream();
     let mut appender = store.open_appender(5, 0, &ours).unwrap();
-    append(&mut appender, &bytes(1, 90_000)).unwrap();
+    append(&mut appender, &bytes(1, 77_500)).unwrap();
     assert_eq!(append(&mut appender, &bytes(2, 10_001)).unwrap_err().code, ErrorCode::DiskFull);
     append(&mut appender, &bytes(2, 10_000)).unwrap();
+    assert_eq!((store.space().available, store.space().kept), (12_500, 12_500));
+    let into_reserve = store.incoming(8, 12_500, &[], false).unwrap();
     assert_eq!(store.space().available, 0);
     assert_eq!(store.space().capacity, 100_000);
     assert_eq!(store.open_appender(6, 0, &ours).unwrap_err().code, ErrorCode::DiskFull);
     assert_eq!(store.incoming(7, 1, &[], false).unwrap_err().code, ErrorCode::DiskFull);
+    drop(into_reserve);
     store.delete(5).unwrap();
     assert_eq!(store.space().available, 100_000);
     let mut appender = store.open_appender(6, 0, &ours).unwrap();
@@ -44,7 +47,7 @@ fn space_of_failed_disks_and_damaged_replicas_is_not_counted() {
     let mut first = store.open_appender(1, 0, &ours).unwrap();
     append(&mut first, &bytes(1, 60_000)).unwrap();
     let mut second = store.open_appender(2, 0, &ours).unwrap();
-    append(&mut second, &bytes(2, 30_000)).unwrap();
+    append(&mut second, &bytes(2, 25_000)).unwrap();
     let dir = second.replica().dir().clone();
     dir.faults.sync.store(libc::ENOSPC, Ordering::Relaxed);
     second.sync().unwrap_err();

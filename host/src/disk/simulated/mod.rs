@@ -333,7 +333,7 @@ impl State {
         let used: u64 = self
             .files_below(&PathKey::of(Path::new("/")))
             .filter(|(name, _)| self.volume(name).0 == number)
-            .map(|(_, file)| file.lock().cache.len() as u64)
+            .map(|(_, file)| file.lock().occupied())
             .sum();
         capacity.saturating_sub(used)
     }

@@ -185,7 +185,7 @@ impl Disk for DiskSession {
         let mut state = self.disk.lock();
         state.check(self.life, name, Operation::Read)?;
         let (device, total) = state.volume(name);
-        Ok(Space { total, available: state.room(name), device })
+        Ok(Space { total, available: state.room(name), device, ..Space::default() })
     }
 }
 
@@ -226,7 +226,7 @@ impl OpenFile {
         let state = self.session.disk.lock();
         let (name, length) = {
             let content = self.file.lock();
-            (content.name.clone(), content.cache.len() as u64)
+            (content.name.clone(), content.occupied())
         };
         let wanted = end.saturating_sub(length);
         let granted = state.grant(&name, wanted);
@@ -279,7 +279,16 @@ impl DiskFile for OpenFile {
         self.with(Operation::Read, sim_file::FileContent::forget_cache)
     }
 
-    fn preallocate(&self, _offset: u64, _length: u64) {}
+    fn preallocate(&self, offset: u64, length: u64) -> io::Result<()> {
+        if !self.room_up_to(offset + length).1 {
+            return Err(io::Error::from_raw_os_error(libc::ENOSPC));
+        }
+        if !self.session.is_dead() {
+            let mut content = self.file.lock();
+            content.allocated = content.allocated.max(offset + length);
+        }
+        Ok(())
+    }
 
     fn start_writeback(&self, _offset: u64, _length: u64) {}
 

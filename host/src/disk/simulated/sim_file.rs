@@ -20,6 +20,8 @@ pub struct FileContent {
     /// Path of the file as the machine sees it.
     pub name: PathKey,
     pub cache: Vec<u8>,
+    /// Offset up to which blocks were allocated ahead of the writes.
+    pub allocated: u64,
     platter: Vec<u8>,
     edits: Vec<Edit>,
     dirty: usize,
@@ -63,6 +65,11 @@ impl FileContent {
         FileContent { name: name.clone(), ..FileContent::default() }
     }
 
+    /// Returns the number of bytes that the file takes of its volume.
+    pub fn occupied(&self) -> u64 {
+        self.allocated.max(self.cache.len() as u64)
+    }
+
     pub fn write(&mut self, offset: usize, bytes: &[u8]) {
         write(&mut self.cache, offset, bytes);
         self.edit(Edit::Write { offset, bytes: bytes.to_vec() });
@@ -70,6 +77,7 @@ impl FileContent {
 
     pub fn set_length(&mut self, length: usize) {
         self.cache.resize(length, 0);
+        self.allocated = 0;
         self.edit(Edit::Length(length));
     }
 

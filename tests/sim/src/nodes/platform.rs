@@ -133,11 +133,8 @@ fn encode(opened: ChainOpened) -> bytes::Bytes {
 
 /// Whether a frame opens a chain with the promises of this version.
 fn opens_chain(head: &[u8]) -> bool {
-    encode(ChainOpened {
-        heartbeat_ms: HEARTBEAT_INTERVAL.as_millis() as u32,
-        commit_records: true,
-        tails: true,
-    }) == head
+    let response = head.get(frame::PREFIX_BYTES..).and_then(|header| frame::decode_header(header).ok());
+    matches!(response, Some(Response { kind: Some(response::Kind::Opened(opened)) }) if opened.tails && encode(opened) == head)
 }
 
 impl Transport for Connection {
