@@ -4,7 +4,6 @@
 //! the answer or their deadline; all calls queued when the stream can take a message go in one batch.
 
 mod features;
-mod free_space;
 mod inode_leases;
 mod namenodes;
 mod open_files_reporter;
@@ -37,7 +36,6 @@ use crate::session::{MutationSeq, Session};
 use crate::traffic::Traffic;
 use crate::write_back::WriteBack;
 use features::Features;
-use free_space::FreeSpace;
 use inode_leases::InodeLeases;
 use open_files_reporter::OpenFilesReporter;
 use replay::LoggedCall;
@@ -76,7 +74,6 @@ struct ChannelState {
     open_files: OpenFilesReporter,
     leases: InodeLeases,
     features: Features,
-    space: FreeSpace,
     traffic: Traffic,
     write_back: Arc<WriteBack>,
     lost: AtomicU64,
@@ -180,7 +177,6 @@ impl Channel {
             open_files: OpenFilesReporter::default(),
             leases: InodeLeases::default(),
             features: Features::default(),
-            space: FreeSpace::default(),
             write_back: Arc::default(),
             lost: AtomicU64::new(0),
             on_expired: OnceLock::new(),
@@ -256,10 +252,9 @@ impl Channel {
         if let Some(Ok(attr)) = self.leased(&by_number(inode)) {
             return Ok(Some(fs::Layout { attr: Some(attr), ..fs::Layout::default() }));
         }
+        let pending = self.shared.open_files.pending(inode);
         let opened = self.open_by_query(inode, length).await;
-        if let Err(error) = &opened {
-            self.shared.open_files.close(inode, !error.code.is_final());
-        }
+        pending.finish(&opened);
         match opened {
             Err(error) if error.code == ErrorCode::NotSupported => Ok(None),
             opened => opened.map(Some),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cairn_proto::Result;
 use cairn_proto::control::OpenFilesReport;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
@@ -27,6 +28,30 @@ struct State {
     correction: Option<Instant>,
 }
 
+/// A user of a file whose query is under way. If the caller is cancelled, dropping this removes the user.
+pub(super) struct PendingOpen<'a> {
+    reporter: &'a OpenFilesReporter,
+    /// `None`: the query has ended.
+    inode: Option<u64>,
+}
+
+impl PendingOpen<'_> {
+    /// Keeps the user if the query has succeeded.
+    pub(super) fn finish<T>(mut self, opened: &Result<T>) {
+        if let (Some(inode), Err(error)) = (self.inode.take(), opened) {
+            self.reporter.close(inode, !error.code.is_final());
+        }
+    }
+}
+
+impl Drop for PendingOpen<'_> {
+    fn drop(&mut self) {
+        if let Some(inode) = self.inode {
+            self.reporter.close(inode, true);
+        }
+    }
+}
+
 impl OpenFilesReporter {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock()
@@ -37,6 +62,11 @@ impl OpenFilesReporter {
         let mut state = self.state();
         *state.users.entry(inode).or_default() += 1;
         state.closed.remove(&inode);
+    }
+
+    /// Guards the user that [`OpenFilesReporter::open`] has added, until its query ends.
+    pub(super) fn pending(&self, inode: u64) -> PendingOpen<'_> {
+        PendingOpen { reporter: self, inode: Some(inode) }
     }
 
     /// Removes a user of the file. `in_doubt`: the query that opened it had no answer, and may still be executed.

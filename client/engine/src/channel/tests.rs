@@ -119,3 +119,15 @@ async fn a_session_is_given_up_only_when_the_log_says_so() {
     mkdir(&cluster, "after").await.unwrap();
     assert_eq!(group.seen().last().unwrap().0, session);
 }
+
+#[tokio::test]
+async fn a_cancelled_open_leaves_its_file_closed() {
+    let group = crate::fake::Group::start(1, &[]).await;
+    group.upgrade(cairn_proto::limits::FEATURE_LEVEL);
+    let cluster = group.client().await;
+    let channel = &cluster.client().channel;
+    channel.stats().await.unwrap();
+    assert!(futures::FutureExt::now_or_never(channel.open_file(7, 0)).is_none());
+    assert!(channel.shared.open_files.has_unreported());
+    assert!(channel.shared.open_files.report(u64::MAX).unwrap().open.is_empty());
+}
