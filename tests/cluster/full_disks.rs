@@ -145,7 +145,10 @@ fn shell(directory: &Path, line: &str) -> bool {
 #[test]
 fn a_small_write_without_space_fails_and_the_old_content_stays() {
     let Some(small) = Small::up(&["--datanodes", "1", "--capacity", "40M"]) else { return };
-    assert!(shell(&small.point, "echo 'old content' > settings"));
+    // Not through the mount, whose open chunk would have room for the new content.
+    let old = small.cluster.scratch("old");
+    fs::write(&old, "old content\n").expect("a file");
+    small.cluster.ok(&["put", text(&old), "/settings"]);
     let large = small.cluster.scratch("large");
     fs::write(&large, vec![7; 6 * MIB]).expect("a file");
     let is_full =
@@ -185,9 +188,9 @@ fn a_writer_that_fills_the_disks_loses_no_closed_file() {
     small.down();
 }
 
-/// Half of each chunk is garbage, and there is no room to copy the other half.
+/// Half of each chunk is garbage, and only the reserve has room to copy the other half.
 #[test]
-fn garbage_that_cannot_be_freed_costs_no_closed_file() {
+fn garbage_that_is_not_freed_yet_costs_no_closed_file() {
     let Some(small) = Small::up(&["--datanodes", "1", "--capacity", "64M"]) else { return };
     let large = small.cluster.scratch("large");
     fs::write(&large, vec![7; 4 * MIB]).expect("a file");

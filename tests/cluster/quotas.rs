@@ -85,6 +85,10 @@ fn a_mount_tells_its_programs() {
     endless.set_len(0).unwrap();
     endless.write_all_at(&vec![3; 8 << 20], 0).unwrap();
     endless.sync_all().unwrap();
+    assert_eq!(nix::fcntl::posix_fallocate(&endless, 0, 9 << 20), Err(nix::errno::Errno::EDQUOT));
+    drop(endless);
+    assert!(is_over_quota(&fs::write(team.join("one"), "new").unwrap_err()));
+    assert_eq!(fs::metadata(team.join("one")).unwrap().len(), 8 << 20);
 
     fs::create_dir(team.join("two")).unwrap();
     fs::hard_link(team.join("one"), team.join("two/three")).unwrap();
@@ -105,7 +109,6 @@ fn a_mount_tells_its_programs() {
 fn bytes_that_lose_their_room_are_reported_and_hold_up_no_restart() {
     let Some((cluster, mount)) = mounted() else { return };
     cluster.ok(&["mkdir", "/team"]);
-    cluster.ok(&["quota", "set", "/team", "--bytes", "8M"]);
     let path = mount.join("team/file");
     // In a process of its own: a child of this one would close its copy of the descriptor, which commits the bytes.
     let mut writer = Command::new("dd")

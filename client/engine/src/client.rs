@@ -4,20 +4,21 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use cairn_proto::{Error, ErrorCode, Result};
+use cairn_proto::{DelegationConflict, Error, ErrorCode, Result};
 
 use crate::Cluster;
-use crate::allowance::Allowances;
 use crate::channel::Channel;
 use crate::config::Config;
 use crate::delegation::Namespace;
 use crate::dirty_limit::DirtyLimit;
 use crate::durable_chunks::DurableChunks;
+use crate::file::Rewrites;
 use crate::metrics::Counters;
 use crate::open_files::OpenFiles;
 use crate::read::{Pool, Reader, ShortCircuitReader};
 use crate::read_ahead::ReadAhead;
 use crate::registrations::{CLOSE_DELAY, Registrations};
+use crate::reservation::Reservations;
 use crate::write::{DirectoryPolicies, LanePools, NamenodeAllocator, ReplicaSync, WriteConfig};
 
 /// Interval between checks for writes that are due to be committed.
@@ -40,7 +41,8 @@ pub(crate) struct Client {
     dirty_limit: DirtyLimit,
     /// Approximate memory of known layouts, in bytes.
     pub(crate) layout_bytes: Arc<AtomicUsize>,
-    pub(crate) allowances: Allowances,
+    pub(crate) reservations: Reservations,
+    pub(crate) rewrites: Rewrites,
     pub(crate) durable: DurableChunks,
     pub(crate) policies: DirectoryPolicies,
 }
@@ -88,7 +90,8 @@ impl Client {
             dropped_files: Arc::default(),
             dirty_limit: DirtyLimit::new(config.dirty_bytes),
             layout_bytes: Arc::default(),
-            allowances: Allowances::default(),
+            reservations: Reservations::default(),
+            rewrites: Rewrites::default(),
             durable: DurableChunks::default(),
             policies: DirectoryPolicies::default(),
             channel,
@@ -100,6 +103,12 @@ impl Client {
         client.channel.on_expired(Box::new(move |session| {
             if let Some(client) = weak.upgrade() {
                 client.end_session(session);
+            }
+        }));
+        let weak = Arc::downgrade(&client);
+        client.channel.on_recalled(Box::new(move |recalled| {
+            if let Some(client) = weak.upgrade() {
+                client.recalled(recalled);
             }
         }));
         tokio::spawn(tend(Arc::downgrade(&client)));
@@ -120,9 +129,20 @@ impl Client {
         tokio::spawn(async move { cluster.client.registrations.register_again(&cluster).await });
     }
 
+    /// Returns the reservations, portions and delegations that the leader has recalled.
+    pub(crate) fn recalled(self: &Arc<Client>, mut recalled: Vec<u64>) {
+        recalled.retain(|&number| {
+            let quota =
+                DelegationConflict::recalled_portion(number).and_then(DelegationConflict::reserved_quota);
+            quota.inspect(|&quota| self.reservations.recall(self, quota)).is_none()
+        });
+        if self.config.delegate {
+            self.namespace.recalled(recalled);
+        }
+    }
+
     /// Waits until `bytes` more may be buffered.
     pub(crate) async fn reserve_bytes(&self, bytes: u64) -> Result<()> {
-        self.channel.note_written(bytes);
         if self.dirty_limit.try_take(bytes) {
             return Ok(());
         }
@@ -183,6 +203,8 @@ async fn tend(client: Weak<Client>) {
         let Some(client) = client.upgrade() else { return };
         client.reader.sweep();
         client.read_ahead.sweep();
+        client.reservations.return_idle(&client);
+        client.rewrites.sweep();
         if let Some(log) = client.channel.log() {
             log.sweep();
         }

@@ -162,7 +162,7 @@ impl Cluster {
         self.client.lanes.was_full()
     }
 
-    /// Discards the last "no space" answer, so that the next write asks the namenode again.
+    /// Discards the last "no space" answer.
     pub fn may_have_room(&self) {
         self.client.lanes.retry_allocation();
     }
@@ -170,13 +170,7 @@ impl Cluster {
     /// Fails if the datanodes are known to have no space for `bytes` more bytes of a file. A caller that replaces the
     /// content of a file checks this first, because the old content does not come back.
     pub async fn check_space(&self, bytes: u64) -> Result<()> {
-        let channel = &self.client.channel;
-        if channel.free_space().await.is_some_and(|space| !space.has_room(bytes))
-            && channel.refresh_free_space().await.is_some_and(|space| !space.has_room(bytes))
-        {
-            return Err(ErrorCode::NoSpace.because("the content would be lost"));
-        }
-        Ok(())
+        file::check_disks(&self.client.channel.stats().await?, 0, bytes)
     }
 
     /// Returns the number of changes through this client that are visible to others. After a change, results

@@ -4,7 +4,6 @@
 //! programs use `cairn-client`.
 
 pub mod admin;
-mod allowance;
 mod backoff;
 pub mod certificates;
 mod channel;
@@ -41,6 +40,7 @@ mod registrations;
 mod released_chunks;
 mod repeated_call;
 pub mod replacement;
+mod reservation;
 mod response_timer;
 mod session;
 mod succession;

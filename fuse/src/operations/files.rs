@@ -25,8 +25,6 @@ use crate::succession::ledger::Recorded;
 
 /// Maximum number of attempts to create a file whose name is taken at each create and free at each lookup.
 const MAX_CREATE_ATTEMPTS: usize = 8;
-/// Size in bytes up to which a file keeps its content if there is no space to replace it.
-const MAX_PROTECTED_SIZE: u64 = 8 << 20;
 
 impl Write {
     /// Whether the data goes to the end of the file, wherever that is.
@@ -298,10 +296,7 @@ impl MountState {
     /// much again: the program is about to do that, and the old content would be lost. A large file may always be
     /// truncated, because that frees space.
     async fn truncate_to_zero(&self, caller: Caller, open: &File, unprivileged: bool) -> Result<()> {
-        let size = open.attr().size;
-        if (1..=MAX_PROTECTED_SIZE).contains(&size) {
-            self.cluster.check_space(size).await?;
-        }
+        open.prepare_rewrite().await?;
         open.truncate(0).await?;
         self.kernel_cache.resized(open.inode(), |_| 0);
         if unprivileged {

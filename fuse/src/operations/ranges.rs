@@ -19,7 +19,7 @@ const MAX_COPIED_BYTES: u64 = 128 << 10;
 /// The effect of `fallocate` on a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FallocateMode {
-    /// Makes the range exist. No space is reserved: only written data takes space.
+    /// Makes the range exist, if there is room for it. Only written data takes space.
     Room { grow: bool },
     /// Makes the range read as zeros.
     Zeros { grow: bool },
@@ -60,6 +60,9 @@ impl MountState {
         self.strip_for(caller, &handle.file).await?;
         let asked = Instant::now();
         let file = &handle.file;
+        if mode & libc::FALLOC_FL_PUNCH_HOLE == 0 {
+            file.check_room_for(offset, length).await?;
+        }
         let attr = match wanted {
             FallocateMode::Room { grow } => file.allocate(grow.then_some(end)).await?,
             FallocateMode::Zeros { grow } => file.clear_range(offset, length, grow).await?,

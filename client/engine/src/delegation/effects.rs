@@ -146,9 +146,12 @@ pub(super) fn effects(op: &mutation::Op) -> Effects<'_> {
         Op::Open(ask) => Effects::new(Bookkeeping, []).by_number([ask.inode]),
         // A close of nothing is a barrier.
         Op::Close(ask) => Effects::new(if ask.inodes.is_empty() { Other } else { Bookkeeping }, []),
-        Op::UpdateAtimes(_) | Op::ReserveInodes(_) | Op::Allocate(_) | Op::Seal(_) | Op::OpenSession(_) => {
-            Effects::new(Bookkeeping, [])
-        }
+        Op::UpdateAtimes(_)
+        | Op::ReserveInodes(_)
+        | Op::ReserveQuota(_)
+        | Op::Allocate(_)
+        | Op::Seal(_)
+        | Op::OpenSession(_) => Effects::new(Bookkeeping, []),
         Op::CloseSession(_)
         | Op::SetTrash(_)
         | Op::PurgeTrash(_)

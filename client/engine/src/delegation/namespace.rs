@@ -47,17 +47,11 @@ impl Namespace {
         }
     }
 
-    /// Starts to send delegated operations, and to return delegations that are recalled or not used.
+    /// Starts to send delegated operations, and to return delegations that are not used.
     pub(crate) fn start(self: &Arc<Namespace>) {
         if !self.delegations.enabled {
             return;
         }
-        let weak = Arc::downgrade(self);
-        self.channel.on_recalled(Box::new(move |directories| {
-            if let Some(namespace) = weak.upgrade() {
-                namespace.recalled(directories);
-            }
-        }));
         tokio::spawn(op_queue::run(Arc::downgrade(self)));
         tokio::spawn(return_delegation::tidy(Arc::downgrade(self)));
     }

@@ -122,10 +122,14 @@ impl Delegations {
     /// Adds a commit whose bytes are on disk, and waits for its outcome. Below a quota, the namenode decides whether they
     /// have room, perhaps after it has recalled portions.
     pub(crate) async fn commit(&self, mut commit: QueuedCommit) -> Result<fs::outcome::Result> {
+        let mut may_be_limited = false;
         if let Some(fs::file_commit::Target::Inode(inode)) = commit.file.target {
             commit.file.checks_quota = self.is_below_quota(inode);
+            // A removed file still counts towards its quota.
+            may_be_limited =
+                commit.file.checks_quota || (!commit.truncates && self.quota_of(inode).is_none());
         }
-        if !commit.file.checks_quota {
+        if !may_be_limited {
             return self.perform(commit.into_ops()).await;
         }
         let (session, deadline) = (self.lock().session.clone(), Instant::now() + self.timeout);

@@ -192,7 +192,7 @@ async fn attributes_are_sent_one_by_one_to_namenodes_of_the_first_release() {
 #[tokio::test]
 async fn an_answer_of_the_namenode_about_a_delegated_file_shows_closed_writes() {
     let test = TestClient::new().await;
-    test.set_fault(FaultMode::Frozen);
+    test.set_fault(FaultMode::StallsAt(0));
     let file = test.write(at(test.own, "f"), "closed").await;
     let user = fs::Cred { uid: 7, gid: 7, groups: Vec::new() };
     for place in [at(test.own, "f"), at(file.inode(), "")] {

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::{Bytes, BytesMut};
 use cairn_proto::checksum::{BlockCrc, piece_crcs};
 use cairn_proto::data::{
-    Ack, ChainOpened, Data, Failure, HelloReply, ListReplicasReply, ListedReplica, Read, Request, Response,
-    StatReplicaReply, request, response,
+    Ack, ChainOpened, Data, Failure, Grant, GrantRequest, HelloReply, ListReplicasReply, ListedReplica, Read,
+    Request, Response, StatReplicaReply, request, response,
 };
 use cairn_proto::fs::CommitRecord;
 use cairn_proto::limits::BLOCK_SIZE;
@@ -28,6 +28,10 @@ pub(crate) enum FaultMode {
     Well,
     /// Is of a version that keeps no commit records.
     KeepsNoRecords,
+    /// Is of a version that gives no grants.
+    GrantsNothing,
+    /// Grants no chunk more than so many bytes.
+    GrantsUpTo(u64),
     FailsAt(usize, u32),
     StallsAt(usize),
     /// Receives each append together with its sync, and takes so many milliseconds for both.
@@ -148,11 +152,23 @@ async fn send_range(stream: &mut TcpStream, read: Read, held: Option<Vec<u8>>, f
     }
 }
 
+fn answer(asked: GrantRequest, requests: u64, fault: FaultMode) -> Option<Grant> {
+    let most = if let FaultMode::GrantsUpTo(most) = fault { most } else { u64::MAX };
+    let length = asked.needed.max(asked.wanted).min(most);
+    (fault != FaultMode::GrantsNothing).then_some(Grant {
+        length,
+        max_length: u64::MAX,
+        requests,
+        is_ending: false,
+    })
+}
+
 async fn serve(mut stream: TcpStream, node: Datanode) {
     let Datanode { fault, chunks, sealed, recovered, on_disk, commits, frames, reads, .. } = node;
     let mut chunk = 0;
     let mut crc = BlockCrc::default();
     let mut synced = 0;
+    let (mut acked, mut grant) = (0, None::<Grant>);
     while let Some((kind, payload)) = read_frame(&mut stream).await {
         let now = *fault.lock();
         if now == FaultMode::Frozen || (now == FaultMode::Hung && !matches!(kind, request::Kind::Hello(_))) {
@@ -168,17 +184,24 @@ async fn serve(mut stream: TcpStream, node: Datanode) {
             request::Kind::Open(open) => {
                 chunk = open.chunk;
                 chunks.lock().insert(chunk, Vec::new());
+                grant = open.grant.and_then(|asked| answer(asked, 0, now));
                 let opened = ChainOpened {
+                    grant,
                     commit_records: now != FaultMode::KeepsNoRecords,
                     tails: now != FaultMode::KeepsNoRecords,
                     ..ChainOpened::default()
                 };
                 reply(&mut stream, response::Kind::Opened(opened)).await;
             }
+            request::Kind::Grant(asked) => {
+                grant = answer(asked, grant.expect("opened with a grant").requests + 1, now);
+                reply(&mut stream, response::Kind::Ack(Ack { length: acked, synced, grant })).await;
+            }
             request::Kind::Append(append) => {
                 let held = chunks.lock()[&chunk].len();
                 assert_eq!(append.offset, held as u64, "an append starts at the end");
                 assert_eq!(crc.append(&payload), append.crcs);
+                assert!(grant.is_none_or(|grant| (held + payload.len()) as u64 <= grant.length));
                 commits.lock().extend(append.commits);
                 frames.fetch_add(1, Ordering::Relaxed);
                 match now {
@@ -196,8 +219,8 @@ async fn serve(mut stream: TcpStream, node: Datanode) {
                 {
                     continue;
                 }
-                let length = (held + payload.len()) as u64;
-                reply(&mut stream, response::Kind::Ack(Ack { length, synced })).await;
+                acked = (held + payload.len()) as u64;
+                reply(&mut stream, response::Kind::Ack(Ack { length: acked, synced, grant })).await;
             }
             request::Kind::Sync(_) if now == FaultMode::ClosesAtSync => return,
             request::Kind::Sync(_) => {
@@ -206,8 +229,8 @@ async fn serve(mut stream: TcpStream, node: Datanode) {
                 }
                 let held = chunks.lock()[&chunk].len() as u64;
                 on_disk.fetch_add(held - synced, Ordering::Relaxed);
-                synced = held;
-                reply(&mut stream, response::Kind::Ack(Ack { length: synced, synced })).await;
+                (acked, synced) = (held, held);
+                reply(&mut stream, response::Kind::Ack(Ack { length: synced, synced, grant })).await;
             }
             request::Kind::Read(read) => {
                 reads.fetch_add(1, Ordering::Relaxed);

@@ -1,33 +1,36 @@
-//! Admitting writes below a quota: buffered within the client's allowance ([`crate::allowance`]), and committed one by one
-//! near the limit. So the write that has no room is the one that fails, and earlier ones are kept.
+//! Admitting writes. Bytes are buffered only with space that datanodes have granted and, below a quota, with room that the
+//! leader has [reserved](crate::reservation). Otherwise they are committed before the write returns. So the write that has no
+//! room is the one that fails, and earlier ones are kept.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::{Result, fs};
-use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
+use cairn_proto::{ErrorCode, Result, fs};
+use tokio::sync::OwnedRwLockReadGuard;
+use tokio::time::{Instant, timeout};
 
 use super::commit::owned;
 use super::inode::State;
 use super::{File, Inode};
-use crate::allowance::{Allowance, Report};
+use crate::Cluster;
+use crate::backoff::Backoff;
+use crate::client::Client;
 use crate::inode_table::Source;
-use crate::open_files::commit_each;
+use crate::reservation::{Report, Reservation};
+use crate::write::{Lane, Promise};
+use crate::write_back::Request;
+
+/// Time after the close of a file without names within which the leader deletes it.
+const DELETION_DELAY: Duration = Duration::from_secs(3);
 
 /// The right to write some bytes, to be kept until they are buffered or committed.
-pub(super) enum Admission {
-    /// They add nothing to a quota.
-    Free,
-    /// They were taken from an allowance.
-    Allowed { _turn: OwnedRwLockReadGuard<()> },
-    /// The leader has to decide before the write returns. No other bytes of this client wait for the same room.
-    Checked { _turn: OwnedRwLockWriteGuard<()> },
-}
-
-impl Admission {
-    pub(super) fn may_buffer(&self) -> bool {
-        !matches!(self, Admission::Checked { .. })
-    }
+#[derive(Default)]
+pub(super) struct Admission {
+    /// `None`: the bytes have to be committed before the write returns.
+    pub(super) promise: Option<Promise>,
+    /// Keeps the reservation from being replaced.
+    _turn: Option<OwnedRwLockReadGuard<()>>,
 }
 
 impl State {
@@ -40,13 +43,18 @@ impl State {
 
     /// Returns whether commits depend on earlier ones or on a lock. Such a writer gives up at the first error, and resumes
     /// at the committed size.
-    fn is_ordered(&self) -> bool {
+    pub(super) fn is_ordered(&self) -> bool {
         self.is_sequential || self.lock_owner != 0 || self.expected_size.is_some()
     }
 
-    /// Returns the allowance that the file's uncommitted bytes were taken from.
-    pub(super) fn allowance(&self) -> Option<&Arc<Allowance>> {
-        self.quota.as_ref()?.allowance.as_ref()
+    /// Returns the reservation that the file's uncommitted bytes were taken from.
+    pub(super) fn reservation(&self) -> Option<&Arc<Reservation>> {
+        self.quota.as_ref()?.reservation.as_ref()
+    }
+
+    /// Returns the quota of that reservation; 0: there is none.
+    pub(super) fn reserved_quota(&self) -> u64 {
+        self.reservation().map_or(0, |reservation| reservation.quota)
     }
 }
 
@@ -56,23 +64,71 @@ impl File {
         self.inode.state().created_in = Some(directory);
     }
 
-    /// As [`Inode::admit`], which may commit earlier writes: their loss fails this write, and no later one.
-    pub(super) async fn admit(&self, offset: Option<u64>, length: u64) -> Result<Admission> {
-        let admission = self.inode.admit(offset, length).await;
-        if admission.is_err() {
-            self.descriptor.check_quota(&mut self.inode.state())?;
+    /// Admits a write of `length` bytes at `offset`; `None`: at the end. `buffers`: the caller can buffer them.
+    pub(super) async fn admit(&self, offset: Option<u64>, length: u64, buffers: bool) -> Result<Admission> {
+        let inode = &self.inode;
+        let growth = offset.map_or(length, |offset| inode.state().growth(offset, length));
+        let mut admission = Admission::default();
+        if growth > 0
+            && let Some(reservation) = inode.current_reservation().await
+        {
+            // Boxed, or the future of every write would have room for it.
+            let (turn, is_reserved) = Box::pin(self.reserve(&reservation, growth)).await?;
+            admission._turn = Some(turn);
+            if !is_reserved {
+                return Ok(admission);
+            }
         }
-        admission
+        if buffers {
+            admission.promise = inode.promise(length).await?;
+        }
+        Ok(admission)
+    }
+
+    /// Takes bytes from a reservation, which is renewed if necessary. False: the client has none now, and all that it has
+    /// buffered below the quota is committed.
+    async fn reserve(
+        &self,
+        reservation: &Reservation,
+        bytes: u64,
+    ) -> Result<(OwnedRwLockReadGuard<()>, bool)> {
+        let (inode, channel) = (&self.inode, &self.inode.client.channel);
+        let shared = Arc::clone(&reservation.turn).read_owned().await;
+        if reservation.take(channel, bytes) {
+            return Ok((shared, true));
+        }
+        drop(shared);
+        let alone = Arc::clone(&reservation.turn).write_owned().await;
+        // Another writer may have renewed it meanwhile.
+        if reservation.take(channel, bytes) {
+            return Ok((alone.downgrade(), true));
+        }
+        reservation.replace(&inode.client, &self.cred, inode.number, bytes).await?;
+        // A loss of earlier writes fails this one, and no later one.
+        self.descriptor.check_quota(&mut inode.state())?;
+        let is_reserved = reservation.take(channel, bytes);
+        if !is_reserved {
+            inode.wait_for_removed_files(bytes).await;
+        }
+        Ok((alone.downgrade(), is_reserved))
     }
 
     /// Writes a piece by a commit of its own. If that is rejected, the file stays as it was, and no flush has a loss to report.
-    pub(super) async fn write_checked(&self, at: u64, piece: Bytes, admission: Admission) -> Result<()> {
+    pub(super) async fn write_checked(
+        &self,
+        at: u64,
+        piece: Bytes,
+        admission: Admission,
+        completes: u64,
+    ) -> Result<()> {
         let File { inode, cred, descriptor, .. } = self.clone();
         owned(async move {
             let _admission = admission;
-            // Another writer's admission may have lost earlier writes.
-            descriptor.check_quota(&mut inode.state())?;
             let (_places, mut extents) = inode.store(piece).await?;
+            let committed = inode.commit_all().await;
+            // First, so that one loss fails one write.
+            descriptor.check_quota(&mut inode.state())?;
+            committed?;
             extents.iter_mut().for_each(|extent| extent.file_offset += at);
             let _in_order = inode.committing.lock().await;
             let now = inode.client.now_ns();
@@ -81,7 +137,7 @@ impl File {
                 descriptor.check_write(&inode, &state)?;
                 fs::FileCommit { mtime_ns: Some(now), ..state.commit_of(inode.number(), extents.clone()) }
             };
-            let (attr, _) = inode.client.commit_file(&cred, file, now).await?;
+            let (attr, _) = Request::scope(completes, inode.client.commit_file(&cred, file, now)).await?;
             let state = inode.state();
             let mut record = state.entry.lock();
             record.change(|attr| (attr.mtime_ns, attr.ctime_ns) = (now, attr.ctime_ns.max(now)));
@@ -93,65 +149,110 @@ impl File {
 }
 
 impl Inode {
-    /// Admits a write of `length` bytes at `offset`; `None`: at the end. After [`Admission::Checked`], all earlier writes of
-    /// the file are committed.
-    async fn admit(self: &Arc<Inode>, offset: Option<u64>, length: u64) -> Result<Admission> {
-        let bytes = {
+    /// As [`State::reserved_quota`].
+    pub(crate) fn reserved_quota(&self) -> u64 {
+        self.state().reserved_quota()
+    }
+
+    /// As [`Client::promise`], for bytes that this file buffers.
+    pub(super) async fn promise(self: &Arc<Inode>, bytes: u64) -> Result<Option<Promise>> {
+        let (own, class) = {
             let state = self.state();
-            if state.is_ordered() { 0 } else { offset.map_or(length, |offset| state.growth(offset, length)) }
-        };
-        if bytes == 0 {
-            return Ok(Admission::Free);
-        }
-        let Some(allowance) = self.current_allowance().await else { return Ok(Admission::Free) };
-        let shared = Arc::clone(&allowance.turn).read_owned().await;
-        if allowance.take(bytes) {
-            return Ok(Admission::Allowed { _turn: shared });
-        }
-        drop(shared);
-        // Boxed, or the future of every write would have room for it.
-        Box::pin(self.admit_alone(&allowance, bytes)).await
-    }
-
-    async fn admit_alone(self: &Arc<Inode>, allowance: &Arc<Allowance>, bytes: u64) -> Result<Admission> {
-        let alone = Arc::clone(&allowance.turn).write_owned().await;
-        // Another writer may have renewed it meanwhile.
-        if !allowance.take(bytes) {
-            self.commit_all_within(allowance).await?;
-            allowance.renew(&self.client.channel, self.quota_place().unwrap_or(self.number)).await?;
-            if !allowance.take(bytes) {
-                allowance.clear();
-                return Ok(Admission::Checked { _turn: alone });
+            if let Some(promise) = state.tail.promise(bytes) {
+                return Ok(Some(promise));
             }
+            (state.own_lanes.as_ref().map(|own| Arc::clone(own.lane())), self.lane_class(&state))
+        };
+        let lane = own.unwrap_or_else(|| self.client.lanes.granting(class));
+        match self.client.promise(&lane, Some(self.number), bytes).await {
+            Err(error) if error.code == ErrorCode::NoSpace && Box::pin(self.free_space()).await => {
+                self.client.promise(&lane, Some(self.number), bytes).await
+            }
+            promise => promise,
         }
-        Ok(Admission::Allowed { _turn: alone.downgrade() })
     }
 
-    async fn current_allowance(&self) -> Option<Arc<Allowance>> {
+    /// Has this client's removals applied, and the truncation of this file. Returns whether there were any.
+    async fn free_space(self: &Arc<Inode>) -> bool {
+        let is_truncated = self.state().overlay.is_truncated();
+        let has_shrunk = is_truncated && Arc::clone(self).commit().await.is_ok();
+        self.release_files().await || has_shrunk
+    }
+
+    pub(super) async fn release_files(&self) -> bool {
+        Cluster { client: Arc::clone(&self.client) }.release_files().await
+    }
+
+    /// Notes that a descriptor is gone.
+    pub(super) fn note_left(&self) {
+        self.client.rewrites.end(self.number);
+        let state = self.state();
+        if state.reservation().is_some() && state.entry.attr().nlink == 0 {
+            *self.client.reservations.removed_file_closed.lock() = Some(Instant::now());
+        }
+    }
+
+    /// Waits for room below the quotas if this client has just closed a file without names.
+    async fn wait_for_removed_files(&self, bytes: u64) {
+        let Some(closed) = *self.client.reservations.removed_file_closed.lock() else { return };
+        let mut backoff = Backoff::new();
+        while closed.elapsed() < DELETION_DELAY && self.check_room(0, |_| bytes).await.is_err() {
+            tokio::time::sleep(backoff.pause()).await;
+        }
+    }
+
+    pub(super) async fn current_reservation(&self) -> Option<Arc<Reservation>> {
         let (last, created_in) = match &mut *self.state() {
-            State { quota: Some(report), .. } if report.is_current() => return report.allowance.clone(),
+            State { quota: Some(report), .. } if report.is_current() => return report.reservation.clone(),
             state => (state.quota.clone(), state.created_in.take()),
         };
         let client = &self.client;
-        let report = match self.quota_place().or(created_in).unwrap_or(self.number) {
+        if created_in.is_none() && self.quota_place().is_none() {
+            // The leader may not know a file yet that was created and removed here. After an error, the last report stands.
+            let _ = Box::pin(client.namespace.delegations.wait_for_inode(self.number)).await;
+        }
+        let directory = |directory| client.namespace.delegations.quota_of(directory).unwrap_or(directory);
+        let report = match self.quota_place().or_else(|| created_in.map(directory)).unwrap_or(self.number) {
             0 => Report::unlimited(),
-            place => Box::pin(client.allowances.report(&client.channel, place, last)).await,
+            place => Box::pin(client.reservations.report(&client.channel, place, last)).await,
         };
-        self.state().quota.insert(report).allowance.clone()
+        self.state().quota.insert(report).reservation.clone()
     }
 
     /// Returns the nearest quota of a delegated file, which the leader may not know yet; 0: it has none.
-    fn quota_place(&self) -> Option<u64> {
+    pub(super) fn quota_place(&self) -> Option<u64> {
         self.client.namespace.delegations.quota_of(self.number)
     }
+}
 
-    /// Commits this file, and all others that have taken from the allowance. Their descriptors report their errors.
-    async fn commit_all_within(self: &Arc<Inode>, allowance: &Arc<Allowance>) -> Result<()> {
-        let mut others = self.client.open_files.dirty();
-        others.retain(|file| {
-            file.number != self.number
-                && file.state().allowance().is_some_and(|its| Arc::ptr_eq(its, allowance))
-        });
-        futures::join!(Arc::clone(self).commit(), commit_each(others)).0
+impl Client {
+    /// Sets granted space aside for one append to the file `inode`, and waits if `lane` has to get it first. All new bytes pass
+    /// here. `None`: a datanode is too old to give grants.
+    pub(super) async fn promise(
+        &self,
+        lane: &Lane,
+        inode: Option<u64>,
+        bytes: u64,
+    ) -> Result<Option<Promise>> {
+        match inode.and_then(|inode| self.rewrites.take(inode, bytes)).or_else(|| lane.try_promise(bytes)) {
+            Some(promise) => Ok(Some(promise)),
+            None => Box::pin(self.wait_for_grant(lane, bytes)).await,
+        }
+    }
+
+    async fn wait_for_grant(&self, lane: &Lane, bytes: u64) -> Result<Option<Promise>> {
+        let patience = self.config.operation_timeout;
+        // The lane knows the cause of a failure after the deadline; outlast that.
+        let mut granted =
+            std::pin::pin!(timeout(patience * 2, lane.promise(bytes, Instant::now() + patience)));
+        let mut backoff = Backoff::new();
+        loop {
+            // Buffered bytes may hold all that the open chunks can grant.
+            self.open_files.dirty().into_iter().for_each(|file| file.push());
+            if let Ok(granted) = timeout(backoff.pause(), &mut granted).await {
+                return granted
+                    .map_err(|_| ErrorCode::Timeout.because("no datanodes grant space for the write"))?;
+            }
+        }
     }
 }

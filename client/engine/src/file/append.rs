@@ -14,7 +14,7 @@ use super::overlay::push_merged;
 use super::{File, Inode};
 use crate::client::Client;
 use crate::inode_table::Source;
-use crate::write::{Append, ChunkRange, lane_class};
+use crate::write::{Append, ChunkRange, Promise, lane_class};
 use crate::write_back::Request;
 
 /// Maximum length of one append, in bytes.
@@ -23,6 +23,16 @@ pub(crate) const MAX_APPEND: usize = 64 << 20;
 const MAX_SMALL: usize = 8 << 20;
 /// Length up to which synced appends all take the same lane, in bytes: the sync that they share costs more than they do.
 const ONE_LANE_BYTES: usize = 16 << 10;
+
+/// Where bytes come from that are stored without a file's buffer.
+#[derive(Clone, Copy)]
+enum Origin {
+    /// They continue this file.
+    File(u64),
+    NewFile,
+    /// They were acknowledged, so they wait for no grant and may use the reserve of the disks.
+    Replay,
+}
 
 /// An append whose offset the namenode chooses, until it has ended. Meanwhile, the client does not know where the file ends.
 struct SentAppend(Arc<Inode>);
@@ -52,9 +62,10 @@ impl File {
             return Ok(offset);
         }
         self.inode.client.channel.traffic().admit_write(self.user, data.len()).await;
-        let admission = self.admit(None, data.len() as u64).await?;
-        if admission.may_buffer()
-            && let Some(offset) = self.append_here(&data, request).await?
+        let is_local = (1..=self.inode.client.max_piece()).contains(&data.len()) && self.inode.can_wait();
+        let mut admission = self.admit(None, data.len() as u64, is_local).await?;
+        if let Some(promise) = admission.promise.take()
+            && let Some(offset) = self.append_here(&data, promise, request).await?
         {
             return Ok(offset);
         }
@@ -76,6 +87,7 @@ impl File {
                 extents,
                 mode: fs::CommitMode::Append as i32,
                 mtime_ns: Some(inode.client.now_ns()),
+                reserved_quota: inode.reserved_quota(),
                 ..Default::default()
             };
             let _in_order = inode.committing.lock().await;
@@ -90,13 +102,11 @@ impl File {
     }
 
     /// Appends locally if no other client can append: then this client knows where the file ends.
-    async fn append_here(&self, data: &Bytes, request: u64) -> Result<Option<u64>> {
+    async fn append_here(&self, data: &Bytes, promise: Promise, request: u64) -> Result<Option<u64>> {
         let (client, length) = (&self.inode.client, data.len() as u64);
-        let is_local = !data.is_empty() && data.len() <= client.max_piece() && self.inode.can_wait();
-        // Near the limit of a quota, the append that has no room is the one that fails.
+        // The close or the sync that follows needs the room in the portion.
         let uncommitted = self.inode.state().overlay.bytes() + length;
-        let is_local = is_local && client.namespace.delegations.has_room(self.inode(), uncommitted);
-        if !is_local || client.channel.is_space_scarce().await {
+        if !self.inode.can_wait() || !client.namespace.delegations.has_room(self.inode(), uncommitted) {
             return Ok(None);
         }
         let logged = client.stage(data, request).await?;
@@ -110,7 +120,7 @@ impl File {
             }
             let end = state.shown().size;
             state.has_own_appends = true;
-            self.buffer_locked(state, end, data.clone(), logged, None);
+            self.buffer_locked(state, end, data.clone(), logged, promise);
             offset = Some(end);
         });
         if offset.is_none() {
@@ -125,7 +135,7 @@ impl Inode {
     /// and their extents from offset 0.
     pub(super) async fn store(&self, data: Bytes) -> Result<(Vec<ChunkRange>, Vec<fs::Extent>)> {
         let class = lane_class(&self.state().entry.attr());
-        let places = self.client.place(class, Some(self.number()), data).await?;
+        let places = self.client.place(class, Origin::File(self.number()), data).await?;
         self.state().note_unsynced(&places);
         let extents = consecutive_extents(&places);
         self.client.persist(&extents).await?;
@@ -167,7 +177,7 @@ impl Client {
         let traffic = self.channel.traffic();
         traffic.admit_write(traffic.user(cred), content.len()).await;
         let class = if content.is_empty() { 0 } else { lane_class(&self.policy_for(&ask).await?) };
-        let places = self.place_durably(class, content).await?;
+        let places = self.place_and_persist(class, Origin::NewFile, content).await?;
         let extents = consecutive_extents(&places);
         let file = fs::FileCommit {
             target: Some(fs::file_commit::Target::Create(ask)),
@@ -179,31 +189,39 @@ impl Client {
         Ok((file, places))
     }
 
-    /// Appends bytes that continue no file, and waits until they are on disk.
+    /// Appends bytes that an earlier process has acknowledged, and waits until they are on disk.
     pub(crate) async fn place_durably(&self, class: u32, data: Bytes) -> Result<Vec<ChunkRange>> {
-        let mut places = self.place(class, None, data.clone()).await?;
+        self.place_and_persist(class, Origin::Replay, data).await
+    }
+
+    async fn place_and_persist(&self, class: u32, origin: Origin, data: Bytes) -> Result<Vec<ChunkRange>> {
+        let mut places = self.place(class, origin, data.clone()).await?;
         if let Err(error) = self.persist(&consecutive_extents(&places)).await {
             // The datanodes are gone, or a disk failed to sync these bytes: append them to another chunk.
             tracing::debug!(%error, "bytes not synced; appending them again");
-            places = self.place(class, None, data).await?;
+            places = self.place(class, origin, data).await?;
             self.persist(&consecutive_extents(&places)).await?;
         }
         Ok(places)
     }
 
     /// Appends bytes to a shared lane, to be synced at once, and waits until all replicas have them.
-    /// `inode`: the file that they continue.
-    async fn place(&self, class: u32, inode: Option<u64>, mut data: Bytes) -> Result<Vec<ChunkRange>> {
-        let lane = match inode {
+    async fn place(&self, class: u32, origin: Origin, mut data: Bytes) -> Result<Vec<ChunkRange>> {
+        let lane = match origin {
             _ if data.len() <= ONE_LANE_BYTES => self.lanes.shared_at(class, 0),
-            Some(inode) => self.lanes.shared_at(class, inode as usize),
-            None => self.lanes.shared(class),
+            Origin::File(inode) => self.lanes.shared_at(class, inode as usize),
+            Origin::NewFile | Origin::Replay => self.lanes.shared(class),
         };
         let deadline = Instant::now() + self.config.operation_timeout;
         let mut waiting = Vec::new();
         while !data.is_empty() {
             let piece = data.split_to(data.len().min(MAX_PAYLOAD));
             let length = piece.len() as u64;
+            let promise = match origin {
+                Origin::Replay => None,
+                Origin::File(inode) => self.promise(&lane, Some(inode), length).await?,
+                Origin::NewFile => self.promise(&lane, None, length).await?,
+            };
             self.reserve_bytes(length).await?;
             let (done, places) = oneshot::channel();
             let dirty_limit = self.dirty_limit();
@@ -211,7 +229,7 @@ impl Client {
                 dirty_limit.release(length);
                 let _ = done.send(placed);
             });
-            lane.append(append.synced(true));
+            lane.append(append.promised(promise.unwrap_or_default()).synced(true));
             waiting.push(places);
         }
         let mut all: Vec<ChunkRange> = Vec::new();

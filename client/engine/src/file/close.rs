@@ -44,6 +44,7 @@ impl File {
     /// before any later change.
     pub async fn leave(&self) -> Result<()> {
         let inode = &self.inode;
+        inode.note_left();
         if !inode.is_dirty() {
             return Ok(());
         }
@@ -54,17 +55,16 @@ impl File {
     }
 
     /// Truncates the file to zero with its next commit. False: the truncation cannot wait.
-    pub(super) async fn truncate_here(&self) -> bool {
+    pub(super) fn truncate_here(&self) -> bool {
         let inode = &self.inode;
-        let (channel, lanes) = (&inode.client.channel, &inode.client.lanes);
+        let channel = &inode.client.channel;
         let is_local = self.cred.uid == 0
             && inode.can_wait()
             // A quota could reject the bytes after the truncation is applied.
             && !inode.client.namespace.delegations.is_below_quota(inode.number())
             && channel.supports(DELEGATED_TREES)
             && !channel.is_in_safe_mode();
-        // The new content may need the space of the old one.
-        if !is_local || lanes.was_full() || channel.is_space_scarce().await {
+        if !is_local {
             return false;
         }
         let Ok(_in_order) = inode.committing.try_lock() else { return false };

@@ -52,7 +52,7 @@ impl File {
         if self.inode.client.channel.inherited_result(Request::current()).is_some() {
             return Ok(self.attr());
         }
-        if size == 0 && self.truncate_here().await {
+        if size == 0 && self.truncate_here() {
             return Ok(self.attr());
         }
         self.inode.state().is_half_rewritten |= size == 0;
@@ -262,6 +262,7 @@ impl State {
             mtime_ns: self.mtime_ns,
             lock_owner: self.lock_owner,
             expected_size: self.expected_size,
+            reserved_quota: self.reserved_quota(),
             ..Default::default()
         }
     }

@@ -13,11 +13,11 @@ use tokio::time::Instant;
 use super::durable::ChunkEnds;
 use super::overlay::Overlay;
 use super::tail::Tail;
-use crate::allowance::Report;
 use crate::client::Client;
 use crate::inode_table::{Entry, Source};
 use crate::read::{LayoutCache, WINDOW};
-use crate::write::{Lane, OwnLanes};
+use crate::reservation::Report;
+use crate::write::{Lane, OwnLanes, Promise};
 use crate::write_back::WriteBack;
 use crate::write_back::errseq::ErrSeq;
 
@@ -46,6 +46,8 @@ pub(super) struct State {
     pub(super) confirmed: Option<std::time::Instant>,
     pub(super) cred: fs::Cred,
     pub(super) overlay: Overlay,
+    /// The granted space for the bytes of the overlay that are not sent yet.
+    pub(super) promise: Promise,
     pub(super) write_back: Arc<WriteBack>,
     /// Spans of the overlay that the client has counted.
     counted: usize,
@@ -174,8 +176,9 @@ impl Inode {
         self.recount(state);
     }
 
-    /// Updates the client's count of uncommitted spans.
+    /// Updates the client's count of uncommitted spans, and gives up the space of bytes that were dropped.
     pub(super) fn recount(&self, state: &mut State) {
+        state.promise.truncate(state.overlay.unsent_bytes());
         let spans = state.overlay.len();
         self.client.open_files.count_spans(state.counted, spans);
         state.counted = spans;
@@ -243,6 +246,7 @@ impl State {
             confirmed: None,
             cred,
             overlay: Overlay::default(),
+            promise: Promise::default(),
             write_back,
             counted: 0,
             layout,
@@ -302,9 +306,9 @@ impl State {
             tracing::warn!(inode, %error, "write-back failed: written bytes are lost");
             self.write_back.losses.record(inode, error.clone().into());
         }
-        if let (ErrorCode::QuotaExceeded, Some(allowance)) = (error.code, self.allowance()) {
-            // Another client has used the room.
-            allowance.clear();
+        if let (ErrorCode::QuotaExceeded, Some(reservation)) = (error.code, self.reservation()) {
+            // The reservation does not cover this limit, which is new.
+            reservation.clear();
         }
         self.losses.record(error);
         self.trim_log();

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::inode::State;
 use crate::client::Client;
 use crate::write::lane_class;
-use crate::write_back::records::{Settled, Write};
+use crate::write_back::records::Write;
 use crate::write_back::{Request, StagedWrite};
 
 /// Delay between two attempts of a write that waits for room in the log: it grows from the first value to the last.
@@ -73,19 +73,6 @@ impl State {
             truncates,
         };
         self.overlay.stamp = log.write(write, bytes, request);
-    }
-
-    /// Keeps a write that has failed from being replayed. `bounds`: the start and the end of each of its ranges.
-    pub(super) fn log_refusal(&self, bounds: Vec<u64>) {
-        if let Some(log) = self.write_back.log.get() {
-            log.settle(Settled {
-                inode: self.entry.attr().inode,
-                through: self.overlay.stamp,
-                bounds,
-                is_committed: false,
-            });
-        }
-        self.trim_log();
     }
 
     /// Releases the writes that the overlay no longer has. Their loss, if any, has to be recorded first.

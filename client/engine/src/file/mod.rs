@@ -19,6 +19,7 @@ mod ranges;
 mod read;
 mod read_window;
 mod recorded_sync;
+mod room;
 mod stream;
 mod tail;
 mod task;
@@ -42,6 +43,7 @@ pub(crate) use inode::Inode;
 pub(crate) use overlay::{extents_in, push_merged};
 use read_window::ReadWindow;
 pub(crate) use read_window::WindowBudget;
+pub(crate) use room::{Rewrites, check_disks};
 pub(crate) use stream::stream;
 
 /// One file of a cluster. Clones, and all files of one inode, share their state. Dropping flushes nothing.

@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use cairn_proto::fs;
 
 use crate::released_chunks::ChunkHold;
-use crate::write::ChunkRange;
+use crate::write::{ChunkRange, Promise};
 use closed::ClosedCommit;
 
 /// Where the bytes of a span are.
@@ -50,6 +50,8 @@ pub(crate) struct PendingAppend {
     pub(crate) data: Bytes,
     /// `(file offset, length)`, in the order of `data`.
     pub(crate) ranges: Vec<(u64, u64)>,
+    /// Empty until the append gets its lane.
+    pub(crate) promise: Promise,
 }
 
 /// A part of a file as a reader sees it; without content, the committed layout applies.
@@ -123,6 +125,11 @@ impl Overlay {
     /// Returns the number of bytes that are in no append yet.
     pub(crate) fn buffered(&self) -> u64 {
         self.buffered
+    }
+
+    /// Returns the number of bytes that no lane has yet.
+    pub(crate) fn unsent_bytes(&self) -> u64 {
+        self.buffered + self.unsent.iter().map(|job| job.data.len() as u64).sum::<u64>()
     }
 
     /// Returns whether a commit is under way.
@@ -222,7 +229,7 @@ impl Overlay {
                 self.buffered -= length;
                 at += length;
             }
-            jobs.push(PendingAppend { id, data, ranges });
+            jobs.push(PendingAppend { id, data, ranges, promise: Promise::default() });
         }
         jobs
     }
@@ -247,15 +254,12 @@ impl Overlay {
         }
     }
 
-    /// Removes the spans of the append `job`, which has failed: its bytes are lost. Returns the start and the end of each.
-    pub(crate) fn failed(&mut self, job: u64, ranges: &[(u64, u64)]) -> Vec<u64> {
+    /// Removes the spans of the append `job`, which has failed: its bytes are lost.
+    pub(crate) fn failed(&mut self, job: u64, ranges: &[(u64, u64)]) {
         if self.closed.iter().any(|closed| closed.waits_for(job)) {
             self.withdraw(0);
         }
-        self.remove_job(job, ranges)
-            .into_iter()
-            .flat_map(|(start, span)| [start, start + span.length])
-            .collect()
+        self.remove_job(job, ranges);
     }
 
     /// Drops the spans from `offset` on that no commit names. Returns how many of their bytes were buffered.

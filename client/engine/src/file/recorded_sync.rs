@@ -104,7 +104,7 @@ impl Inode {
         let file = file.filter(|file| reserved.covers(&file.extents));
         let commit = file.map(|file| Arc::new(UnplacedCommit::new(place, state.written_ns, file)));
         drop(state);
-        self.send(jobs, true, None, commit.clone());
+        self.send(jobs, true, commit.clone());
         commit
     }
 }

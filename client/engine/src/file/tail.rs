@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::commit::owned;
 use super::{File, Inode};
 use crate::inode_table::Source;
-use crate::write::{Chain, FilePosition, LanePools};
+use crate::write::{Chain, FilePosition, LanePools, Promise};
 
 /// Number of flushes that commit before a file gets a lane for a tail. Most files have no more.
 const FLUSHES_BEFORE: u32 = 2;
@@ -77,6 +77,11 @@ impl Tail {
     pub(super) fn give_up(&mut self) {
         // The chain stays closed to other bytes.
         (self.chain, self.is_granted, self.is_open) = (None, false, false);
+    }
+
+    /// Sets space aside in the chain of the tail, whose grant is for this file alone.
+    pub(super) fn promise(&self, bytes: u64) -> Option<Promise> {
+        self.chain.as_ref()?.grant_pool()?.promise(bytes)
     }
 
     /// Returns whether the writer publishes its bytes, so that it has a tail or may get one.

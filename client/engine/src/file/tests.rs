@@ -362,9 +362,9 @@ async fn a_directory_is_not_handed_back_before_what_was_closed_in_it_is_there() 
     let (operation_timeout, stall_timeout) = (Duration::from_secs(1), Duration::from_millis(200));
     let cluster = connect(&group, Config { operation_timeout, stall_timeout, ..delegating() }).await;
     let own = mkdir(&cluster).await;
-    set_fault(&datanodes, FaultMode::Frozen);
     let file = make_in(&cluster, own, "f").await;
     file.write_at(0, Bytes::from_static(b"closed")).await.unwrap();
+    set_fault(&datanodes, FaultMode::Frozen);
     file.close().await.unwrap();
     let other = group.client().await;
     let seen = tokio::spawn(async move {
@@ -417,9 +417,9 @@ async fn the_writes_of_a_mount_outlast_an_outage_that_is_longer_than_the_timeout
     let (operation_timeout, stall_timeout) = (Duration::from_secs(2), Duration::from_millis(200));
     let cluster = connect(&group, Config { operation_timeout, stall_timeout, ..Config::default() }).await;
     cluster.keep_losses(|_, _| {});
-    set_fault(&datanodes, FaultMode::Frozen);
     let file = make(&cluster, "f").await;
     file.write_at(0, Bytes::from_static(b"kept")).await.unwrap();
+    set_fault(&datanodes, FaultMode::Frozen);
     assert!(file.flush().await.is_err());
     set_fault(&datanodes, FaultMode::Well);
     while let Err(error) = file.flush().await {

@@ -8,17 +8,16 @@ use bytes::Bytes;
 use cairn_proto::limits::{MAX_FILE_SIZE, MAX_PAYLOAD};
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::MutexGuard;
-use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
+use super::admit::Admission;
 use super::durable::extend_end;
 use super::inode::State;
 use super::logged::Logged;
 use super::overlay::PendingAppend;
 use super::{File, Inode};
-use crate::Cluster;
 use crate::channel::NO_TIMEOUT;
-use crate::write::{Append, ChunkRange, FilePosition, Lane, UnplacedCommit, lane_class};
+use crate::write::{Append, ChunkRange, FilePosition, Lane, Promise, UnplacedCommit, lane_class};
 use crate::write_back::Request;
 
 /// Number of buffered bytes of one file at which they are sent.
@@ -32,12 +31,9 @@ const COMMIT_SPANS: usize = 8 << 10;
 /// ... and at which its writers wait for one.
 const MAX_SPANS: usize = 64 << 10;
 
-/// Results of the appends that a writer waits for.
-type AppendResults = mpsc::UnboundedSender<Result<()>>;
-
 impl File {
-    /// Writes into the buffer; waits when the dirty limit is reached. Own reads see the data at once. Near the limit
-    /// of a quota, the bytes are committed before this returns, or rejected. Fails for good once
+    /// Writes into the buffer; waits when the dirty limit is reached. Own reads see the data at once. Without a
+    /// grant, the bytes are committed before this returns, or rejected. Fails for good once
     /// changes of the file were lost with its delegation: the file has to be opened again.
     pub async fn write_at(&self, offset: u64, mut data: Bytes) -> Result<()> {
         let inode = &self.inode;
@@ -51,8 +47,6 @@ impl File {
         if inode.client.channel.inherited_result(request).is_some() {
             return Ok(());
         }
-        inode.check_space().await?;
-        let is_space_scarce = inode.client.channel.is_space_scarce().await;
         let mut at = offset;
         while !data.is_empty() {
             let piece = data.split_to(data.len().min(inode.client.max_piece()));
@@ -61,34 +55,39 @@ impl File {
             if inode.is_streaming() {
                 inode.client.lanes.count_datanodes().await;
             }
-            let admission = self.admit(Some(at), length).await?;
-            if !admission.may_buffer() {
-                self.write_checked(at, piece, admission).await?;
-            } else {
-                // A piece that may still be refused must not count as the request's success.
-                let completes = if data.is_empty() && !is_space_scarce { request } else { 0 };
-                let logged = inode.client.stage(&piece, completes).await?;
-                inode.client.reserve_bytes(length).await?;
-                if is_space_scarce {
-                    self.write_through(at, piece, logged).await?;
-                } else if self.buffer(at, piece, logged, None).await? {
-                    inode.limit_spans().await?;
+            let completes = if data.is_empty() { request } else { 0 };
+            let mut admission = self.admit(Some(at), length, true).await?;
+            match admission.promise.take() {
+                None if !inode.state().is_ordered() => {
+                    self.write_checked(at, piece, admission, completes).await?
                 }
+                promise => self.write_buffered(at, piece, (admission, promise), completes).await?,
             }
             at += length;
         }
         Ok(())
     }
 
-    /// Buffers a piece, and sends buffered bytes if there are enough. True: a commit was due, and is started. With `results`,
-    /// all buffered bytes are sent at once, and their writer waits for the results.
-    async fn buffer(
+    /// Writes a piece into the buffer. Without a promise it is committed at once, together with all earlier writes.
+    async fn write_buffered(
         &self,
         at: u64,
         piece: Bytes,
-        logged: Logged,
-        results: Option<AppendResults>,
-    ) -> Result<bool> {
+        (_admission, promise): (Admission, Option<Promise>),
+        completes: u64,
+    ) -> Result<()> {
+        let (inode, is_granted) = (&self.inode, promise.is_some());
+        let logged = inode.client.stage(&piece, completes).await?;
+        inode.client.reserve_bytes(piece.len() as u64).await?;
+        let is_commit_due = self.buffer(at, piece, logged, promise.unwrap_or_default()).await?;
+        if !is_granted {
+            return Arc::clone(inode).commit().await.and_then(|()| self.check_losses());
+        }
+        if is_commit_due { inode.limit_spans().await } else { Ok(()) }
+    }
+
+    /// Buffers a piece, and sends buffered bytes if there are enough. True: a commit was due, and is started.
+    async fn buffer(&self, at: u64, piece: Bytes, logged: Logged, promise: Promise) -> Result<bool> {
         let (inode, length) = (&self.inode, piece.len() as u64);
         let mut turn = None;
         loop {
@@ -101,7 +100,7 @@ impl File {
                     self.descriptor
                         .check_write(inode, &state)
                         .inspect_err(|_| inode.client.release(length))?;
-                    return Ok(self.buffer_locked(state, at, piece, logged, results));
+                    return Ok(self.buffer_locked(state, at, piece, logged, promise));
                 }
             }
             // The caller may be cancelled while it waits.
@@ -111,20 +110,6 @@ impl File {
         }
     }
 
-    /// Writes a piece, and waits until the datanodes have it. If they have no room for it, the file stays as it was
-    /// before.
-    async fn write_through(&self, at: u64, piece: Bytes, logged: Logged) -> Result<()> {
-        // Earlier writes were acknowledged, and must not fail with this one.
-        self.inode.push_out(false);
-        let (results, mut appends) = mpsc::unbounded_channel();
-        self.buffer(at, piece, logged, Some(results)).await?;
-        // Ends when the last append has dropped its sender.
-        while let Some(result) = appends.recv().await {
-            result?;
-        }
-        self.inode.limit_spans().await
-    }
-
     /// As [`File::buffer`], under the caller's lock.
     pub(super) fn buffer_locked(
         &self,
@@ -132,7 +117,7 @@ impl File {
         at: u64,
         piece: Bytes,
         logged: Logged,
-        results: Option<AppendResults>,
+        promise: Promise,
     ) -> bool {
         let inode = &self.inode;
         let length = piece.len() as u64;
@@ -145,13 +130,10 @@ impl File {
         state.end_hold(&self.descriptor);
         let is_newly_dirty = state.note_written(self);
         state.log_change(at, false, logged);
+        state.promise.merge(promise);
         let replaced = state.overlay.write(at, piece);
         let is_threshold_reached = state.overlay.buffered() >= FLUSH_THRESHOLD;
-        let jobs = if is_threshold_reached || results.is_some() {
-            inode.start_appends(&mut state)
-        } else {
-            Vec::new()
-        };
+        let jobs = if is_threshold_reached { inode.start_appends(&mut state) } else { Vec::new() };
         inode.recount(&mut state);
         let due = state.overlay.bytes() >= inode.client.config.uncommitted_bytes
             || state.overlay.len() >= COMMIT_SPANS
@@ -162,7 +144,7 @@ impl File {
         if is_newly_dirty {
             inode.client.open_files.note_dirty(Arc::clone(inode));
         }
-        inode.send(jobs, false, results, None);
+        inode.send(jobs, false, None);
         if due {
             Arc::clone(inode).commit_soon();
         }
@@ -171,24 +153,6 @@ impl File {
 }
 
 impl Inode {
-    /// Rejects a write for which the namenode has no space to allocate a chunk.
-    async fn check_space(&self) -> Result<()> {
-        match self.lane_ready().await {
-            // Lanes repeat the last such answer for a while, and another client may have removed files since.
-            Err(error) if error.code == ErrorCode::NoSpace => {
-                if (Cluster { client: Arc::clone(&self.client) }).release_files().await {
-                    // The allocation may have overtaken this client's own removals.
-                    self.client.lanes.retry_allocation();
-                } else {
-                    let space = self.client.channel.refresh_free_space().await.ok_or(error)?;
-                    self.client.lanes.note_free_space(space.available());
-                }
-                self.lane_ready().await
-            }
-            ready => ready,
-        }
-    }
-
     /// Returns whether the file has been written sequentially for so long that it may get more lanes.
     fn is_streaming(&self) -> bool {
         let state = self.state();
@@ -204,24 +168,10 @@ impl Inode {
         class
     }
 
-    /// Waits until a lane for this file has a chunk.
-    async fn lane_ready(&self) -> Result<()> {
-        let (own, class) = {
-            let state = self.state();
-            (state.own_lanes.as_ref().map(|own| Arc::clone(own.lane())), self.lane_class(&state))
-        };
-        match own {
-            // The lane allocates chunks while bytes arrive, and reports soon enough if there is no space.
-            Some(_) if self.client.lanes.full().is_none() => Ok(()),
-            Some(lane) => lane.ready().await,
-            None => self.client.lanes.ready(class).await,
-        }
-    }
-
     /// Sends all buffered bytes; `to_disk`: the datanodes sync them as they arrive.
     pub(super) fn push_out(self: &Arc<Inode>, to_disk: bool) {
         let jobs = self.start_appends(&mut self.state());
-        self.send(jobs, to_disk, None, None);
+        self.send(jobs, to_disk, None);
     }
 
     pub(super) fn start_appends(&self, state: &mut State) -> Vec<(PendingAppend, Arc<Lane>)> {
@@ -238,7 +188,8 @@ impl Inode {
         let continues =
             state.is_sequential || state.sequential_bytes > 0 || start(&jobs[0]) >= state.kept().size;
         let (mut shared, mut assigned) = (None, Vec::with_capacity(jobs.len()));
-        for job in jobs {
+        for mut job in jobs {
+            job.promise = state.promise.take(job.data.len() as u64);
             let lane = Arc::clone(match &mut state.own_lanes {
                 Some(own) => {
                     // A tail continues the file in one chunk.
@@ -264,42 +215,31 @@ impl Inode {
         self: &Arc<Inode>,
         jobs: Vec<(PendingAppend, Arc<Lane>)>,
         to_disk: bool,
-        results: Option<AppendResults>,
         commit: Option<Arc<UnplacedCommit>>,
     ) {
         // Writes to a delegated file may have been acknowledged: they are retried until they succeed.
-        let lasting = self.state().entry.is_local() && results.is_none();
+        let lasting = self.state().entry.is_local();
         // Those of a mount outlast any outage in other files, too. Only the calls that wait for them time out.
-        let is_kept = results.is_none() && self.client.channel.write_back().losses.are_kept();
+        let is_kept = self.client.channel.write_back().losses.are_kept();
         let timeout = if lasting || is_kept { NO_TIMEOUT } else { self.client.config.operation_timeout };
         let deadline = Instant::now() + timeout;
-        for (PendingAppend { id, data, ranges }, lane) in jobs {
+        for (PendingAppend { id, data, ranges, promise }, lane) in jobs {
             let inode = Arc::clone(self);
             let length = data.len() as u64;
-            let results = results.clone();
             let follow = |end, &(offset, length): &(u64, u64)| (offset == end).then_some(end + length);
             let first = ranges.first().map(|&(offset, _)| FilePosition { inode: self.number(), offset });
             let position = first.filter(|first| ranges.iter().try_fold(first.offset, follow).is_some());
             let done = move |places: Result<Vec<ChunkRange>>| {
-                let result = places.as_ref().map(|_| ()).map_err(Clone::clone);
-                // A writer that waits reports the error itself.
-                let is_reported = results.is_some_and(|results| results.send(result).is_ok());
-                inode.finish_append(id, &ranges, places, is_reported);
+                inode.finish_append(id, &ranges, places);
                 inode.client.release(length);
                 inode.append_done.notify_waiters();
             };
             let append = Append::new(data, deadline, done).synced(to_disk).lasting(lasting);
-            lane.append(append.at(position).with_commit(commit.clone()));
+            lane.append(append.promised(promise).at(position).with_commit(commit.clone()));
         }
     }
 
-    pub(super) fn finish_append(
-        &self,
-        job: u64,
-        ranges: &[(u64, u64)],
-        places: Result<Vec<ChunkRange>>,
-        is_reported: bool,
-    ) {
+    pub(super) fn finish_append(&self, job: u64, ranges: &[(u64, u64)], places: Result<Vec<ChunkRange>>) {
         let mut state = self.state();
         state.in_flight.remove(&job);
         match places {
@@ -308,23 +248,19 @@ impl Inode {
                 state.overlay.placed(job, ranges, &places);
             }
             Err(error) => {
-                let failed = state.overlay.failed(job, ranges);
-                if !is_reported && state.overlay.truncates(0) {
+                state.overlay.failed(job, ranges);
+                if state.overlay.truncates(0) {
                     return self.revoke_writes(state, error);
                 }
                 let size = state.entry.attr().size;
                 if let Some(&(start, _)) = ranges.iter().find(|(start, length)| start + length > size)
-                    && !is_reported
                     && state.own_lanes.is_some()
                 {
                     // Other lanes may have later runs. A program that resumes at the file's size would not see the hole.
                     self.client.release(state.overlay.drop_from(start.max(size)));
                 }
                 state.update_dirty_since();
-                match is_reported {
-                    true => state.log_refusal(failed),
-                    false => state.fail(error),
-                }
+                state.fail(error);
             }
         }
         self.recount(&mut state);
@@ -352,7 +288,7 @@ impl Inode {
             // Lasting appends wait for free space, but this caller gets the error. Other files may lack space
             // while the appends waited for here are on their way into a chunk.
             if let Some(full) = self.client.lanes.full_since(began)
-                && self.waits_for_chunk(until)
+                && self.is_starved(until)
             {
                 return Err(full);
             }
@@ -362,11 +298,11 @@ impl Inode {
         }
     }
 
-    /// Returns whether an append before `until` is in a lane that has no chunk for its latest appends.
-    fn waits_for_chunk(&self, until: u64) -> bool {
+    /// Returns whether an append before `until` is in a lane that has lost its grant and gets no other.
+    fn is_starved(&self, until: u64) -> bool {
         let lanes: Vec<Arc<Lane>> =
             self.state().in_flight.range(..until).map(|(_, (lane, _))| Arc::clone(lane)).collect();
-        lanes.iter().any(|lane| lane.waits_for_chunk())
+        lanes.iter().any(|lane| lane.is_starved())
     }
 
     async fn limit_spans(self: &Arc<Inode>) -> Result<()> {

@@ -1,5 +1,7 @@
 //! One open chunk and the connection to the first of its datanodes.
 
+mod space;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +10,7 @@ use bytes::Bytes;
 use cairn_host::net::Network;
 use cairn_host::trace::RequestId;
 use cairn_proto::checksum::BlockCrc;
-use cairn_proto::data::{Append, ChainLink, OpenChain, Sync, request, response};
+use cairn_proto::data::{Append, ChainLink, Grant, GrantRequest, OpenChain, Sync, request, response};
 use cairn_proto::limits::{BLOCK_SIZE, MAX_PAYLOAD};
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use parking_lot::{Mutex, MutexGuard};
@@ -16,8 +18,9 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout};
 
 use super::file_run::{FilePosition, FileRun};
+use super::grant::ChainGrant;
 use super::piece::Piece;
-use super::{Allocated, ChunkAllocator, WriteConfig};
+use super::{Allocated, ChunkAllocator, GrantPool, WriteConfig};
 use crate::data_connection::{self, Connection, FrameReader, FrameWriter, encode_frame};
 use crate::metrics::Counters;
 
@@ -49,6 +52,8 @@ pub(crate) struct Chain {
     pub(super) session: u64,
     state: Mutex<State>,
     wake: Notify,
+    /// Notified when the datanodes have changed the grant.
+    pub(super) granted: Notify,
 }
 
 #[derive(Default)]
@@ -56,6 +61,8 @@ struct State {
     /// End of the accepted bytes.
     taken: u64,
     run: FileRun,
+    /// `None`: a datanode is too old to give grants.
+    grant: Option<ChainGrant>,
     unsent: VecDeque<Piece>,
     unacked: VecDeque<Piece>,
     sent: u64,
@@ -99,6 +106,8 @@ pub(super) enum OfferResult {
     Rest(Piece),
     /// The chain has ended.
     Refused(Piece),
+    /// The grant has to grow first.
+    Later(Piece),
 }
 
 /// Next action of the sender.
@@ -106,6 +115,7 @@ enum Step {
     /// Bytes of several requests may share a frame, which carries the id of the first request.
     Append(u64, RequestId, Vec<Bytes>, Vec<fs::CommitRecord>),
     Sync(RequestId),
+    Grant(GrantRequest),
     Wait,
     Finished,
 }
@@ -120,6 +130,13 @@ impl State {
     /// acknowledged, and a datanode that receives both together acknowledges them only after the sync.
     fn is_sync_pending(&self) -> bool {
         self.sync_sent > self.synced || !self.sync_waiters.is_empty()
+    }
+
+    /// Returns whether the datanodes owe an answer.
+    fn is_owed(&self) -> bool {
+        self.is_sync_pending()
+            || !self.unacked.is_empty()
+            || self.grant.as_ref().is_some_and(ChainGrant::is_awaited)
     }
 
     /// Returns whether appends wait to be sent, and their frame has room for more.
@@ -142,15 +159,14 @@ impl State {
     /// Returns the time allowed without progress, if requests are outstanding; `append`: that time for
     /// appends.
     fn progress_timeout(&self, append: Duration) -> Option<Duration> {
-        let owes = self.is_sync_pending() || !self.unacked.is_empty();
         // A datanode that promised heartbeats answers for its disk, and reports a faulty datanode downstream.
         let long = self.is_sync_pending() || !self.heartbeat.is_zero();
-        owes.then_some(if long { append * SYNC_TIMEOUT_FACTOR } else { append })
+        self.is_owed().then_some(if long { append * SYNC_TIMEOUT_FACTOR } else { append })
     }
 
     /// Starts the stall timer before a request is sent. Requests already outstanding get no extra time.
     fn start_stall_timer(&mut self) {
-        if !self.is_sync_pending() && self.unacked.is_empty() {
+        if !self.is_owed() {
             self.progress = Some(Instant::now());
             self.silent = 0;
         }
@@ -174,12 +190,14 @@ impl Chain {
             session: allocated.session,
             state: Mutex::default(),
             wake: Notify::new(),
+            granted: Notify::new(),
         })
     }
 
-    /// Connects to the first datanode and opens the chain.
+    /// Connects to the first datanode and opens the chain. Its grant counts in `pool`.
     pub(super) async fn open(
-        &self,
+        self: &Arc<Chain>,
+        (pool, grant): (&Arc<GrantPool>, GrantRequest),
         network: &dyn Network,
         cluster_id: &str,
         write_config: &WriteConfig,
@@ -204,7 +222,9 @@ impl Chain {
             .map(|replica| ChainLink { node: replica.node, address: replica.address.clone() })
             .collect();
         let (chunk, node, capability) = (self.chunk, head.node, head.capability.clone());
-        let open = OpenChain { chunk, length: 0, links, node, capability };
+        let [needed, wanted] = [grant.needed, grant.wanted].map(|length| length.min(self.capacity));
+        let grant = GrantRequest { needed, wanted, ..grant };
+        let open = OpenChain { chunk, length: 0, links, node, capability, grant: Some(grant) };
         let exchange = async {
             connection.writer.send(request::Kind::Open(open)).await.map_err(blame_head)?;
             match connection.reader.next().await.map_err(blame_head)?.0 {
@@ -212,6 +232,10 @@ impl Chain {
                     let mut state = self.state();
                     state.heartbeat = Duration::from_millis(opened.heartbeat_ms.into());
                     (state.keeps_commits, state.keeps_tails) = (opened.commit_records, opened.tails);
+                    pool.add_chain(self);
+                    state.grant = opened
+                        .grant
+                        .map(|answer| ChainGrant::new(Arc::clone(pool), self.capacity, grant, answer));
                     Ok(())
                 }
                 response::Kind::Failure(failure) => match data_connection::failure_of(failure) {
@@ -228,49 +252,14 @@ impl Chain {
         }
     }
 
-    /// Queues a piece, as far as the chunk has room.
-    pub(super) fn push(&self, mut piece: Piece) -> OfferResult {
-        let mut state = self.state();
-        if state.ended || state.finishing {
-            return OfferResult::Refused(piece);
-        }
-        let room = self.capacity.saturating_sub(state.taken);
-        let taken = state.taken;
-        if room == 0 || !state.run.admit(taken, piece.position()) {
-            return OfferResult::Rest(piece);
-        }
-        let mut rest = None;
-        if piece.length() > room {
-            let (fits, remains) = piece.split(room as usize);
-            piece = fits;
-            rest = Some(remains);
-        }
-        piece.offset = state.taken;
-        state.taken = piece.end();
-        if piece.sync {
-            // The sync goes along with the append, without a request after the acknowledgement.
-            state.sync_wanted = state.taken;
-            state.sync_for = piece.request();
-        }
-        state.unsent.push_back(piece);
-        drop(state);
-        self.wake.notify_one();
-        rest.map_or(OfferResult::Whole, OfferResult::Rest)
-    }
-
-    /// Returns whether the chunk is so full that the next one should be opened.
-    pub(crate) fn nearly_full(&self) -> bool {
-        self.state().taken >= self.capacity / 4 * 3
-    }
-
     /// Returns whether the chain has fewer datanodes than its chunk should have replicas.
     pub(super) fn is_short(&self) -> bool {
         self.replicas.len() < self.wanted as usize
     }
 
-    /// Accepts no more pieces, and ends the chain when all accepted bytes are acknowledged and synced.
+    /// Accepts only promised bytes from now on, and ends the chain when all accepted bytes are acknowledged and synced.
     pub(super) fn finish(&self) {
-        self.state().finishing = true;
+        self.state().finish();
         self.wake.notify_one();
     }
 
@@ -280,6 +269,8 @@ impl Chain {
         let mut state = self.state();
         let is_fit = state.keeps_tails && state.without_records && !state.ended;
         let may = is_fit && state.run.in_chunk(position) == Some(chunk_offset);
+        // Its grant is of no use to other files then.
+        let may = may && (state.run.is_tail || state.grant.as_mut().is_none_or(ChainGrant::isolate));
         state.run.is_tail |= may;
         may
     }
@@ -337,7 +328,7 @@ impl Chain {
     /// Runs the chain until it ends.
     pub(super) async fn run(
         self: Arc<Chain>,
-        connection: Connection,
+        (connection, pool): (Connection, &Arc<GrantPool>),
         allocator: &dyn ChunkAllocator,
         counters: &Counters,
         write_config: WriteConfig,
@@ -348,12 +339,16 @@ impl Chain {
             ended = self.send(writer, allocator, window, write_config.idle) => ended,
             error = self.receive(reader, counters) => Err(error),
             error = self.watch(&write_config) => Err(error),
+            error = self.tend_grant(allocator) => Err(error),
         };
         let mut state = self.state();
         state.ended = true;
         state.sync_waiters.clear();
         let mut leftovers: Vec<Piece> = state.unacked.drain(..).collect();
         leftovers.extend(state.unsent.drain(..));
+        leftovers.iter_mut().for_each(|piece| piece.promise = pool.overdraw(piece.length()));
+        state.grant.iter_mut().for_each(ChainGrant::forfeit);
+        pool.remove_chain(&self);
         let (acked, is_tail) = (state.acked, state.run.is_tail);
         drop(state);
         // The leader ends the chain of a tail for a reader. No datanode is at fault then.
@@ -389,13 +384,14 @@ impl Chain {
                     let frame = encode_frame(request, SYNC, &[]).map_err(blame_head)?;
                     writer.send_encoded(&frame).await.map_err(blame_head)?;
                 }
+                Step::Grant(asked) => writer.send(request::Kind::Grant(asked)).await.map_err(blame_head)?,
                 Step::Finished => return Ok(()),
                 Step::Wait => {
                     if timeout(idle, self.wake.notified()).await.is_err() {
                         let mut state = self.state();
                         if state.unacked.is_empty() && state.unsent.is_empty() && idle_since.elapsed() >= idle
                         {
-                            state.finishing = true;
+                            state.finish();
                         }
                     }
                     // The runtime runs a woken task before all others. Let those add their appends to the frame first.
@@ -414,6 +410,11 @@ impl Chain {
         }
         if let Some(request) = state.begin_sync() {
             return Step::Sync(request);
+        }
+        if let Some(asked) = state.grant.as_ref().and_then(ChainGrant::unsent) {
+            state.start_stall_timer();
+            state.grant.iter_mut().for_each(ChainGrant::note_sent);
+            return Step::Grant(asked);
         }
         let outstanding = state.sent - state.acked;
         let fits = |piece: &Piece| outstanding == 0 || outstanding + piece.length() <= window;
@@ -451,7 +452,9 @@ impl Chain {
             }
             state.sent = piece.end();
             // This sync waits for the namenodes; the next one finds a chunk that takes records.
-            state.finishing |= needs_other_chunk;
+            if needs_other_chunk {
+                state.finish();
+            }
             if let Some(piece) = state.unsent.pop_front() {
                 state.unacked.push_back(piece);
             }
@@ -465,6 +468,7 @@ impl Chain {
             match reader.next().await {
                 Ok((response::Kind::Ack(ack), _)) => match self.acknowledge(ack.length, ack.synced) {
                     Ok(placed) => {
+                        self.record_grant(ack.grant);
                         let bytes = placed.iter().map(Piece::length).sum();
                         Counters::add(&counters.bytes_written, bytes);
                         placed.into_iter().for_each(|piece| piece.placed(self.chunk));
@@ -475,6 +479,15 @@ impl Chain {
                 Ok(_) => return (ErrorCode::Malformed.because("an unexpected frame on a chain"), head),
                 Err(error) => return (error, head),
             }
+        }
+    }
+
+    fn record_grant(&self, answer: Option<Grant>) {
+        let mut state = self.state();
+        if state.grant.as_mut().zip(answer).is_some_and(|(grant, answer)| grant.record(answer)) {
+            state.progress = Some(Instant::now());
+            state.continue_finish();
+            self.granted.notify_one();
         }
     }
 

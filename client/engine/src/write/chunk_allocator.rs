@@ -47,7 +47,7 @@ impl ChunkAllocator for NamenodeAllocator {
     }
 
     fn allocate(&self, request: ChunkRequest) -> BoxFuture<'_, Result<Allocated>> {
-        let ChunkRequest { replication, exclude, with_records, prefers_host } = request;
+        let ChunkRequest { replication, exclude, with_records, prefers_host, is_owed } = request;
         async move {
             let capacity = self.chunk_size().await?;
             let ask = fs::AllocateChunk {
@@ -56,6 +56,7 @@ impl ChunkAllocator for NamenodeAllocator {
                 client_host: if prefers_host { self.host.clone() } else { String::new() },
                 targets: Vec::new(),
                 without_records: !with_records,
+                is_owed,
             };
             let session = self.channel.session().await?;
             let op = fs::mutation::Op::Allocate(ask);

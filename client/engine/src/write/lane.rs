@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_proto::data::GrantRequest;
 use cairn_proto::error::RetryAction;
 use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{Error, ErrorCode, Result};
@@ -12,28 +13,28 @@ use futures::future::{BoxFuture, FutureExt, OptionFuture};
 use futures::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until};
 
-use super::Append;
 use super::chain::{Chain, ChainEnd, NO_NODE, OfferResult};
 use super::lane_context::LaneContext;
 use super::piece::Piece;
 use super::short_chain::{self, Pace};
 use super::spread::Member;
+use super::{Append, GrantPool, Promise};
 use crate::backoff::Backoff;
 use crate::metrics::Counters;
 
 /// Maximum number of ended chains of one lane that wait to be handled.
 const MAX_QUEUED_ENDS: usize = 16;
-/// Time for which a "no space" answer is repeated without asking the namenode.
-const NO_SPACE_REPEAT: Duration = Duration::from_secs(1);
-/// Time for which a write waits for a chunk: longer than the deletion of garbage usually takes, and short enough for a
-/// cluster that does not respond.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for which datanodes may refuse all chains as full before that counts as "no space" without the leader's word.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of waiting pieces that are counted for the next grant.
+const COUNTED_PIECES: usize = 256;
 
 /// A queue of appends with the chain that they are written to.
 pub(crate) struct Lane {
     replication: u32,
+    grants: Arc<GrantPool>,
     context: Arc<LaneContext>,
     state: Mutex<State>,
     wake: Notify,
@@ -42,23 +43,32 @@ pub(crate) struct Lane {
 #[derive(Default)]
 struct State {
     current: Option<Arc<Chain>>,
-    next: Option<Arc<Chain>>,
+    /// More than one only if the promises need more than a chunk.
+    next: VecDeque<Arc<Chain>>,
     /// Pieces that no chain has accepted yet.
     waiting: VecDeque<Piece>,
-    /// Writes that wait until the lane has a chunk.
-    waiters: Vec<oneshot::Sender<Result<()>>>,
-    /// The last such wait timed out; further writes do not wait until a chunk was allocated or denied.
-    timed_out: bool,
+    waiters: VecDeque<Waiter>,
+    /// The open chains cannot grant what the first waiter needs.
+    lacks_grants: bool,
     /// Its place among the lanes of the file that has reserved it last.
     member: Option<Member>,
     closed: bool,
 }
 
+/// A write that waits for a grant.
+struct Waiter {
+    bytes: u64,
+    deadline: Instant,
+    /// Gets the reason why there will be none; no error if the datanodes are too old.
+    refusal: oneshot::Sender<Result<()>>,
+}
+
 type Opening = BoxFuture<'static, Result<Arc<Chain>, Error>>;
 
 impl Lane {
-    pub(super) fn start(replication: u32, context: Arc<LaneContext>) -> Arc<Lane> {
-        let lane = Arc::new(Lane { replication, context, state: Mutex::default(), wake: Notify::new() });
+    pub(super) fn start(replication: u32, grants: Arc<GrantPool>, context: Arc<LaneContext>) -> Arc<Lane> {
+        let lane =
+            Arc::new(Lane { replication, grants, context, state: Mutex::default(), wake: Notify::new() });
         tokio::spawn(Supervisor::new(Arc::clone(&lane)).run());
         lane
     }
@@ -66,7 +76,7 @@ impl Lane {
     /// Queues an append. Its callback gets the chunk ranges when every replica has the bytes, also after
     /// retries.
     pub(crate) fn append(&self, append: Append) {
-        let piece = append.into_piece(&self.context.releases);
+        let mut piece = append.into_piece(&self.context.releases);
         if piece.data.is_empty() || piece.data.len() > MAX_PAYLOAD {
             let detail = format!("an append of {} bytes", piece.data.len());
             return piece.failed(ErrorCode::TooLarge.because(detail));
@@ -76,8 +86,16 @@ impl Lane {
             drop(state);
             return piece.failed(ErrorCode::Unavailable.because("the client is being closed"));
         }
+        if piece.promise.bytes() < piece.length() {
+            piece.promise = self.grants.overdraw(piece.length());
+        }
         state.waiting.push_back(piece);
-        let needs_supervisor = state.dispatch();
+        self.dispatch(state);
+    }
+
+    fn dispatch(&self, mut state: MutexGuard<'_, State>) {
+        state.dispatch(&self.grants);
+        let needs_supervisor = state.needs_chain();
         drop(state);
         if needs_supervisor {
             self.wake.notify_one();
@@ -89,46 +107,54 @@ impl Lane {
     pub(super) fn is_ready(&self) -> bool {
         let state = self.state();
         let takes = |chain: &Arc<Chain>| !chain.nearly_full() || self.context.full_lately().is_none();
-        state.next.is_some() || state.current.as_ref().is_some_and(takes)
+        !state.next.is_empty() || state.current.as_ref().is_some_and(takes)
     }
 
-    /// Waits until the lane has a chunk; fails if the namenode has no space for one. After a timeout the write is accepted,
-    /// and its bytes wait in the lane.
-    pub(crate) async fn ready(&self) -> Result<()> {
-        if self.is_ready() {
-            return Ok(());
+    /// Sets granted space aside, if there is enough now.
+    pub(crate) fn try_promise(&self, bytes: u64) -> Option<Promise> {
+        let promise = self.grants.promise(bytes)?;
+        if self.grants.is_low() {
+            self.dispatch(self.state());
         }
-        if let Some(full) = self.context.full_within(NO_SPACE_REPEAT) {
-            return Err(full);
-        }
-        let (waiter, answer) = oneshot::channel();
-        {
-            let mut state = self.state();
-            if state.closed || state.timed_out {
-                return Ok(());
+        Some(promise)
+    }
+
+    /// Sets space aside for one append, as soon as datanodes have granted it. `None`: they are too old for that. Fails if
+    /// there is no space, or with the first error after `deadline`.
+    pub(crate) async fn promise(&self, bytes: u64, deadline: Instant) -> Result<Option<Promise>> {
+        loop {
+            let grown = self.grants.grown.notified();
+            if let Some(promise) = self.try_promise(bytes) {
+                return Ok(Some(promise));
             }
-            state.waiters.push(waiter);
-        }
-        self.wake.notify_one();
-        match timeout(CHUNK_TIMEOUT, answer).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Ok(()),
-            Err(_) => {
-                self.state().timed_out = true;
-                Ok(())
+            let (refusal, refused) = oneshot::channel();
+            {
+                let mut state = self.state();
+                if state.closed {
+                    return Err(ErrorCode::Unavailable.because("the client is being closed"));
+                }
+                state.waiters.push_back(Waiter { bytes, deadline, refusal });
+                self.dispatch(state);
+            }
+            tokio::select! {
+                biased;
+                () = grown => {}
+                refused = refused => if let Ok(reason) = refused {
+                    return reason.map(|()| None);
+                },
             }
         }
     }
 
-    /// Returns whether appends wait for a chunk.
-    pub(crate) fn waits_for_chunk(&self) -> bool {
-        !self.state().waiting.is_empty()
+    /// Returns whether appends have lost their grant, and there is no space for another.
+    pub(crate) fn is_starved(&self) -> bool {
+        self.grants.is_starved()
     }
 
     /// Returns the first datanode of the latest chunk that the lane has open.
     pub(super) fn head(&self) -> Option<u32> {
         let state = self.state();
-        state.next.as_ref().or(state.current.as_ref()).map(|chain| chain.head())
+        state.next.back().or(state.current.as_ref()).map(|chain| chain.head())
     }
 
     /// Has the next chunks allocated away from those of a file's other lanes.
@@ -140,11 +166,12 @@ impl Lane {
     pub(super) fn close(&self) {
         let mut state = self.state();
         state.closed = true;
-        let chains = [state.current.take(), state.next.take()];
+        state.waiters.clear();
+        let chains: Vec<_> = state.current.take().into_iter().chain(state.next.drain(..)).collect();
         let waiting = std::mem::take(&mut state.waiting);
         drop(state);
         drop(waiting);
-        chains.into_iter().flatten().for_each(|chain| chain.abort());
+        chains.into_iter().for_each(|chain| chain.abort());
         self.wake.notify_one();
     }
 
@@ -154,18 +181,44 @@ impl Lane {
 }
 
 impl State {
-    /// Passes waiting pieces to the open chains. Returns whether the supervisor has to act.
-    fn dispatch(&mut self) -> bool {
+    /// Passes waiting pieces to the open chains, and has these ask for the grants that pieces and writes need.
+    fn dispatch(&mut self, grants: &GrantPool) {
+        self.next.retain(|next| !next.is_retired());
+        self.push_waiting();
+        if self.chains().any(|chain| chain.grant_pool().is_none() && !chain.is_retired()) {
+            self.waiters.drain(..).for_each(|waiter| _ = waiter.refusal.send(Ok(())));
+        }
+        while self.waiters.front().is_some_and(|waiter| waiter.refusal.is_closed()) {
+            self.waiters.pop_front();
+        }
+        let shortage = self.waiters.front().map_or(0, |waiter| grants.shortage(waiter.bytes));
+        let mut waiting = self.waiting_bytes(COUNTED_PIECES);
+        let rest = self
+            .chains()
+            .fold(shortage, |rest, chain| chain.extend_grant(std::mem::take(&mut waiting), rest));
+        self.lacks_grants = rest > 0;
+    }
+
+    fn chains(&self) -> impl Iterator<Item = &Arc<Chain>> {
+        self.current.iter().chain(&self.next)
+    }
+
+    fn waiting_bytes(&self, pieces: usize) -> u64 {
+        self.waiting.iter().take(pieces).map(Piece::length).sum()
+    }
+
+    fn push_waiting(&mut self) {
+        self.current = self.current.take().or_else(|| self.next.pop_front());
         while let Some(piece) = self.waiting.pop_front() {
             if self.current.is_none() {
-                self.current = self.next.take();
+                self.current = self.next.pop_front();
             }
             let Some(chain) = &self.current else {
-                self.waiting.push_front(piece);
-                return true;
+                return self.waiting.push_front(piece);
             };
             match chain.push(piece) {
                 OfferResult::Whole => {}
+                OfferResult::Later(piece) => return self.waiting.push_front(piece),
                 OfferResult::Rest(rest) => {
                     chain.finish();
                     self.current = None;
@@ -177,7 +230,18 @@ impl State {
                 }
             }
         }
-        self.next.is_none() && self.current.as_ref().is_some_and(|chain| chain.nearly_full())
+    }
+
+    /// Passes waiting pieces to the chains of other lanes, on whose grants they were admitted.
+    fn hand_over(&mut self, grants: &GrantPool) {
+        for chain in grants.chains() {
+            while let Some(piece) = self.waiting.pop_front() {
+                if let Some(rest) = chain.take_over(piece) {
+                    self.waiting.push_front(rest);
+                    break;
+                }
+            }
+        }
     }
 
     /// Removes the pieces whose deadline has passed, or that cannot be written after the error `rejected`.
@@ -195,17 +259,22 @@ impl State {
         failed
     }
 
-    fn notify_waiters(&mut self, result: &Result<()>) {
-        self.timed_out = false;
-        for waiter in self.waiters.drain(..) {
-            let _ = waiter.send(result.clone());
-        }
+    /// Fails the waiters whose deadline has passed, or all.
+    fn refuse_waiters(&mut self, error: &Error, all: bool) {
+        let now = Instant::now();
+        let (refused, kept) = self.waiters.drain(..).partition(|waiter| all || waiter.deadline <= now);
+        self.waiters = kept;
+        let error = match error.code {
+            ErrorCode::ChainBroken => ErrorCode::Timeout.because(error.detail.clone()),
+            ErrorCode::DiskFull => ErrorCode::NoSpace.because(error.to_string()),
+            _ => error.clone(),
+        };
+        refused.into_iter().for_each(|waiter: Waiter| _ = waiter.refusal.send(Err(error.clone())));
     }
 
     fn needs_chain(&self) -> bool {
-        let is_wanted = !self.waiting.is_empty() || self.waiters.iter().any(|waiter| !waiter.is_closed());
-        (self.current.is_none() && self.next.is_none() && is_wanted)
-            || (self.next.is_none() && self.current.as_ref().is_some_and(|chain| chain.nearly_full()))
+        let is_due = self.current.as_ref().map_or(!self.waiting.is_empty(), |chain| chain.nearly_full());
+        self.lacks_grants || (is_due && self.next.is_empty())
     }
 }
 
@@ -218,6 +287,12 @@ struct Supervisor {
     seals: FuturesUnordered<BoxFuture<'static, ()>>,
     backoff: Backoff,
     not_before: Option<Instant>,
+    /// The last attempt found no space.
+    is_full: bool,
+    /// The next chain is for pieces that have lost their grant.
+    is_owed: bool,
+    /// Time since which datanodes refuse all chains as full.
+    refused_since: Option<Instant>,
     pace: Arc<Mutex<Pace>>,
 }
 
@@ -232,30 +307,41 @@ impl Supervisor {
             seals: FuturesUnordered::new(),
             backoff: Backoff::new(),
             not_before: None,
+            is_full: false,
+            is_owed: false,
+            refused_since: None,
             pace: Arc::default(),
         }
     }
 
     async fn run(mut self) {
         loop {
-            let (wanted, closed) = {
-                let state = self.lane.state();
-                (state.needs_chain(), state.closed)
+            let (wanted, is_awaited) = {
+                let mut state = self.lane.state();
+                if state.closed {
+                    return;
+                }
+                state.dispatch(&self.lane.grants);
+                self.is_owed &= self.opening.is_some() || !state.waiting.is_empty();
+                (state.needs_chain(), state.lacks_grants)
             };
-            if closed {
-                return;
-            }
-            if wanted && self.opening.is_none() {
+            // Each write on a full cluster gets an answer of its own: files may have been removed since the last one.
+            let pause = self.not_before.filter(|at| *at > Instant::now() && !(self.is_full && is_awaited));
+            if wanted && pause.is_none() && self.opening.is_none() {
                 self.opening = Some(self.open());
             }
             let lane = Arc::clone(&self.lane);
             tokio::select! {
                 () = lane.wake.notified() => {}
+                Some(()) = OptionFuture::from(pause.map(sleep_until)) => {}
                 Some(end) = self.ends.recv() => self.ended(end),
                 Some(()) = self.seals.next() => {}
                 Some(opened) = OptionFuture::from(self.opening.as_mut()) => {
                     self.opening = None;
-                    self.opened(opened);
+                    match opened {
+                        Ok(chain) => self.opened(chain),
+                        Err(error) => self.not_opened(error),
+                    }
                 }
             }
         }
@@ -265,19 +351,32 @@ impl Supervisor {
     fn open(&self) -> Opening {
         let context = Arc::clone(&self.lane.context);
         let (replication, member) = (self.lane.replication, self.lane.state().member.clone());
-        let (ends, not_before, pace) = (self.ends_in.clone(), self.not_before, Arc::clone(&self.pace));
-        async move {
-            if let Some(at) = not_before {
-                tokio::time::sleep_until(at).await;
+        let (ends, lane, pace) = (self.ends_in.clone(), Arc::clone(&self.lane), Arc::clone(&self.pace));
+        let needed = match &*lane.state() {
+            state if self.is_owed => state.waiting_bytes(usize::MAX),
+            state => {
+                let write = state.waiters.front().map_or(1, |waiter| waiter.bytes);
+                state.waiting_bytes(COUNTED_PIECES).max(write).min(MAX_PAYLOAD as u64)
             }
-            let (chain, connection) = context.open_chain(replication, member).await?;
+        };
+        let wanted = if self.is_owed { needed } else { lane.grants.ahead() };
+        let grant = GrantRequest { needed, wanted, releases: false, is_owed: self.is_owed };
+        async move {
+            let (chain, connection) = context.open_chain(replication, member, (&lane.grants, grant)).await?;
             let running = Arc::clone(&chain);
             tokio::spawn(async move {
                 let LaneContext { allocator, counters, write_config, .. } = &*context;
+                let follow_grant = async {
+                    loop {
+                        running.granted.notified().await;
+                        lane.wake.notify_one();
+                    }
+                };
                 let end = tokio::select! {
                     biased;
-                    end = Arc::clone(&running).run(connection, &**allocator, counters, *write_config) => end,
+                    end = Arc::clone(&running).run((connection, &lane.grants), &**allocator, counters, *write_config) => end,
                     never = short_chain::watch(&running, &context, &pace) => match never {},
+                    never = follow_grant => never,
                 };
                 // If the lane is gone, its pieces have failed already and need no report.
                 let _ = ends.send(end).await;
@@ -287,42 +386,62 @@ impl Supervisor {
         .boxed()
     }
 
-    fn opened(&mut self, opened: Result<Arc<Chain>, Error>) {
+    fn opened(&mut self, chain: Arc<Chain>) {
+        self.lane.context.note_full(None);
+        (self.is_full, self.refused_since) = (false, None);
         let mut state = self.lane.state();
-        match opened {
-            Ok(chain) => {
-                self.lane.context.note_full(None);
-                if state.closed {
-                    return chain.abort();
-                }
-                if state.next.is_none() {
-                    state.next = Some(chain);
-                }
-                state.notify_waiters(&Ok(()));
-                state.dispatch();
-            }
-            Err(error) => {
-                self.not_before = Some(Instant::now() + self.backoff.pause());
-                let is_final =
-                    error.code.reaction() == RetryAction::Fail && error.code != ErrorCode::SessionExpired;
-                if error.code == ErrorCode::NoSpace {
-                    self.lane.context.note_full(Some(error.clone()));
-                }
-                if is_final {
-                    state.notify_waiters(&Err(error.clone()));
-                }
-                let failed = state.take_failed(is_final.then_some(error.code));
-                drop(state);
-                failed.into_iter().for_each(|piece| piece.failed(error.clone()));
-            }
+        if state.closed {
+            return chain.abort();
         }
+        state.next.push_back(Arc::clone(&chain));
+        if std::mem::take(&mut self.is_owed) {
+            // It may lack the replicas of full datanodes, so it takes no new bytes.
+            state.push_waiting();
+            chain.finish();
+        }
+    }
+
+    fn not_opened(&mut self, mut error: Error) {
+        let (Lane { context, grants, .. }, now) = (&*self.lane, Instant::now());
+        let last = self.not_before.replace(now + self.backoff.pause());
+        if error.code != ErrorCode::DiskFull || last.is_none_or(|last| last + REFUSAL_TIMEOUT < now) {
+            self.refused_since = None;
+        } else if *self.refused_since.get_or_insert(now) + REFUSAL_TIMEOUT <= now {
+            error = ErrorCode::NoSpace.because(error.to_string());
+        }
+        self.is_full = error.code == ErrorCode::NoSpace;
+        let is_final = error.code.reaction() == RetryAction::Fail && error.code != ErrorCode::SessionExpired;
+        let mut state = self.lane.state();
+        state.dispatch(grants);
+        if self.is_full {
+            context.note_full(Some(error.clone()));
+        }
+        // A chunk that was asked for ahead of time fails nothing that the present one can take.
+        let refuses_all = is_final && state.lacks_grants;
+        state.refuse_waiters(&error, refuses_all);
+        if state.current.is_some() {
+            return;
+        }
+        if matches!(error.code, ErrorCode::NoSpace | ErrorCode::DiskFull | ErrorCode::Timeout) {
+            state.hand_over(grants);
+        }
+        if self.is_full && !state.waiting.is_empty() {
+            if !std::mem::replace(&mut self.is_owed, true) {
+                (self.not_before, self.refused_since) = (None, None);
+                return context.include_full();
+            }
+            grants.note_starved();
+        }
+        let failed = state.take_failed(is_final.then_some(error.code));
+        drop(state);
+        failed.into_iter().for_each(|piece| piece.failed(error.clone()));
     }
 
     fn ended(&mut self, end: ChainEnd) {
         let mut state = self.lane.state();
         let (context, chunk) = (Arc::clone(&self.lane.context), end.chain.chunk);
         state.current.take_if(|chain| chain.chunk == chunk);
-        state.next.take_if(|chain| chain.chunk == chunk);
+        state.next.retain(|chain| chain.chunk != chunk);
         context.releases.end(chunk);
         if let Some((error, node)) = &end.failure {
             Counters::add(&context.counters.chain_failures, 1);
@@ -335,7 +454,7 @@ impl Supervisor {
                 "write chain failed; retrying on other datanodes"
             );
             // The next chain may use the same datanode: better no chain than a second stall.
-            if let Some(next) = state.next.take() {
+            for next in state.next.drain(..) {
                 next.finish();
             }
         }
@@ -343,7 +462,7 @@ impl Supervisor {
             state.waiting.push_front(piece);
         }
         let failed = if end.failure.is_some() { state.take_failed(None) } else { VecDeque::new() };
-        state.dispatch();
+        state.dispatch(&self.lane.grants);
         drop(state);
         // Back off only if the chain acknowledged nothing, so that chains are not opened in a tight loop.
         if end.failure.is_none() || end.acked > 0 {

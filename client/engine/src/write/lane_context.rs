@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_host::net::Network;
+use cairn_proto::data::GrantRequest;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 
 use super::chain::{Chain, NO_NODE};
 use super::spread::Member;
-use super::{ChunkAllocator, ChunkRequest, LanePools, WriteConfig};
+use super::{ChunkAllocator, ChunkRequest, GrantPool, LanePools, WriteConfig};
 use crate::backoff::Backoff;
 use crate::data_connection::{self, Connection};
 use crate::metrics::Counters;
@@ -36,13 +37,12 @@ pub(super) struct LaneContext {
     pub(super) chains: Chains,
     pub(super) closed: AtomicBool,
     pub(super) releases: Arc<ReleasedChunks>,
-    excluded: Mutex<BTreeMap<u32, Instant>>,
+    /// Datanodes to avoid: until when, and whether they are only full.
+    excluded: Mutex<BTreeMap<u32, (Instant, bool)>>,
     /// The same datanodes except full ones, so that readers avoid them too.
     suspects: Arc<Suspects>,
     /// The last allocation, if the namenode had no space for it.
     full: Mutex<Option<NoSpace>>,
-    /// Free bytes of the cluster when a write was last rejected.
-    available: AtomicU64,
     /// A bit for each number of replicas whose new chunks may get commit records. If this client dies, its session lasts until
     /// datanodes of these chunks answer.
     recording: AtomicU64,
@@ -79,7 +79,6 @@ impl LaneContext {
             excluded: Mutex::default(),
             suspects,
             full: Mutex::default(),
-            available: AtomicU64::new(0),
             recording: AtomicU64::new(0),
         }
     }
@@ -89,15 +88,17 @@ impl LaneContext {
         self.recording.fetch_or(1u64.rotate_left(replication), Ordering::Relaxed);
     }
 
-    /// Tries once to allocate a chunk and open its chain. The error code tells the two failures apart.
+    /// Tries once to allocate a chunk and open its chain. `ChainBroken` and `DiskFull` are failures of the chain.
     pub(super) async fn open_chain(
         self: &Arc<Self>,
         replication: u32,
         member: Option<Member>,
+        (pool, grant): (&Arc<GrantPool>, GrantRequest),
     ) -> Result<(Arc<Chain>, Connection)> {
         let with_records = self.recording.load(Ordering::Relaxed) & 1u64.rotate_left(replication) != 0;
-        let request =
-            ChunkRequest { replication, exclude: self.excluded_now(), with_records, prefers_host: true };
+        let (exclude, is_owed) = (self.excluded_now(), grant.is_owed);
+        let avoids_full = self.excluded.lock().values().any(|(_, is_full)| *is_full);
+        let request = ChunkRequest { replication, exclude, with_records, prefers_host: true, is_owed };
         let chain = Chain::new(match member {
             Some(member) => member.allocate(&*self.allocator, request).await?,
             None => self.allocator.allocate(request).await?,
@@ -105,7 +106,16 @@ impl LaneContext {
         if !with_records {
             chain.forbid_records();
         }
-        match chain.open(&*self.network, &self.allocator.cluster_id(), &self.write_config).await {
+        if avoids_full && chain.is_short() && !is_owed {
+            // The leader takes them for failed ones until they report their space. Full disks must not cost a replica.
+            self.include_full();
+            self.abandon(&chain);
+            return Err(ErrorCode::DiskFull.because("too few datanodes have room"));
+        }
+        match chain
+            .open((pool, grant), &*self.network, &self.allocator.cluster_id(), &self.write_config)
+            .await
+        {
             Ok(connection) => {
                 self.chains.insert(Arc::clone(&chain));
                 Ok((chain, connection))
@@ -114,14 +124,24 @@ impl LaneContext {
                 Counters::add(&self.counters.chain_failures, 1);
                 let chunk = chain.chunk;
                 tracing::warn!(chunk, node, %error, "cannot open the write chain; retrying on other datanodes");
-                self.releases.end(chunk);
-                let (context, abandoned) = (Arc::clone(self), Arc::clone(&chain));
-                // Sealing must not delay the next attempt.
-                tokio::spawn(async move { context.seal(&abandoned, 0).await });
+                self.abandon(&chain);
                 self.blame(&chain.replicas, node, error.code).await;
-                Err(Error::new(ErrorCode::ChainBroken, error.to_string()))
+                let is_full = error.code == ErrorCode::DiskFull;
+                Err(if is_full { error } else { Error::new(ErrorCode::ChainBroken, error.to_string()) })
             }
         }
+    }
+
+    /// Seals a chunk that gets no bytes, without delaying the next attempt.
+    fn abandon(self: &Arc<Self>, chain: &Arc<Chain>) {
+        self.releases.end(chain.chunk);
+        let (context, chain) = (Arc::clone(self), Arc::clone(chain));
+        tokio::spawn(async move { context.seal(&chain, 0).await });
+    }
+
+    /// Lets new chunks use the datanodes again that were full.
+    pub(super) fn include_full(&self) {
+        self.excluded.lock().retain(|_, (_, is_full)| !*is_full);
     }
 
     pub(super) fn note_full(&self, error: Option<Error>) {
@@ -140,18 +160,14 @@ impl LaneContext {
 
     /// Returns the last "no space" error, if it is recent and no chunk was allocated later.
     pub(super) fn full_lately(&self) -> Option<Error> {
-        self.full_within(NO_SPACE_TTL)
-    }
-
-    pub(super) fn full_within(&self, time: Duration) -> Option<Error> {
-        self.full_since(Instant::now().checked_sub(time)?)
+        self.full_since(Instant::now().checked_sub(NO_SPACE_TTL)?)
     }
 
     /// Returns the datanodes that new chunks should avoid for now.
     pub(super) fn excluded_now(&self) -> Vec<u32> {
         let mut excluded = self.excluded.lock();
         let now = Instant::now();
-        excluded.retain(|_, until| *until > now);
+        excluded.retain(|_, (until, _)| *until > now);
         excluded.keys().copied().collect()
     }
 
@@ -187,7 +203,7 @@ impl LaneContext {
         let until = Instant::now() + if is_full { FULL_NODE_TTL } else { self.write_config.exclude_for };
         let mut excluded = self.excluded.lock();
         for node in nodes.into_iter().filter(|&node| node != NO_NODE) {
-            excluded.insert(node, until);
+            excluded.insert(node, (until, is_full));
             if !is_full {
                 self.suspects.note(node);
             }
@@ -213,21 +229,9 @@ impl LaneContext {
 }
 
 impl LanePools {
-    /// Has the next write request a chunk from the namenode again.
+    /// Discards the last "no space" answer.
     pub(crate) fn retry_allocation(&self) {
         if let Some(full) = &mut *self.context.full() {
-            full.is_outdated = true;
-        }
-    }
-
-    /// As [`LanePools::retry_allocation`] if the free space has grown. Space that was too little for a chunk before is
-    /// no reason to let each write wait for another attempt.
-    pub(crate) fn note_free_space(&self, available: u64) {
-        // Locked first, so that no other write finds the new figure with the old answer.
-        let mut full = self.context.full();
-        if self.context.available.swap(available, Ordering::Relaxed) < available
-            && let Some(full) = &mut *full
-        {
             full.is_outdated = true;
         }
     }

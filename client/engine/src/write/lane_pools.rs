@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use cairn_host::net::Network;
-use cairn_proto::{Error, Result, fs};
+use cairn_proto::{Error, fs};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::lane::Lane;
 use super::lane_context::LaneContext;
 use super::spread::DatanodeCount;
-use super::{Chain, ChunkAllocator, OwnLanes, WriteConfig};
+use super::{Chain, ChunkAllocator, GrantPool, OwnLanes, WriteConfig};
 use crate::metrics::Counters;
 use crate::suspects::Suspects;
 
@@ -41,6 +41,7 @@ pub(crate) struct LanePools {
 
 #[derive(Default)]
 struct LanePool {
+    grants: Arc<GrantPool>,
     shared: Vec<Arc<Lane>>,
     free: Vec<Arc<Lane>>,
     /// Number of files with lanes of their own.
@@ -71,7 +72,7 @@ impl LanePools {
     /// Returns a shared lane: the same one for the same `turn`, once all are started and while there is space.
     pub(crate) fn shared_at(&self, class: u32, turn: usize) -> Arc<Lane> {
         let mut pools = self.pools();
-        let lanes = &mut pools.entry(class).or_default().shared;
+        let LanePool { shared: lanes, grants, .. } = pools.entry(class).or_default();
         if self.context.full_lately().is_some()
             && let Some(ready) = lanes.iter().find(|lane| lane.is_ready())
         {
@@ -79,20 +80,25 @@ impl LanePools {
         }
         let wanted = self.context.write_config.lanes.max(1);
         if lanes.len() < wanted {
-            let lane = Lane::start(replication_of(class), Arc::clone(&self.context));
+            let lane = Lane::start(replication_of(class), Arc::clone(grants), Arc::clone(&self.context));
             lanes.push(Arc::clone(&lane));
             return lane;
         }
         Arc::clone(&lanes[turn % lanes.len()])
     }
 
-    /// Waits until a shared lane has a chunk; fails if the namenode has no space for one.
-    pub(crate) async fn ready(&self, class: u32) -> Result<()> {
-        let is_ready = |pool: &LanePool| pool.shared.iter().any(|lane| lane.is_ready());
-        if self.pools().get(&class).is_some_and(is_ready) {
-            return Ok(());
-        }
-        self.shared(class).ready().await
+    /// Returns the shared lane that gets the grants for buffered bytes: one with a chunk, if there is any.
+    pub(crate) fn granting(&self, class: u32) -> Arc<Lane> {
+        let ready = self
+            .pools()
+            .get(&class)
+            .and_then(|pool| pool.shared.iter().find(|lane| lane.is_ready()).cloned());
+        ready.unwrap_or_else(|| self.shared(class))
+    }
+
+    /// Returns whether so many bytes of a class are granted and not promised.
+    pub(crate) fn has_grants(&self, class: u32, bytes: u64) -> bool {
+        self.pools().get(&class).is_some_and(|pool| pool.grants.shortage(bytes) == 0)
     }
 
     /// Lets the next chunks of a class get commit records.
@@ -116,10 +122,12 @@ impl LanePools {
     /// Returns a free or a new lane, if possible none whose open chunk begins on one of the datanodes `taken`.
     pub(super) fn take_lane(&self, class: u32, taken: &[u32]) -> Arc<Lane> {
         let mut pools = self.pools();
-        let free = &mut pools.entry(class).or_default().free;
+        let LanePool { free, grants, .. } = pools.entry(class).or_default();
         let apart = free.iter().rposition(|lane| lane.head().is_none_or(|head| !taken.contains(&head)));
         let lane = apart.map(|index| free.remove(index)).or_else(|| free.pop());
-        lane.unwrap_or_else(|| Lane::start(replication_of(class), Arc::clone(&self.context)))
+        lane.unwrap_or_else(|| {
+            Lane::start(replication_of(class), Arc::clone(grants), Arc::clone(&self.context))
+        })
     }
 
     /// Takes back the lanes of a file. They go on with the appends that they have.

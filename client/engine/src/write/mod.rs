@@ -3,11 +3,13 @@
 //! A [`chain`] is one open chunk with the connection to its first datanode. A [`lane`] always has a chain to
 //! write into: it opens the next one before the current is full, abandons one that fails, and ends a [`short_chain`]
 //! early. [`lane_pools`] shares lanes among files. A large file has [`own_lanes`], which are [`spread`] over the
-//! datanodes.
+//! datanodes. A chain takes only what its [`grant`] covers, and writes are admitted from the [`grant_pool`].
 
 mod chain;
 mod chunk_allocator;
 mod file_run;
+mod grant;
+mod grant_pool;
 mod lane;
 mod lane_context;
 mod lane_pools;
@@ -32,6 +34,7 @@ use crate::released_chunks::{ChunkHold, ReleasedChunks};
 pub(crate) use chain::Chain;
 pub(crate) use chunk_allocator::NamenodeAllocator;
 pub(crate) use file_run::FilePosition;
+pub(crate) use grant_pool::{GrantPool, Promise};
 pub(crate) use lane::Lane;
 pub(crate) use lane_pools::{LanePools, lane_class};
 pub(crate) use own_lanes::OwnLanes;
@@ -70,6 +73,8 @@ pub(crate) struct ChunkRequest {
     pub(crate) with_records: bool,
     /// The first replica should be on this machine.
     pub(crate) prefers_host: bool,
+    /// It is for acknowledged bytes that have lost their grant.
+    pub(crate) is_owed: bool,
 }
 
 /// Interface of the lanes to the namenode.

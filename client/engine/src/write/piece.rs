@@ -8,7 +8,7 @@ use cairn_proto::{Error, Result, fs};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{ChunkRange, FilePosition, UnplacedCommit};
+use super::{ChunkRange, FilePosition, Promise, UnplacedCommit};
 use crate::released_chunks::ReleasedChunks;
 
 /// Called once, with the chunk ranges in order or with the error.
@@ -19,6 +19,7 @@ pub(crate) struct Append {
     data: Bytes,
     sync: bool,
     job: Job,
+    promise: Promise,
 }
 
 /// A part of an append that lies in one chunk; most appends have one.
@@ -31,6 +32,8 @@ pub(super) struct Piece {
     /// Offset in the append.
     at: usize,
     job: Arc<Job>,
+    /// Empty while the piece occupies the grant of a chain.
+    pub(super) promise: Promise,
 }
 
 struct Job {
@@ -72,7 +75,7 @@ impl Append {
             length: data.len(),
             progress: Mutex::new(progress),
         };
-        Append { data, sync: false, job }
+        Append { data, sync: false, job, promise: Promise::default() }
     }
 
     /// Sets whether the bytes are synced at once, because a caller will wait for that.
@@ -92,6 +95,11 @@ impl Append {
         self
     }
 
+    /// Adds the space that was set aside for the bytes.
+    pub(crate) fn promised(self, promise: Promise) -> Append {
+        Append { promise, ..self }
+    }
+
     /// Sets whether the append waits for free space, because its write was already acknowledged.
     pub(crate) fn lasting(mut self, lasting: bool) -> Append {
         self.job.lasting = lasting;
@@ -101,7 +109,14 @@ impl Append {
     /// `releases` keeps the chunks that receive the append from being released until it is committed.
     pub(super) fn into_piece(mut self, releases: &Arc<ReleasedChunks>) -> Piece {
         self.job.releases = Some(Arc::clone(releases));
-        Piece { data: self.data, sync: self.sync, offset: 0, at: 0, job: Arc::new(self.job) }
+        Piece {
+            data: self.data,
+            sync: self.sync,
+            offset: 0,
+            at: 0,
+            job: Arc::new(self.job),
+            promise: self.promise,
+        }
     }
 }
 
@@ -146,6 +161,7 @@ impl Piece {
     /// Splits the piece after `length` bytes; the rest goes to another chunk.
     pub(super) fn split(mut self, length: usize) -> (Piece, Piece) {
         let rest = Piece {
+            promise: self.promise.take(self.length() - length as u64),
             data: self.data.split_off(length),
             sync: self.sync,
             offset: 0,

@@ -175,11 +175,6 @@ impl ReplayLog {
         self.state.lock().add(Some(Body::Write(write)), (request, result), data)
     }
 
-    /// Excludes ranges of a file from a replay.
-    pub(crate) fn settle(&self, ranges: Settled) {
-        self.state.lock().settle(ranges);
-    }
-
     /// Releases the writes to a file before the one with this stamp: they are committed, overwritten or lost.
     pub(crate) fn release_writes(&self, inode: u64, before: u64) {
         let State { arena, files, .. } = &mut *self.state.lock();

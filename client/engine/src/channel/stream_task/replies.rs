@@ -63,7 +63,6 @@ impl StreamTask {
                     }
                     if let Some(fs::answer::Result::Fs(stats)) = &answer.result {
                         self.shared.features.record(stats);
-                        self.shared.space.record(stats);
                     }
                     let result = answer.result.ok_or_else(|| ErrorCode::Malformed.because("an empty answer"));
                     flight.finish(result.map(|answer| Replied::Answer(Box::new(answer))));

@@ -129,7 +129,7 @@ impl Team {
             loop {
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 let portion = DelegationConflict::with_portion(0, self.directory).directory;
-                self.cluster.client().namespace.recalled(vec![portion]);
+                self.cluster.client().recalled(vec![portion, DelegationConflict::reservation_key(portion)]);
             }
         };
         tokio::select! { done = work => done, never = recall => never }
@@ -152,7 +152,6 @@ async fn a_synced_log_below_a_quota_needs_no_namenode_and_survives_the_client() 
     let session = team.cluster.session_id().unwrap();
     // A slow sync would turn to the namenode.
     let clock = StoppedClock::new();
-    team.cluster.client().channel.free_space().await;
     team.group.freeze(0);
     for line in 3..10 {
         file.append(vec![line; 100].into()).await.unwrap();

@@ -116,9 +116,11 @@ async fn an_append_without_space_ends_with_its_delegation() {
     let test = Clients::new(false).await;
     let directory = mkdir(&test.cluster).await;
     let file = create(&test.cluster, directory, "log").await;
-    test.group.fill(true);
     file.append("waits for space".into()).await.unwrap();
+    test.group.fill(true);
+    set_fault(&test.datanodes, FaultMode::ClosesAt(0));
     test.hand_back(directory).await;
+    set_fault(&test.datanodes, FaultMode::Well);
     test.group.fill(false);
     test.append_as_other(&file, "other").await;
     assert_eq!(file.flush().await.unwrap_err().code, ErrorCode::NoSpace);

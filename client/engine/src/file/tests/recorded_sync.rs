@@ -26,7 +26,6 @@ async fn it_needs_no_namenode_and_survives_the_client() {
     let session = file.inode.client.channel.live_session().unwrap().id();
     // A slow sync would turn to the namenode.
     let clock = crate::fake::StoppedClock::new();
-    cluster.client().channel.free_space().await;
     group.freeze(0);
     for (offset, words) in [(6, "second "), (13, "third"), (6, "SECOND")] {
         file.write_at(offset, Bytes::from_static(words.as_bytes())).await.unwrap();

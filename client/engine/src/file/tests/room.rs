@@ -1,13 +1,22 @@
 //! Writes for which there is no space, and those over a quota.
 
+use cairn_proto::DelegationConflict;
+use cairn_proto::limits::LEVEL_0_3;
+
 use super::*;
 
 /// As [`one_file`], in a directory with a quota of so many bytes.
 async fn under_quota(bytes: u64) -> (Group, Vec<Datanode>, Cluster, File) {
+    let made = without_quota().await;
+    set_quota(&made.2, bytes).await;
+    made
+}
+
+async fn without_quota() -> (Group, Vec<Datanode>, Cluster, File) {
     let (group, datanodes) = small_cluster().await;
+    group.upgrade(LEVEL_0_3);
     let cluster = group.client().await;
     let directory = mkdir(&cluster).await;
-    set_quota(&cluster, bytes).await;
     let file = make_in(&cluster, directory, "f").await;
     (group, datanodes, cluster, file)
 }
@@ -17,9 +26,9 @@ async fn set_quota(cluster: &Cluster, bytes: u64) {
     cluster.set_quota(&root(), ask).await.unwrap();
 }
 
-/// Returns a file with bytes that were acknowledged, and for which the quota has no room any more.
+/// Returns a file with bytes that were acknowledged, and for which a new quota has no room.
 async fn beyond_quota(written: usize) -> (Group, Vec<Datanode>, Cluster, File) {
-    let (group, datanodes, cluster, file) = under_quota(1 << 20).await;
+    let (group, datanodes, cluster, file) = without_quota().await;
     file.write_at(0, vec![1; written].into()).await.unwrap();
     set_quota(&cluster, written as u64 - 1).await;
     (group, datanodes, cluster, file)
@@ -60,6 +69,9 @@ async fn no_acknowledged_write_of_a_client_is_lost_to_its_other_writes() {
     const LIMIT: u64 = 300_000;
     for seed in 0..6 {
         let (group, _datanodes) = small_cluster().await;
+        if seed % 2 == 0 {
+            group.upgrade(LEVEL_0_3);
+        }
         let cluster = if seed % 2 == 0 { group.client().await } else { connect(&group, delegating()).await };
         let top = mkdir(&cluster).await;
         set_quota(&cluster, LIMIT).await;
@@ -100,7 +112,7 @@ async fn no_acknowledged_write_of_a_client_is_lost_to_its_other_writes() {
 
 #[tokio::test]
 async fn bytes_over_a_quota_are_rejected_and_reported_once() {
-    let (group, _datanodes, cluster, file) = under_quota(1 << 20).await;
+    let (group, _datanodes, cluster, file) = without_quota().await;
     file.write_at(0, vec![1; 60_000].into()).await.unwrap();
     file.flush().await.unwrap();
     file.write_at(60_000, vec![2; 60_000].into()).await.unwrap();
@@ -198,4 +210,63 @@ async fn writes_of_a_closed_file_wait_for_free_space() {
     while seen_by_others(&group, inode).await != b"first" {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+}
+
+#[tokio::test]
+async fn a_lower_quota_waits_for_the_bytes_that_were_acknowledged() {
+    let (group, _datanodes, cluster, file) = under_quota(100_000).await;
+    file.write_at(0, vec![1; 1000].into()).await.unwrap();
+    let key = DelegationConflict::reservation_key(file.inode.reserved_quota());
+    let recall =
+        async { cluster.client().recalled(vec![DelegationConflict::with_portion(0, key).directory]) };
+    tokio::join!(set_quota(&cluster, 10), recall);
+    assert_eq!(seen_by_others(&group, file.inode()).await, vec![1; 1000]);
+    assert_eq!(file.write_at(1000, "x".into()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    file.close().await.unwrap();
+    group.purge_and_check();
+}
+
+#[tokio::test]
+async fn writes_end_with_the_grant_and_reach_it_from_any_lane() {
+    let (group, datanodes) = small_cluster().await;
+    set_fault(&datanodes, FaultMode::GrantsUpTo(10_000));
+    let cluster =
+        connect(&group, Config { commit_after: Duration::from_secs(3600), ..Config::default() }).await;
+    let mut files = Vec::new();
+    for number in 0..10 {
+        files.push(make(&cluster, &format!("f{number}")).await);
+        files[number].write_at(0, vec![1; 1000].into()).await.unwrap();
+        group.fill(true);
+    }
+    assert_eq!(files[0].write_at(1000, "x".into()).await.unwrap_err().code, ErrorCode::NoSpace);
+    for file in files {
+        file.close().await.unwrap();
+        assert_eq!(seen_by_others(&group, file.inode()).await, vec![1; 1000]);
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_buffered_for_datanodes_that_give_no_grants() {
+    let (group, datanodes, _cluster, file) = one_file().await;
+    set_fault(&datanodes, FaultMode::GrantsNothing);
+    file.write_at(0, "stored".into()).await.unwrap();
+    assert_eq!(seen_by_others(&group, file.inode()).await, b"stored");
+    file.set_sequential();
+    file.write_at(6, " at once".into()).await.unwrap();
+    assert_eq!(seen_by_others(&group, file.inode()).await, b"stored at once");
+}
+
+#[tokio::test]
+async fn a_rewrite_and_an_allocation_need_room() {
+    let (group, _datanodes, cluster, file) = under_quota(100_000).await;
+    file.write_at(10_000, vec![1; 90_000].into()).await.unwrap();
+    file.prepare_rewrite().await.expect("the old content makes room for the new");
+    file.check_room_for(0, 100_000).await.expect("only the hole counts");
+    assert_eq!(file.check_room_for(0, 100_001).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    set_quota(&cluster, 90_000).await;
+    assert_eq!(file.prepare_rewrite().await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    group.report_free_space(20 << 20);
+    let outside = make(&cluster, "outside").await;
+    outside.check_room_for(0, 10 << 20).await.unwrap();
+    assert_eq!(outside.check_room_for(0, 11 << 20).await.unwrap_err().code, ErrorCode::NoSpace);
 }

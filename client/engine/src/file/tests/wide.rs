@@ -50,7 +50,7 @@ fn send_runs(file: &File, content: &Bytes) {
             at as u64,
             content.slice(at..at + RUN),
             Default::default(),
-            None,
+            Default::default(),
         );
         file.inode.push_out(false);
     }
@@ -151,7 +151,7 @@ async fn a_run_that_fails_for_good_leaves_a_prefix_and_no_hole() {
     let stalled = *file.inode.state().in_flight.keys().next().unwrap();
     assert!((1..6).contains(&stalled), "run {stalled} has no others before and behind it");
     let range = (stalled * RUN as u64, RUN as u64);
-    file.inode.finish_append(stalled, &[range], Err(ErrorCode::NoSpace.because("a run")), false);
+    file.inode.finish_append(stalled, &[range], Err(ErrorCode::NoSpace.because("a run")));
     assert_eq!(file.flush().await.unwrap_err().code, ErrorCode::NoSpace);
     assert!(seen_by_others(&group, file.inode()).await == content[..range.0 as usize]);
 }
@@ -169,7 +169,8 @@ async fn the_runs_of_a_failed_datanode_go_to_another() {
 
 #[tokio::test]
 async fn a_run_that_finds_no_space_is_reported_although_others_have_a_chunk() {
-    let (group, _datanodes, cluster) = six_datanodes(small_windows()).await;
+    let (group, datanodes, cluster) = six_datanodes(small_windows()).await;
+    set_fault(&datanodes, FaultMode::GrantsUpTo(5 * RUN as u64));
     let (file, content) = (make_with(&cluster, 1).await, content(10));
     send_runs(&file, &content.slice(..RUN));
     file.flush().await.unwrap();

@@ -1,0 +1,144 @@
+//! Checking for room ahead of the writes: before a file is emptied to be rewritten, and for `fallocate`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cairn_proto::limits::MAX_PAYLOAD;
+use cairn_proto::{ErrorCode, Result, fs, path};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{File, Inode};
+use crate::reservation::stats_at;
+use crate::write::{Promise, lane_class};
+use crate::write_back::Request;
+
+/// Size up to which a file keeps its content if there is no room to replace it. Emptying a larger one frees space.
+const MAX_PROTECTED_BYTES: u64 = 8 << 20;
+/// Bytes by which the new content may be longer than the old; below a small quota, one of so many parts of it.
+const REWRITE_MARGIN: (u64, u64) = (64 << 10, 16);
+/// Time for which granted space waits for the new content.
+const REWRITE_HOLD: Duration = Duration::from_secs(2);
+
+/// The space that is set aside for files that were just emptied, by inode.
+#[derive(Default)]
+pub(crate) struct Rewrites(Mutex<BTreeMap<u64, (Instant, Promise)>>);
+
+impl Rewrites {
+    /// Takes bytes from what a file has. Too small a rest goes back to its pool.
+    pub(super) fn take(&self, inode: u64, bytes: u64) -> Option<Promise> {
+        let mut all = self.0.lock();
+        let (_, promise) = all.get_mut(&inode)?;
+        if promise.bytes() >= bytes {
+            return Some(promise.take(bytes));
+        }
+        all.remove(&inode);
+        None
+    }
+
+    pub(super) fn end(&self, inode: u64) {
+        self.0.lock().remove(&inode);
+    }
+
+    pub(crate) fn sweep(&self) {
+        self.0.lock().retain(|_, (since, _)| since.elapsed() < REWRITE_HOLD);
+    }
+}
+
+impl File {
+    /// Fails unless the disks and the quotas have room to write the file again, a little longer. For a caller that is about
+    /// to empty it: the old content does not come back.
+    pub async fn prepare_rewrite(&self) -> Result<()> {
+        let (inode, attr, (margin, parts)) = (&self.inode, self.attr(), REWRITE_MARGIN);
+        if !(1..=MAX_PROTECTED_BYTES).contains(&attr.size) || self.is_request_done() {
+            return Ok(());
+        }
+        let bytes = attr.allocated + margin;
+        let promise = inode.promise(bytes.min(MAX_PAYLOAD as u64)).await?.unwrap_or_default();
+        // The truncation frees the room of the old content below a quota at once, and on the disks much later.
+        inode.check_room(bytes - promise.bytes(), |limit| margin.min(limit / parts)).await?;
+        inode.client.rewrites.0.lock().insert(inode.number, (Instant::now(), promise));
+        Ok(())
+    }
+
+    /// Fails unless the disks and the quotas have room for the holes of a range, also beyond the end of the file.
+    pub async fn check_room_for(&self, offset: u64, length: u64) -> Result<()> {
+        if self.is_request_done() {
+            return Ok(());
+        }
+        self.commit().await?;
+        let (attr, end) = (self.attr(), offset.saturating_add(length));
+        let (mut at, inside) = (offset, end.min(attr.size));
+        let mut holes = length;
+        if attr.allocated >= attr.size {
+            holes -= inside.saturating_sub(offset);
+        }
+        while (1..attr.size).contains(&attr.allocated) && at < inside {
+            let page = self.inode.layout_page(&self.cred, at, inside).await?;
+            for extent in &page.extents {
+                let until = (extent.file_offset + extent.length).min(inside);
+                holes -= until.saturating_sub(extent.file_offset.max(at));
+                at = at.max(until);
+            }
+            if page.end || page.extents.is_empty() {
+                break;
+            }
+        }
+        if holes == 0 { Ok(()) } else { self.inode.check_room(holes, |_| holes).await }
+    }
+
+    /// Returns whether an earlier process has completed the caller's request.
+    fn is_request_done(&self) -> bool {
+        self.inode.client.channel.inherited_result(Request::current()).is_some()
+    }
+}
+
+impl Inode {
+    /// Fails unless the disks have room for `bytes`, and each quota for what `below` returns for its limit.
+    pub(super) async fn check_room(&self, bytes: u64, below: impl Fn(u64) -> u64) -> Result<()> {
+        let (client, attr) = (&self.client, self.attr());
+        let reservation = self.current_reservation().await;
+        if reservation.as_ref().is_none_or(|held| held.left(&client.channel) >= below(u64::MAX))
+            && (bytes == 0 || client.lanes.has_grants(lane_class(&attr), bytes))
+        {
+            return Ok(());
+        }
+        let (place, mut may_retry) = (reservation.map_or(0, |held| held.quota), true);
+        loop {
+            let stats = stats_at(&client.channel, place).await?;
+            // Coding frees the replicas while the file is written.
+            let replicas = if attr.coding == 0 { attr.replication } else { 1 };
+            let checked =
+                check_quotas(&stats.limits, &below).and_then(|()| check_disks(&stats, replicas, bytes));
+            if checked.is_ok() || !std::mem::take(&mut may_retry) || !self.release_files().await {
+                return checked;
+            }
+        }
+    }
+}
+
+fn check_quotas(limits: &[fs::TreeUsage], needed: impl Fn(u64) -> u64) -> Result<()> {
+    for fs::TreeUsage { path, bytes, max_bytes, .. } in limits {
+        if let Some(most) = max_bytes.filter(|&most| bytes.saturating_add(needed(most)) > most) {
+            let detail = format!(
+                "{} holds {bytes} bytes of at most {most}, and {} more are needed",
+                path::shown(path),
+                needed(most)
+            );
+            return Err(ErrorCode::QuotaExceeded.because(detail));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the datanodes are known to have no space for `bytes` with so many replicas; 0: the default.
+pub(crate) fn check_disks(stats: &fs::FsStats, replicas: u32, bytes: u64) -> Result<()> {
+    let replicas = if replicas == 0 { stats.default_replication.max(1) } else { replicas };
+    match stats.available / u64::from(replicas) {
+        available if stats.capacity > 0 && available < bytes => {
+            Err(ErrorCode::NoSpace
+                .because(format!("{bytes} bytes are needed, and {available} are available")))
+        }
+        _ => Ok(()),
+    }
+}

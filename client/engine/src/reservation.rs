@@ -1,0 +1,232 @@
+//! Reservations: room below a quota that the leader has set aside for the writes that this client buffers.
+//!
+//! A quota rejects a commit as a whole, long after its writes were acknowledged. So each buffered write takes its bytes from a
+//! reservation, and all of them are committed before that is replaced or returned.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::limits::LEVEL_0_3;
+use cairn_proto::{Result, fs};
+use parking_lot::Mutex;
+use tokio::sync::RwLock;
+use tokio::time::{Instant, timeout};
+
+use crate::channel::Channel;
+use crate::client::Client;
+use crate::credentials::root;
+use crate::messages::extract;
+use crate::open_files::commit_each;
+
+/// Time without a write after which a reservation is returned.
+const IDLE: Duration = Duration::from_secs(10);
+/// Time without a reservation after a recall, in which the client that needs the room repeats its request.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Time for which a report counts, and for which none is asked for after a query without an answer.
+const REPORT_TTL: Duration = Duration::from_secs(1);
+/// Time for which a write waits for the first report on a file, and for a later one.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(10);
+const LATER_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The reservation below one quota.
+pub(crate) struct Reservation {
+    /// The directory with the limit.
+    pub(crate) quota: u64,
+    state: Mutex<State>,
+    /// Shared by writes until they are buffered or committed. Taken alone to commit them all and replace the reservation.
+    pub(crate) turn: Arc<RwLock<()>>,
+}
+
+#[derive(Default)]
+struct State {
+    left: u64,
+    /// [`Channel::sessions_lost`] when it was asked for: it ends with its session.
+    era: u64,
+    /// Set while the leader may have a record of it, to the time of its last use.
+    used: Option<Instant>,
+    paused_until: Option<Instant>,
+    is_returning: bool,
+}
+
+impl Reservation {
+    /// Returns the bytes that are left.
+    pub(crate) fn left(&self, channel: &Channel) -> u64 {
+        let state = self.state.lock();
+        if state.era == channel.sessions_lost() { state.left } else { 0 }
+    }
+
+    /// Takes bytes, if so many are left.
+    pub(crate) fn take(&self, channel: &Channel, bytes: u64) -> bool {
+        let mut state = self.state.lock();
+        let has_room = state.era == channel.sessions_lost() && bytes <= state.left;
+        if has_room {
+            (state.left, state.used) = (state.left - bytes, Some(Instant::now()));
+        }
+        has_room
+    }
+
+    /// Leaves no bytes until the next renewal.
+    pub(crate) fn clear(&self) {
+        self.state.lock().left = 0;
+    }
+
+    /// Commits all that was taken, and asks for a reservation of at least `needed` bytes for a write to `inode`; 0: for none.
+    /// The caller has the turn alone.
+    pub(crate) async fn replace(
+        &self,
+        client: &Client,
+        cred: &fs::Cred,
+        inode: u64,
+        needed: u64,
+    ) -> Result<()> {
+        let mut files = client.open_files.dirty();
+        files.retain(|file| file.reserved_quota() == self.quota);
+        for (_, committed) in commit_each(files).await {
+            // The descriptors of a file report a final error. After any other, its bytes still need their room.
+            committed.or_else(|error| if error.code.is_final() { Ok(()) } else { Err(error) })?;
+        }
+        let (channel, now) = (&client.channel, Instant::now());
+        let is_supported = channel.supports_now(LEVEL_0_3).await;
+        let needed = {
+            let mut state = self.state.lock();
+            let needed = if state.paused_until.is_some_and(|until| now < until) { 0 } else { needed };
+            if !is_supported || (needed == 0 && state.used.is_none()) {
+                return Ok(());
+            }
+            (state.left, state.era, state.used) = (0, channel.sessions_lost(), Some(now));
+            needed
+        };
+        let request = fs::mutation::Op::ReserveQuota(fs::ReserveQuota { quota: self.quota, inode, needed });
+        let reserved = match channel.mutate(cred, request).await {
+            // The commit of the write meets the same error, and reports it.
+            Err(error) if error.code.is_final() => return Ok(()),
+            outcome => extract!(outcome?, fs::outcome::Result::Portion, "reserving room")?,
+        };
+        let mut state = self.state.lock();
+        (state.left, state.used) = (reserved.bytes, reserved.is_held.then(Instant::now));
+        Ok(())
+    }
+
+    fn start_return(self: &Arc<Self>, client: &Arc<Client>) {
+        if std::mem::replace(&mut self.state.lock().is_returning, true) {
+            return;
+        }
+        let (this, client) = (Arc::clone(self), Arc::clone(client));
+        tokio::spawn(async move {
+            let _alone = this.turn.write().await;
+            if let Err(error) = this.replace(&client, &root(), 0, 0).await {
+                tracing::debug!(quota = this.quota, %error, "reservation not returned; retrying");
+            }
+            this.state.lock().is_returning = false;
+        });
+    }
+}
+
+/// What is known of the quotas at an inode.
+#[derive(Clone)]
+pub(crate) struct Report {
+    /// That of the nearest quota of bytes; `None`: the bytes have no limit.
+    pub(crate) reservation: Option<Arc<Reservation>>,
+    at: Instant,
+}
+
+impl Report {
+    /// Returns the report of a place without a quota.
+    pub(crate) fn unlimited() -> Report {
+        Report { reservation: None, at: Instant::now() }
+    }
+
+    pub(crate) fn is_current(&self) -> bool {
+        self.at.elapsed() < REPORT_TTL
+    }
+}
+
+/// The reservations of a client, and its latest reports.
+#[derive(Default)]
+pub(crate) struct Reservations {
+    by_quota: Mutex<BTreeMap<u64, Arc<Reservation>>>,
+    /// When a file without names was last closed, whose bytes count until the leader has deleted it.
+    pub(crate) removed_file_closed: Mutex<Option<Instant>>,
+    recent: Mutex<Recent>,
+}
+
+#[derive(Default)]
+struct Recent {
+    /// By inode, so that the files of a directory share one query.
+    reports: BTreeMap<u64, Report>,
+    swept: Option<Instant>,
+    failed: Option<Instant>,
+}
+
+impl Reservations {
+    /// Returns a current report for `inode`. `last` stays in force while no leader answers.
+    pub(crate) async fn report(&self, channel: &Channel, inode: u64, last: Option<Report>) -> Report {
+        if let Some(held) = self.by_quota.lock().get(&inode).filter(|held| held.left(channel) > 0) {
+            return Report { reservation: Some(Arc::clone(held)), at: Instant::now() };
+        }
+        let is_recent = |at: Option<Instant>| at.is_some_and(|at| at.elapsed() < REPORT_TTL);
+        let last = {
+            let recent = self.recent.lock();
+            let known = recent.reports.get(&inode).cloned();
+            match known.clone().filter(Report::is_current) {
+                Some(report) => return report,
+                None if is_recent(recent.failed) => return last.or(known).unwrap_or_else(Report::unlimited),
+                None => last.or(known),
+            }
+        };
+        let patience = if last.is_some() { LATER_TIMEOUT } else { FIRST_TIMEOUT };
+        let answer = timeout(patience, stats_at(channel, inode)).await;
+        let (mut recent, now) = (self.recent.lock(), Instant::now());
+        let reservation = match answer {
+            Ok(Ok(stats)) => {
+                stats.limits.iter().find(|tree| tree.max_bytes.is_some()).map(|tree| self.of(tree.inode))
+            }
+            // The commit meets the same error, and reports it.
+            Ok(Err(_)) => last.and_then(|last| last.reservation),
+            Err(_) => {
+                recent.failed = Some(now);
+                last.and_then(|last| last.reservation)
+            }
+        };
+        if !is_recent(recent.swept) {
+            recent.reports.retain(|_, report| report.is_current());
+            recent.swept = Some(now);
+        }
+        let report = Report { reservation, at: now };
+        recent.reports.insert(inode, report.clone());
+        report
+    }
+
+    fn of(&self, quota: u64) -> Arc<Reservation> {
+        let new = || Arc::new(Reservation { quota, state: Mutex::default(), turn: Arc::default() });
+        Arc::clone(self.by_quota.lock().entry(quota).or_insert_with(new))
+    }
+
+    /// Starts to return a reservation whose room another change needs.
+    pub(crate) fn recall(&self, client: &Arc<Client>, quota: u64) {
+        let (reservation, now) = (self.of(quota), Instant::now());
+        let mut state = reservation.state.lock();
+        (state.used, state.paused_until) = (Some(now), Some(now + PAUSE));
+        drop(state);
+        reservation.start_return(client);
+    }
+
+    /// Starts to return the reservations that are not used, and forgets those that nothing refers to.
+    pub(crate) fn return_idle(&self, client: &Arc<Client>) {
+        let has_session = client.channel.live_session().is_some();
+        self.by_quota.lock().retain(|_, reservation| {
+            let used = reservation.state.lock().used.filter(|_| has_session);
+            if used.is_some_and(|at| at.elapsed() >= IDLE) {
+                reservation.start_return(client);
+            }
+            used.is_some() || Arc::strong_count(reservation) > 1
+        });
+    }
+}
+
+/// Returns the space of the cluster, with the quotas at an inode.
+pub(crate) async fn stats_at(channel: &Channel, inode: u64) -> Result<fs::FsStats> {
+    let answer = channel.query(&root(), fs::query::Op::StatFs(fs::StatFs { inode })).await?;
+    extract!(answer, fs::answer::Result::Fs, "statfs")
+}
