@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use cairn_cli::output;
 use cairn_cli::status::printable;
-use cairn_engine::fs::ClusterStatus;
+use cairn_engine::fs::{AdminState, ClusterStatus, SettingInfo};
 use cairn_engine::{Cause, Error, Probe};
 use cairn_ops::health::{Health, judge as evaluate};
 use cairn_ops::health_code::HealthCode;
+use cairn_proto::limits::MIN_REPLICAS_DATANODES;
 
 use super::finding::{Findings, Level};
 
@@ -125,6 +126,25 @@ pub fn check_cluster(status: &ClusterStatus, findings: &mut Findings) {
         };
         findings.add(level, "cluster", reason.code, reason.text);
     }
+}
+
+/// Explains what the setting `min_replicas` does in this cluster, if it has the setting.
+pub fn explain_min_replicas(status: &ClusterStatus, settings: &[SettingInfo], findings: &mut Findings) {
+    let Some(minimum) = settings.iter().find(|setting| setting.name == "min_replicas") else { return };
+    let members = status.datanodes.iter().filter(|node| node.admin() != AdminState::Decommissioning).count();
+    let effect = match minimum.value {
+        _ if members < MIN_REPLICAS_DATANODES => format!(
+            "it holds from {MIN_REPLICAS_DATANODES} datanodes on; until then, writes go on with a single replica"
+        ),
+        1 => "writes go on with one live datanode, and are lost with its disk; \
+              `cairn config set min_replicas 2` makes them wait instead"
+            .to_owned(),
+        minimum => format!(
+            "writes wait while fewer than {minimum} datanodes are live; \
+             `cairn config set min_replicas 1` lets them go on with a single replica"
+        ),
+    };
+    findings.fine("cluster", format!("min_replicas is {}: {effect}", minimum.value));
 }
 
 #[cfg(test)]

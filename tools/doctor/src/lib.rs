@@ -281,6 +281,8 @@ async fn cluster(connection: &Connection, findings: &mut Findings) {
     match status.await {
         Ok((status, connected)) => {
             cluster::check_cluster(&status, findings);
+            // A confined client may not list the settings.
+            cluster::explain_min_replicas(&status, &connected.settings().await.unwrap_or_default(), findings);
             let is_confined = machine.tls.as_ref().is_some_and(|tls| tls.own().subdir().is_some());
             root_owner::check(&connected, &connection.namenodes, is_confined, findings).await;
         }

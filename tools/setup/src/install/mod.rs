@@ -139,6 +139,9 @@ pub async fn found(connection: &Connection, args: Init, for_root: bool) -> Resul
     plan.setup.is_first = true;
     // A cluster that exists keeps its owner, and a configuration that its earlier release can read.
     plan.setup.owned_by_root |= for_root && !plan.has_namenode_state();
+    if plan.existing.is_none() && !plan.has_namenode_state() {
+        plan.setup.min_replicas = Some(2);
+    }
     plan.setup.replication = args.replication.or(plan.setup.replication);
     let cluster_id = if is_repeated { plan.own_cluster().await } else { None };
     plan.check(cluster_id.as_deref())?;

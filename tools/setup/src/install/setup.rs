@@ -43,6 +43,8 @@ pub struct Setup {
     pub owned_by_root: bool,
     /// The replicas with which its namenode forms the cluster, if not the default.
     pub replication: Option<u32>,
+    /// The setting `min_replicas` with which it does so, if not the default.
+    pub min_replicas: Option<u32>,
     /// Directories of its datanode; empty if it runs none.
     pub disks: Vec<PathBuf>,
     /// Rack of its datanode, if not the default.
@@ -89,6 +91,7 @@ impl Setup {
             text.extend(self.is_first.then(|| line("authority", path(&places.authority()))));
             text.extend(self.owned_by_root.then(|| line("owned_by_root", true.into())));
             text.extend(self.replication.map(|number| line("default_replication", number.into())));
+            text.extend(self.min_replicas.map(|number| line("min_replicas", number.into())));
         }
         if !self.disks.is_empty() {
             text += "\n[datanode]\n";
@@ -146,6 +149,7 @@ impl Existing {
             is_first: namenode.is_some_and(|node| node.authority.is_some()),
             owned_by_root: namenode.is_some_and(|node| node.owned_by_root),
             replication: namenode.map(|node| node.default_replication).and_then(unusual_replication),
+            min_replicas: namenode.map(|node| node.min_replicas).filter(|number| *number > 1),
             disks: datanode.map(|node| node.dirs.clone()).unwrap_or_default(),
             rack: datanode.map(|node| node.rack.clone()).and_then(unusual_rack),
         };
@@ -207,6 +211,7 @@ mod tests {
             has_namenode: true,
             is_first: true,
             owned_by_root: true,
+            min_replicas: Some(2),
             replication: Some(2),
             disks: vec!["/disk1".into(), "/disk \"2\"\\".into()],
             rack: Some("/row1".into()),
@@ -219,6 +224,7 @@ mod tests {
             has_namenode: false,
             is_first: false,
             owned_by_root: false,
+            min_replicas: None,
             replication: None,
             ..first()
         };
