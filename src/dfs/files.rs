@@ -1,20 +1,19 @@
 //! Verbs that change or print files, where the output is Hadoop's.
 
-use std::collections::HashSet;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow};
 use cairn_cli::client::Client;
 use cairn_cli::exit::Usage;
 use cairn_cli::output;
 use cairn_cli::path_error::{At, PathError};
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::rights::{Extended, OWNER_ONLY};
-use cairn_engine::{ErrorCode, Metadata, fs};
-use cairn_transfer::content;
+use cairn_engine::{ErrorCode, Metadata};
+use cairn_gateway::rules::replication;
 use cairn_transfer::local::{self, Replacement, replaceable};
 use cairn_transfer::tree::{self, Entry, Walk};
 use flate2::write::MultiGzDecoder;
@@ -87,7 +86,7 @@ pub async fn getmerge(client: &Client, request: &Request) -> Result<()> {
             client.require_read(&path, &attr).await?;
             let rights = client.files.rights_of(&(&attr).into(), false).await.at(&path)?;
             mode &= rights.mode_without_list() | OWNER_ONLY;
-            cat::copy(client, client.read(&path, &attr, 0..attr.size), &mut out).await?;
+            cat::copy(client, client.read(&path, &attr, 0..u64::MAX), &mut out).await?;
             if request.has("nl") {
                 out.write_all(b"\n").await?;
             }
@@ -115,7 +114,7 @@ pub async fn text(client: &Client, request: &Request) -> Result<()> {
         if matches!(head, Some(Ok(bytes)) if bytes == GZIP) {
             client.report.ok(unzip(client, &path, &attr, &mut out).await);
         } else {
-            cat::copy(client, client.read(&path, &attr, 0..attr.size), &mut out).await?;
+            cat::copy(client, client.read(&path, &attr, 0..u64::MAX), &mut out).await?;
         }
     }
     Ok(out.flush().await?)
@@ -123,7 +122,7 @@ pub async fn text(client: &Client, request: &Request) -> Result<()> {
 
 async fn unzip(client: &Client, path: &ClusterPath, attr: &Metadata, out: &mut Stdout) -> Result<()> {
     let mut decoder = MultiGzDecoder::new(Vec::new());
-    let mut pieces = client.read(path, attr, 0..attr.size);
+    let mut pieces = client.read(path, attr, 0..u64::MAX);
     let damaged = |error: std::io::Error| path.fails(ErrorCode::Invalid.because(error.to_string()));
     while let Some(piece) = pieces.try_next().await? {
         // A small part at a time, because a few bytes can unfold into many.
@@ -153,26 +152,6 @@ pub async fn touchz(client: &Client, request: &Request) -> Result<()> {
     Ok(())
 }
 
-/// Cuts files. Unlike `cairn truncate`, it does not make them longer.
-pub async fn truncate(client: &Client, request: &Request) -> Result<()> {
-    let text = request.arguments[0].to_string_lossy();
-    let length: u64 =
-        text.parse().map_err(|_| Usage("Illegal length, a non-negative integer expected".into()))?;
-    for path in expand(client, &request.arguments[1..]).await? {
-        let Some(attr) = client.report.ok(client.readable(&path).await) else { continue };
-        if length > attr.size {
-            let (old, what) = (attr.size, "Cannot truncate to a larger file size");
-            return Err(Usage(format!("{what}. Current size: {old}, truncate size: {length}.")).into());
-        }
-        let cut =
-            client.files.set_attr(&attr, fs::SetAttr { size: Some(length), ..Default::default() }).await;
-        if client.report.ok(cut.at(&path)).is_some() {
-            output::print_line(format!("Truncated {} to length: {length}", output::path(&path)))?;
-        }
-    }
-    Ok(())
-}
-
 /// Sets the replication of files, and of all files below directories.
 pub async fn setrep(client: &Client, request: &Request) -> Result<()> {
     let text = request.arguments[0].to_string_lossy();
@@ -181,11 +160,18 @@ pub async fn setrep(client: &Client, request: &Request) -> Result<()> {
     let (mut walk, mut changed) =
         (Walk::new(client, expand(client, &request.arguments[1..]).await?), Vec::new());
     while let Some(entry) = walk.next_listed().await {
-        if entry.attr.is_file()
-            && client.report.ok(setrep::set(client, &entry.attr, wanted).await.at(&entry.path)).is_some()
-        {
-            output::print_line(format!("Replication {wanted} set: {}", output::path(&entry.path)))?;
-            changed.extend(request.has("w").then_some(entry));
+        if !entry.attr.is_file() {
+            continue;
+        }
+        let set = replication::set(client.cluster(), client.cred(), &(&entry.attr).into(), wanted).await;
+        let path = output::path(&entry.path).to_string();
+        match client.report.ok(set.at(&entry.path)) {
+            Some(true) => {
+                output::print_line(format!("Replication {wanted} set: {path}"))?;
+                changed.extend(request.has("w").then_some(entry));
+            }
+            Some(false) => output::print_line(format!("Replication not set: {path} is erasure-coded"))?,
+            None => {}
         }
     }
     for entry in changed {
@@ -195,36 +181,6 @@ pub async fn setrep(client: &Client, request: &Request) -> Result<()> {
             output::print(".")?;
         }
         output::print_line(" done")?;
-    }
-    Ok(())
-}
-
-/// Moves the content of files to the end of another one. No byte is copied: both share chunks.
-pub async fn concat(client: &Client, request: &Request) -> Result<()> {
-    let paths = expand(client, &request.arguments).await?;
-    // Without the first path, a source would be taken for the target.
-    let Some((target, sources)) = paths.split_first().filter(|_| client.report.failures() == 0) else {
-        return Ok(());
-    };
-    if sources.len() < 2 {
-        bail!("The number of source paths is less than 2. <target path> <src path> <src path> ...");
-    }
-    let attr = client.readable(target).await?;
-    let (mut seen, mut parts) = (HashSet::from([attr.number]), Vec::new());
-    for path in sources {
-        let part = client.readable(path).await?;
-        if !seen.insert(part.number) {
-            bail!("{path}: the file is named twice, and the sources are removed; nothing was changed");
-        }
-        parts.push((path, part));
-    }
-    let (file, mut end) = (client.cluster().open(client.cred(), (&attr).into()), attr.size);
-    for (path, attr) in parts {
-        end += content::share(client, (&attr).into(), &file, end).await.at(path)?;
-    }
-    file.flush().await.at(target)?;
-    for path in sources {
-        client.report.ok(client.files.remove_file(path).await.at(path));
     }
     Ok(())
 }

@@ -6,8 +6,8 @@ mod addresses;
 mod attributes;
 mod columns;
 mod files;
+mod leased;
 mod listing;
-
 mod own;
 mod paths;
 mod snapshots;
@@ -26,6 +26,7 @@ use cairn_transfer::pattern;
 use cairn_transfer::tree::Entry;
 use clap::Args;
 
+pub use self::leased::take_lease;
 pub use self::syntax::Request;
 use self::syntax::{VERBS, usage_of_all};
 
@@ -79,6 +80,7 @@ fn help(names: &[OsString]) -> u8 {
 
 /// Runs a verb.
 pub async fn run(client: Client, request: Request) -> Result<()> {
+    let client = Client { files: client.files.clone().following_hdfs().await, ..client };
     match request.verb.name {
         "ls" | "lsr" => listing::ls(&client, &request).await,
         "stat" => listing::stat(&client, &request).await,
@@ -91,10 +93,10 @@ pub async fn run(client: Client, request: Request) -> Result<()> {
         "getmerge" => cairn_cli::signals::or_exit(files::getmerge(&client, &request)).await,
         "text" => files::text(&client, &request).await,
         "touchz" => files::touchz(&client, &request).await,
-        "truncate" => files::truncate(&client, &request).await,
+        "truncate" => leased::truncate(&client, &request).await,
         "setrep" => files::setrep(&client, &request).await,
         "checksum" => files::checksum(&client, &request).await,
-        "concat" => files::concat(&client, &request).await,
+        "concat" => leased::concat(&client, &request).await,
         "getfacl" => attributes::getfacl(&client, &request).await,
         "setfacl" => attributes::setfacl(&client, &request).await,
         "getfattr" => attributes::getfattr(&client, &request).await,

@@ -1,5 +1,6 @@
 //! Paths as HDFS's clients send them.
 
+use cairn_engine::filesystem::is_draft_name;
 use cairn_proto::fs::{Attr, FileKind, NodeRef};
 pub use cairn_proto::path::by_inode;
 use cairn_proto::snapshot::SNAPSHOT_DIR_NAME;
@@ -28,7 +29,10 @@ pub fn node(path: &str) -> Result<NodeRef> {
 /// Returns the place of something new. HDFS keeps some names for itself.
 pub fn new_node(path: &str) -> Result<NodeRef> {
     let name = name(path);
-    if name.as_bytes() == SNAPSHOT_DIR_NAME || components(path).next() == Some(RESERVED) {
+    if name.as_bytes() == SNAPSHOT_DIR_NAME
+        || is_draft_name(name.as_bytes())
+        || components(path).next() == Some(RESERVED)
+    {
         return Err(Exception::illegal_argument(format!("\"{name}\" is a reserved name.")));
     }
     node(path)
@@ -63,11 +67,17 @@ pub fn is_missing(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::NotFound | ErrorCode::NotDirectory | ErrorCode::NameTooLong | ErrorCode::Stale)
 }
 
+/// Whether a name, or the last one of a path, is that of an unfinished copy.
+pub fn is_draft(path: &[u8], attr: &Attr) -> bool {
+    attr.kind() != FileKind::Directory && path.rsplit(|byte| *byte == b'/').next().is_some_and(is_draft_name)
+}
+
 /// Whether Hadoop's clients can work with an entry of a directory: of a name that is not UTF-8 they cannot speak, one with
 /// a colon makes them fail on the whole directory, and pipes, sockets and devices cannot be read.
 pub fn is_listable(name: &[u8], attr: &Attr) -> bool {
     matches!(attr.kind(), FileKind::File | FileKind::Directory | FileKind::Symlink)
         && std::str::from_utf8(name).is_ok_and(|name| !name.contains(':'))
+        && !is_draft(name, attr)
 }
 
 #[cfg(test)]
@@ -105,5 +115,7 @@ mod tests {
         assert!(listable(b"a b", FileKind::File) && listable(b"l", FileKind::Symlink));
         assert!(!listable(b"a:b", FileKind::File) && !listable(b"\xff", FileKind::Directory));
         assert!(!listable(b"pipe", FileKind::Fifo));
+        assert!(!listable(b"d/.f.cairn-put-0123456789ab", FileKind::File));
+        assert!(new_node("/d/.f.cairn-put-0123456789ab").is_err());
     }
 }

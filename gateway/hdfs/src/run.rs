@@ -83,6 +83,7 @@ async fn serve(
         () = data::serve(data, Arc::clone(&gateway)) => {}
         () = webhdfs::serve(http, Arc::clone(&gateway), None) => {}
         () = with_tls => {}
+        () = gateway.open_files.close_idle() => {}
         () = process.watch(&gateway.cluster) => {}
     }
     gateway.writers.close().await;

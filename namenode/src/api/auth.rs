@@ -114,7 +114,7 @@ fn set_op_owner(cred: &Cred, op: &mut mutation::Op) {
     use mutation::Op;
     let own = |uid: &mut u32, gid: &mut u32| {
         *uid = cred.uid;
-        if !cred.groups.contains(gid) {
+        if !cred.groups.contains(gid) && *gid != cairn_proto::limits::DIRECTORY_GID {
             *gid = cred.gid;
         }
     };

@@ -13,7 +13,8 @@ use cairn_hdfs::proto::{
 };
 
 use super::client::{Exception, Gateway, RpcClient, cluster_with_gateway};
-use crate::support::{Cluster, text};
+use crate::isolation::become_cluster_root;
+use crate::support::{Cluster, keep_checking, text};
 use stream::BlockWriter;
 
 const BLOCK_SIZE: u64 = 1 << 20;
@@ -231,6 +232,32 @@ fn a_replaced_file_has_a_new_writer_and_the_old_one_is_refused() {
     assert_eq!(cluster.ok(&["ls", "/w"]).trim(), "f", "no temporary file is left");
     let refused = Writing::create(&mut rpc, "/w/f", "two", CREATE).err().unwrap();
     assert_eq!(class(&refused), "FileAlreadyExistsException");
+}
+
+#[test]
+fn scripts_leave_a_writer_alone_and_a_reader_outlives_the_name() {
+    become_cluster_root();
+    let (cluster, gateway) = cluster_with_gateway();
+    let (mut rpc, data) = (gateway.connect("anna"), bytes(1000));
+    let mut file = Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap();
+    let block = file.add_block(&mut rpc).unwrap();
+    let mut writer = BlockWriter::create(&block, "one").unwrap();
+    writer.write(0, 0, &data[..512]);
+    cluster.ok(&["touch", "/w/a", "/w/b"]);
+    for line in
+        ["-appendToFile - /w/f", "-truncate 1 /w/f", "-concat /w/f /w/a /w/b", "-concat /w/a /w/b /w/f"]
+    {
+        let refusal = cluster.fails(&Vec::from_iter(["dfs"].into_iter().chain(line.split(' '))));
+        assert!(refusal.contains("is writing"), "{line}: {refusal}");
+    }
+    writer.write(1, 512, &data[512..]);
+    file.finished(&block, data.len());
+    assert_eq!(file.complete(&mut rpc), Ok(true));
+    let block = locations(&mut rpc, "/w/f").blocks.remove(0);
+    Writing::create(&mut rpc, "/w/f", "two", OVERWRITE).unwrap();
+    keep_checking(std::time::Duration::from_secs(4), || {
+        assert_eq!(stream::read(&block, 0, 1000).as_ref(), Ok(&data))
+    });
 }
 
 /// Spark and HBase stop a writer that they have given up by deleting its directory.

@@ -1,5 +1,6 @@
 //! WebHDFS, with an HTTP client as small as tests need it.
 
+mod like_dfs;
 mod namespace;
 
 use std::io::{ErrorKind, IoSlice, Read, Write};

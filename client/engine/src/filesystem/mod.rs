@@ -3,6 +3,8 @@
 mod acl;
 mod attributes;
 mod file;
+#[doc(hidden)]
+pub mod inheritance;
 mod location;
 mod open_options;
 mod read_dir;
@@ -34,7 +36,7 @@ pub use self::read_dir::{DirEntry, ReadDir};
 pub use self::removal::RemoveError;
 pub use self::replace::AtomicFile;
 #[doc(hidden)]
-pub use self::replace::{Draft, hidden_name, temporary_name};
+pub use self::replace::{Draft, hidden_name, is_draft_name, temporary_name};
 pub use self::snapshots::Snapshot;
 pub use self::walk::{Walk, WalkError};
 pub use crate::metadata::{FileType, Metadata, User};
@@ -53,6 +55,7 @@ pub struct FileSystem {
     cluster: Cluster,
     cred: Arc<fs::Cred>,
     umask: u32,
+    inheritance: inheritance::Inheritance,
 }
 
 impl fmt::Debug for FileSystem {
@@ -74,7 +77,7 @@ impl FileSystem {
     /// Uses an existing connection as `user`. That costs no request, so a server can do it for each of its own.
     pub fn new(cluster: &Cluster, user: &User) -> FileSystem {
         let cred = Arc::new(user.cred());
-        FileSystem { cluster: cluster.clone(), cred, umask: 0o022 }
+        FileSystem { cluster: cluster.clone(), cred, umask: 0o022, inheritance: Default::default() }
     }
 
     /// Sets the permission bits that new files and directories do not get; 0o022 at first. A default access control list
@@ -228,13 +231,6 @@ impl FileSystem {
         file.sync_all().await
     }
 
-    /// Returns the request for a file of this user.
-    #[doc(hidden)]
-    pub fn new_file(&self, at: &Location, mode: u32) -> Result<fs::CreateFile> {
-        let (at, fs::Cred { uid, gid, .. }) = (Some(at.node()?), &*self.cred);
-        Ok(fs::CreateFile { at, mode, umask: self.umask, uid: *uid, gid: *gid, ..Default::default() })
-    }
-
     /// Creates a directory.
     pub async fn create_dir(&self, at: impl Into<Location>) -> Result<()> {
         self.mkdir(at, 0o777, false).await.map(drop)
@@ -247,8 +243,7 @@ impl FileSystem {
 
     /// Creates a directory with `mode`, less the umask, and returns it. `parents`: as [`FileSystem::create_dir_all`].
     pub async fn mkdir(&self, at: impl Into<Location>, mode: u32, parents: bool) -> Result<Metadata> {
-        let fs::CreateFile { at, mode, umask, uid, gid, .. } = self.new_file(&at.into(), mode)?;
-        let ask = fs::Mkdir { at, mode, umask, uid, gid, parents, ..Default::default() };
+        let ask = fs::Mkdir { parents, ..self.new_directory(&at.into(), mode)? };
         Ok(Metadata::from(&self.cluster.mkdir(&self.cred, ask).await?))
     }
 

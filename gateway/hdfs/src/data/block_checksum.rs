@@ -57,7 +57,7 @@ pub async fn serve(
 ) -> Result<Next, Failure> {
     let kind = op.block_checksum_options.unwrap_or_default().block_checksum_type();
     let known = op.header.block.num_bytes.unwrap_or(0);
-    let attr = read::open(server, &claims, known).await?;
+    let (attr, _open) = read::open(server, &claims, known).await?;
     let length = read::length_of(&claims, &attr);
     let end = if known == 0 { length } else { known.min(length) };
     let mut checksum = BlockChecksum::new(kind);

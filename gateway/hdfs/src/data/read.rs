@@ -1,8 +1,10 @@
 //! Reading a block.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use cairn_engine::Handle;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::Attr;
 use futures::StreamExt;
@@ -33,7 +35,7 @@ pub async fn serve(
     claims: Claims,
 ) -> Result<Next, Failure> {
     let wanted = op.offset..op.offset.saturating_add(op.len);
-    let attr = open(server, &claims, wanted.end).await?;
+    let (attr, _open) = open(server, &claims, wanted.end).await?;
     let length = length_of(&claims, &attr);
     if wanted.end > length {
         let message = format!("bytes {} to {} of a block with {length}", wanted.start, wanted.end);
@@ -53,7 +55,7 @@ pub async fn serve(
 }
 
 /// Opens the file of a block of which `end` bytes are needed.
-pub async fn open(server: &DataServer, claims: &Claims, end: u64) -> Result<Attr, Failure> {
+pub async fn open(server: &DataServer, claims: &Claims, end: u64) -> Result<(Attr, Arc<Handle>), Failure> {
     let end = claims.start.saturating_add(end);
     let opened =
         server.gateway.open_files.open(&server.gateway.cluster, claims.inode, claims.version, end).await;

@@ -1,6 +1,7 @@
 //! Permission, owner, times and replication.
 
 use cairn_engine::Metadata;
+use cairn_gateway::rules;
 use cairn_proto::fs::{Cred, FileKind, NodeRef, SetAttr};
 use cairn_proto::limits::MAX_REPLICATION;
 use cairn_proto::{Error, ErrorCode};
@@ -62,18 +63,24 @@ impl Hdfs<'_> {
     }
 
     /// Sets the wanted number of replicas. The answer is `false` if the path does not lead to a file.
+    /// It is `true` for an erasure-coded file, which clients cannot tell from others.
     pub async fn set_replication(self, path: &str, replication: u32) -> Result<bool> {
         check_replication(path, replication)?;
         let Ok(at) = paths::node(path) else { return Ok(false) };
-        let result = match self.cluster.set_replication(self.cred, at, replication).await {
-            Err(error) if error.code == ErrorCode::NotPermitted => {
-                let at = self.writable(path, error).await?;
-                self.cluster.set_replication(&Cred::default(), at, replication).await
-            }
-            result => result,
+        let file = match self.cluster.access(self.cred, at, true, 0).await {
+            Err(error) if error.code == ErrorCode::NotFound => return Ok(false),
+            found => self.explain(path, Required::target(WRITE), found).await?,
         };
+        // HDFS asks for the permission to write where POSIX asks for the owner.
+        let file =
+            if [0, file.uid].contains(&self.cred.uid) { file } else { self.access(path, WRITE).await? };
+        if file.kind() != FileKind::File {
+            return Ok(false);
+        }
+        let cred = if file.uid == self.cred.uid { self.cred } else { &Cred::default() };
+        let result = rules::replication::set(self.cluster, cred, &file, replication).await;
         match result {
-            Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Invalid) => Ok(false),
+            Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Stale) => Ok(false),
             result => self.explain(path, Required::target(WRITE), result).await.map(|_| true),
         }
     }

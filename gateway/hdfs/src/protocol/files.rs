@@ -7,13 +7,15 @@ mod lease;
 mod pipeline;
 mod read;
 
-use cairn_engine::Cluster;
+use std::sync::Arc;
+
+use cairn_engine::{Cluster, Handle};
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, Cred, FileKind, NodeRef};
 
 use super::Hdfs;
-use super::permission::WRITE;
-use crate::exception::{Exception, Result};
+use super::permission::{READ, WRITE};
+use crate::exception::{At, Exception, Result};
 use crate::gateway::Gateway;
 use crate::method::Caller;
 use crate::paths;
@@ -31,6 +33,21 @@ pub async fn file_at(gateway: &Gateway, caller: &Caller, path: &str, wanted: u32
     match Hdfs::new(gateway, caller).access(path, wanted).await? {
         file if file.kind() == FileKind::File => Ok(file),
         _ => Err(Exception::file_not_found(format!("Path is not a file: {path}"))),
+    }
+}
+
+/// Opens a file that the caller may read. It outlives its name while the handle exists, and for a while after.
+pub async fn open_at(gateway: &Gateway, caller: &Caller, path: &str) -> Result<(Attr, Arc<Handle>)> {
+    let mut deleted = None;
+    loop {
+        let file = file_at(gateway, caller, path, READ).await?;
+        match gateway.open_files.insert(&gateway.cluster, file).await {
+            // Another file may have taken the name meanwhile.
+            Err(error) if error.code == ErrorCode::Stale && deleted != Some(file.inode) => {
+                deleted = Some(file.inode)
+            }
+            opened => return Ok((file, opened.at(path)?)),
+        }
     }
 }
 

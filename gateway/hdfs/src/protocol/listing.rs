@@ -109,6 +109,7 @@ impl Hdfs<'_> {
 
 fn listable(mut entries: Vec<DirectoryEntry>, directory: u64) -> Vec<Entry> {
     entries.retain(|entry| directory != ROOT_INODE || !paths::is_hidden(&entry.name));
+    entries.retain(|entry| !paths::is_draft(&entry.name, &entry.attr.unwrap_or_default()));
     let count = entries.len();
     let shown = entries.into_iter().map(|entry| (entry.name, entry.attr.unwrap_or_default()));
     let listable: Vec<_> = shown.filter(|(name, attr)| paths::is_listable(name, attr)).collect();

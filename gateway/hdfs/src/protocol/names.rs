@@ -1,9 +1,9 @@
 //! Single names: their status, new directories, and links.
 
 use bytes::Bytes;
+use cairn_engine::filesystem::inheritance::OWNER_WRITE_EXECUTE;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, FileKind, Mkdir};
-use cairn_proto::limits::{DIRECTORY_GID, LEVEL_0_2};
 use cairn_proto::snapshot::{self, SNAPSHOT_DIR_NAME};
 
 use super::Hdfs;
@@ -12,11 +12,6 @@ use super::status::{PERMISSION_BITS, file_status};
 use crate::exception::{At, Exception, Result, missing_as};
 use crate::paths;
 use crate::proto::HdfsFileStatus;
-
-/// The set-group-id bit.
-const SETGID: u32 = 0o2000;
-/// Permissions that the directories above a new one need, so that it can be created.
-pub const OWNER_WRITE_EXECUTE: u32 = 0o300;
 
 /// Returns mode and umask of a new inode. Clients send the mode without their umask, too, for a default access control list.
 pub fn mode_and_umask(masked: u32, unmasked: Option<u32>) -> (u32, u32) {
@@ -77,19 +72,12 @@ impl Hdfs<'_> {
         self.with_locations(&attr, Bytes::new(), with_tokens).await.map(Some)
     }
 
-    /// Returns the group to ask for with a new inode: in HDFS, that of its directory. Below that feature level, only the
-    /// set-group-id bit has this effect.
-    pub(super) async fn group_of_new(self) -> u32 {
-        if self.cluster.has_feature_level(LEVEL_0_2).await { DIRECTORY_GID } else { self.cred.gid }
-    }
-
     /// Creates a directory, and those above it that are missing if `parents`. An existing directory is no error.
-    ///
-    /// It gets the set-group-id bit, so that what other clients create in it has its group, too.
     pub async fn mkdirs(self, path: &str, masked: u32, unmasked: Option<u32>, parents: bool) -> Result<()> {
         let (mode, umask) = mode_and_umask(masked, unmasked);
-        let (at, uid, gid) = (Some(paths::new_node(path)?), self.cred.uid, self.group_of_new().await);
-        let mkdir = Mkdir { at, mode: mode | SETGID, uid, gid, parents, umask, ..Mkdir::default() };
+        let files = self.files().following_hdfs().await;
+        let mkdir =
+            Mkdir { parents, umask, ..files.new_directory(&paths::new_node(path)?.into(), mode).at(path)? };
         if parents && mode & OWNER_WRITE_EXECUTE != OWNER_WRITE_EXECUTE {
             let at = Some(paths::node(paths::parent(path))?);
             self.mkdir(path, Mkdir { at, mode: mkdir.mode | OWNER_WRITE_EXECUTE, ..mkdir.clone() }).await?;

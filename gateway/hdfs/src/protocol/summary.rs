@@ -36,6 +36,8 @@ impl Hdfs<'_> {
                 {
                     walk.prune()
                 }
+                Ok(entry)
+                    if paths::is_draft(entry.file_name().as_encoded_bytes(), &entry.metadata().into()) => {}
                 Ok(entry) => count(&mut summary, &entry.metadata().into()),
                 Err(failed) if failed.is_removed() => {}
                 Err(failed) => {

@@ -4,12 +4,12 @@
 //! all connections together from one budget.
 
 use std::io::{Error, ErrorKind, Result};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_gateway::budget::Budget;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 /// Maximum length of a frame in bytes, as HDFS has it.
@@ -18,30 +18,8 @@ pub const MAX_FRAME: usize = 128 << 20;
 const BUFFER: usize = 512;
 /// Maximum number of bytes by which a frame's memory grows before they have arrived.
 const STEP: usize = 256 << 10;
-/// Time for each step to arrive, and for memory to become free.
+/// Time for each step to arrive.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// A limit on the memory of all frames in one direction.
-#[derive(Debug, Clone)]
-pub struct Budget(Arc<Semaphore>);
-
-impl Budget {
-    /// Creates a budget of so many KiB.
-    pub fn new(kib: usize) -> Budget {
-        Budget(Arc::new(Semaphore::new(kib)))
-    }
-
-    /// Takes memory until the result is dropped, and waits for it if there is none.
-    pub async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit> {
-        // A semaphore counts in 32 bits, and so in KiB.
-        let kib = u32::try_from(bytes.div_ceil(1 << 10)).unwrap_or(u32::MAX);
-        let taken = timeout(STEP_TIMEOUT, Arc::clone(&self.0).acquire_many_owned(kib)).await;
-        match taken {
-            Ok(Ok(permit)) => Ok(permit),
-            _ => Err(Error::new(ErrorKind::OutOfMemory, "the memory for frames is exhausted")),
-        }
-    }
-}
 
 /// A frame with the memory that it takes.
 #[derive(Debug)]

@@ -16,6 +16,7 @@ mod retries;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cairn_gateway::budget::Budget;
 use cairn_host::connection_limit::ConnectionLimiter;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
@@ -25,7 +26,7 @@ use tokio::task::JoinSet;
 use crate::gateway::Gateway;
 use crate::metrics::Port;
 use connection::ConnectionState;
-use frames::{Budget, MAX_FRAME};
+use frames::MAX_FRAME;
 use retries::Retries;
 
 /// Maximum memory of the requests of all connections, in KiB: a few of the largest.

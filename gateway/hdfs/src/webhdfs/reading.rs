@@ -14,14 +14,13 @@ use super::request::WebRequest;
 use super::response::{self, Body};
 use crate::exception::{At, Exception, Result};
 use crate::method::Caller;
-use crate::protocol::files::file_at;
-use crate::protocol::permission::READ;
+use crate::protocol::files::open_at;
 
 /// Sends a range of a file.
 pub async fn open(server: &WebServer, caller: &Caller, request: &WebRequest) -> Result<Response<Body>> {
     let (path, query) = (&request.path, &request.query);
     let (offset, length) = (query.size("offset")?.unwrap_or(0), query.size("length")?);
-    let file = file_at(&server.gateway, caller, path, READ).await?;
+    let (file, open) = open_at(&server.gateway, caller, path).await?;
     if offset >= file.size && file.size > 0 {
         let size = file.size;
         return Err(Exception::io(format!(
@@ -29,12 +28,12 @@ pub async fn open(server: &WebServer, caller: &Caller, request: &WebRequest) -> 
         )));
     }
     let length = length.unwrap_or(u64::MAX).min(file.size.saturating_sub(offset));
-    Ok(response::content(length, content(server, &file, offset, length)))
+    Ok(response::content(length, content(server, &file, offset, length).inspect_ok(move |_| _ = &open)))
 }
 
 /// Returns the checksum that clients compare after a copy.
 pub async fn checksum(server: &WebServer, caller: &Caller, path: &str) -> Result<Response<Body>> {
-    let file = file_at(&server.gateway, caller, path, READ).await?;
+    let (file, _open) = open_at(&server.gateway, caller, path).await?;
     if server.gateway.writers.is_under_construction(file.inode).await.at(path)? {
         return Err(Exception::io(format!("{path} has no checksum while it is being written")));
     }

@@ -6,7 +6,6 @@
 
 mod block_starts;
 mod inode_locks;
-mod lease;
 mod table;
 mod writer;
 
@@ -14,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use cairn_engine::Cluster;
+use cairn_gateway::rules::lease::{self, Lease, RELEASE_PATIENCE};
 use cairn_proto::fs::{Attr, LockConflict};
 use cairn_proto::{Error, ErrorCode};
 use futures::StreamExt;
@@ -22,15 +22,10 @@ use crate::config::Config;
 use crate::exception::{Exception, Result};
 use crate::paths;
 use inode_locks::InodeLocks;
-use lease::Lease;
 use table::{LEASE_TIMEOUT, Table, watch};
 
-pub use lease::lock_owner;
 pub use writer::{Author, Writer};
 
-/// Time for which a call waits for a lease that its holder is about to release: another call has it, or the only gateway
-/// releases a completed file in the background.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
 /// Time for which a client that comes from another gateway waits for a lease that somebody else has. If that one's gateway
 /// has died, the lease ends within 30 s; clients retry for longer.
 const RESUME_PATIENCE: Duration = Duration::from_secs(10);

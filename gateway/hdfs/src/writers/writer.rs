@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use cairn_engine::{Cluster, File};
+use cairn_gateway::rules::lease::Lease;
 use cairn_proto::fs::{Attr, Cred};
 use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::time::Instant;
 
 use super::block_starts::BlockStarts;
-use super::lease::Lease;
 use crate::exception::Exception;
 
 /// Time for which a new file's writer waits for the lease: only somebody who appends to the new file can have it.

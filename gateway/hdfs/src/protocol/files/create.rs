@@ -1,8 +1,10 @@
 //! Beginning to write a file.
 
 use bytes::Bytes;
+use cairn_engine::filesystem::inheritance::implicit_mode;
+use cairn_gateway::rules::lease::lock_owner;
 use cairn_proto::ErrorCode;
-use cairn_proto::fs::{Attr, CreateFile, Created, Cred, FileKind, NodeRef, Rename};
+use cairn_proto::fs::{Attr, CreateFile, Created, Cred, FileKind, Rename};
 use cairn_proto::limits::LEVEL_0_2;
 
 use super::pipeline::{block_for_writing, pipeline_length};
@@ -12,11 +14,10 @@ use crate::gateway::Gateway;
 use crate::method::Caller;
 use crate::paths;
 use crate::proto::{AppendRequest, AppendResponse, CreateRequest, CreateResponse};
-use crate::protocol::names::{OWNER_WRITE_EXECUTE, mode_and_umask, no_parent};
+use crate::protocol::names::{mode_and_umask, no_parent};
 use crate::protocol::permission::{Required, WRITE};
 use crate::protocol::status::file_status;
 use crate::protocol::{Hdfs, erasure_coding};
-use crate::writers::lock_owner;
 
 /// Flag of `create`: a missing file is created.
 const CREATE: u32 = 1;
@@ -41,8 +42,8 @@ pub async fn create(gateway: &Gateway, caller: &Caller, request: &CreateRequest)
         );
         return Err(Exception::io(message));
     }
-    let ask = file_to_create(caller, request, paths::new_node(src)?);
-    let ask = with_coding(gateway, request, CreateFile { gid: hdfs.group_of_new().await, ..ask }).await?;
+    let usual = hdfs.files().following_hdfs().await.new_file(&paths::new_node(src)?.into(), 0).at(src)?;
+    let ask = with_coding(gateway, request, file_to_create(request, usual)).await?;
     if request.create_flag & (CREATE | OVERWRITE) == OVERWRITE && hdfs.find(src).await?.is_none() {
         return Err(Exception::file_not_found(format!("Can't overwrite non-existent {src}")));
     }
@@ -72,22 +73,19 @@ pub async fn create(gateway: &Gateway, caller: &Caller, request: &CreateRequest)
 }
 
 /// Returns the new file as the cluster creates it.
-fn file_to_create(caller: &Caller, request: &CreateRequest, at: NodeRef) -> CreateFile {
+fn file_to_create(request: &CreateRequest, usual: CreateFile) -> CreateFile {
     let (mode, umask) = mode_and_umask(request.masked.perm, request.unmasked.map(|mode| mode.perm));
     CreateFile {
-        at: Some(at),
         mode,
         umask,
-        uid: caller.cred.uid,
-        gid: caller.cred.gid,
         exclusive: true,
         replace: request.create_flag & OVERWRITE != 0,
         replication: request.replication,
         // Clients always send a number, also if their user has chosen none.
-        prefer_directory: request.create_flag & SHOULD_REPLICATE == 0,
+        prefer_directory: usual.prefer_directory && request.create_flag & SHOULD_REPLICATE == 0,
         block_size: request.block_size,
         lock_owner: lock_owner(&request.client_name),
-        ..CreateFile::default()
+        ..usual
     }
 }
 
@@ -136,7 +134,7 @@ async fn create_parent(hdfs: Hdfs<'_>, path: &str) -> Result<()> {
             None => above = paths::parent(above),
         }
     };
-    hdfs.mkdirs(paths::parent(path), mode & 0o777 | OWNER_WRITE_EXECUTE, None, true).await
+    hdfs.mkdirs(paths::parent(path), implicit_mode(mode), None, true).await
 }
 
 /// Returns the existing file if the client may replace it.
@@ -205,13 +203,11 @@ mod tests {
 
     #[test]
     fn the_umask_counts_unless_the_directory_has_an_access_control_list() {
-        let cred = Cred { uid: 7, gid: 8, groups: vec![] };
-        let caller = Caller { user: "u".into(), cred, address: [127, 0, 0, 1].into(), call: 0 };
         let ask = |masked, unmasked: Option<u32>| {
             let unmasked = unmasked.map(|perm| FsPermission { perm });
             let request =
                 CreateRequest { masked: FsPermission { perm: masked }, unmasked, ..CreateRequest::default() };
-            file_to_create(&caller, &request, NodeRef::default())
+            file_to_create(&request, CreateFile { uid: 7, gid: 8, ..CreateFile::default() })
         };
         let both = ask(0o644, Some(0o666));
         assert_eq!((both.mode, both.umask, both.uid, both.gid), (0o666, 0o022, 7, 8));
@@ -221,11 +217,10 @@ mod tests {
 
     #[test]
     fn the_policy_of_the_directory_counts_unless_the_client_insists_on_replicas() {
-        let caller =
-            Caller { user: "u".into(), cred: Cred::default(), address: [127, 0, 0, 1].into(), call: 0 };
         let prefers_directory = |create_flag| {
             let request = CreateRequest { create_flag, replication: 3, ..CreateRequest::default() };
-            file_to_create(&caller, &request, NodeRef::default()).prefer_directory
+            file_to_create(&request, CreateFile { prefer_directory: true, ..CreateFile::default() })
+                .prefer_directory
         };
         assert!(prefers_directory(OVERWRITE) && !prefers_directory(OVERWRITE | SHOULD_REPLICATE));
     }

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use cairn_proto::fs::{AtimeUpdate, Attr, Cred, UpdateAtimes, mutation};
 use cairn_proto::snapshot::is_inside;
 
-use super::file_at;
+use super::{file_at, open_at};
 use crate::exception::Result;
 use crate::gateway::Gateway;
 use crate::locate::locate;
@@ -15,7 +15,6 @@ use crate::proto::{
     GetPreferredBlockSizeRequest, GetPreferredBlockSizeResponse, GetServerDefaultsResponse,
     ReportBadBlocksRequest, Void,
 };
-use crate::protocol::permission::READ;
 
 /// Age at which a time of access is set again, as in HDFS.
 const ATIME_PRECISION_NS: i64 = 3_600_000_000_000;
@@ -28,10 +27,9 @@ pub async fn get_block_locations(
     caller: &Caller,
     request: &GetBlockLocationsRequest,
 ) -> Result<GetBlockLocationsResponse> {
-    let file = file_at(gateway, caller, &request.src, READ).await?;
-    let locations = locate(gateway, caller, &file, request.offset, request.length).await?;
     // The client comes to the data port next, which then needs no query.
-    gateway.open_files.insert(&gateway.cluster, file);
+    let (file, _) = open_at(gateway, caller, &request.src).await?;
+    let locations = locate(gateway, caller, &file, request.offset, request.length).await?;
     note_read(gateway, &file);
     Ok(GetBlockLocationsResponse { locations: Some(locations) })
 }

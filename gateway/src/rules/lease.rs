@@ -1,4 +1,4 @@
-//! Leases: who may write a file, in one truth for all gateways.
+//! Leases: who may write a file, for all gateways and for `cairn dfs`.
 //!
 //! A lease is a lock in the cluster on the whole file. It ends with the session of the gateway that holds it, and from
 //! then on the namenodes accept no more bytes that were written in that session. So whoever takes the lock next sees
@@ -8,6 +8,7 @@
 //! once: the number of its owner tells which client it is for. Whether somebody else has written the file since then shows
 //! in its *epoch*: the number of its writers that were not the first, kept in an attribute.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -19,12 +20,14 @@ use cairn_proto::fs::{
     SetXattr, file_commit, file_outcome, outcome,
 };
 use cairn_proto::lock::END_OF_FILE;
+use cairn_proto::path::by_inode;
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::paths;
-
+/// Time for which a call waits for a lease that its holder is about to release: another call has it, or the only gateway
+/// releases a completed file in the background.
+pub const RELEASE_PATIENCE: Duration = Duration::from_secs(1);
 /// The attribute with a file's epoch; a file without it is in epoch 0. Only root reads and sets it.
 const EPOCH: &[u8] = b"trusted.cairn.hdfs_epoch";
 /// Interval at which leases of completed files are released: the namenodes store those of one moment together.
@@ -55,6 +58,22 @@ impl Lease {
     /// As [`Lease::new`], for one call. Nobody can take it away but the same call at another gateway.
     pub fn of_call(cluster: &Cluster, inode: u64, client: &str) -> Lease {
         Lease::of_new_file(cluster, inode, owner(&format!("a call of {client}"), 0), 0)
+    }
+
+    /// Takes the lease for a command that changes a file; `Busy`: somebody writes it. Returns the file as it is then.
+    pub async fn for_command(cluster: &Cluster, inode: u64) -> Result<(Lease, Attr)> {
+        // Clients with the same name take leases from each other.
+        let name = format!("command {:x}", RandomState::new().hash_one(inode));
+        let lease = Lease::of_call(cluster, inode, &name);
+        let file = lease.acquire(RELEASE_PATIENCE, false).await?;
+        match lease.begin_epoch().await {
+            // A user's certificate cannot set the epoch. To a writer without a lease, the command is then like a mount.
+            Err(error) if error.code != ErrorCode::NotPermitted => {
+                lease.release().await;
+                Err(error)
+            }
+            _ => Ok((lease, file)),
+        }
     }
 
     /// Creates the lease of a file that was created in `session` with a lock of this owner; `session` 0: it has no lock yet.
@@ -127,7 +146,7 @@ impl Lease {
     /// Begins the next epoch of the file: all earlier writers are refused from now on.
     pub async fn begin_epoch(&self) -> Result<u64> {
         let next = self.epoch().await? + 1;
-        let (at, name) = (Some(paths::by_inode(self.inode)), Bytes::from_static(EPOCH));
+        let (at, name) = (Some(by_inode(self.inode)), Bytes::from_static(EPOCH));
         let set = SetXattr { at, name, value: next.to_string().into(), ..SetXattr::default() };
         self.cluster.set_xattr(&Cred::default(), set).await?;
         // If the session was lost in between, the last writer may have resumed in its own epoch.
@@ -208,6 +227,18 @@ pub async fn holder(cluster: &Cluster, inode: u64) -> Result<Option<LockConflict
     cluster.lock_conflict(request(inode, 0, LockMode::Shared)).await
 }
 
+/// Waits for a lease that is about to be released; `Busy`: the file is still being written.
+pub async fn require_closed(cluster: &Cluster, inode: u64) -> Result<()> {
+    let deadline = Instant::now() + RELEASE_PATIENCE;
+    while holder(cluster, inode).await?.is_some() {
+        if Instant::now() >= deadline {
+            return Err(ErrorCode::Busy.because(format!("inode {inode}")));
+        }
+        tokio::time::sleep(RELEASE_INTERVAL).await;
+    }
+    Ok(())
+}
+
 /// Whether a client has the lease of a file, at any gateway.
 pub async fn is_held_by(cluster: &Cluster, inode: u64, client: &str) -> Result<bool> {
     Ok(holder(cluster, inode).await?.is_some_and(|held| is_same_client(held.owner, lock_owner(client))))
@@ -215,7 +246,7 @@ pub async fn is_held_by(cluster: &Cluster, inode: u64, client: &str) -> Result<b
 
 /// Returns the epoch of a file.
 pub async fn epoch(cluster: &Cluster, inode: u64) -> Result<u64> {
-    let value = cluster.get_xattr(&Cred::default(), paths::by_inode(inode), Bytes::from_static(EPOCH)).await;
+    let value = cluster.get_xattr(&Cred::default(), by_inode(inode), Bytes::from_static(EPOCH)).await;
     match value {
         Ok(value) => {
             let number = std::str::from_utf8(&value).ok().and_then(|text| text.parse().ok());
