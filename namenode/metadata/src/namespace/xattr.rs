@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, FileKind, RemoveXattr, SetXattr, XattrMode, outcome};
-use cairn_proto::limits::{MAX_NAME, MAX_XATTR_VALUE};
+use cairn_proto::limits::{LEVEL_0_3, MAX_NAME, MAX_XATTR_VALUE};
 use cairn_proto::{ErrorCode, Result, path};
 
 use crate::error::{ApplyResult, NOTHING};
@@ -17,6 +17,8 @@ use crate::txn::batch::Batch;
 
 /// Maximum number of attributes of one inode.
 const MAX_ATTRIBUTES: usize = 256;
+/// The attribute in which S3 gateways describe a file's content, in JSON.
+const OBJECT_RECORD: &[u8] = b"user.cairn.s3";
 
 pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetXattr) -> ApplyResult<outcome::Result> {
     let found = writable(cred, resolve(batch, cred, &request.at, false)?, &request.name)?;
@@ -57,6 +59,21 @@ pub(crate) fn remove(batch: &mut Batch, cred: &Cred, request: &RemoveXattr) -> A
     batch.remove(Table::Xattr, &at);
     mark(batch, found);
     Ok(NOTHING)
+}
+
+/// Marks the S3 record of a file as outdated, by a final line feed, which older gateways ignore. A copy of the file starts
+/// without overwrites, so an unmarked record would be valid there again.
+pub(crate) fn outdate_object_record(batch: &mut Batch, id: u64) -> ApplyResult<()> {
+    let at = key::named(id, OBJECT_RECORD);
+    if batch.meta.feature_level >= LEVEL_0_3
+        && let Some(mut value) = batch.get(Table::Xattr, &at)?
+        && value.ends_with(b"}")
+        && value.len() < MAX_XATTR_VALUE
+    {
+        value.push(b'\n');
+        batch.set(Table::Xattr, &at, value);
+    }
+    Ok(())
 }
 
 fn mark(batch: &mut Batch, mut found: InodeRef) {
