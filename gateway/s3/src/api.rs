@@ -74,6 +74,18 @@ operations! {
     get_bucket_tagging(GetBucketTaggingInput) -> GetBucketTaggingOutput = tags::get_of_bucket;
     put_bucket_tagging(PutBucketTaggingInput) -> PutBucketTaggingOutput = tags::put_on_bucket;
     delete_bucket_tagging(DeleteBucketTaggingInput) -> DeleteBucketTaggingOutput = bucket_settings::delete::<Tagging, _, _>;
+    delete_bucket_policy(DeleteBucketPolicyInput)
+        -> DeleteBucketPolicyOutput = bucket_settings::delete_absent;
+    delete_bucket_encryption(DeleteBucketEncryptionInput)
+        -> DeleteBucketEncryptionOutput = bucket_settings::delete_absent;
+    delete_bucket_website(DeleteBucketWebsiteInput)
+        -> DeleteBucketWebsiteOutput = bucket_settings::delete_absent;
+    delete_bucket_replication(DeleteBucketReplicationInput)
+        -> DeleteBucketReplicationOutput = bucket_settings::delete_absent;
+    delete_bucket_ownership_controls(DeleteBucketOwnershipControlsInput)
+        -> DeleteBucketOwnershipControlsOutput = bucket_settings::delete_absent;
+    delete_public_access_block(DeletePublicAccessBlockInput)
+        -> DeletePublicAccessBlockOutput = bucket_settings::delete_absent;
     get_bucket_acl(GetBucketAclInput) -> GetBucketAclOutput = canned::get_of_bucket;
     put_bucket_acl(PutBucketAclInput) -> PutBucketAclOutput = canned::put_on_bucket;
     get_object_acl(GetObjectAclInput) -> GetObjectAclOutput = canned::get_of_object;

@@ -22,13 +22,15 @@ pub struct BodyBlocks<'a> {
     arrived: Bytes,
     /// Length of the last block. Memory for a whole block is reserved only for a client that has sent one.
     last_bytes: usize,
+    /// Number of bytes that may still come.
+    allowed: u64,
     metrics: &'a Metrics,
 }
 
 impl BodyBlocks<'_> {
-    /// Begins to read a body.
-    pub fn new(stream: Option<StreamingBlob>, metrics: &Metrics) -> BodyBlocks<'_> {
-        BodyBlocks { stream, arrived: Bytes::new(), last_bytes: 0, metrics }
+    /// Begins to read a body of at most `allowed` bytes.
+    pub fn new(stream: Option<StreamingBlob>, allowed: u64, metrics: &Metrics) -> BodyBlocks<'_> {
+        BodyBlocks { stream, arrived: Bytes::new(), last_bytes: 0, allowed, metrics }
     }
 
     /// Returns the next [`MAX_PAYLOAD`] bytes; fewer at the end of the body, and none after it.
@@ -51,6 +53,8 @@ impl BodyBlocks<'_> {
                 Some(piece) => self.arrived = piece.map_err(|error| broken_off(error.as_ref()))?,
                 None => self.stream = None,
             }
+            let too_long = || s3_error!(IncompleteBody, "The body is longer than its headers say.");
+            self.allowed = self.allowed.checked_sub(self.arrived.len() as u64).ok_or_else(too_long)?;
             self.metrics.written(self.arrived.len());
         }
         Ok(true)
@@ -67,7 +71,11 @@ pub fn broken_off(error: &(dyn std::error::Error + Send + Sync)) -> Error {
         s3_error!(EntityTooLarge, "The file is larger than the policy of the form allows.")
     } else if cause.contains("EntityTooSmall") {
         s3_error!(EntityTooSmall, "The file is smaller than the policy of the form allows.")
-    } else if cause.contains("exceeds limit") && cause.contains("body size") {
+    } else if cause.contains("SlowDown") {
+        crate::memory::exhausted()
+    } else if cause.contains("length limit exceeded")
+        || cause.contains("exceeds limit") && cause.contains("body size")
+    {
         s3_error!(MaxMessageLengthExceeded, "The document is too large: {cause}")
     } else if cause.contains("SignatureMismatch") {
         s3_error!(SignatureDoesNotMatch, "The signature of a chunk does not match its content.")
@@ -90,7 +98,7 @@ mod tests {
         let pieces = [7, 0, 2 * MAX_PAYLOAD, 3].map(|length| Bytes::from(vec![length as u8; length]));
         let stream = StreamingBlob::wrap(futures::stream::iter(pieces.clone().map(Ok::<_, std::io::Error>)));
         let metrics = Metrics::default();
-        let mut body = BodyBlocks::new(Some(stream), &metrics);
+        let mut body = BodyBlocks::new(Some(stream), u64::MAX, &metrics);
         for expected in pieces.concat().chunks(MAX_PAYLOAD) {
             assert!(body.has_more().await.unwrap());
             assert!(body.next().await.unwrap() == expected);

@@ -89,3 +89,8 @@ pub async fn delete<S: Setting, I, O: Default>(call: &Call, _: I) -> Result<O> {
 pub async fn turned_off<I, O: Default>(call: &Call, _: I) -> Result<O> {
     call.bucket(0).await.map(|_| O::default())
 }
+
+/// Removes a setting that no bucket has.
+pub async fn delete_absent<I, O: Default>(call: &Call, _: I) -> Result<O> {
+    owned(call).await.map(|_| O::default())
+}

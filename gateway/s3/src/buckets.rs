@@ -17,6 +17,7 @@ use crate::error::{Result, bail, no_such_bucket, s3_error};
 use crate::gateway::now_ns;
 use crate::key_path::{is_bucket_name, node};
 use crate::lookup::{Object, READ};
+use crate::multipart;
 use crate::object_record::{ATTRIBUTE, ObjectRecord, timestamp};
 use crate::rights::canned::Canned;
 use crate::wire::{self, Entry};
@@ -63,8 +64,11 @@ pub async fn create(call: &Call, input: CreateBucketInput) -> Result<CreateBucke
 
 /// Deletes a bucket without objects. Empty directories go with it: clients that delete all keys first may leave some.
 pub async fn delete(call: &Call, _: DeleteBucketInput) -> Result<DeleteBucketOutput> {
-    call.bucket(0).await?;
+    let bucket = call.bucket(0).await?.attr;
     let Err(error) = remove_empty_tree(call, &call.bucket_path()).await else {
+        if let Err(error) = multipart::end_all(&call.gateway, &bucket).await {
+            tracing::debug!(%error, call.bucket, "uploads of a deleted bucket not removed; removing them later");
+        }
         return Ok(DeleteBucketOutput {});
     };
     Err(match error.code {

@@ -15,6 +15,7 @@ use crate::error::Result;
 use crate::gateway::Gateway;
 use crate::headers::header_text;
 use crate::key_path::ObjectPath;
+use crate::memory::Reservation;
 
 /// What an operation is about, and for whom it acts.
 pub struct Call {
@@ -36,6 +37,8 @@ pub struct Call {
     pub staged: Mutex<Vec<String>>,
     /// Whether directories may have been created for the key.
     pub has_parents: AtomicBool,
+    /// The memory for its content.
+    pub memory: Mutex<Reservation>,
 }
 
 impl Call {
@@ -51,6 +54,7 @@ impl Call {
             trailers: None,
             staged: Mutex::default(),
             has_parents: AtomicBool::new(false),
+            memory: Mutex::default(),
         }
     }
 

@@ -69,6 +69,16 @@ impl Algorithm {
         s3_error!(BadDigest, "The {} you specified did not match the calculated checksum.", self.name())
     }
 
+    /// Refuses a composite checksum that S3 does not define.
+    pub fn check_type(self, composite: bool) -> Result<()> {
+        match self {
+            Algorithm::Crc64Nvme if composite => {
+                Err(s3_error!(InvalidRequest, "A CRC64NVME has the type FULL_OBJECT."))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Begins to compute a checksum.
     pub fn hasher(self) -> ChecksumHasher {
         let mut hasher = ChecksumHasher::default();

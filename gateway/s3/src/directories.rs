@@ -6,26 +6,30 @@
 
 use std::sync::atomic::Ordering;
 
-use cairn_engine::filesystem::Location;
+use cairn_engine::filesystem::inheritance::{SETGID, STICKY};
+use cairn_engine::filesystem::{Location, is_draft_name};
 use cairn_proto::fs::mutation::Op;
-use cairn_proto::fs::{Attr, Cred, Mkdir, Rmdir};
+use cairn_proto::fs::{Attr, Cred, Mkdir, Rmdir, Unlink};
 use cairn_proto::limits::MAX_TRANSACTION;
 use cairn_proto::path::by_inode;
 use cairn_proto::{ErrorCode, acl};
 
+use crate::arrival;
 use crate::call::Call;
 use crate::conditions::Condition;
-use crate::error::{MAX_ATTEMPTS, Result, bail, contended, no_such_bucket, unless_missing};
+use crate::error::{MAX_ATTEMPTS, Result, contended, no_such_bucket, unless_missing};
 use crate::gateway::Gateway;
 use crate::key_path::{ObjectPath, node, of_parent};
 use crate::lookup::Object;
 use crate::object_record::{ATTRIBUTE, IMPLICIT, ObjectRecord};
+use crate::rights::Rights;
 use crate::rights::canned::Canned;
-use crate::rights::{Rights, SETGID, UMASK};
 use crate::wire::{self, remove_xattr, set_xattr, unchanged, with_xattr};
 
 /// Mode of new directories.
 const MODE: u32 = 0o777;
+/// The end of the mark of a directory that got the rights of its parent.
+const SHARED: &str = ":shared";
 /// Maximum number of empty directories that are removed with their bucket.
 const MAX_EMPTY: usize = 10_000;
 
@@ -56,8 +60,7 @@ pub async fn create_parents(call: &Call, object: &ObjectPath) -> Result<()> {
 
 /// Creates a directory with a mark that names its creator. One that exists is left as it is.
 async fn create_implicit(call: &Call, path: &str) -> cairn_proto::Result<()> {
-    let mark = set_xattr(node(path), IMPLICIT, format!("{}:{}", call.caller.cred.uid, call.caller.cred.gid));
-    match make(call, path, None, mark).await {
+    match make_prefix(call, path, None, None).await {
         Err(error) if error.code != ErrorCode::Exists => Err(error),
         _ => Ok(()),
     }
@@ -65,9 +68,49 @@ async fn create_implicit(call: &Call, path: &str) -> cairn_proto::Result<()> {
 
 /// Creates a directory of the caller, in one step with the change that describes it.
 pub async fn make(call: &Call, path: &str, canned: Option<Canned>, describe: Op) -> cairn_proto::Result<()> {
-    let (at, mode, cred) = (Some(node(path)), canned.map_or(MODE, Canned::mode), &call.caller.cred);
-    let directory = Mkdir { at, mode, umask: UMASK, uid: cred.uid, gid: cred.gid, ..Mkdir::default() };
+    let directory = call.files.new_directory(&node(path).into(), canned.map_or(MODE, Canned::mode))?;
     call.transact(Vec::new(), vec![Op::Mkdir(directory), describe]).await.map(drop)
+}
+
+/// Creates a directory in a bucket, with its record or else with the mark.
+async fn make_prefix(
+    call: &Call,
+    path: &str,
+    canned: Option<Canned>,
+    record: Option<&ObjectRecord>,
+) -> cairn_proto::Result<()> {
+    let mut directory = call.files.new_directory(&node(path).into(), canned.map_or(MODE, Canned::mode))?;
+    let (mut ops, mut mark) = (vec![arrival::note_new(path)], format!("{}:{}", directory.uid, directory.gid));
+    if canned.is_none()
+        && let Some((rights, sticky)) = shared_rights(&call.gateway, path, directory.uid).await?
+    {
+        mark += SHARED;
+        directory = Mkdir { mode: rights.mode | sticky, umask: 0, gid: rights.gid, ..directory };
+        if let Some(mut list) = acl::Acl::decode(&rights.acl)? {
+            list.follow_mode(rights.mode);
+            ops.push(set_xattr(node(path), acl::ACCESS, list.encode()));
+        }
+    }
+    ops.push(record.map_or_else(|| set_xattr(node(path), IMPLICIT, mark), |record| record.store(node(path))));
+    ops.insert(0, Op::Mkdir(directory));
+    call.transact(Vec::new(), ops).await.map(drop)
+}
+
+/// Returns the rights and the sticky bit of a user's new prefix, if its parent is shared and has no default list.
+async fn shared_rights(
+    gateway: &Gateway,
+    path: &str,
+    uid: u32,
+) -> cairn_proto::Result<Option<(Rights, u32)>> {
+    let (parent, rights) = gateway.rights_at(node(above(path)), true).await?;
+    if parent.acl && gateway.with_list(node(above(path)), true, acl::DEFAULT).await?.1.is_some() {
+        return Ok(None);
+    }
+    Ok(rights.of_shared_prefix(uid).map(|rights| (rights, parent.mode & STICKY)))
+}
+
+fn above(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(above, _)| above)
 }
 
 /// Creates the directory of a key with a slash at its end, or describes it anew. It stays when it is empty.
@@ -82,12 +125,15 @@ pub async fn create(
         let found = call.find_at(directory).await?;
         Condition::of(&call.headers).check(found.as_ref())?;
         if let Some(Object { attr, .. }) = found {
-            if keep(call, Object { attr, record: record.clone() }, canned).await? {
+            if let Some(canned) = canned {
+                canned.check_directory(call, directory, &attr).await?;
+            }
+            if keep(call, Object { attr, record: record.clone() }).await? {
                 return Ok(());
             }
             continue;
         }
-        match make(call, &directory.path, canned, record.store(directory.node())).await {
+        match make_prefix(call, &directory.path, canned, Some(&record)).await {
             Err(error) if error.code == ErrorCode::NotFound => create_parents(call, directory).await?,
             // Another client was faster, unless a file has the name.
             Err(error) if error.code == ErrorCode::Exists && call.find_at(directory).await?.is_some() => {}
@@ -98,11 +144,7 @@ pub async fn create(
 }
 
 /// Takes the mark from a directory, and stores its record. `false`: it is gone.
-async fn keep(call: &Call, directory: Object, canned: Option<Canned>) -> Result<bool> {
-    // Another mode would count for the objects in it, too.
-    if canned.is_some_and(|canned| (directory.attr.mode & 0o077 == 0) != (canned == Canned::Private)) {
-        bail!(NotImplemented, "This directory exists with another mode; `cairn chmod` changes it.");
-    }
+async fn keep(call: &Call, directory: Object) -> Result<bool> {
     let at = by_inode(directory.attr.inode);
     // Only a mark that is there can be removed.
     call.amend(directory, vec![set_xattr(at.clone(), IMPLICIT, ""), remove_xattr(at, IMPLICIT)]).await
@@ -161,31 +203,36 @@ async fn without_settings(gateway: &Gateway, path: &str) -> cairn_proto::Result<
     let Some(mark) = mark else { return Ok(None) };
     let (attr, rights) = gateway.rights_at(node(path), false).await?;
     let (cluster, root) = (&gateway.cluster, Cred::default());
-    let above = path.rsplit_once('/').map_or("", |(above, _)| above);
     let ((parent, inherited), (_, handed_down), usage, names) = tokio::try_join!(
-        gateway.with_list(node(above), true, acl::DEFAULT),
+        gateway.with_list(node(above(path)), true, acl::DEFAULT),
         gateway.with_list(node(path), false, acl::DEFAULT),
         cluster.usage(&root, node(path)),
         cluster.list_xattr(&root, node(path)),
     )?;
     let creator = creator(&mark).unwrap_or(Cred { uid: attr.uid, gid: attr.gid, groups: Vec::new() });
     let tree = usage.tree.unwrap_or_default();
+    let shared = shared_rights(gateway, path, creator.uid).await?;
+    let shared = shared.filter(|(shared, _)| *shared == rights || mark.ends_with(SHARED.as_bytes()));
+    let (usual, sticky) =
+        shared.unwrap_or_else(|| (Rights::inherited(&creator, MODE, &parent, inherited.clone()), 0));
     let has_settings = handed_down != inherited
-        || rights != Rights::inherited(&creator, MODE, &parent, inherited)
-        || attr.mode & !MODE != parent.mode & SETGID
+        || rights != usual
+        || attr.mode & !MODE != parent.mode & SETGID | sticky
         || (attr.replication, attr.coding) != (parent.replication, parent.coding)
         || tree.max_bytes.or(tree.max_names).is_some()
-        || names.iter().any(|name| name != IMPLICIT && name != ATTRIBUTE && !acl::is_list(name));
+        || names.iter().any(|name| {
+            ![IMPLICIT, ATTRIBUTE, arrival::ATTRIBUTE].contains(&&name[..]) && !acl::is_list(name)
+        });
     Ok((!has_settings).then_some(attr))
 }
 
 /// Returns the user that a mark names. That of a directory which was not created with it names none.
 fn creator(mark: &[u8]) -> Option<Cred> {
-    let (uid, gid) = std::str::from_utf8(mark).ok()?.split_once(':')?;
+    let (uid, gid) = std::str::from_utf8(mark).ok()?.trim_end_matches(SHARED).split_once(':')?;
     Some(Cred { uid: uid.parse().ok()?, gid: gid.parse().ok()?, groups: Vec::new() })
 }
 
-/// Removes a directory in which there are no files, only directories. Others have `NotEmpty`, and nothing is removed.
+/// Removes a directory in which there are only directories and drafts. Others have `NotEmpty`, and nothing is removed.
 /// `remove_dir_all` would take an object with it that is being written.
 pub async fn remove_empty_tree(call: &Call, top: &str) -> cairn_proto::Result<()> {
     match call.files.remove_dir(top).await {
@@ -194,10 +241,12 @@ pub async fn remove_empty_tree(call: &Call, top: &str) -> cairn_proto::Result<()
     }
     let (mut walk, mut removals) = (call.files.walk(top).await?, Vec::new());
     while let Some(entry) = walk.next_entry().await.map_err(|failed| failed.error)? {
-        if !entry.metadata().is_dir() || removals.len() > MAX_EMPTY {
+        let is_dir = entry.metadata().is_dir();
+        if !(is_dir || is_draft_name(entry.file_name().as_encoded_bytes())) || removals.len() > MAX_EMPTY {
             return Err(ErrorCode::NotEmpty.into());
         }
-        removals.push(Op::Rmdir(Rmdir { at: Some(Location::from(&entry).node()?) }));
+        let at = Some(Location::from(&entry).node()?);
+        removals.push(if is_dir { Op::Rmdir(Rmdir { at }) } else { Op::Unlink(Unlink { at }) });
     }
     removals.reverse();
     for step in removals.chunks(MAX_TRANSACTION) {

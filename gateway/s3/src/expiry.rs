@@ -9,21 +9,23 @@ use std::time::Duration;
 
 use cairn_engine::filesystem::if_exists;
 use cairn_gateway::user_table::Table;
+use cairn_proto::fs::Attr;
 use futures::StreamExt;
 use s3s::StdError;
+pub use s3s::dto::BucketLifecycleConfiguration as Rules;
 use s3s::dto::{
-    BucketLifecycleConfiguration as Rules, ExpirationStatus, GetBucketLifecycleConfigurationInput,
-    GetBucketLifecycleConfigurationOutput, LifecycleExpiration, LifecycleRule, LifecycleRuleFilter,
-    PutBucketLifecycleConfigurationInput, PutBucketLifecycleConfigurationOutput,
+    ExpirationStatus, GetBucketLifecycleConfigurationInput, GetBucketLifecycleConfigurationOutput,
+    LifecycleRule, LifecycleRuleFilter, PutBucketLifecycleConfigurationInput,
+    PutBucketLifecycleConfigurationOutput,
 };
 
 use crate::call::Call;
 use crate::caller::Caller;
 use crate::error::{Result, bail, is_missing, s3_error};
 use crate::gateway::{Gateway, now_ns};
-use crate::key_path::node;
+use crate::key_path::{join, node};
 use crate::wire::{unchanged, unlink};
-use crate::{bucket_settings, directories};
+use crate::{arrival, bucket_settings, directories};
 
 /// Time between two rounds of a gateway. Objects become due at midnight only.
 const INTERVAL: Duration = Duration::from_secs(6 * 3600);
@@ -57,8 +59,19 @@ pub async fn put(
     bucket_settings::put(call, &rules).await
 }
 
-/// Returns the prefix and the days of a rule, or why it is refused.
-fn meaning(rule: &LifecycleRule) -> Result<(&str, i32)> {
+/// What a rule does to the keys with a prefix.
+#[derive(Debug)]
+struct Meaning<'a> {
+    prefix: &'a str,
+    /// The age at which objects are deleted.
+    object_days: Option<i32>,
+    /// The age at which unfinished uploads are aborted.
+    upload_days: Option<i32>,
+}
+
+/// Returns what a rule does, or why it is refused. There are no earlier versions and delete markers, so a rule that
+/// removes them holds already.
+fn meaning(rule: &LifecycleRule) -> Result<Meaning<'_>> {
     let is_status = matches!(rule.status.as_str(), ExpirationStatus::ENABLED | ExpirationStatus::DISABLED);
     if !is_status || rule.prefix.is_some() == rule.filter.is_some() {
         bail!(MalformedXML, "A rule is Enabled or Disabled, and has either a Filter or a Prefix.");
@@ -66,35 +79,49 @@ fn meaning(rule: &LifecycleRule) -> Result<(&str, i32)> {
     let prefix = rule.filter.as_ref().map_or(&rule.prefix, |filter| &filter.prefix);
     let plain = LifecycleRuleFilter { prefix: prefix.clone(), ..Default::default() };
     let has_more = rule.filter.as_ref().is_some_and(|filter| *filter != plain)
-        || rule.abort_incomplete_multipart_upload.is_some()
-        || rule.noncurrent_version_expiration.is_some()
+        || rule.expiration.as_ref().is_some_and(|expiration| expiration.date.is_some())
         || rule.noncurrent_version_transitions.is_some()
         || rule.transitions.is_some();
-    match rule.expiration.as_ref().filter(|_| !has_more) {
-        Some(LifecycleExpiration { days: Some(days), date: None, expired_object_delete_marker: marker })
-            if *marker != Some(true) =>
-        {
-            match days {
-                1.. => Ok((prefix.as_deref().unwrap_or_default(), *days)),
-                _ => bail!(InvalidArgument, "The days of an expiration are at least 1."),
-            }
-        }
-        _ => bail!(
+    if has_more {
+        bail!(
             NotImplemented,
-            "A lifecycle rule has a prefix and an expiration in days, and nothing else."
-        ),
+            "A lifecycle rule has a prefix and ages in days; no dates, tags, sizes or transitions."
+        );
+    }
+    let object_days = rule.expiration.as_ref().and_then(|expiration| expiration.days);
+    let markers = rule.expiration.as_ref().and_then(|expiration| expiration.expired_object_delete_marker);
+    let upload_days =
+        rule.abort_incomplete_multipart_upload.as_ref().map(|abort| abort.days_after_initiation.unwrap_or(0));
+    let version_days =
+        rule.noncurrent_version_expiration.as_ref().map(|old| old.noncurrent_days.unwrap_or(0));
+    match [object_days, upload_days, version_days].into_iter().flatten().min() {
+        Some(..1) => bail!(InvalidArgument, "The days of a rule are at least 1."),
+        None if markers.is_none() => bail!(InvalidRequest, "A rule needs an action."),
+        _ if object_days.is_some() && markers == Some(true) => {
+            bail!(MalformedXML, "An expiration has either Days or ExpiredObjectDeleteMarker.")
+        }
+        _ => Ok(Meaning { prefix: prefix.as_deref().unwrap_or_default(), object_days, upload_days }),
     }
 }
 
-fn enabled(rules: &Rules) -> impl Iterator<Item = (&str, i32)> {
+fn enabled(rules: &Rules) -> impl Iterator<Item = Meaning<'_>> {
     let enabled = rules.rules.iter().filter(|rule| rule.status.as_str() == ExpirationStatus::ENABLED);
     enabled.filter_map(|rule| meaning(rule).ok())
 }
 
-/// Whether an object's days were over at the last midnight (UTC), as AWS counts.
-fn is_due(rules: &Rules, key: &str, written_ns: i64, now_ns: i64) -> bool {
-    let age = now_ns.div_euclid(DAY_NS) - written_ns.div_euclid(DAY_NS);
-    enabled(rules).any(|(prefix, days)| key.starts_with(prefix) && age > i64::from(days))
+/// Whether so many days were over at the last midnight (UTC), as AWS counts.
+fn are_over(days: Option<i32>, since_ns: i64, now_ns: i64) -> bool {
+    days.is_some_and(|days| now_ns.div_euclid(DAY_NS) - since_ns.div_euclid(DAY_NS) > i64::from(days))
+}
+
+/// Whether a rule deletes an object.
+fn is_due(rules: &Rules, key: &str, since_ns: i64, now_ns: i64) -> bool {
+    enabled(rules).any(|rule| key.starts_with(rule.prefix) && are_over(rule.object_days, since_ns, now_ns))
+}
+
+/// Whether a rule aborts an upload.
+pub fn is_upload_due(rules: &Rules, key: &str, since_ns: i64, now_ns: i64) -> bool {
+    enabled(rules).any(|rule| key.starts_with(rule.prefix) && are_over(rule.upload_days, since_ns, now_ns))
 }
 
 /// Deletes expired objects regularly, for as long as the future is polled.
@@ -125,7 +152,9 @@ async fn expire(gateway: &Arc<Gateway>, bucket: &str) -> Result<(), StdError> {
     };
     let table = Table::load(&gateway.cluster, gateway.root.cred()).await?;
     let owner = Call::new(gateway, Caller::in_table(&table, directory.uid, directory.gid), bucket);
-    let (root, top) = (Call::new(gateway, Caller::root(), bucket), owner.bucket_path());
+    let top = owner.bucket_path();
+    // When each directory between the bucket and the current entry got its name.
+    let mut arrivals: Vec<i64> = Vec::new();
     let mut walk = owner.files.walk(&top).await?;
     let (mut deleted, mut refused) = (0_u64, 0_u64);
     while let Some(entry) = walk.next().await {
@@ -134,17 +163,29 @@ async fn expire(gateway: &Arc<Gateway>, bucket: &str) -> Result<(), StdError> {
         };
         let key = entry.path().strip_prefix(&top).ok().and_then(|key| key.to_str());
         let leads_to_rule = |key: &&str| {
-            enabled(&rules).any(|(prefix, _)| key.starts_with(prefix) || prefix.starts_with(key))
+            let mut deleting = enabled(&rules).filter(|rule| rule.object_days.is_some());
+            deleting.any(|rule| key.starts_with(rule.prefix) || rule.prefix.starts_with(key))
         };
         let Some(key) = key.filter(leads_to_rule) else {
             walk.prune();
             continue;
         };
-        if !entry.metadata().is_file() || !is_due(&rules, key, entry.metadata().mtime_ns, now_ns()) {
+        let attr = Attr::from(entry.metadata());
+        arrivals.truncate(entry.depth().saturating_sub(1));
+        if entry.metadata().is_dir() && entry.depth() > 0 {
+            match arrival::of_directory(gateway, &join(&top, key), attr.inode).await {
+                Ok(since_ns) => arrivals.push(since_ns),
+                Err(error) => {
+                    refused += u64::from(!is_missing(&error));
+                    walk.prune();
+                }
+            }
+        }
+        let since_ns = arrivals.iter().copied().fold(arrival::of_file(&attr), i64::max);
+        if !entry.metadata().is_file() || !is_due(&rules, key, since_ns, now_ns()) {
             continue;
         }
         let Ok(path) = gateway.buckets.object(bucket, key) else { continue };
-        let Some(object) = root.find_at(&path).await.map_err(|error| error.0)? else { continue };
         // A walk takes long, and a rule that was withdrawn meanwhile deletes nothing more.
         let now = bucket_settings::find::<Rules>(gateway, bucket).await?;
         let Some((_, rules)) =
@@ -152,10 +193,10 @@ async fn expire(gateway: &Arc<Gateway>, bucket: &str) -> Result<(), StdError> {
         else {
             break;
         };
-        if !is_due(&rules, key, object.written_ns(), now_ns()) {
+        if !is_due(&rules, key, since_ns, now_ns()) {
             continue;
         }
-        match owner.transact(vec![unchanged(path.node(), &object.attr)], vec![unlink(&path.path)]).await {
+        match owner.transact(vec![unchanged(path.node(), &attr)], vec![unlink(&path.path)]).await {
             Ok(_) => deleted += 1,
             Err(error) => refused += u64::from(!is_missing(&error)),
         }
@@ -206,5 +247,17 @@ mod tests {
             assert_eq!(meaning(&rules.rules[0]).unwrap_err().code(), "NotImplemented");
             assert!(!is_due(&rules, "k", 0, 9 * DAY_NS));
         }
+    }
+
+    #[test]
+    fn a_rule_for_uploads_and_versions_deletes_no_object() {
+        let rules = rules(
+            "<Status>Enabled</Status><Prefix>a</Prefix>\
+             <AbortIncompleteMultipartUpload><DaysAfterInitiation>2</DaysAfterInitiation></AbortIncompleteMultipartUpload>\
+             <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>",
+        );
+        let aborts = |key, days| is_upload_due(&rules, key, 0, days * DAY_NS);
+        assert!(aborts("a", 3) && !aborts("a", 2) && !aborts("b", 3));
+        assert!(!is_due(&rules, "a", 0, 9 * DAY_NS));
     }
 }

@@ -1,6 +1,7 @@
 //! The state that all parts of a gateway share.
 
 use cairn_engine::{Cluster, FileSystem};
+use cairn_gateway::budget::Budget;
 use cairn_gateway::content::ContentReader;
 use cairn_gateway::process::Process;
 use cairn_host::clock::{Clock as _, RealClock};
@@ -12,6 +13,7 @@ use crate::config::Config;
 use crate::key_cache::KeyCache;
 use crate::key_path::BucketDirectory;
 use crate::metrics::Metrics;
+use crate::quota::Ledger;
 
 /// State that the requests share. None of it matters to other gateways.
 pub struct Gateway {
@@ -27,6 +29,10 @@ pub struct Gateway {
     pub keys: KeyCache,
     /// Reads files for responses.
     pub content: ContentReader,
+    /// Memory for the bodies of requests and responses.
+    pub memory: Budget,
+    /// Content that counts for quotas before it has a key.
+    pub ledger: tokio::sync::Mutex<Ledger>,
     /// Counters.
     pub metrics: Metrics,
     /// Whether it is ready, or stops.

@@ -31,3 +31,8 @@ pub fn header_text(headers: &HeaderMap, name: &str) -> Option<String> {
         headers.get_all(name).iter().map(|line| String::from_utf8_lossy(line.as_bytes())).collect();
     Some(lines.join(",")).filter(|text| !text.is_empty())
 }
+
+/// Returns the length of the content that a request announces.
+pub fn content_length(headers: &HeaderMap) -> Option<u64> {
+    header_text(headers, "content-length")?.parse().ok()
+}

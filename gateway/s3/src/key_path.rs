@@ -3,6 +3,7 @@
 //! A bucket is a directory, a key the path of a file below it. A key with a slash at its end is a directory. Not every key
 //! is a path: `docs/s3.md` has a table of those that are not.
 
+use cairn_engine::filesystem::is_draft_name;
 use cairn_proto::fs::NodeRef;
 use cairn_proto::limits::MAX_NAME;
 use cairn_proto::{ErrorCode, ROOT_INODE};
@@ -55,6 +56,9 @@ impl BucketDirectory {
                 _ if name.contains('\0') => bail!(InvalidArgument, "The key has a NUL character."),
                 _ => {}
             }
+        }
+        if key.rsplit('/').next().is_some_and(|name| is_draft_name(name.as_bytes())) {
+            bail!(InvalidArgument, "{PATHS}, and this name is reserved for unfinished copies.");
         }
         let bucket = self.bucket(bucket);
         Ok(ObjectPath { path: join(&bucket, names), bucket_length: bucket.len(), is_directory })

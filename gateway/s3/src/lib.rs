@@ -9,6 +9,7 @@
 
 pub mod access_key;
 mod api;
+mod arrival;
 mod auth;
 mod body_blocks;
 mod bucket_settings;
@@ -33,12 +34,14 @@ mod key_cache;
 mod key_path;
 mod listing;
 mod lookup;
+mod memory;
 mod metrics;
 mod multipart;
 mod object_record;
 mod place;
 mod put;
 mod query;
+mod quota;
 mod read;
 mod receive;
 mod request_body;

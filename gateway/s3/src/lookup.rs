@@ -8,7 +8,7 @@ use crate::call::Call;
 use crate::caller::Caller;
 use crate::error::{MAX_ATTEMPTS, Result, contended, needs_key, no_such_bucket, no_such_key, unless_missing};
 use crate::key_path::{ObjectPath, is_bucket_name, node};
-use crate::object_record::{ATTRIBUTE, ObjectRecord, derived_etag};
+use crate::object_record::{ATTRIBUTE, ObjectRecord};
 use crate::wire::{unchanged, with_xattr};
 
 /// Permission to read, as the namenodes check it.
@@ -29,12 +29,6 @@ impl Object {
     /// Returns the size of its content.
     pub fn size(&self) -> u64 {
         if self.attr.kind() == FileKind::File { self.attr.size } else { 0 }
-    }
-
-    /// Returns the time from which its age counts. A file that a mount has written may have any time, and be new.
-    pub fn written_ns(&self) -> i64 {
-        let is_uploaded = self.record.etag != derived_etag(&self.attr);
-        if is_uploaded { self.attr.mtime_ns } else { self.attr.mtime_ns.max(self.attr.ctime_ns) }
     }
 }
 

@@ -1,13 +1,14 @@
 //! What S3 keeps about an object and a file system does not: an extended attribute of the file, in JSON.
 //!
-//! The file may be changed through a mount later. So the record says of which content its entity tag and its checksum
-//! are, and they count only for as long as the file has that size, time and number of overwrites.
+//! The file may be changed through a mount later. So the record says of which content its entity tag, checksum and
+//! metadata are, and they count only for as long as the file has that size, time and number of overwrites. A copy of the
+//! file starts without overwrites, so the namenodes also end the record with a line feed at the first one.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use cairn_proto::fs::mutation::Op;
-use cairn_proto::fs::{Attr, NodeRef};
+use cairn_proto::fs::{Attr, FileKind, NodeRef};
 use s3s::dto::Timestamp;
 use s3s::dto::{ChecksumType, ETag};
 use serde::{Deserialize, Serialize};
@@ -80,17 +81,22 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl ObjectRecord {
-    /// Reads the record of a file. One that is missing, or that somebody has damaged, is empty. The entity tag and the
-    /// checksum are dropped if the file was changed after they were made.
+    /// Reads the record of a file. One that is missing, or that somebody has damaged, is empty. The entity tag, the
+    /// checksum and the metadata are dropped if the file was changed after they were made.
     pub fn of(attr: &Attr, value: Option<&[u8]>) -> ObjectRecord {
         let record = value.filter(|value| !value.is_empty()).map(serde_json::from_slice::<ObjectRecord>);
         let mut record = record.and_then(Result::ok).unwrap_or_default();
-        let is_changed = (record.size, record.overwrites) != (attr.size, attr.overwrites);
+        let is_changed = (record.size, record.overwrites) != (attr.size, attr.overwrites)
+            || value.is_some_and(|value| value.ends_with(b"\n"));
         if is_changed {
             record.headers.remove("content-encoding");
         }
         if is_changed || record.mtime_ns != attr.mtime_ns || record.etag.is_empty() {
             record = record.with_content(derived_etag(attr), None);
+            // Clients keep times and digests there. The time of a directory changes with its entries.
+            if attr.kind() != FileKind::Directory {
+                record.metadata.clear();
+            }
         }
         record
     }
@@ -151,7 +157,7 @@ impl ObjectRecord {
 
 /// Returns an entity tag for a file that was not written through S3. Its form tells clients that it is not the MD5 of the
 /// content.
-pub fn derived_etag(attr: &Attr) -> String {
+fn derived_etag(attr: &Attr) -> String {
     if attr.size == 0 {
         return EMPTY_ETAG.to_owned();
     }
@@ -208,5 +214,20 @@ mod tests {
             [record(10, 5), record(11, 5), record(3, 0)].map(|record| record.parts()),
             [vec![5, 5], vec![5, 5, 1], vec![]]
         );
+    }
+
+    #[test]
+    fn metadata_ends_with_the_content_that_it_describes() {
+        let attr = Attr { size: 3, ..Attr::default() };
+        let value = r#"{"size":3,"etag":"a","metadata":{"md5":"b"}}"#;
+        let is_kept =
+            |attr, value: &str| !ObjectRecord::of(&attr, Some(value.as_bytes())).metadata.is_empty();
+        assert!(is_kept(attr, value) && !is_kept(attr, &format!("{value}\n")));
+        for changed in
+            [Attr { size: 4, ..attr }, Attr { mtime_ns: 1, ..attr }, Attr { overwrites: 1, ..attr }]
+        {
+            assert!(!is_kept(changed, value));
+        }
+        assert!(is_kept(Attr { kind: FileKind::Directory.into(), mtime_ns: 1, ..attr }, value));
     }
 }

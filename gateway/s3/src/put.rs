@@ -9,6 +9,7 @@ use crate::error::{Result, bail, content_for_directory};
 use crate::headers::header_text;
 use crate::object_record::{ObjectRecord, STORED_HEADERS};
 use crate::place::place;
+use crate::quota::Charge;
 use crate::receive::{policy_at, receive};
 use crate::rights::canned::Canned;
 use crate::{directories, tags};
@@ -54,7 +55,8 @@ pub async fn put(call: &Call, input: PutObjectInput) -> Result<PutObjectOutput> 
         call.check_writable(&to).await?;
     }
     let canned = Canned::of(call, Some(&to)).await?;
-    let mut new = receive(call, input.body, description, None, policy_at(call, &to).await?).await?;
+    let (policy, mut charge) = (policy_at(call, &to).await?, Charge::for_object(call, &to));
+    let mut new = receive(call, input.body, description, None, policy, &mut charge).await?;
     new.wanted.canned = canned;
     let record = &new.record;
     let mut output =

@@ -21,6 +21,7 @@ use crate::conditions::is_unmodified;
 use crate::error::{Result, s3_error};
 use crate::headers::{header_text, set_header};
 use crate::lookup::Object;
+use crate::memory::{self, Reservation, Transfer};
 use crate::object_record::{STORED_HEADERS, timestamp};
 
 /// The type of content that nobody has named one for.
@@ -133,7 +134,9 @@ pub async fn get(call: &Call, input: GetObjectInput) -> Result<S3Response<GetObj
         let (bytes, headers) = describe(&object, &call.headers, input.part_number)?;
         let mut output = GetObjectOutput { metadata: metadata(&object), ..Default::default() };
         if !bytes.is_empty() {
-            output.body = match content(call, &object.attr, bytes).await {
+            let memory =
+                memory::reserve(&call.gateway.memory, Transfer::Download, bytes.end - bytes.start).await?;
+            output.body = match content(call, &object.attr, bytes, memory).await {
                 // Another object was put in its place meanwhile.
                 Err(error) if error.code == ErrorCode::Stale => continue,
                 body => Some(body?),
@@ -145,12 +148,17 @@ pub async fn get(call: &Call, input: GetObjectInput) -> Result<S3Response<GetObj
 }
 
 /// Streams a range of a file, which the cluster keeps meanwhile.
-async fn content(call: &Call, file: &Attr, bytes: ByteRange<u64>) -> cairn_proto::Result<StreamingBlob> {
+async fn content(
+    call: &Call,
+    file: &Attr,
+    bytes: ByteRange<u64>,
+    memory: Reservation,
+) -> cairn_proto::Result<StreamingBlob> {
     let (gateway, counting) = (&call.gateway, Arc::clone(&call.gateway));
     let open = gateway.cluster.open_handle_with(file.inode, Some(*file)).await?;
     let (length, on_read) = (bytes.end - bytes.start, move |length| counting.metrics.read(length));
     let pieces = gateway.content.stream(&gateway.cluster, file, bytes.start, length, on_read);
-    Ok(StreamingBlob::wrap(SyncStream::new(pieces.inspect(move |_| _ = &open))))
+    Ok(StreamingBlob::wrap(SyncStream::new(pieces.inspect(move |_| _ = (&open, &memory)))))
 }
 
 /// Describes an object.

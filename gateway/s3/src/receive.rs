@@ -21,10 +21,12 @@ use crate::call::Call;
 use crate::checksum::Algorithm;
 use crate::digests::{Digests, QUEUED_BLOCKS};
 use crate::error::{Result, bail};
-use crate::headers::{Sent, header_text};
+use crate::headers::{Sent, content_length, header_text};
 use crate::hidden::UPLOADS;
 use crate::key_path::{ObjectPath, join, node};
+use crate::memory::{self, Transfer};
 use crate::object_record::ObjectRecord;
+use crate::quota::Charge;
 use crate::rights::{UMASK, Wanted};
 
 /// Where content is that has no key yet.
@@ -117,21 +119,29 @@ pub async fn receive(
     description: ObjectRecord,
     required: Option<Algorithm>,
     policy: Protection,
+    charge: &mut Charge<'_>,
 ) -> Result<NewObject> {
     let algorithm = Algorithm::of_request(&call.headers)?;
     if let Some(required) = required.filter(|required| algorithm.is_some_and(|sent| sent != *required)) {
         bail!(InvalidRequest, "The parts of this upload have the checksum {}.", required.name());
     }
-    let mut rest = BodyBlocks::new(body, &call.gateway.metrics);
+    let length = content_length(&call.headers);
+    charge.cover(length.unwrap_or(0)).await?;
+    let allowed = length.unwrap_or(u64::MAX);
+    let memory = memory::reserve(&call.gateway.memory, Transfer::Upload, allowed).await?;
+    *call.memory.lock() = memory;
+    let mut rest = BodyBlocks::new(body, allowed, &call.gateway.metrics);
     let digests = Digests::new(algorithm.or(required).unwrap_or(Algorithm::Crc64Nvme));
     let first = rest.next().await?;
     let (content, digests) = if !rest.has_more().await? {
+        charge.cover(first.len() as u64).await?;
         (Content::Small(first.clone()), digests.add_block(first).await?)
     } else {
         let ((staged, file), (queue, blocks)) =
             (stage(call, None, policy).await?, mpsc::channel(QUEUED_BLOCKS));
         // The checksums are computed while the body is stored.
-        let (stored, digests) = tokio::join!(store(&file, rest, first, queue), digests.add_all(blocks));
+        let (stored, digests) =
+            tokio::join!(store(&file, rest, first, queue, charge), digests.add_all(blocks));
         let digests = stored.and(digests).inspect_err(|_| file.abandon(ErrorCode::Interrupted.into()))?;
         (Content::Staged(staged), digests)
     };
@@ -161,10 +171,12 @@ async fn store(
     mut rest: BodyBlocks<'_>,
     first: Bytes,
     queue: mpsc::Sender<Bytes>,
+    charge: &mut Charge<'_>,
 ) -> Result<()> {
     let (mut block, mut offset) = (first, 0);
     while !block.is_empty() {
         let length = block.len() as u64;
+        charge.cover(offset + length).await?;
         // An error there ends the upload, too.
         if queue.send(block.clone()).await.is_err() {
             return Ok(());

@@ -9,11 +9,16 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use cairn_gateway::budget::Budget;
 use http::{HeaderMap, header};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 
+use crate::memory::Reservation;
+
 /// Maximum size of a signed chunk, in bytes. SDKs send up to 1 MiB.
 const MAX_CHUNK: u64 = 16 << 20;
+/// Size up to which the reservation of a request covers its chunks, in bytes.
+const USUAL_CHUNK: u64 = 1 << 20;
 /// Maximum length of the line before a chunk, in bytes.
 const MAX_LINE: usize = 1024;
 
@@ -25,17 +30,35 @@ pub struct RequestBody {
     chunks: Option<ChunkSizes>,
     /// The client waits for "100 Continue", and sends nothing after another answer.
     waits: bool,
+    budget: Budget,
+    /// The size of the largest chunk so far, with the memory for it.
+    reserved: (u64, Reservation),
 }
 
 impl RequestBody {
     /// Wraps the body of a request with these headers.
-    pub fn new(body: Incoming, headers: &HeaderMap) -> RequestBody {
+    pub fn new(body: Incoming, headers: &HeaderMap, budget: Budget) -> RequestBody {
         let content = headers.get("x-amz-content-sha256").map(|value| value.as_bytes()).unwrap_or_default();
         let chunks = content.starts_with(b"STREAMING-").then(|| ChunkSizes {
             unsigned: content.starts_with(b"STREAMING-UNSIGNED-"),
             ..ChunkSizes::default()
         });
-        RequestBody { body: Some(body), chunks, waits: headers.contains_key(header::EXPECT) }
+        RequestBody {
+            body: Some(body),
+            chunks,
+            waits: headers.contains_key(header::EXPECT),
+            budget,
+            reserved: (USUAL_CHUNK, None),
+        }
+    }
+
+    /// Takes the memory for an unusually large chunk. The request holds memory already, so it must not wait for more.
+    fn reserve(&mut self) -> Result<(), BoxError> {
+        let largest = self.chunks.as_ref().map_or(0, |chunks| chunks.largest);
+        if largest > self.reserved.0 {
+            self.reserved = (largest, Some(self.budget.try_reserve(largest as usize).ok_or("SlowDown")?));
+        }
+        Ok(())
     }
 }
 
@@ -66,6 +89,7 @@ impl Body for RequestBody {
                 (Some(chunks), Some(data)) => chunks.check(data.clone())?,
                 _ => return Poll::Ready(Some(Ok(frame))),
             }
+            self.reserve()?;
         }
     }
 
@@ -102,6 +126,8 @@ struct ChunkSizes {
     unsigned: bool,
     /// Whether each piece of the current chunk is passed on as a chunk.
     splits: bool,
+    /// Size of the largest chunk that was passed on whole.
+    largest: u64,
     /// Bytes to pass on.
     checked: VecDeque<Bytes>,
 }
@@ -137,11 +163,14 @@ impl ChunkSizes {
     fn begin_chunk(&mut self) -> Result<(), String> {
         let line = std::mem::take(&mut self.line);
         let size = size_of(&line).ok_or("FormatError: a chunk without a size")?;
-        self.splits = size > MAX_CHUNK;
+        self.splits = size > if self.unsigned { USUAL_CHUNK } else { MAX_CHUNK };
         if self.splits && !self.unsigned {
             return Err(format!("ChunkSizeTooLarge: a chunk of {size} bytes; at most {MAX_CHUNK}"));
         }
-        self.checked.extend((!self.splits).then(|| Bytes::from(line)));
+        if !self.splits {
+            self.largest = self.largest.max(size);
+            self.checked.push_back(line.into());
+        }
         (self.ended, self.rest) = (size == 0, size.saturating_add(2));
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_engine::{Cluster, FileSystem, User};
+use cairn_gateway::budget::Budget;
 use cairn_gateway::content::ContentReader;
 use cairn_gateway::port::{bind, listen, load_certificate};
 use cairn_gateway::process::{Process, disconnect};
@@ -85,6 +86,8 @@ async fn connect(config: Config, client: cairn_engine::Config, process: Process)
         buckets: BucketDirectory::new(&config.directory),
         keys: KeyCache::default(),
         content: ContentReader::default(),
+        memory: Budget::new(config.request_memory_mib << 10),
+        ledger: Default::default(),
         metrics: Metrics::default(),
         cluster,
         root,

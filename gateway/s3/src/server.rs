@@ -110,7 +110,7 @@ impl Server {
         operation: RequestOperation,
     ) -> Response<Body> {
         let (mut head, body) = request.into_parts();
-        let body = Body::http_body_unsync(RequestBody::new(body, &head.headers));
+        let body = Body::http_body_unsync(RequestBody::new(body, &head.headers, self.gateway.memory.clone()));
         let gateway = &self.gateway;
         if gateway.process.is_stopping() {
             return or_error(Err(s3_error!(ServiceUnavailable, "This gateway is stopping; retry.")));

@@ -8,7 +8,8 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use quick_xml::Reader;
-use quick_xml::escape::{partial_escape, resolve_xml_entity};
+use quick_xml::escape::{escape, partial_escape, resolve_xml_entity};
+use quick_xml::events::attributes::Attribute;
 use quick_xml::events::{BytesRef, BytesStart, Event};
 
 use crate::error::{Error, Result, bail, s3_error};
@@ -16,7 +17,15 @@ use crate::error::{Error, Result, bail, s3_error};
 /// Maximum nesting of elements; S3's documents have up to six levels.
 const MAX_DEPTH: usize = 8;
 /// Elements whose text is an integer.
-const INTEGERS: [&str; 4] = ["Days", "MaxAgeSeconds", "PartNumber", "Size"];
+const INTEGERS: [&str; 7] = [
+    "Days",
+    "DaysAfterInitiation",
+    "NoncurrentDays",
+    "NewerNoncurrentVersions",
+    "MaxAgeSeconds",
+    "PartNumber",
+    "Size",
+];
 /// White space, as XML defines it.
 const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 
@@ -30,6 +39,13 @@ fn children(element: &str) -> Option<&'static str> {
         }
         "Filter" => "Prefix And Tag ObjectSizeGreaterThan ObjectSizeLessThan",
         "Expiration" => "Days Date ExpiredObjectDeleteMarker",
+        "AbortIncompleteMultipartUpload" => "DaysAfterInitiation",
+        "NoncurrentVersionExpiration" => "NoncurrentDays NewerNoncurrentVersions",
+        "AccessControlPolicy" => "Owner AccessControlList",
+        "Owner" => "ID DisplayName",
+        "AccessControlList" => "Grant",
+        "Grant" => "Grantee Permission",
+        "Grantee" => "ID DisplayName EmailAddress URI",
         "CORSConfiguration" => "CORSRule",
         "CORSRule" => "ID AllowedHeader AllowedMethod AllowedOrigin ExposeHeader MaxAgeSeconds",
         "Tagging" => "TagSet",
@@ -112,15 +128,19 @@ impl Document {
             }
             _ => {}
         }
+        self.output.extend(["<", &name]);
+        let mut has_type = false;
         // The search for duplicates takes quadratic time.
         for attribute in element.attributes().with_checks(false) {
-            let key = attribute.map_err(malformed)?.key;
-            if key.as_namespace_binding().is_none() && key.as_ref() != b"xsi:schemaLocation" {
+            let Attribute { key, value } = attribute.map_err(malformed)?;
+            if name == "Grantee" && key.as_ref() == b"xsi:type" && !std::mem::replace(&mut has_type, true) {
+                self.output.extend([" xsi:type='", &*escape(String::from_utf8_lossy(&value)), "'"]);
+            } else if key.as_namespace_binding().is_none() && key.as_ref() != b"xsi:schemaLocation" {
                 let key = String::from_utf8_lossy(key.as_ref());
                 return Err(malformed(format!("{name:.64} cannot have the attribute {key:.64}")));
             }
         }
-        self.output.extend(["<", &name, ">"]);
+        self.output.push('>');
         self.open.push(name);
         Ok(())
     }
@@ -230,6 +250,7 @@ mod tests {
             ("<Tagging><TagSet><Key/></TagSet></Tagging>", "cannot contain Key"),
             ("<CompleteMultipartUpload><part/></CompleteMultipartUpload>", "cannot contain part"),
             ("<CreateBucketConfiguration><Tags><Tag/></Tags></CreateBucketConfiguration>", "with tags"),
+            ("<AccessControlPolicy><Grant/></AccessControlPolicy>", "cannot contain Grant"),
             ("<Delete><Key/></Delete>", "cannot contain Key"),
             ("<!DOCTYPE Delete><Delete/>", "DOCTYPE"),
             ("<?xml version='1.0' encoding='ISO-8859-1'?><Tag><Key>ä</Key></Tag>", "UTF-8"),
@@ -253,7 +274,7 @@ mod tests {
 
     #[test]
     fn other_bodies_are_left_to_their_operations() {
-        for body in ["", r#"{"Statement": []}"#, "<AccessControlPolicy a='b'/>"] {
+        for body in ["", r#"{"Statement": []}"#, "<WebsiteConfiguration a='b'/>"] {
             assert_eq!(normalized(body.into()).unwrap(), body);
         }
     }

@@ -1,12 +1,18 @@
 //! Removes what is left of uploads: of those that clients have given up, and of gateways that have failed.
 
+use std::collections::HashMap;
+use std::collections::hash_map::Entry::{Occupied, Vacant};
 use std::time::Duration;
 
 use cairn_engine::filesystem::if_exists;
 use cairn_proto::Result;
 use cairn_proto::fs::{Attr, FileKind};
+use cairn_proto::path::by_inode;
 use futures::TryStreamExt;
 
+use crate::bucket_settings;
+use crate::error::unless_missing;
+use crate::expiry::{self, Rules};
 use crate::gateway::{Gateway, now_ns};
 use crate::hidden::UPLOADS;
 use crate::key_path::join;
@@ -50,6 +56,31 @@ async fn sweep(gateway: &Gateway, expiry: Duration) -> Result<()> {
             }
             // The other entries are removed all the same.
             Err(error) => tracing::warn!(path, %error, "expired upload not removed; `cairn rm -r` does it"),
+        }
+    }
+    abort_unwanted(gateway).await
+}
+
+/// Aborts the uploads whose bucket is gone, and those that a lifecycle rule ends.
+async fn abort_unwanted(gateway: &Gateway) -> Result<()> {
+    let (mut uploads, mut buckets) = (multipart::unfinished(gateway), HashMap::new());
+    while let Some(upload) = uploads.try_next().await? {
+        let (record, inode) = (&upload.record, upload.record.bucket_inode);
+        let (is_gone, rules) = match buckets.entry((record.bucket.clone(), inode)) {
+            Occupied(known) => known.into_mut(),
+            Vacant(unknown) => unknown.insert((
+                inode != 0
+                    && matches!(unless_missing(gateway.root.metadata(by_inode(inode)).await), Ok(None)),
+                bucket_settings::find::<Rules>(gateway, &record.bucket).await?,
+            )),
+        };
+        let is_due = rules.as_ref().is_some_and(|(bucket, rules)| {
+            record.is_for(&record.bucket, bucket)
+                && expiry::is_upload_due(rules, &record.key, record.initiated_ns, now_ns())
+        });
+        if (*is_gone || is_due) && multipart::end(gateway, &upload).await? {
+            tracing::info!(path = upload.directory, "expired upload removed");
+            gateway.metrics.upload_removed();
         }
     }
     Ok(())

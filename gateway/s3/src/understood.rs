@@ -57,6 +57,12 @@ fn words(operation: &str) -> Option<&'static [Words]> {
             &["?tagging ?versionId"]
         }
         "PutBucketTagging" | "PutObjectTagging" => &["?tagging ?versionId", CHECKSUM, TRAILER],
+        "DeleteBucketPolicy" => &["?policy"],
+        "DeleteBucketEncryption" => &["?encryption"],
+        "DeleteBucketWebsite" => &["?website"],
+        "DeleteBucketReplication" => &["?replication"],
+        "DeleteBucketOwnershipControls" => &["?ownershipControls"],
+        "DeletePublicAccessBlock" => &["?publicAccessBlock"],
         "ListObjects" => &[LIST, "?max-keys ?marker"],
         "ListObjectsV2" => &[LIST, "?list-type=2 ?max-keys ?continuation-token ?start-after ?fetch-owner"],
         "ListObjectVersions" => &[LIST, "?versions ?max-keys ?key-marker ?version-id-marker"],

@@ -7,16 +7,18 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use s3s::route::S3Route;
 use s3s::service::S3Service;
 use s3s::{Body, S3Request, S3Response, S3Result, TrailingHeaders};
 
-use crate::body_blocks::broken_off;
+use crate::body_blocks::{IDLE_TIMEOUT, broken_off};
 use crate::caller::Caller;
 use crate::error::{Result, bail, s3_error};
 use crate::gateway::{Gateway, now_ns};
-use crate::headers::{Sent, set_header};
+use crate::headers::{Sent, content_length, set_header};
+use crate::memory::{self, Reservation, Transfer};
 use crate::object_record::STORED_HEADERS;
 use crate::resource::{locate, resource};
 use crate::{query, receive, signature, strict_xml};
@@ -95,8 +97,10 @@ impl Verified {
         let (_, has_key) = locate(&self.gateway.config.domains, &head.uri, &sent.headers);
         let is_document = head.method == Method::POST
             || head.method == Method::PUT && (!has_key || has("tagging") || has("acl"));
+        let _memory;
         if is_document && head.extensions.get::<Caller>().is_some() {
-            let bytes = body.store_all_limited(MAX_DOCUMENT).await.map_err(|error| broken_off(&*error))?;
+            let bytes;
+            (bytes, _memory) = self.document(&sent.headers, body).await?;
             // With a list of parts, a checksum is that of the object.
             receive::verify_document(&sent, &bytes, !has("uploadId"))?;
             body = Body::from(strict_xml::normalized(bytes)?);
@@ -113,6 +117,19 @@ impl Verified {
             head.status = StatusCode::PARTIAL_CONTENT;
         }
         Ok(Response::from_parts(head, body))
+    }
+
+    /// Reads a document, once there is memory for it.
+    async fn document(&self, headers: &HeaderMap, mut body: Body) -> Result<(Bytes, Reservation)> {
+        let unknown = if headers.contains_key(header::TRANSFER_ENCODING) { MAX_DOCUMENT as u64 } else { 0 };
+        let length = content_length(headers).unwrap_or(unknown);
+        if length > MAX_DOCUMENT as u64 {
+            bail!(MaxMessageLengthExceeded, "The document has {length} bytes; the limit is {MAX_DOCUMENT}.");
+        }
+        let memory = memory::reserve(&self.gateway.memory, Transfer::Document, length).await?;
+        let read = tokio::time::timeout(IDLE_TIMEOUT, body.store_all_limited(length as usize)).await;
+        let read = read.map_err(|_| s3_error!(RequestTimeout, "The document takes too long to arrive."))?;
+        Ok((read.map_err(|error| broken_off(&*error))?, memory))
     }
 
     /// Carries out a request without a signature. Its extensions have its user, if it has one.

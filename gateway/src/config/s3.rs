@@ -43,6 +43,8 @@ cairn_ops::settings! {
         upload_expiry_hours: u64 = 168, "h";
         /// Maximum number of connections of clients.
         max_connections: usize = 10_000, "";
+        /// Memory for the bodies of all requests and responses; further requests wait.
+        request_memory_mib: usize = 1024, "MiB";
     }
 }
 
@@ -52,6 +54,9 @@ impl Config {
         let invalid = |detail: String| Err(ErrorCode::Invalid.because(detail));
         if self.max_connections == 0 {
             return invalid("max_connections: at least 1".into());
+        }
+        if !(128..=1 << 20).contains(&self.request_memory_mib) {
+            return invalid("request_memory_mib: from 128 to 1048576".into());
         }
         if self.upload_expiry_hours == 0 {
             return invalid("upload_expiry_hours: at least 1".into());
@@ -118,6 +123,7 @@ mod tests {
     fn settings_that_cannot_work_are_rejected() {
         assert!(Config::default().check().is_ok());
         let cases = [
+            (Config { request_memory_mib: 1, ..Config::default() }, "request_memory_mib"),
             (Config { max_connections: 0, ..Config::default() }, "max_connections"),
             (Config { upload_expiry_hours: 0, ..Config::default() }, "upload_expiry_hours"),
             (Config { access_keys: vec!["anna:ID:short".into()], ..Config::default() }, "key 1"),

@@ -2,6 +2,7 @@
 
 mod bad_input;
 pub mod client;
+mod expiry;
 mod failures;
 mod listing;
 mod multipart;
@@ -9,4 +10,5 @@ mod objects;
 mod requests;
 mod rights;
 mod settings;
+mod shared;
 mod users;

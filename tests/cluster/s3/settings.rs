@@ -3,18 +3,16 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::Duration;
 
-use cairn_engine::{Config, FileSystem, User};
-use cairn_host::tls::Tls;
 use serde_json::Value;
 
 use super::client::S3;
-use crate::support::{Cluster, Killed, keep_checking, over_tls, text};
+use crate::support::{Cluster, Killed, text};
 use crate::wait::wait_for;
 
 /// Writes a configuration with these settings.
-fn configured(cluster: &Cluster, settings: &str) -> PathBuf {
+pub fn configured(cluster: &Cluster, settings: &str) -> PathBuf {
     let usual = std::fs::read_to_string(cluster.dir().join("cairn.toml")).unwrap();
     let (client, _) = usual.split_once("\n\n").unwrap_or((&usual, ""));
     let config = cluster.scratch("s3.toml");
@@ -28,7 +26,7 @@ fn start(cluster: &Cluster, settings: &str) -> (Killed, String) {
 }
 
 /// As [`start`], with a configuration and the name of a log.
-fn start_with(cluster: &Cluster, config: &Path, log: &str) -> (Killed, String) {
+pub fn start_with(cluster: &Cluster, config: &Path, log: &str) -> (Killed, String) {
     let log = cluster.scratch(log);
     let file = File::create(&log).unwrap();
     let mut command = cluster.command(&["--config", text(config), "s3"]);
@@ -126,74 +124,4 @@ fn buckets_are_private_until_their_owners_open_them() {
     assert_eq!((open(&anna, "/hers/k?acl"), keyless()), (200, [200, 200]));
     anna.put("/hers/k", b"replaced");
     assert_eq!(keyless(), [200, 403]);
-}
-
-#[test]
-fn old_uploads_expire_and_new_files_with_old_times_stay() {
-    let (cluster, s3) = S3::up();
-    s3.put("/data", b"");
-    for key in ["log/a/new", "log/a/copied", "kept", "log/z/old"] {
-        s3.put(&format!("/data/{key}"), b"x");
-    }
-    let record = r#"{"size":1,"mtime_ns":1000000000,"etag":"a"}"#;
-    cluster.ok(&["dfs", "-setfattr", "-n", "user.cairn.s3", "-v", record, "/data/kept"]);
-    cluster.ok(&["dfs", "-setfattr", "-n", "user.cairn.s3", "-v", record, "/data/log/z/old"]);
-    cluster.ok(&["touch", "-d", "@1", "/data/log/a/copied", "/data/kept", "/data/log/z/old"]);
-    let rule =
-        "<Rule><Status>Enabled</Status><Prefix>log/</Prefix><Expiration><Days>1</Days></Expiration></Rule>";
-    s3.put("/data?lifecycle", format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>").as_bytes());
-    // A gateway begins with a round, which comes to the old object last.
-    let _gateway = start(&cluster, "listen = \"127.0.0.1:0\"");
-    let keys = || Some(s3.get("/data").all("Key").join(" ").into());
-    let is_done = |keys: &Value| keys == "kept log/a/copied log/a/new";
-    wait_for("the expiry", Duration::from_secs(60), keys, is_done, || cluster.logs());
-}
-
-#[test]
-fn two_gateways_expire_at_once_and_lose_no_object_that_is_replaced_meanwhile() {
-    let (cluster, s3) = S3::up();
-    s3.put("/data", b"");
-    // Each directory has an object that expires, and after it one that is replaced when the expiry has got that far.
-    let directories: Vec<_> = (0..30).map(|number| format!("/data/{number:02}")).collect();
-    let status: Value = serde_json::from_str(&cluster.cluster_verb(&["status", "--json"])).unwrap();
-    let mut client = Config {
-        namenodes: serde_json::from_value(status["namenodes"].clone()).unwrap(),
-        ..Config::default()
-    };
-    client.machine.tls = over_tls().then(|| Tls::load(&cluster.dir().join("ca/users/client")).unwrap());
-    tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let files = FileSystem::connect(client, &User::current()).await.unwrap();
-        for directory in &directories {
-            for path in ["expires", "replaced"].map(|name| format!("{directory}/{name}")) {
-                s3.put(&path, b"x");
-                files
-                    .set_xattr(&path, "user.cairn.s3", r#"{"size":1,"mtime_ns":0,"etag":"a"}"#)
-                    .await
-                    .unwrap();
-                files.set_times(&path, None, Some(UNIX_EPOCH)).await.unwrap();
-            }
-        }
-        files.close().await.unwrap();
-    });
-    let rule = "<Rule><Status>Enabled</Status><Filter/><Expiration><Days>1</Days></Expiration></Rule>";
-    s3.put("/data?lifecycle", format!("<LifecycleConfiguration>{rule}</LifecycleConfiguration>").as_bytes());
-    let config = configured(&cluster, "listen = \"127.0.0.1:0\"");
-    let (cluster, config, deadline): (&Cluster, _, _) =
-        (&cluster, &config, Instant::now() + Duration::from_secs(90));
-    std::thread::scope(|scope| {
-        let starts = ["one.log", "two.log"].map(|log| scope.spawn(move || start_with(cluster, config, log)));
-        for directory in &directories {
-            while s3.get(&format!("{directory}/expires")).status != 404 {
-                assert!(Instant::now() < deadline, "{directory} has not expired\n{}", cluster.logs());
-            }
-            s3.put(&format!("{directory}/replaced"), b"new");
-        }
-        let _gateways = starts.map(|start| start.join().unwrap());
-        keep_checking(Duration::from_secs(1), || {
-            for directory in &directories {
-                assert_eq!(s3.get(&format!("{directory}/replaced")).ok().text(), "new");
-            }
-        });
-    });
-    assert_eq!(s3.get("/data").all("Key").len(), directories.len());
 }

@@ -11,7 +11,7 @@ use super::Fields;
 use crate::error::{Error, Result, bail, s3_error};
 
 /// Maximum size of all that comes before the file, in bytes. It is read before anybody is known to have signed it.
-const MAX_FIELDS: usize = 64 << 10;
+pub const MAX_FIELDS: usize = 64 << 10;
 
 /// Reads a form.
 pub struct Reader {

@@ -8,6 +8,7 @@ mod policy;
 use std::collections::BTreeMap;
 
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
+use quick_xml::escape::partial_escape;
 use s3s::Body;
 use s3s::dto::{StreamingBlob, Tagging};
 use sync_wrapper::SyncStream;
@@ -19,7 +20,7 @@ use crate::object_record::STORED_HEADERS;
 use crate::query::{encoded, parameters};
 use crate::tags::pairs_of;
 use crate::verified::Verified;
-use crate::{bucket_settings, strict_xml, understood};
+use crate::{bucket_settings, resource, strict_xml, understood};
 
 /// The fields before the file, by their names in lower case.
 type Fields = BTreeMap<String, String>;
@@ -41,10 +42,11 @@ pub async fn post(verified: &Verified, bucket: &str, request: Request<Body>) -> 
     let read = tokio::time::timeout(IDLE_TIMEOUT, reader.fields()).await;
     let (mut fields, file_name) =
         read.map_err(|_| s3_error!(RequestTimeout, "The fields of the form take too long."))??;
-    let key = fields.get_mut("key").filter(|key| !key.is_empty());
-    let key = key.ok_or_else(|| s3_error!(InvalidArgument, "A form has the field key before its file."))?;
-    *key = key.replace("${filename}", file_name.rsplit(['/', '\\']).next().unwrap_or_default());
-    let key = key.clone();
+    if fields.get("key").is_none_or(String::is_empty) {
+        bail!(InvalidArgument, "A form has the field key before its file.");
+    }
+    insert_file_name(&mut fields, &file_name)?;
+    let key = fields["key"].clone();
     if fields.insert("bucket".into(), bucket.into()).is_some_and(|named| named != bucket) {
         bail!(AccessDenied, "The form is for another bucket.");
     }
@@ -68,7 +70,7 @@ pub async fn post(verified: &Verified, bucket: &str, request: Request<Body>) -> 
         return Ok(response);
     }
     let etag = header_text(response.headers(), "etag").unwrap_or_default();
-    let mut location = path;
+    let mut location = resource::url(&verified.gateway.config, &head.headers, bucket, &key);
     *response.status_mut() = match (redirect, fields.get("success_action_status").map(String::as_str)) {
         (Some(url), _) => {
             let (url, fragment) = url.split_at(url.find('#').unwrap_or(url.len()));
@@ -79,7 +81,7 @@ pub async fn post(verified: &Verified, bucket: &str, request: Request<Body>) -> 
         }
         (None, Some("200")) => StatusCode::OK,
         (None, Some("201")) => {
-            let key = key.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+            let (key, location) = (partial_escape(&key), partial_escape(&location));
             let elements = format!(
                 "<Location>{location}</Location><Bucket>{bucket}</Bucket><Key>{key}</Key><ETag>{etag}</ETag>"
             );
@@ -93,6 +95,25 @@ pub async fn post(verified: &Verified, bucket: &str, request: Request<Body>) -> 
     };
     set_header(response.headers_mut(), "location", &location)?;
     Ok(response)
+}
+
+/// Replaces `${filename}` in all fields, before the policy is checked.
+fn insert_file_name(fields: &mut Fields, path: &str) -> Result<()> {
+    const VARIABLE: &str = "${filename}";
+    let name = path.rsplit(['/', '\\']).next().unwrap_or_default();
+    let uses: usize = fields.values().map(|value| value.matches(VARIABLE).count()).sum();
+    if uses * name.len() > fields::MAX_FIELDS {
+        bail!(MaxPostPreDataLengthExceededError, "The fields are too long with the name of the file.");
+    }
+    for (field, value) in fields {
+        *value = match field.as_str() {
+            "tagging" => value.replace(VARIABLE, &partial_escape(name)),
+            "redirect" | "success_action_redirect" => value.replace(VARIABLE, &encoded(name)),
+            "content-disposition" => value.replace(VARIABLE, &name.replace('"', "%22")),
+            _ => value.replace(VARIABLE, name),
+        };
+    }
+    Ok(())
 }
 
 /// Returns the headers that the fields stand for. Other fields are the page's own.
@@ -122,4 +143,18 @@ fn headers(fields: &Fields) -> Result<HeaderMap> {
         }
     }
     Ok(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_the_file_is_text_in_every_field() {
+        let names = ["key", "redirect", "tagging", "x-amz-meta-name"];
+        let mut fields = Fields::from(names.map(|name| (name.into(), "${filename}".into())));
+        assert!(insert_file_name(&mut fields, &"n".repeat(20_000)).is_err());
+        insert_file_name(&mut fields, "d/a&b").unwrap();
+        assert_eq!(Vec::from_iter(fields.into_values()), ["a&b", "a%26b", "a&amp;b", "a&b"]);
+    }
 }

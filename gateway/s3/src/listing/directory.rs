@@ -1,6 +1,7 @@
 //! The directories of a bucket as a walk reads them.
 
 use bytes::Bytes;
+use cairn_engine::filesystem::is_draft_name;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, FileKind, NodeRef};
 use futures::{StreamExt, TryStreamExt};
@@ -32,6 +33,9 @@ impl ClusterReader<'_> {
 
     /// Returns an entry if it is a key or a part of keys.
     async fn entry(&self, directory: &str, entry: Entry) -> Result<Option<Entry>> {
+        if entry.attr.kind() != FileKind::Directory && is_draft_name(entry.name.as_bytes()) {
+            return Ok(None);
+        }
         // The size of a file with a tail lags in a listing.
         if entry.attr.kind() != FileKind::Symlink && !entry.attr.has_tail {
             return Ok(

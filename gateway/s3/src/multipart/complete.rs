@@ -19,6 +19,7 @@ use crate::lookup::Object;
 use crate::object_record::ObjectRecord;
 use crate::place::place;
 use crate::receive::{Content, NewObject, policy_at, share_range, stage};
+use crate::resource::url;
 use crate::rights::Wanted;
 
 /// Number of files that are removed at the same time.
@@ -70,7 +71,7 @@ async fn join(
 ) -> Result<ObjectRecord> {
     let to = call.path()?;
     call.check_writable(&to).await?;
-    let stored = stored_parts(call, &upload.directory, 0, usize::MAX).await?;
+    let stored = stored_parts(&call.files, &upload.directory, 0, usize::MAX).await?;
     let parts = chosen(wanted, &stored)?;
     let mut record = joined(&upload.record, &parts);
     let size = record.size;
@@ -181,6 +182,7 @@ fn verify(call: &Call, upload: &UploadRecord, parts: &[&Object], record: &mut Ob
     let composite = named
         .or(upload.algorithm.map(|_| upload.composite))
         .unwrap_or(sent.contains('-') || algorithm.crc().is_none());
+    algorithm.check_type(composite && !upload.composite)?;
     let Some(found) = checksum_of(parts, algorithm, composite) else {
         let name = algorithm.name();
         bail!(InvalidRequest, "The {name} of the object cannot be verified: its parts have other checksums.");
@@ -222,7 +224,7 @@ fn output(call: &Call, record: &ObjectRecord) -> CompleteMultipartUploadOutput {
     let mut output = CompleteMultipartUploadOutput {
         bucket: Some(call.bucket.clone()),
         key: Some(call.key.clone()),
-        location: Some(format!("/{}/{}", call.bucket, call.key)),
+        location: Some(url(&call.gateway.config, &call.headers, &call.bucket, &call.key)),
         e_tag: record.tag(),
         checksum_type: record.checksum_type(),
         ..CompleteMultipartUploadOutput::default()

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cairn_engine::FileSystem;
 use cairn_proto::fs::FileKind;
 use futures::TryStreamExt;
 use s3s::dto::{
@@ -9,12 +10,11 @@ use s3s::dto::{
     ListPartsOutput, MultipartUpload, Part, StorageClass,
 };
 
-use super::{ATTRIBUTE, UploadRecord, find_open, is_id, no_such_upload, part_name, part_number};
+use super::{UploadRecord, find_managed, may_manage, no_such_upload, part_name, part_number, unfinished};
 use crate::call::Call;
 use crate::caller::owner;
 use crate::checksum::set_checksum;
 use crate::error::{Result, is_missing};
-use crate::hidden::UPLOADS;
 use crate::listing::{common, encoded, group, limit};
 use crate::lookup::Object;
 use crate::object_record::{self, ObjectRecord, timestamp};
@@ -24,9 +24,9 @@ use crate::wire::{self, Entry};
 pub type Parts = BTreeMap<i32, Object>;
 
 /// Returns at most `limit` parts of an upload, after the one with this number.
-pub async fn stored_parts(call: &Call, directory: &str, after: i32, limit: usize) -> Result<Parts> {
+pub async fn stored_parts(files: &FileSystem, directory: &str, after: i32, limit: usize) -> Result<Parts> {
     let after = part_name(after.clamp(0, 10_000));
-    let mut entries = wire::entries(&call.files, directory, after, object_record::ATTRIBUTE);
+    let mut entries = wire::entries(files, directory, after, object_record::ATTRIBUTE);
     let failed = |error| if is_missing(&error) { no_such_upload() } else { error.into() };
     let mut parts = Parts::new();
     while parts.len() < limit
@@ -41,9 +41,10 @@ pub async fn stored_parts(call: &Call, directory: &str, after: i32, limit: usize
 
 /// Lists the parts of an upload.
 pub async fn parts(call: &Call, input: ListPartsInput) -> Result<ListPartsOutput> {
-    let upload = find_open(call, &input.upload_id).await?;
+    let upload = find_managed(call, &input.upload_id).await?;
     let (limit, marker) = (limit(input.max_parts)?, input.part_number_marker.unwrap_or(0));
-    let mut parts = stored_parts(call, &upload.directory, marker, limit + 1).await?;
+    let uploader = upload.uploader(&call.gateway);
+    let mut parts = stored_parts(&uploader, &upload.directory, marker, limit + 1).await?;
     let is_truncated = parts.len() > limit && parts.pop_last().is_some();
     let next = parts.keys().next_back().copied();
     let shown = parts.into_iter().map(|(number, part)| {
@@ -109,9 +110,9 @@ impl FirstUploads {
     }
 }
 
-/// Lists the caller's uploads of a bucket that are not completed; root sees those of everybody.
+/// Lists the caller's uploads of a bucket that are not completed; its owner sees those of everybody.
 pub async fn uploads(call: &Call, input: ListMultipartUploadsInput) -> Result<ListMultipartUploadsOutput> {
-    call.bucket(0).await?;
+    let bucket = call.bucket(0).await?.attr;
     let limit = limit(input.max_uploads)?;
     let marker =
         (input.key_marker.clone().unwrap_or_default(), input.upload_id_marker.clone().unwrap_or_default());
@@ -119,12 +120,14 @@ pub async fn uploads(call: &Call, input: ListMultipartUploadsInput) -> Result<Li
     let delimiter = input.delimiter.clone().filter(|delimiter| !delimiter.is_empty());
     let mut first =
         FirstUploads { after: marker, prefix, delimiter, limit: limit + 1, found: BTreeMap::new() };
-    let mut entries = wire::entries(&call.gateway.root, UPLOADS, String::new(), ATTRIBUTE);
-    while let Some(Entry { name: id, attr, value }) = entries.try_next().await? {
-        let record = serde_json::from_slice::<UploadRecord>(&value).ok();
-        let record = record.filter(|record| record.bucket == input.bucket && record.completed.is_none());
-        if let Some(record) = record.filter(|_| is_id(&id) && call.acts_for(attr.uid)) {
-            first.add(&id, attr.uid, record);
+    let mut all = unfinished(&call.gateway);
+    while let Some(upload) = all.try_next().await? {
+        if upload.record.is_for(&call.bucket, &bucket) && may_manage(call, &upload, &bucket) {
+            first.add(
+                upload.directory.rsplit('/').next().unwrap_or_default(),
+                upload.attr.uid,
+                upload.record,
+            );
         }
     }
     let is_truncated = first.found.len() > limit;

@@ -10,8 +10,10 @@ pub mod parts;
 
 use std::collections::BTreeMap;
 
+use cairn_engine::{FileSystem, User};
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, FileKind};
+use futures::{Stream, TryStreamExt};
 use s3s::dto::{
     AbortMultipartUploadInput, AbortMultipartUploadOutput, ChecksumAlgorithm, ChecksumType,
     CreateMultipartUploadInput, CreateMultipartUploadOutput,
@@ -19,19 +21,20 @@ use s3s::dto::{
 use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
+use crate::caller::Caller;
 use crate::checksum::{Algorithm, StoredChecksum};
 use crate::directories::make;
 use crate::error::{
     Error, MAX_ATTEMPTS, Result, bail, contended, content_for_directory, s3_error, unless_missing,
 };
-use crate::gateway::now_ns;
+use crate::gateway::{Gateway, now_ns};
 use crate::hidden::UPLOADS;
 use crate::key_path::{ObjectPath, join, node};
 use crate::lookup::WRITE;
 use crate::object_record::ObjectRecord;
 use crate::put::description;
 use crate::rights::canned::Canned;
-use crate::wire::{remove_xattr, set_xattr, unchanged, with_xattr};
+use crate::wire::{self, Entry, remove_xattr, set_xattr, unchanged, with_xattr};
 
 /// The attribute of an upload's directory with its record.
 pub const ATTRIBUTE: &[u8] = b"user.cairn.s3.upload";
@@ -46,6 +49,8 @@ const MAX_PART: i32 = 10_000;
 pub struct UploadRecord {
     /// The bucket.
     pub bucket: String,
+    /// The inode of its directory; 0 in the uploads of older gateways.
+    pub bucket_inode: u64,
     /// The key that the object will have.
     pub key: String,
     /// When the upload began.
@@ -68,6 +73,13 @@ pub struct UploadRecord {
     pub checksum: Option<StoredChecksum>,
 }
 
+impl UploadRecord {
+    /// Whether the upload is for this bucket, and not for another one that has or had its name.
+    pub fn is_for(&self, name: &str, bucket: &Attr) -> bool {
+        self.bucket == name && [0, bucket.inode].contains(&self.bucket_inode)
+    }
+}
+
 /// An upload that exists.
 pub struct Upload {
     /// The path of its directory.
@@ -76,6 +88,13 @@ pub struct Upload {
     pub attr: Attr,
     /// Its record.
     pub record: UploadRecord,
+}
+
+impl Upload {
+    /// Returns the cluster as the uploader sees it. That user controls the directory, so root's rights are unsafe there.
+    fn uploader(&self, gateway: &Gateway) -> FileSystem {
+        FileSystem::new(&gateway.cluster, &User::from(&Caller::numbered(self.attr.uid, self.attr.gid).cred))
+    }
 }
 
 /// Whether a client may send this id: it is a name in a directory.
@@ -100,8 +119,9 @@ pub async fn find(call: &Call, id: &str) -> Result<Upload> {
     let found = unless_missing(with_xattr(&call.files, node(&directory), false, WRITE, ATTRIBUTE).await)?;
     let (attr, value) = found.ok_or_else(no_such_upload)?;
     let record = value.and_then(|value| serde_json::from_slice::<UploadRecord>(&value).ok());
+    let bucket = call.bucket(0).await?.attr;
     let record = record.filter(|record| {
-        attr.kind() == FileKind::Directory && record.bucket == call.bucket && record.key == call.key
+        attr.kind() == FileKind::Directory && record.is_for(&call.bucket, &bucket) && record.key == call.key
     });
     Ok(Upload { directory, attr, record: record.ok_or_else(no_such_upload)? })
 }
@@ -109,6 +129,38 @@ pub async fn find(call: &Call, id: &str) -> Result<Upload> {
 /// As [`find`], for an upload that is not completed.
 pub async fn find_open(call: &Call, id: &str) -> Result<Upload> {
     Some(find(call, id).await?).filter(|upload| upload.record.completed.is_none()).ok_or_else(no_such_upload)
+}
+
+/// As [`find_open`]; the owner of the bucket also finds the uploads of others, which use its quota.
+pub async fn find_managed(call: &Call, id: &str) -> Result<Upload> {
+    let root = Call { key: call.key.clone(), ..Call::new(&call.gateway, Caller::root(), &call.bucket) };
+    let upload = find_open(&root, id).await?;
+    if !may_manage(call, &upload, &call.bucket(0).await?.attr) {
+        bail!(AccessDenied, "Only the uploader and the owner of the bucket may do this.");
+    }
+    Ok(upload)
+}
+
+/// Whether the caller may list and abort an upload.
+fn may_manage(call: &Call, upload: &Upload, bucket: &Attr) -> bool {
+    call.acts_for(upload.attr.uid) || call.acts_for(bucket.uid) && upload.record.bucket_inode == bucket.inode
+}
+
+/// Streams the uploads of all buckets that are neither completed nor aborted.
+pub fn unfinished(gateway: &Gateway) -> impl Stream<Item = cairn_proto::Result<Upload>> + Send + Unpin + '_ {
+    wire::entries(&gateway.root, UPLOADS, String::new(), ATTRIBUTE).try_filter_map(
+        |Entry { name, attr, value }| {
+            let record = serde_json::from_slice::<UploadRecord>(&value).ok();
+            let record = record.filter(|record| {
+                is_id(&name) && attr.kind() == FileKind::Directory && record.completed.is_none()
+            });
+            std::future::ready(Ok(record.map(|record| Upload {
+                directory: join(UPLOADS, &name),
+                attr,
+                record,
+            })))
+        },
+    )
 }
 
 /// Returns the change that stores the record of an upload.
@@ -153,8 +205,10 @@ pub async fn create(call: &Call, input: CreateMultipartUploadInput) -> Result<Cr
     if algorithm.map_or(composite, |algorithm| !composite && algorithm.crc().is_none()) {
         bail!(InvalidRequest, "A checksum of the type COMPOSITE needs an algorithm, and FULL_OBJECT a CRC.");
     }
+    algorithm.map_or(Ok(()), |algorithm| algorithm.check_type(composite))?;
     let record = UploadRecord {
         bucket: input.bucket,
+        bucket_inode: call.bucket(0).await?.attr.inode,
         key: input.key,
         initiated_ns: now_ns(),
         headers,
@@ -182,20 +236,36 @@ pub async fn create(call: &Call, input: CreateMultipartUploadInput) -> Result<Cr
 /// Gives an upload up.
 pub async fn abort(call: &Call, input: AbortMultipartUploadInput) -> Result<AbortMultipartUploadOutput> {
     for _ in 0..MAX_ATTEMPTS {
-        let upload = find_open(call, &input.upload_id).await?;
-        // A completion expects the same version, so only one of the two succeeds.
-        let at = node(&upload.directory);
-        let ended =
-            call.transact(vec![unchanged(at.clone(), &upload.attr)], vec![remove_xattr(at, ATTRIBUTE)]);
-        if unless_missing(ended.await)?.is_none() {
-            continue;
+        if end(&call.gateway, &find_managed(call, &input.upload_id).await?).await? {
+            return Ok(AbortMultipartUploadOutput::default());
         }
-        if let Err(error) = call.files.remove_dir_all(&upload.directory).await {
-            tracing::debug!(%error, upload.directory, "parts of an aborted upload not removed; removing them later");
-        }
-        return Ok(AbortMultipartUploadOutput::default());
     }
     Err(contended())
+}
+
+/// Aborts the uploads of a bucket that was deleted. The sweeper finds those that get a part meanwhile.
+pub async fn end_all(gateway: &Gateway, bucket: &Attr) -> cairn_proto::Result<()> {
+    let mut uploads = unfinished(gateway);
+    while let Some(upload) = uploads.try_next().await? {
+        if upload.record.bucket_inode == bucket.inode {
+            end(gateway, &upload).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Aborts an upload, and removes its parts. `false`: it has changed since it was found.
+pub async fn end(gateway: &Gateway, upload: &Upload) -> cairn_proto::Result<bool> {
+    // A completion expects the same version, so only one of the two succeeds.
+    let at = node(&upload.directory);
+    let (expected, ops) = (vec![unchanged(at.clone(), &upload.attr)], vec![remove_xattr(at, ATTRIBUTE)]);
+    if unless_missing(gateway.cluster.transact(gateway.root.cred(), expected, ops).await)?.is_none() {
+        return Ok(false);
+    }
+    if let Err(error) = upload.uploader(gateway).remove_dir_all(&upload.directory).await {
+        tracing::debug!(%error, upload.directory, "parts of an aborted upload not removed; removing them later");
+    }
+    Ok(true)
 }
 
 #[cfg(test)]

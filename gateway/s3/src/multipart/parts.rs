@@ -13,6 +13,7 @@ use crate::key_path::ObjectPath;
 use crate::lookup::Object;
 use crate::object_record::{ObjectRecord, timestamp};
 use crate::place::place;
+use crate::quota::Charge;
 use crate::receive::{NewObject, digested, policy_at, receive};
 use crate::rights::canned::Canned;
 
@@ -21,7 +22,10 @@ pub async fn upload(call: &Call, input: UploadPartInput) -> Result<UploadPartOut
     let (upload, object) = open(call, &input.upload_id).await?;
     let to = part_path(&upload.directory, input.part_number)?;
     let policy = policy_at(call, &object).await?;
-    let part = receive(call, input.body, ObjectRecord::default(), upload.record.algorithm, policy).await?;
+    let mut charge = Charge::for_part(call, &object, &to);
+    let part =
+        receive(call, input.body, ObjectRecord::default(), upload.record.algorithm, policy, &mut charge)
+            .await?;
     let record = store(call, &to, NewObject { policy, ..part }).await?;
     let mut output = UploadPartOutput { e_tag: record.tag(), ..UploadPartOutput::default() };
     set_checksum!(output, &record.checksum);
@@ -51,6 +55,8 @@ pub async fn copy(call: &Call, input: UploadPartCopyInput) -> Result<UploadPartC
     let (source, from) = source_of(call).await?;
     let readers = call.readers(&from, &source.attr, &object).await?;
     let bytes = range(&source, input.copy_source_range.as_deref())?;
+    let mut charge = Charge::for_part(call, &object, &to);
+    charge.cover(source.attr.allocated.min(bytes.end - bytes.start)).await?;
     // The entity tag of the whole is made of the parts' MD5, so the bytes are read once. They are not written again.
     let algorithm = upload.record.algorithm.unwrap_or(Algorithm::Crc64Nvme);
     let policy = policy_at(call, &object).await?;

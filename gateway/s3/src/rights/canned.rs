@@ -3,12 +3,12 @@
 use cairn_engine::filesystem::Access;
 use cairn_engine::{FileSystem, User};
 use cairn_proto::acl;
-use cairn_proto::fs::SetAttr;
 use cairn_proto::fs::mutation::Op;
+use cairn_proto::fs::{Attr, SetAttr};
 use cairn_proto::path::by_inode;
 use s3s::dto::{
-    GetBucketAclInput, GetBucketAclOutput, GetObjectAclInput, GetObjectAclOutput, Grant, Grantee, Permission,
-    PutBucketAclInput, PutBucketAclOutput, PutObjectAclInput, PutObjectAclOutput, Type,
+    AccessControlPolicy, GetBucketAclInput, GetBucketAclOutput, GetObjectAclInput, GetObjectAclOutput, Grant,
+    Grantee, Permission, PutBucketAclInput, PutBucketAclOutput, PutObjectAclInput, PutObjectAclOutput, Type,
 };
 use serde::{Deserialize, Serialize};
 
@@ -16,12 +16,12 @@ use crate::call::Call;
 use crate::caller::{Caller, owner};
 use crate::error::{Result, bail, unless_missing};
 use crate::key_path::{ObjectPath, node};
-use crate::lookup::Object;
+use crate::lookup::{Object, READ};
 use crate::rights::lookup::may;
 use crate::wire::set_xattr;
 
 /// The other canned lists of S3.
-const UNSUPPORTED: &str = "public-read public-read-write aws-exec-read bucket-owner-read bucket-owner-full-control log-delivery-write";
+const UNSUPPORTED: &str = "public-read public-read-write aws-exec-read log-delivery-write";
 
 /// Who may read something besides its owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +46,9 @@ impl Canned {
         let canned = match call.header("x-amz-acl").as_deref() {
             None => return Ok(None),
             Some("private") => return Ok(Some(Canned::Private)),
+            Some("bucket-owner-read" | "bucket-owner-full-control") => {
+                return check_bucket_owner(call, to).await.map(|()| None);
+            }
             Some("authenticated-read") => Canned::Authenticated,
             Some("public-read") if call.gateway.config.public_acls => Canned::Public,
             Some(other) if UNSUPPORTED.split(' ').any(|name| name == other) => bail!(
@@ -61,6 +64,34 @@ impl Canned {
         }
         Ok(Some(canned))
     }
+
+    /// Refuses this list for an existing directory unless it holds already: another mode would count for all keys in it.
+    pub async fn check_directory(self, call: &Call, key: &ObjectPath, attr: &Attr) -> Result<()> {
+        let mut is_private = attr.mode & 0o077 == 0;
+        // A symbolic link may lead out of a private directory.
+        let real = call.gateway.root.canonicalize(&key.path).await?;
+        for above in real.ancestors().skip(1) {
+            is_private = is_private || call.gateway.root.metadata(above).await?.mode & 0o077 == 0;
+        }
+        if !(if self == Canned::Private { is_private } else { attr.mode & 0o005 == 0o005 }) {
+            bail!(NotImplemented, "This directory exists with another mode; `cairn chmod` changes it.");
+        }
+        Ok(())
+    }
+}
+
+/// Refuses a grant to the owner of the bucket, unless that user is root or will own the object.
+async fn check_bucket_owner(call: &Call, to: Option<&ObjectPath>) -> Result<()> {
+    let Some(to) = to else { return Ok(()) };
+    let kept = call.replaced(to).await?.and_then(|(_, rights)| rights);
+    let owner = kept.map_or(call.caller.cred.uid, |rights| rights.uid);
+    if ![0, owner].contains(&call.bucket(0).await?.attr.uid) {
+        bail!(
+            NotImplemented,
+            "The bucket's owner cannot be granted another user's object; use a default POSIX ACL."
+        );
+    }
+    Ok(())
 }
 
 async fn everybody_may(call: &Call, path: &str, wanted: Access) -> cairn_proto::Result<bool> {
@@ -91,6 +122,9 @@ async fn grants(call: &Call, path: &str, object: &Object) -> Result<Option<Vec<G
 /// Returns who may list a bucket.
 pub async fn get_of_bucket(call: &Call, _: GetBucketAclInput) -> Result<GetBucketAclOutput> {
     let bucket = call.bucket(0).await?;
+    if !call.acts_for(bucket.attr.uid) {
+        call.bucket(READ).await?;
+    }
     let grants = grants(call, &call.bucket_path(), &bucket).await?;
     Ok(GetBucketAclOutput { grants, owner: Some(owner(bucket.attr.uid)) })
 }
@@ -104,29 +138,66 @@ pub async fn get_of_object(call: &Call, _: GetObjectAclInput) -> Result<GetObjec
 
 /// Closes or opens a bucket.
 pub async fn put_on_bucket(call: &Call, input: PutBucketAclInput) -> Result<PutBucketAclOutput> {
-    set(call, None, input.access_control_policy.is_some()).await
+    set(call, None, input.access_control_policy).await
 }
 
 /// Closes or opens an object.
 pub async fn put_on_object(call: &Call, input: PutObjectAclInput) -> Result<PutObjectAclOutput> {
-    set(call, Some(&call.path()?), input.access_control_policy.is_some()).await
+    set(call, Some(&call.path()?), input.access_control_policy).await
 }
 
-async fn set<O: Default>(call: &Call, key: Option<&ObjectPath>, has_grants: bool) -> Result<O> {
-    let Some(canned) = Canned::of(call, key).await?.filter(|_| !has_grants) else {
-        bail!(NotImplemented, "Grants are not supported; send the header x-amz-acl.");
+/// Returns the object at a key, or else the bucket, if the caller owns it.
+async fn owned(call: &Call, key: Option<&ObjectPath>) -> Result<Object> {
+    let object = if key.is_some() { call.object().await? } else { call.bucket(0).await? };
+    if !call.acts_for(object.attr.uid) {
+        bail!(AccessDenied, "Only the owner may set an ACL.");
+    }
+    Ok(object)
+}
+
+/// Refuses grants other than those that reading the list returns.
+async fn check_unchanged(call: &Call, key: Option<&ObjectPath>, policy: AccessControlPolicy) -> Result<()> {
+    let (object, path) =
+        (owned(call, key).await?, key.map_or_else(|| call.bucket_path(), |key| key.path.clone()));
+    let [wanted, present] = [policy.grants, grants(call, &path, &object).await?].map(|grants| {
+        let mut grants = grants.unwrap_or_default();
+        grants
+            .iter_mut()
+            .flat_map(|grant| &mut grant.grantee)
+            .for_each(|grantee| grantee.display_name = None);
+        grants
+    });
+    let is_same = policy.owner.and_then(|owner| owner.id).is_none_or(|id| id == object.attr.uid.to_string())
+        && wanted.iter().all(|grant| present.contains(grant))
+        && present.iter().all(|grant| wanted.contains(grant));
+    if !is_same {
+        bail!(NotImplemented, "Grants cannot be changed; send the header x-amz-acl.");
+    }
+    Ok(())
+}
+
+async fn set<O: Default>(
+    call: &Call,
+    key: Option<&ObjectPath>,
+    policy: Option<AccessControlPolicy>,
+) -> Result<O> {
+    let canned = match (call.header("x-amz-acl"), policy) {
+        // A list for the bucket's owner replaces all other grants, too.
+        (Some(_), None) => Canned::of(call, key).await?.unwrap_or(Canned::Private),
+        (None, Some(policy)) => return check_unchanged(call, key, policy).await.map(|()| O::default()),
+        _ => bail!(InvalidRequest, "An ACL is either in the header x-amz-acl or in the body."),
     };
+    if let Some(key) = key.filter(|key| key.is_directory) {
+        canned.check_directory(call, key, &owned(call, Some(key)).await?.attr).await?;
+    }
     let change = |Object { attr, record }: &mut Object| {
+        record.public = canned == Canned::Public;
         let mode = match key {
-            Some(key) if key.is_directory => bail!(
-                NotImplemented,
-                "The mode of a directory counts for all keys in it; `cairn chmod` sets it."
-            ),
+            Some(key) if key.is_directory => return Ok(Vec::new()),
             Some(_) => canned.mode() & 0o666 | attr.mode & 0o100,
             // A directory keeps its sticky bit, and goes on handing its group down.
             None => canned.mode() | attr.mode & 0o7000,
         };
-        record.public = canned == Canned::Public;
         let mode = SetAttr { at: Some(by_inode(attr.inode)), mode: Some(mode), ..Default::default() };
         Ok(vec![set_xattr(by_inode(attr.inode), acl::ACCESS, ""), Op::SetAttr(mode)])
     };

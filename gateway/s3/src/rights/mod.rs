@@ -7,6 +7,7 @@
 pub mod canned;
 pub mod lookup;
 
+use cairn_engine::filesystem::inheritance::{SETGID, implicit_mode};
 use cairn_proto::acl::{self, Acl};
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, Cred, NodeRef, SetAttr};
@@ -17,8 +18,6 @@ use crate::wire::set_xattr;
 
 /// The bits that a new file or directory loses, unless an access control list is handed down.
 pub const UMASK: u32 = 0o022;
-/// The bit with which a directory hands its group down.
-pub const SETGID: u32 = 0o2000;
 /// Permission to read, and to search a directory, for the group and for all others.
 const READERS: u32 = 0o044;
 const SEARCHERS: u32 = 0o011;
@@ -82,6 +81,18 @@ impl Rights {
         });
         let gid = if directory.mode & SETGID == 0 { user.gid } else { directory.gid };
         Rights::of(&Attr { uid: user.uid, gid, mode, ..Attr::default() }, list)
+    }
+
+    /// Returns the rights of a user's new prefix in this directory, if others than its owner may write here: the same
+    /// users may write below the prefix. Other prefixes get the usual mode, so that they open with their bucket.
+    pub fn of_shared_prefix(&self, uid: u32) -> Option<Rights> {
+        // The owner of a drop box, such as mode 1733, has to list what others put there.
+        let readers = if self.mode & 0o070 == 0o070 { 0o400 } else { 0o455 };
+        (self.mode & UMASK != 0).then(|| Rights {
+            uid,
+            mode: implicit_mode(self.mode) | readers,
+            ..self.clone()
+        })
     }
 
     /// Whether everybody may read it.
