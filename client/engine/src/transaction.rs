@@ -70,6 +70,29 @@ impl Cluster {
         }
     }
 
+    /// As [`Cluster::list`], with the extended attributes and link targets of the first entries: usually of all, and from
+    /// older namenodes of none.
+    pub async fn list_with_extras(
+        &self,
+        cred: &fs::Cred,
+        list: fs::ListDirectory,
+    ) -> Result<(fs::Listing, Vec<fs::EntryExtras>)> {
+        if !self.supports_transactions().await {
+            return Ok((
+                self.list(cred, list.at.unwrap_or_default(), list.after, list.limit).await?,
+                Vec::new(),
+            ));
+        }
+        // The query needs a name. Files do not have this attribute, and it costs no read of the store.
+        let ask = fs::ListWithXattr { list: Some(list), name: cairn_proto::acl::DEFAULT.into(), all: true };
+        match self.query(cred, fs::query::Op::ListWithXattr(ask)).await? {
+            Answered::ListingWithXattr(fs::ListingWithXattr { listing: Some(listing), extras, .. }) => {
+                Ok((listing, extras))
+            }
+            _ => malformed("list"),
+        }
+    }
+
     /// As [`Cluster::list`], with the value of an extended attribute of each entry; empty if it has none.
     pub async fn list_with_xattr(
         &self,
@@ -77,7 +100,7 @@ impl Cluster {
         list: fs::ListDirectory,
         name: Bytes,
     ) -> Result<fs::ListingWithXattr> {
-        let ask = fs::query::Op::ListWithXattr(fs::ListWithXattr { list: Some(list), name });
+        let ask = fs::query::Op::ListWithXattr(fs::ListWithXattr { list: Some(list), name, all: false });
         let page = extract!(self.query(cred, ask).await?, Answered::ListingWithXattr, "list")?;
         match &page.listing {
             Some(listing) if listing.entries.len() == page.values.len() => Ok(page),

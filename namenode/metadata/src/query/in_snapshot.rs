@@ -86,7 +86,11 @@ fn answer_snapshot_dir(
         Op::ListWithXattr(ListWithXattr { list: Some(request), .. }) => {
             let listing = list_snapshot_dir(view, cred, dir, request)?;
             let values = vec![Bytes::new(); listing.entries.len()];
-            Ok(answer::Result::ListingWithXattr(ListingWithXattr { listing: Some(listing), values }))
+            Ok(answer::Result::ListingWithXattr(ListingWithXattr {
+                listing: Some(listing),
+                values,
+                extras: Vec::new(),
+            }))
         }
         Op::ListXattr(_) => Ok(answer::Result::Names(XattrNames::default())),
         Op::GetXattr(request) => Err(ErrorCode::NoAttribute.because(path::shown(&request.name)).into()),

@@ -1,9 +1,11 @@
 //! Queries that return an extended attribute together with other attributes, of the same moment.
 
 use cairn_proto::fs::{
-    AccessWithXattr, AttrWithXattr, Cred, FileKind, ListWithXattr, Listing, ListingWithXattr, answer,
+    AccessWithXattr, AttrWithXattr, Cred, EntryExtras, FileKind, ListWithXattr, ListedXattr, Listing,
+    ListingWithXattr, answer,
 };
 use cairn_proto::{ErrorCode, Result};
+use prost::Message;
 
 use crate::error::ApplyResult;
 use crate::namespace::permission::{READ, permits, require};
@@ -13,6 +15,9 @@ use crate::records::{self, InodeRef};
 use crate::snapshot::view::SnapshotView;
 use crate::snapshot::{lookup, mirror};
 use crate::store::{StoreError, View};
+
+/// Maximum size of the extras in one page, in bytes.
+const MAX_EXTRAS_BYTES: usize = 2 << 20;
 
 /// Answers like `Access`.
 pub(super) fn access(view: &dyn View, cred: &Cred, request: &AccessWithXattr) -> ApplyResult<answer::Result> {
@@ -33,27 +38,41 @@ pub(super) fn list(
     listing: Listing,
 ) -> ApplyResult<answer::Result> {
     let mut values = Vec::with_capacity(listing.entries.len());
+    let (mut extras, mut room) = (Vec::new(), request.all.then_some(MAX_EXTRAS_BYTES));
     for entry in &listing.entries {
-        let attr = entry
-            .attr
-            .as_ref()
-            .filter(|attr| attr.kind() == FileKind::File || attr.kind() == FileKind::Directory);
-        let value = match attr.map(|attr| records::inode(view, attr.inode)).transpose()?.flatten() {
-            Some(inode) => {
-                let found = InodeRef { id: attr.map_or(0, |attr| attr.inode), inode };
-                match mirror::hiding(view, &found.inode)? {
-                    Some(mirror) => {
-                        let shown = lookup::visible(view, found)?.found;
-                        readable_value(&SnapshotView::new(view, mirror.shown), cred, &shown, &request.name)?
-                    }
-                    None => readable_value(view, cred, &found, &request.name)?,
-                }
-            }
-            None => None,
+        let id = entry.attr.unwrap_or_default().inode;
+        let Some(inode) = records::inode(view, id)? else {
+            values.push(Default::default());
+            room = None;
+            continue;
+        };
+        let mirror = mirror::hiding(view, &inode)?.map(|mirror| SnapshotView::new(view, mirror.shown));
+        let found = InodeRef { id, inode };
+        let (view, found): (&dyn View, _) = match &mirror {
+            Some(shown) => (shown, lookup::visible(view, found)?.found),
+            None => (view, found),
+        };
+        let value = match found.inode.kind() {
+            FileKind::File | FileKind::Directory => readable_value(view, cred, &found, &request.name)?,
+            _ => None,
         };
         values.push(value.unwrap_or_default().into());
+        if let Some(left) = room {
+            let of_entry = extras_of(view, cred, &found)?;
+            room = left.checked_sub(of_entry.encoded_len());
+            extras.extend(room.map(|_| of_entry));
+        }
     }
-    Ok(answer::Result::ListingWithXattr(ListingWithXattr { listing: Some(listing), values }))
+    Ok(answer::Result::ListingWithXattr(ListingWithXattr { listing: Some(listing), values, extras }))
+}
+
+fn extras_of(view: &dyn View, cred: &Cred, found: &InodeRef) -> ApplyResult<EntryExtras> {
+    let mut xattrs = Vec::new();
+    for name in xattr::all_names(view, found)?.into_iter().filter(|name| xattr::is_visible(cred, name)) {
+        let value = readable_value(view, cred, found, &name)?.map(Into::into);
+        xattrs.push(ListedXattr { name: name.into(), value });
+    }
+    Ok(EntryExtras { xattrs, link_target: found.inode.target.clone() })
 }
 
 /// Returns the error for a query without one of its parts.

@@ -1,6 +1,6 @@
 //! The details of listings: small layouts, and the absence of extended attributes.
 
-use cairn_proto::fs::{CreateSnapshot, ListDirectory, Listing, SetAttr, SetXattr};
+use cairn_proto::fs::{CreateSnapshot, ListDirectory, ListWithXattr, Listing, SetAttr, SetXattr};
 
 use super::*;
 
@@ -106,4 +106,35 @@ fn a_listing_tells_which_inodes_have_no_extended_attributes() {
     let inherits = details.pop().unwrap();
     assert!(inherits.no_xattrs && inherits.access_acl.is_empty() && inherits.default_acl == expected);
     assert_eq!(Vec::from_iter(details.iter().filter(|it| it.no_xattrs).map(|it| it.inode)), plain);
+}
+
+#[test]
+fn extras_have_what_the_caller_may_read_as_far_as_there_is_room() {
+    let mut cluster = TestCluster::new();
+    cluster.mkdir("d").unwrap();
+    for path in (0..40).map(|number| format!("d/{number:02}")) {
+        cluster.create(&path).unwrap();
+        for (name, length) in [("user.a", 60_000), ("trusted.b", 1)] {
+            let set = SetXattr {
+                at: at(&path),
+                name: name.into(),
+                value: vec![1; length].into(),
+                ..Default::default()
+            };
+            cluster.run(Op::SetXattr(set)).unwrap();
+        }
+    }
+    cluster.run(Op::SetAttr(SetAttr { at: at("d/00"), mode: Some(0o600), ..Default::default() })).unwrap();
+    cluster.run(Op::CreateSnapshot(CreateSnapshot { at: at("d"), name: "s".into() })).unwrap();
+    cluster.cred = user(1000);
+    for path in ["d", "d/.snapshot/s"] {
+        let list = Some(ListDirectory { at: at(path), ..Default::default() });
+        let ask = query::Op::ListWithXattr(ListWithXattr { list, name: "user.none".into(), all: true });
+        let Ok(answer::Result::ListingWithXattr(page)) = cluster.query(ask) else { panic!("{path}") };
+        let lengths = |entry: usize| {
+            Vec::from_iter(page.extras[entry].xattrs.iter().map(|it| it.value.as_ref().map(|it| it.len())))
+        };
+        assert_eq!((lengths(0), lengths(1)), (vec![None], vec![Some(60_000)]));
+        assert_eq!((page.values.len(), page.extras.len()), (40, 35));
+    }
 }

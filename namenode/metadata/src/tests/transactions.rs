@@ -111,7 +111,10 @@ fn a_listing_has_the_attributes_that_the_user_may_read() {
     cluster.run(Op::SetAttr(hide)).unwrap();
     let values = |cluster: &TestCluster| {
         let list = Some(ListDirectory { at: at(""), ..ListDirectory::default() });
-        match cluster.query(query::Op::ListWithXattr(ListWithXattr { list, name: NAME.into() })).unwrap() {
+        match cluster
+            .query(query::Op::ListWithXattr(ListWithXattr { list, name: NAME.into(), all: false }))
+            .unwrap()
+        {
             answer::Result::ListingWithXattr(page) => {
                 let names = page.listing.unwrap().entries.into_iter().map(|entry| entry.name);
                 assert!(names.eq(["a", "b", "c"]));

@@ -175,7 +175,7 @@ impl Run {
             2 => Ask::AccessWithXattr(fs::AccessWithXattr { access: Some(access), name }),
             3 => Ask::ReadLink(fs::ReadLink { at }),
             4 => Ask::List(list),
-            5 => Ask::ListWithXattr(fs::ListWithXattr { list: Some(list), name }),
+            5 => Ask::ListWithXattr(fs::ListWithXattr { list: Some(list), name, all: true }),
             6 => Ask::ListInodes(fs::ListInodes { list: Some(list), inodes: (1..20).collect() }),
             7 => Ask::GetXattr(fs::GetXattr { at, name }),
             8 => Ask::ListXattr(fs::ListXattr { at }),
