@@ -47,6 +47,8 @@ pub enum Command {
     Cp(WithConnection<commands::copy::Cp>),
     /// Synchronize two directory trees, local or in clusters
     Sync(WithConnection<sync::Sync>),
+    /// Compare two trees, local or in clusters (exit code 0 equal, 1 different, 2 errors)
+    Verify(WithConnection<sync::verify::Verify>),
     /// Keep a read-only copy of a directory in another cluster
     #[command(subcommand)]
     Mirror(commands::mirror::Mirror),

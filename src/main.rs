@@ -243,6 +243,7 @@ async fn dispatch(cli: Cli) -> u8 {
             logged("cluster", top.log.clone(), QUIET, Box::pin(cairn_local_cluster::run(verb))).await
         }
         Command::Sync(on) => own!("sync", on, sync::run, QUIET),
+        Command::Verify(on) => own!("verify", on, sync::verify::run, QUIET),
         Command::Mirror(Mirror::Run(on)) => own!("mirror", on, mirror::run, QUIET),
         Command::Mirror(Mirror::Ls(on)) => verb!("mirror ls", on, mirror::list),
         Command::Mirror(Mirror::Promote(on)) => {
@@ -305,7 +306,7 @@ async fn on_cluster(
         };
         client.close(result.is_ok()).await;
         trace::flush().await;
-        result.map(|()| if client.report.failures() > 0 { exit::FAILED } else { 0 })
+        result.map(|()| client.report.exit_code())
     };
     logged(verb, connection.log.clone(), QUIET, Box::pin(work)).await
 }

@@ -1,14 +1,18 @@
 //! `cairn append`.
 
 use std::ffi::OsStr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
 use cairn_cli::client::Client;
 use cairn_cli::path_error::{At, PathError};
 use cairn_cli::paths::ClusterPath;
+use cairn_cli::signals::Signals;
 use cairn_engine::ErrorCode;
-use cairn_transfer::content::{self, Content};
-use cairn_transfer::{PIECE_BYTES, local};
+use cairn_transfer::content::Content;
+use cairn_transfer::{arrivals, local};
 use clap::Args;
 use futures::TryStreamExt;
 use nix::unistd::{AccessFlags, access};
@@ -25,10 +29,11 @@ pub struct Append {
 }
 
 /// Appends. Each piece of up to 1 MiB goes to the current end of the file, so that several commands may
-/// append to one file: their pieces do not overwrite each other.
+/// append to one file: their pieces do not overwrite each other. After a signal, what was read is still appended.
 pub async fn run(client: Client, mut args: Append) -> Result<()> {
     let path = ClusterPath::named(&args.paths.pop().unwrap_or_default())?;
     let mut sources = args.paths;
+    sources.iter().try_for_each(|source| local::named_source(source).map(drop))?;
     // Checked before a file is created, and without opening it: a pipe can be opened only once.
     let check = |source: &OsStr| access(source, AccessFlags::R_OK).map_err(std::io::Error::from).at(source);
     sources.retain(|source| source == "-" || client.report.ok(check(source)).is_some());
@@ -41,16 +46,29 @@ pub async fn run(client: Client, mut args: Append) -> Result<()> {
     if !attr.is_file() {
         return Err(path.fails(ErrorCode::Invalid.because("not a regular file")).into());
     }
+    if client.files.follows_hdfs() {
+        crate::dfs::take_lease(&client, &path, &attr).await?;
+    }
     let file = client.cluster().open(client.cred(), (&attr).into());
-    for source in sources {
-        let pieces =
-            if source == "-" { content::of_stdin() } else { content::of_local(source.into(), 0, false) };
-        client.report.ok(append(&file, pieces, &path).await);
+    let (mut signals, stop) = (Signals::listen()?, Arc::new(AtomicBool::new(false)));
+    let mut work = pin!(async {
+        for source in sources {
+            client.report.ok(append(&file, arrivals::of(source.into(), stop.clone()), &path).await);
+        }
+        if args.sync {
+            client.report.ok(file.sync().await.at(&path));
+        }
+    });
+    let code = tokio::select! {
+        () = &mut work => return Ok(()),
+        code = signals.recv() => code,
+    };
+    stop.store(true, Ordering::Relaxed);
+    tokio::select! {
+        () = work => client.close(true).await,
+        () = signals.insisted() => {}
     }
-    if args.sync {
-        file.sync().await.at(&path)?;
-    }
-    Ok(())
+    std::process::exit(code.into())
 }
 
 /// Returns the permission bits that a new file with a source's bytes may have.
@@ -63,11 +81,8 @@ fn allowed_mode(source: &OsStr) -> u32 {
 }
 
 async fn append(file: &cairn_engine::File, mut pieces: Content, path: &ClusterPath) -> Result<(), PathError> {
-    while let Some((_, mut piece)) = pieces.try_next().await? {
-        while !piece.is_empty() {
-            let part = piece.split_to(piece.len().min(PIECE_BYTES));
-            file.append(part).await.at(path)?;
-        }
+    while let Some((_, piece)) = pieces.try_next().await? {
+        file.append(piece).await.at(path)?;
     }
     Ok(())
 }

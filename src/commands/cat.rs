@@ -1,7 +1,7 @@
 //! `cairn cat` and `cairn head`.
 
 use anyhow::Result;
-use cairn_cli::client::{Client, Pieces};
+use cairn_cli::client::{Client, Pieces, WHOLE};
 use cairn_cli::output;
 use cairn_cli::paths::ClusterPath;
 use cairn_transfer::pattern;
@@ -45,7 +45,7 @@ pub async fn print(client: &Client, paths: &[ClusterPath]) -> Result<()> {
     let mut out = tokio::io::stdout();
     for path in paths {
         let Some(attr) = client.report.ok(client.readable(path).await) else { continue };
-        copy(client, client.read(path, &attr, 0..attr.size), &mut out).await?;
+        copy(client, client.read(path, &attr, WHOLE), &mut out).await?;
     }
     Ok(out.flush().await?)
 }
@@ -56,8 +56,8 @@ async fn print_numbered(client: &Client, paths: &[ClusterPath]) -> Result<()> {
     let (mut line, mut at_start) = (0_u64, true);
     for path in paths {
         let Some(attr) = client.report.ok(client.readable(path).await) else { continue };
-        let mut pieces = client.read(path, &attr, 0..attr.size);
-        while let Some(Some(piece)) = client.report.ok(pieces.try_next().await) {
+        let mut pieces = client.read(path, &attr, WHOLE);
+        while let Ok(Some(piece)) = pieces.try_next().await.map_err(|error| client.report.failed_at(error)) {
             for part in piece.split_inclusive(|&byte| byte == b'\n') {
                 if at_start {
                     line += 1;
@@ -73,7 +73,7 @@ async fn print_numbered(client: &Client, paths: &[ClusterPath]) -> Result<()> {
 
 /// Copies pieces to `out`. A failure of the cluster is reported; a failure of `out` ends the command.
 pub async fn copy(client: &Client, mut pieces: Pieces, out: &mut (impl AsyncWrite + Unpin)) -> Result<()> {
-    while let Some(Some(piece)) = client.report.ok(pieces.try_next().await) {
+    while let Ok(Some(piece)) = pieces.try_next().await.map_err(|error| client.report.failed_at(error)) {
         out.write_all(&piece).await?;
     }
     Ok(())
@@ -93,7 +93,7 @@ pub async fn run_head(client: Client, args: Head) -> Result<()> {
     for (number, path) in paths.iter().enumerate() {
         let Some(attr) = client.report.ok(client.readable(path).await) else { continue };
         out.write_all(title(&paths, number).as_bytes()).await?;
-        let pieces = client.read(path, &attr, 0..bytes.unwrap_or(attr.size));
+        let pieces = client.read(path, &attr, 0..bytes.unwrap_or(WHOLE.end));
         copy(&client, if bytes.is_some() { pieces } else { first_lines(pieces, args.lines) }, &mut out)
             .await?;
     }

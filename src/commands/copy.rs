@@ -2,18 +2,19 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use cairn_cli::client::Client;
 use cairn_cli::exit::{self, Usage};
 use cairn_cli::path_error::{At, PathError};
-use cairn_cli::paths::ClusterPath;
+use cairn_cli::paths::{ClusterPath, address};
 use cairn_engine::{ErrorCode, Protection};
 use cairn_proto::limits::MAX_REPLICATION;
 use cairn_transfer::overlap::overlaps;
 use cairn_transfer::pattern;
-use cairn_transfer::{Copier, DEFAULT_JOBS, Job, Options, Side, local};
+use cairn_transfer::{Copier, DEFAULT_JOBS, Job, Listing, Options, Side, content, local};
 use clap::Args;
 
 use super::{Targets, check_new_target};
@@ -43,12 +44,8 @@ pub struct Put {
     /// Files in flight, of large ones at most 16
     #[arg(short, long, short_alias = 't', value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: u16,
-    /// Accepted for compatibility; directories are always copied recursively
-    #[arg(short, short_alias = 'R', long, hide = true)]
-    recursive: bool,
-    /// Show no progress
-    #[arg(short, long)]
-    quiet: bool,
+    #[command(flatten)]
+    common: Common,
 }
 
 /// Arguments of `cairn get`.
@@ -66,6 +63,22 @@ pub struct Get {
     /// Files in flight
     #[arg(short, long, short_alias = 't', value_name = "N", default_value_t = DEFAULT_JOBS, value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: u16,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Options of both `put` and `get`.
+#[derive(Args)]
+struct Common {
+    /// Continue an interrupted copy: leave files alone that equal their sources
+    #[arg(long, alias = "continue")]
+    resume: bool,
+    /// Read at most so much in a second: KiB, or a size such as 10M
+    #[arg(long, value_name = "RATE", value_parser = crate::sync::parse_rate)]
+    bwlimit: Option<u64>,
+    /// Print each name that is copied
+    #[arg(short, long)]
+    verbose: bool,
     /// Accepted for compatibility; directories are always copied recursively
     #[arg(short, short_alias = 'R', long, hide = true)]
     recursive: bool,
@@ -74,12 +87,19 @@ pub struct Get {
     quiet: bool,
 }
 
+impl Common {
+    fn options(&self) -> Options {
+        let Common { resume, verbose, quiet, .. } = *self;
+        Options { resume, verbose, quiet, bytes_per_second: self.bwlimit.unwrap_or(0), ..Options::default() }
+    }
+}
+
 /// Arguments of `cairn cp`.
 #[derive(Args)]
 pub struct Cp {
     /// What to copy, and where to
     #[arg(value_names = ["FROM", "TO"], num_args = 2.., required = true)]
-    paths: Vec<ClusterPath>,
+    paths: Vec<OsString>,
     /// Also directories and all they hold
     #[arg(short, short_alias = 'R', long)]
     recursive: bool,
@@ -92,13 +112,24 @@ pub struct Cp {
     /// Refuse to replace files
     #[arg(short, long)]
     no_clobber: bool,
+    /// Replace files, which is the default; of -f and -n, the last one counts
+    #[arg(short, long, overrides_with = "no_clobber")]
+    force: bool,
+    /// Print each name that is copied
+    #[arg(short, long)]
+    verbose: bool,
     /// Show no progress
     #[arg(short, long)]
     quiet: bool,
 }
 
 /// Copies files and trees into the cluster.
-pub async fn put(client: Client, mut args: Put) -> Result<()> {
+pub async fn put(client: Client, args: Put) -> Result<()> {
+    put_or_move(client, args, false).await
+}
+
+/// As [`put`]. `moves`: each source is removed once it is copied.
+pub async fn put_or_move(client: Client, mut args: Put, moves: bool) -> Result<()> {
     let to = Side::Cluster(client.clone(), ClusterPath::named(&args.paths.pop().unwrap_or_default())?);
     let sources = args
         .paths
@@ -112,18 +143,42 @@ pub async fn put(client: Client, mut args: Put) -> Result<()> {
         policy => policy,
     };
     let file_policy = directory_policy.or(args.replication.map(Protection::Replicas));
-    let Put { preserve: keeps, force: overwrite, sync, jobs, quiet, .. } = args;
-    let options =
-        Options { keeps, overwrite, sync, jobs, quiet, file_policy, directory_policy, ..Options::default() };
-    if args.paths.iter().all(|path| path != "-") {
+    let Put { preserve: keeps, force: overwrite, sync, jobs, .. } = args;
+    let options = Options {
+        keeps,
+        overwrite,
+        sync,
+        jobs,
+        moves,
+        file_policy,
+        directory_policy,
+        ..args.common.options()
+    };
+    let is_stdin = args.paths.iter().any(|path| path == "-" || path == "/dev/stdin");
+    // Among several sources, a pattern has probably matched the pipe, and nobody will write to it.
+    let pipe_mode =
+        if is_stdin { Some(0o666) } else { mode_for_pipe(sources[0].path()).filter(|_| sources.len() == 1) };
+    let Some(mode) = pipe_mode else {
         return copy(&client, "put", (sources, args.paths.len()), to, options, true).await;
-    }
+    };
     let (to, into) = target(&sources, sources.len(), to).await?;
     if into || sources.len() > 1 {
-        bail!(Usage("stdin (-) goes alone, and to the name of a file".into()));
+        bail!(Usage("a pipe or stdin (-) goes alone, and to the name of a file".into()));
     }
-    Copier::new(&client, "put", Options { keeps: false, ..options }).store_stdin(to).await;
+    if options.resume {
+        bail!(Usage("--resume needs a source that can be read again, not a pipe".into()));
+    }
+    let content = if is_stdin { content::of_stdin() } else { content::of_local(sources[0].path().into()) };
+    Copier::new(&client, "put", Options { keeps: false, ..options }).store_pipe(to, mode, content).await;
     Ok(())
+}
+
+/// Returns the mode of a file with the content of a pipe or character device; `None`: the path is neither.
+fn mode_for_pipe(path: &Path) -> Option<u32> {
+    let found =
+        path.metadata().ok().filter(|it| it.file_type().is_fifo() || it.file_type().is_char_device())?;
+    // Nobody has chosen the mode of a pipe without a name.
+    Some(if path.canonicalize().is_ok() { found.mode() & 0o666 } else { 0o666 })
 }
 
 /// Copies out of the cluster. A single PATH goes to the current directory.
@@ -134,19 +189,29 @@ pub async fn get(client: Client, mut args: Get) -> Result<()> {
     };
     let paths = args.paths.iter().map(|path| ClusterPath::named(path)).collect::<Result<Vec<_>, _>>()?;
     if to.as_os_str() == "-" || to == Path::new("/dev/stdout") {
+        if args.common.resume || args.common.bwlimit.is_some() {
+            bail!(Usage("--resume and --bwlimit need a file or directory as the destination".into()));
+        }
         return super::cat::print(&client, &pattern::expand(&client, paths, false).await).await;
     }
-    let Get { preserve: keeps, force: overwrite, jobs, quiet, .. } = args;
-    let options = Options { keeps, overwrite, jobs, quiet, ..Options::default() };
+    let Get { preserve: keeps, force: overwrite, jobs, .. } = args;
+    let options = Options { keeps, overwrite, jobs, ..args.common.options() };
     copy(&client, "get", expanded(&client, paths).await, Side::Local(to), options, true).await
 }
 
 /// Copies within the cluster. The copies share the chunks of the originals: no byte is moved.
-pub async fn cp(client: Client, mut args: Cp) -> Result<()> {
-    let Some(to) = args.paths.pop().map(|path| Side::Cluster(client.clone(), path)) else { return Ok(()) };
+pub async fn cp(client: Client, args: Cp) -> Result<()> {
+    let mut paths = address::all_in_cluster(&args.paths)?;
+    let Some(to) = paths.pop().map(|path| Side::Cluster(client.clone(), path)) else { return Ok(()) };
     let (keeps, recursive) = (args.preserve || args.archive, args.recursive || args.archive);
-    let options = Options { keeps, overwrite: !args.no_clobber, quiet: args.quiet, ..Options::keeping() };
-    copy(&client, "cp", expanded(&client, args.paths).await, to, options, recursive).await
+    let options = Options {
+        keeps,
+        overwrite: !args.no_clobber,
+        quiet: args.quiet,
+        verbose: args.verbose,
+        ..Options::keeping()
+    };
+    copy(&client, "cp", expanded(&client, paths).await, to, options, recursive).await
 }
 
 /// Returns what patterns match, and their number.
@@ -170,6 +235,9 @@ async fn copy(
         return Ok(());
     }
     let (to, into) = target(&sources, named, to).await?;
+    if let ([from], true) = (&sources[..], options.resume && into) {
+        refuse_nesting(from, &to).await?;
+    }
     let (in_turn, mut targets, mut jobs) =
         (sources.iter().any(Side::means_content), Targets::default(), Vec::new());
     for from in sources {
@@ -194,6 +262,30 @@ async fn copy(
         jobs.extend(client.report.ok(job.await).flatten());
     }
     Copier::new(client, verb, options).run(jobs, in_turn).await;
+    Ok(())
+}
+
+/// Rejects `--resume` if the first run seems to have created `to` as the copy: the same line now means a directory in it.
+async fn refuse_nesting(from: &Side, to: &Side) -> Result<()> {
+    let (Some(source), Some(target)) = (from.item(true, false).await?, to.item(true, false).await?) else {
+        return Ok(());
+    };
+    if !source.is_directory() || from.means_content() {
+        return Ok(());
+    }
+    let inner = to.below(&name_of(from)?);
+    if inner.item(false, false).await?.is_some() {
+        return Ok(());
+    }
+    let (mut wanted, mut present) = (Listing::new(from, &source, false), Listing::new(to, &target, false));
+    while let Some([item, old]) = wanted.next_with(&mut present).await? {
+        if old.is_some_and(|old| item.is_some() || old.is_draft()) {
+            let [content, to, inner] = [&from.path().join("."), to.path(), inner.path()].map(exit::name);
+            bail!(Usage(format!(
+                "--resume would begin a new copy in {inner}; to continue the one in {to}, give {content} as the source"
+            )));
+        }
+    }
     Ok(())
 }
 

@@ -9,6 +9,7 @@ use cairn_cli::connection::{Certificates, Connection, WithConnection};
 use cairn_cli::exit::{self, Usage};
 use cairn_cli::output::{self, Table};
 use cairn_cli::paths::ClusterPath;
+use cairn_cli::paths::address::Address;
 use cairn_cli::signals::{Signals, TERMINATED};
 use cairn_engine::fs;
 use cairn_engine::mirror::{self, End, Options, Promoted};
@@ -16,7 +17,6 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::List;
-use crate::sync::Address;
 
 /// Longest time between a failure and the next attempt.
 const RETRY_AFTER: Duration = Duration::from_secs(10);

@@ -2,8 +2,11 @@
 
 use anyhow::Result;
 use cairn_cli::client::Client;
+use cairn_cli::output;
 use cairn_cli::path_error::{At, PathError};
-use cairn_cli::paths::ClusterPath;
+use cairn_cli::paths::{ClusterPath, address};
+use cairn_engine::filesystem::Access;
+use cairn_engine::filesystem::inheritance::STICKY;
 use cairn_engine::{Error, ErrorCode, Metadata};
 use cairn_transfer::pattern;
 use cairn_transfer::tree::leads_to;
@@ -16,18 +19,25 @@ use super::Targets;
 pub struct Mv {
     /// What to move, and where to
     #[arg(value_names = ["FROM", "TO"], num_args = 2.., required = true)]
-    paths: Vec<ClusterPath>,
+    paths: Vec<std::ffi::OsString>,
     /// Refuse to replace a file
     #[arg(short, long)]
     no_clobber: bool,
+    /// Replace files, which is the default; of -f and -n, the last one counts
+    #[arg(short, long, overrides_with = "no_clobber")]
+    force: bool,
+    /// Print each name that is moved
+    #[arg(short, long)]
+    verbose: bool,
 }
 
 /// Renames files and directories.
-pub async fn run(client: Client, mut args: Mv) -> Result<()> {
-    let Some(to) = args.paths.pop() else { return Ok(()) };
+pub async fn run(client: Client, args: Mv) -> Result<()> {
+    let mut paths = address::all_in_cluster(&args.paths)?;
+    let Some(to) = paths.pop() else { return Ok(()) };
 
-    let named = args.paths.len();
-    let sources = pattern::expand(&client, args.paths, false).await;
+    let named = paths.len();
+    let sources = pattern::expand(&client, paths, false).await;
     super::refuse_content(&sources)?;
     let into = client.is_directory(&to).await?;
     // Without a source, the failure was already reported.
@@ -55,20 +65,40 @@ pub async fn run(client: Client, mut args: Mv) -> Result<()> {
             true => client.files.rename_no_replace(&from, &to).await,
             false => client.files.rename(&from, &to).await,
         };
+        if args.verbose && renamed.is_ok() {
+            // A reader that is gone must not end the command half way.
+            let _ = output::print_line(format_args!("move {} -> {}", output::path(&from), output::path(&to)));
+        }
         client.report.ok(match renamed {
             Ok(()) => leave_one_name(&client, &from, &to, &moved).await,
-            Err(error) => Err(missing(&client, from, to, &error).await.fails(error)),
+            Err(error) => Err(blamed(&client, from, to, &moved, &error).await.fails(error)),
         });
     }
     Ok(())
 }
 
-/// Returns the path that an error of a rename is about. The source existed a moment ago, so it is usually the
-/// target's directory that is missing.
-async fn missing(client: &Client, from: ClusterPath, to: ClusterPath, error: &Error) -> ClusterPath {
-    let went =
-        error.code == ErrorCode::NotFound && matches!(client.stat_if_exists(&from, false).await, Ok(None));
-    if went { from } else { to }
+/// Returns the path that an error of a rename is about.
+async fn blamed(
+    client: &Client,
+    from: ClusterPath,
+    to: ClusterPath,
+    moved: &Metadata,
+    error: &Error,
+) -> ClusterPath {
+    let is_source = match error.code {
+        ErrorCode::NotFound => matches!(client.stat_if_exists(&from, false).await, Ok(None)),
+        ErrorCode::ReadOnly => cairn_proto::snapshot::is_inside(moved.number),
+        ErrorCode::PermissionDenied | ErrorCode::NotPermitted => {
+            match client.files.access(&from.parent(), Access::WRITE).await {
+                Ok(parent) => {
+                    parent.mode & STICKY != 0 && ![0, parent.uid, moved.uid].contains(&client.cred().uid)
+                }
+                Err(_) => true,
+            }
+        }
+        _ => false,
+    };
+    if is_source { from } else { to }
 }
 
 /// Removes the source name after a rename onto another name of the same file, which changes nothing according

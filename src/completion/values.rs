@@ -85,6 +85,8 @@ fn kind_of(command: &[&str], argument: &Arg) -> Option<Kind> {
         (["put" | "append"], Some("LOCAL")) => Some(Kind::IntoCluster),
         (["get"], Some("PATH")) => Some(Kind::OutOfCluster),
         (["sync"] | ["mirror", "run"], Some("FROM" | "TO")) => Some(Kind::Side),
+        (["verify"], Some("A" | "B")) => Some(Kind::Side),
+        (["cp" | "mv"], Some("FROM")) => Some(Kind::ClusterPath),
         (["dfs"], _) if argument.is_positional() => Some(Kind::Hadoop),
         (["find"], _) if argument.is_positional() => Some(Kind::ClusterPath),
         (["ln"], Some("TARGET")) => Some(Kind::ClusterPath),

@@ -1,11 +1,9 @@
 //! Verbs for which a command of `cairn` does the same: their command lines are translated.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use cairn_cli::client::Client;
-use cairn_cli::path_error::At;
 use clap::Parser;
 use jiff::civil::DateTime;
 
@@ -19,18 +17,7 @@ use crate::names::Names;
 /// Runs a verb by a command of `cairn`.
 pub async fn run(client: Client, request: &Request) -> Result<()> {
     let Some(words) = translate(&client, request).await? else { return Ok(()) };
-    run_command(client.clone(), words).await?;
-    if request.verb.name == "moveFromLocal" && client.report.failures() == 0 {
-        for source in &request.arguments[..request.arguments.len().saturating_sub(1).max(1)] {
-            if source == "-" {
-                continue;
-            }
-            let source = PathBuf::from(local_path(source));
-            let remove = if source.is_dir() { std::fs::remove_dir_all } else { std::fs::remove_file };
-            client.report.ok(remove(&source).at(&source));
-        }
-    }
-    Ok(())
+    run_command(client, words, request.verb.name == "moveFromLocal").await
 }
 
 /// Returns the command line of the command that does the same, if there is anything to do.
@@ -126,10 +113,10 @@ fn time_of(text: &str) -> String {
     time.map_or(text.into(), |time| time.strftime("%Y-%m-%d %H:%M:%S").to_string())
 }
 
-async fn run_command(client: Client, words: Vec<OsString>) -> Result<()> {
+async fn run_command(client: Client, words: Vec<OsString>, moves: bool) -> Result<()> {
     let parsed = Cli::try_parse_from(words).map_err(|error| anyhow::anyhow!("{}", error.kind()))?;
     match parsed.command {
-        Command::Put(on) => Box::pin(commands::copy::put(client, on.args)).await,
+        Command::Put(on) => Box::pin(commands::copy::put_or_move(client, on.args, moves)).await,
         Command::Get(on) => Box::pin(commands::copy::get(client, on.args)).await,
         Command::Cp(on) => Box::pin(commands::copy::cp(client, on.args)).await,
         Command::Mv(on) => Box::pin(commands::mv::run(client, on.args)).await,

@@ -86,7 +86,7 @@ fn equivalent(typed: &str) -> Option<&'static str> {
 fn advice_on_option(typed: &str) -> Option<&'static str> {
     match typed {
         "-D" => Some("settings are in cairn.toml; `cairn setrep` changes the replication of files"),
-        "-v" | "--verbose" => Some("commands print errors only; --log info prints more"),
+        "-v" | "--verbose" => Some("this command prints errors only; --log info prints more"),
         "-u" | "--update" => Some("`cairn sync` copies only what has changed"),
         "-exec" => Some("pass the paths to another program: `cairn find ... -print0 | xargs -0 ...`"),
         _ => None,
@@ -110,7 +110,7 @@ mod tests {
         assert!(printed(&["cairn", "getmerge", "/a"]).contains("cairn cat 'DIR/*' > FILE"));
         assert!(!printed(&["cairn", "getmerge", "/a"]).contains("similar"));
         assert!(printed(&["cairn", "lss"]).contains("'ls'"));
-        for words in [&["cairn", "ls", "-Q"][..], &["cairn", "rm", "--nosuch", "/a"], &["cairn", "mv", "-v"]]
+        for words in [&["cairn", "ls", "-Q"][..], &["cairn", "rm", "--nosuch", "/a"], &["cairn", "ln", "-v"]]
         {
             let text = printed(words);
             assert!(text.contains("tip: ") && !text.contains("as a value"), "{text}");

@@ -8,7 +8,7 @@ use cairn_cli::exit::{self, Usage};
 use cairn_cli::path_error::PathError;
 use cairn_transfer::overlap::{Overlap, overlaps};
 use cairn_transfer::pattern::Excluded;
-use cairn_transfer::{Item, Job, Options, Side};
+use cairn_transfer::{Item, Job, Listing, Options, Side};
 
 /// The directory that a new file system has.
 const LOST_AND_FOUND: &[u8] = b"lost+found";
@@ -17,6 +17,9 @@ const LOST_AND_FOUND: &[u8] = b"lost+found";
 /// while it needs them. A single file that goes into a directory gets its name there.
 pub async fn checked(from: Side, to: Side, options: &Options, force: bool) -> Result<Job> {
     let Some(root) = from.item(true, true).await? else { bail!("FROM does not exist; nothing was changed") };
+    if options.only.is_some() && !root.is_directory() {
+        bail!("--files-from needs a directory as FROM; nothing was changed");
+    }
     let to = match to.item(true, false).await? {
         Some(old) if old.is_directory() && !root.is_directory() => to.real().await?.below(from.name()),
         Some(_) => to.real().await?,
@@ -88,9 +91,11 @@ async fn refuse_overlap(from: &Side, to: &Side, root: &Item, options: &Options) 
 }
 
 async fn has_content(side: &Side, top: &Item, excluded: &Excluded) -> Result<bool, PathError> {
-    for item in side.list(top, false).await? {
+    let mut entries = Listing::new(side, top, false);
+    while let Some(item) = entries.next().await? {
         if item.name != LOST_AND_FOUND
             && !item.is_special()
+            && !item.is_draft()
             && !excluded.has(&item.name, item.is_directory())
             && !side.reserves(&item.name).await?
         {

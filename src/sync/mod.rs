@@ -1,7 +1,8 @@
 //! `cairn sync`: makes one tree like another, where at least one of them is in a cluster. Only what differs is copied.
 
-mod address;
+mod filters;
 mod guards;
+pub mod verify;
 
 use std::ffi::OsString;
 
@@ -10,11 +11,12 @@ use cairn_cli::client::Client;
 use cairn_cli::connection::{Certificates, Connection};
 use cairn_cli::exit::{self, Usage};
 use cairn_cli::output;
+use cairn_cli::paths::address::Address;
 use cairn_transfer::pattern::Excluded;
-use cairn_transfer::{Copier, DEFAULT_JOBS, Mode, Options, Side};
+use cairn_transfer::{Copier, DEFAULT_JOBS, FileList, Mode, Options, Side};
 use clap::{ArgAction, Args};
 
-pub use self::address::Address;
+use self::filters::{Filters, lines_of};
 
 /// Arguments of `cairn sync`.
 #[derive(Args)]
@@ -27,22 +29,43 @@ pub struct Sync {
     to: OsString,
     #[command(flatten)]
     certificates: Certificates,
-    /// Accepted as options of rsync, with -r -l -p -t -o -g -H -A -X -S: what they ask for is always done
-    #[arg(short, long, action = ArgAction::Count, alias = "recursive")]
-    #[arg(short_aliases = ['r', 'l', 'p', 't', 'o', 'g', 'H', 'A', 'X', 'S'])]
+    /// Accepted as options of rsync, with -l -p -t -o -g -H -A -X -S: what they ask for is always done
+    #[arg(short, long, action = ArgAction::Count)]
+    #[arg(short_aliases = ['l', 'p', 't', 'o', 'g', 'H', 'A', 'X', 'S'])]
     archive: u8,
+    /// With --files-from: copy all below the listed directories. Without it, that is always done
+    #[arg(short, long, action = ArgAction::Count)]
+    recursive: u8,
+    /// Accepted as options of rsync, with --partial and --numeric-ids: a terminal always shows progress, large files are
+    /// always continued, and owners are always numbers
+    #[arg(short = 'P', long, action = ArgAction::Count, aliases = ["partial", "numeric-ids"])]
+    progress: u8,
+    /// Leave files alone that are newer in TO
+    #[arg(short, long)]
+    update: bool,
     /// Also remove what FROM does not have; in a cluster, into the trash
     #[arg(long)]
     delete: bool,
     /// With --delete: also if FROM is empty, as a disk that is not mounted
     #[arg(long, requires = "delete")]
     force: bool,
+    /// With --delete: remove at most so many names, and exit with 25 if there are more
+    #[arg(long, value_name = "N", requires = "delete")]
+    max_delete: Option<u64>,
     /// Print the changes, and make none
     #[arg(short = 'n', long)]
     dry_run: bool,
-    /// Leave out what matches, on both sides; patterns are those of rsync
-    #[arg(long, value_name = "PATTERN")]
-    exclude: Vec<OsString>,
+    #[command(flatten)]
+    filters: Filters,
+    /// Copy only the paths below FROM that this file lists, one per line (- is stdin)
+    #[arg(long, value_name = "FILE", conflicts_with = "delete")]
+    files_from: Option<OsString>,
+    /// The lines of --files-from, --exclude-from and --include-from end with a zero byte
+    #[arg(short = '0', long)]
+    from0: bool,
+    /// Read at most so much in a second: KiB, or a size such as 10M
+    #[arg(long, value_name = "RATE", value_parser = parse_rate)]
+    bwlimit: Option<u64>,
     /// Compare the contents of files of the same size, not their times
     #[arg(short, long)]
     checksum: bool,
@@ -60,23 +83,38 @@ pub struct Sync {
 /// Synchronises two trees. Returns the exit code.
 pub async fn run(connection: Connection, args: Sync) -> Result<u8> {
     let (from, to) = (Address::parse_unambiguous(&args.from)?, Address::parse_unambiguous(&args.to)?);
-    let excluded = Excluded::new(&args.exclude)?;
-    if args.delete && args.exclude.iter().any(|pattern| pattern.is_empty()) {
-        bail!(Usage("a pattern of --exclude is empty, and would keep nothing from --delete".into()));
+    let patterns = args.filters.patterns(args.from0)?;
+    let excluded = Excluded::new(&patterns)?;
+    if args.delete && patterns.iter().any(|(_, pattern)| pattern.is_empty()) {
+        bail!(Usage("a pattern is empty, and would keep nothing from --delete".into()));
     }
-    let [source, target] = connect(args.certificates.connections(&connection), [from, to]).await?;
-    let clients = Vec::from_iter([&target, &source].into_iter().filter_map(|side| match side {
-        Side::Cluster(client, _) => Some(client.clone()),
-        Side::Local(_) => None,
-    }));
+    let only = match &args.files_from {
+        Some(list) => Some(FileList::new(&lines_of(list, args.from0)?, args.recursive > 0)?),
+        None => None,
+    };
+    let [source, target] = connect("sync", args.certificates.connections(&connection), [from, to]).await?;
+    let clients = Vec::from_iter([&target, &source].into_iter().filter_map(Side::client).cloned());
     let Some(client) = clients.first() else {
         bail!(Usage("neither FROM nor TO is in a cluster: write cairn:/PATH for a path there".into()));
     };
-    let Sync { delete, dry_run, checksum, jobs, quiet, .. } = args;
+    let Sync { delete, max_delete, update, dry_run, checksum, jobs, quiet, .. } = args;
     let (mode, verbose) = (Mode::Sync, args.verbose || dry_run);
-    let options =
-        Options { mode, delete, dry_run, checksum, verbose, jobs, quiet, excluded, ..Options::keeping() };
-    if args.archive > 0 && delete {
+    let options = Options {
+        mode,
+        delete,
+        max_delete,
+        update,
+        only,
+        bytes_per_second: args.bwlimit.unwrap_or(0),
+        dry_run,
+        checksum,
+        verbose,
+        jobs,
+        quiet,
+        excluded,
+        ..Options::keeping()
+    };
+    if [args.archive, args.recursive, args.progress] != [0; 3] && delete {
         guards::refuse_other_meaning(&source, &target).await?;
     }
     let job = guards::checked(source, target.clone(), &options, args.force).await?;
@@ -85,28 +123,51 @@ pub async fn run(connection: Connection, args: Sync) -> Result<u8> {
     }
     let copier = Copier::new(client, "sync", options);
     copier.run(vec![job], false).await;
-    let ([copied, removed, unchanged], bytes) =
+    let ([copied, removed, unchanged, adjusted], bytes) =
         (copier.progress.counts(), output::size(copier.progress.bytes()));
     if !quiet {
+        let more = if adjusted > 0 { format!(", {adjusted} with new attributes") } else { String::new() };
         client.report.note(match dry_run {
-            true => format!("{copied} to copy, {removed} to remove, {unchanged} unchanged"),
-            false => format!("{copied} copied with {bytes}, {removed} removed, {unchanged} unchanged"),
+            true => format!("{copied} to copy, {removed} to remove, {unchanged} unchanged{more}"),
+            false => format!("{copied} copied with {bytes}, {removed} removed, {unchanged} unchanged{more}"),
         });
     }
     for client in &clients {
         client.close(true).await;
     }
-    Ok(if clients.iter().any(|client| client.report.failures() > 0) { exit::FAILED } else { 0 })
+    let mut codes = Vec::from_iter(clients.iter().map(|client| client.report.exit_code()));
+    if copier.withheld() > 0 {
+        client.report.note(format!("{} not removed: more than --max-delete allows", copier.withheld()));
+        codes.push(exit::DELETE_LIMIT);
+    }
+    Ok([exit::FAILED, exit::DELETE_LIMIT, exit::SOURCE_CHANGED]
+        .into_iter()
+        .find(|code| codes.contains(code))
+        .unwrap_or(0))
+}
+
+/// Parses bytes per second. As for rsync, a plain number is KiB.
+pub fn parse_rate(text: &str) -> Result<u64, Usage> {
+    let size = output::parse_size(text)?;
+    if text.ends_with(|last: char| last.is_ascii_digit()) {
+        output::parse_size(&format!("{text}K"))
+    } else {
+        Ok(size)
+    }
 }
 
 /// Connects both sides; once for both, if they have the same addresses and certificate.
-async fn connect([first, second]: [Connection; 2], [from, to]: [Address; 2]) -> Result<[Side; 2]> {
+async fn connect(
+    verb: &'static str,
+    [first, second]: [Connection; 2],
+    [from, to]: [Address; 2],
+) -> Result<[Side; 2]> {
     let is_shared = matches!((&from, &to), (Address::Cluster { namenodes: one, .. }, Address::Cluster { namenodes, .. })
         if one == namenodes && first.tls == second.tls);
     let side = async |address, connection: Connection| match address {
         Address::Local(path) => anyhow::Ok(Side::Local(path)),
         Address::Cluster { namenodes, path } => {
-            Ok(Side::Cluster(Client::connect("sync", &connection.with_namenodes(&namenodes)).await?, path))
+            Ok(Side::Cluster(Client::connect(verb, &connection.with_namenodes(&namenodes)).await?, path))
         }
     };
     let source = side(from, first).await?;

@@ -179,7 +179,7 @@ fn bytes_that_were_cut_overwritten_or_never_committed_come_back() {
     let small = cluster.scratch("small");
     make_file(&small, 200_000, 23);
     cluster.ok(&["put", "-f", text(&small), "/replaced"]);
-    for line in cluster.ok(&["ls", "-a", "/"]).lines().filter(|line| line.contains("cairn-put-")) {
+    for line in cluster.ok(&["ls", "-a", "/"]).lines().filter(|line| line.contains(".cairn-part-")) {
         cluster.ok(&["rm", &format!("/{}", line.trim())]);
     }
     cluster.wait_for("free space", |status| {

@@ -1,8 +1,10 @@
 //! The command line as used by a person.
 
+mod busy_trees;
 mod dfs;
 mod guards;
 mod habits;
+mod interruptions;
 mod like_find;
 mod like_rsync;
 mod patterns;
@@ -11,6 +13,7 @@ mod random_trees;
 mod sync;
 mod terminal;
 mod transfers;
+mod verify;
 
 use std::fs;
 use std::io::Write;

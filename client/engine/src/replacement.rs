@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, OFlags, RenameFlags};
+use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
 
 use crate::filesystem::temporary_name;
@@ -22,22 +22,23 @@ impl Replacement {
     /// Creates a file beside `target` that only its owner can read, whatever its content will be.
     pub fn begin(target: &Path, verb: &str) -> io::Result<(Replacement, File)> {
         let name = temporary_name(target.file_name().unwrap_or_default().as_bytes(), verb);
-        let (mut replacement, file) =
-            Replacement::lasting(&target.with_file_name(OsStr::from_bytes(&name)), true)?;
-        replacement.stays = false;
-        Ok((replacement, file))
+        Replacement::create(&target.with_file_name(OsStr::from_bytes(&name)), 0o600)
     }
 
-    /// Opens or creates a file that stays after a failure, so that a later run can continue it.
-    pub fn lasting(path: &Path, is_new: bool) -> io::Result<(Replacement, File)> {
-        let mut options = OpenOptions::new();
-        let file = options
-            .write(true)
-            .create_new(is_new)
-            .mode(0o600)
-            .custom_flags(OFlags::NOFOLLOW.bits() as i32)
-            .open(path)?;
-        Ok((Replacement { path: path.into(), stays: true }, file))
+    /// Creates a file under the free name `path`. The umask or a default access control list applies to `mode`.
+    pub fn create(path: &Path, mode: u32) -> io::Result<(Replacement, File)> {
+        let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
+        Ok((Replacement { path: path.into(), stays: false }, file))
+    }
+
+    /// Takes an existing file that stays after a failure, so that a later run can continue it.
+    pub fn lasting(path: &Path) -> Replacement {
+        Replacement { path: path.into(), stays: true }
+    }
+
+    /// Sets whether the file stays when this is dropped.
+    pub fn set_lasting(&mut self, stays: bool) {
+        self.stays = stays;
     }
 
     /// The temporary name.

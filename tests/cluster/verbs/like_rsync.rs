@@ -44,6 +44,10 @@ fn random_trees_become_what_rsync_makes_of_them() {
         let mut options: Vec<String> = flags.map(|(flag, _)| flag.to_owned()).collect();
         options.extend((0..random.random_range(0..=3)).map(|_| format!("--exclude={}", pattern(random))));
         let (from_cluster, to_cluster) = pick(random, &[(false, true), (true, false), (true, true)]);
+        if random.random_bool(0.4) {
+            let include = format!("--include={}", pattern(random));
+            options.insert(random.random_range(0..=options.len()), include);
+        }
         let side = |name: &str, is_in_cluster: bool| match is_in_cluster {
             true => format!("cairn:{there}/{name}"),
             false => format!("{}/{name}", here.display()),

@@ -92,3 +92,22 @@ fn copies_are_as_private_as_their_originals() {
     assert!(put.wait().unwrap().success());
     assert_eq!(lists("/i"), original);
 }
+
+#[test]
+fn a_default_list_counts_instead_of_the_umask() {
+    let cluster = super::small();
+    let tree = cluster.scratch("tree");
+    fs::create_dir(&tree).unwrap();
+    for (name, length, mode) in [("small", 1, 0o664), ("large", 9 << 20, 0o460)] {
+        fs::write(tree.join(name), vec![1; length]).unwrap();
+        fs::set_permissions(tree.join(name), fs::Permissions::from_mode(mode)).unwrap();
+    }
+    fs::set_permissions(&tree, fs::Permissions::from_mode(0o775)).unwrap();
+    let ok = |line: &str| cluster.ok(&line.replace('~', text(&tree)).split(' ').collect::<Vec<_>>());
+    for line in
+        ["mkdir -m 755 /t", "dfs -setfacl -m default:user:4711:rwx /t", "put ~ /t/a", "cp -r /t/a /t/b"]
+    {
+        ok(line);
+    }
+    assert_eq!(ok("stat -c %a /t/b /t/b/small /t/b/large"), "775\n664\n460\n");
+}

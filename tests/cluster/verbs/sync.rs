@@ -210,3 +210,64 @@ fn a_killed_copy_of_a_large_file_continues() {
     assert!(!summary.contains("with 300.0 MiB"), "it began anew: {summary}");
     assert_eq!(crate::support::digest(&large), crate::support::digest(&back));
 }
+
+#[test]
+fn rsync_s_options_limit_a_run_and_a_dry_run_names_every_change() {
+    let cluster = small();
+    let tree = cluster.scratch("tree");
+    for path in ["a", "d/b", "d/c", "e/f"].map(|path| tree.join(path)) {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "content").unwrap();
+    }
+    let run = |line: &str| {
+        let output = cluster.run(&line.replace('~', text(&tree)).split(' ').collect::<Vec<_>>());
+        (output.status.code().unwrap(), String::from_utf8(output.stdout).unwrap())
+    };
+    fs::write(tree.with_extension("list"), "d/c\ne\nmissing\n").unwrap();
+    assert_eq!(run("sync -aP --files-from ~.list ~ cairn:/some").0, 1);
+    assert_eq!(run("find /some").1, "/some\n/some/d\n/some/d/c\n/some/e\n");
+    assert_eq!(run("put --resume ~ /some").0, 2, "it would begin anew in /some/tree");
+    assert_eq!(
+        run("put --resume -v -j1 ~/. /some"),
+        (0, "copy /some/a\ncopy /some/d/b\ncopy /some/e/f\n".into())
+    );
+    assert!(sync(&cluster, &[text(&tree), "cairn:/some"]).contains("0 copied"), "only times differ");
+
+    for line in ["chmod 700 /some/e", "truncate -s 1 /some/a", "cp -r /some/d /some/old"] {
+        assert_eq!(run(line).0, 0, "{line}");
+    }
+    assert_eq!(run("put --resume ~/a /some").0, 1, "another file is replaced only with -f");
+    let planned = run("sync -nu --delete ~ cairn:/some");
+    assert_eq!(planned.1, "remove old/b\nremove old/c\nremove old/\nattributes e/\n");
+    assert_eq!(run("sync -vu -j1 --delete ~ cairn:/some"), planned);
+    run("cp -r /some/d /some/old");
+    assert_eq!(run("sync -v --delete --max-delete 2 ~ cairn:/some"), (25, "copy a\n".into()));
+    assert_eq!(run("ls /some/old").1, "b\nc\n");
+}
+
+#[test]
+fn an_unchanged_entry_costs_no_request() {
+    let cluster = small();
+    let tree = cluster.scratch("tree");
+    fs::create_dir(&tree).unwrap();
+    for number in 0..1100 {
+        let path = tree.join(number.to_string());
+        if number % 10 == 0 { symlink("1", path) } else { fs::write(path, "") }.unwrap();
+    }
+    cluster.ok(&["put", "-p", text(&tree), "/tree"]);
+    cluster.ok(&["snapshot", "create", "/tree", "s"]);
+    let certificate = Some(cluster.dir().join("ca/users/client")).filter(|dir| dir.exists());
+    crate::raw_connection::use_certificate(certificate);
+    let queries = || -> f64 {
+        let all = crate::http::metrics(&crate::http::servers(&cluster)["nn1"]).into_iter();
+        all.filter(|(name, _)| name.starts_with("cairn_namenode_query_duration_seconds_count"))
+            .map(|it| it.1)
+            .sum()
+    };
+    for sides in [[text(&tree), "cairn:/tree"], ["cairn:/tree/.snapshot/s", text(&tree)]] {
+        let before = queries();
+        assert!(sync(&cluster, &sides).contains("0 copied with 0 B, 0 removed, 1100 unchanged"));
+        let made = queries() - before;
+        assert!((2.0..50.0).contains(&made), "{made} queries for {sides:?}");
+    }
+}

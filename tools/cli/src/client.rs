@@ -12,12 +12,13 @@ use cairn_engine::{Admin, Cluster, Error, ErrorCode, FileSystem, FileType, Metad
 use cairn_host::Env;
 use cairn_host::tls::Tls;
 use futures::stream::BoxStream;
-use futures::{StreamExt, TryStreamExt};
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
 
 use crate::connection::Connection;
 use crate::exit::{FailureLog, Usage};
 use crate::path_error::{At, PathError};
 use crate::paths::ClusterPath;
+use crate::version::Version;
 use crate::waiting;
 
 /// The permission to read, in the last three bits of a mode.
@@ -26,6 +27,9 @@ const READ: u32 = 4;
 pub const HOST_VARIABLE: &str = "CAIRN_HOST";
 /// Environment variable with a word that is added to the name of the session.
 pub const LABEL_VARIABLE: &str = "CAIRN_SESSION_LABEL";
+
+/// The range of all bytes of a file, whatever its size is when it is opened.
+pub const WHOLE: Range<u64> = 0..u64::MAX;
 
 /// The content of a file, in order.
 pub type Pieces = BoxStream<'static, Result<Bytes, PathError>>;
@@ -130,19 +134,29 @@ impl Client {
         }
     }
 
-    /// Streams a range of a file, as far as the file reaches.
+    /// Streams a range of one version of a file, as far as that reaches. With [`WHOLE`], that may be a file that has
+    /// replaced `attr` just now.
     pub fn read(&self, path: &ClusterPath, attr: &Metadata, range: Range<u64>) -> Pieces {
-        let (path, length) = (path.clone(), range.end.saturating_sub(range.start));
-        self.cluster()
-            .read_stream(&attr.into(), range.start, length)
-            .map(move |piece| piece.at(&path))
-            .boxed()
+        let (client, path, mut attr) = (self.clone(), path.clone(), *attr);
+        let open = async move {
+            loop {
+                let length = range.end.min(attr.size).saturating_sub(range.start);
+                match Version::open(&client, &path, &(&attr).into(), length).await {
+                    Err(error) if error.is(ErrorCode::Stale) && range == WHOLE => {
+                        let next = client.readable(&path).await?;
+                        attr = Some(next).filter(|next| next.number != attr.number).ok_or(error)?;
+                    }
+                    opened => return opened.map(|version| version.read(range)),
+                }
+            }
+        };
+        open.try_flatten_stream().boxed()
     }
 
     /// Returns the BLAKE3 digest of a file's content.
     pub async fn digest(&self, path: &ClusterPath, attr: &Metadata) -> Result<blake3::Hash, PathError> {
         self.require_read(path, attr).await?;
-        let (mut hasher, mut pieces) = (blake3::Hasher::new(), self.read(path, attr, 0..attr.size));
+        let (mut hasher, mut pieces) = (blake3::Hasher::new(), self.read(path, attr, WHOLE));
         while let Some(piece) = pieces.try_next().await? {
             hasher.update(&piece);
         }

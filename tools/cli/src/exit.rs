@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 
+use crate::path_error::PathError;
 use crate::quoting::{harmless, shell_escaped};
 
 /// Whether stderr is a terminal.
@@ -37,6 +38,10 @@ fn prefix() -> &'static str {
 pub const FAILED: u8 = 1;
 /// Exit code for a wrong command line.
 pub const USAGE: u8 = 2;
+/// Exit code if nothing failed, but sources changed or vanished while they were read. rsync has the same, and the next one.
+pub const SOURCE_CHANGED: u8 = 24;
+/// Exit code if `--max-delete` has prevented removals.
+pub const DELETE_LIMIT: u8 = 25;
 /// Exit code of Hadoop's shell for a wrong command line: -1.
 pub const HADOOP_USAGE: u8 = 255;
 /// Exit code after Ctrl-C, as a shell reports it.
@@ -98,19 +103,36 @@ pub fn print_part(text: impl fmt::Display) {
 pub struct FailureLog {
     verb: &'static str,
     failures: AtomicU64,
+    /// Those of the failures that are changes of a source.
+    changes: AtomicU64,
     bar: Mutex<Option<ProgressBar>>,
 }
 
 impl FailureLog {
     /// Creates the log of the command `verb`.
     pub fn new(verb: &'static str) -> FailureLog {
-        FailureLog { verb, failures: AtomicU64::new(0), bar: Mutex::new(None) }
+        FailureLog { verb, failures: AtomicU64::new(0), changes: AtomicU64::new(0), bar: Mutex::new(None) }
     }
 
     /// Prints and counts a failure.
     pub fn failed(&self, what: impl fmt::Display) {
         self.fail();
         self.note(what);
+    }
+
+    /// As [`FailureLog::failed`], for an error that may be the change of a source.
+    pub fn failed_at(&self, error: PathError) {
+        self.changes.fetch_add(matches!(error, PathError::Changed(..)).into(), Ordering::Relaxed);
+        self.failed(error);
+    }
+
+    /// Returns the exit code for the failures so far.
+    pub fn exit_code(&self) -> u8 {
+        match self.failures() {
+            0 => 0,
+            all if all == self.changes.load(Ordering::Relaxed) && !is_like_hadoop() => SOURCE_CHANGED,
+            _ => FAILED,
+        }
     }
 
     /// Counts a failure without a message.
@@ -171,6 +193,15 @@ pub fn code_of(verb: &str, error: &anyhow::Error) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failure_outranks_a_changed_source() {
+        let log = FailureLog::new("sync");
+        log.failed_at(PathError::Changed("f".into(), crate::path_error::Change::Vanished));
+        assert_eq!(log.exit_code(), SOURCE_CHANGED);
+        log.fail();
+        assert_eq!(log.exit_code(), FAILED);
+    }
 
     #[test]
     fn wrong_usage_and_closed_pipes_have_their_own_codes() {

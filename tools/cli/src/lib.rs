@@ -26,4 +26,5 @@ pub mod status;
 pub mod subprocess_test;
 pub mod timeouts;
 pub mod times;
+pub mod version;
 pub mod waiting;

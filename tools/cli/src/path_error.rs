@@ -16,6 +16,29 @@ pub enum PathError {
     Local(PathBuf, io::Error),
     /// A path of the cluster.
     Remote(ClusterPath, Error),
+    /// Another program has changed the file while it was being read.
+    Changed(PathBuf, Change),
+}
+
+/// What has happened to a file that was being read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    /// It was removed or renamed.
+    Vanished,
+    /// It was written or replaced.
+    Modified,
+    /// It was appended to.
+    Grown,
+}
+
+impl Change {
+    fn text(self) -> &'static str {
+        match self {
+            Change::Vanished => "vanished before it was read",
+            Change::Modified => "changed while it was being read; try again, or use a snapshot",
+            Change::Grown => "grew while it was being read; the copy lacks what was appended",
+        }
+    }
 }
 
 /// A result whose error does not name its path yet.
@@ -42,10 +65,22 @@ impl PathError {
         matches!(self, PathError::Remote(_, error) if error.code == code)
     }
 
+    /// Whether a call on this machine has failed in this way.
+    pub fn is_local(&self, kind: io::ErrorKind) -> bool {
+        matches!(self, PathError::Local(_, error) if error.kind() == kind)
+    }
+
+    /// Whether the file, or a directory above it, does not exist any more.
+    pub fn is_gone(&self) -> bool {
+        self.is(ErrorCode::NotFound)
+            || self.is(ErrorCode::Stale)
+            || self.is_local(io::ErrorKind::NotFound)
+            || self.is_local(io::ErrorKind::StaleNetworkFileHandle)
+    }
+
     /// Whether the user lacks a permission.
     pub fn is_denied(&self) -> bool {
-        self.is(ErrorCode::PermissionDenied)
-            || matches!(self, PathError::Local(_, error) if error.kind() == io::ErrorKind::PermissionDenied)
+        self.is(ErrorCode::PermissionDenied) || self.is_local(io::ErrorKind::PermissionDenied)
     }
 
     /// Returns the text that Hadoop's shell would print.
@@ -53,6 +88,7 @@ impl PathError {
         let (path, text) = match self {
             PathError::Local(path, error) => (name(path), io_text(error)),
             PathError::Remote(path, error) => (path.to_string(), hadoop_text(error)),
+            PathError::Changed(path, change) => (name(path), change.text().into()),
         };
         let mut letters = text.chars();
         let first = letters.next().into_iter().flat_map(char::to_uppercase);
@@ -85,6 +121,7 @@ impl fmt::Display for PathError {
             _ if is_like_hadoop() => f.write_str(&self.as_hadoop()),
             PathError::Local(path, error) => write!(f, "{}: {}", name(path), io_text(error)),
             PathError::Remote(path, error) => f.write_str(&describe(path, error)),
+            PathError::Changed(path, change) => write!(f, "{}: {}", name(path), change.text()),
         }
     }
 }

@@ -3,7 +3,8 @@
 //! They are always absolute: one without a leading slash starts at the root. There is no current directory,
 //! so `..` is left for the namenode to reject.
 
-pub mod remote;
+pub mod address;
+mod remote;
 
 use std::ffi::OsStr;
 use std::fmt;
@@ -67,15 +68,9 @@ impl ClusterPath {
     }
 
     /// Parses a path argument. Rejects an empty one, which an unset variable leaves, and which would mean the
-    /// root; and a URL.
+    /// root; and any URL but `cairn:/PATH`.
     pub fn named(text: &OsStr) -> Result<ClusterPath, Usage> {
-        if text.is_empty() {
-            return Err(Usage("a path is empty (the root is /)".into()));
-        }
-        if remote::Form::of(text).is_address() {
-            return Err(remote::refusal(text, "a path in the cluster as /PATH"));
-        }
-        Ok(ClusterPath::new(text.as_bytes()))
+        address::in_cluster(text)
     }
 
     /// Returns the path of `name` in this directory.

@@ -8,11 +8,13 @@ use cairn_proto::acl::Scope;
 use super::{Item, Mode, Options};
 
 /// Nanoseconds in a second.
-const SECOND: i64 = 1_000_000_000;
+pub const SECOND: i64 = 1_000_000_000;
 /// The bits of a directory's mode that let its group and others in.
 const WAY_IN: u32 = 0o055;
 /// The start of the names of attributes with the settings of buckets and objects, which a local source cannot have.
-const OF_GATEWAYS: &[u8] = b"user.cairn.";
+pub const OF_GATEWAYS: &[u8] = b"user.cairn.";
+/// The attribute in which the gateways note since when they know a directory. Each copy has its own.
+const ARRIVAL: &[u8] = b"user.cairn.s3.arrival";
 
 /// What has to happen to one name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,15 +49,21 @@ impl Options {
             (FileKind::File, Mode::Sync) => {
                 is_same.unwrap_or(item.attr.size == old.attr.size && is_same_time)
             }
-            _ => false,
+            _ => is_same == Some(true),
         };
         let has_policy = item.policy.zip(old.policy).is_none_or(|(one, other)| one == other);
         match has_content {
+            true if self.mode == Mode::Copy && !self.keeps => Action::Keep,
             true if is_same_time && has_policy && self.has_rights_of(item, old, cred) => Action::Keep,
             // New attributes would reach the other names of a file, too.
             true if old.is_directory() || old.attr.nlink <= 1 => Action::SetAttrs,
             _ => Action::Copy,
         }
+    }
+
+    /// Whether `--update` protects `old`.
+    pub(super) fn spares(&self, item: &Item, old: Option<&Item>) -> bool {
+        self.update && item.is_file() && old.is_some_and(|old| old.is_file() && is_newer(old, item))
     }
 
     /// Whether `old` has the rights of `item`, as far as `cred` can give them.
@@ -70,7 +78,8 @@ impl Options {
         let stays =
             |name: &[u8]| self.mode != Mode::Restore && (!self.delete || name.starts_with(OF_GATEWAYS));
         let kept = old.extended.clone().into_iter().filter(|(name, _)| stays(name));
-        Rights { extended: kept.chain(item.rights.extended.clone()).collect(), ..item.rights.clone() }
+        let copied = item.rights.extended.clone().into_iter().filter(|(name, _)| name != ARRIVAL);
+        Rights { extended: kept.chain(copied).collect(), ..item.rights.clone() }
     }
 }
 
@@ -90,8 +99,13 @@ pub fn is_version_of(then: &Item, now: &Item) -> bool {
     Metadata::from(&then.attr).inode == now.attr.inode
 }
 
+/// Whether `one` was modified after `other`.
+pub fn is_newer(one: &Item, other: &Item) -> bool {
+    one.attr.mtime_ns > other.attr.mtime_ns && !same_time(one.attr.mtime_ns, other.attr.mtime_ns)
+}
+
 /// Whether two times are the same, as far as both file systems can store them: some keep whole seconds.
-fn same_time(one: i64, other: i64) -> bool {
+pub fn same_time(one: i64, other: i64) -> bool {
     one == other
         || (one % SECOND == 0 || other % SECOND == 0) && one.div_euclid(SECOND) == other.div_euclid(SECOND)
 }

@@ -3,19 +3,18 @@
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use cairn_cli::client::Client;
-use cairn_cli::path_error::{At, PathError};
-use cairn_engine::{Error, Metadata, fs};
+use cairn_cli::path_error::PathError;
+use cairn_engine::{Error, fs};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use rustix::fs::SeekFrom::{Data, Hole};
 use tokio::sync::mpsc;
 
-use super::{MAX_INLINE_FILE, PIECE_BYTES, Side};
+use super::{MAX_INLINE_FILE, PIECE_BYTES, local};
 
 /// Minimum length in bytes of a hole that is preserved; shorter ones are copied as zeros.
 const MIN_HOLE: u64 = 64 << 10;
@@ -30,39 +29,91 @@ pub fn has_holes(size: u64, space: u64) -> bool {
     space.saturating_add(MIN_HOLE) <= size
 }
 
-/// Streams the file `attr` from an offset on. Whether the user may read a file of a cluster is not checked.
-pub async fn of(side: &Side, attr: fs::Attr, from: u64) -> Result<Content, PathError> {
-    let (client, path) = match side {
-        Side::Local(path) => return Ok(of_local(path.clone(), from, true)),
-        Side::Cluster(client, path) => (client.clone(), path.clone()),
-    };
-    let mut ranges = Vec::from_iter((from < attr.size).then_some(from..attr.size));
-    if has_holes(attr.size, attr.allocated) {
-        let extents = client.layout(&Metadata::from(&attr)).await.at(&path)?.extents.into_iter();
-        ranges = merged(extents.map(|it| it.file_offset..it.file_offset + it.length), attr.size);
-    }
-    // A file that is truncated while it is read stays short.
-    let end = ranges.last().is_none_or(|last| last.end < attr.size).then(|| Ok((attr.size, Bytes::new())));
-    let pieces = stream::iter(ranges).flat_map(move |range| {
-        let mut at = range.start.max(from);
-        client.cluster().read_stream(&attr, at, range.end.saturating_sub(at)).map_ok(move |piece| {
-            at += piece.len() as u64;
-            (at - piece.len() as u64, piece)
-        })
-    });
-    Ok(pieces.chain(stream::iter(end)).map_err(move |error| path.fails(error)).boxed())
+/// Content whose beginning was read.
+pub(super) enum Begun {
+    /// All of a small file without holes.
+    Whole(Bytes),
+    /// Any other, from its beginning.
+    Pieces(Content),
 }
 
-/// Lets `file` share the chunks of `original` from the offset `at` on. Returns the number of bytes.
-pub async fn share(
+/// Reads content until it is clear whether one mutation can store it.
+pub(super) async fn begin(mut content: Content) -> Result<Begun, PathError> {
+    let (mut head, mut held) = (Vec::<(u64, Bytes)>::new(), 0);
+    while held <= MAX_INLINE_FILE as u64 {
+        let Some((offset, bytes)) = content.try_next().await? else {
+            let mut pieces: Vec<Bytes> = head.into_iter().map(|(_, bytes)| bytes).collect();
+            return Ok(Begun::Whole(if pieces.len() == 1 {
+                pieces.remove(0)
+            } else {
+                pieces.concat().into()
+            }));
+        };
+        held = if offset == held { held + bytes.len() as u64 } else { u64::MAX };
+        head.push((offset, bytes));
+    }
+    Ok(Begun::Pieces(stream::iter(head).map(Ok).chain(content).boxed()))
+}
+
+/// Compares two contents up to their first difference. A hole equals zeros.
+pub(super) async fn are_equal(one: Content, other: Content) -> Result<bool, PathError> {
+    let [mut one, mut other] =
+        [one, other].map(|content| Cursor { content, at: 0, piece: Bytes::new(), end: 0 });
+    loop {
+        futures::future::try_join(one.fill(), other.fill()).await?;
+        if other.at < one.at {
+            std::mem::swap(&mut one, &mut other);
+        }
+        let is_equal = if one.piece.is_empty() {
+            return Ok(one.end == other.end);
+        } else if one.at < other.at {
+            one.take((other.at - one.at).min(one.piece.len() as u64) as usize).iter().all(|byte| *byte == 0)
+        } else {
+            let length = one.piece.len().min(other.piece.len());
+            one.take(length) == other.take(length)
+        };
+        if !is_equal {
+            return Ok(false);
+        }
+    }
+}
+
+/// A position in a content.
+struct Cursor {
+    content: Content,
+    /// The offset of `piece`; `u64::MAX` after the last one.
+    at: u64,
+    piece: Bytes,
+    /// The size, as far as it is known.
+    end: u64,
+}
+
+impl Cursor {
+    async fn fill(&mut self) -> Result<(), PathError> {
+        while self.piece.is_empty() && self.at != u64::MAX {
+            match self.content.try_next().await? {
+                Some((at, piece)) => (self.at, self.end, self.piece) = (at, at + piece.len() as u64, piece),
+                None => self.at = u64::MAX,
+            }
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, length: usize) -> Bytes {
+        self.at += length as u64;
+        self.piece.split_to(length)
+    }
+}
+
+/// Lets `file` share the chunks of `original`. Returns the number of bytes.
+pub(super) async fn share(
     client: &Client,
     original: fs::Attr,
     file: &cairn_engine::File,
-    at: u64,
 ) -> Result<u64, Error> {
     let (source, mut offset) = (client.cluster().open(client.cred(), original), 0);
     while offset < original.size {
-        match source.clone_range(offset, file, at + offset, original.size - offset).await? {
+        match source.clone_range(offset, file, offset, original.size - offset).await? {
             // The file was truncated while it was being copied.
             0 => break,
             length => offset += length,
@@ -71,52 +122,70 @@ pub async fn share(
     Ok(offset)
 }
 
-/// Streams a local file from an offset on: a small one in one piece, a larger one in pieces of 1 MiB.
-pub fn of_local(path: PathBuf, from: u64, skips_holes: bool) -> Content {
-    spawn_reader(path.clone(), move |send| {
-        let mut file = File::open(path)?;
-        let metadata = file.metadata()?;
-        let size = metadata.len();
-        // A compressed file also uses less space than its size; the file system then reports no holes.
-        if !(skips_holes && metadata.is_file() && has_holes(size, metadata.blocks() * 512)) {
-            // A pipe cannot seek.
-            if from > 0 {
-                file.seek(SeekFrom::Start(from))?;
-            }
-            let first = if size <= MAX_INLINE_FILE as u64 { size as usize + 1 } else { PIECE_BYTES };
-            return read_pieces(file, from, first, send).map(drop);
-        }
-        let mut at = from;
-        while let Some(data) = next_data(&file, at, size)? {
-            file.seek(SeekFrom::Start(data.start))?;
-            at = read_pieces((&file).take(data.end - data.start), data.start, PIECE_BYTES, send)?;
-            if at < data.end {
-                // The file was truncated while it was being read.
-                return Ok(());
-            }
-        }
-        send(size, Bytes::new())
+/// Streams a pipe, or a local file that nobody changes.
+pub fn of_local(path: PathBuf) -> Content {
+    spawn_reader(move |send| {
+        let read = |file: File| read_file(&file, &local::plain(&file.metadata()?).attr, 0..u64::MAX, send);
+        File::open(&path).and_then(read).map_err(|error| PathError::Local(path, error))
     })
 }
 
 /// Streams standard input.
 pub fn of_stdin() -> Content {
-    spawn_reader("-".into(), |send| read_pieces(io::stdin().lock(), 0, PIECE_BYTES, send).map(drop))
+    spawn_reader(|send| {
+        read_pieces(io::stdin().lock(), 0, PIECE_BYTES, send)
+            .map(drop)
+            .map_err(|error| PathError::Local("-".into(), error))
+    })
 }
 
-/// Takes a piece. Fails if the receiver is gone.
-type Sink<'a> = &'a dyn Fn(u64, Bytes) -> io::Result<()>;
+/// Takes a piece. Fails if no more are wanted.
+pub(super) type Sink<'a> = &'a mut dyn FnMut(u64, Bytes) -> io::Result<()>;
 
 /// Runs `read` outside the runtime's threads.
-fn spawn_reader(name: PathBuf, read: impl FnOnce(Sink) -> io::Result<()> + Send + 'static) -> Content {
+pub(super) fn spawn_reader(read: impl FnOnce(Sink) -> Result<(), PathError> + Send + 'static) -> Content {
     let (send, mut receive) = mpsc::channel(PIECES_AHEAD);
-    tokio::task::spawn_blocking(move || {
-        let sink = |offset, bytes| send.blocking_send(Ok((offset, bytes))).map_err(io::Error::other);
-        if let Err(error) = read(&sink) {
-            let _ = send.blocking_send(Err(PathError::Local(name, error)));
-        }
+    let reader = tokio::task::spawn_blocking(move || {
+        read(&mut |offset, bytes| send.blocking_send((offset, bytes)).map_err(io::Error::other))
     });
-    stream::poll_fn(move |context| receive.poll_recv(context)).boxed()
+    // A reader that panics must not look like the end of its file.
+    let end =
+        async { reader.await.unwrap_or_else(|error| Err(PathError::Local("reader".into(), error.into()))) };
+    ending_with(stream::poll_fn(move |context| receive.poll_recv(context)).map(Ok).boxed(), end)
+}
+
+/// Returns content that fails after its last piece if `check` does.
+pub(super) fn ending_with(
+    content: Content,
+    check: impl Future<Output = Result<(), PathError>> + Send + 'static,
+) -> Content {
+    content
+        .chain(stream::once(check).filter_map(|checked| std::future::ready(checked.err().map(Err))))
+        .boxed()
+}
+
+/// Sends a range of a local file: a small one in one piece, a larger one in pieces of 1 MiB. The range may end behind
+/// `attr.size`, which is 0 for the files in /proc.
+pub(super) fn read_file(mut file: &File, attr: &fs::Attr, range: Range<u64>, send: Sink) -> io::Result<()> {
+    let (size, mut at) = (attr.size, range.start);
+    // A compressed file also uses less space than its size; the file system then reports no holes.
+    if !has_holes(size, attr.allocated) {
+        // A pipe cannot seek.
+        if size > 0 && attr.kind() == fs::FileKind::File {
+            file.seek(SeekFrom::Start(at))?;
+        }
+        let first = if size <= MAX_INLINE_FILE as u64 { size as usize + 1 } else { PIECE_BYTES };
+        return read_pieces(file.take(range.end - at), at, first, send).map(drop);
+    }
+    while let Some(data) = next_data(file, at, size)?.filter(|data| data.start < size) {
+        let end = data.end.min(size);
+        file.seek(SeekFrom::Start(data.start))?;
+        at = read_pieces(file.take(end - data.start), data.start, PIECE_BYTES, send)?;
+        if at < end {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    send(size, Bytes::new())
 }
 
 /// Sends a piece of up to `want` bytes, then pieces of 1 MiB. Returns the offset after the last one.
@@ -153,7 +222,7 @@ fn next_data(file: &File, from: u64, size: u64) -> io::Result<Option<Range<u64>>
 }
 
 /// Merges ranges that are close to each other, and cuts them at `size`. They must be in order.
-fn merged(ranges: impl Iterator<Item = Range<u64>>, size: u64) -> Vec<Range<u64>> {
+pub(super) fn merged(ranges: impl Iterator<Item = Range<u64>>, size: u64) -> Vec<Range<u64>> {
     let mut merged: Vec<Range<u64>> = Vec::new();
     for range in ranges.map(|range| range.start..range.end.min(size)).filter(|range| !range.is_empty()) {
         match merged.last_mut() {
@@ -215,7 +284,7 @@ mod tests {
         for (size, count) in [(0, 0), (1, 1), (3 << 20, 1), (MAX_INLINE_FILE, 1), (MAX_INLINE_FILE + 5, 9)] {
             let (path, content) = (dir.path().join("f"), Vec::from_iter((0..size).map(|i| (i % 251) as u8)));
             std::fs::write(&path, &content).unwrap();
-            let pieces: Vec<Bytes> = of_local(path, 0, true).map_ok(|it| it.1).try_collect().await.unwrap();
+            let pieces: Vec<Bytes> = of_local(path).map_ok(|it| it.1).try_collect().await.unwrap();
             assert!(pieces.len() == count && pieces.concat() == content, "{size}");
         }
     }
@@ -225,18 +294,42 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().set_len(64 << 20).unwrap();
         file.as_file().write_all_at(&[7; 100], 40 << 20).unwrap();
-        let from = |offset| of_local(file.path().into(), offset, true).try_collect::<Vec<_>>();
-        let pieces = from(0).await.unwrap();
+        let pieces: Vec<_> = of_local(file.path().into()).try_collect().await.unwrap();
         let [(offset, bytes), end] = &pieces[..] else { panic!("{} pieces", pieces.len()) };
         let start = ((40 << 20) - offset) as usize;
         assert!(bytes.len() <= 1 << 20 && bytes[start..start + 100] == [7; 100]);
         assert_eq!(*end, (64 << 20, Bytes::new()));
-        assert_eq!(from(50 << 20).await.unwrap(), pieces[1..]);
+        let (attr, mut rest) = (local::plain(&file.as_file().metadata().unwrap()).attr, Vec::new());
+        let mut collect = |offset, bytes| {
+            rest.push((offset, bytes));
+            Ok(())
+        };
+        read_file(file.as_file(), &attr, 50 << 20..u64::MAX, &mut collect).unwrap();
+        assert_eq!(rest, pieces[1..]);
+    }
+
+    #[tokio::test]
+    async fn contents_are_equal_however_they_are_cut() {
+        let of = |pieces: &[(u64, &'static str)]| {
+            stream::iter(Vec::from_iter(pieces.iter().map(|&(at, text)| Ok((at, Bytes::from(text)))))).boxed()
+        };
+        let dense = [(0, "ab\0\0c\0")];
+        for (pieces, is_equal) in [
+            (&[(0, "a"), (1, "b"), (4, "c"), (6, "")][..], true),
+            (&[(0, "ab"), (4, "c")], false),
+            (&[(0, "ab"), (4, "c"), (7, "")], false),
+            (&[(0, "ab"), (6, "")], false),
+            (&[(0, "ab"), (3, "xc\0")], false),
+            (&[], false),
+        ] {
+            assert_eq!(are_equal(of(&dense), of(pieces)).await.unwrap(), is_equal, "{pieces:?}");
+            assert_eq!(are_equal(of(pieces), of(&dense)).await.unwrap(), is_equal, "{pieces:?}");
+        }
     }
 
     #[tokio::test]
     async fn a_missing_file_is_an_error_with_its_name() {
-        let error = of_local("/no/such".into(), 0, true).next().await.unwrap().unwrap_err();
+        let error = of_local("/no/such".into()).next().await.unwrap().unwrap_err();
         assert_eq!(error.to_string(), "/no/such: no such file or directory");
     }
 }

@@ -1,36 +1,44 @@
 //! Goes through the trees of a copy: many directories at a time, each complete before it gets its attributes.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_cli::client::Client;
 use cairn_cli::exit;
-use cairn_cli::path_error::PathError;
+use cairn_cli::path_error::{At, Change, PathError};
 use cairn_cli::signals::Signals;
-use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
 use cairn_engine::{ErrorCode, Protection, fs};
-use cairn_proto::path::{by_inode, check_name};
+use cairn_proto::path::by_inode;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
 
-use super::compare::{Action, lets_more_in};
-use super::file::{ROOM_MIB, is_partial_name, partial_name};
-use super::job::joined;
 use super::progress::Progress;
+use super::throttle::Throttle;
 use super::{Item, Job, Mode, Options, Side};
 
 /// Time limit for removing temporary files after a signal, even if there are many or the cluster is silent.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of directories in flight.
 const DIRECTORIES: usize = 64;
+/// MiB that the files on their way into a cluster may hold in memory: small files share round trips, large ones this.
+const ROOM_MIB: usize = 128;
 
 /// The first copy of a file with several names, and its id if it was there before.
 type FirstName = Arc<OnceCell<(Side, Option<(u64, u64)>)>>;
+
+/// The jobs of one directory that were started.
+#[derive(Default)]
+pub(super) struct Running {
+    tasks: JoinSet<bool>,
+    /// The target may have files that the source lacks.
+    pub(super) has_others: bool,
+}
 
 /// One run of a command that copies.
 pub struct Copier {
@@ -45,12 +53,18 @@ pub struct Copier {
     pub(super) kept: Mutex<HashMap<(u64, u64), (u64, u64)>>,
     /// One permit for each MiB that files in flight hold in memory.
     pub(super) room: Semaphore,
+    pub(super) throttle: Throttle,
+    /// The names that `max_delete` still allows to remove, and those that it has not allowed.
+    pub(super) removals_left: AtomicU64,
+    pub(super) withheld: AtomicU64,
+    /// Held while the files of one directory are started, so that they lie together in their chunks.
+    turn: tokio::sync::Mutex<()>,
     jobs: u16,
     files: Arc<Semaphore>,
     directories: Arc<Semaphore>,
     default_replication: OnceCell<u32>,
     /// What was reported as left out.
-    said: Mutex<HashSet<String>>,
+    pub(super) said: Mutex<HashSet<String>>,
 }
 
 impl Copier {
@@ -61,6 +75,10 @@ impl Copier {
         Arc::new(Copier {
             client: client.clone(),
             progress: Progress::start(verb, options.quiet || options.dry_run),
+            throttle: Throttle::new(options.bytes_per_second),
+            removals_left: AtomicU64::new(options.max_delete.unwrap_or(u64::MAX)),
+            withheld: AtomicU64::new(0),
+            turn: tokio::sync::Mutex::new(()),
             options,
             links: Mutex::default(),
             kept: Mutex::default(),
@@ -74,8 +92,15 @@ impl Copier {
     }
 
     /// Does the jobs, and reports their failures. `in_turn`: one after the other, because their targets may meet.
-    pub async fn run(self: &Arc<Self>, jobs: Vec<Job>, in_turn: bool) {
-        if self.progress.bar().is_some() {
+    pub async fn run(self: &Arc<Self>, mut jobs: Vec<Job>, in_turn: bool) {
+        // Moving a symbolic link that was named removes the link, and not what it leads to.
+        let mut links = Vec::new();
+        for job in jobs.iter_mut().filter(|_| self.options.moves) {
+            let path = job.from.path().components().as_path();
+            job.moves = !path.is_symlink();
+            links.extend((!job.moves).then(|| path.to_owned()));
+        }
+        if self.progress.bar().is_some() && self.options.only.is_none() {
             let (copier, sources) = (self.clone(), Vec::from_iter(jobs.iter().map(|job| job.from.clone())));
             tokio::spawn(async move {
                 let mut bytes = 0;
@@ -89,6 +114,9 @@ impl Copier {
         self.attended(async {
             for group in groups {
                 self.all(group).await;
+            }
+            for link in links.iter().filter(|_| self.client.report.failures() == 0) {
+                self.client.report.ok(std::fs::remove_file(link).at(link));
             }
         })
         .await
@@ -119,40 +147,55 @@ impl Copier {
 
     /// Does jobs at once, files first. Returns whether their directories may have files that the source lacks.
     pub async fn all(self: &Arc<Self>, jobs: Vec<Job>) -> bool {
+        let mut running = Running::default();
+        self.start(jobs, &mut running).await;
+        self.join(&mut running).await
+    }
+
+    /// Starts jobs, files first, each as soon as there is room for it.
+    pub(super) async fn start(self: &Arc<Self>, jobs: Vec<Job>, running: &mut Running) {
         let (directories, files): (Vec<_>, Vec<_>) = jobs.into_iter().partition(Job::is_directory);
-        let (mut running, mut has_others) = (JoinSet::new(), false);
+        let turn = if files.is_empty() { None } else { Some(self.turn.lock().await) };
         for job in files {
             // The semaphore is never closed.
             let (copier, permit) = (self.clone(), self.files.clone().acquire_owned().await);
-            running.spawn(async move {
+            running.tasks.spawn(async move {
                 let _permit = permit;
                 copier.reported(copier.change(job).await).await.is_none()
             });
-            while let Some(done) = running.try_join_next() {
-                has_others |= self.client.report.ok(done).unwrap_or(true);
-            }
+            self.reap(running);
         }
+        drop(turn);
         for job in directories {
             if self.jobs == 1 {
-                has_others |= self.join(&mut running).await;
+                self.join(running).await;
             }
             match self.directories.clone().try_acquire_owned() {
-                Ok(permit) => drop(running.spawn(self.clone().directory(job).inspect(move |_| drop(permit)))),
+                Ok(permit) => {
+                    drop(running.tasks.spawn(self.clone().directory(job).inspect(move |_| drop(permit))))
+                }
                 // The directories above may hold all permits. A task of its own, because a tree may be deeper than a stack.
                 Err(_) => {
-                    has_others |= self.join(&mut JoinSet::from_iter([self.clone().directory(job)])).await
+                    let tasks = JoinSet::from_iter([self.clone().directory(job)]);
+                    running.has_others |= self.join(&mut Running { tasks, has_others: false }).await
                 }
             }
+            self.reap(running);
         }
-        self.join(&mut running).await || has_others
     }
 
-    async fn join(&self, running: &mut JoinSet<bool>) -> bool {
-        let mut has_others = false;
-        while let Some(done) = running.join_next().await {
-            has_others |= self.client.report.ok(done).unwrap_or(true);
+    fn reap(&self, running: &mut Running) {
+        while let Some(done) = running.tasks.try_join_next() {
+            running.has_others |= self.client.report.ok(done).unwrap_or(true);
         }
-        has_others
+    }
+
+    /// Waits for the jobs, and returns [`Running::has_others`].
+    pub(super) async fn join(&self, running: &mut Running) -> bool {
+        while let Some(done) = running.tasks.join_next().await {
+            running.has_others |= self.client.report.ok(done).unwrap_or(true);
+        }
+        running.has_others
     }
 
     /// Reports a failure, with the next step.
@@ -162,7 +205,7 @@ impl Copier {
             Err(error) => error,
         };
         let has_force = self.progress.verb == "put" && !self.options.overwrite;
-        self.client.report.failed(self.client.explained(error, !has_force).await);
+        self.client.report.failed_at(self.client.explained(error, !has_force).await);
         None
     }
 
@@ -171,158 +214,19 @@ impl Copier {
         async move { self.reported(self.fill(job).await).await.unwrap_or(true) }.boxed()
     }
 
-    async fn fill(self: &Arc<Self>, mut job: Job) -> Result<bool, PathError> {
-        let (options, cred) = (&self.options, self.client.cred());
-        // If the source cannot be listed, nothing is removed from the target.
-        let mut wanted = job.from.list(&job.item, options.keeps).await?;
-        // A backup in another cluster is often coded. Only a policy that somebody has chosen overrides that.
-        if let (Mode::Sync, Side::Cluster(source, _)) = (options.mode, &job.from)
-            && !job.from.shares_cluster(&job.to)
-        {
-            let usual = self.usual_policy(source).await;
-            for item in wanted.iter_mut().chain([&mut job.item]) {
-                item.policy.take_if(|policy| [Protection::Default, usual].contains(policy));
-            }
-        }
-        job.look_up().await?;
-        if job.old.as_ref().is_none_or(|old| !old.is_directory()) {
-            self.make_room(&job).await?;
-            self.print(Action::Copy, &job);
-            job.old = if options.dry_run { None } else { self.make_directory(&job).await? };
-        }
-        let (jobs, mut has_others) = self.plan(&job, wanted).await?;
-        if !options.keeps || options.dry_run {
-            return Ok(self.all(jobs).await);
-        }
-        let (Job { to, item, old, .. }, mut is_closed) = (&job, false);
-        let is_changed =
-            jobs.iter().any(|job| job.old.is_none() || job.action == Action::Remove || !job.is_directory());
-        if let Some(old) = old {
-            // The files that are copied into it may rely on its rights to stay private.
-            let mut rights =
-                Rights { mode: item.rights.mode | OWNER_ONLY, ..options.rights_over(item, &old.rights) };
-            // So may those that were created in it since a snapshot.
-            is_closed = options.mode == Mode::Restore
-                && lets_more_in(
-                    &rights.for_owner(rights.owner_for(cred, old.rights.owner), true),
-                    &old.rights,
-                );
-            if is_closed {
-                let mode = old.attr.mode & (rights.mode_without_list() | !0o077) | OWNER_ONLY;
-                rights = Rights { mode, ..old.rights.clone() };
-            }
-            if !options.has_rights_of(item, old, cred)
-                || is_changed && old.attr.mode & OWNER_ONLY != OWNER_ONLY
-            {
-                // A failure comes again when the directory is complete, and is reported then.
-                let _ = to.give(&rights, old, old.attr.mtime_ns).await;
-            }
-            self.protect(to, &old.attr, item.policy, false).await?;
-        }
-        let is_untouched = jobs.is_empty() && options.action(item, old.as_ref(), None, cred) == Action::Keep;
-        has_others |= self.all(jobs).await;
-        if is_closed && has_others {
-            let why = "its mode is not restored, nor its owner and access control list: that would open files that \
-                       were created since the snapshot; use chmod, chown and setfacl, or --delete";
-            return Err(to.fails(ErrorCode::NotPermitted.because(why)));
-        }
-        if !is_untouched {
-            self.set_attrs(to, item).await?;
-        }
-        Ok(has_others)
-    }
-
-    /// Creates the directory of a job. Returns the one that somebody else has created meanwhile, such as a copy that was
-    /// interrupted just now.
-    async fn make_directory(&self, Job { to, item, .. }: &Job) -> Result<Option<Item>, PathError> {
-        // Its entries must be created before it may become read-only, and they may rely on it to keep users out.
-        let others =
-            if self.options.keeps { 0 } else { item.rights.mode_without_list() & !self.client.files.umask() };
-        match to.make_directory(OWNER_ONLY | others).await {
-            Ok(made) => {
-                let asked = self.options.directory_policy;
-                let policy = asked.or(item.policy.filter(|_| self.options.keeps));
-                self.protect(to, &made, policy, asked.is_some()).await.map(|()| None)
-            }
-            Err(error) => to.item(false, true).await?.filter(Item::is_directory).map(Some).ok_or(error),
-        }
-    }
-
-    /// Returns the jobs for the entries `wanted` of a directory, and whether its target keeps others.
-    async fn plan(&self, directory: &Job, wanted: Vec<Item>) -> Result<(Vec<Job>, bool), PathError> {
-        let (Job { from, to, path, .. }, options) = (directory, &self.options);
-        let continued: HashSet<Vec<u8>> =
-            wanted.iter().filter_map(|item| partial_name(&item.name, item)).collect();
-        let mut names: BTreeMap<Vec<u8>, [Option<Item>; 2]> =
-            wanted.into_iter().map(|item| (item.name.clone(), [Some(item), None])).collect();
-        // A plain copy looks up each name instead: its target may be much larger, or not readable.
-        let looks_up = directory.old.is_some() && options.mode == Mode::Copy;
-        if let Some(old) = directory.old.as_ref().filter(|_| !looks_up) {
-            for item in to.list(old, true).await? {
-                let entry = names.entry(item.name.clone()).or_default();
-                entry[1] = Some(item);
-            }
-        }
-        let (mut jobs, mut has_others) = (Vec::new(), false);
-        for (name, [item, old]) in names {
-            // Any user may have stored a name that would lead out of the target.
-            let is_name = self.client.report.ok(check_name(&name).map_err(|it| from.fails(it))).is_some();
-            if !is_name || from.reserves(&name).await? {
-                continue;
-            }
-            let (path, target) = (joined(path, &name), to.below(&name));
-            if to.reserves(&name).await? {
-                if options.mode == Mode::Copy {
-                    let why =
-                        "the cluster keeps this directory for itself; left out, because it was not named";
-                    self.client.report.failed(target.says(why));
-                }
-                continue;
-            }
-            let is_included = |item: &Item| !options.excluded.has(&path, item.is_directory());
-            let (action, item, old) = match (item.filter(is_included), old) {
-                // It has no content that could be lost, and would make every run fail.
-                (Some(item), _) if item.is_special() && options.mode == Mode::Sync => {
-                    let what = "pipes, sockets and devices are left out; further paths are not listed";
-                    if self.said.lock().insert(what.into()) {
-                        self.client.report.note(from.below(&name).says(what));
-                    }
-                    continue;
-                }
-                (Some(_), Some(old)) if !is_included(&old) => {
-                    let why = "an excluded directory has the name; not replaced";
-                    self.client.report.failed(target.says(why));
-                    continue;
-                }
-                (Some(item), old) => {
-                    (options.action(&item, old.as_ref(), None, self.client.cred()), item, old)
-                }
-                (None, Some(old)) if is_included(&old) => {
-                    // A partial copy is continued, or it is of an old version and of no use.
-                    let is_partial = options.mode == Mode::Sync && old.is_file() && is_partial_name(&name);
-                    if if is_partial { continued.contains(&name) } else { !options.delete } {
-                        has_others = true;
-                        continue;
-                    }
-                    (Action::Remove, old, None)
-                }
-                (None, _) => continue,
-            };
-            // Contents and hard links are compared by the job.
-            let is_linked = old.iter().chain([&item]).any(|it| it.attr.nlink > 1);
-            if action == Action::Keep && !item.is_directory() && !options.checksum && !is_linked {
-                self.progress.unchanged(item.attr.size);
-                continue;
-            }
-            jobs.push(Job { from: from.below(&name), to: target, path, item, old, looks_up, action });
-        }
-        Ok((jobs, has_others))
-    }
-
-    /// Gives what is at `to` the rights and the time of `item`, unless it has them.
-    pub(super) async fn set_attrs(&self, to: &Side, item: &Item) -> Result<(), PathError> {
-        let is = to.item(false, true).await?.filter(|is| is.attr.kind == item.attr.kind);
-        let is = is.ok_or_else(|| to.says("it was removed or replaced during the copy"))?;
+    /// Gives what is at `to` the rights and the time of `item`, unless it has them. It must be `compared`, if that is given:
+    /// with the time, other content would pass for a copy from then on.
+    pub(super) async fn set_attrs(
+        &self,
+        to: &Side,
+        item: &Item,
+        compared: Option<&Item>,
+    ) -> Result<(), PathError> {
+        let content = |it: &Item| (it.id(), it.attr.size, it.attr.mtime_ns);
+        let is_meant = |is: &Item| {
+            is.attr.kind == item.attr.kind && compared.is_none_or(|it| content(it) == content(is))
+        };
+        let is = to.item(false, true).await?.filter(is_meant).ok_or_else(|| to.changed(Change::Modified))?;
         if is.attr.mtime_ns != item.attr.mtime_ns
             || !self.options.has_rights_of(item, &is, self.client.cred())
         {
@@ -330,6 +234,16 @@ impl Copier {
             self.attributes_left_out(to, to.give(&rights, &is, item.attr.mtime_ns).await?);
         }
         Ok(())
+    }
+
+    /// A backup in another cluster is often coded. Only a policy that somebody has chosen overrides that.
+    pub(super) async fn drop_usual_policy(&self, from: &Side, to: &Side, item: &mut Item) {
+        if let (Mode::Sync, Side::Cluster(source, _)) = (self.options.mode, from)
+            && !from.shares_cluster(to)
+        {
+            let usual = self.usual_policy(source).await;
+            item.policy.take_if(|policy| [Protection::Default, usual].contains(policy));
+        }
     }
 
     /// Returns the policy that files have in the source's cluster if nobody has chosen one.
@@ -353,7 +267,9 @@ impl Copier {
             Side::Local(_) => policy == self.usual_policy(&self.client).await,
             Side::Cluster(..) => match client.cluster().set_policy(client.cred(), at, replicas, coding).await
             {
-                Err(error) if is_required => return Err(to.fails(error)),
+                Err(error) if is_required || error.code == ErrorCode::SessionExpired => {
+                    return Err(to.fails(error));
+                }
                 set => set.is_ok_and(|is| Protection::of(&is) == policy),
             },
         };

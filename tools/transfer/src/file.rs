@@ -1,50 +1,31 @@
 //! Copies one file, so that its name never refers to an incomplete one.
 //!
 //! A new inode takes the name: programs that have the old file open or run it keep its content, and so do its other names.
-//! The name of a partial file of `sync` depends on size and time of the source, so that only a copy of the same version
-//! continues it. In a cluster, an attribute says up to where it is complete: behind that, a killed copy may have left gaps.
 
 use std::fs::Permissions;
 use std::os::unix::fs::{FileExt, PermissionsExt};
-use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use cairn_cli::client::Client;
-use cairn_cli::path_error::PathError;
+use cairn_cli::path_error::{At, Change, PathError};
+use cairn_engine::filesystem::Access;
 use cairn_engine::filesystem::rights::{Extended, OWNER_ONLY, OWNER_WRITES, Rights};
-use cairn_engine::filesystem::{Access, Draft, hidden_name};
 use cairn_engine::fs::{self, FileKind};
 use cairn_engine::{Error, ErrorCode, Metadata, Protection};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 use tokio::task::{block_in_place, spawn_blocking};
 
-use super::compare::is_version_of;
-use super::content::{self, Content};
-use super::local::{self, Replacement};
-use super::{Copier, Item, Job, MAX_INLINE_FILE, Mode, PIECE_BYTES, Side};
+use super::compare::{Action, is_version_of};
+use super::content::{self, Begun, Content};
+use super::draft::{self, ClusterDraft, Lasting, LocalDraft, PRIVATE};
+use super::source::Source;
+use super::{Copier, Item, Job, MAX_INLINE_FILE, Mode, Side, local};
 
-/// MiB that the files on their way into a cluster may hold in memory: small files share round trips, large ones this.
-pub const ROOM_MIB: usize = 128;
-/// Size from which on `sync` can continue a copy. Smaller files are copied again.
-const MIN_CONTINUED: u64 = 128 << 20;
-/// Bytes between two notes of the position.
-const STEP: u64 = 64 << 20;
-/// The attribute with the position.
-const COMPLETE: &str = "user.cairn.complete";
-
-/// Returns the name of a partial copy of `item` as `name`, if it is large enough to have one.
-pub fn partial_name(name: &[u8], item: &Item) -> Option<Vec<u8>> {
-    (item.attr.size >= MIN_CONTINUED).then(|| {
-        let version = blake3::hash(format!("{} {}", item.attr.size, item.attr.mtime_ns).as_bytes()).to_hex();
-        hidden_name(name, &format!(".cairn-part-{}", &version[..12]))
-    })
-}
-
-/// Whether a name is that of a partial copy.
-pub fn is_partial_name(name: &[u8]) -> bool {
-    let (head, version) = name.split_at(name.len().saturating_sub(12));
-    head.starts_with(b".") && head.ends_with(b".cairn-part-") && version.iter().all(u8::is_ascii_hexdigit)
+/// Where the content of a new file comes from.
+pub enum Input {
+    File(Arc<Source>),
+    /// What can be read only once.
+    Pipe(Content),
 }
 
 /// A file to be created.
@@ -52,15 +33,14 @@ struct NewFile<'a> {
     job: &'a Job,
     /// What it replaces.
     old: Option<&'a Item>,
-    /// The rights that it gets in the end: those of its original, or of the old file. Without any, it has `mode`.
+    /// The rights that it gets in the end: those of its original, or of the old file.
     rights: Option<Rights>,
+    /// The mode with which it is created. The umask or a default access control list applies.
     mode: u32,
     mtime_ns: Option<i64>,
     policy: Option<Protection>,
-    /// The name that stays if the copy is interrupted, and the file that is continued there.
-    partial: Option<(Side, Option<Item>)>,
-    /// Bytes that the partial file has.
-    offset: u64,
+    lasting: Option<Lasting>,
+    is_of_pipe: bool,
 }
 
 impl Copier {
@@ -70,22 +50,24 @@ impl Copier {
         let item = Item { attr, rights: Rights::plain(&attr), ..Item::default() };
         let mut job = Job::new(Side::Local("-".into()), item, to);
         job.look_up().await?;
-        self.file(&job, self.make_room(&job).await?, Some(content)).await.map(|()| self.progress.file_done())
+        self.file(&job, self.make_room(&job).await?, Input::Pipe(content))
+            .await
+            .map(|()| self.progress.file_done())
     }
 
-    /// Stores standard input, and reports a failure.
-    pub async fn store_stdin(&self, to: Side) {
-        self.attended(async { _ = self.reported(self.store(to, 0o666, content::of_stdin()).await).await })
-            .await;
+    /// As [`Copier::store`], as a whole command, which reports a failure.
+    pub async fn store_pipe(&self, to: Side, mode: u32, content: Content) {
+        self.attended(async {
+            draft::sweep_beside(&to, None).await;
+            if self.reported(self.store(to.clone(), mode, content).await).await.is_some() {
+                self.print_path(Action::Copy, to.path().as_os_str().as_encoded_bytes(), false);
+            }
+        })
+        .await;
     }
 
-    /// Copies the file of a job, or stores `content` for it, in the place of `old`.
-    pub(super) async fn file(
-        &self,
-        job: &Job,
-        old: Option<&Item>,
-        content: Option<Content>,
-    ) -> Result<(), PathError> {
+    /// Stores the file of a job in the place of `old`.
+    pub(super) async fn file(&self, job: &Job, old: Option<&Item>, input: Input) -> Result<(), PathError> {
         let (Job { from, to, item, .. }, options) = (job, &self.options);
         let (old_file, kept) = (old.filter(|old| old.is_file()), options.keeps.then_some(item));
         let rights = match (kept, old_file) {
@@ -95,166 +77,142 @@ impl Copier {
         };
         let policy =
             options.file_policy.or(kept.and_then(|it| it.policy)).or(old_file.and_then(|it| it.policy));
-        let (mode, mtime_ns) =
-            (item.rights.mode_without_list() & !self.client.files.umask(), kept.map(|it| it.attr.mtime_ns));
-        let mut new = NewFile { job, old, rights, mode, mtime_ns, policy, partial: None, offset: 0 };
-        let made = match to {
-            _ if from.shares_cluster(to) => self.share(&new).await.map_err(|error| to.fails(error))?,
-            _ => {
-                self.continue_partial(&mut new).await?;
-                let mebibytes = (item.attr.size.min(MAX_INLINE_FILE as u64) >> 20).max(1) as u32;
-                // The semaphore is never closed.
-                let _room =
-                    self.room.acquire_many(if matches!(to, Side::Local(_)) { 0 } else { mebibytes }).await;
-                let content = match content {
-                    Some(content) => content,
-                    None => content::of(from, item.attr, new.offset).await?,
-                };
-                match to {
-                    Side::Local(path) => self.download(path, &new, content).await?,
-                    Side::Cluster(..) => self.upload(&new, content).await?,
-                }
+        let mode = if rights.is_some() { PRIVATE } else { job.mode_of_copy().await? };
+        let (mtime_ns, is_of_pipe) = (kept.map(|it| it.attr.mtime_ns), matches!(input, Input::Pipe(_)));
+        let mut new = NewFile { job, old, rights, mode, mtime_ns, policy, lasting: None, is_of_pipe };
+        // With --checksum, times do not prove that a draft is of this version.
+        if !from.shares_cluster(to) && !options.checksum && !job.may_grow {
+            let request = new.request(&self.client, to.node());
+            let uid = if to.client().is_some() { request.uid } else { self.client.cred().uid };
+            new.lasting = Lasting::of(to, item, uid, mode, request.umask);
+        }
+        // The drafts of other versions may hold the space that this one needs.
+        if new.lasting.is_some() || job.is_named() && item.attr.size > MAX_INLINE_FILE as u64 {
+            Box::pin(draft::sweep_beside(to, new.lasting.as_ref())).await;
+        }
+        let made = match (to, input) {
+            (_, Input::File(source)) if from.shares_cluster(to) => {
+                Box::pin(self.share(&new, &source)).await?
             }
+            (Side::Local(_), input) => self.download(&new, input).await.map(|()| fs::Attr::default())?,
+            (Side::Cluster(..), input) => Box::pin(self.upload(&new, input)).await?,
         };
+        // By the rules of HDFS, the directory's policy has overridden the requested one.
+        let policy = policy.filter(|_| new.rights.is_some() || !self.client.files.follows_hdfs());
         self.protect(to, &made, policy, options.file_policy.is_some()).await
     }
 
-    /// Finds what an earlier run has copied. A local file grows only after its data is written, so all of it counts.
-    async fn continue_partial(&self, new: &mut NewFile<'_>) -> Result<(), PathError> {
-        let Job { to, item, .. } = new.job;
-        let Some(name) = partial_name(to.name(), item).filter(|_| self.options.mode == Mode::Sync) else {
-            return Ok(());
-        };
-        let place = to.beside(&name);
-        let mut part = place.item(false, true).await?;
-        // With --checksum, size and time do not prove that it is of this version. Nothing is written through a link.
-        let is_usable = |part: &Item| {
-            let is_own =
-                [self.client.cred().uid, item.attr.uid].contains(&part.attr.uid) && part.attr.mode == 0o600;
-            is_own
-                && part.is_file()
-                && part.attr.nlink == 1
-                && part.attr.size <= item.attr.size
-                && !self.options.checksum
-        };
-        if let Some(other) = part.take_if(|part| !is_usable(part)) {
-            place.remove(other.is_directory(), !other.is_file()).await?;
-        }
-        new.offset = part.as_ref().map_or(0, |part| {
-            let noted = part.rights.extended.get(COMPLETE.as_bytes()).cloned().flatten().unwrap_or_default();
-            let noted = String::from_utf8_lossy(&noted).parse().unwrap_or(0);
-            if matches!(to, Side::Local(_)) { part.attr.size } else { part.attr.size.min(noted) }
+    /// Begins to read the input: from the offset of a lasting draft on, if there is one.
+    async fn read(&self, new: &NewFile<'_>, input: Input, offset: Option<u64>) -> Result<Begun, PathError> {
+        let content = self.throttle.apply(match input {
+            Input::File(source) => source.content(offset.unwrap_or(0), new.job.may_grow),
+            Input::Pipe(content) => content,
         });
-        self.progress.skipped(new.offset);
-        new.partial = Some((place, part));
-        Ok(())
+        let Some(offset) = offset else { return content::begin(content).await };
+        self.progress.skipped(offset);
+        Ok(Begun::Pieces(content))
     }
 
-    /// Has `write` write all pieces, each while the next one is read. Returns the size, if the file ends with a hole.
-    async fn pour<F>(
-        &self,
-        mut content: Content,
-        write: impl Fn(u64, Bytes) -> F,
-    ) -> Result<Option<u64>, PathError>
-    where
-        F: Future<Output = Result<(), PathError>>,
-    {
-        let mut next = content.try_next().await?;
-        while let Some((offset, bytes)) = next {
-            let length = bytes.len() as u64;
-            if length == 0 {
-                return Ok(Some(offset));
-            }
-            next = futures::future::try_join(write(offset, bytes), content.try_next()).await?.1;
-            self.progress.moved(length);
-        }
-        Ok(None)
-    }
-
-    async fn download(
-        &self,
-        path: &Path,
-        new: &NewFile<'_>,
-        content: Content,
-    ) -> Result<fs::Attr, PathError> {
-        let failed = |error| PathError::Local(path.into(), error);
-        let (replacement, file) = block_in_place(|| match &new.partial {
-            Some((place, part)) => Replacement::lasting(place.path(), part.is_none()),
-            None => Replacement::begin(path, "get"),
-        })
-        .map_err(failed)?;
-        let file = Arc::new(file);
-        let write = |offset, bytes: Bytes| {
-            let file = file.clone();
-            let written = spawn_blocking(move || file.write_all_at(&bytes, offset));
-            async move { written.await.unwrap_or_else(|error| Err(error.into())).map_err(failed) }
-        };
-        let size = self.pour(content, write).await?;
-        block_in_place(|| {
-            size.map_or(Ok(()), |size| file.set_len(size))?;
-            match &new.rights {
-                Some(rights) => self.attributes_left_out(
-                    &new.job.to,
-                    local::give(&file, rights, &Extended::new(), new.mtime_ns)?,
-                ),
-                None => file.set_permissions(Permissions::from_mode(new.mode))?,
-            }
-            drop(file);
-            replacement.publish(path, self.options.overwrite).map(|()| fs::Attr::default())
-        })
-        .map_err(failed)
-    }
-
-    async fn upload(&self, new: &NewFile<'_>, mut content: Content) -> Result<fs::Attr, PathError> {
-        let (client, failed) = (&self.client, |error: Error| new.job.to.fails(error));
-        let (mut head, mut held) = (Vec::<(u64, Bytes)>::new(), 0);
-        while held <= MAX_INLINE_FILE as u64 && new.partial.is_none() {
-            let Some((offset, bytes)) = content.try_next().await? else {
-                let mut pieces: Vec<Bytes> = head.into_iter().map(|(_, bytes)| bytes).collect();
-                let whole = if pieces.len() == 1 { pieces.remove(0) } else { pieces.concat().into() };
-                let sync = self.options.sync;
-                let put = |request| {
-                    client.cluster().put_small(client.cred(), request, whole.clone(), new.mtime_ns, sync)
+    async fn download(&self, new: &NewFile<'_>, input: Input) -> Result<(), PathError> {
+        let (to, path) = (&new.job.to, new.job.to.path());
+        let resumed = new.lasting.as_ref().and_then(|lasting| block_in_place(|| LocalDraft::resume(lasting)));
+        let mut content = match self.read(new, input, resumed.as_ref().map(|draft| draft.offset)).await? {
+            Begun::Pieces(content) => content,
+            Begun::Whole(bytes) => {
+                let store = || {
+                    let draft = LocalDraft::create(to, new.mode, false)?;
+                    draft.file.write_all_at(&bytes, 0)?;
+                    self.progress.moved(bytes.len() as u64);
+                    self.end_local(new, draft)
                 };
-                return self.at_once(new, put).await.map_err(failed);
-            };
-            // One mutation stores no hole.
-            held = if offset == held { held + bytes.len() as u64 } else { u64::MAX };
-            head.push((offset, bytes));
-        }
-        let (draft, file) = self.begin(new).await.map_err(failed)?;
-        let (file, inode) = (&file, Metadata::from(&file.attr()));
-        let write = |offset: u64, bytes: Bytes| async move {
-            let end = offset + bytes.len() as u64;
-            for start in (0..bytes.len()).step_by(PIECE_BYTES) {
-                let part = bytes.slice(start..bytes.len().min(start + PIECE_BYTES));
-                file.write_at(offset + start as u64, part).await.map_err(failed)?;
+                return block_in_place(store).at(path);
             }
-            if new.partial.is_some() && end / STEP > offset / STEP {
-                file.flush().await.map_err(failed)?;
-                client.files.set_xattr(&inode, COMPLETE, end.to_string()).await.map_err(failed)?;
+        };
+        let draft =
+            resumed.map_or_else(|| block_in_place(|| LocalDraft::create(to, new.mode, true)), Ok).at(path)?;
+        let written = async {
+            while let Some((offset, bytes)) = content.try_next().await? {
+                let (file, length) = (draft.file.clone(), bytes.len() as u64);
+                let write = move || {
+                    if length == 0 { file.set_len(offset) } else { file.write_all_at(&bytes, offset) }
+                };
+                spawn_blocking(write).await.unwrap_or_else(|error| Err(error.into())).at(path)?;
+                self.progress.moved(length);
             }
             Ok(())
-        };
-        if let Some(size) = self.pour(stream::iter(head).map(Ok).chain(content).boxed(), write).await? {
-            file.truncate(size).await.map_err(failed)?;
         }
-        self.end(new, draft, file).await.map_err(failed)
+        .await;
+        match written {
+            Ok(()) => block_in_place(|| self.end_local(new, draft)).at(path),
+            failed => failed.inspect_err(|error| draft.give_up(error)),
+        }
+    }
+
+    /// Gives a local draft that is written its rights and its name.
+    fn end_local(&self, new: &NewFile<'_>, draft: LocalDraft) -> std::io::Result<()> {
+        let (to, file) = (&new.job.to, &draft.file);
+        if let Some(rights) = &new.rights {
+            self.attributes_left_out(to, local::give(file, rights, &Extended::new(), new.mtime_ns)?);
+        } else if let Some(extra) = new.extra_permissions(&self.client) {
+            file.set_permissions(Permissions::from_mode(file.metadata()?.permissions().mode() & !extra))?;
+        }
+        draft.publish(to.path(), self.options.overwrite)
+    }
+
+    async fn upload(&self, new: &NewFile<'_>, input: Input) -> Result<fs::Attr, PathError> {
+        let (client, to) = (&self.client, &new.job.to);
+        let resumed = match &new.lasting {
+            Some(lasting) => {
+                ClusterDraft::resume(client, to, new.request(client, to.node()), lasting).await?
+            }
+            None => None,
+        };
+        let mut content = match self.read(new, input, resumed.as_ref().map(|draft| draft.offset)).await? {
+            Begun::Pieces(content) => content,
+            Begun::Whole(bytes) => {
+                let sync = self.options.sync;
+                let put = |request| {
+                    client.cluster().put_small(client.cred(), request, bytes.clone(), new.mtime_ns, sync)
+                };
+                return self.at_once(new, put).await.map_err(|error| to.fails(error));
+            }
+        };
+        let mut draft = match resumed {
+            Some(draft) => draft,
+            None => self.begin(new).await?,
+        };
+        let written = async {
+            while let Some((offset, bytes)) = content.try_next().await? {
+                self.progress.moved(bytes.len() as u64);
+                draft.write(offset, bytes).await?;
+            }
+            Ok(())
+        }
+        .await;
+        Box::pin(self.end(new, draft, written)).await
     }
 
     /// Copies within a cluster: the copy shares the chunks of the original.
-    async fn share(&self, new: &NewFile<'_>) -> Result<fs::Attr, Error> {
-        let (client, original) = (&self.client, new.job.item.attr);
+    async fn share(&self, new: &NewFile<'_>, source: &Source) -> Result<fs::Attr, PathError> {
+        let (client, original) = (&self.client, source.item.attr);
+        let failed = |error: Error| match error.code {
+            ErrorCode::Stale => new.job.from.changed(Change::Modified),
+            _ => new.job.to.fails(error),
+        };
         let clone =
             |request| client.cluster().clone_file(client.cred(), original.inode, request, new.mtime_ns);
         match self.at_once(new, clone).await {
             // The file has more extents than one mutation can copy.
             Err(error) if error.code == ErrorCode::TooLarge => {}
-            made => return made,
+            made => return made.map_err(failed),
         }
-        let (draft, file) = self.begin(new).await?;
-        self.progress.moved(content::share(client, original, &file, 0).await?);
-        self.end(new, draft, &file).await
+        let draft = self.begin(new).await?;
+        let written = async {
+            self.progress.moved(content::share(client, original, &draft.file).await.map_err(failed)?);
+            source.confirm().await
+        }
+        .await;
+        Box::pin(self.end(new, draft, written)).await
     }
 
     /// Creates a file by `make`, which takes one mutation.
@@ -281,7 +239,7 @@ impl Copier {
         {
             return self.overwrite(new, old, make).await.inspect(counted);
         }
-        let draft = Draft::beside(&client.files, to.node())?;
+        let draft = ClusterDraft::name(client, to, new.is_of_pipe)?;
         let beside = async {
             let made = make(new.request(client, draft.at())).await?;
             let made = self.give(new, made, &Extended::new()).await?;
@@ -348,36 +306,39 @@ impl Copier {
         self.give(new, made?, &old.rights.extended).await
     }
 
-    /// Opens a file under a temporary name, cut to the bytes that are known to be there.
-    async fn begin(&self, new: &NewFile<'_>) -> Result<(Draft, cairn_engine::File), Error> {
+    async fn begin(&self, new: &NewFile<'_>) -> Result<ClusterDraft, PathError> {
         let (client, to) = (&self.client, &new.job.to);
-        let draft = match &new.partial {
-            Some((place, _)) => Draft::lasting(&client.files, place.node(), to.node()),
-            None => Draft::beside(&client.files, to.node())?,
-        };
-        let request = new.request(client, draft.at());
-        let attr = match &new.partial {
-            Some((_, Some(part))) => part.attr,
-            _ => client.cluster().create(client.cred(), request).await?.attr.unwrap_or_default(),
-        };
-        let file = client.cluster().open(client.cred(), attr);
-        if attr.size > new.offset {
-            file.truncate(new.offset).await?;
-        }
-        Ok((draft, file))
+        ClusterDraft::create(client, to, new.request(client, to.node()), new.is_of_pipe)
+            .await
+            .map_err(|error| to.fails(error))
     }
 
-    /// Gives a file that is written its rights and its name.
+    /// Gives a draft its rights and its name, if it was `written`.
     async fn end(
         &self,
         new: &NewFile<'_>,
-        draft: Draft,
-        file: &cairn_engine::File,
-    ) -> Result<fs::Attr, Error> {
-        let made = if self.options.sync { file.sync().await? } else { file.flush().await? };
-        let present = Extended::from_iter(new.partial.as_ref().map(|_| (COMPLETE.into(), None)));
-        let made = self.give(new, made, &present).await?;
-        draft.publish(self.options.overwrite).await.map(|()| made)
+        mut draft: ClusterDraft,
+        written: Result<(), PathError>,
+    ) -> Result<fs::Attr, PathError> {
+        let failed = |error: Error| new.job.to.fails(error);
+        let completed = async {
+            written?;
+            let made = draft.complete(self.options.sync).await?;
+            if let Some(extra) = new.extra_permissions(&self.client) {
+                self.client
+                    .files
+                    .set_permissions(&Metadata::from(&made), made.mode & !extra)
+                    .await
+                    .map_err(failed)?;
+            }
+            self.give(new, made, &Extended::new()).await.map_err(failed)
+        }
+        .await;
+        match &completed {
+            Ok(_) => draft.publish(self.options.overwrite).await.map_err(failed)?,
+            Err(error) => draft.give_up(error).await,
+        }
+        completed
     }
 
     async fn give(&self, new: &NewFile<'_>, made: fs::Attr, present: &Extended) -> Result<fs::Attr, Error> {
@@ -391,11 +352,19 @@ impl Copier {
 impl NewFile<'_> {
     /// Returns the request that creates it under the free name `at`. Only its owner can read it until it has its rights.
     fn request(&self, client: &Client, at: fs::NodeRef) -> fs::CreateFile {
-        let given = self.rights.as_ref().filter(|_| client.cred().uid == 0);
-        let (uid, gid) = given.map_or((client.cred().uid, client.cred().gid), |rights| rights.owner);
+        // Only an empty path is refused.
+        let usual = client.files.new_file(&at.into(), self.mode).unwrap_or_default();
         let (replication, coding) = self.policy.unwrap_or_default().numbers();
-        let (at, mode) = (Some(at), if self.rights.is_some() { 0o600 } else { self.mode });
-        fs::CreateFile { at, mode, uid, gid, exclusive: true, replication, coding, ..Default::default() }
+        let request = fs::CreateFile { exclusive: true, replication, coding, ..usual };
+        let Some(rights) = &self.rights else { return request };
+        let (uid, gid) = if client.cred().uid == 0 { rights.owner } else { (request.uid, request.gid) };
+        fs::CreateFile { uid, gid, umask: 0, prefer_directory: false, ..request }
+    }
+
+    /// Returns the permissions that the owner has only on the draft of a file without `rights`.
+    fn extra_permissions(&self, client: &Client) -> Option<u32> {
+        Some(PRIVATE & (!self.mode | client.files.umask()))
+            .filter(|extra| *extra != 0 && self.rights.is_none())
     }
 }
 
@@ -416,20 +385,5 @@ mod tests {
         assert!(is_foreign(&cred(11, 20, &[]), &old), "it would be another's");
         assert!(is_foreign(&cred(10, 1, &[]), &old), "it would be another group's");
         assert!(!is_foreign(&cred(10, 20, &[]), &fs::Attr { mode: 0o444, ..old }), "its mode can be kept");
-    }
-
-    #[test]
-    fn only_a_copy_of_the_same_version_is_continued() {
-        let of = |name: &[u8], more, mtime_ns| {
-            let attr = fs::Attr { size: MIN_CONTINUED + more, mtime_ns, ..Default::default() };
-            partial_name(name, &Item { attr, ..Item::default() }).unwrap()
-        };
-        let name = of(b"disk.img", 5, 7);
-        assert!(is_partial_name(&name) && name.starts_with(b".disk.img.cairn-part-"));
-        assert_eq!(name, of(b"disk.img", 5, 7));
-        assert!(name != of(b"disk.img", 5, 8) && name != of(b"disk.img", 6, 7));
-        assert!(cairn_proto::path::check_name(&of(&[b'n'; 255], 1, 1)).is_ok());
-        assert!(!is_partial_name(b"cairn-part-1") && !is_partial_name(b".hidden"));
-        assert!(!is_partial_name(b".notes.cairn-part-two.txt"));
     }
 }

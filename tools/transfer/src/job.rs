@@ -3,15 +3,18 @@
 use std::os::unix::ffi::OsStrExt;
 
 use cairn_cli::output;
-use cairn_cli::path_error::PathError;
+use cairn_cli::path_error::{Change, PathError};
 use cairn_engine::ErrorCode;
-use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
-use cairn_engine::filesystem::temporary_name;
 use cairn_engine::fs::FileKind;
-use futures::TryStreamExt;
+use cairn_proto::acl::{Scope, Tag};
+use cairn_proto::snapshot::is_inside;
+use futures::FutureExt;
 
-use super::compare::Action;
-use super::{Copier, Item, Mode, Side, content, local};
+use super::attempts::Attempts;
+use super::compare::{Action, is_newer, same_time};
+use super::file::Input;
+use super::source::Source;
+use super::{Copier, Item, Listing, MAX_INLINE_FILE, Mode, Side, content, draft, local};
 use crate::tree::leads_to;
 
 /// A name of the target that is to become like one of the source.
@@ -26,6 +29,14 @@ pub struct Job {
     pub(super) old: Option<Item>,
     pub(super) looks_up: bool,
     pub(super) action: Action,
+    /// The id of the source's directory, unless the user has named the source.
+    pub(super) parent: Option<(u64, u64)>,
+    /// The source is removed once it is copied.
+    pub(super) moves: bool,
+    /// The source has grown during each attempt so far, and this is the last one.
+    pub(super) may_grow: bool,
+    /// An earlier attempt may have made the copy.
+    pub(super) is_in_doubt: bool,
 }
 
 impl Job {
@@ -36,11 +47,46 @@ impl Job {
         } else {
             to.path().file_name().unwrap_or_default().as_bytes().into()
         };
-        Job { from, to, path, item, old: None, looks_up: true, action: Action::Copy }
+        Job {
+            from,
+            to,
+            path,
+            item,
+            old: None,
+            looks_up: true,
+            action: Action::Copy,
+            parent: None,
+            moves: false,
+            may_grow: false,
+            is_in_doubt: false,
+        }
+    }
+
+    pub(super) fn is_named(&self) -> bool {
+        self.parent.is_none()
     }
 
     pub(super) fn is_directory(&self) -> bool {
         self.item.is_directory() && self.action != Action::Remove
+    }
+
+    /// Returns the mode with which a copy without `-p` is created. The mask of the source's list stays only if the copy
+    /// inherits the same entries: for any others, it could let more users in.
+    pub(super) async fn mode_of_copy(&self) -> Result<u32, PathError> {
+        let rights = &self.item.rights;
+        let is_masked = |(tag, _): &(Tag, u32)| tag.names_somebody() || *tag == Tag::OwningGroup;
+        if rights.lists.has(Scope::Access)
+            && let Some(parent) = Box::pin(self.to.parent().item(true, false)).await?
+            && parent
+                .rights
+                .lists
+                .of(Scope::Default)
+                .filter(is_masked)
+                .eq(rights.lists.of(Scope::Access).filter(is_masked))
+        {
+            return Ok(rights.mode & 0o777);
+        }
+        Ok(rights.mode_without_list())
     }
 
     pub(super) async fn look_up(&mut self) -> Result<(), PathError> {
@@ -52,21 +98,79 @@ impl Job {
 }
 
 impl Copier {
-    /// Does a job. Of the names of one file, the first is copied, and the others become links to it.
+    /// Does a job, again if a change or an interruption spoils it.
     pub(super) async fn change(&self, mut job: Job) -> Result<(), PathError> {
+        let (mut attempts, mut has_only_grown) = (Attempts::new(&[&job.from, &job.to]), true);
+        let mut result = self.attempt(&mut job).boxed().await;
+        while let Err(error) = &result
+            && attempts.allow(error, self.options.overwrite).await
+        {
+            let (id, size) = (job.item.id(), job.item.attr.size);
+            result = async {
+                self.refresh(&mut job).await?;
+                has_only_grown &= job.item.id() == id && job.item.attr.size > size;
+                (job.may_grow, job.is_in_doubt) =
+                    (has_only_grown && attempts.is_last(), attempts.is_in_doubt);
+                self.attempt(&mut job).await
+            }
+            .boxed()
+            .await;
+        }
+        result.and_then(|()| job.remove_source())
+    }
+
+    /// Looks at both sides of a job again: at the source last, which leaves others the least time to replace it.
+    pub(super) async fn refresh(&self, job: &mut Job) -> Result<(), PathError> {
         if job.action == Action::Remove {
-            self.print(Action::Remove, &job);
-            return self.remove(&job.to, &job.path, &job.item).await.map(drop);
+            return Ok(());
+        }
+        (job.old, job.looks_up) = (job.to.item(false, true).await?, false);
+        let follows = job.is_named() && self.options.mode == Mode::Copy;
+        job.item = match job.from.item(follows, self.options.keeps).await? {
+            Some(item) if item.is_directory() == job.item.is_directory() => item,
+            // The removal of a snapshot is a failure of its copy.
+            _ if job.from.client().is_some() && is_inside(job.item.attr.inode) => {
+                return Err(job.from.fails(ErrorCode::NotFound));
+            }
+            _ => return Err(job.from.changed(Change::Vanished)),
+        };
+        self.drop_usual_policy(&job.from, &job.to, &mut job.item).await;
+        Ok(())
+    }
+
+    async fn attempt(&self, job: &mut Job) -> Result<(), PathError> {
+        if job.action == Action::Remove {
+            match self.reappeared(job).boxed().await? {
+                None => return self.remove(&job.to, &job.path, &job.item).await.map(drop),
+                Some(item) if item.is_directory() || item.is_special() => {
+                    return Err(job.from.changed(Change::Modified));
+                }
+                Some(item) => (job.item, job.action, job.looks_up) = (item, Action::Copy, true),
+            }
+            self.drop_usual_policy(&job.from, &job.to, &mut job.item).await;
         }
         job.look_up().await?;
-        if !self.options.keeps || job.item.attr.nlink <= 1 {
-            return self.copy(&job).await.map(drop);
+        if self.options.spares(&job.item, job.old.as_ref()) {
+            self.progress.unchanged(job.item.attr.size);
+            return Ok(());
         }
+        // A move has removed the file's other names by now.
+        let is_linked =
+            job.item.attr.nlink > 1 || job.moves && self.links.lock().contains_key(&job.item.id());
+        if self.options.keeps && is_linked {
+            self.copy_linked(job).boxed().await
+        } else {
+            self.copy(job).await.map(drop)
+        }
+    }
+
+    /// Of the names of one file, the first is copied, and the others become links to it.
+    async fn copy_linked(&self, job: &mut Job) -> Result<(), PathError> {
         let (cell, mut is_first) = (self.links.lock().entry(job.item.id()).or_default().clone(), false);
         let old = job.old.as_ref().map(Item::id);
         let copied = cell.get_or_try_init(|| async {
             is_first = true;
-            self.copy(&job).await.map(|action| (job.to.clone(), old.filter(|_| action != Action::Copy)))
+            self.copy(job).await.map(|action| (job.to.clone(), old.filter(|_| action != Action::Copy)))
         });
         let (first, kept) = copied.await?;
         if is_first {
@@ -76,11 +180,10 @@ impl Copier {
             self.progress.unchanged(job.item.attr.size);
             return Ok(());
         }
-        if kept.is_some() && !self.has_content_of(&job, first).await? {
-            return self.copy(&job).await.map(drop);
+        if kept.is_some() && !self.has_content_of(job, first).await? {
+            return self.copy(job).await.map(drop);
         }
-        self.print(Action::Copy, &job);
-        self.replace(&job, Some(first)).await
+        self.replace(job, Some(first)).await
     }
 
     /// Whether the name `first`, which was not copied, has the content of a job's source. Size and time suffice to leave a
@@ -90,20 +193,49 @@ impl Copier {
             return Ok(true);
         }
         let Some(kept) = first.item(false, false).await?.filter(Item::is_file) else { return Ok(false) };
-        Ok(digest(&job.from, &job.item).await? == digest(first, &kept).await?)
+        self.are_equal(job, first, &kept).await
+    }
+
+    /// Compares the content of a job's source with that of `file`, which is at `side`.
+    async fn are_equal(&self, job: &Job, side: &Side, file: &Item) -> Result<bool, PathError> {
+        let _room = self.room_for(file).await;
+        let (source, other) =
+            (Source::open(&job.from, &job.item, false).await?, Source::open(side, file, false).await?);
+        let is_equal =
+            content::are_equal(self.throttle.apply(source.content(0, false)), other.content(0, false))
+                .await?;
+        Ok(is_equal && !source.has_grown() && !other.has_grown())
+    }
+
+    /// Returns whether the target of a job has the content of its source, where size and time do not decide that.
+    async fn compare(&self, job: &Job) -> Result<Option<bool>, PathError> {
+        let (Job { from, to, item, old: Some(old), .. }, options) = (job, &self.options) else {
+            return Ok(None);
+        };
+        let resumes = options.mode == Mode::Copy && (options.resume || job.is_in_doubt);
+        if !item.is_file() || !old.is_file() || old.attr.size != item.attr.size {
+            return Ok(resumes.then(|| !item.link.is_empty() && item.link == old.link));
+        }
+        if options.resume && options.keeps && item.attr.mtime_ns == old.attr.mtime_ns {
+            return Ok(Some(true));
+        }
+        // A copy without -p is newer than its source, and reading it costs less than writing it again.
+        let may_be_copy = options.mode == Mode::Sync
+            && is_newer(old, item)
+            && old.attr.nlink == 1
+            && [0, old.attr.uid].contains(&self.client.cred().uid)
+            && !from.shares_cluster(to);
+        match () {
+            () if options.checksum || resumes => self.are_equal(job, to, old).boxed().await.map(Some),
+            () if may_be_copy => Ok(self.are_equal(job, to, old).boxed().await.ok()),
+            () => Ok(None),
+        }
     }
 
     /// Makes the target of a job like its source, if they differ.
-    async fn copy(&self, job: &Job) -> Result<Action, PathError> {
-        let (Job { from, to, item, old, .. }, options) = (job, &self.options);
-        let is_same = match old {
-            Some(old)
-                if options.checksum && old.is_file() && item.is_file() && old.attr.size == item.attr.size =>
-            {
-                Some(digest(from, item).await? == digest(to, old).await?)
-            }
-            _ => None,
-        };
+    async fn copy(&self, job: &mut Job) -> Result<Action, PathError> {
+        let is_same = self.compare(job).await?;
+        let (Job { to, item, old, .. }, options) = (&*job, &self.options);
         let mut action = options.action(item, old.as_ref(), is_same, self.client.cred());
         // Of the names of one file in the target, those stay that are one file in the source, too.
         if let Some(old) = old.as_ref().filter(|old| old.attr.nlink > 1 && options.mode == Mode::Sync)
@@ -112,60 +244,94 @@ impl Copier {
         {
             action = Action::Copy;
         }
-        self.print(action, job);
         match (action, old) {
-            (Action::Copy, _) => return self.replace(job, None).await.map(|()| action),
-            (Action::SetAttrs, Some(old)) if !options.dry_run => {
-                self.set_attrs(to, item).await?;
-                self.protect(to, &old.attr, item.policy, false).await?;
+            (Action::Copy, _) => self.replace(job, None).boxed().await?,
+            (Action::SetAttrs, Some(old)) => {
+                if !options.dry_run {
+                    self.set_attrs(to, item, Some(old)).await?;
+                    self.protect(to, &old.attr, item.policy, false).await?;
+                }
+                self.print(action, job);
+                self.progress.adjusted();
+                self.progress.skipped(item.attr.size);
             }
-            _ => {}
+            _ => self.progress.unchanged(item.attr.size),
         }
-        self.progress.unchanged(item.attr.size);
         Ok(action)
     }
 
+    /// Waits until memory and descriptors allow one more file to be read.
+    async fn room_for(&self, file: &Item) -> Option<tokio::sync::SemaphorePermit<'_>> {
+        self.room.acquire_many((file.attr.size.min(MAX_INLINE_FILE as u64) >> 20).max(1) as u32).await.ok()
+    }
+
     /// Puts a copy of the source, or a hard link of its copy `first`, in the place of what the target has.
-    async fn replace(&self, job: &Job, first: Option<&Side>) -> Result<(), PathError> {
-        let Job { from, to, item, .. } = job;
-        if item.is_special() && self.options.mode != Mode::Restore {
-            return Err(from.says("not a regular file; left out"));
+    async fn replace(&self, job: &mut Job, first: Option<&Side>) -> Result<(), PathError> {
+        if job.item.is_special() && self.options.mode != Mode::Restore {
+            return Err(job.from.says("not a regular file; left out"));
         }
+        let _room = if job.to.client().is_some() { self.room_for(&job.item).await } else { None };
         // Before anything is removed to make room.
-        if item.is_file() {
-            require_read(from, item).await?;
+        let mut source = None;
+        if job.item.is_file() && !self.options.dry_run {
+            job.item =
+                source.insert(Source::open(&job.from, &job.item, self.options.keeps).await?).item.clone();
+        } else if let Side::Cluster(client, path) = &job.from
+            && job.item.is_file()
+        {
+            client.require_read(path, &(&job.item.attr).into()).await?;
         }
         let old = self.make_room(job).await?;
-        if self.options.dry_run {
-            self.progress.file_done();
-            return Ok(());
+        match (first, source) {
+            _ if self.options.dry_run => {}
+            (Some(first), _) if self.link(job, first).boxed().await? => {
+                self.progress.skipped(job.item.attr.size)
+            }
+            (_, Some(source)) => {
+                self.file(job, old, Input::File(source.clone())).await?;
+                if source.has_grown() {
+                    self.client.report.failed_at(job.from.changed(Change::Grown));
+                }
+            }
+            (_, None) => self.make_like(job, old.is_some()).boxed().await?,
         }
-        let place = if old.is_some() { to.beside(&temporary_name(to.name(), "put")) } else { to.clone() };
-        let is_linked = match first {
-            Some(first) => place.make_link(first).await.is_ok(),
-            None => false,
-        };
-        if is_linked {
-            self.progress.skipped(item.attr.size);
-        } else if item.is_file() {
-            self.file(job, old, None).await?;
-        } else {
-            place.make_like(item).await?;
-        }
-        if old.is_some()
-            && (is_linked || !item.is_file())
-            && let Err(error) = to.take(&place).await
-        {
-            return place.remove(false, false).await.and(Err(error));
-        }
-        if !is_linked && !item.is_file() && self.options.keeps {
-            self.set_attrs(to, item).await?;
-        }
-        if !is_linked && first.is_some() {
-            self.left_out(to, "hard links".into());
-        }
+        self.print(Action::Copy, job);
         self.progress.file_done();
         Ok(())
+    }
+
+    /// Makes the target a hard link of `first`. Returns false if it has to be copied instead.
+    async fn link(&self, Job { to, item, .. }: &Job, first: &Side) -> Result<bool, PathError> {
+        let place = if self.options.overwrite { draft::beside(to) } else { to.clone() };
+        let mut attempts = Attempts::new(&[to]);
+        if let Err(error) = place.make_link(first).await {
+            if attempts.was_interrupted(&error) {
+                return Err(error);
+            }
+            self.left_out(to, "hard links".into());
+            return Ok(false);
+        }
+        // The source may have changed since its first name was copied, or another program may have replaced that copy.
+        let is_version =
+            |it: Item| it.attr.size == item.attr.size && same_time(it.attr.mtime_ns, item.attr.mtime_ns);
+        if !place.item(false, false).await?.is_some_and(is_version) {
+            self.client.report.note(to.says("copied as a separate file: its other name has another version"));
+            return place.remove(false, false).await.map(|()| false);
+        }
+        if self.options.overwrite {
+            publish(&place, to).await?;
+        }
+        Ok(true)
+    }
+
+    /// Copies a symbolic link or a special file.
+    async fn make_like(&self, Job { to, item, .. }: &Job, replaces: bool) -> Result<(), PathError> {
+        let place = if replaces { draft::beside(to) } else { to.clone() };
+        place.make_like(item).await?;
+        if replaces {
+            publish(&place, to).await?;
+        }
+        if self.options.keeps { self.set_attrs(to, item, None).await } else { Ok(()) }
     }
 
     /// Fails if the source may not take the place of what the target has. Removes that if it is of another kind; else
@@ -194,7 +360,7 @@ impl Copier {
                 }
                 return Ok(Some(old));
             }
-            _ if item.is_file() && old.is_file() => return Ok(Some(old)),
+            _ if item.attr.kind == old.attr.kind => return Ok(Some(old)),
             Mode::Restore if options.delete => {}
             // A file or directory in the place of the other is no version of it, but new.
             Mode::Restore if old.is_directory() => {
@@ -209,74 +375,29 @@ impl Copier {
                     "was a directory in the snapshot; --delete replaces it",
                 );
             }
-            Mode::Sync if old.is_directory() && !to.list(old, false).await?.is_empty() => {
+            Mode::Sync if old.is_directory() && Listing::new(to, old, false).next().await?.is_some() => {
                 if !options.delete {
                     return Err(to.says("it is a directory, and no directory in FROM; --delete removes it"));
                 }
-                let spared = "it is a directory with excluded files, and no directory in FROM; not replaced";
+                let spared = "it is a directory with excluded files or more than --max-delete allows, and no directory in FROM; not replaced";
                 return if self.remove(to, &job.path, old).await? { Ok(None) } else { Err(to.says(spared)) };
             }
             _ => {}
         }
         if !options.dry_run {
-            self.discard(to, old).await?;
+            self.discard(to, old).boxed().await?;
         }
         Ok(None)
     }
 
-    /// Removes `old`, at `path` below the target, but nothing that is excluded. Returns whether it is gone.
-    async fn remove(&self, to: &Side, path: &[u8], old: &Item) -> Result<bool, PathError> {
-        let (excluded, mut is_empty) = (&self.options.excluded, true);
-        if old.is_directory() && !excluded.is_empty() {
-            let opened = self.open(to, old).await;
-            for item in to.list(old, false).await? {
-                let path = joined(path, &item.name);
-                is_empty &= !excluded.has(&path, item.is_directory())
-                    && Box::pin(self.remove(&to.below(&item.name), &path, &item)).await?;
-            }
-            if let Some(opened) = opened.filter(|_| !is_empty) {
-                to.give(&old.rights, &opened, old.attr.mtime_ns).await?;
-            }
-        }
-        if is_empty {
-            if !self.options.dry_run {
-                self.discard(to, old).await?;
-            }
-            self.progress.removed();
-        }
-        Ok(is_empty)
+    pub(super) fn print(&self, action: Action, job: &Job) {
+        // A plain copy may have several sources, so a path below the tree would not tell which one is meant.
+        let path =
+            if self.options.mode == Mode::Copy { job.to.path().as_os_str().as_bytes() } else { &job.path };
+        self.print_path(action, path, job.item.is_directory());
     }
 
-    /// Removes `old` with all below it, also if the user's own directories in it are read-only.
-    async fn discard(&self, to: &Side, old: &Item) -> Result<(), PathError> {
-        let remove = || to.remove(old.is_directory(), self.options.mode == Mode::Sync);
-        match remove().await {
-            Err(error) if old.is_directory() && error.is_denied() => {}
-            removed => return removed,
-        }
-        let mut waiting = vec![(to.clone(), old.clone())];
-        while let Some((at, directory)) = waiting.pop() {
-            self.open(&at, &directory).await;
-            let entries = at.list(&directory, false).await.unwrap_or_default().into_iter();
-            waiting.extend(entries.filter(Item::is_directory).map(|item| (at.below(&item.name), item)));
-        }
-        remove().await
-    }
-
-    /// Gives the user all permissions on a directory of their own that lacks some, and returns it as it is then.
-    async fn open(&self, at: &Side, directory: &Item) -> Option<Item> {
-        let Item { attr, rights, .. } = directory;
-        if self.options.dry_run || attr.uid != self.client.cred().uid || attr.mode & OWNER_ONLY == OWNER_ONLY
-        {
-            return None;
-        }
-        at.give(&Rights { mode: rights.mode | OWNER_ONLY, ..rights.clone() }, directory, attr.mtime_ns)
-            .await
-            .ok()?;
-        at.item(false, false).await.ok()?.map(|is| Item { attr: is.attr, ..directory.clone() })
-    }
-
-    pub(super) fn print(&self, action: Action, Job { path, item, .. }: &Job) {
+    pub(super) fn print_path(&self, action: Action, path: &[u8], is_directory: bool) {
         let what: &[u8] = match action {
             _ if !self.options.verbose => return,
             Action::Keep => return,
@@ -284,37 +405,17 @@ impl Copier {
             Action::SetAttrs => b"attributes ",
             Action::Remove => b"remove ",
         };
-        let end: &[u8] = if item.is_directory() { b"/\n" } else { b"\n" };
+        let end: &[u8] = if is_directory { b"/\n" } else { b"\n" };
         let line = [what, &output::name(if path.is_empty() { b"." } else { path }), end].concat();
         // A reader that is gone must not end a copy half way.
-        let write = || _ = output::print(&line);
-        match self.progress.bar() {
-            Some(bar) => bar.suspend(write),
-            None => write(),
-        }
+        let _ = self.progress.above(|| output::print(&line));
     }
 }
 
-/// Returns the path of `name` in the directory at `path` below a tree.
-pub(super) fn joined(path: &[u8], name: &[u8]) -> Vec<u8> {
-    if path.is_empty() { name.to_vec() } else { [path, b"/", name].concat() }
-}
-
-/// The content of a cluster's file is read by its number, which asks for no permission.
-async fn require_read(side: &Side, file: &Item) -> Result<(), PathError> {
-    match side {
-        Side::Local(_) => Ok(()),
-        Side::Cluster(client, path) => client.require_read(path, &(&file.attr).into()).await,
+/// Renames a draft over `to`, or else removes it.
+async fn publish(draft: &Side, to: &Side) -> Result<(), PathError> {
+    match to.take(draft).await {
+        Err(error) => draft.remove(false, false).await.and(Err(error)),
+        taken => taken,
     }
-}
-
-async fn digest(side: &Side, file: &Item) -> Result<blake3::Hash, PathError> {
-    let (mut pieces, mut hasher) = match side {
-        Side::Local(path) => (content::of_local(path.clone(), 0, false), blake3::Hasher::new()),
-        Side::Cluster(client, path) => return client.digest(path, &(&file.attr).into()).await,
-    };
-    while let Some((_, piece)) = pieces.try_next().await? {
-        hasher.update(&piece);
-    }
-    Ok(hasher.finalize())
 }

@@ -1,24 +1,42 @@
-//! The copier of `put`, `get`, `cp`, `sync` and `snapshot restore`, between trees on this machine and in clusters.
+//! The copier of `put`, `get`, `cp`, `sync` and `snapshot restore`, between trees on this machine and in clusters,
+//! and the comparison of `verify`.
+//!
+//! Other programs may change both trees meanwhile. A listing therefore only proposes work: `source` reads one version of a
+//! file, `draft` writes it under a name that this process owns, `removal` looks again before it deletes, and `attempts`
+//! repeats what a change has spoiled.
 
 // These macros panic if the reader is gone; `output` and `exit::print_stderr` handle that.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
+pub mod arrivals;
+mod attempts;
 mod compare;
 pub mod content;
 mod copier;
+mod directory;
+mod draft;
 mod file;
+mod file_list;
 mod job;
+mod listing;
 pub mod local;
 pub mod overlap;
 pub mod pattern;
 mod progress;
+mod removal;
 mod side;
+mod sorted_names;
+mod source;
+mod throttle;
 pub mod tree;
+pub mod verify;
 
 use cairn_engine::Protection;
 
 pub use self::copier::Copier;
+pub use self::file_list::FileList;
 pub use self::job::Job;
+pub use self::listing::Listing;
 pub use self::side::{Item, Side};
 use crate::pattern::Excluded;
 
@@ -35,7 +53,7 @@ pub enum Mode {
     /// It merges directories, and replaces files and links if it may.
     #[default]
     Copy,
-    /// It replaces what differs in size or time. Removed names go to the trash, and large files are continued.
+    /// It replaces what differs in size or time. Removed names go to the trash.
     Sync,
     /// It replaces what is not the very version of the source, which is a snapshot.
     Restore,
@@ -52,6 +70,18 @@ pub struct Options {
     pub overwrite: bool,
     /// Remove what the source lacks.
     pub delete: bool,
+    /// Maximum number of names that are removed.
+    pub max_delete: Option<u64>,
+    /// Leave files alone that are newer than their sources.
+    pub update: bool,
+    /// Leave files alone that an earlier run has copied.
+    pub resume: bool,
+    /// Remove each local source once it is copied.
+    pub moves: bool,
+    /// Maximum number of bytes that are read in a second; 0: no limit.
+    pub bytes_per_second: u64,
+    /// The only paths that are copied.
+    pub only: Option<FileList>,
     /// Change nothing.
     pub dry_run: bool,
     /// Compare contents.

@@ -1,16 +1,13 @@
 //! The files of this machine: their attributes, and their replacement in one step.
 
-use std::ffi::OsStr;
 use std::fs::{File, Metadata, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use cairn_cli::exit::Usage;
-use cairn_cli::path_error::{At, PathError};
-use cairn_cli::paths::remote::{self, Form};
+pub use cairn_cli::paths::address::{local as named, local_source as named_source};
 use cairn_engine::User;
 use cairn_engine::filesystem::rights::{Extended, OWNER_ONLY, OWNER_WRITES, Rights};
 use cairn_engine::fs::{self, FileKind};
@@ -27,20 +24,6 @@ pub use cairn_engine::replacement::Replacement;
 /// Maximum size in bytes of an attribute's value, and of the list of names, in Linux.
 const MAX_XATTR: usize = 64 << 10;
 
-/// Parses a path argument; rejects an empty one, which an unset variable leaves, and a URL.
-pub fn named(text: &OsStr) -> Result<PathBuf, Usage> {
-    if Form::of(text).is_address() {
-        return Err(remote::refusal(text, "a path on this machine"));
-    }
-    if text.is_empty() { Err(Usage("a path is empty".into())) } else { Ok(text.into()) }
-}
-
-/// As [`named`], for a file that is read. A pattern of the shell may have matched a name such as `image@sha256:1f`.
-pub fn named_source(text: &OsStr) -> Result<PathBuf, Usage> {
-    let is_name = Form::of(text) == Form::Remote && Path::new(text).symlink_metadata().is_ok();
-    if is_name { Ok(text.into()) } else { named(text) }
-}
-
 /// Returns what is at a path, if anything.
 pub fn item(path: &Path, follow: bool, with_extended: bool) -> io::Result<Option<Item>> {
     let metadata = if follow { path.metadata() } else { path.symlink_metadata() };
@@ -50,24 +33,16 @@ pub fn item(path: &Path, follow: bool, with_extended: bool) -> io::Result<Option
     }
 }
 
-/// Returns the entries of a directory in the order of their names.
-pub fn list(path: &Path, with_extended: bool) -> Result<Vec<Item>, PathError> {
-    let mut items = Vec::new();
-    for entry in path.read_dir().at(path)? {
-        let entry = entry.at(path)?;
-        let found = item(&entry.path(), false, with_extended).at(entry.path())?;
-        items.extend(found.map(|item| Item { name: entry.file_name().into_vec(), ..item }));
-    }
-    items.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(items)
-}
-
-fn described(path: &Path, metadata: &Metadata, with_extended: bool) -> io::Result<Item> {
+/// Returns an item without its link target, lists and extended attributes.
+pub(super) fn plain(metadata: &Metadata) -> Item {
     let kind = match metadata.file_type() {
         kind if kind.is_file() => FileKind::File,
         kind if kind.is_dir() => FileKind::Directory,
         kind if kind.is_symlink() => FileKind::Symlink,
-        _ => FileKind::Unspecified,
+        kind if kind.is_fifo() => FileKind::Fifo,
+        kind if kind.is_socket() => FileKind::Socket,
+        kind if kind.is_char_device() => FileKind::CharDevice,
+        _ => FileKind::BlockDevice,
     };
     let attr = fs::Attr {
         inode: metadata.ino(),
@@ -78,10 +53,25 @@ fn described(path: &Path, metadata: &Metadata, with_extended: bool) -> io::Resul
         nlink: metadata.nlink() as u32,
         size: metadata.len(),
         mtime_ns: metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec()),
+        ctime_ns: metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec()),
+        allocated: metadata.blocks() * 512,
+        rdev: metadata.rdev() as u32,
         ..Default::default()
     };
-    let mut item = Item { attr, device: metadata.dev(), rights: Rights::plain(&attr), ..Item::default() };
-    let is_link = kind == FileKind::Symlink;
+    let born = metadata.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    let origin = metadata.dev().rotate_left(32) ^ born.unwrap_or_default().as_nanos() as u64;
+    Item { attr, origin, rights: Rights::plain(&attr), ..Item::default() }
+}
+
+/// Whether a file has kept its content between two looks at it. Losing or gaining a name sets the change time, too.
+pub(super) fn is_unchanged(then: &Item, now: &Item) -> bool {
+    let content = |it: &Item| (it.id(), it.attr.size, it.attr.mtime_ns);
+    content(then) == content(now)
+        && (then.attr.ctime_ns == now.attr.ctime_ns || then.attr.nlink != now.attr.nlink)
+}
+
+pub(super) fn described(path: &Path, metadata: &Metadata, with_extended: bool) -> io::Result<Item> {
+    let (mut item, is_link) = (plain(metadata), metadata.is_symlink());
     if is_link {
         item.link = path.read_link()?.into_os_string().into_vec().into();
     }
@@ -215,7 +205,17 @@ pub fn files(top: &Path) -> impl Iterator<Item = (PathBuf, Metadata)> + use<> {
 pub fn count(path: PathBuf) -> u64 {
     let bytes =
         |it: Metadata| if has_holes(it.len(), it.blocks() * 512) { it.blocks() * 512 } else { it.len() };
-    files(&path).map(|(_, it)| bytes(it)).sum()
+    let mut sum = path.metadata().ok().filter(Metadata::is_file).map_or(0, bytes);
+    let mut open = Vec::from_iter(path.read_dir());
+    while let Some(directory) = open.last_mut() {
+        match directory.next().and_then(Result::ok).map(|entry| (entry.metadata(), entry)) {
+            None => _ = open.pop(),
+            Some((Ok(it), entry)) if it.is_dir() => open.extend(entry.path().read_dir()),
+            Some((Ok(it), _)) if it.is_file() => sum += bytes(it),
+            Some(_) => {}
+        }
+    }
+    sum
 }
 
 /// Why a device or a dangling link is not replaced.

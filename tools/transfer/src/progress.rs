@@ -17,6 +17,7 @@ pub struct Progress {
     files: AtomicU64,
     unchanged: AtomicU64,
     removed: AtomicU64,
+    adjusted: AtomicU64,
     bytes: AtomicU64,
     /// Bytes that were expected and need not be moved.
     skipped: AtomicU64,
@@ -35,8 +36,8 @@ impl Progress {
             bar.enable_steady_tick(Duration::from_millis(200));
             bar
         });
-        let [files, unchanged, removed, bytes, skipped, expected] = [0; 6].map(AtomicU64::new);
-        Progress { verb, files, unchanged, removed, bytes, skipped, expected, bar }
+        let [files, unchanged, removed, adjusted, bytes, skipped, expected] = [0; 7].map(AtomicU64::new);
+        Progress { verb, files, unchanged, removed, adjusted, bytes, skipped, expected, bar }
     }
 
     /// Counts moved bytes.
@@ -79,14 +80,28 @@ impl Progress {
         self.skipped(bytes);
     }
 
-    /// Counts a removed name.
-    pub fn removed(&self) {
-        self.removed.fetch_add(1, Ordering::Relaxed);
+    /// Counts removed names.
+    pub fn removed(&self, names: u64) {
+        self.removed.fetch_add(names, Ordering::Relaxed);
     }
 
-    /// Returns the numbers of files that were copied, removed and left unchanged so far.
-    pub fn counts(&self) -> [u64; 3] {
-        [&self.files, &self.removed, &self.unchanged].map(|count| count.load(Ordering::Relaxed))
+    /// Counts a file or directory that only gets new attributes.
+    pub fn adjusted(&self) {
+        self.adjusted.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the numbers of files that were copied, removed, left unchanged and given new attributes so far.
+    pub fn counts(&self) -> [u64; 4] {
+        [&self.files, &self.removed, &self.unchanged, &self.adjusted]
+            .map(|count| count.load(Ordering::Relaxed))
+    }
+
+    /// Runs `print` while the line is hidden.
+    pub fn above<T>(&self, print: impl FnOnce() -> T) -> T {
+        match &self.bar {
+            Some(bar) => bar.suspend(print),
+            None => print(),
+        }
     }
 
     /// Bytes moved so far.

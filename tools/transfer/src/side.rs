@@ -9,22 +9,17 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use cairn_cli::client::Client;
-use cairn_cli::path_error::{At, PathError};
+use cairn_cli::path_error::{At, Change, PathError};
 use cairn_cli::paths::{ClusterPath, is_reserved_name, is_root_inode};
-use cairn_engine::filesystem::if_exists;
 use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
+use cairn_engine::filesystem::{if_exists, is_draft_name};
 use cairn_engine::fs::{self, FileKind};
 use cairn_engine::{Error, ErrorCode, Metadata, Protection};
 use cairn_proto::ROOT_INODE;
-use cairn_proto::snapshot::is_inside;
-use futures::{StreamExt, TryStreamExt};
 use tokio::task::block_in_place;
 
 use super::{local, overlap};
 use crate::tree::real_path;
-
-/// Number of entries of a directory whose extended attributes are read at once.
-const ENTRIES_IN_FLIGHT: usize = 64;
 
 /// A path.
 #[derive(Clone)]
@@ -42,8 +37,8 @@ pub struct Item {
     pub name: Vec<u8>,
     /// Its attributes, as far as its side has them.
     pub attr: fs::Attr,
-    /// The file system of a local one.
-    pub device: u64,
+    /// Tells local files with the same inode number apart: by file system, and by time of creation, since numbers are reused.
+    pub origin: u64,
     /// The target of a symbolic link.
     pub link: Bytes,
     /// Its rights; its extended attributes only if they were asked for.
@@ -53,24 +48,23 @@ pub struct Item {
 }
 
 impl Item {
-    async fn remote(
-        client: &Client,
-        name: &[u8],
-        found: Metadata,
-        with_extended: bool,
-    ) -> Result<Item, Error> {
+    /// Returns an item of a cluster without its link target, lists and extended attributes.
+    pub(super) fn plain(attr: fs::Attr) -> Item {
+        let policy =
+            matches!(attr.kind(), FileKind::File | FileKind::Directory).then(|| Protection::of(&attr));
+        Item { attr, rights: Rights::plain(&attr), policy, ..Item::default() }
+    }
+
+    pub(super) async fn remote(client: &Client, attr: fs::Attr, with_extended: bool) -> Result<Item, Error> {
+        let found = Metadata::from(&attr);
         let link = if found.is_symlink() { client.files.read_link(&found).await? } else { PathBuf::new() };
-        let (attr, policy) =
-            (fs::Attr::from(&found), (found.is_file() || found.is_dir()).then(|| found.policy()));
         let rights = client.files.rights_of(&attr, with_extended).await?;
-        Ok(Item {
-            name: name.into(),
-            attr,
-            device: 0,
-            link: link.into_os_string().into_vec().into(),
-            rights,
-            policy,
-        })
+        Ok(Item { link: link.into_os_string().into_vec().into(), rights, ..Item::plain(attr) })
+    }
+
+    /// Whether this entry of a listing is an unfinished copy.
+    pub fn is_draft(&self) -> bool {
+        !self.is_directory() && is_draft_name(&self.name)
     }
 
     /// Whether it is a directory.
@@ -90,7 +84,7 @@ impl Item {
 
     /// Returns what its hard links have in common.
     pub fn id(&self) -> (u64, u64) {
-        (self.device, self.attr.inode)
+        (self.origin, self.attr.inode)
     }
 }
 
@@ -109,6 +103,14 @@ impl Side {
         match self {
             Side::Local(path) => Side::Local(path.with_file_name(OsStr::from_bytes(name))),
             Side::Cluster(client, path) => Side::Cluster(client.clone(), path.parent().join(name)),
+        }
+    }
+
+    /// Returns the directory that has this name.
+    pub fn parent(&self) -> Side {
+        match self {
+            Side::Local(path) => Side::Local(path.with_file_name(".")),
+            Side::Cluster(client, path) => Side::Cluster(client.clone(), path.parent()),
         }
     }
 
@@ -166,6 +168,19 @@ impl Side {
         PathError::Local(self.path().into(), io::Error::other(why.to_owned()))
     }
 
+    /// Returns the error for a change of this path by another program.
+    pub fn changed(&self, change: Change) -> PathError {
+        PathError::Changed(self.path().into(), change)
+    }
+
+    /// Returns the connection of a path in a cluster.
+    pub fn client(&self) -> Option<&Client> {
+        match self {
+            Side::Local(_) => None,
+            Side::Cluster(client, _) => Some(client),
+        }
+    }
+
     /// Returns the existing path without symbolic links.
     pub async fn real(&self) -> Result<Side, PathError> {
         Ok(match self {
@@ -180,32 +195,13 @@ impl Side {
             Side::Local(path) => local::item(path, follow, with_extended).at(path),
             Side::Cluster(client, path) => loop {
                 let Some(attr) = client.stat_if_exists(path, follow).await? else { return Ok(None) };
-                match Item::remote(client, b"", attr, with_extended).await {
+                match Item::remote(client, (&attr).into(), with_extended).await {
                     // It was removed or replaced meanwhile.
                     Err(error) if error.code == ErrorCode::Stale => {}
                     item => return item.map(Some).at(path),
                 }
             },
         }
-    }
-
-    /// Returns the entries of the directory `item`, which is at this path, in the order of their names.
-    pub async fn list(&self, item: &Item, with_extended: bool) -> Result<Vec<Item>, PathError> {
-        let (client, path) = match self {
-            Side::Local(path) => return block_in_place(|| local::list(path, with_extended)),
-            Side::Cluster(client, path) => (client, path),
-        };
-        let entries = client.files.read_dir(&Metadata::from(&item.attr)).await.at(path)?;
-        let items = entries.map(|entry| async move {
-            let entry = entry?;
-            match Item::remote(client, entry.file_name().as_bytes(), *entry.metadata(), with_extended).await {
-                // It was removed meanwhile. A snapshot that is removed must not look empty.
-                Err(error) if error.code == ErrorCode::Stale && !is_inside(item.attr.inode) => Ok(None),
-                found => found.map(Some),
-            }
-        });
-        let items: Result<Vec<_>, _> = items.buffered(ENTRIES_IN_FLIGHT).boxed().try_collect().await;
-        Ok(items.at(path)?.into_iter().flatten().collect())
     }
 
     /// Whether `name` in this directory is one of a cluster's reserved directories, also by way of a mount.
@@ -221,7 +217,7 @@ impl Side {
             })
     }
 
-    /// Creates a directory, and returns its attributes in a cluster.
+    /// Creates a directory, and returns its attributes in a cluster. The umask or a default list applies to `mode`.
     pub async fn make_directory(&self, mode: u32) -> Result<fs::Attr, PathError> {
         match self {
             Side::Local(path) => {
@@ -229,7 +225,8 @@ impl Side {
                 Ok(fs::Attr::default())
             }
             Side::Cluster(client, path) => {
-                Ok((&client.files.clone().with_umask(0).mkdir(path, mode, false).await.at(path)?).into())
+                let files = client.files.clone().with_umask(client.files.umask() & !OWNER_ONLY);
+                Ok((&files.mkdir(path, mode, false).await.at(path)?).into())
             }
         }
     }

@@ -8,7 +8,7 @@ use cairn_cli::paths::{ClusterPath, is_reserved_name, is_root_inode};
 use cairn_engine::Metadata;
 use cairn_engine::filesystem::{self, DirEntry, Location};
 use futures::stream::{self, BoxStream};
-use futures::{StreamExt, TryFutureExt};
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
 
 /// A file or directory that a walk or a listing has found, or that was named.
 #[derive(Debug, Clone)]
@@ -36,6 +36,11 @@ impl Entry {
             attr: *entry.metadata(),
             depth: entry.depth(),
         }
+    }
+
+    /// Whether it is an unfinished copy. `cairn dfs` hides these, as the gateways do.
+    fn is_draft(&self) -> bool {
+        !self.attr.is_dir() && filesystem::is_draft_name(self.path.name().unwrap_or_default())
     }
 
     /// Whether it is a reserved directory that a listing has found, by whatever path.
@@ -70,7 +75,9 @@ pub fn list(
     let (files, at, path) =
         (client.files.clone(), Location::from(attr).with_path(path.as_os_str()), path.clone());
     let entries = async move { files.read_dir(at).await }.try_flatten_stream();
-    entries.map(move |entry| entry.map(Entry::found).at(&path)).boxed()
+    let hides_drafts = client.files.follows_hdfs();
+    let entries = entries.map(move |entry| entry.map(Entry::found).at(&path));
+    entries.try_filter(move |entry| ready(!(hides_drafts && entry.is_draft()))).boxed()
 }
 
 /// Returns the entries of a directory, up to a failure, which is reported.
@@ -112,6 +119,7 @@ impl Walk {
         {
             match found.map(Entry::found) {
                 Ok(entry) if entry.is_reserved() && !self.with_reserved => below.prune(),
+                Ok(entry) if entry.is_draft() && self.client.files.follows_hdfs() => {}
                 found => return Some(found.map_err(|it| ClusterPath::from(&*it.path).fails(it.error))),
             }
         }

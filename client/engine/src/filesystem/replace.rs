@@ -137,6 +137,11 @@ impl Draft {
         Draft { files: files.clone(), at, target, stays: true }
     }
 
+    /// Sets whether the name stays when this is dropped.
+    pub fn set_lasting(&mut self, stays: bool) {
+        self.stays = stays;
+    }
+
     /// Returns the temporary name.
     pub fn at(&self) -> fs::NodeRef {
         self.at.clone()
@@ -172,6 +177,14 @@ pub fn temporary_name(name: &[u8], verb: &str) -> Vec<u8> {
 /// Returns a hidden name that begins with `name`, shortened if necessary, and ends with `tail`.
 pub fn hidden_name(name: &[u8], tail: &str) -> Vec<u8> {
     [b".", &name[..name.len().min(MAX_NAME - 1 - tail.len())], tail.as_bytes()].concat()
+}
+
+/// Whether this is the name of a draft: a file that is being copied, or whose copy was interrupted.
+pub fn is_draft_name(name: &[u8]) -> bool {
+    let (head, token) = name.split_at(name.len().saturating_sub(12));
+    head.starts_with(b".")
+        && [".cairn-put-", ".cairn-get-", ".cairn-part-"].iter().any(|mark| head.ends_with(mark.as_bytes()))
+        && token.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
 }
 
 #[cfg(test)]
@@ -248,5 +261,11 @@ mod tests {
         let name = temporary_name(&[b'n'; 255], "put");
         assert!(cairn_proto::path::check_name(&name).is_ok());
         assert_ne!(name, temporary_name(&[b'n'; 255], "put"));
+        assert!(is_draft_name(&name));
+        for other in
+            [".hidden", "a.cairn-put-0123456789ab", ".notes.cairn-part-two.txt", ".a.cairn-ln-0123456789ab"]
+        {
+            assert!(!is_draft_name(other.as_bytes()), "{other}");
+        }
     }
 }

@@ -185,7 +185,7 @@ async fn copy_in(client: &Client, source: &Arc<Source>, console: &mut Console) -
         let (client, source, copier) = (client.clone(), source.clone(), copier.clone());
         tokio::spawn(async move {
             let sample = &source.files[index];
-            let content = content::of_local(source.root.join(&sample.path), 0, true);
+            let content = content::of_local(source.root.join(&sample.path));
             copier.store(Side::Cluster(client, target(&sample.path)), 0o644, content).await
         })
     });

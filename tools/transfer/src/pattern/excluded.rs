@@ -1,4 +1,4 @@
-//! The patterns of `sync --exclude`, which mean what they mean to rsync. No access to the cluster.
+//! The patterns of `--exclude` and `--include`, which mean what they mean to rsync. No access to the cluster.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
@@ -9,9 +9,18 @@ use super::glob::{Symbol, Token, check, symbols, tokens};
 
 const SLASH: Symbol = b'/' as Symbol;
 
-/// Patterns of what is left out.
+/// Patterns of what is left out. The first one that matches decides.
 #[derive(Default)]
-pub struct Excluded(Vec<Rule>);
+pub struct Excluded(Vec<(Effect, Rule)>);
+
+/// What a pattern does to the paths that it matches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    /// They are left out.
+    Exclude,
+    /// No later pattern leaves them out.
+    Include,
+}
 
 /// One pattern.
 struct Rule {
@@ -24,8 +33,12 @@ struct Rule {
 
 impl Excluded {
     /// Parses patterns.
-    pub fn new(patterns: &[OsString]) -> Result<Excluded, Usage> {
-        patterns.iter().map(|pattern| Rule::parse(pattern.as_bytes())).collect::<Result<_, _>>().map(Excluded)
+    pub fn new(patterns: &[(Effect, OsString)]) -> Result<Excluded, Usage> {
+        patterns
+            .iter()
+            .map(|(effect, pattern)| Ok((*effect, Rule::parse(pattern.as_bytes())?)))
+            .collect::<Result<_, _>>()
+            .map(Excluded)
     }
 
     /// Whether nothing is left out.
@@ -33,9 +46,12 @@ impl Excluded {
         self.0.is_empty()
     }
 
-    /// Whether a pattern matches the entry at `path` below the tree.
+    /// Whether the entry at `path` below the tree is left out.
     pub fn has(&self, path: &[u8], is_directory: bool) -> bool {
-        self.0.iter().any(|rule| rule.matches(path, is_directory))
+        self.0
+            .iter()
+            .find(|(_, rule)| rule.matches(path, is_directory))
+            .is_some_and(|(effect, _)| *effect == Effect::Exclude)
     }
 
     /// Whether the directory at `path` is left out, or one above it.
@@ -49,9 +65,7 @@ impl Rule {
     fn parse(pattern: &[u8]) -> Result<Rule, Usage> {
         if pattern == b"!" || pattern.starts_with(b"+ ") || pattern.starts_with(b"- ") {
             let pattern = String::from_utf8_lossy(pattern);
-            return Err(Usage(format!(
-                "--exclude {pattern}: rsync's filter rules are not supported; give a pattern"
-            )));
+            return Err(Usage(format!("{pattern}: rsync's filter rules are not supported; give a pattern")));
         }
         let text = pattern.strip_suffix(b"/").unwrap_or(pattern);
         let text = text.strip_prefix(b"/").unwrap_or(text);
@@ -115,12 +129,12 @@ mod tests {
             ("a?b", "a-b", "a/b"),
             ("a\\b", "a\\b", "ab"),
         ] {
-            let excluded = Excluded::new(&[pattern.into()]).unwrap();
+            let excluded = Excluded::new(&[(Effect::Exclude, pattern.into())]).unwrap();
             let has = |path: &str| excluded.has(path.trim_end_matches('/').as_bytes(), path.ends_with('/'));
             assert!(matched.split(' ').all(has) && !others.split(' ').any(has), "{pattern}");
         }
-        let excluded = Excluded::new(&["/a/b".into()]).unwrap();
+        let excluded = Excluded::new(&[(Effect::Exclude, "/a/b".into())]).unwrap();
         assert!(excluded.covers(b"a/b/c") && !excluded.covers(b"a/bc") && !excluded.covers(b""));
-        assert!(Excluded::new(&["+ a".into()]).is_err());
+        assert!(Excluded::new(&[(Effect::Exclude, "+ a".into())]).is_err());
     }
 }

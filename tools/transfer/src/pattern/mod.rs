@@ -15,7 +15,7 @@ use cairn_engine::ErrorCode;
 use cairn_proto::limits::MAX_PATH;
 use futures::TryStreamExt;
 
-pub use self::excluded::Excluded;
+pub use self::excluded::{Effect, Excluded};
 use self::glob::{Component, MAX_ALTERNATIVES, alternatives, component, matches, matches_text};
 pub use self::glob::{Glob, check};
 use crate::tree;

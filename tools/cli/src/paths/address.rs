@@ -1,16 +1,17 @@
-//! The two sides of `cairn sync` and `cairn mirror` as they are written.
+//! The parser of path arguments. Commands differ only in what a plain path means, and in the places that they can reach.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use cairn_cli::addresses::{check_address, split_addresses};
-use cairn_cli::exit::Usage;
-use cairn_cli::paths::ClusterPath;
-use cairn_cli::paths::remote::{self, Form};
+use super::ClusterPath;
+use super::remote::{self, Form};
+use crate::addresses::{check_address, split_addresses};
+use crate::exit::{self, Usage};
 
 /// What an error offers in the place of another program's address.
-const EXPECTED: &str = "cairn:/PATH, cairn://HOST:PORT/PATH or, to `cairn sync`, a local path";
+const EXPECTED: &str = "cairn:/PATH, cairn://HOST:PORT/PATH or, to `sync` and `verify`, a local path";
+const SCHEME: &[u8] = b"cairn:";
 
 /// Where a tree is.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,17 +30,21 @@ pub enum Address {
 impl Address {
     /// Parses a local path, `cairn:/PATH` or `cairn://HOST:PORT,.../PATH`.
     pub fn parse(text: &OsStr) -> Result<Address, Usage> {
+        Address::expecting(text, EXPECTED)
+    }
+
+    fn expecting(text: &OsStr, expected: &str) -> Result<Address, Usage> {
         let bytes = text.as_bytes();
         if bytes.is_empty() {
             return Err(Usage("a path is empty".into()));
         }
-        let Some(rest) = bytes.strip_prefix(b"cairn:") else {
+        let Some(rest) = bytes.strip_prefix(SCHEME) else {
             return match Form::of(text).is_address() {
-                true => Err(remote::refusal(text, EXPECTED)),
+                true => Err(remote::refusal(text, expected)),
                 false => Ok(Address::Local(text.into())),
             };
         };
-        let path = |text: &[u8]| ClusterPath::named(OsStr::from_bytes(text));
+        let path = |text: &[u8]| if text.is_empty() { Err(empty()) } else { Ok(ClusterPath::new(text)) };
         let Some(rest) = rest.strip_prefix(b"//") else {
             return Ok(Address::Cluster { namenodes: Vec::new(), path: path(rest)? });
         };
@@ -64,6 +69,50 @@ impl Address {
         }
         Address::parse(text)
     }
+}
+
+fn empty() -> Usage {
+    Usage("a path is empty (the root is /)".into())
+}
+
+/// Parses an argument that must be in the command's cluster.
+pub(super) fn in_cluster(text: &OsStr) -> Result<ClusterPath, Usage> {
+    if text.is_empty() {
+        return Err(empty());
+    }
+    match Address::expecting(text, "a path in the cluster as /PATH")? {
+        Address::Local(_) => Ok(ClusterPath::new(text.as_bytes())),
+        Address::Cluster { namenodes, path } if namenodes.is_empty() => Ok(path),
+        Address::Cluster { .. } => Err(remote::refusal(text, "/PATH, and the cluster with --namenodes")),
+    }
+}
+
+/// Parses the sources and the target of a command that stays within the cluster. Beside `cairn:/PATH`, a plain path is
+/// probably meant to be local, and is rejected.
+pub fn all_in_cluster(texts: &[OsString]) -> Result<Vec<ClusterPath>, Usage> {
+    let has_scheme = |text: &OsString| text.as_bytes().starts_with(SCHEME);
+    match texts.iter().find(|text| !has_scheme(text)) {
+        Some(plain) if texts.iter().any(has_scheme) => Err(Usage(format!(
+            "{}: this command takes no local paths; use put or get, or write cairn: before all paths or none",
+            exit::name(plain)
+        ))),
+        _ => texts.iter().map(|text| in_cluster(text)).collect(),
+    }
+}
+
+/// Parses an argument that must be on this machine.
+pub fn local(text: &OsStr) -> Result<PathBuf, Usage> {
+    let expected = "a path on this machine";
+    match Address::expecting(text, expected)? {
+        Address::Local(path) => Ok(path),
+        Address::Cluster { .. } => Err(remote::refusal(text, expected)),
+    }
+}
+
+/// As [`local`], for a file that is read. A pattern of the shell may have matched a name such as `image@sha256:1f`.
+pub fn local_source(text: &OsStr) -> Result<PathBuf, Usage> {
+    let is_name = Form::of(text) == Form::Remote && Path::new(text).symlink_metadata().is_ok();
+    if is_name { Ok(text.into()) } else { local(text) }
 }
 
 #[cfg(test)]

@@ -1,0 +1,113 @@
+//! One disturbance at a chosen moment of a copy: a change of the source, a second copier, a pause, a signal.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::process::Stdio;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::small;
+use crate::support::{Cluster, Killed, make_file, text};
+
+fn start(cluster: &Cluster, args: &[&str]) -> Killed {
+    Killed(cluster.command(args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap())
+}
+
+fn send(process: &Killed, signal: Signal) {
+    kill(Pid::from_raw(process.0.id() as i32), signal).unwrap();
+}
+
+fn code(mut process: Killed) -> Option<i32> {
+    process.0.wait().unwrap().code()
+}
+
+fn drafts(cluster: &Cluster) -> Vec<String> {
+    cluster.ok(&["find", "/", "-name", "*.cairn-p*"]).lines().map(String::from).collect()
+}
+
+#[test]
+fn a_second_copier_leaves_a_draft_alone_and_a_later_one_continues_it() {
+    let cluster = small();
+    let file = cluster.scratch("file");
+    make_file(&file, 64 << 20, 1);
+    let first = start(&cluster, &["put", "--bwlimit", "2M", text(&file), "/file"]);
+    let has_position = |draft: &String| cluster.ok(&["dfs", "-getfattr", "-d", draft]).contains("complete");
+    cluster.wait_for("a draft to continue", |_| drafts(&cluster).iter().any(has_position));
+    send(&first, Signal::SIGSTOP);
+    let inode = cluster.ok(&["stat", "-c", "%i", &drafts(&cluster)[0]]);
+    let second = start(&cluster, &["put", "--bwlimit", "4M", text(&file), "/file"]);
+    cluster.wait_for("a second draft", |_| drafts(&cluster).len() == 2);
+    drop((first, second));
+    cluster.ok(&["put", text(&file), "/file"]);
+    assert_eq!((cluster.ok(&["stat", "-c", "%i", "/file"]), drafts(&cluster)), (inode, Vec::new()));
+    cluster.ok(&["verify", text(&file), "cairn:/file"]);
+}
+
+#[test]
+fn files_and_pipes_outlive_the_loss_of_their_session() {
+    let cluster =
+        Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1", "--session-lease", "3"]);
+    let file = cluster.scratch("file");
+    make_file(&file, 20 << 20, 1);
+    let content = fs::read(&file).unwrap();
+    let mut piped = start(&cluster, &["put", "/dev/fd/0", "/piped"]);
+    piped.0.stdin.as_mut().unwrap().write_all(&content[..12 << 20]).unwrap();
+    let plain = start(&cluster, &["put", "--bwlimit", "10M", text(&file), "/plain"]);
+    cluster.wait_for("both files", |_| cluster.ok(&["ls", "-a", "/"]).lines().count() == 2);
+    [&piped, &plain].into_iter().for_each(|put| send(put, Signal::SIGSTOP));
+    cluster.wait_for("the end of their sessions", |status| status["sessions"] == 0);
+    [&piped, &plain].into_iter().for_each(|put| send(put, Signal::SIGCONT));
+    piped.0.stdin.as_mut().unwrap().write_all(&content[12 << 20..]).unwrap();
+    assert_eq!([piped, plain].map(code), [Some(0); 2]);
+    assert!(cluster.run(&["cat", "/piped", "/plain"]).stdout == content.repeat(2));
+    assert_eq!(cluster.ok(&["ls", "-a", "/"]), "piped\nplain\n");
+}
+
+#[test]
+fn what_changes_after_the_listing_is_copied_whole_or_named_and_never_lost() {
+    let cluster = small();
+    let (tree, back) = (cluster.scratch("tree"), cluster.scratch("back"));
+    fs::create_dir(&tree).unwrap();
+    // Their lines are more than a pipe holds, so the copy cannot reach the last names before its output is read.
+    for number in 0..300 {
+        std::os::unix::fs::symlink("x", tree.join(format!("{number:0250}"))).unwrap();
+    }
+    fs::write(tree.join("rewritten"), "old").unwrap();
+    fs::write(tree.join("vanished"), "longer than old").unwrap();
+    cluster.ok(&["put", text(&tree), "/t"]);
+    fs::create_dir(&back).unwrap();
+    fs::write(back.join("returned"), "precious").unwrap();
+    let mut sync = start(&cluster, &["sync", "-v", "-j1", "--delete", "cairn:/t", text(&back)]);
+    let mut lines = sync.0.stdout.take().unwrap();
+    lines.read_exact(&mut [0]).unwrap();
+    cluster.ok(&["truncate", "-s", "0", "/t/rewritten"]);
+    cluster.ok(&["append", text(&tree.join("vanished")), "/t/rewritten"]);
+    cluster.ok(&["put", text(&back.join("returned")), "/t"]);
+    cluster.ok(&["rm", "--skip-trash", "/t/vanished"]);
+    lines.read_to_end(&mut Vec::new()).unwrap();
+    assert_eq!(code(sync), Some(24));
+    let read = |name| fs::read_to_string(back.join(name)).unwrap();
+    assert_eq!(["rewritten", "returned"].map(read), ["longer than old", "precious"]);
+}
+
+#[test]
+fn a_reader_holds_its_file_and_an_appender_holds_nothing_back() {
+    let cluster = small();
+    let file = cluster.scratch("file");
+    make_file(&file, 24 << 20, 1);
+    cluster.ok(&["put", text(&file), "/file"]);
+    let (mut cat, mut read) = (start(&cluster, &["cat", "/file"]), vec![0]);
+    cat.0.stdout.as_mut().unwrap().read_exact(&mut read).unwrap();
+    cluster.ok(&["rm", "--skip-trash", "/file"]);
+    assert_eq!(cluster.status().unwrap()["live_bytes"], 24 << 20);
+    cat.0.stdout.as_mut().unwrap().read_to_end(&mut read).unwrap();
+    assert!(code(cat) == Some(0) && read == fs::read(&file).unwrap());
+
+    let mut append = start(&cluster, &["append", "-", "/log"]);
+    let mut pipe = append.0.stdin.take().unwrap();
+    pipe.write_all(b"line\nfragment").unwrap();
+    cluster.wait_for("the line", |_| cluster.run(&["cat", "/log"]).stdout.starts_with(b"line\n"));
+    send(&append, Signal::SIGTERM);
+    assert_eq!((code(append), cluster.ok(&["cat", "/log"])), (Some(143), "line\nfragment".into()));
+}

@@ -1,0 +1,287 @@
+//! Copies one directory: merges the listings of both sides into jobs, a page at a time.
+
+use std::sync::Arc;
+
+use cairn_cli::path_error::{Change, PathError};
+use cairn_engine::ErrorCode;
+use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
+use cairn_proto::path::check_name;
+use futures::FutureExt;
+
+use super::attempts::{Attempts, uninterrupted};
+use super::compare::{Action, lets_more_in};
+use super::copier::Running;
+use super::listing::{PAGE, joined};
+use super::{Copier, Item, Job, Listing, Mode, Side, draft};
+
+/// The state of a directory that is being copied.
+#[derive(Default)]
+struct Visit {
+    running: Running,
+    /// The names of the drafts in the target.
+    drafts: Vec<Vec<u8>>,
+    /// Entries of the target may be created, replaced or removed.
+    is_touched: bool,
+    /// The listings alone show that.
+    has_new_entries: bool,
+}
+
+impl Copier {
+    /// Copies a directory. Returns whether it may have files that the source lacks.
+    pub(super) async fn fill(self: &Arc<Self>, mut job: Job) -> Result<bool, PathError> {
+        let (options, failures) = (&self.options, self.client.report.failures());
+        self.drop_usual_policy(&job.from, &job.to, &mut job.item).await;
+        let mut attempts = Attempts::new(&[&job.from, &job.to]);
+        let wanted = loop {
+            match self.enter(&mut job).boxed().await {
+                Err(error) if attempts.allow(&error, false).await => self.refresh(&mut job).await?,
+                entered => break entered?,
+            }
+        };
+        let (Job { to, item, old, .. }, mut visit) = (&job, Visit::default());
+        let merged = self.merge(&job, wanted, &mut visit).boxed().await;
+        let has_others = self.join(&mut visit.running).await;
+        merged?;
+        let action = options.action(item, old.as_ref(), None, self.client.cred());
+        if let (Action::SetAttrs, Some(old)) = (action, old) {
+            // A new time goes without saying if entries come or go.
+            let mut timeless = item.clone();
+            timeless.attr.mtime_ns = old.attr.mtime_ns;
+            if !visit.has_new_entries
+                || options.action(&timeless, Some(old), None, self.client.cred()) != Action::Keep
+            {
+                self.print(action, &job);
+                self.progress.adjusted();
+            }
+        }
+        if options.dry_run {
+            return Ok(has_others);
+        }
+        self.sweep(&job, &visit.drafts, self.client.report.failures() == failures).boxed().await;
+        if has_others && old.as_ref().is_some_and(|old| self.stays_closed(item, old)) {
+            let why = "its mode is not restored, nor its owner and access control list: that would open files that \
+                       were created since the snapshot; use chmod, chown and setfacl, or --delete";
+            return Err(to.fails(ErrorCode::NotPermitted.because(why)));
+        }
+        if options.keeps && (visit.is_touched || action != Action::Keep) {
+            uninterrupted(&[to], || self.set_attrs(to, item, None).boxed()).await?;
+        }
+        job.remove_source().map(|()| has_others)
+    }
+
+    /// Begins to list the source, and makes the target ready for its entries.
+    async fn enter(&self, job: &mut Job) -> Result<Listing, PathError> {
+        let options = &self.options;
+        // If the source cannot be listed, the target stays as it is.
+        let mut wanted = Listing::new(&job.from, &job.item, options.keeps).only(self.chosen(job));
+        wanted.fill().await?;
+        job.look_up().await?;
+        if job.old.as_ref().is_none_or(|old| !old.is_directory()) {
+            self.make_room(job).await?;
+            job.old = if options.dry_run { None } else { self.make_directory(job).await? };
+            self.print(Action::Copy, job);
+            self.note_bucket_settings(job).await;
+        }
+        if let Some(old) = job.old.as_ref().filter(|_| options.keeps && !options.dry_run) {
+            if !options.has_rights_of(&job.item, old, self.client.cred()) {
+                self.give_interim_rights(job, old).await;
+            }
+            self.protect(&job.to, &old.attr, job.item.policy, false).await?;
+        }
+        Ok(wanted)
+    }
+
+    /// Says so if the source is a bucket with settings. They are the gateways' own state, which no copy gets.
+    async fn note_bucket_settings(&self, job: &Job) {
+        if let Side::Cluster(client, path) = &job.from
+            && self.options.keeps
+            && job.is_named()
+            && let Ok(names) = client.files.list_xattrs(path).await
+            && names.iter().any(|name| name.as_encoded_bytes().starts_with(b"trusted.cairn.s3."))
+        {
+            let what = "bucket settings (CORS, lifecycle rules, tags) are not copied; set them through S3";
+            self.client.report.note(job.from.says(what));
+        }
+    }
+
+    fn chosen(&self, directory: &Job) -> Option<Vec<Vec<u8>>> {
+        self.options.only.as_ref()?.names_in(&directory.path)
+    }
+
+    /// Whether the rights of `item` must wait, because files that were created since a snapshot may rely on those of `old`.
+    fn stays_closed(&self, item: &Item, old: &Item) -> bool {
+        let rights = item.rights.for_owner(item.rights.owner_for(self.client.cred(), old.rights.owner), true);
+        self.options.mode == Mode::Restore && lets_more_in(&rights, &old.rights)
+    }
+
+    /// Makes a directory writable for its owner, and as private as the files that are copied into it may need it to be.
+    async fn give_interim_rights(&self, Job { to, item, .. }: &Job, old: &Item) {
+        let mut rights =
+            Rights { mode: item.rights.mode | OWNER_ONLY, ..self.options.rights_over(item, &old.rights) };
+        if self.stays_closed(item, old) {
+            let mode = old.attr.mode & (rights.mode_without_list() | !0o077) | OWNER_ONLY;
+            rights = Rights { mode, ..old.rights.clone() };
+        }
+        // Any other failure comes again when the directory is complete, and is reported then.
+        let _ = uninterrupted(&[to], || to.give(&rights, old, old.attr.mtime_ns).boxed()).await;
+    }
+
+    /// Creates the directory of a job. Returns the one that somebody else has created meanwhile, such as a copy that was
+    /// interrupted just now.
+    async fn make_directory(&self, job: &Job) -> Result<Option<Item>, PathError> {
+        let Job { to, item, .. } = job;
+        // Its entries must be created before it may become read-only, and they may rely on it to keep users out.
+        let others = if self.options.keeps { 0 } else { job.mode_of_copy().await? };
+        match to.make_directory(OWNER_ONLY | others).await {
+            Ok(made) => {
+                let asked = self.options.directory_policy;
+                let policy = asked.or(item.policy.filter(|_| self.options.keeps));
+                self.protect(to, &made, policy, asked.is_some()).await.map(|()| None)
+            }
+            Err(error) => to.item(false, true).await?.filter(Item::is_directory).map(Some).ok_or(error),
+        }
+    }
+
+    /// Starts the jobs for all entries.
+    async fn merge(
+        self: &Arc<Self>,
+        directory: &Job,
+        mut wanted: Listing,
+        visit: &mut Visit,
+    ) -> Result<(), PathError> {
+        let Job { from, to, old, .. } = directory;
+        let mut present = match old {
+            None => Listing::empty(to),
+            // A plain copy looks up each name instead: its target may be much larger, or not readable.
+            Some(_) if self.options.mode == Mode::Copy => {
+                visit.drafts = draft::names_in(to, b".").await.unwrap_or_default();
+                Listing::empty(to)
+            }
+            Some(old) => Listing::new(to, old, true).only(self.chosen(directory)),
+        };
+        let mut jobs = Vec::new();
+        loop {
+            let vanished =
+                |error: PathError| if error.is_gone() { from.changed(Change::Vanished) } else { error };
+            wanted.fill().await.map_err(vanished)?;
+            let Some(entries) = wanted.next_with(&mut present).await? else { break };
+            jobs.extend(self.plan(directory, entries, visit).await?);
+            if jobs.len() == PAGE {
+                self.start_page(directory, std::mem::take(&mut jobs), visit).await;
+            }
+        }
+        for name in std::mem::take(&mut wanted.missing) {
+            self.client.report.failed(from.below(&name).fails(ErrorCode::NotFound));
+        }
+        drop((wanted, present));
+        self.start_page(directory, jobs, visit).await;
+        Ok(())
+    }
+
+    async fn start_page(self: &Arc<Self>, directory: &Job, jobs: Vec<Job>, visit: &mut Visit) {
+        visit.has_new_entries |= jobs.iter().any(|job| matches!(job.action, Action::Copy | Action::Remove));
+        let touches =
+            visit.has_new_entries || !visit.drafts.is_empty() || !jobs.iter().all(Job::is_directory);
+        if touches
+            && !std::mem::replace(&mut visit.is_touched, true)
+            && let Some(old) = directory.old.as_ref().filter(|_| self.options.keeps && !self.options.dry_run)
+            && old.attr.mode & OWNER_ONLY != OWNER_ONLY
+        {
+            self.give_interim_rights(directory, old).await;
+        }
+        self.start(jobs, &mut visit.running).await;
+    }
+
+    /// Returns the job for what both sides have under one name, if there is anything to do.
+    async fn plan(
+        &self,
+        directory: &Job,
+        [mut item, mut old]: [Option<Item>; 2],
+        visit: &mut Visit,
+    ) -> Result<Option<Job>, PathError> {
+        let (Job { from, to, path, .. }, options, report) = (directory, &self.options, &self.client.report);
+        item.take_if(|item| item.is_draft());
+        visit.drafts.extend(old.take_if(|old| old.is_draft()).map(|old| old.name));
+        let Some(name) = item.as_ref().or(old.as_ref()).map(|it| it.name.clone()) else { return Ok(None) };
+        // Any user may have stored a name that would lead out of the target.
+        if report.ok(check_name(&name).map_err(|it| from.fails(it))).is_none() || from.reserves(&name).await?
+        {
+            return Ok(None);
+        }
+        if to.reserves(&name).await? {
+            if options.mode == Mode::Copy {
+                report.failed(
+                    to.below(&name).says(
+                        "the cluster keeps this directory for itself; left out, because it was not named",
+                    ),
+                );
+            }
+            return Ok(None);
+        }
+        let path = joined(path, &name);
+        let is_included = |item: &Item| !options.excluded.has(&path, item.is_directory());
+        let (action, item, old) = match (item.filter(is_included), old) {
+            (Some(item), _)
+                if !item.is_directory()
+                    && options.only.as_ref().is_some_and(|only| only.leads_through(&path)) =>
+            {
+                report.failed(
+                    from.below(&name).says("not a directory; the listed paths below it are left out"),
+                );
+                return Ok(None);
+            }
+            // It has no content that could be lost, and would make every run fail.
+            (Some(item), _) if item.is_special() && options.mode == Mode::Sync => {
+                let what = "pipes, sockets and devices are left out; further paths are not listed";
+                if self.said.lock().insert(what.into()) {
+                    report.note(from.below(&name).says(what));
+                }
+                return Ok(None);
+            }
+            (Some(_), Some(old)) if !is_included(&old) => {
+                report.failed(to.below(&name).says("an excluded directory has the name; not replaced"));
+                return Ok(None);
+            }
+            (Some(item), old) if options.spares(&item, old.as_ref()) => (Action::Keep, item, old),
+            (Some(mut item), old) => {
+                self.drop_usual_policy(from, to, &mut item).await;
+                (options.action(&item, old.as_ref(), None, self.client.cred()), item, old)
+            }
+            (None, Some(old)) if is_included(&old) && options.delete => (Action::Remove, old, None),
+            (None, old) => {
+                visit.running.has_others |= old.is_some();
+                return Ok(None);
+            }
+        };
+        // Contents and hard links are compared by the job.
+        let is_linked = old.iter().chain([&item]).any(|it| it.attr.nlink > 1);
+        if action == Action::Keep && !item.is_directory() && !options.checksum && !is_linked {
+            self.progress.unchanged(item.attr.size);
+            return Ok(None);
+        }
+        let looks_up = directory.old.is_some() && options.mode == Mode::Copy;
+        let (parent, moves) = (Some(directory.item.id()), directory.moves);
+        Ok(Some(Job {
+            path,
+            old,
+            looks_up,
+            action,
+            parent,
+            moves,
+            ..Job::new(from.below(&name), item, to.below(&name))
+        }))
+    }
+
+    /// Removes the abandoned ones of the drafts that the target had. `is_complete`: all its files were copied.
+    async fn sweep(&self, Job { from, to, path, .. }: &Job, drafts: &[Vec<u8>], is_complete: bool) {
+        for name in drafts {
+            let is_superseded = match draft::target_of(name) {
+                Some(target) if is_complete && !self.options.excluded.has(&joined(path, target), false) => {
+                    self.options.delete || matches!(from.below(target).item(false, false).await, Ok(Some(_)))
+                }
+                _ => false,
+            };
+            draft::sweep(&to.below(name), is_superseded).await;
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The paths of `--files-from`, which mean what they mean to rsync.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use cairn_cli::exit::Usage;
+
+use super::listing::joined;
+
+/// Paths below the source.
+#[derive(Default)]
+pub struct FileList {
+    /// For each directory, the names that are listed or lead to listed ones.
+    names: HashMap<Vec<u8>, BTreeSet<Vec<u8>>>,
+    /// The directories of which all entries are meant.
+    whole: HashSet<Vec<u8>>,
+    is_recursive: bool,
+}
+
+impl FileList {
+    /// Parses paths. A directory stands for itself, with a trailing slash also for its entries, and if `is_recursive` for
+    /// all below it.
+    pub fn new(lines: &[Vec<u8>], is_recursive: bool) -> Result<FileList, Usage> {
+        let mut list = FileList { is_recursive, ..FileList::default() };
+        for line in lines {
+            let mut path = Vec::new();
+            for name in line.split(|&byte| byte == b'/').filter(|name| !matches!(*name, b"" | b".")) {
+                if name == b".." || name.contains(&0) {
+                    let line = line.escape_ascii();
+                    return Err(Usage(format!(
+                        "--files-from: {line}: a path must not contain .. or a zero byte"
+                    )));
+                }
+                list.names.entry(path.clone()).or_default().insert(name.into());
+                path = joined(&path, name);
+            }
+            if is_recursive || path.is_empty() || line.ends_with(b"/") || line.ends_with(b"/.") {
+                list.whole.insert(path);
+            }
+        }
+        Ok(list)
+    }
+
+    /// Returns the sorted names that are meant in a directory; `None`: all.
+    pub(super) fn names_in(&self, path: &[u8]) -> Option<Vec<Vec<u8>>> {
+        let mut above = (0..path.len()).filter(|&end| end == 0 || path[end] == b'/').map(|end| &path[..end]);
+        let is_whole =
+            self.whole.contains(path) || self.is_recursive && above.any(|it| self.whole.contains(it));
+        (!is_whole).then(|| self.names.get(path).into_iter().flatten().cloned().collect())
+    }
+
+    /// Whether a listed path lies below this one.
+    pub(super) fn leads_through(&self, path: &[u8]) -> bool {
+        self.names.contains_key(path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_stands_for_its_entries_only_with_a_slash_or_recursion() {
+        let counts = |is_recursive| {
+            let list = FileList::new(&["./a/f", "/a/g", "b", "c/"].map(Vec::from), is_recursive).unwrap();
+            ["", "a", "b", "c", "c/d"].map(|path| list.names_in(path.as_bytes()).map(|names| names.len()))
+        };
+        assert_eq!(counts(false), [Some(3), Some(2), Some(0), None, Some(0)]);
+        assert_eq!(counts(true), [Some(3), Some(2), None, None, None]);
+        assert!(FileList::new(&["a/../../b".into()], false).is_err());
+    }
+}

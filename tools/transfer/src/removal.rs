@@ -1,0 +1,200 @@
+//! What a copy removes: from the target what is proven absent in the source, and from the source what was moved.
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
+
+use cairn_cli::exit;
+use cairn_cli::path_error::{At, Change, PathError};
+use cairn_engine::filesystem::rights::{OWNER_ONLY, Rights};
+use cairn_engine::filesystem::temporary_name;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+
+use super::compare::Action;
+use super::listing::joined;
+use super::local::{self, Replacement};
+use super::{Copier, Item, Job, Listing, Mode, Side};
+
+impl Copier {
+    /// Looks up a name that the source's listing has lacked: a listing may miss one that is being replaced.
+    pub(super) async fn reappeared(&self, job: &Job) -> Result<Option<Item>, PathError> {
+        let found = job.from.item(false, true).await?;
+        // Below a directory that was renamed or unmounted, every name is missing.
+        if job.from.parent().item(true, false).await?.map(|it| it.id()) != job.parent {
+            return Err(job.from.changed(Change::Vanished));
+        }
+        Ok(found.filter(|item| !self.options.excluded.has(&job.path, item.is_directory())))
+    }
+
+    /// Removes `old`, at `path` below the target, but nothing that is excluded. Returns whether it is gone.
+    pub(super) fn remove<'a>(
+        &'a self,
+        to: &'a Side,
+        path: &'a [u8],
+        old: &'a Item,
+    ) -> BoxFuture<'a, Result<bool, PathError>> {
+        async move {
+            let options = &self.options;
+            let is_whole = old.is_directory() && options.excluded.is_empty();
+            if old.is_directory() && !is_whole && !self.remove_entries(to, path, old).await? {
+                return Ok(false);
+            }
+            let mut names = 1;
+            if is_whole && options.mode == Mode::Sync {
+                // A tree can go into the trash without being readable, but not past a limit.
+                let counted = each_below(to, path, old, |_, _| names += 1).await;
+                options.max_delete.map_or(Ok(()), |_| counted)?;
+            }
+            if self.removals_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(names)).is_err() {
+                self.withheld.fetch_add(names, Relaxed);
+                return Ok(false);
+            }
+            if is_whole && options.verbose {
+                let _ = each_below(to, path, old, |path, item| {
+                    self.print_path(Action::Remove, path, item.is_directory())
+                })
+                .await;
+            }
+            self.print_path(Action::Remove, path, old.is_directory());
+            if !options.dry_run {
+                self.discard(to, old).await?;
+            }
+            self.progress.removed(names);
+            Ok(true)
+        }
+        .boxed()
+    }
+
+    /// Removes the entries of a directory that are not excluded. Returns whether it is empty.
+    async fn remove_entries(&self, to: &Side, path: &[u8], old: &Item) -> Result<bool, PathError> {
+        let (opened, mut entries, mut is_empty) =
+            (self.open(to, old).await, Listing::new(to, old, false), true);
+        while let Some(item) = entries.next().await? {
+            let path = joined(path, &item.name);
+            is_empty &= item.is_draft()
+                || !self.options.excluded.has(&path, item.is_directory())
+                    && self.remove(&to.below(&item.name), &path, &item).await?;
+        }
+        if let Some(opened) = opened.filter(|_| !is_empty) {
+            to.give(&old.rights, &opened, old.attr.mtime_ns).await?;
+        }
+        Ok(is_empty)
+    }
+
+    /// Returns the number of names that `max_delete` has kept from being removed.
+    pub fn withheld(&self) -> u64 {
+        self.withheld.load(Relaxed)
+    }
+
+    /// Removes `old` with all below it, also if the user's own directories in it are read-only.
+    pub(super) async fn discard(&self, to: &Side, old: &Item) -> Result<(), PathError> {
+        let remove = || to.remove(old.is_directory(), self.options.mode == Mode::Sync);
+        match remove().await {
+            Err(error) if old.is_directory() && error.is_denied() => {}
+            Err(error) if error.is_local(io::ErrorKind::NotFound) => return Ok(()),
+            removed => return removed,
+        }
+        let mut waiting = vec![(to.clone(), old.clone())];
+        while let Some((at, directory)) = waiting.pop() {
+            self.open(&at, &directory).await;
+            let mut entries = Listing::new(&at, &directory, false);
+            while let Ok(Some(item)) = entries.next().await {
+                waiting.extend(item.is_directory().then(|| (at.below(&item.name), item)));
+            }
+        }
+        remove().await
+    }
+
+    /// Gives the user all permissions on a directory of their own that lacks some, and returns it as it is then.
+    async fn open(&self, at: &Side, directory: &Item) -> Option<Item> {
+        let Item { attr, rights, .. } = directory;
+        if self.options.dry_run || attr.uid != self.client.cred().uid || attr.mode & OWNER_ONLY == OWNER_ONLY
+        {
+            return None;
+        }
+        at.give(&Rights { mode: rights.mode | OWNER_ONLY, ..rights.clone() }, directory, attr.mtime_ns)
+            .await
+            .ok()?;
+        at.item(false, false).await.ok()?.map(|is| Item { attr: is.attr, ..directory.clone() })
+    }
+}
+
+/// Visits all that can be listed below a directory, with its path. Returns the first failure.
+async fn each_below(
+    top: &Side,
+    path: &[u8],
+    item: &Item,
+    mut visit: impl FnMut(&[u8], &Item),
+) -> Result<(), PathError> {
+    let (mut open, mut result) = (vec![(Vec::new(), Listing::new(top, item, false))], Ok(()));
+    while let Some((directory, entries)) = open.last_mut() {
+        match entries.next().await {
+            Ok(Some(item)) if item.is_draft() => {}
+            Ok(Some(item)) => {
+                let below = joined(directory, &item.name);
+                visit(&joined(path, &below), &item);
+                if item.is_directory() {
+                    let entries = Listing::new(&top.below(&below), &item, false);
+                    open.push((below, entries));
+                }
+            }
+            ended => {
+                result = result.and(ended.map(drop));
+                open.pop();
+            }
+        }
+    }
+    result
+}
+
+impl Job {
+    /// Removes the source of a move: a file if it is still the version that was copied, a directory if it is empty.
+    pub(super) fn remove_source(&self) -> Result<(), PathError> {
+        let (Side::Local(path), true) = (&self.from, self.moves) else { return Ok(()) };
+        if self.item.is_directory() {
+            return std::fs::remove_dir(path).at(path);
+        }
+        let look = |path: &Path| path.symlink_metadata().map(|it| local::plain(&it)).at(path);
+        let changed = || self.from.says("changed after it was copied; not removed");
+        if !local::is_unchanged(&self.item, &look(path)?) {
+            return Err(changed());
+        }
+        // Another file may take the name at any time, so the last check is made under a name that nobody else uses.
+        let aside = self.from.beside(&temporary_name(self.from.name(), "moved"));
+        std::fs::rename(path, aside.path()).at(path)?;
+        let mut taken = look(aside.path())?;
+        taken.attr.ctime_ns = self.item.attr.ctime_ns;
+        if local::is_unchanged(&self.item, &taken) {
+            return std::fs::remove_file(aside.path()).at(aside.path());
+        }
+        Err(match Replacement::lasting(aside.path()).publish(path, false) {
+            Ok(()) => changed(),
+            Err(_) => {
+                self.from.says(&format!("changed after it was copied; kept as {}", exit::name(aside.path())))
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_removes_only_the_version_that_it_has_copied() {
+        let dir = tempfile::tempdir().unwrap();
+        let job = |path: &Path| {
+            let item = local::item(path, false, false).unwrap().unwrap();
+            Job { moves: true, ..Job::new(Side::Local(path.into()), item, Side::Local("to".into())) }
+        };
+        let path = dir.path().join("f");
+        std::fs::write(&path, "copied").unwrap();
+        let outdated = job(&path);
+        std::fs::write(&path, "not copied").unwrap();
+        assert!(outdated.remove_source().is_err() && job(dir.path()).remove_source().is_err());
+        assert_eq!(std::fs::read(&path).unwrap(), b"not copied");
+        job(&path).remove_source().and_then(|()| job(dir.path()).remove_source()).unwrap();
+        assert!(!dir.path().exists());
+    }
+}
