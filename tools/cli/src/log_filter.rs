@@ -1,5 +1,6 @@
 //! The filters of `--log` and `RUST_LOG`.
 
+use tracing::Level;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
 
@@ -11,6 +12,16 @@ pub fn parse(text: &str) -> Result<EnvFilter, ParseError> {
 /// Returns the filter in `RUST_LOG`, if that is set and valid.
 pub fn of_environment() -> Option<EnvFilter> {
     parse(&std::env::var(EnvFilter::DEFAULT_ENV).ok()?).ok()
+}
+
+/// Returns the severity of a level in the system log.
+pub fn severity(level: Level) -> u8 {
+    match level {
+        Level::ERROR => 3,
+        Level::WARN => 4,
+        Level::INFO => 6,
+        _ => 7,
+    }
 }
 
 #[cfg(test)]

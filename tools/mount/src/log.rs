@@ -6,9 +6,9 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cairn_cli::log_filter;
+use cairn_cli::log_filter::{self, severity};
 use cairn_cli::role::DEFAULT_LOG_FILTER;
-use tracing::{Level, Metadata};
+use tracing::Metadata;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -56,16 +56,6 @@ impl<'a> MakeWriter<'a> for SystemLog {
     }
 }
 
-/// Returns the severity of a level in the system log.
-fn severity(level: Level) -> u8 {
-    match level {
-        Level::ERROR => 3,
-        Level::WARN => 4,
-        Level::INFO => 6,
-        _ => 7,
-    }
-}
-
 /// One entry of the log; an event is written in one call.
 struct Entry<'a> {
     log: &'a SystemLog,
@@ -100,6 +90,8 @@ mod tests {
     use std::io::Write;
     use std::thread;
     use std::time::Duration;
+
+    use tracing::Level;
 
     use super::*;
 
