@@ -24,6 +24,7 @@ pub mod selection;
 pub mod signals;
 pub mod status;
 pub mod subprocess_test;
+pub mod systemd;
 pub mod timeouts;
 pub mod times;
 pub mod version;

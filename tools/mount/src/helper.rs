@@ -11,7 +11,9 @@ use cairn_cli::exit::Usage;
 use cairn_cli::role::{block_on, set};
 use cairn_fuse::MountOptions;
 
-use super::{Keeping, Plan, caller, daemon, helper_call, options, remount, succession, unmount_helper};
+use super::{
+    Keeping, Plan, caller, daemon, helper_call, options, permanent, remount, succession, unmount_helper,
+};
 
 /// Sources that mean "the cluster that the configuration names".
 const CONFIGURED: [&str; 3] = ["cairn", "none", "-"];
@@ -51,6 +53,10 @@ fn run(arguments: Vec<OsString>) -> u8 {
         }
         // A keeper is in the namespace already, and its file may be gone.
         helper_call::enter_namespace(invocation.namespace.as_deref().filter(|_| !daemon::is_kept()))?;
+        if !daemon::is_serving() {
+            // Before the options are checked: a mistake in them leaves the mount absent, too.
+            permanent::guard_for_unit(&invocation.dir);
+        }
         match plan(&invocation)? {
             Some(plan) if daemon::is_serving() => return Ok(daemon::serve(plan)),
             Some(plan) if plan.other_options.remount => {
@@ -123,7 +129,11 @@ fn plan(invocation: &Invocation) -> Result<Option<Plan>> {
     if invocation.fake {
         return Ok(None);
     }
-    let trace = succession::own_mount(None).locate_all(&mut connection, &mut other_options)?.trace;
+    let file = succession::own_mount(None).locate_all(&mut connection, &mut other_options)?;
+    if let Some((_, names)) = &mut other_options.http {
+        *names = file.mount.http_allowed_hosts;
+    }
+    let trace = file.trace;
     Ok(Some(Plan { connection, options: mount, other_options, trace, keeping: Keeping::None }))
 }
 

@@ -11,6 +11,7 @@ pub mod helper;
 mod helper_call;
 mod log;
 pub mod options;
+mod permanent;
 mod remount;
 mod restart;
 mod serving;
@@ -31,6 +32,7 @@ use cairn_cli::role::set;
 use cairn_fuse::MountOptions;
 use clap::Args;
 
+pub use control::{MountProcess, NoAnswer};
 use options::OtherOptions;
 use serving::serve;
 pub use succession::{Terms, owner};
@@ -53,6 +55,9 @@ pub struct Mount {
     /// Serve in the background; return when the mount can be used
     #[arg(short, long)]
     pub daemon: bool,
+    /// Mount now and at every boot, by a systemd mount unit; needs root
+    #[arg(long, conflicts_with_all = ["daemon", "kept", "restart"])]
+    permanent: bool,
     /// Where it logs in the background (else the system's log)
     #[arg(long, value_name = "FILE", requires = "daemon")]
     log_file: Option<PathBuf>,
@@ -125,6 +130,10 @@ pub async fn run(connection: Connection, args: Mount) -> Result<u8> {
     if args.restart {
         return restart::run(args.dir.as_deref()).await;
     }
+    if args.permanent {
+        let given = args.options.join(",");
+        return permanent::add(plan(connection, args)?, &given).await.map(|()| 0);
+    }
     serve(plan(connection, args)?, || {}).await?;
     Ok(0)
 }
@@ -145,13 +154,14 @@ fn plan(mut connection: Connection, args: Mount) -> Result<Plan> {
     let list = section.options.iter().chain(&args.options).cloned().collect::<Vec<String>>().join(",");
     let (log_file, mkdir) = (args.log_file.clone(), args.mkdir);
     let keeping = if args.kept { Keeping::BySupervisor } else { Keeping::None };
-    let http = args.http.or(section.http).map(|address| (address, section.http_allowed_hosts.clone()));
+    let (http, configured_http, names) = (args.http, section.http, section.http_allowed_hosts.clone());
     let mut options = options_of(section, args);
     let mut other_options = options::apply(&list, false, &mut options, &mut connection)?;
     if other_options.remount {
         bail!(Usage("remount is for mount(8): mount -o remount,... DIR".into()));
     }
-    (other_options.http, other_options.mkdir) = (http, mkdir);
+    let http = http.or(other_options.http.take().map(|(address, _)| address)).or(configured_http);
+    (other_options.http, other_options.mkdir) = (http.map(|address| (address, names)), mkdir);
     other_options.log_file = log_file.or(other_options.log_file);
     own.locate_all(&mut connection, &mut other_options)?;
     Ok(Plan { connection, options, other_options, trace, keeping })

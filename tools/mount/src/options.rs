@@ -203,6 +203,8 @@ fn other_option(option: &str, other_options: &mut OtherOptions) -> bool {
         other_options.remount = true;
     } else if let Some(path) = option.strip_prefix("log_file=") {
         other_options.log_file = Some(path.into());
+    } else if let Some(address) = option.strip_prefix("http=").and_then(|address| address.parse().ok()) {
+        other_options.http = Some((address, Vec::new()));
     } else {
         return false;
     }

@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, watch};
 use super::control::{ControlSocket, Restart};
 use super::options::{self, OtherOptions};
 use super::succession::Terms;
-use super::{Keeping, Plan, daemon, restart, startup_files, succession};
+use super::{Keeping, Plan, daemon, permanent, restart, startup_files, succession};
 
 /// Time without a request after which a mount without open files is not in use.
 const UNUSED_AFTER: Duration = Duration::from_secs(1);
@@ -42,7 +42,7 @@ pub(super) async fn serve(plan: Plan, ready: impl FnOnce()) -> Result<()> {
 }
 
 /// Returns the settings of the mount's client.
-fn client_config(
+pub(super) fn client_config(
     connection: &Connection,
     options: &MountOptions,
     other_options: &OtherOptions,
@@ -109,6 +109,9 @@ async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
                 let _ = std::fs::create_dir_all(&options.mount_point);
             }
             options.mount_point = cairn_fuse::real_path(&options.mount_point)?;
+            if keeping == Keeping::BySupervisor {
+                permanent::guard_for_unit(&options.mount_point);
+            }
         }
     }
     let (dir, served_options, is_new) =
@@ -252,7 +255,8 @@ fn acts_for_all(tls: Option<&Tls>, options: &MountOptions) -> Result<bool> {
             if options.allow_other {
                 bail!(Usage(format!(
                     "whatever others do in this mount would be done as {name}, whose certificate it has: mount with \
-                     noallow_other, or take a certificate that may act for all (cairn ca user --proxy)"
+                     noallow_other, or take a certificate that may act for all (`cairn join` with a token from \
+                     `cairn ca token client`; with an offline authority, `cairn ca user --proxy`)"
                 )));
             }
             Ok(false)

@@ -34,6 +34,9 @@ pub struct Umount {
     /// Take it away although the cluster does not answer: what waits for it fails, and what was written last may be lost
     #[arg(short, long)]
     force: bool,
+    /// Also undo `cairn mount --permanent`: remove the unit, and let the directory be changed again
+    #[arg(long)]
+    permanent: bool,
     /// How long it may take until everything written is in the cluster (60)
     #[arg(long, value_name = "SECONDS", value_parser = cairn_cli::timeouts::seconds)]
     timeout: Option<Duration>,
@@ -42,7 +45,12 @@ pub struct Umount {
 /// Unmounts the directory.
 pub async fn run(args: Umount) -> Result<u8> {
     let how = Unmounting { lazy: args.lazy, force: args.force };
-    unmount(&args.dir, how, args.timeout).await?;
+    let unmounted = unmount(&args.dir, how, args.timeout);
+    if args.permanent {
+        super::permanent::remove(&args.dir, unmounted).await?;
+    } else {
+        unmounted.await?;
+    }
     Ok(0)
 }
 

@@ -1,0 +1,11 @@
+#!/bin/sh
+# install.sh [ROOT]: installs the units, their scripts and the helpers of mount(8) for /usr/bin/cairn.
+set -eu
+usr=$(realpath "${1:-/}")/usr
+cd "$(dirname "$0")"
+for file in *.service *.service.d/*; do install -D -m 644 "$file" "$usr/lib/systemd/system/$file"; done
+install -D -t "$usr/lib/systemd/system-generators" cairn-generator
+install -D -t "$usr/lib/cairn" mount-retry
+install -m 644 mount.conf "$usr/lib/cairn"
+mkdir -p "$usr/sbin"
+for helper in mount.cairn mount.fuse.cairn umount.cairn umount.fuse.cairn; do ln -sf ../bin/cairn "$usr/sbin/$helper"; done

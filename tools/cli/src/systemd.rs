@@ -1,0 +1,37 @@
+//! Calls of systemd's programs.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context, Result, bail};
+
+/// Whether systemd manages this machine.
+pub fn is_running() -> bool {
+    Path::new("/run/systemd/system").is_dir()
+}
+
+/// Whether the machine is shutting down.
+pub fn is_stopping() -> bool {
+    let state = Command::new("systemctl").arg("is-system-running").output();
+    state.is_ok_and(|state| state.stdout == b"stopping\n")
+}
+
+/// Runs systemctl(1).
+pub fn systemctl(arguments: &[&str]) -> Result<()> {
+    run("systemctl", arguments).map(drop)
+}
+
+/// Returns the name of the unit for a path. `kind` is an option of systemd-escape(1), such as `--suffix=mount`.
+pub fn unit_of(path: &str, kind: &str) -> Result<String> {
+    run("systemd-escape", &["--path", kind, path])
+}
+
+fn run(program: &str, arguments: &[&str]) -> Result<String> {
+    let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
+    let output = output.with_context(|| format!("cannot run {program}"))?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        bail!("`{program} {}` failed: {}; repeat this command afterwards", arguments.join(" "), said.trim());
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
