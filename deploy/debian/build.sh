@@ -1,31 +1,64 @@
 #!/bin/sh
-# Builds the Debian package: the program, then what is written about it out of itself, then the package.
-# PROFILE=dev takes a quick build instead of an optimised one. Needs cargo-deb (`cargo install cargo-deb`).
+# Builds the Debian package, and prints its path. Needs dpkg-dev.
+#   PROFILE=dev                   a quick build instead of an optimised one
+#   PROGRAM=PATH                  packages this program instead of building one
+#   OUTPUT=DIR, --output DIR      where the package goes, instead of target/debian
+#   --fast                        compresses less
 set -eu
+umask 022
+output=${OUTPUT:-} compression=-Zxz
+while [ $# -gt 0 ]; do
+    case $1 in
+    --fast) compression='-Zgzip -z1' ;;
+    --output) output=${2:?--output needs a directory}; shift ;;
+    *) echo "build.sh: unknown argument $1; usage: build.sh [--fast] [--output DIR]" >&2; exit 2 ;;
+    esac
+    shift
+done
+program=${PROGRAM:+$(realpath -e "$PROGRAM")}
+output=${output:+$(realpath -m "$output")}
 cd "$(dirname "$0")/../.."
 profile=${PROFILE:-release}
 target=${CARGO_TARGET_DIR:-target}
-cargo build --profile "$profile" -p cairn
-case $profile in dev) built=$target/debug ;; *) built=$target/$profile ;; esac
+if [ -z "$program" ]; then
+    case $profile in dev) program=$target/debug/cairn ;; *) program=$target/$profile/cairn ;; esac
+    cargo build --profile "$profile" -p cairn
+fi
 
-# Cargo.toml names these files as parts of the package.
-made=target/package
-rm -rf "$made"
-mkdir -p "$made/completions" "$made/bin" "$made/sbin" "$made/doc"
-# mount(8) and umount(8) find their helpers under these names.
-ln -s "$(realpath "$built/cairn")" "$made/bin/cairn"
-for helper in mount.cairn mount.fuse.cairn umount.cairn umount.fuse.cairn; do
-    ln -s ../bin/cairn "$made/sbin/$helper"
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+root=$work/debian/cairn
+share=$root/usr/share
+install -D --strip "$program" "$root/usr/bin/cairn"
+deploy/systemd/install.sh "$root"
+# The configuration is no part of the package: dpkg would ask about the changes that `cairn init` makes.
+mkdir -p "$root/etc/cairn" "$share/doc/cairn" "$root/DEBIAN"
+"$program" man "$share/man" >&2
+gzip -9n "$share"/man/man?/*
+for place in bash:bash-completion/completions/cairn zsh:zsh/vendor-completions/_cairn fish:fish/vendor_completions.d/cairn.fish; do
+    "$program" completions "${place%:*}" > "$work/completion"
+    install -D -m 644 "$work/completion" "$share/${place#*:}"
 done
-"$built/cairn" man "$made/man"
-gzip -9n "$made"/man/man1/*.1 "$made"/man/man5/*.5
 # The documents as they are here, so that their links work; those to the source code become plain text.
-cp -r ./*.md LICENSE docs deploy "$made/doc"
-install -D -m 644 bench/README.md "$made/doc/bench/README.md"
-find "$made/doc" -name '*.md' -exec sed -i -E 's#\[([^][]+)\]\((\.\./)*(tests|client)/[^)]*\)#\1#g' {} +
-# Debian's name for the changelog of the program itself.
-gzip -9n < "$made/doc/CHANGELOG.md" > "$made/doc/changelog.gz"
-for shell in bash zsh fish; do
-    "$built/cairn" completions "$shell" > "$made/completions/$shell"
-done
-cargo deb --profile "$profile" --no-build "$@"
+cp -r --no-preserve=mode --parents ./*.md LICENSE docs deploy bench/README.md "$share/doc/cairn"
+find "$share/doc" -name '*.md' -exec sed -i -E 's#\[([^][]+)\]\((\.\./)*(tests|client)/[^)]*\)#\1#g' {} +
+gzip -9n < CHANGELOG.md > "$share/doc/cairn/changelog.gz"
+{ printf 'Copyright: The CairnFS developers\n\n'; cat LICENSE; } > "$share/doc/cairn/copyright"
+
+version=$("$program" --version | awk '{ print $2; exit }' | tr - '~')-1
+architecture=$(dpkg --print-architecture)
+touch "$work/debian/control"
+libraries=$(cd "$work" && dpkg-shlibdeps -O debian/cairn/usr/bin/cairn)
+libraries=${libraries#shlibs:Depends=}
+cat deploy/debian/control - > "$root/DEBIAN/control" << END
+Version: $version
+Architecture: $architecture
+Installed-Size: $(du -sk --apparent-size "$root/usr" | cut -f1)
+Depends: adduser${libraries:+, $libraries}
+END
+install deploy/debian/postinst deploy/debian/prerm deploy/debian/postrm "$root/DEBIAN"
+(cd "$root" && find usr -type f -exec md5sum {} + | LC_ALL=C sort -k2 > DEBIAN/md5sums)
+package=${output:-$target/debian}/cairn_${version}_$architecture.deb
+mkdir -p "$(dirname "$package")"
+dpkg-deb --root-owner-group $compression --build "$root" "$package" >&2
+echo "$package"
