@@ -70,7 +70,7 @@ pub async fn run(connection: Connection, args: Datanode) -> Result<u8> {
     for dir in super::certificate_dirs(config.tls.as_ref(), file.common.client.tls.as_ref()) {
         cairn_engine::certificates::keep(&dir, &config.namenodes)?;
     }
-    cairn_datanode::run(config, stop).await?;
+    super::late_disks::serve(config, stop).await?;
     Ok(0)
 }
 

@@ -7,6 +7,7 @@ pub mod datanode;
 mod gateways;
 #[cfg(feature = "full")]
 pub mod hdfs;
+mod late_disks;
 pub mod namenode;
 #[cfg(feature = "full")]
 pub mod s3;

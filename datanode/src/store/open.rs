@@ -152,10 +152,8 @@ fn lock_all(config: &StoreConfig, skipped: &mut Skipped) -> Result<Vec<OpenedDir
 
 fn lock(path: PathBuf, tracked: TrackedDisk, known: &[Identity]) -> Result<OpenedDirectory> {
     if let Some(why) = why_absent(&*tracked.disk, &path, known) {
-        return Err(ErrorCode::NotFound.because(format!(
-            "data directory {} is not used: {why}; mount its disk, and start the datanode again",
-            path.display()
-        )));
+        return Err(ErrorCode::NotFound
+            .because(format!("data directory {} is not used: {why}; mount its disk", path.display())));
     }
     let lock = match identity::lock(&*tracked.disk, &path) {
         Err(error)
