@@ -193,7 +193,7 @@ fn namenodes(status: &fs::ClusterStatus) -> String {
         let state = if node.reachable || node.leader { "up" } else { "unreachable" };
         table.row(vec![
             node.id.to_string(),
-            node.address.clone(),
+            cairn_cli::status::namenode_label(status, node),
             role.into(),
             node.matched.to_string(),
             state.to_owned() + &namenode_note(node),

@@ -1,6 +1,7 @@
 //! Draws the screen from a sample and the user's selection.
 
 use cairn_cli::output::{local_time, size};
+use cairn_cli::status::namenode_label;
 use cairn_engine::fs::{AdminState, DatanodeInfo, Event, Liveness};
 use cairn_ops::events::describe;
 use cairn_ops::health::{Health, is_drained, replaced};
@@ -172,7 +173,12 @@ fn leader(sample: &Sample, view: &View<'_>) -> Line<'static> {
     let nodes = &sample.status.namenodes;
     let up = nodes.iter().filter(|node| node.reachable || node.leader).count();
     let text = match nodes.iter().find(|node| node.leader) {
-        Some(leader) => format!("{} (id {}), term {}", leader.address, leader.id, sample.status.term),
+        Some(leader) => format!(
+            "{} (id {}), term {}",
+            namenode_label(&sample.status, leader),
+            leader.id,
+            sample.status.term
+        ),
         None => "none".into(),
     };
     let color = if up < nodes.len() { Color::Yellow } else { Color::Reset };

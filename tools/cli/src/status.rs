@@ -24,6 +24,19 @@ pub fn printable(status: &fs::ClusterStatus) -> fs::ClusterStatus {
     status
 }
 
+/// Returns the address of a namenode, with the name of its machine if the datanodes at that IP address agree on one.
+pub fn namenode_label(status: &fs::ClusterStatus, node: &fs::NamenodeInfo) -> String {
+    let ip = |address: &str| address.parse::<std::net::SocketAddr>().ok().map(|address| address.ip());
+    let own = ip(&node.address).filter(|ip| !ip.is_loopback());
+    let mut beside = status.datanodes.iter().filter(|other| own.is_some() && ip(&other.address) == own);
+    match beside.next() {
+        Some(first) if beside.all(|other| other.host == first.host) => {
+            format!("{} ({})", node.address, first.host)
+        }
+        _ => node.address.clone(),
+    }
+}
+
 /// Returns the datanodes that are not known to be dead.
 pub fn present(status: &fs::ClusterStatus) -> impl Iterator<Item = &fs::DatanodeInfo> {
     status.datanodes.iter().filter(|node| node.liveness() != Liveness::Dead)

@@ -261,7 +261,9 @@ fn s3_gateway(config: cairn_gateway::config::s3::Config, findings: &mut Findings
 async fn cluster(connection: &Connection, findings: &mut Findings) {
     let timeout = connection.timeout.unwrap_or(ANSWER_TIMEOUT).min(ANSWER_TIMEOUT);
     if connection.tls.as_deref().is_some_and(certificates::belongs_to_other_user) {
-        return findings.fine("namenodes", "skipped: the client's certificate is for another user");
+        let text = "not checked: this user cannot read the client's certificate, and so can run no command; use sudo, \
+                    or join with a token from `cairn ca token client --user`";
+        return findings.warn("namenodes", HealthCode::CertificateUnusable, text);
     }
     let machine = match client::settings("doctor", connection, None) {
         Ok(config) => config.machine,

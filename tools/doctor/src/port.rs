@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 
 use cairn_cli::exit::io_text;
 use cairn_ops::health_code::HealthCode;
@@ -144,6 +144,11 @@ pub fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
     }
 }
 
+fn is_foreign(mut address: SocketAddr) -> bool {
+    address.set_port(0);
+    UdpSocket::bind(address).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+}
+
 /// Judges an advertised address by what it and the namenodes' addresses resolve to.
 pub fn check_advertised(
     role: &'static str,
@@ -156,6 +161,13 @@ pub fn check_advertised(
     match resolved {
         Err(why) => {
             findings.fail(role, HealthCode::AdvertiseUnusable, format!("advertise {advertise}: {why}"));
+        }
+        // Only a warning: address translation may lead here.
+        Ok(_) if advertise.parse().is_ok_and(is_foreign) => {
+            let text = format!(
+                "advertise {advertise}: not an address of this machine; `cairn join --address` changes it"
+            );
+            findings.warn(role, HealthCode::AdvertiseUnusable, text);
         }
         Ok(resolved) if loopback(resolved) && !loopback(namenodes) => {
             let text = format!("advertise {advertise}: means loopback here, and the namenodes are elsewhere");
@@ -212,6 +224,15 @@ mod tests {
         assert_eq!(of(Port::Taken(Some(owner(&["nginx", "datanode"])))), taken);
         assert_eq!(of(Port::Taken(None)), (None, vec![(Level::Warning, HealthCode::PortTaken)]));
         assert_eq!(of(Port::Free), (None, vec![]));
+    }
+
+    #[test]
+    fn an_advertised_ip_address_must_be_of_this_machine() {
+        for (address, warnings) in [("127.0.0.1:7500", 0), ("192.0.2.1:7500", 1)] {
+            let mut findings = Findings::default();
+            check_advertised("datanode", address, &resolve(address), &[], &mut findings);
+            assert_eq!(findings.codes(), vec![(Level::Warning, HealthCode::AdvertiseUnusable); warnings]);
+        }
     }
 
     #[test]

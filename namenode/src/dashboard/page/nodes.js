@@ -102,10 +102,17 @@ const disks = new Table("disks", {
   ],
 });
 
+/** Adds the name of the machine to a namenode's address, if the datanodes at that address agree on one. */
+function withHost(address) {
+  const ip = (text) => text.slice(0, text.lastIndexOf(":"));
+  const [host, ...others] = new Set(nodes.filter((node) => ip(node.address) === ip(address)).map((node) => node.host));
+  return !host || others.length > 0 || address.startsWith(host) || address.startsWith("127.") ? address : `${address} (${host})`;
+}
+
 const namenodes = new Table("namenodes", {
   identity: (node) => node.id, rows: 20,
   columns: [
-    { title: "Node", cell: (node) => [make("span", "name", `namenode ${node.id}`), sub(node.address)] },
+    { title: "Node", cell: (node) => [make("span", "name", `namenode ${node.id}`), sub(withHost(node.address))] },
     { title: "Role", cell: (node) => (node.leader ? pill("leader") : node.voter ? "follower" : "learner") },
     { title: "State", cell: (node) => pill(node.leader || node.reachable ? "up" : "unreachable") },
     { title: "Log", className: "number", cell: (node) => number(node.matched) },
