@@ -141,6 +141,8 @@ pub enum Command {
     Init(WithConnection<install::Init>),
     /// Add this machine to a cluster, or disks to this machine
     Join(WithConnection<install::Join>),
+    /// Take this machine out of its cluster, after its data has moved to the others
+    Leave(WithConnection<install::Leave>),
     /// Run a namenode
     Namenode(WithConnection<roles::namenode::Namenode>),
     /// Run a datanode

@@ -9,6 +9,7 @@ mod completion;
 mod dfs;
 mod habits;
 mod help;
+mod journal;
 #[cfg(not(feature = "full"))]
 mod left_out;
 mod manual;
@@ -221,6 +222,7 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::Umount(args) => finish("umount", cairn_mount::unmount::run(args).await),
         Command::Init(on) => own!("init", on, install::init, QUIET),
         Command::Join(on) => own!("join", on, install::join, QUIET),
+        Command::Leave(on) => own!("leave", on, install::leave, QUIET),
         Command::Namenode(on) => own!("namenode", on, roles::namenode::run, DEFAULT_LOG_FILTER),
         Command::Datanode(on) => own!("datanode", on, roles::datanode::run, DEFAULT_LOG_FILTER),
         Command::Hdfs(on) if roles::hdfs::is_role(&on.args) => {
@@ -325,6 +327,15 @@ async fn logged(verb: &str, flag: Option<String>, default: &str, work: Work<'_, 
         exit::print_stderr(format_args!("cairn: {error:#}; logging {default} instead"));
         EnvFilter::new(default)
     });
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(false).init();
-    finish(verb, work.await)
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
+    if !journal::is_stderr() {
+        builder.with_writer(std::io::stderr).init();
+        return finish(verb, work.await);
+    }
+    builder.with_writer(journal::Journal).without_time().init();
+    let result = work.await;
+    if result.is_err() && default != QUIET {
+        journal::begin_line(tracing::Level::ERROR);
+    }
+    finish(verb, result)
 }

@@ -10,7 +10,7 @@ use cairn_authority::{Decision, adoption, enrollment, renewal};
 use cairn_host::clock::Clock;
 use cairn_host::disk;
 use cairn_host::tls::Tls;
-use cairn_host::tls::files::CERTIFICATE;
+use cairn_host::tls::files::{CERTIFICATE, NAMENODES};
 use cairn_host::tls::peer::{CertificateIdentity, PeerIdentity};
 use cairn_metadata::authority::authority;
 use cairn_metadata::store::{Store, View};
@@ -174,8 +174,12 @@ impl Enrollment for EnrollmentService {
         request: Request<AuthorityRequest>,
     ) -> Result<Response<AuthorityReply>, Status> {
         let decided = async {
-            let (caller, action) =
-                (&caller(&request, PeerIdentity::may_administer)?, request.get_ref().action.as_ref());
+            let action = request.get_ref().action.as_ref();
+            let is_leaving = action.is_some_and(administration::is_leaving);
+            let caller = &caller(
+                &request,
+                if is_leaving { PeerIdentity::is_known } else { PeerIdentity::may_administer },
+            )?;
             let decide = |view: &dyn View, member: &Member, now_ns| {
                 administration::administer(
                     view,
@@ -201,8 +205,12 @@ pub async fn keep(member: Weak<Member>, tls: Tls, dir: Option<PathBuf>) {
     while let Some(member) = member.upgrade() {
         if member.view(authority).is_ok_and(|kept| kept.is_some()) {
             tls.admit_strangers();
-            // Best effort: it only keeps `cairn ca` from changing a copy that no longer counts.
-            drop(dir.map(|dir| std::fs::write(dir.join(adoption::TAKEN_OVER), member.group.cluster_id())));
+            let (mark, id) = (dir.map(|dir| dir.join(adoption::TAKEN_OVER)), member.group.cluster_id());
+            if let Some(mark) = mark.filter(|mark| !mark.exists() && mark.parent().is_some_and(Path::exists))
+                && let Err(error) = disk::replace(&*disk::real(), &mark, id.as_bytes())
+            {
+                tracing::warn!(%error, path = %mark.display(), "authority not marked as taken over");
+            }
             return;
         }
         static LINES: RepeatedLog = RepeatedLog::new();
@@ -214,6 +222,15 @@ pub async fn keep(member: Weak<Member>, tls: Tls, dir: Option<PathBuf>) {
         }
         drop(member);
         tokio::time::sleep(LOOK_INTERVAL).await;
+    }
+}
+
+/// Whether this namenode's certificate is of a cluster that has been formed. A second cluster under the same authority would
+/// serve an empty namespace, and accept revoked certificates.
+pub fn is_founded(config: &Config) -> bool {
+    match config.authority.as_ref().filter(|dir| dir.exists()) {
+        Some(dir) => dir.join(adoption::TAKEN_OVER).exists(),
+        None => config.tls.as_ref().is_some_and(|dir| dir.join(NAMENODES).exists()),
     }
 }
 
@@ -242,6 +259,19 @@ pub fn reissue_expired(config: &Config, dir: &Path) -> Result<(), Error> {
     disk::replace(&*config.disk, &dir.join(CERTIFICATE), new.as_bytes()).map_err(failed)?;
     tracing::warn!(dir = %dir.display(), "certificate replaced from the authority in the store: it was not valid at this time");
     Ok(())
+}
+
+/// Replaces the certificate in `dir` by one for `addresses`, from the store of the only namenode, which does not run.
+pub fn reissue_moved(config: &Config, dir: &Path, addresses: &[String]) -> Result<(), Error> {
+    let mut own = read_certificate(dir)?;
+    own.addresses = enrollment::checked_addresses(addresses)?;
+    let new = read_stopped(config, |view| {
+        if StoredGroup::of(view).map_err(failed)?.members.len() > 1 {
+            return Err(ErrorCode::Invalid.because("this namenode is not the only one of its group"));
+        }
+        renewal::reissue(view, &own, config.host.clock.now_ns())
+    })?;
+    disk::replace(&*config.disk, &dir.join(CERTIFICATE), new.as_bytes()).map_err(failed)
 }
 
 /// Returns the first certificates for the machine of a namenode that was restored, and does not run yet.

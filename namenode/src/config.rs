@@ -98,6 +98,8 @@ cairn_ops::settings! {
         host: Env = Env::default();
         /// The disk that `dir` is on: the machine's, or that of a test or a simulation.
         disk: SharedDisk = disk::real();
+        /// Whether it may form a cluster with an empty directory; otherwise it only joins one.
+        may_form: bool = true;
         /// Sees the namespace after each entry of the log; for a simulation.
         observer: Option<Observer> = None;
         /// Whether the leader reads all chunks now and then; a simulation turns that off to see that the index finds all work.

@@ -29,7 +29,7 @@ pub mod store;
 #[cfg(test)]
 mod tests;
 
-pub use authority::{enroll_restored, reissue_expired};
+pub use authority::{enroll_restored, is_founded, reissue_expired, reissue_moved};
 pub use config::Config;
 pub use raft::observer::Observer;
 pub use run::{run, run_checked};

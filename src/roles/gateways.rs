@@ -40,7 +40,8 @@ pub fn gateway_client(
     match own {
         Some(CertificateIdentity { kind: Kind::User(user), .. }) if user.is_super() => Ok(client),
         Some(CertificateIdentity { name, .. }) => bail!(Usage(format!(
-            "the certificate of {name} may not act for all users: take one from `cairn ca user --proxy`"
+            "the certificate of {name} may not act for all users: run `cairn join` with a token from \
+             `cairn ca token client` (with an offline authority: `cairn ca user --proxy`)"
         ))),
         None => Ok(client),
     }

@@ -59,9 +59,10 @@ pub async fn run(connection: Connection, args: Namenode) -> Result<u8> {
     let mut config = file.namenode.unwrap_or_default();
     config.tls = tls_dir(&connection, config.tls);
     apply(&mut config, args)?;
+    config.may_form = !cairn_namenode::is_founded(&config);
     let listen = config.listen;
     let instance = if config.advertise.is_empty() { listen.to_string() } else { config.advertise.clone() };
-    // With old peers and a lost directory, the first namenode of a cluster would form a second one.
+    // With old peers and a lost directory, the first namenode of a cluster would not find the others.
     let is_alone = config.peers.is_empty();
     add_known(&mut config.peers, config.tls.as_deref());
     if is_alone && !config.peers.is_empty() {

@@ -115,7 +115,8 @@ fn install(hosts: &Hosts) {
     let tokens = tokens(&hosts.follow(who, &format!("{init} --certificate-life 1m")));
     hosts.wait_for(who, "the first host", |status| has(status, 1, 1));
     for (who, line) in &commands[1..] {
-        hosts.follow(who, &with_tokens(line, &tokens));
+        // These hosts have no systemd; those of tests/hosts/ run the line as it stands.
+        hosts.follow(who, &with_tokens(line, &tokens).replace("--permanent", "--daemon"));
     }
     hosts.wait_for("cairn@h5", "all nodes", is_whole);
     let (who, join) = &commands[1];
@@ -297,17 +298,52 @@ fn a_backup_gives_a_new_machine_its_certificates() {
     hosts.ok("root@h3", "cairn cat /kept | cmp - /etc/passwd");
 }
 
+#[test]
+fn a_machine_gains_a_role_follows_the_only_namenode_and_leaves() {
+    if !network::can_run() {
+        return;
+    }
+    let hosts = Hosts::new(&["h1", "h2"]);
+    for who in ["root@h1", "root@h2"] {
+        hosts.ok(who, "mkdir -p /run/systemd/system; echo 10.77.0.1 moved > /etc/hosts");
+    }
+    let tokens = tokens(&hosts.ok("root@h1", "cairn init --disks /disk1 --replication 1"));
+    hosts.ok("root@h1", "cairn put /etc/passwd /kept; echo 'dead_after_ms = 4000' > /tmp/line");
+    hosts.ok("root@h1", "sed -i '/^.namenode/r /tmp/line' /etc/cairn/cairn.toml");
+    hosts.ok("root@h2", &with_tokens("cairn join DATANODE_TOKEN --disks /disk1", &tokens));
+    for line in ["decommission h1", "forget h1", "decommission --force h2", "maintenance h2"] {
+        hosts.fails("root@h2", &format!("cairn node {line}"), "does not allow");
+    }
+    hosts.ok("root@h2", &with_tokens("cairn join CLIENT_TOKEN && cairn mount --daemon /mnt", &tokens));
+
+    hosts.ok("root@h1", "cairn join --address moved --port 9000");
+    hosts.ok("root@h2", "cairn join --namenodes moved:9000 && cmp /mnt/kept /etc/passwd");
+
+    hosts.fails("root@h1", "cairn leave", "the only namenode");
+    hosts.fails("root@h2", "cairn leave", "/mnt is mounted");
+    hosts.fails("root@h2", "cairn umount /mnt && cairn leave --force", "the cluster answers");
+    hosts.ok("root@h1", "cairn config set default_replication 2");
+    hosts.fails("root@h2", "cairn leave", "nothing was changed");
+    hosts.ok("root@h1", "cairn config set default_replication 1");
+    assert!(hosts.ok("root@h2", "cairn leave").contains("node h2 and user h2.host revoked"));
+    assert_eq!(hosts.ok("root@h2", "ls /var/lib/cairn"), "");
+    hosts.wait_for("root@h1", "one datanode", |status| {
+        status["datanodes"].as_array().is_some_and(|all| all.len() == 1)
+    });
+
+    hosts.ok("root@h1", "systemctl stop cairn-namenode; mv /var/lib/cairn/namenode /tmp");
+    hosts.fails("root@h1", "cairn init", "mount its disk");
+    hosts.fails("cairn@h1", "timeout 120 cairn namenode --config /etc/cairn/cairn.toml", "no new cluster");
+}
+
 fn more_disks_are_added(hosts: &Hosts) {
     hosts.ok("root@h2", "cairn join --disks /disk2");
     assert_eq!(hosts.read("h2", "/tmp/systemctl.log"), "stop cairn-datanode.service\n");
     hosts.until("the second disk's use", || !hosts.read("h2", "/disk2/VERSION").is_empty());
-    let drop_in = hosts.read("h2", "/etc/systemd/system/cairn-datanode.service.d/directories.conf");
-    assert!(drop_in.ends_with("ReadWritePaths=\"-/disk1\"\nReadWritePaths=\"-/disk2\"\n"), "{drop_in}");
 
     hosts.ok("root@h2", "echo 'scrub_period_hours = 100' >> /etc/cairn/cairn.toml");
-    hosts.fails("root@h2", "cairn join --disks /disk3/cairn", "was edited");
-    hosts.ok("root@h2", r#"sed -i 's|"/disk2"|&, "/disk3/cairn"|' /etc/cairn/cairn.toml"#);
-    let edited = hosts.read("h2", "/etc/cairn/cairn.toml");
+    let edited =
+        hosts.read("h2", "/etc/cairn/cairn.toml").replace(r#""/disk2""#, r#""/disk2", "/disk3/cairn""#);
     hosts.ok("root@h2", "cairn join --disks /disk3/cairn");
     hosts.until("the third disk's use", || !hosts.read("h2", "/disk3/cairn/VERSION").is_empty());
     assert_eq!(hosts.read("h2", "/etc/cairn/cairn.toml"), edited);

@@ -10,7 +10,9 @@ use cairn_proto::fs::{Authority, ChangeAuthority, Holder, NamenodeInfo, Signer, 
 use cairn_proto::{ErrorCode, Result};
 
 use crate::certificate::Certificate;
-use crate::holder::{MACHINE_SUFFIX, awaited, is_machine_user, is_valid, machine_user, needs_signer};
+use crate::holder::{
+    MACHINE_SUFFIX, awaited, is_machine_user, is_valid, machine_of, machine_user, needs_signer,
+};
 use crate::signer::{self, SIGNER_LIFE};
 use crate::token::{self, JoinToken, role_name};
 use crate::{Decision, authority, change, current, invalid, nanoseconds, records, refused, renewal, stored};
@@ -21,6 +23,14 @@ const MAX_TOKENS: usize = 1000;
 const MAX_TOKEN_LIFE: Duration = Duration::from_secs(366 * 86_400);
 /// Time for which an expired token is remembered, to say that it has expired.
 const REMEMBERED: Duration = Duration::from_secs(30 * 86_400);
+
+/// The name by which a machine that leaves revokes itself. No holder can have it.
+pub const OWN_MACHINE: &str = "@self";
+
+/// Whether the action only revokes the caller's own machine, which needs no administrator.
+pub fn is_leaving(action: &Action) -> bool {
+    matches!(action, Action::Revoke(request) if request.name == OWN_MACHINE)
+}
 
 /// Who asks, and the state of the cluster.
 #[derive(Debug, Clone, Copy)]
@@ -130,12 +140,19 @@ fn create_token(
 
 fn revoke(view: &dyn View, mut authority: Authority, name: &str, context: Context<'_>) -> Result<Done> {
     let tokens = stored(records::tokens(view))?;
-    if let Some(token) = tokens.iter().find(|token| token::id(&token.digest) == name) {
+    let is_own = name == OWN_MACHINE;
+    let name = if is_own { machine_of(context.caller) } else { Some(name) };
+    let name = name.ok_or_else(|| refused("only a machine can revoke itself"))?;
+    if let Some(token) = tokens.iter().find(|token| !is_own && token::id(&token.digest) == name) {
         let change = change(&authority, Some(format!("{name} revoked")));
         return Ok(told(ChangeAuthority { removed_tokens: vec![token.digest.clone()], ..change }));
     }
     let (mut holders, mut names) = (Vec::new(), Vec::new());
-    for name in [format!("node {name}"), format!("user {name}"), format!("user {}", machine_user(name))] {
+    // A machine chooses its name, which may be that of a person.
+    let person = (!is_own).then(|| format!("user {name}"));
+    for name in
+        [format!("node {name}")].into_iter().chain(person).chain([format!("user {}", machine_user(name))])
+    {
         let named = stored(records::holders_named(view, &name))?;
         names.extend((!named.is_empty()).then_some(name));
         holders.extend(named);
@@ -145,7 +162,9 @@ fn revoke(view: &dyn View, mut authority: Authority, name: &str, context: Contex
         holders.iter().any(|holder| holder.token == token.digest || holder.name == token.maker)
             || CertificateIdentity::parse(&token.user).is_some_and(|user| user.name == name)
     };
-    let removed_tokens: Vec<_> = tokens.into_iter().filter(is_theirs).map(|token| token.digest).collect();
+    // One that leaves by itself is not distrusted, and others may still need its token.
+    let tokens = tokens.into_iter().filter(|token| !is_own && is_theirs(token));
+    let removed_tokens: Vec<_> = tokens.map(|token| token.digest).collect();
     if names.is_empty() && removed_tokens.is_empty() {
         return Err(ErrorCode::NotFound
             .because(format!("no node, user or token is called {name:?}; `cairn ca ls` lists them")));
@@ -167,7 +186,7 @@ fn revoke(view: &dyn View, mut authority: Authority, name: &str, context: Contex
                 "{name} runs namenode {id}; stop it, or run `cairn admin remove-namenode {id}`"
             )));
         }
-        if holder.name == context.caller.to_string() {
+        if holder.name == context.caller.to_string() && !is_own {
             return Err(refused(format!(
                 "this command runs as {}; revoke it with another certificate",
                 holder.name

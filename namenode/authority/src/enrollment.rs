@@ -71,6 +71,10 @@ pub fn enroll(view: &dyn View, request: &EnrollRequest, now_ns: i64) -> Result<D
     for holder in &mut holders {
         let known =
             all.iter().find(|known| known.name == holder.name && known.public_key == holder.public_key);
+        if let Some(known) = known.filter(|known| is_valid(known, now_ns) && adds_proxy(holder, known)) {
+            // A datanode's token does not take a machine's mounts and gateways away.
+            holder.uri.clone_from(&known.uri);
+        }
         check_free(holder, known, &all, !token.user.is_empty(), now_ns)?;
         is_repeated &= known.is_some_and(|known| known.token == digest);
         holder.certificates = known.map(|known| known.certificates.clone()).unwrap_or_default();
@@ -223,7 +227,19 @@ fn check_free(
     Ok(())
 }
 
-/// Whether a datanode's machine becomes a namenode's, which loses it no right.
+/// Whether both are the user of a machine, and differ only in that `wider` may act for all users.
+fn adds_proxy(narrower: &Holder, wider: &Holder) -> bool {
+    match CertificateIdentity::parse(&narrower.uri) {
+        Some(CertificateIdentity { name, kind: Kind::User(user) })
+            if is_machine_user(&name) && !user.proxy =>
+        {
+            CertificateIdentity { name, kind: Kind::User(User { proxy: true, ..user }) }.uri() == wider.uri
+        }
+        _ => false,
+    }
+}
+
+/// Whether a machine gains the role of a namenode or a client, which loses it no right.
 fn is_promotion(known: &Holder, holder: &Holder) -> bool {
     let has_all =
         |holder: &Holder| match CertificateIdentity::parse(&holder.uri).map(|identity| identity.kind) {
@@ -231,5 +247,5 @@ fn is_promotion(known: &Holder, holder: &Holder) -> bool {
             Some(Kind::User(user)) => user.uid == 0 && user.subdir.is_none(),
             None => false,
         };
-    has_all(holder) && !has_all(known)
+    (has_all(holder) && !has_all(known)) || adds_proxy(known, holder)
 }

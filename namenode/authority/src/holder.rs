@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cairn_host::tls::peer::CertificateIdentity;
+use cairn_host::tls::peer::{CertificateIdentity, Kind};
 use cairn_metadata::store::View;
 use cairn_proto::Result;
 use cairn_proto::control::HolderCertificate;
@@ -24,6 +24,12 @@ pub fn machine_user(machine: &str) -> String {
 /// Whether this is the name of a machine's own user.
 pub fn is_machine_user(name: &str) -> bool {
     name.ends_with(MACHINE_SUFFIX)
+}
+
+/// Returns the machine whose own user this is.
+pub fn machine_of(identity: &CertificateIdentity) -> Option<&str> {
+    let is_user = matches!(&identity.kind, Kind::User(user) if user.subdir.is_none());
+    identity.name.strip_suffix(MACHINE_SUFFIX).filter(|_| is_user)
 }
 
 /// Whether the holder has a certificate that is accepted now.

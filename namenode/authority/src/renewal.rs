@@ -41,6 +41,15 @@ pub fn renew(
         return shut_out(authority, at, own, now_ns);
     }
     let (mut holder, signer) = (known.clone(), current(&authority)?.clone());
+    // The only namenode signs a certificate for its new address while it is stopped.
+    let has_moved = at + 1 == authority.signers.len()
+        && matches!(caller.kind, Kind::Node(roles) if roles.namenode)
+        && own.addresses != known.addresses
+        && (known.certificates.iter())
+            .all(|issued| issued.serial != own.issued.serial && issued.issued_ns <= own.issued.issued_ns);
+    if has_moved {
+        holder.addresses.clone_from(&own.addresses);
+    }
     let at = holder.certificates.iter().position(|issued| issued.serial == own.issued.serial).unwrap_or_else(
         || {
             holder.certificates.push(own.issued.clone());
@@ -55,7 +64,7 @@ pub fn renew(
     let newest = newest.map_or_else(|| own.issued.clone(), |newest| newest.issued);
     let is_early = request.early && holder.certificates.len() < MAX_CERTIFICATES;
     let mut reply = CertificateReply::default();
-    if is_early || newest.signer != signer.subject || is_due(&newest, now_ns) {
+    if has_moved || is_early || newest.signer != signer.subject || is_due(&newest, now_ns) {
         holder::issue(&mut holder, &signer, now_ns)?;
         reply.certificates.push(holder::newest(&holder));
     } else if newest.serial != own.issued.serial {
@@ -106,7 +115,7 @@ fn shut_out(
 }
 
 /// Returns a new certificate for a namenode's own, which has expired while no leader ran, or was made while its clock was
-/// ahead. It is recorded at its first use.
+/// ahead, or is to get the addresses in `own`. It is recorded at its first use.
 pub fn reissue(view: &dyn View, own: &Certificate, now_ns: i64) -> Result<String> {
     let authority = authority(view)?;
     let ((mut holder, _), signer) = (recorded(view, &authority, own)?, current(&authority)?);
@@ -116,6 +125,7 @@ pub fn reissue(view: &dyn View, own: &Certificate, now_ns: i64) -> Result<String
     if !is_current(&Certificate::first(signer.certificate.as_bytes())?.issued, now_ns) {
         return Err(refused("the authority is not valid at the time of this machine's clock; set the clock"));
     }
+    holder.addresses.clone_from(&own.addresses);
     holder::issue(&mut holder, signer, now_ns)?;
     Ok(holder.newest)
 }

@@ -377,3 +377,47 @@ fn a_rotation_shuts_out_old_tokens_and_unknown_keys_and_waits_for_no_superseded_
     assert!(rotate(&cluster).contains("retired"));
     assert_refused(cluster.enroll(&request(&token, "h2")), "does not know");
 }
+
+#[test]
+fn a_datanode_gains_the_role_of_a_client_and_keeps_it() {
+    let cluster = Cluster::new();
+    let machine = request(&cluster.token(TokenRole::Datanode, 1, ""), "h4");
+    let is_proxy = |role: TokenRole| {
+        let secret = cluster.token(role, 1, "").secret.to_vec().into();
+        let chains = cluster.enroll(&EnrollRequest { secret, role: role.into(), ..machine.clone() }).unwrap();
+        read(chains.last().unwrap()).identity
+            == Some(enrollment::identities("h4", TokenRole::Client).unwrap().1)
+    };
+    assert_eq!(
+        [TokenRole::Datanode, TokenRole::Client, TokenRole::Datanode].map(is_proxy),
+        [false, true, true]
+    );
+}
+
+#[test]
+fn a_machine_revokes_itself_and_no_person_of_its_name() {
+    let cluster = Cluster::new();
+    let join = |role, user| cluster.enroll(&request(&cluster.token(role, 1, user), "anna")).unwrap();
+    let (machine, mut person) =
+        (join(TokenRole::Datanode, ""), join(TokenRole::Client, "cairn:user:anna?uid=5&gid=5"));
+    let leave = || Action::Revoke(RevokeName { name: crate::administration::OWN_MACHINE.into() });
+    cluster.act_as("anna", leave()).unwrap_err();
+    cluster.act_as("anna.host", leave()).unwrap();
+    assert!(machine.into_iter().all(|mut certificate| cluster.renew(&mut certificate).is_err()));
+    cluster.renew(&mut person[0]).unwrap();
+}
+
+#[test]
+fn renewals_keep_the_address_that_a_namenode_has_moved_to() {
+    let mut cluster = Cluster::new();
+    let mut old =
+        cluster.enroll(&request(&cluster.token(TokenRole::Namenode, 1, ""), "h1")).unwrap().remove(0);
+    let mut own = read(&old);
+    own.addresses = vec!["moved".into()];
+    let mut new = cluster.view(|view| renewal::reissue(view, &own, cluster.now_ns)).unwrap();
+    cluster.renew(&mut new).unwrap();
+    cluster.renew(&mut old).unwrap();
+    cluster.pass(LIFE_S * 3 / 4);
+    assert_eq!(cluster.renew(&mut new).unwrap().certificates.len(), 1);
+    assert_eq!(read(&new).addresses, ["moved"]);
+}

@@ -6,6 +6,7 @@ pub mod client_stream;
 pub mod connection_limit;
 mod full_disk;
 mod held_replies;
+mod leaving;
 pub mod queries;
 pub mod reply_queue;
 mod reply_sender;

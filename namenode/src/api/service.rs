@@ -31,6 +31,7 @@ use crate::api::audit::administrator::{self, Administrator};
 use crate::api::auth::{self, may_query};
 use crate::api::client_stream;
 use crate::api::connection_limit::ConnectionHandle;
+use crate::api::leaving;
 use crate::backup::{self, Backups};
 use crate::dashboard;
 use crate::leader::sessions;
@@ -314,11 +315,13 @@ impl Namenode for NamenodeService {
         &self,
         request: Request<ForgetDatanodeRequest>,
     ) -> Result<Response<ForgetDatanodeReply>, Status> {
-        let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
-        let done = match self.leader_for(&caller, request.get_ref().uid) {
-            Ok(member) => member.replication.forget(request.get_ref()).await,
-            Err(error) => Err(error),
+        let caller = NamenodeService::authorize(&request, leaving::may_ask)?;
+        let done = async {
+            let member = self.leader_for(&caller, request.get_ref().uid)?;
+            leaving::check_own(&member, &caller, request.get_ref().node)?;
+            member.replication.forget(request.get_ref()).await
         };
+        let done = done.await;
         if !done.as_ref().is_ok_and(|step| !step.end) {
             let ForgetDatanodeRequest { node, uid } = *request.get_ref();
             self.audit(
@@ -424,11 +427,13 @@ impl Namenode for NamenodeService {
         &self,
         request: Request<SetDatanodeRequest>,
     ) -> Result<Response<SetDatanodeReply>, Status> {
-        let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
-        let done = match self.leader_for(&caller, request.get_ref().uid) {
-            Ok(member) => member.replication.set_state(request.get_ref()).await,
-            Err(error) => Err(error),
+        let caller = NamenodeService::authorize(&request, leaving::may_ask)?;
+        let done = async {
+            let member = self.leader_for(&caller, request.get_ref().uid)?;
+            leaving::check_state(&member, &caller, request.get_ref())?;
+            member.replication.set_state(request.get_ref()).await
         };
+        let done = done.await;
         let request = request.get_ref();
         let operation = match request.state() {
             AdminState::Normal => "recommission",

@@ -52,7 +52,15 @@ pub async fn join_or_form(config: &Config, node_state: &NodeState) -> Result<Ide
         let held = node_state.identity();
         let replies = query_peers(config).await;
         let step = decide(config, held.as_ref(), &cluster_id, &replies);
-        if is_first(config) && replies.values().all(|reply| reply.as_ref().is_some_and(|reply| reply.blank)) {
+        let are_blank = replies.values().all(|reply| reply.as_ref().is_some_and(|reply| reply.blank));
+        if are_blank && !config.may_form {
+            return Err(ErrorCode::Invalid.because(format!(
+                "no new cluster is formed: this machine belongs to one, but {} is empty and no other namenode has the \
+                 metadata; mount its disk, or run `cairn metadata restore`",
+                config.dir.display()
+            )));
+        }
+        if is_first(config) && are_blank {
             node_state.offer(cluster_id.clone(), config.peers.clone());
         } else {
             node_state.withdraw_offer();

@@ -166,6 +166,7 @@ impl Member {
             open_files: open_files.clone(),
             leases: leases.clone(),
             ready: ready.clone(),
+            advertise: config.advertise.clone(),
             form: initial_record(config, identity),
             max_initial_level: config.max_initial_level,
             min_replicas: config.min_replicas,
@@ -397,6 +398,7 @@ struct LeaderTasks {
     open_files: OpenFiles,
     leases: InodeLeases,
     ready: Arc<AtomicBool>,
+    advertise: String,
     form: InitializeCluster,
     max_initial_level: u32,
     default_policy: Protection,
@@ -454,6 +456,7 @@ impl LeaderTasks {
         if !self.is_formed()? {
             self.form_cluster().await?;
         }
+        self.group.move_only_member(&self.advertise).await?;
         self.datanodes.lead(term).await;
         self.sessions.lead();
         self.open_files.lead();

@@ -69,6 +69,18 @@ impl RaftHandle {
         Ok(id)
     }
 
+    /// Records a new address of this namenode, if it is the only member. Any other one is replaced instead.
+    pub async fn move_only_member(&self, address: &str) -> Result<(), Error> {
+        let (members, _) = self.members();
+        if members.len() == 1 && members.get(&self.id).is_some_and(|known| known != address) {
+            let _one = self.changing.lock().await;
+            self.change(ChangeMembers::SetNodes(BTreeMap::from([(self.id, BasicNode::new(address))])))
+                .await?;
+            tracing::info!(address, "address of the only namenode changed");
+        }
+        Ok(())
+    }
+
     fn highest_id_ever(&self) -> Result<u64, Error> {
         let mut highest = 0;
         let mut body = |view: &dyn View| {

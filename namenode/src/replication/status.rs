@@ -157,6 +157,10 @@ fn complete_datanode(leader: &LeaderState, info: &mut DatanodeInfo, (now_ms, now
     info.version = entry.version.clone();
     info.awaited_ms = entry.awaited_ms;
     info.unreachable = entry.reachability.failure().unwrap_or_default().to_owned();
+    let mut others = leader.replicas.registry.datanodes.iter().filter(|(node, _)| **node != info.node);
+    info.awaits_probe = entry.stream.is_some()
+        && !entry.reachability.is_reached()
+        && others.any(|(_, other)| other.probes && other.stream.is_some());
     info.scrub = entry.scrub;
     info.traffic = entry.traffic;
     info.failed = entry.failed.clone();

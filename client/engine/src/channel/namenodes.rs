@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub(crate) type RpcClient = NamenodeClient<Channel>;
 pub(crate) struct Namenodes {
     network: Arc<dyn Network>,
     configured: Vec<String>,
+    /// The directory of the certificate, where `cairn join` records namenodes that have moved.
+    pub(super) record_dir: Option<PathBuf>,
     cluster_id: OnceLock<String>,
     known: Mutex<KnownNamenodes>,
 }
@@ -61,7 +64,13 @@ impl Namenodes {
         for address in &configured {
             endpoint(address)?;
         }
-        Ok(Namenodes { network, configured, cluster_id: OnceLock::new(), known: Mutex::default() })
+        Ok(Namenodes {
+            network,
+            configured,
+            record_dir: None,
+            cluster_id: OnceLock::new(),
+            known: Mutex::default(),
+        })
     }
 
     /// Returns the cluster's id; empty until a namenode has reported it.
@@ -198,6 +207,7 @@ impl Namenodes {
             }
             return Ok(reply);
         }
+        self.read_record().await;
         // A failed authentication counts only if all namenodes report it: the others may be back soon.
         let all_rejected =
             !errors.is_empty() && errors.iter().all(|error| error.code == ErrorCode::NotPermitted);
@@ -213,6 +223,17 @@ impl Namenodes {
             });
         self.record_error(error.clone());
         Err(error)
+    }
+
+    /// Remembers the recorded namenodes, so that a mount can still commit after the only one has moved.
+    async fn read_record(&self) {
+        // Before the first answer, those of another cluster would be accepted.
+        let Some(dir) = self.record_dir.clone().filter(|_| self.cluster_id.get().is_some()) else { return };
+        let read = tokio::task::spawn_blocking(move || crate::certificates::known_namenodes(&dir));
+        if let Ok(Ok(recorded)) = timeout(ROUND_TIMEOUT, read).await {
+            let mut known = self.known();
+            recorded.iter().for_each(|address| self.remember(&mut known, address));
+        }
     }
 
     /// Returns the address that [`Namenodes::find_leader`] finds, if any.

@@ -1,12 +1,16 @@
-//! `cairn init` and `cairn join`: set a machine up as a part of a cluster.
+//! `cairn init`, `cairn join` and `cairn leave`: make a machine a part of a cluster, change it, and take it out.
 //!
-//! Both check everything before they use a token or write anything. Then they write the certificates, the directories, the
-//! configuration and the units' drop-ins, in this order and each atomically, so a repeated command goes on where one ended.
+//! The first two check everything before they use a token or write anything. Then they write the certificates, the directories and the
+//! configuration, in this order and each atomically, so a repeated command goes on where one ended.
 
+mod amendment;
 mod directories;
+mod leaving;
+mod membership;
 mod network;
 mod places;
 mod plan;
+mod relocation;
 mod services;
 mod setup;
 
@@ -14,12 +18,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use cairn_authority::adoption::TAKEN_OVER;
+use cairn_authority::is_machine_user;
 use cairn_authority::signer::SIGNER_LIFE;
 use cairn_cli::addresses::check_address;
 use cairn_cli::connection::Connection;
 use cairn_cli::exit::Usage;
 use cairn_cli::output::{parse_span, print_line};
 use cairn_cli::quoting::shell_escaped;
+use cairn_cli::systemd;
 use cairn_host::tls::Tls;
 use cairn_host::tls::files::CERTIFICATE;
 use cairn_proto::limits::MAX_REPLICATION;
@@ -27,6 +34,7 @@ use clap::{Args, value_parser};
 use nix::unistd::geteuid;
 
 use crate::ca::enrollment::{self, JoinToken, TokenRole};
+pub use leaving::{Leave, leave};
 pub use places::ACCOUNT;
 use plan::Plan;
 
@@ -117,7 +125,20 @@ pub async fn found(connection: &Connection, args: Init, for_root: bool) -> Resul
         bail!(Usage("--namenodes names a cluster that exists; `cairn join` adds a machine to it".into()));
     }
     let mut plan = Plan::new(connection, args.machine, Some(TokenRole::Namenode), &[])?;
+    if let Some(old) = plan.moves_from() {
+        if args.certificate_life.is_some() || args.replication.is_some_and(|new| Some(new) != old.replication)
+        {
+            bail!(Usage("a cluster that moves keeps its replication and its life of certificates".into()));
+        }
+        return relocation::move_namenode(plan, &old, None).await.map(|()| None);
+    }
     let authority = plan.places.authority();
+    if authority.join(TAKEN_OVER).exists() && !plan.has_namenode_state() && plan.setup.namenodes.len() <= 1 {
+        bail!(
+            "this machine has founded a cluster, but its namenode's directory is empty; mount its disk, or run \
+             `cairn metadata restore`. To give that cluster up, run `cairn leave --force`"
+        );
+    }
     let is_repeated = authority.exists();
     if !is_repeated && plan.existing.is_none() && plan.has_namenode_state() {
         if args.certificate_life.is_some() || args.replication.is_some() {
@@ -155,11 +176,14 @@ pub async fn found(connection: &Connection, args: Init, for_root: bool) -> Resul
         return plan.describe().map(|()| None);
     }
     let _lock = plan.lock()?;
-    let tokens = {
+    let mut tokens = {
         let _owner = plan.places.act_as_owner()?;
         let life = args.certificate_life.unwrap_or(LIFE);
         enrollment::found(&authority, &plan.machine(), &plan.setup.namenode_address(), life)?
     };
+    for token in tokens.iter_mut().filter(|token| !token.namenodes.contains(&plan.setup.namenode_address())) {
+        token.namenodes.clone_from(&plan.setup.namenodes);
+    }
     plan.carry_out().await?;
     Ok(Some(tokens))
 }
@@ -206,22 +230,35 @@ pub async fn join_with(
     machine: MachineArgs,
     mut token: Option<JoinToken>,
 ) -> Result<()> {
-    if !connection.namenodes.is_empty() {
-        connection.namenodes.iter().try_for_each(|address| check_address(address))?;
-        let without = || Usage("--namenodes replaces the addresses in a token, and there is none".into());
-        token.as_mut().ok_or_else(without)?.namenodes.clone_from(&connection.namenodes);
+    connection.namenodes.iter().try_for_each(|address| check_address(address))?;
+    if let Some(token) = token.as_mut().filter(|_| !connection.namenodes.is_empty()) {
+        token.namenodes.clone_from(&connection.namenodes);
     }
-    let namenodes = token.as_ref().map_or(&[][..], |token| &token.namenodes);
+    let namenodes = token.as_ref().map_or(&connection.namenodes, |token| &token.namenodes);
     let mut plan = Plan::new(connection, machine, token.as_ref().map(|token| token.role), namenodes)?;
+    if let Some(old) = plan.moves_from() {
+        if !connection.namenodes.is_empty() {
+            plan.setup.namenodes.clone_from(&connection.namenodes);
+        }
+        return relocation::move_namenode(plan, &old, token).await;
+    }
     let cluster_id = match &token {
         Some(token) => {
             let _owner = plan.places.act_as_owner()?;
             let cluster = enrollment::enroll(token, &plan.machine(), true).await?;
+            if plan.setup.is_server() && !cluster.holders.iter().any(|holder| is_machine_user(holder)) {
+                bail!(Usage(
+                    "the token is a person's; join with it as that user, or give --config and --dir".into()
+                ));
+            }
             plan.set_namenodes(cluster.namenodes)?;
             Some(cluster.cluster_id)
         }
         None => {
             plan.check_certificates()?;
+            if !connection.namenodes.is_empty() {
+                relocation::follow_namenodes(&mut plan, &connection.namenodes).await?;
+            }
             plan.own_cluster().await
         }
     };
@@ -242,6 +279,9 @@ pub async fn join_with(
             cluster.holders.join(" and ")
         ))?;
     }
+    if plan.has_lost_namenodes {
+        plan.places.record_namenodes(&plan.setup.namenodes)?;
+    }
     plan.carry_out().await?;
     if plan.setup.has_namenode && plan.setup.namenodes.len() == 2 {
         print_line("A group of two namenodes survives no failure: join a third one.")?;
@@ -251,7 +291,11 @@ pub async fn join_with(
             Some(subdir) => print_line(format_args!(
                 "Commands reach only {subdir}; `cairn mount --daemon --subdir {subdir} DIR` mounts it."
             ))?,
-            None => print_line("Commands find the cluster now; `cairn mount --daemon DIR` mounts it.")?,
+            None => {
+                let how =
+                    if geteuid().is_root() && systemd::is_running() { "--permanent" } else { "--daemon" };
+                print_line(format_args!("Commands find the cluster now; `cairn mount {how} DIR` mounts it."))?
+            }
         }
     }
     Ok(())

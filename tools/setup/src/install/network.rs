@@ -55,12 +55,32 @@ pub fn listening_ip(host: &str) -> IpAddr {
     match host.parse::<IpAddr>() {
         Ok(ip) if ip.is_loopback() => ip,
         Ok(ip) => any_ip(ip),
+        // Others may resolve the name differently: Debian maps a machine's own name to 127.0.1.1.
+        Err(_) if is_dual_stack() => Ipv6Addr::UNSPECIFIED.into(),
         Err(_) => {
             // Version 4 is less than version 6.
             let first = (host, 0).to_socket_addrs().into_iter().flatten().map(|found| found.ip()).min();
             first.map_or(Ipv4Addr::UNSPECIFIED.into(), any_ip)
         }
     }
+}
+
+/// Whether this machine has an address of version 6, and a socket of that version accepts version 4, too.
+fn is_dual_stack() -> bool {
+    interfaces().iter().any(|(_, ip)| ip.is_ipv6() && is_usable(ip))
+        && std::fs::read_to_string("/proc/sys/net/ipv6/bindv6only").is_ok_and(|only| only.trim() == "0")
+}
+
+fn is_usable(ip: &IpAddr) -> bool {
+    match ip {
+        IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
+        IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),
+    }
+}
+
+/// Whether a process listens at `address`.
+pub fn is_taken(address: SocketAddr) -> bool {
+    TcpListener::bind(address).is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse)
 }
 
 fn any_ip(like: IpAddr) -> IpAddr {
@@ -76,10 +96,6 @@ pub fn check_free(address: SocketAddr) -> Result<()> {
 
 /// Chooses among the addresses of the interfaces: that of the default route, else the only one.
 fn main_address(all: &[(String, IpAddr)], default: Option<&str>) -> Result<IpAddr> {
-    let is_usable = |ip: &IpAddr| match ip {
-        IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),
-        IpAddr::V6(ip) => !ip.is_loopback() && !ip.is_unicast_link_local(),
-    };
     let mut usable: Vec<_> = all.iter().filter(|(_, ip)| is_usable(ip)).collect();
     if usable.iter().any(|(_, ip)| ip.is_ipv4()) {
         usable.retain(|(_, ip)| ip.is_ipv4());

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use cairn_cli::config::{ConfigDirs, env_path};
 use cairn_cli::exit::{Usage, io_text};
 use cairn_host::disk;
+use cairn_host::tls::files::NAMENODES;
 use nix::unistd::{AccessFlags, Gid, Uid, User, eaccess, getegid, geteuid, setegid, seteuid};
 
 use super::setup::Existing;
@@ -16,7 +17,7 @@ use super::setup::Existing;
 pub const ACCOUNT: &str = "cairn";
 /// The configuration that the units read.
 pub const SYSTEM_CONFIG: &str = "/etc/cairn/cairn.toml";
-/// The directory that the units may write to.
+/// The directory of a package's certificates and namenode.
 const SYSTEM_STATE: &str = "/var/lib/cairn";
 
 /// The files of a machine.
@@ -76,6 +77,22 @@ impl Places {
     /// Returns the directory of the certificate for commands and mounts.
     pub fn user(&self) -> PathBuf {
         self.state.join("user")
+    }
+
+    /// Records the namenodes beside the certificates, where they count in addition to those of the configuration.
+    pub fn record_namenodes(&self, namenodes: &[String]) -> Result<()> {
+        let _owner = self.act_as_owner()?;
+        let mut dirs = [self.node(), self.user()].into_iter().filter(|dir| dir.exists());
+        dirs.try_for_each(|dir| replace(&dir.join(NAMENODES), &(namenodes.join("\n") + "\n")))
+    }
+
+    /// Keeps other commands from changing the machine for as long as the result is held.
+    pub fn lock(&self) -> Result<File> {
+        let lock =
+            File::open(&self.state).with_context(|| format!("cannot open {}", self.state.display()))?;
+        lock.try_lock()
+            .map_err(|_| anyhow!("another command is setting this machine up; wait for its end"))?;
+        Ok(lock)
     }
 
     /// Has root act as the account for a while. Files then have their owner from the start, also if the command is

@@ -11,6 +11,7 @@ use cairn_cli::connection::Connection;
 use cairn_cli::exit::{Usage, print_stderr};
 use cairn_cli::output::print_line;
 use cairn_cli::quoting::shell_word;
+use cairn_cli::systemd::systemctl;
 use cairn_engine::Cluster;
 use cairn_engine::certificates::known_namenodes;
 use cairn_host::tls::Tls;
@@ -19,7 +20,7 @@ use nix::sys::stat::{Mode, umask};
 
 use super::directories::{Survey, require_empty};
 use super::places::{self, ACCOUNT, Places};
-use super::services::{self, Service, systemctl};
+use super::services::{self, Service};
 use super::setup::{Existing, PORT, Setup};
 use super::{MachineArgs, network};
 use crate::ServerFile;
@@ -40,6 +41,8 @@ pub struct Plan {
     pub setup: Setup,
     /// Whether nothing is to be changed.
     pub dry_run: bool,
+    /// Whether the nodes that run know no address at which the namenodes are now.
+    pub has_lost_namenodes: bool,
     timeout: Duration,
     survey: Survey,
     /// The text of the configuration, if it changes.
@@ -96,6 +99,7 @@ impl Plan {
             existing,
             setup,
             dry_run,
+            has_lost_namenodes: false,
             timeout,
             survey,
             new_text: None,
@@ -143,7 +147,8 @@ impl Plan {
         Ok(())
     }
 
-    fn client(&self) -> Result<cairn_engine::Config> {
+    /// Returns the settings for a short request to the cluster.
+    pub fn client(&self) -> Result<cairn_engine::Config> {
         Ok(cairn_engine::Config {
             namenodes: self.setup.namenodes.clone(),
             machine: client::machine(Some(&self.places.user()))?,
@@ -175,12 +180,13 @@ impl Plan {
         self.setup.namenodes.sort();
         let (config, wanted) = (&self.places.config, self.setup.render(&self.places));
         let text = match &self.existing {
-            Some(existing) if existing.is_edited() && existing.provides(&self.setup) => &existing.text,
-            Some(existing) if existing.is_edited() => bail!(
-                "{} was edited, and is not overwritten; give it these settings, and repeat this command:\n{}",
-                config.display(),
-                self.setup.sections(&self.places).trim_end()
-            ),
+            Some(existing) if existing.is_edited() => &existing.amended(&self.setup, &self.places).with_context(|| {
+                format!(
+                    "{} was edited, and is not overwritten; give it these settings, and repeat this command:\n{}",
+                    config.display(),
+                    self.setup.sections(&self.places).trim_end()
+                )
+            })?,
             _ => &wanted,
         };
         self.services = Service::all(&ServerFile::parse(text)?);
@@ -202,6 +208,17 @@ impl Plan {
         Ok(())
     }
 
+    /// Returns the setup that the machine has, if its namenode is to get another address.
+    pub fn moves_from(&self) -> Option<Setup> {
+        let old = &self.existing.as_ref()?.setup;
+        (old.has_namenode && old.namenode_address() != self.setup.namenode_address()).then(|| old.clone())
+    }
+
+    /// Stops the nodes that run with the earlier configuration.
+    pub fn stop_nodes(&self) -> Result<()> {
+        services::stop(&self.earlier(), self.no_units.is_none())
+    }
+
     fn earlier(&self) -> Vec<Service> {
         self.existing.iter().flat_map(|existing| Service::all(&existing.file)).collect()
     }
@@ -209,7 +226,9 @@ impl Plan {
     /// Whether a node that runs has to start again, to get its new settings or disks.
     fn needs_restart(&self, service: &Service) -> bool {
         let has_new_disk = service.dirs.iter().any(|dir| self.survey.new_disks.contains(dir));
-        self.earlier().iter().any(|old| old.role == service.role && (old != service || has_new_disk))
+        self.earlier().iter().any(|old| {
+            old.role == service.role && (old != service || has_new_disk || self.has_lost_namenodes)
+        })
     }
 
     /// Prints what [`Plan::carry_out`] would do.
@@ -226,7 +245,7 @@ impl Plan {
             let start = if self.needs_restart(service) { "restart" } else { "start" };
             print_line(match self.no_units {
                 Some(why) => format!("would print how to {start} the {}: {why}", service.role),
-                None => format!("would write {}, and {start} its unit", service.drop_in().display()),
+                None => format!("would {start} {}", service.unit()),
             })?;
         }
         let config = self.places.config.display();
@@ -244,10 +263,7 @@ impl Plan {
         if require_empty(state).is_ok() {
             self.places.hand_over(state)?;
         }
-        let lock = fs::File::open(state).with_context(|| format!("cannot open {}", state.display()))?;
-        lock.try_lock()
-            .map_err(|_| anyhow!("another command is setting this machine up; wait for its end"))?;
-        Ok(lock)
+        self.places.lock()
     }
 
     /// Prepares the disks, writes the configuration, and starts the nodes or prints how to.
@@ -276,8 +292,6 @@ impl Plan {
         let verb = if self.new_text.is_some() { "wrote" } else { "kept" };
         print_line(format_args!("{verb} {}", config.display()))?;
         for service in units {
-            places::replace(&service.drop_in(), &service.drop_in_text(&self.places.state))?;
-            systemctl(&["daemon-reload"])?;
             systemctl(&["enable", "--now", &service.unit()])?;
         }
         if self.services.is_empty() || self.print_starts()? {
@@ -295,7 +309,7 @@ impl Plan {
         let (config, mut lines) = (self.places.config.to_string_lossy(), String::new());
         let user = self.places.account.map(|_| format!("runuser -u {ACCOUNT} -- ")).unwrap_or_default();
         for service in &self.services {
-            let runs = |one: &Service| one.role == service.role && network::check_free(one.ports[0]).is_err();
+            let runs = |one: &Service| one.role == service.role && one.runs();
             let remark = match self.earlier().iter().any(runs) {
                 true if self.needs_restart(service) => "   # stop the one that runs first",
                 true => continue,
@@ -339,15 +353,16 @@ fn merge(
                 "this machine has not joined yet; give a token from `cairn init` or `cairn ca token`",
             );
         }
-        None if setup.host != old.host || setup.is_server() != old.is_server() => {
+        None if (setup.host != old.host && !old.has_namenode) || setup.is_server() != old.is_server() => {
             return usage(
                 "a new address or role needs a new certificate; give a token from `cairn ca token`",
             );
         }
-        Some(TokenRole::Client) if setup.is_server() => {
-            return usage(
-                "a client's token is not for a machine with disks or nodes; see `cairn ca token datanode`",
-            );
+        Some(TokenRole::Client) if old.has_namenode => {
+            return usage("the machine of a namenode can mount and run gateways without a client's token");
+        }
+        Some(TokenRole::Client) if setup.is_server() && (!old.is_server() || setup.host != old.host) => {
+            return usage("a client's token gives no datanode and no address; see `cairn ca token datanode`");
         }
         Some(TokenRole::Datanode) if setup.disks.is_empty() => {
             return usage("a datanode needs disks; give --disks DIR,...");
@@ -359,12 +374,6 @@ fn merge(
     }
     if !old.name.is_empty() && setup.name != old.name {
         return usage(&format!("this machine has joined as {}, and keeps its name", old.name));
-    }
-    if old.has_namenode && setup.namenode_address() != old.namenode_address() {
-        let address = old.namenode_address();
-        return usage(&format!(
-            "the group knows this namenode at {address}; for another address, replace it"
-        ));
     }
     if !setup.is_server() && (args.address.is_some() || args.port.is_some()) {
         return usage("--address and --port are for namenodes and datanodes");
@@ -423,7 +432,7 @@ mod tests {
             (Some(&client), None, "--disks /1", "give a token"),
             (Some(&namenode), None, "--name h3", "keeps its name"),
             (Some(&namenode), None, "--rack r", "with disks"),
-            (Some(&namenode), Some(TokenRole::Namenode), "--address b", "knows this namenode at a:7400"),
+            (Some(&namenode), Some(TokenRole::Client), "", "without a client's token"),
         ] {
             let error = merged(before, role, line).unwrap_err().to_string();
             assert!(error.contains(cause), "{line}: {error}");

@@ -2,18 +2,21 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
+use cairn_cli::systemd::{self, systemctl};
 use cairn_engine::Cluster;
 use cairn_engine::fs::{ClusterStatus, Liveness};
 
+use super::network;
 use super::places::{self, Places, SYSTEM_CONFIG};
 use crate::ServerFile;
 
 /// Directories that the units hide from their processes.
 const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+/// Directories that are read-only for them, except for `/usr/local`.
+const READ_ONLY: [&str; 3] = ["/usr", "/boot", "/efi"];
 /// Time between two requests for the status.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -57,22 +60,9 @@ impl Service {
         format!("cairn-{}.service", self.role)
     }
 
-    /// Returns the path of the drop-in for its unit; `systemctl edit` uses another one.
-    pub fn drop_in(&self) -> PathBuf {
-        format!("/etc/systemd/system/{}.d/directories.conf", self.unit()).into()
-    }
-
-    /// Returns the text of the drop-in.
-    pub fn drop_in_text(&self, state: &Path) -> String {
-        let mut text = "# `cairn init` and `cairn join` write this file anew.\n[Service]\n".to_owned();
-        for dir in std::iter::once(state)
-            .chain(self.dirs.iter().map(PathBuf::as_path).filter(|dir| !dir.starts_with(state)))
-        {
-            let quoted = dir.to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"").replace('%', "%%");
-            // With the "-", a directory that is missing does not keep the node from starting.
-            text += &format!("ReadWritePaths=\"-{quoted}\"\n");
-        }
-        text
+    /// Whether a process has its port.
+    pub fn runs(&self) -> bool {
+        network::is_taken(self.ports[0])
     }
 
     /// Refuses directories that its unit does not let it see.
@@ -86,6 +76,9 @@ impl Service {
                     dir.display()
                 );
             }
+            if READ_ONLY.iter().any(|top| is_below(&top)) && !is_below(&&"/usr/local") {
+                bail!("{} cannot write to {}; choose another place", self.unit(), dir.display());
+            }
         }
         Ok(())
     }
@@ -93,14 +86,22 @@ impl Service {
     /// Returns what the status lacks to show that it serves.
     fn lack(&self, status: &ClusterStatus) -> Option<&'static str> {
         if self.role == "datanode" {
-            let mut own = status.datanodes.iter().filter(|node| node.address == self.advertise);
-            return (!own.any(|node| node.liveness() == Liveness::Live)).then_some("has not registered");
+            let own = || status.datanodes.iter().filter(|node| node.address == self.advertise);
+            return match own().find(|node| node.liveness() == Liveness::Live) {
+                _ if own().any(|node| !node.unreachable.is_empty()) => {
+                    Some("cannot be reached at its address")
+                }
+                Some(node) => node.awaits_probe.then_some("has not been reached by another datanode"),
+                None => Some("has not registered"),
+            };
         }
         // A namenode that this one replaces has the same address, until this one votes.
         let own = Vec::from_iter(status.namenodes.iter().filter(|node| node.address == self.advertise));
         match own[..] {
             [node] if node.voter && (node.reachable || node.leader) => None,
-            _ if own.iter().any(|node| !node.voter) => Some("is still catching up"),
+            _ if own.iter().any(|node| !node.voter) => {
+                Some("is still catching up, or cannot be reached at its address")
+            }
             _ => Some("is not a member of the group (if it was removed, empty its directory)"),
         }
     }
@@ -108,7 +109,7 @@ impl Service {
 
 /// Returns why the units cannot run these nodes.
 pub fn why_no_units(places: &Places, services: &[Service]) -> Option<&'static str> {
-    if !Path::new("/run/systemd/system").is_dir() {
+    if !systemd::is_running() {
         Some("systemd does not run here")
     } else if !nix::unistd::geteuid().is_root() {
         Some("only root may start the units")
@@ -123,13 +124,15 @@ pub fn why_no_units(places: &Places, services: &[Service]) -> Option<&'static st
     }
 }
 
-/// Runs systemctl(1).
-pub fn systemctl(arguments: &[&str]) -> Result<()> {
-    let output = Command::new("systemctl").args(arguments).stdin(Stdio::null()).output();
-    let output = output.context("cannot run systemctl")?;
-    if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("`systemctl {}` failed: {}; repeat this command afterwards", arguments.join(" "), said.trim());
+/// Stops the nodes by their units; without units, fails while one runs.
+pub fn stop(services: &[Service], has_units: bool) -> Result<()> {
+    for service in services.iter().rev() {
+        if has_units {
+            systemctl(&["stop", &service.unit()])?;
+        }
+        if service.runs() {
+            bail!("the {} of this machine still runs; stop it, and repeat this command", service.role);
+        }
     }
     Ok(())
 }
@@ -159,7 +162,7 @@ pub async fn wait(services: &[Service], client: cairn_engine::Config, limit: Dur
 
 #[cfg(test)]
 mod tests {
-    use cairn_engine::fs::NamenodeInfo;
+    use cairn_engine::fs::{DatanodeInfo, NamenodeInfo};
 
     use super::*;
 
@@ -169,13 +172,22 @@ mod tests {
     }
 
     #[test]
-    fn a_drop_in_opens_each_directory_once_and_hidden_ones_are_refused() {
+    fn directories_that_a_unit_cannot_write_to_are_refused() {
         let (state, services) = (Path::new("/state"), services());
-        let text = services[1].drop_in_text(state);
-        let paths = Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("ReadWritePaths=")));
-        assert_eq!(paths, [r#""-/state""#, r#""-/5%% \"b\"""#, r#""-/home/d""#]);
+        assert!(services[0].check_visible(Path::new("/usr/cairn")).is_err());
+        services[0].check_visible(Path::new("/usr/local/cairn")).unwrap();
         services[0].check_visible(state).unwrap();
         assert!(services[1].check_visible(state).unwrap_err().to_string().contains("hides /home"));
+    }
+
+    #[test]
+    fn a_datanode_serves_once_another_has_reached_it() {
+        let serves = |awaits_probe, why: &str| {
+            let (liveness, unreachable) = (Liveness::Live.into(), why.into());
+            let datanodes = vec![DatanodeInfo { liveness, awaits_probe, unreachable, ..Default::default() }];
+            services()[1].lack(&ClusterStatus { datanodes, ..Default::default() }).is_none()
+        };
+        assert_eq!([serves(true, ""), serves(false, "refused"), serves(false, "")], [false, false, true]);
     }
 
     #[test]

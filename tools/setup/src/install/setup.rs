@@ -8,8 +8,8 @@ use anyhow::{Context, Result, anyhow};
 use cairn_cli::addresses::host_port;
 use cairn_cli::config::why_unreadable;
 
-use super::network;
 use super::places::Places;
+use super::{amendment, network};
 use crate::ServerFile;
 
 /// Port of the namenode unless another one is given.
@@ -18,9 +18,8 @@ pub const PORT: u16 = 7400;
 const TO_DATANODE: u16 = 100;
 /// Distance from a node's port to that of its HTTP server.
 const TO_HTTP: u16 = 80;
-/// Beginning of the first line of a file, which has the digest of all other lines.
-const DIGEST: &str =
-    "# Written by `cairn init` or `cairn join`, which never change it once it is edited. Digest: ";
+/// Beginning of the first line of a file, up to the digest of all other lines.
+const HEADER: &str = "# Written by `cairn init` or `cairn join`, which keep your edits. Digest: ";
 /// Beginning of the line with the machine's name.
 const NAME: &str = "# Machine: ";
 
@@ -65,7 +64,7 @@ impl Setup {
     /// Returns the text of the configuration file.
     pub fn render(&self, places: &Places) -> String {
         let text = format!("{NAME}{}\n\n{}", self.name, self.sections(places));
-        format!("{DIGEST}{}\n{text}", digest(&text))
+        format!("{HEADER}{}\n{text}", digest(&text))
     }
 
     /// Returns the sections of the configuration file.
@@ -158,8 +157,17 @@ impl Existing {
 
     /// Whether a person has written or changed it.
     pub fn is_edited(&self) -> bool {
-        let parts = self.text.strip_prefix(DIGEST).and_then(|rest| rest.split_once('\n'));
-        parts.is_none_or(|(recorded, text)| recorded != digest(text))
+        self.text
+            .split_once('\n')
+            .is_none_or(|(first, text)| !first.ends_with(&format!("Digest: {}", digest(text))))
+    }
+
+    /// Returns its text with the settings of `wanted`, and all else as it is; `None` if a person has to make that change.
+    pub fn amended(&self, wanted: &Setup, places: &Places) -> Option<String> {
+        let before = Setup { name: wanted.name.clone(), ..self.setup.clone() };
+        let text = amendment::apply(&self.text, &before.sections(places), &wanted.sections(places));
+        let amended = text.and_then(|text| Existing::parse(text).ok()?).filter(|new| new.provides(wanted));
+        amended.map(|new| new.text).or_else(|| self.provides(wanted).then(|| self.text.clone()))
     }
 
     /// Whether it uses the certificates in `places`.
