@@ -15,6 +15,7 @@ verify-all: verify semver long-tests
     just explore 1800
     just explore 1200 --doors
     tests/upgrade.sh
+    just hosts
     just conformance all
 
 # Checks that cairn-client is compatible with release 0.2.0. Needs cargo-semver-checks and the whole history.
@@ -38,9 +39,13 @@ fix:
 reference:
     CAIRN_WRITE_REFERENCE=1 cargo test --bin cairn the_page_is_up_to_date
 
-# A Debian package in target/debian/; needs cargo-deb.
+# A Debian package in target/debian/; needs dpkg-dev.
 deb:
     deploy/debian/build.sh
+
+# The package on booted Debian hosts: upgrade, reboots, disks, addresses, leaving (tests/hosts/). Needs root.
+hosts *SCENARIOS:
+    tests/hosts/run.sh {{SCENARIOS}}
 
 # Random operations, checked content and file stressors on a directory of a mount. Needs fsx, fio and stress-ng.
 torture directory:

@@ -1,0 +1,45 @@
+# One server that mounts its own cluster.
+
+boot h1
+on h1 'dpkg -i /debs/new.deb; cairn init --disks /disk1,/disk2 --replication 1' > /dev/null
+
+step 'a refused mount leaves nothing behind'
+refused h1 'cairn mount --permanent -o noatme /mnt' 'unknown mount option'
+refused h1 'cairn mount --permanent /etc' 'not empty'
+refused h1 'cairn mount --permanent --subdir /missing /mnt' 'is not mounted'
+on h1 '[ ! -e /etc/systemd/system/mnt.mount ]; touch /mnt/free; rm /mnt/free'
+
+step 'a mount point with special characters'
+on h1 'dir="/srv/a-b 5%n"; cairn mount --permanent --mkdir --read-only "$dir"; findmnt -O ro "$dir"
+    cairn umount --permanent "$dir"; rmdir "$dir"'
+
+step 'a reboot under a program that is not ordered after the mount'
+on h1 'cairn mount --permanent --timeout 20 /mnt; cairn mount --permanent --timeout 20 /mnt'
+start_writer h1 ''
+on h1 'systemctl -q disable writer; systemctl stop cairn-shutdown-delay'
+reboot_hosts h1
+check_writer h1
+
+step 'a boot before the cluster, also with fstab, and without a disk'
+start_writer h1 RequiresMountsFor=/mnt
+on h1 'mkdir "/srv/by fs-tab"; echo "cairn /srv/by\040fs-tab fuse.cairn _netdev,nofail,timeout=5" >> /etc/fstab
+    sed -i /disk2/s/bind/bind,noauto/ /etc/fstab; systemctl -q disable cairn-namenode'
+reboot_hosts h1
+refused h1 'touch /mnt/below' 'not permitted'
+refused h1 'touch /srv/by\ fs-tab/below' 'not permitted'
+on h1 'journalctl -b -p err -u cairn-datanode | grep "data directory skipped"; mount /disk2; systemctl start cairn-namenode'
+writer_goes_on h1
+eventually h1 'mountpoint /srv/by\ fs-tab; cairn status'
+
+step 'another address'
+change_address h1 11
+refused h1 'cairn doctor --local' 'not an address of this machine'
+on h1 'cairn join --address 10.77.0.11; cairn status | grep "10.77.0.11:7400 (h1)"'
+writer_goes_on h1
+check_writer h1
+
+step 'a gateway on a privileged port'
+on h1 'printf "[s3]\nlisten = \"127.0.0.1:443\"\n" >> /etc/cairn/cairn.toml; timeout 60 systemctl start cairn-s3'
+
+step 'the removal of the package'
+on h1 'dpkg --purge cairn; touch /mnt/free; [ -z "$(pgrep cairn)" ]; [ -e /var/lib/cairn/namenode/identity.json ]'

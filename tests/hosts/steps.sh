@@ -1,0 +1,56 @@
+# Steps that several scenarios take.
+
+step() { echo "== $SECONDS s: $*"; }
+
+print_journals() {
+    local host
+    for host in $(ls "$hosts"); do
+        on "$host" 'journalctl --no-pager -n 25 -u "cairn-*" -u mnt.mount -u writer' || true
+    done
+}
+
+# Runs the commands for five machines that the README has, or those that match a pattern. h6 is the client.
+follow_readme() {
+    local line host printed role
+    while read -r line; do
+        host=${line##*# on }
+        host=${host%%:*}
+        for role in 0:NAMENODE 1:DATANODE 2:CLIENT; do line=${line/${role#*:}_TOKEN/${tokens[${role%:*}]:-}}; done
+        printed=$(on "${host/client/h6}" "$line")
+        [[ $line != 'cairn init'* ]] || mapfile -t tokens < <(awk '/^  cairn join/ { print $3 }' <<< "$printed")
+    done < <(grep "^cairn .* # on " "$checkout/README.md" | grep -E "${1:-.}")
+}
+
+# start_writer HOST ORDER: a service that closes numbered files in /mnt without a sync, and ten more when it is stopped.
+start_writer() {
+    install /dev/stdin "$hosts/$1/root/usr/local/bin/writer" << 'END'
+#!/bin/bash
+trap 'left=10' TERM
+left=-1
+cd /mnt
+while [ $((left--)) != 0 ]; do
+    name=$HOSTNAME-$EPOCHREALTIME
+    if echo "$name" | dd of="/mnt/$name" status=none; then echo "$name" >> /srv/closed; else echo "$name" >> /srv/failed; fi
+    sleep 0.3
+done
+END
+    printf '%b\n' "[Unit]\n$2\n[Service]\nExecStart=/usr/local/bin/writer\nKillMode=mixed" \
+        '[Install]\nWantedBy=multi-user.target' > "$hosts/$1/root/etc/systemd/system/writer.service"
+    on "$1" 'touch /srv/closed; systemctl daemon-reload; systemctl -q enable --now writer'
+    writer_goes_on "$1"
+}
+
+writer_goes_on() { eventually "$1" "[ \$(wc -l < /srv/closed) -gt $(on "$1" 'wc -l < /srv/closed') ]"; }
+
+# Stops the writer. No write has failed, each closed file is in the cluster, and none is below the mount point.
+check_writer() {
+    on "$1" 'systemctl stop writer
+        if cat /srv/failed 2> /dev/null; then false; fi
+        rm -rf /srv/back; cairn get / /srv/back; cd /srv/back
+        xargs cat < /srv/closed | cmp - /srv/closed
+        wc -l /srv/closed'
+    [ -z "$(ls -A "$hosts/$1/root/mnt")" ]
+}
+
+# change_address HOST NUMBER: the host has 10.77.0.NUMBER from now on.
+change_address() { on "$1" "ifdown eth0; sed -i 's|10.77.0.[0-9]*|10.77.0.$2|' /etc/network/interfaces; ifup eth0"; }
