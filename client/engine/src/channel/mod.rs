@@ -3,6 +3,7 @@
 //! One task, the [`stream_task`], owns the stream. Callers pass calls through a bounded queue and wait for
 //! the answer or their deadline; all calls queued when the stream can take a message go in one batch.
 
+mod exclusion;
 mod features;
 mod inode_leases;
 mod namenodes;
@@ -143,7 +144,8 @@ enum Replied {
 impl Channel {
     /// Finds the cluster: waits until a namenode that belongs to one answers.
     pub(crate) async fn connect(config: Config, counters: Arc<Counters>) -> Result<Channel> {
-        let namenodes = Namenodes::new(config.namenodes.clone(), config.machine.network.clone())?;
+        let mut namenodes = Namenodes::new(config.namenodes.clone(), config.machine.network.clone())?;
+        namenodes.record_dir = config.machine.tls.as_ref().map(|tls| tls.dir().to_owned());
         let deadline = Instant::now() + config.operation_timeout;
         let mut backoff = Backoff::new();
         loop {
@@ -365,10 +367,13 @@ impl Channel {
         if self.shared.is_last_session.load(Ordering::Acquire) {
             return Err(ErrorCode::SessionExpired.because("the client has lost its only session"));
         }
+        // Also beforehand, so that repeated attempts leave no unused sessions.
+        self.check_not_excluded(u64::MAX).await?;
         let open = fs::OpenSession { client: self.shared.config.name.clone(), ..Default::default() };
         let op = fs::mutation::Op::OpenSession(open);
         let (outcome, sent) = self.write(&root(), None, op, self.shared.config.operation_timeout).await?;
         let opened = extract!(outcome, fs::outcome::Result::Session, "opening a session")?;
+        self.check_not_excluded(opened.session).await?;
         let session = Session::new(opened.session, sent);
         let mut current = self.shared.session();
         if let Some(log) = self.log() {
