@@ -6,12 +6,14 @@ use cairn_engine::Protection;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
-use crate::Result;
 use crate::spec::volume_capability::AccessType;
 use crate::spec::{CapacityRange, Mode, VolumeCapability};
+use crate::{CheckOptions, Result};
 
 /// The attribute of a volume that names its directory in the cluster.
 pub const PATH_ATTRIBUTE: &str = "path";
+/// The attribute of a volume whose access modes together allow writers and several nodes. A kubelet names only the first mode.
+pub const SHARED_ATTRIBUTE: &str = "shared";
 /// Maximum length of an id, in bytes: that of all strings of the interface.
 const MAX_ID: usize = 128;
 /// Maximum length of a path, in bytes.
@@ -22,6 +24,9 @@ const FOREIGN_KEYS: [&str; 2] = ["csi.storage.k8s.io/", "storage.kubernetes.io/"
 const MOUNT_OPTIONS: &str = "ro rw sync async dirsync atime relatime noatime strictatime nodiratime suid nosuid dev nodev \
     exec noexec delegate nodelegate delegate_existing nodelegate_existing shortcircuit noshortcircuit defaults _netdev \
     uid= gid= umask= attr_timeout= entry_timeout= threads= read_ahead_kib= timeout=";
+/// Those that affect neither access nor durability.
+const TUNING_OPTIONS: &str = "atime relatime noatime strictatime nodiratime shortcircuit noshortcircuit _netdev \
+    attr_timeout entry_timeout threads read_ahead_kib timeout";
 
 pub type Map = BTreeMap<String, String>;
 
@@ -73,11 +78,42 @@ pub fn own_entries(map: &Map) -> impl Iterator<Item = (&str, &str)> {
 
 /// Returns the directory that a volume's attributes name.
 pub fn directory_of(attributes: &Map) -> Result<&str> {
-    if let Some((key, _)) = own_entries(attributes).find(|(key, _)| *key != PATH_ATTRIBUTE) {
-        return invalid(format!("unknown volume attribute {}: there is only `path`", quoted(key)));
+    let is_known = |entry: &(&str, &str)| matches!(*entry, (PATH_ATTRIBUTE, _) | (SHARED_ATTRIBUTE, "true"));
+    if let Some((key, value)) = own_entries(attributes).find(|entry| !is_known(entry)) {
+        let (key, value) = (quoted(key), quoted(value));
+        return invalid(format!(
+            "unknown volume attribute {key}={value}: there are `path` and `shared=true`"
+        ));
     }
     let path = attributes.get(PATH_ATTRIBUTE).map_or("", String::as_str);
     check_path("volume attribute `path`", path).map(|()| path)
+}
+
+/// Returns `NAMESPACE/NAME` of the claim, which the provisioner adds to the parameters.
+pub fn claim_of(parameters: &Map) -> Option<String> {
+    let [namespace, name] =
+        ["namespace", "name"].map(|key| parameters.get(&format!("csi.storage.k8s.io/pvc/{key}")));
+    Some(format!("{}/{}", namespace?, name?))
+}
+
+/// Whether a volume with these modes needs [`SHARED_ATTRIBUTE`].
+pub fn needs_shared_attribute(modes: &[Mode]) -> bool {
+    modes.iter().any(|mode| matches!(mode, Mode::MultiNodeReaderOnly | Mode::MultiNodeMultiWriter))
+        && modes.iter().any(|mode| !matches!(mode, Mode::SingleNodeReaderOnly | Mode::MultiNodeReaderOnly))
+        && modes.iter().any(|mode| *mode != Mode::MultiNodeMultiWriter)
+}
+
+/// Whether a mount with the options `mounted` gives a pod the access and durability of the options `wanted`.
+pub fn can_serve(mounted: &[String], wanted: &[String]) -> bool {
+    let matters = |option: &&String| {
+        // Each pod's bind is made read-only separately.
+        !TUNING_OPTIONS.split(' ').chain(["ro", "rw"]).any(|name| option.split('=').next() == Some(name))
+    };
+    mounted.iter().filter(matters).eq(wanted.iter().filter(matters)) && (!has_ro(mounted) || has_ro(wanted))
+}
+
+fn has_ro(options: &[String]) -> bool {
+    options.iter().rfind(|it| *it == "ro" || *it == "rw").is_some_and(|it| it == "ro")
 }
 
 /// What a storage class says of a volume's directory.
@@ -191,15 +227,37 @@ impl Access {
         Ok(Access { mode: mode.mode(), options: options.collect::<Result<_>>()? })
     }
 
-    /// Checks the capabilities of a call to the controller, for which every refusal is an invalid argument.
-    pub fn check_all<'a>(capabilities: impl IntoIterator<Item = &'a VolumeCapability>) -> Result<()> {
-        let checked = capabilities.into_iter().try_for_each(|it| Access::parse(Some(it)).map(drop));
-        checked.or_else(|status| invalid(status.message()))
+    /// As [`Access::parse`], for a call of a kubelet about a volume with these attributes.
+    pub fn on_node(capability: Option<&VolumeCapability>, attributes: &Map) -> Result<Access> {
+        let mut access = Access::parse(capability)?;
+        if attributes.contains_key(SHARED_ATTRIBUTE) {
+            access.mode = Mode::MultiNodeMultiWriter;
+        }
+        Ok(access)
+    }
+
+    /// Checks the capabilities of a call to the controller, for which every refusal is an invalid argument. Returns their modes.
+    pub fn check_all<'a>(
+        capabilities: impl IntoIterator<Item = &'a VolumeCapability>,
+        check_options: CheckOptions,
+    ) -> Result<Vec<Mode>> {
+        let check = |capability| {
+            let access = Access::parse(Some(capability)).or_else(|status| invalid(status.message()))?;
+            check_options(&access.options).map(|()| access.mode).or_else(invalid)
+        };
+        capabilities.into_iter().map(check).collect()
+    }
+
+    /// Whether only one node may have the volume.
+    pub fn is_exclusive(&self) -> bool {
+        matches!(
+            self.mode,
+            Mode::SingleNodeWriter | Mode::SingleNodeSingleWriter | Mode::SingleNodeMultiWriter
+        )
     }
 
     pub fn is_read_only(&self) -> bool {
-        matches!(self.mode, Mode::SingleNodeReaderOnly | Mode::MultiNodeReaderOnly)
-            || self.options.iter().rfind(|it| *it == "ro" || *it == "rw").is_some_and(|it| it == "ro")
+        matches!(self.mode, Mode::SingleNodeReaderOnly | Mode::MultiNodeReaderOnly) || has_ro(&self.options)
     }
 }
 
@@ -282,6 +340,25 @@ mod tests {
         {
             assert!(mount_option(option).is_err(), "{option}");
         }
+    }
+
+    #[test]
+    fn a_running_mount_serves_other_options_unless_access_or_durability_differ() {
+        let list = |text: &str| Vec::from_iter(text.split_whitespace().map(String::from));
+        for (mounted, wanted) in [("", "noatime"), ("uid=1 threads=2", "threads=4 uid=1"), ("", "ro")] {
+            assert!(can_serve(&list(mounted), &list(wanted)), "{mounted} -> {wanted}");
+        }
+        for (mounted, wanted) in [("ro", ""), ("", "sync"), ("", "noexec"), ("uid=1", "uid=2")] {
+            assert!(!can_serve(&list(mounted), &list(wanted)), "{mounted} -> {wanted}");
+        }
+    }
+
+    #[test]
+    fn several_access_modes_allow_what_any_of_them_allows() {
+        let (once, read, many) =
+            (Mode::SingleNodeMultiWriter, Mode::MultiNodeReaderOnly, Mode::MultiNodeMultiWriter);
+        assert!([[read, many], [once, many], [once, read]].iter().all(|modes| needs_shared_attribute(modes)));
+        assert!([once, read, many].iter().all(|mode| !needs_shared_attribute(&[*mode])));
     }
 
     #[test]

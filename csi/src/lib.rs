@@ -8,6 +8,7 @@ mod arguments;
 mod authority;
 pub mod controller;
 mod identity;
+mod lease;
 mod mount_table;
 pub mod mounts;
 pub mod node;
@@ -35,6 +36,9 @@ pub mod registration {
 /// The name by which storage classes and volumes refer to the driver.
 pub const DRIVER_NAME: &str = "csi.cairnfs";
 
+/// The parser of the program that mounts: returns why these options cannot be used.
+pub type CheckOptions = fn(&[String]) -> Result<(), String>;
+
 type Result<T, E = Status> = std::result::Result<T, E>;
 type Answer<T> = Result<Response<T>>;
 
@@ -60,11 +64,6 @@ impl Readiness {
     }
 }
 
-/// Returns the word in the name of a mount's session by which the controller knows that a directory is mounted.
-fn session_label(directory: u64) -> String {
-    format!("volume={directory}")
-}
-
 /// Returns the answer for an error of the cluster. After `Unavailable` and `Aborted`, callers assume that a call may have had an
 /// effect, and repeat it.
 fn status_of(error: Error) -> Status {
@@ -74,7 +73,7 @@ fn status_of(error: Error) -> Status {
         ErrorCode::Busy | ErrorCode::NotSupported | ErrorCode::NotDirectory => Code::FailedPrecondition,
         ErrorCode::Invalid | ErrorCode::NameTooLong => Code::InvalidArgument,
         // Somebody else has changed what the call had just looked at.
-        ErrorCode::NotFound | ErrorCode::Exists | ErrorCode::Stale => Code::Aborted,
+        ErrorCode::NotFound | ErrorCode::Exists | ErrorCode::Stale | ErrorCode::NotEmpty => Code::Aborted,
         _ => Code::Unavailable,
     };
     Status::new(code, error.to_string())

@@ -2,25 +2,24 @@
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
-use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use cairn_cli::client::{self, Client};
+use cairn_cli::client;
 use cairn_cli::connection::{Connection, WithConnection};
-use cairn_cli::exit::{FailureLog, Usage};
-use cairn_cli::paths::ClusterPath;
+use cairn_cli::exit::Usage;
 use cairn_cli::role::shutdown;
+use cairn_csi::mounts::Committed;
 use cairn_csi::{Readiness, controller, mounts, node};
-use cairn_engine::{Cluster, FileSystem, Protection, User};
+use cairn_engine::Cluster;
 use cairn_fuse::{MountOptions, Unmounting};
-use cairn_mount::{Terms, options, unmount};
+use cairn_host::mountinfo::MountRecord;
+use cairn_mount::{MountProcess, NoAnswer, Terms, options, unmount};
 use cairn_ops::http::{self, AllowedHosts, StatusSource};
 use cairn_ops::metrics::{MetricsSource, MetricsWriter};
-use cairn_transfer::{Copier, Job, Mode, Options, Side};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use futures::FutureExt;
@@ -31,7 +30,7 @@ use super::gateways::gateway_client;
 
 /// Delay before a cluster that has not answered is asked again.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Time for a mount to commit before an unstage fails, to be repeated.
+/// Time for a mount to commit before an unpublish or unstage fails, to be repeated.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Commands of `cairn csi`.
@@ -151,10 +150,7 @@ async fn controller(connection: Connection, args: Controller) -> Result<u8> {
     let Some(cluster) = connect("csi controller", connection, &readiness, stop.clone()).await? else {
         return Ok(0);
     };
-    let files = FileSystem::new(&cluster, &User::root());
-    let copy: controller::CopyTree =
-        Box::new(move |from, to, policy| copy_tree(files.clone(), [from, to], policy).boxed());
-    controller::run(&args.socket, (&cluster, &args.root), copy, &readiness, stop).await?;
+    controller::run(&args.socket, (&cluster, &args.root), check_options, &readiness, stop).await?;
     close(&cluster).await
 }
 
@@ -213,21 +209,10 @@ async fn close(cluster: &Cluster) -> Result<u8> {
     Ok(0)
 }
 
-/// Restores a tree of a snapshot in a new place.
-async fn copy_tree(files: FileSystem, paths: [PathBuf; 2], policy: Option<Protection>) -> Result<(), String> {
-    let client = Client { files, report: Arc::new(FailureLog::new("csi controller")) };
-    let [from, to] =
-        paths.map(|path| Side::Cluster(client.clone(), ClusterPath::new(path.as_os_str().as_bytes())));
-    let item = from.item(false, true).await.map_err(|error| error.to_string())?.ok_or("it is gone")?;
-    let default = client.cluster().fs_stats().await.map_err(|error| error.to_string())?.default_replication;
-    let (file_policy, directory_policy) = (policy.map(|policy| policy.for_files(default)), policy);
-    let options =
-        Options { mode: Mode::Restore, quiet: true, file_policy, directory_policy, ..Options::keeping() };
-    Copier::new(&client, "csi controller", options).all(vec![Job::new(from, item, to)]).await;
-    match client.report.failures() {
-        0 => client.cluster().flush().await.map_err(|error| error.to_string()),
-        failures => Err(format!("{failures} files have failed; the controller's log names them")),
-    }
+fn check_options(list: &[String]) -> Result<(), String> {
+    let applied =
+        options::apply(&list.join(","), false, &mut MountOptions::new("/"), &mut Connection::default());
+    applied.map(drop).map_err(|error| error.to_string())
 }
 
 struct ThisProgram {
@@ -239,9 +224,23 @@ struct ThisProgram {
 
 impl mounts::Program for ThisProgram {
     fn check_options(&self, list: &[String]) -> Result<(), String> {
-        let applied =
-            options::apply(&list.join(","), false, &mut MountOptions::new("/"), &mut Connection::default());
-        applied.map(drop).map_err(|error| error.to_string())
+        check_options(list)
+    }
+
+    fn node(&self) -> &str {
+        &self.node
+    }
+
+    fn commit(&self, mount: MountRecord) -> BoxFuture<'static, Committed> {
+        Box::pin(async move {
+            let Some(mut process) = MountProcess::of(&mount).await else { return Committed::Unreached };
+            match process.commit(COMMIT_TIMEOUT).await {
+                Ok(()) => Committed::All,
+                Err(NoAnswer::Gone) => Committed::Unreached,
+                Err(NoAnswer::Lost(cause)) => Committed::Lost(cause),
+                Err(cause) => Committed::Pending(cause.to_string()),
+            }
+        })
     }
 
     fn command(&self, mounts::Mount { staging, label }: &mounts::Mount) -> Command {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Read;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -48,15 +49,19 @@ struct Driver {
 
 impl Driver {
     fn up() -> Option<Driver> {
+        // A lease so long that a successor which waited for it would fail the test.
+        Driver::with_lease("600")
+    }
+
+    fn with_lease(seconds: &str) -> Option<Driver> {
         if !can_mount() {
             return None;
         } else if !nix::unistd::geteuid().is_root() {
             eprintln!("skipped: only root can mount for pods");
             return None;
         }
-        // A lease so long that a successor which waited for it would fail the test.
         let shape =
-            ["--namenodes", "1", "--datanodes", "3", "--session-lease", "600", "--garbage-grace", "600"];
+            ["--namenodes", "1", "--datanodes", "3", "--session-lease", seconds, "--garbage-grace", "600"];
         let cluster = Cluster::up(&shape);
         let dir = cluster.scratch("node");
         fs::create_dir_all(&dir).unwrap();
@@ -82,6 +87,16 @@ impl Driver {
         let process = self.start(socket, &["controller", "--socket", &self.path(socket)]);
         self.wait_for_log(socket, "controller ready");
         process
+    }
+
+    /// Starts the driver and the keeper of another node, whose socket has its name.
+    fn other_node(&self, name: &str) -> [Killed; 2] {
+        let (socket, log) = (self.path(name), format!("{name}-mounts"));
+        let node =
+            self.start(name, &["node", "--socket", &socket, "--node", name, "--mounts", &self.path(&log)]);
+        let mounts = self.start(&log, &["mounts", "--dir", &self.path(&log), "--node", name]);
+        self.wait_for_log(&log, "mounts ready");
+        [node, mounts]
     }
 
     fn node(&self) -> Killed {
@@ -413,6 +428,17 @@ fn bad_calls_and_killed_controllers_leave_volumes_whole() {
             spec::CreateVolumeRequest { parameters: map(&[("uid", "1")]), ..claim("a", MIB) },
             Code::AlreadyExists,
         ),
+        (
+            spec::CreateVolumeRequest { parameters: map(&[("policy", "ec-6+3")]), ..claim("b", MIB) },
+            Code::InvalidArgument,
+        ),
+        (
+            spec::CreateVolumeRequest {
+                volume_capabilities: vec![capability(&["umask=999"])],
+                ..claim("b", MIB)
+            },
+            Code::InvalidArgument,
+        ),
         (claim("a", 2 * MIB), Code::AlreadyExists),
         (claim("static", MIB), Code::AlreadyExists),
         (claim("b", i64::MAX), Code::OutOfRange),
@@ -464,6 +490,7 @@ fn bad_calls_and_killed_controllers_leave_volumes_whole() {
     };
     assert_eq!(names("/volumes/clone"), names("/volumes/a"));
     assert!(!cluster.ok(&["snapshot", "ls", "--json"]).contains("clone"));
+    assert!(!cluster.ok(&["trash", "ls"]).contains("/volumes"), "drafts are removed permanently");
 }
 
 #[test]
@@ -553,4 +580,94 @@ fn a_writer_sees_no_error_while_the_driver_is_replaced() {
     driver.detach(&idle, "other");
     driver.unpublish(&busy, "pod");
     assert_eq!([(); 2].map(|()| code(&driver.unstage(&busy))), [Code::DataLoss, Code::Ok]);
+}
+
+#[test]
+fn a_volume_is_cloned_deleted_and_restored_as_a_whole() {
+    let Some(driver) = Driver::up() else { return };
+    let (_controller, _node, _mounts) =
+        (driver.controller("controller"), driver.node(), driver.mounts("mounts"));
+    let parameters =
+        map(&[("csi.storage.k8s.io/pvc/namespace", "shop"), ("csi.storage.k8s.io/pvc/name", "orders")]);
+    let volume = driver.create(spec::CreateVolumeRequest { parameters, ..claim("a", MIB) }).unwrap();
+    let (cluster, name) = (&driver.cluster, "x".repeat(200));
+    let within = |dir: &File, name: &str| PathBuf::from(format!("/proc/self/fd/{}/{name}", dir.as_raw_fd()));
+    let deepest = |pod: &Path| {
+        (0..30).fold(File::open(pod).unwrap(), |dir, _| {
+            fs::create_dir_all(within(&dir, &name)).unwrap();
+            File::open(within(&dir, &name)).unwrap()
+        })
+    };
+    let dir = deepest(&driver.attach(&volume, "pod"));
+    fs::write(within(&dir, "file"), "deep").unwrap();
+    fs::set_permissions(within(&dir, "file"), fs::Permissions::from_mode(0o6755)).unwrap();
+    drop(dir);
+    // Nothing is synced, so the snapshot has the file only if the unpublish commits it.
+    driver.unpublish(&volume, "pod");
+    driver.snapshot("a", "s").unwrap();
+    driver.unstage(&volume).unwrap();
+    driver.delete_unstaged("a");
+    assert_eq!(driver.snapshot("a", "s").unwrap().source_volume_id, "a");
+    let copy = driver.create(copy_of(content_source::Kind::Snapshot, "s", claim("b", MIB))).unwrap();
+    let dir = deepest(&driver.attach(&copy, "pod"));
+    assert_eq!(fs::read_to_string(within(&dir, "file")).unwrap(), "deep");
+    assert_eq!(fs::metadata(within(&dir, "file")).unwrap().mode() & 0o7777, 0o6755);
+    call!(driver, ControllerClient at "controller", delete_snapshot, spec::DeleteRequest { id: "s".into() })
+        .unwrap();
+
+    cluster.ok(&["trash", "restore", "/volumes/a@deleted", "--to", "/volumes/a"]);
+    assert!(cluster.ok(&["dfs", "-ls", "-d", "/volumes/a"]).contains("drwx------"));
+    assert!(
+        cluster.ok(&["dfs", "-getfattr", "-n", "trusted.cairn.volume", "/volumes/a"]).contains("shop/orders")
+    );
+    assert_eq!(driver.expand("a", 1, 0).unwrap(), MIB);
+
+    cluster.ok(&["rm", "-r", "/volumes/b/data"]);
+    cluster.ok(&["mkdir", "/volumes/b/data"]);
+    assert_eq!(code(&driver.publish(&copy, "new", false)), Code::FailedPrecondition);
+    assert!(driver.stats(&copy, "pod").unwrap().volume_condition.unwrap().abnormal);
+}
+
+#[test]
+fn a_volume_for_one_node_is_never_written_on_two() {
+    let Some(driver) = Driver::with_lease("10") else { return };
+    let _nodes = ["first", "second"].map(|name| driver.other_node(name));
+    driver.cluster.ok(&["mkdir", "/once"]);
+    let publish = |node: &str| {
+        let (staging, pod) = (driver.path(&format!("{node}-staged")), driver.path(&format!("{node}-pod")));
+        drop(fs::create_dir(&staging));
+        let access_mode = Some(spec::AccessMode { mode: Mode::SingleNodeMultiWriter.into() });
+        let request = spec::PublishRequest {
+            volume_id: "once".into(),
+            staging_target_path: staging,
+            target_path: pod.clone(),
+            volume_capability: Some(spec::VolumeCapability { access_mode, ..capability(&[]) }),
+            readonly: false,
+            volume_context: map(&[("path", "/once")]),
+        };
+        call!(driver, NodeClient at node, node_publish_volume, request)
+            .map(|_| PathBuf::from(pod).join("file"))
+    };
+    let write = |file: &File, bytes: &[u8]| file.write_all_at(bytes, 0).and_then(|()| file.sync_all());
+    let first = publish("first").unwrap();
+    write(&open(&first), b"one").unwrap();
+    let refusal = publish("second").unwrap_err();
+    assert_eq!(refusal.code(), Code::FailedPrecondition);
+
+    // The first node stops responding, loses its session, and returns.
+    let number_after = |text: &str, start: &str| -> i32 {
+        text.split_once(start).unwrap().1.split(' ').next().unwrap().parse().unwrap()
+    };
+    let process =
+        Pid::from_raw(number_after(&driver.cluster.ok(&["sessions", "--json"]), "cairn-mount@first:"));
+    kill(process, Signal::SIGSTOP).unwrap();
+    wait_until("the end of the lease", || publish("second").is_ok());
+    write(&open(&publish("second").unwrap()), b"two").unwrap();
+    kill(process, Signal::SIGCONT).unwrap();
+    // The first attempt may fail only because the session has expired.
+    for _ in 0..3 {
+        assert!(File::create(&first).and_then(|file| write(&file, b"old")).is_err());
+    }
+    assert_eq!(code(&publish("first")), Code::FailedPrecondition);
+    assert_eq!(driver.cluster.ok(&["cat", "/once/file"]), "two");
 }

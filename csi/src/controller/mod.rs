@@ -1,47 +1,44 @@
 //! The controller: checks each call, and has it done in the cluster when it is its turn.
 
+mod cloning;
 mod snapshots;
 mod store;
 mod volumes;
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use cairn_engine::{Cluster, Protection};
-use futures::future::BoxFuture;
+use cairn_engine::Cluster;
 use tokio::sync::watch;
 use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
 
 use self::store::{Record, Source, Store};
-use crate::arguments::{self, Access, PATH_ATTRIBUTE, Parameters, Size, check_id, invalid, quoted};
+use crate::arguments::{
+    self, Access, PATH_ATTRIBUTE, Parameters, SHARED_ATTRIBUTE, Size, check_id, invalid, quoted,
+};
 use crate::socket::Socket;
 use crate::spec::controller_server::{Controller, ControllerServer};
 use crate::spec::identity_server::IdentityServer;
 use crate::spec::{self, ControllerFeature, Empty, content_source};
 use crate::turns::Turns;
-use crate::{Answer, Readiness, Result, identity, status_of};
+use crate::{Answer, CheckOptions, Readiness, Result, identity, status_of};
 
 /// Beginning of a token for the next page of a list; the last id of the page follows.
 const TOKEN: &str = "after:";
-
-/// Copies a tree of a snapshot to a new directory with all attributes; the files share their chunks. The policy, if any,
-/// replaces those of the source.
-pub type CopyTree =
-    Box<dyn Fn(PathBuf, PathBuf, Option<Protection>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Serves the calls at `socket` until `stop` is true. The volumes are below `root`, which is created if it is missing.
 pub async fn run(
     socket: &Path,
     (cluster, root): (&Cluster, &str),
-    copy: CopyTree,
+    check_options: CheckOptions,
     readiness: &Readiness,
     stop: watch::Receiver<bool>,
 ) -> io::Result<()> {
     let failed = |error| io::Error::other(format!("cannot keep volumes in {root}: {error}"));
-    let store = Arc::new(Store::open(cluster, root, copy).await.map_err(failed)?);
-    let service = Service { store, volumes: Turns::default(), snapshots: Turns::default() };
+    let store = Arc::new(Store::open(cluster, root).await.map_err(failed)?);
+    let service = Service { store, check_options, volumes: Turns::default(), snapshots: Turns::default() };
     let routes =
         Routes::new(IdentityServer::new(identity::Driver)).add_service(ControllerServer::new(service));
     let socket = Socket::open(socket)?;
@@ -52,6 +49,7 @@ pub async fn run(
 
 struct Service {
     store: Arc<Store>,
+    check_options: CheckOptions,
     volumes: Turns,
     snapshots: Turns,
 }
@@ -62,12 +60,13 @@ impl Service {
             Source::Snapshot(id) => content_source::Kind::Snapshot(spec::SourceId { id }),
             Source::Volume(id) => content_source::Kind::Volume(spec::SourceId { id }),
         });
-        let volume = spec::Volume {
+        let mut volume = spec::Volume {
             capacity_bytes: record.capacity as i64,
             volume_id: id.into(),
             volume_context: [(PATH_ATTRIBUTE.into(), self.store.data(id).display().to_string())].into(),
             content_source: source.map(|kind| spec::ContentSource { kind: Some(kind) }),
         };
+        volume.volume_context.extend(record.is_shared.then(|| (SHARED_ATTRIBUTE.into(), "true".into())));
         spec::VolumeEntry { volume: Some(volume) }
     }
 }
@@ -96,11 +95,14 @@ impl Controller for Service {
         } else if !request.mutable_parameters.is_empty() {
             return invalid("a volume has no mutable parameters; leave the volume attributes class out");
         }
-        Access::check_all(&request.volume_capabilities)?;
+        let modes = Access::check_all(&request.volume_capabilities, self.check_options)?;
         let (size, parameters) =
             (Size::parse(request.capacity_range)?, Parameters::parse(&request.parameters)?);
         let (id, source) = (request.name.clone(), request.volume_content_source.map(source_of).transpose()?);
-        let create = async move { store.create(&id, size, parameters, source).await };
+        let (claim, is_shared) =
+            (arguments::claim_of(&request.parameters), arguments::needs_shared_attribute(&modes));
+        let wanted = Record { capacity: 0, parameters, source, claim, is_shared };
+        let create = async move { store.create(&id, size, wanted).await };
         let record = self.volumes.take(&request.name, create).await?;
         Ok(Response::new(self.entry(&request.name, &record)))
     }
@@ -119,7 +121,7 @@ impl Controller for Service {
         let (request, store) = (request.into_inner(), self.store.clone());
         let (id, size) = (request.volume_id, Size::parse(request.capacity_range)?);
         check_id("volume id", &id)?;
-        Access::check_all(&request.volume_capability)?;
+        Access::check_all(&request.volume_capability, self.check_options)?;
         if size == (Size { least: 0, most: 0 }) {
             return invalid("the capacity range is missing");
         }
@@ -150,10 +152,10 @@ impl Controller for Service {
             }
             _ => self.store.existing(&volume_id).await?.parameters,
         };
-        let refusal = match Access::check_all(&volume_capabilities) {
+        let refusal = match Access::check_all(&volume_capabilities, self.check_options) {
             Err(status) => Some(status.message().to_owned()),
-            Ok(()) if !mutable_parameters.is_empty() => Some("a volume has no mutable parameters".into()),
-            Ok(()) => (!parameters.is_empty() && Parameters::parse(&parameters)? != recorded)
+            Ok(_) if !mutable_parameters.is_empty() => Some("a volume has no mutable parameters".into()),
+            Ok(_) => (!parameters.is_empty() && Parameters::parse(&parameters)? != recorded)
                 .then(|| "the volume was created with other parameters".into()),
         };
         let confirmed =

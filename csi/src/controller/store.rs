@@ -4,6 +4,8 @@
 //! ROOT/ID                 the volume's home, for root only: it has the record, and the snapshots
 //! ROOT/ID/data            what pods see, with the quota and the policy; the volume exists while this does
 //! ROOT/ID/draft-RANDOM    one attempt to make `data`
+//! ROOT/ID/scrap-RANDOM    a draft that is being removed
+//! ROOT/ID@deleted         a new home on the way to the trash, if snapshots keep the first one in place
 //! ```
 
 use std::ffi::OsStr;
@@ -16,7 +18,6 @@ use cairn_engine::{Cluster, ErrorCode, FileSystem, Protection, User, fs};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
-use super::CopyTree;
 use crate::arguments::{Parameters, is_id};
 use crate::{Result, status_of};
 
@@ -24,6 +25,7 @@ use crate::{Result, status_of};
 const RECORD: &str = "trusted.cairn.volume";
 pub const DATA: &str = "data";
 pub const DRAFT: &str = "draft-";
+pub const SCRAP: &str = "scrap-";
 
 /// What a volume was made of.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +42,11 @@ pub struct Record {
     pub capacity: u64,
     pub parameters: Parameters,
     pub source: Option<Source>,
+    /// `NAMESPACE/NAME` of the claim, which identifies the volume after a loss of Kubernetes.
+    pub claim: Option<String>,
+    /// Whether the volume has [`crate::arguments::SHARED_ATTRIBUTE`].
+    #[serde(default)]
+    pub is_shared: bool,
 }
 
 /// Bytes of files that fit below the root.
@@ -52,17 +59,16 @@ pub struct Store {
     pub files: FileSystem,
     /// Without symbolic links, as the cluster names it.
     pub root: PathBuf,
-    pub copy: CopyTree,
 }
 
 impl Store {
-    pub async fn open(cluster: &Cluster, root: &str, copy: CopyTree) -> cairn_engine::Result<Store> {
+    pub async fn open(cluster: &Cluster, root: &str) -> cairn_engine::Result<Store> {
         let files = FileSystem::new(cluster, &User::root()).with_umask(0);
         if !files.try_exists(root).await? {
             files.mkdir(root, 0o755, true).await?;
         }
         let tree = cluster.usage(files.cred(), node(root)?).await?.tree.unwrap_or_default();
-        Ok(Store { files, root: OsStr::from_bytes(&tree.path).into(), copy })
+        Ok(Store { files, root: OsStr::from_bytes(&tree.path).into() })
     }
 
     pub fn home(&self, id: &str) -> PathBuf {
@@ -134,9 +140,32 @@ impl Store {
 
     /// Makes a draft the volume. `Exists`: another one has become it.
     pub async fn install(&self, id: &str, draft: &Path, record: &Record) -> cairn_engine::Result<()> {
-        let (from, to) = (Some(node(draft)?), Some(node(self.data(id))?));
-        let rename = fs::Rename { from, to, mode: fs::RenameMode::NoReplace.into() };
-        self.record_after(Op::Rename(rename), id, record).await
+        self.record_after(rename(draft, &self.data(id))?, id, record).await
+    }
+
+    /// Deletes a volume within a home. A directory with snapshots cannot move, so the volume then gets a new home first.
+    pub async fn discard(&self, id: &str, record: &Record) -> cairn_engine::Result<()> {
+        if self.files.snapshots(self.home(id)).await?.is_empty() {
+            return self.files.delete_tree(self.home(id)).await;
+        }
+        self.files.check_removal(self.data(id)).await.map_err(|kept| kept.error)?;
+        let name = deleted_name(id);
+        let steps = vec![
+            Op::Mkdir(fs::Mkdir { at: Some(node(self.home(&name))?), mode: 0o700, ..Default::default() }),
+            Op::SetXattr(self.recording(&name, record)?),
+            rename(&self.data(id), &self.data(&name))?,
+        ];
+        self.files.cluster().transact(self.files.cred(), Vec::new(), steps).await?;
+        self.files.delete_tree(self.home(&name)).await
+    }
+
+    /// Completes a [`Store::discard`] that was interrupted.
+    pub async fn finish_discard(&self, id: &str) -> Result<()> {
+        let home = self.home(&deleted_name(id));
+        if self.record(&home).await?.is_some() {
+            if_exists(self.files.delete_tree(home).await).map_err(status_of)?;
+        }
+        Ok(())
     }
 
     pub async fn set_record(&self, id: &str, record: &Record) -> cairn_engine::Result<()> {
@@ -190,6 +219,16 @@ impl Store {
         }
         Ok(room)
     }
+}
+
+/// Returns a name that no volume can have.
+fn deleted_name(id: &str) -> String {
+    format!("{id}@deleted")
+}
+
+fn rename(from: &Path, to: &Path) -> cairn_engine::Result<Op> {
+    let (from, to) = (Some(node(from)?), Some(node(to)?));
+    Ok(Op::Rename(fs::Rename { from, to, mode: fs::RenameMode::NoReplace.into() }))
 }
 
 fn node(path: impl AsRef<Path>) -> cairn_engine::Result<fs::NodeRef> {

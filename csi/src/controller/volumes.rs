@@ -3,14 +3,15 @@
 
 use std::path::{Path, PathBuf};
 
-use cairn_engine::filesystem::if_exists;
-use cairn_engine::{ErrorCode, Protection};
+use cairn_engine::filesystem::{Location, if_exists};
+use cairn_engine::{ErrorCode, Protection, fs};
 use tonic::Status;
 
+use super::cloning::clone_tree;
 use super::snapshots::FOR_CLONE;
-use super::store::{DATA, DRAFT, Record, Source, Store};
-use crate::arguments::{Parameters, Size};
-use crate::{Result, session_label, status_of};
+use super::store::{DATA, DRAFT, Record, SCRAP, Source, Store};
+use crate::arguments::{Parameters, Size, invalid, quoted};
+use crate::{Result, lease, status_of};
 
 /// Pods run as any user. The home keeps the cluster's other users out.
 const DEFAULT_MODE: u32 = 0o777;
@@ -24,21 +25,14 @@ fn check_fits(held: u64, capacity: u64) -> Result<()> {
 }
 
 impl Store {
-    pub async fn create(
-        &self,
-        id: &str,
-        size: Size,
-        parameters: Parameters,
-        source: Option<Source>,
-    ) -> Result<Record> {
+    pub async fn create(&self, id: &str, size: Size, wanted: Record) -> Result<Record> {
         if self.volume(id).await?.is_none() {
             let draft = self.home(id).join(format!("{DRAFT}{}", uuid::Uuid::new_v4().simple()));
-            let wanted = Record { capacity: 0, parameters: parameters.clone(), source: source.clone() };
             // After a failure, another controller may have made it, or this one without hearing of it.
-            if let Err(status) = self.make(id, &draft, size, wanted).await
+            if let Err(status) = self.make(id, &draft, size, wanted.clone()).await
                 && self.volume(id).await?.is_none()
             {
-                if_exists(self.files.delete_tree(&draft).await).ok();
+                self.remove_draft(&draft).await.ok();
                 self.remove_snapshots(FOR_CLONE, id).await?;
                 self.remove_home_if_unused(id).await?;
                 return Err(status);
@@ -48,19 +42,23 @@ impl Store {
         self.remove_leftovers(id, &record).await?;
         let difference = match () {
             () if !size.admits(record.capacity) => format!("a capacity of {} bytes", record.capacity),
-            () if record.parameters != parameters => "other parameters".into(),
-            () if record.source != source => "another source".into(),
+            () if record.parameters != wanted.parameters => "other parameters".into(),
+            () if record.source != wanted.source => "another source".into(),
             () => return Ok(record),
         };
         Err(Status::already_exists(format!("volume {id} exists with {difference}")))
     }
 
     async fn make(&self, id: &str, draft: &Path, size: Size, mut record: Record) -> Result<()> {
-        let (origin, policy) = (self.origin(id, record.source.as_ref()).await?, record.parameters.policy());
+        let policy = record.parameters.policy();
+        if let Some(policy) = policy {
+            self.check_policy(policy).await?;
+        }
+        let origin = self.origin(id, record.source.as_ref()).await?;
         record.capacity = size.capacity(origin.as_ref().map_or(0, |(_, capacity)| *capacity))?;
         self.check_room(size.least, policy).await?;
         if let Some(Source::Volume(source)) = &record.source {
-            // Before the copy, since each repetition of the call would leave one in the trash.
+            // Before the copy, which each repetition of the call would make again.
             let usage = if_exists(self.usage(&self.data(source)).await).map_err(status_of)?;
             check_fits(usage.and_then(|usage| usage.tree).map_or(0, |tree| tree.bytes), record.capacity)?;
         }
@@ -69,18 +67,19 @@ impl Store {
             None => drop(self.files.mkdir(draft, DEFAULT_MODE, false).await.map_err(status_of)?),
             Some((snapshot, _)) => {
                 let before = self.files.metadata(snapshot).await.map_err(status_of)?;
-                let copied = (self.copy)(snapshot.join(DATA), draft.into(), policy).await;
+                let copied =
+                    clone_tree(&self.files, Location::from(&before).join(DATA), draft.into(), policy).await;
                 let after = if_exists(self.files.metadata(snapshot).await).map_err(status_of)?;
                 if after.is_none_or(|after| after.inode != before.inode) {
                     return Err(Status::aborted("the source was deleted during the copy"));
                 }
-                copied.map_err(|why| Status::unavailable(format!("the source was not copied: {why}")))?;
+                copied.map_err(status_of)?;
             }
         }
         let held = self.furnish(draft, &record).await.map_err(status_of)?;
         check_fits(held, record.capacity)?;
         self.install(id, draft, &record).await.map_err(status_of)?;
-        tracing::info!(id, capacity = record.capacity, source = ?record.source, "volume created");
+        tracing::info!(id, capacity = record.capacity, source = ?record.source, claim = ?record.claim, "volume created");
         Ok(())
     }
 
@@ -113,6 +112,19 @@ impl Store {
         }
     }
 
+    /// Refuses a policy that needs more datanodes than the cluster has. Those that are down count, since they may return.
+    async fn check_policy(&self, policy: Protection) -> Result<()> {
+        let status = self.files.cluster().status().await.map_err(status_of)?;
+        let staying = status.datanodes.iter().filter(|node| node.admin() != fs::AdminState::Decommissioning);
+        match (policy.datanodes(), staying.count()) {
+            (needed, present) if needed <= present => Ok(()),
+            (needed, present) => invalid(format!(
+                "parameter policy={policy}: it needs {needed} datanodes, and the cluster has {present}; add datanodes, or use \
+                 a class with another policy"
+            )),
+        }
+    }
+
     /// Refuses a volume that could never be filled. Quotas reserve nothing, so other volumes do not count.
     async fn check_room(&self, bytes: u64, policy: Option<Protection>) -> Result<()> {
         match self.room(policy).await.map_err(status_of)?.total {
@@ -125,14 +137,21 @@ impl Store {
         }
     }
 
+    /// Removes a draft permanently. It is renamed first, so that its controller cannot install a part of it.
+    async fn remove_draft(&self, draft: &Path) -> cairn_engine::Result<()> {
+        let scrap = draft.with_file_name(format!("{SCRAP}{}", uuid::Uuid::new_v4().simple()));
+        self.files.rename_no_replace(draft, &scrap).await?;
+        self.files.remove_dir_all(scrap).await
+    }
+
     /// Removes what attempts to create a volume have left.
     async fn remove_leftovers(&self, id: &str, record: &Record) -> Result<()> {
         let remove_drafts = async {
             let mut entries = self.files.read_dir(self.home(id)).await?;
             while let Some(entry) = entries.next_entry().await? {
-                if entry.file_name().as_encoded_bytes().starts_with(DRAFT.as_bytes()) {
-                    // In one step, so that its controller cannot install a part of it.
-                    if_exists(self.files.delete_tree(entry.path()).await)?;
+                let name = entry.file_name().as_encoded_bytes();
+                if name.starts_with(DRAFT.as_bytes()) || name.starts_with(SCRAP.as_bytes()) {
+                    if_exists(self.remove_draft(entry.path()).await)?;
                 }
             }
             Ok(())
@@ -144,16 +163,23 @@ impl Store {
         }
     }
 
+    /// Deletes a volume with its home, so that the trash returns it with its record and its protection from other users.
     pub async fn delete(&self, id: &str) -> Result<()> {
+        self.finish_discard(id).await?;
         if let Some(record) = self.record(&self.home(id)).await? {
+            self.remove_leftovers(id, &record).await?;
             if let Some(data) =
                 if_exists(self.files.symlink_metadata(self.data(id)).await).map_err(status_of)?
             {
                 self.check_unmounted(id, data.inode).await?;
-                if_exists(self.files.delete_tree(self.data(id)).await).map_err(status_of)?;
-                tracing::info!(id, "volume deleted");
+                if_exists(self.discard(id, &record).await).map_err(|error| match error.code {
+                    ErrorCode::Busy => Status::failed_precondition(format!(
+                        "volume {id} not deleted: {error}; remove the schedules and snapshots that `cairn snapshot` has made in it"
+                    )),
+                    _ => status_of(error),
+                })?;
+                tracing::info!(id, claim = ?record.claim, "volume deleted");
             }
-            self.remove_leftovers(id, &record).await?;
         }
         // A clone that was never finished has no record of its source.
         self.remove_snapshots(FOR_CLONE, id).await?;
@@ -161,13 +187,12 @@ impl Store {
     }
 
     async fn check_unmounted(&self, id: &str, directory: u64) -> Result<()> {
-        let (sessions, label) =
-            (self.files.cluster().sessions().await.map_err(status_of)?, session_label(directory));
-        match sessions.iter().find(|session| session.client.split(' ').any(|word| word == label)) {
+        match lease::list(self.files.cluster(), directory).await?.first() {
             None => Ok(()),
-            Some(session) => Err(Status::failed_precondition(format!(
-                "volume {id} is mounted by {}; stop its pods, or if the node is gone, wait until its session ends",
-                session.client
+            Some(lease) => Err(Status::failed_precondition(format!(
+                "volume {id} is mounted on {}; stop its pods, or if the node is gone, wait until session {} expires",
+                quoted(&lease.node),
+                lease.session
             ))),
         }
     }

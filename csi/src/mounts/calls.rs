@@ -20,6 +20,21 @@ pub fn stage(keepers: &Path, staging: Staging) -> Result<()> {
     call(keepers, &Request::Stage(staging))
 }
 
+/// Has a volume ready for a new pod: mounted, on the directory that its path names now, and not leased to another node.
+pub fn prepare(keepers: &Path, staging: Staging) -> Result<()> {
+    call(keepers, &Request::Prepare(staging))
+}
+
+/// Checks the same for a volume that is in use.
+pub fn check(keepers: &Path, volume: String) -> Result<()> {
+    call(keepers, &Request::Check(volume))
+}
+
+/// Returns when all that was written to the volume on `dir` is committed.
+pub fn commit(keepers: &Path, volume: String, dir: PathBuf) -> Result<()> {
+    call(keepers, &Request::Commit { volume, dir })
+}
+
 /// Has a volume unmounted, and returns when all that was written is committed.
 pub fn unstage(keepers: &Path, volume: String, dir: PathBuf) -> Result<()> {
     call(keepers, &Request::Unstage { volume, dir })
@@ -46,7 +61,12 @@ fn call(keepers: &Path, request: &Request) -> Result<()> {
 fn ask_all(keepers: &Path, request: &Request) -> io::Result<Option<Result<()>>> {
     for generation in wire::generations(keepers)? {
         let Some(stream) = wire::ask(keepers, generation, request, ANSWER_TIMEOUT)? else { continue };
-        match wire::receive(&stream)?.0 {
+        let reply = match wire::receive(&stream) {
+            // It has ended, or is of a version that does not know the request.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => continue,
+            received => received?.0,
+        };
+        match reply {
             Reply::Done => return Ok(Some(Ok(()))),
             Reply::Failed(code, why) => return Ok(Some(Err(Status::new(Code::from(code), why)))),
             Reply::NotHere | Reply::Shown(_) | Reply::Given(..) => {}

@@ -2,6 +2,7 @@
 //! that is not stopping takes the mounts of the others.
 
 mod calls;
+mod checks;
 mod handover;
 mod staging;
 mod wire;
@@ -21,17 +22,20 @@ use std::{io, thread};
 use cairn_engine::{Cluster, FileSystem, User};
 use cairn_host::fd_passing;
 use cairn_host::keeper::Keeper;
+use cairn_host::mountinfo::MountRecord;
 use cairn_host::sd_notify::Stored;
 use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-pub(crate) use self::calls::{stage, unstage};
+pub(crate) use self::calls::{check, commit, prepare, stage, unstage};
+pub use self::checks::Committed;
 pub(crate) use self::staging::find_directory;
 use self::wire::{Description, Reply, Request};
 pub use self::wire::{Mount, Staging};
 use crate::Readiness;
+use crate::lease::MAX_NODE_NAME;
 
 /// Interval between two looks at the other keepers and at the own mounts.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -52,6 +56,10 @@ pub trait Program: Send + Sync + 'static {
     fn owner(&self) -> Option<String>;
     /// Checks that this command would reach the cluster with this id, as this owner. The mount is not touched.
     fn try_out(&self, mount: &Mount, cluster_id: &str, owner: Option<&str>) -> Result<(), String>;
+    /// Returns the node's name, which is the host in the names of its mounts' sessions.
+    fn node(&self) -> &str;
+    /// Has the process of a mount commit what was written.
+    fn commit(&self, mount: MountRecord) -> BoxFuture<'static, Committed>;
     /// Commits and unmounts. After an error, the mount is still there, or else writes were lost.
     fn unmount(&self, dir: PathBuf) -> BoxFuture<'static, Result<(), String>>;
 }
@@ -64,6 +72,11 @@ pub async fn run(
     readiness: &Readiness,
     stop: watch::Receiver<bool>,
 ) -> io::Result<()> {
+    if program.node().len() > MAX_NODE_NAME || program.node().contains(' ') {
+        return Err(io::Error::other(format!(
+            "the node's name must have no spaces, and at most {MAX_NODE_NAME} bytes"
+        )));
+    }
     let failed = |error| io::Error::other(format!("cannot listen in {}: {error}", dir.display()));
     let (generation, listener) = listen(dir).map_err(failed)?;
     let mounts = Arc::new(Mounts {
@@ -186,7 +199,10 @@ impl Mounts {
                 .kept
                 .get(&dir)
                 .map_or(Reply::NotHere, |kept| Reply::Shown(kept.mount.clone()))),
-            Request::Stage(staging) => self.stage(staging),
+            Request::Stage(staging) => self.stage(staging, |mounted, wanted| mounted == wanted),
+            Request::Prepare(staging) => self.stage(staging, crate::arguments::can_serve),
+            Request::Check(volume) => self.check(&volume),
+            Request::Commit { volume, dir } => self.commit(&volume, &dir),
             Request::Unstage { volume, dir } => self.unstage(&volume, &dir),
         };
         let failed = |status: tonic::Status| Reply::Failed(status.code().into(), status.message().into());

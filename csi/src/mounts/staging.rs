@@ -11,17 +11,21 @@ use super::wire::{Mount, Reply, Staging};
 use super::{Mounts, START_TIMEOUT, TURN_TIMEOUT, Turn};
 use crate::arguments::quoted;
 use crate::mount_table::{self, Mounted, failed};
-use crate::{Result, session_label, status_of};
+use crate::{Result, lease, status_of};
 
 /// Time limit for the cluster's answer whether a volume exists.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for a process to end after its unmount.
 const END_TIMEOUT: Duration = Duration::from_secs(25);
 
+pub(super) async fn in_time<T>(query: impl Future<Output = T>) -> Result<T> {
+    let late = |_| Status::unavailable("the cluster does not answer; see `cairn status`");
+    tokio::time::timeout(LOOKUP_TIMEOUT, query).await.map_err(late)
+}
+
 /// Returns the inode of a volume's directory.
 pub async fn find_directory(files: &FileSystem, path: &str) -> Result<u64> {
-    let late = |_| Status::unavailable("the cluster does not answer; see `cairn status`");
-    match tokio::time::timeout(LOOKUP_TIMEOUT, files.metadata(path)).await.map_err(late)? {
+    match in_time(files.metadata(path)).await? {
         Ok(found) if found.is_dir() => Ok(found.inode),
         Err(error) if ![ErrorCode::NotFound, ErrorCode::NotDirectory].contains(&error.code) => {
             Err(status_of(error))
@@ -48,16 +52,31 @@ impl Mounts {
         Ok((turn.kept.is_some() || is_free()).then_some(turn))
     }
 
-    pub(super) fn stage(&self, staging: Staging) -> Result<Reply> {
+    /// `fits`: whether a running mount with the first options will do for the second.
+    pub(super) fn stage(&self, staging: Staging, fits: fn(&[String], &[String]) -> bool) -> Result<Reply> {
         let (volume, dir) = (staging.volume.clone(), staging.dir.clone());
         let Some(mut turn) = self.turn_if_in_charge(&dir)? else { return Ok(Reply::NotHere) };
+        self.program.check_options(&staging.options).map_err(Status::invalid_argument)?;
         let taken = |what: &str| {
-            Err(Status::already_exists(format!("{} has {what}; unstage it first", dir.display())))
+            Err(Status::already_exists(format!(
+                "{} has {what}; stop the volume's pods on this node first",
+                dir.display()
+            )))
         };
         match (&turn.kept, mount_table::at(&dir, &volume)?) {
             (_, Mounted::Other) => return taken("another mount"),
-            (Some(kept), Mounted::Volume(_)) if kept.mount.staging == staging => return Ok(Reply::Done),
-            (Some(_), Mounted::Volume(_)) => return taken("this volume with another path or other options"),
+            (Some(kept), Mounted::Volume(_)) => {
+                let Staging { path, options, .. } = &kept.mount.staging;
+                if *path != staging.path || !fits(options, &staging.options) {
+                    return taken("this volume with another path or other options");
+                } else if *options != staging.options {
+                    tracing::warn!(
+                        volume,
+                        "new mount options deferred: the volume is in use; they apply at its next mount"
+                    );
+                }
+                return self.check_current(&kept.mount, &staging).map(|()| Reply::Done);
+            }
             // Somebody has unmounted it, and the process serves the pods that are left.
             (Some(_), Mounted::Nothing) => {
                 let why = format!(
@@ -79,8 +98,7 @@ impl Mounts {
                 )));
             }
         }
-        self.program.check_options(&staging.options).map_err(Status::invalid_argument)?;
-        let label = session_label(self.runtime.block_on(find_directory(&self.files, &staging.path))?);
+        let label = lease::label(self.admit(&staging)?, staging.is_exclusive);
         let kept = self
             .start(Mount { staging, label }, Stored::new())
             .map_err(failed("starting the mount's process"))?;
@@ -91,8 +109,12 @@ impl Mounts {
             }
             return Err(Status::unavailable(format!("volume {volume} is not mounted: {why}")));
         }
+        // The process has looked the path up again, and another node may have started at the same time.
+        let checked = self.check_current(&kept.mount, &kept.mount.staging);
         turn.kept = Some(kept);
-        Ok(Reply::Done)
+        drop(turn);
+        // A kubelet does not unstage after a refusal.
+        checked.map(|()| Reply::Done).inspect_err(|_| drop(self.unstage(&volume, &dir)))
     }
 
     pub(super) fn unstage(&self, volume: &str, dir: &Path) -> Result<Reply> {

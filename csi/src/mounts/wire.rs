@@ -27,6 +27,9 @@ pub struct Staging {
     pub path: String,
     /// Options of the mount.
     pub options: Vec<String>,
+    /// Whether only one node may have the volume.
+    #[serde(default)]
+    pub is_exclusive: bool,
 }
 
 /// All that starts a mount's process.
@@ -34,13 +37,22 @@ pub struct Staging {
 pub struct Mount {
     /// What is mounted where.
     pub staging: Staging,
-    /// A word for the name of its session.
+    /// Words for the name of its session.
     pub label: String,
 }
 
 #[derive(Serialize, Deserialize)]
 pub enum Request {
     Stage(Staging),
+    /// As `Stage`, before a publish: a running mount may differ in its tuning.
+    Prepare(Staging),
+    /// Asks whether the mount of a volume still has its directory and its lease.
+    Check(String),
+    /// Commits what was written to the mount that is bound to a directory.
+    Commit {
+        volume: String,
+        dir: PathBuf,
+    },
     Unstage {
         volume: String,
         dir: PathBuf,

@@ -20,7 +20,7 @@ pub fn publish(
     staging: &Path,
     target: &Path,
     read_only: bool,
-    is_exclusive: bool,
+    is_for_one_pod: bool,
 ) -> Result<()> {
     let shown = target.display();
     let gone =
@@ -40,7 +40,7 @@ pub fn publish(
             return Err(Status::already_exists(format!("something else is mounted on {shown}")));
         }
     }
-    if is_exclusive && let Some(other) = mount_table::published(&staged) {
+    if is_for_one_pod && let Some(other) = mount_table::published(&staged) {
         let why = format!("volume {volume} is for one pod, and is published on {}", other.display());
         return Err(Status::failed_precondition(why));
     }
@@ -77,7 +77,7 @@ pub fn unpublish(volume: &str, target: &Path) -> Result<()> {
     }
 }
 
-/// Waits for nothing: the staged mount goes on, and commits what was written.
+/// Waits for nothing: the staged mount goes on.
 fn detach(target: &Path) -> Result<()> {
     let detached = umount2(target, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
     detached.map_err(io::Error::from).map_err(failed(format!("unmounting {}", target.display())))

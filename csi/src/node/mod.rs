@@ -70,6 +70,11 @@ struct Service {
 }
 
 impl Service {
+    async fn is_dead(&self, volume: &str, dir: PathBuf) -> bool {
+        let asked = self.stats.take(volume, blocking(move || Ok(statvfs(&dir).err())));
+        matches!(tokio::time::timeout(STATS_TIMEOUT, asked).await, Ok(Ok(Some(Errno::ENOTCONN))))
+    }
+
     async fn change(
         &self,
         volume: &str,
@@ -89,7 +94,13 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + '
 
 fn staging(volume: &str, dir: &str, access: &Access, attributes: &arguments::Map) -> Result<Staging> {
     let (dir, path) = (real_path("staging path", dir)?, arguments::directory_of(attributes)?.into());
-    Ok(Staging { volume: volume.into(), dir, path, options: access.options.clone() })
+    Ok(Staging {
+        volume: volume.into(),
+        dir,
+        path,
+        options: access.options.clone(),
+        is_exclusive: access.is_exclusive(),
+    })
 }
 
 #[tonic::async_trait]
@@ -111,7 +122,7 @@ impl Node for Service {
     async fn node_stage_volume(&self, request: Request<spec::StageRequest>) -> Answer<Empty> {
         let (request, keepers) = (request.into_inner(), self.mounts.clone());
         check_id("volume id", &request.volume_id)?;
-        let access = Access::parse(request.volume_capability.as_ref())?;
+        let access = Access::on_node(request.volume_capability.as_ref(), &request.volume_context)?;
         let staging =
             staging(&request.volume_id, &request.staging_target_path, &access, &request.volume_context)?;
         self.change(&request.volume_id, move || mounts::stage(&keepers, staging)).await
@@ -128,7 +139,7 @@ impl Node for Service {
         let (request, keepers) = (request.into_inner(), self.mounts.clone());
         check_id("volume id", &request.volume_id)?;
         let target = real_path("target path", &request.target_path)?;
-        let access = Access::parse(request.volume_capability.as_ref())?;
+        let access = Access::on_node(request.volume_capability.as_ref(), &request.volume_context)?;
         if request.staging_target_path.is_empty() {
             return Err(Status::failed_precondition("the staging path is missing; stage the volume first"));
         }
@@ -140,9 +151,9 @@ impl Node for Service {
         let read_only = request.readonly || access.is_read_only();
         let publish = move || {
             // A kubelet stages a volume once, so a mount that has died since is replaced here.
-            mounts::stage(&keepers, staging.clone())?;
-            let is_exclusive = access.mode == Mode::SingleNodeSingleWriter;
-            bind::publish(&staging.volume, &staging.dir, &target, read_only, is_exclusive)
+            mounts::prepare(&keepers, staging.clone())?;
+            let is_for_one_pod = access.mode == Mode::SingleNodeSingleWriter;
+            bind::publish(&staging.volume, &staging.dir, &target, read_only, is_for_one_pod)
         };
         self.change(&request.volume_id, publish).await
     }
@@ -151,7 +162,18 @@ impl Node for Service {
         let spec::VolumeAtPath { volume_id, path } = request.into_inner();
         check_id("volume id", &volume_id)?;
         let target = real_path("target path", &path)?;
-        self.change(&volume_id.clone(), move || bind::unpublish(&volume_id, &target)).await
+        // Once the pod is gone, the node may be shut down. A dead mount has nothing left to commit, which its unstage reports.
+        let is_writable =
+            matches!(mount_table::at(&target, &volume_id)?, Mounted::Volume(bound) if !bound.has("ro"));
+        let must_commit = is_writable && !self.is_dead(&volume_id, target.clone()).await;
+        let (keepers, volume) = (self.mounts.clone(), volume_id.clone());
+        let unpublish = move || {
+            if must_commit && matches!(mount_table::at(&target, &volume)?, Mounted::Volume(_)) {
+                mounts::commit(&keepers, volume.clone(), target.clone())?;
+            }
+            bind::unpublish(&volume, &target)
+        };
+        self.change(&volume_id, unpublish).await
     }
 
     async fn node_get_volume_stats(&self, request: Request<spec::VolumeAtPath>) -> Answer<spec::VolumeStats> {
@@ -163,11 +185,14 @@ impl Node for Service {
         let missing = || Status::not_found(format!("volume {volume_id} is not mounted on {}", quoted(&path)));
         let dir = real_path("volume path", &path).map_err(|_| missing())?;
         let Mounted::Volume(_) = mount_table::at(&dir, &volume_id)? else { return Err(missing()) };
-        let asked = self.stats.take(&volume_id, blocking(move || space_of(&dir)));
+        let (keepers, volume) = (self.mounts.clone(), volume_id.clone());
+        let examine = move || Ok((space_of(&dir)?, mounts::check(&keepers, volume)));
+        let asked = self.stats.take(&volume_id, blocking(examine));
         let late = |_| Err(Status::unavailable("the mount does not answer; see `cairn status`"));
         let (usage, abnormal, message) =
             match tokio::time::timeout(STATS_TIMEOUT, asked).await.unwrap_or_else(late) {
-                Ok(space) => (usage_of(&space), false, "the mount answers".into()),
+                Ok((space, Err(status))) => (usage_of(&space), true, status.message().into()),
+                Ok((space, Ok(()))) => (usage_of(&space), false, "the mount answers".into()),
                 Err(status) if status.code() == Code::Internal => return Err(status),
                 // A kubelet drops the condition of an answer without any usage.
                 Err(status) => {
