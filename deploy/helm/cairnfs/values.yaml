@@ -1,4 +1,10 @@
 # docs/kubernetes.md is the manual.
+#
+# Each of namenodes, datanodes, s3, hdfs, toolbox, repair, csi.controller and csi.node takes resources, priorityClassName,
+# nodeSelector, tolerations, affinity, topologySpreadConstraints, podLabels and podAnnotations.
+
+# For the `condition` of a parent chart.
+enabled: true
 
 image:
   # Required: where you have pushed the image of deploy/docker/.
@@ -35,6 +41,7 @@ namenodes:
   onePerNode: true
   # Further arguments of `cairn namenode`.
   args: []
+  priorityClassName: system-cluster-critical
   resources:
     requests: {cpu: 100m, memory: 512Mi}
   nodeSelector: {}
@@ -48,6 +55,7 @@ datanodes:
   # false lets several share a node: one for each disk. Replicas are spread over nodes in any case.
   onePerNode: true
   args: []
+  priorityClassName: system-cluster-critical
   resources:
     requests: {cpu: 100m, memory: 256Mi}
   nodeSelector: {}
@@ -77,6 +85,14 @@ toolbox:
   nodeSelector: {}
   tolerations: []
 
+# The pod that replaces outdated pods that do not serve.
+repair:
+  priorityClassName: system-cluster-critical
+  resources:
+    requests: {cpu: 5m, memory: 32Mi}
+  nodeSelector: {}
+  tolerations: []
+
 csi:
   enabled: true
   # Else image.tag.
@@ -84,11 +100,15 @@ csi:
   # The directory of the cluster that has the volumes. It cannot change while there are any.
   root: /volumes
   kubeletDir: /var/lib/kubelet
+  # With File, the kubelet changes the group of all files at the start of a pod with an fsGroup.
+  fsGroupPolicy: None
   controller:
+    priorityClassName: system-cluster-critical
     resources: {}
     nodeSelector: {}
     tolerations: []
   node:
+    priorityClassName: system-node-critical
     # Of the container with all mounts of a node. If it is killed at a limit of memory, they all are lost.
     resources:
       requests: {cpu: 50m, memory: 256Mi}
@@ -113,6 +133,14 @@ storageClass:
   mountOptions: []
 
 clusterDomain: cluster.local
+# Of the gateways and the driver's probes; "[::]" for IPv6.
+listenAddress: 0.0.0.0
+# Has the API server reject unsafe changes, also without Helm. Takes effect with Kubernetes 1.30 or later.
+admissionPolicy: true
+# Of init containers, sidecars, `steward` and `node`.
+auxiliaryResources:
+  requests: {cpu: 5m, memory: 32Mi}
 # Of all pods.
 dnsConfig: {}
 podAnnotations: {}
+podLabels: {}

@@ -44,17 +44,42 @@ imagePullPolicy: {{ $top.Values.image.pullPolicy }}
 
 {{/* A pod's metadata, and the beginning of its spec. Third: the component's values. */}}
 {{- define "cairnfs.pod" -}}
-{{- $values := (first .).Values -}}
+{{- $values := (first .).Values }}
+{{- $own := index . 2 }}
+{{- $selector := include "cairnfs.selector" . | fromYaml }}
+{{- $labels := merge dict ($own.podLabels | default dict) ($values.podLabels | default dict) }}
+{{- range keys $selector }}
+{{- if hasKey $labels . }}
+{{- fail (printf "podLabels cannot set %s: the chart selects its pods by it" .) }}
+{{- end }}
+{{- end }}
+{{- $affinity := deepCopy ($own.affinity | default dict) }}
+{{- if $own.onePerNode }}
+{{- $required := "requiredDuringSchedulingIgnoredDuringExecution" }}
+{{- $apart := $affinity.podAntiAffinity | default dict }}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
+{{- $_ := set $affinity "podAntiAffinity" (set $apart $required (append (get $apart $required | default list) $term)) }}
+{{- end -}}
 metadata:
-  labels:
-    {{- include "cairnfs.selector" . | nindent 4 }}
-  {{- with $values.podAnnotations }}
+  labels: {{ merge $labels $selector | toJson }}
+  {{- with merge dict ($own.podAnnotations | default dict) ($values.podAnnotations | default dict) }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
   enableServiceLinks: false
-  nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") (index . 2).nodeSelector | toJson }}
-  {{- with (index . 2).tolerations }}
+  nodeSelector: {{ merge (dict "kubernetes.io/os" "linux") ($own.nodeSelector | default dict) | toJson }}
+  {{- with $own.priorityClassName }}
+  priorityClassName: {{ quote . }}
+  {{- end }}
+  {{- with $affinity }}
+  affinity: {{ toJson . }}
+  {{- end }}
+  {{- if hasKey $own "topologySpreadConstraints" }}
+  topologySpreadConstraints: {{ toJson $own.topologySpreadConstraints }}
+  {{- else if $own.replicas }}
+  {{- include "cairnfs.spread" . | nindent 2 }}
+  {{- end }}
+  {{- with $own.tolerations }}
   tolerations: {{ toJson . }}
   {{- end }}
   {{- with $values.dnsConfig }}
@@ -168,6 +193,7 @@ initContainers:
       - --config=/var/lib/cairn/cairn.toml
       - {{ printf "--namenodes=%s" (include "cairnfs.namenodes" $top) | quote }}
     {{- include "cairnfs.unprivileged" . | nindent 4 }}
+    resources: {{ toJson $top.Values.auxiliaryResources }}
     terminationMessagePolicy: FallbackToLogsOnError
     volumeMounts:
       - {name: state, mountPath: /var/lib/cairn}

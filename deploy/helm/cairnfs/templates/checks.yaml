@@ -1,5 +1,11 @@
 {{/* What values.schema.json cannot say, or cannot say clearly. */}}
 {{- $values := .Values }}
+{{- if not $values.repair }}
+{{- fail "the defaults of this version of the chart are missing: use --reset-then-reuse-values instead of --reuse-values" }}
+{{- end }}
+{{- if not $values.enabled }}
+{{- fail "enabled=false takes effect only in a parent chart: add `condition: cairnfs.enabled` to its dependency" }}
+{{- end }}
 {{- if not (regexMatch "^[a-z][-a-z0-9]{0,36}$" .Release.Name) }}
 {{- fail "the release's name begins those of services and pods: use a letter, and up to 36 more letters, digits and dashes" }}
 {{- end }}
@@ -51,6 +57,14 @@
 {{- end }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- if and (not $values.csi.enabled) (lookup "apps/v1" "DaemonSet" .Release.Namespace (print .Release.Name "-csi-node")) }}
+{{- range (lookup "v1" "PersistentVolume" "" "").items }}
+{{- if eq (dig "spec" "csi" "driver" "" .) "csi.cairnfs" }}
+{{- fail (printf "csi.enabled cannot be false: the volume %s needs the driver; delete the volumes first" .metadata.name) }}
 {{- end }}
 {{- end }}
 {{- end }}

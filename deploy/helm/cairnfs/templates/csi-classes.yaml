@@ -5,8 +5,7 @@ metadata:
   name: csi.cairnfs
 spec:
   attachRequired: false
-  # Otherwise the kubelet changes the group of all files at each start of a pod with an fsGroup.
-  fsGroupPolicy: None
+  fsGroupPolicy: {{ .Values.csi.fsGroupPolicy }}
   volumeLifecycleModes: [Persistent]
 {{- with .Values.storageClass }}
 {{- if .name }}

@@ -15,7 +15,6 @@ spec:
   template:
     {{- include "cairnfs.pod" (append $this $csi.controller) | nindent 4 }}
       serviceAccountName: {{ .Release.Name }}-csi-controller
-      priorityClassName: system-cluster-critical
       securityContext: {fsGroup: 999}
       containers:
         - name: controller
@@ -24,7 +23,7 @@ spec:
             - controller
             - --socket=/csi/csi.sock
             - --root={{ $csi.root }}
-            - --http=0.0.0.0:7680
+            - --http={{ .Values.listenAddress }}:7680
           {{- include "cairnfs.probes" (list 7680 "HTTP") | nindent 10 }}
           {{- include "cairnfs.unprivileged" . | nindent 10 }}
           resources: {{ toJson $csi.controller.resources }}
@@ -41,10 +40,13 @@ spec:
             - --leader-election
             # A clone takes time by the number of its files.
             - --timeout=10m
-            {{- if eq $name "resizer" }}
+            {{- if eq $name "provisioner" }}
+            - --extra-create-metadata
+            {{- else if eq $name "resizer" }}
             - --handle-volume-inuse-error=false
             {{- end }}
           {{- include "cairnfs.unprivileged" . | nindent 10 }}
+          resources: {{ toJson $.Values.auxiliaryResources }}
           volumeMounts:
             - {name: socket, mountPath: /csi}
         {{- end }}

@@ -18,7 +18,6 @@ spec:
   template:
     {{- include "cairnfs.pod" (append $this $csi.node) | nindent 4 }}
       automountServiceAccountToken: false
-      priorityClassName: system-node-critical
       # A pod that is deleted serves its mounts until the next one has them, or for this long.
       terminationGracePeriodSeconds: 3600
       containers:
@@ -28,7 +27,7 @@ spec:
             - mounts
             - --dir={{ $plugin }}/mounts
             - --node=$(NODE)
-            - --http=0.0.0.0:7681
+            - --http={{ .Values.listenAddress }}:7681
           # No probe of liveness: the end of this container is that of all mounts on the node.
           readinessProbe:
             httpGet: {path: /readyz, port: 7681}
@@ -47,11 +46,10 @@ spec:
             - --registration={{ $csi.kubeletDir }}/plugins_registry
             - --mounts={{ $plugin }}/mounts
             - --node=$(NODE)
-            - --http=0.0.0.0:7680
+            - --http={{ .Values.listenAddress }}:7680
           {{- include "cairnfs.probes" (list 7680 "HTTP") | nindent 10 }}
           securityContext: {privileged: true, runAsUser: 0, readOnlyRootFilesystem: true}
-          resources:
-            requests: {cpu: 5m, memory: 32Mi}
+          resources: {{ toJson $.Values.auxiliaryResources }}
           {{- include "cairnfs.image" (list . $csi.tag) | nindent 10 }}
           terminationMessagePolicy: FallbackToLogsOnError
           env:

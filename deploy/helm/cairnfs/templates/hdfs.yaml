@@ -33,15 +33,14 @@ spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 100
       securityContext: {fsGroup: 999}
-      {{- include "cairnfs.spread" $this | nindent 6 }}
       containers:
         - name: hdfs
           args:
             - hdfs
             - --insecure
-            - --rpc=0.0.0.0:8020
-            - --data=0.0.0.0:9866
-            - --http=0.0.0.0:9870
+            - --rpc={{ .Values.listenAddress }}:8020
+            - --data={{ .Values.listenAddress }}:9866
+            - --http={{ .Values.listenAddress }}:9870
             - --advertise=$(POD).{{ include "cairnfs.domain" $this }}
             - --gateways={{ include "cairnfs.hosts" (list . "hdfs" .Values.hdfs.replicas "") }}
             {{- range .Values.hdfs.args }}

@@ -26,14 +26,13 @@ spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 100
       securityContext: {fsGroup: 999}
-      {{- include "cairnfs.spread" $this | nindent 6 }}
       containers:
         - name: s3
           args:
             - s3
-            - --listen=0.0.0.0:9000
+            - --listen={{ .Values.listenAddress }}:9000
             - --advertise={{ include "cairnfs.domain" $this }}
-            - --http=0.0.0.0:9080
+            - --http={{ .Values.listenAddress }}:9080
             {{- if .Values.s3.httpsSecret }}
             - --https=/https
             {{- end }}

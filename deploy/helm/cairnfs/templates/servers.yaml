@@ -25,11 +25,12 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- include "cairnfs.metadata" $this | nindent 2 }}
+  annotations: {csi.cairnfs/shrink-to: {{ quote $values.shrinkTo }}}
 spec:
   serviceName: {{ $name }}-{{ $role }}
   replicas: {{ $values.replicas }}
   podManagementPolicy: Parallel
-  # The steward restarts outdated pods, each when the cluster can do without it.
+  # The steward restarts outdated pods, each when the cluster can do without it; `repair` replaces those that do not serve.
   updateStrategy: {type: OnDelete}
   selector:
     matchLabels:
@@ -50,16 +51,6 @@ spec:
       serviceAccountName: {{ $name }}-{{ $role }}
       terminationGracePeriodSeconds: 100
       securityContext: {fsGroup: 999, fsGroupChangePolicy: OnRootMismatch}
-      {{- include "cairnfs.spread" $this | nindent 6 }}
-      {{- if $values.onePerNode }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  {{- include "cairnfs.selector" $this | nindent 18 }}
-      {{- end }}
       initContainers:
         - name: join
           {{- include "cairnfs.server" $ | nindent 10 }}
@@ -72,11 +63,11 @@ spec:
             - --secret={{ $name }}-token-{{ $role }}
             - --namenodes=$(NAMENODES)
             {{- if $isNamenode }}
-            - --pods=$(PODS)
-            - --replication=$(REPLICATION)
+            - --members={{ $name }}-members
             {{- else }}
             - --datanode-on=$(NODE)
             {{- end }}
+          resources: {{ toJson $.Values.auxiliaryResources }}
           envFrom:
             - configMapRef: {name: {{ $name }}-members}
       containers:
@@ -108,8 +99,7 @@ spec:
             {{- if or (eq (int $values.replicas) 1) (eq (int $.Values.replication) 1) }}
             - --accept-downtime
             {{- end }}
-          resources:
-            requests: {cpu: 5m, memory: 32Mi}
+          resources: {{ toJson $.Values.auxiliaryResources }}
         {{- end }}
 ---
 apiVersion: v1
@@ -143,6 +133,7 @@ rules:
     resourceNames: [{{ $name }}-token-namenode, {{ $name }}-token-datanode, {{ $name }}-token-client]
     verbs: [get, patch]
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}-namenode, {{ $name }}-datanode], verbs: [get]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-members], verbs: [get]}
   - {apiGroups: [""], resources: [pods], verbs: [list]}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
 ---

@@ -98,6 +98,17 @@ impl Api {
             .map(drop)
     }
 
+    /// As [`Api::evict`], regardless of the budget.
+    pub async fn delete(&self, pod: &str, uid: &str) -> Result<()> {
+        let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
+        self.request(Method::DELETE, &self.core(&format!("pods/{pod}")), Some(options)).await.map(drop)
+    }
+
+    /// Returns the entries of a ConfigMap.
+    pub async fn config_map(&self, name: &str) -> Result<Value> {
+        Ok(self.get(&self.core(&format!("configmaps/{name}"))).await?["data"].take())
+    }
+
     fn core(&self, rest: &str) -> String {
         format!("/api/v1/namespaces/{}/{rest}", self.namespace)
     }

@@ -49,6 +49,9 @@ pub struct Join {
     /// Replicas of a chunk, when the cluster is founded
     #[arg(long, value_name = "N", conflicts_with = "datanode_on")]
     replication: Option<u32>,
+    /// A ConfigMap whose PODS and REPLICATION replace these two options at each attempt
+    #[arg(long, value_name = "NAME", conflicts_with = "datanode_on")]
+    members: Option<String>,
 }
 
 /// What is on a pod's volume.
@@ -81,7 +84,7 @@ impl Volume {
 }
 
 /// Returns when the volume is set up.
-pub async fn run(connection: Connection, args: Join) -> Result<()> {
+pub async fn run(connection: Connection, mut args: Join) -> Result<()> {
     if connection.config.is_some() {
         bail!(Usage("--config does not apply: the configuration is cairn.toml in --dir".into()));
     }
@@ -104,7 +107,20 @@ pub async fn run(connection: Connection, args: Join) -> Result<()> {
 }
 
 impl Join {
-    async fn attempt(&self, api: &Api, connection: &Connection) -> Result<()> {
+    /// Follows an upgrade that corrects the number of pods, which does not restart this one.
+    async fn read_members(&mut self, api: &Api) -> Result<()> {
+        let Some(name) = &self.members else { return Ok(()) };
+        let entries = api.config_map(name).await?;
+        let entry = |key: &str| entries[key].as_str().with_context(|| format!("{name} has no {key}"));
+        self.pods = entry("PODS")?.split(',').map(String::from).collect();
+        self.replication = Some(entry("REPLICATION")?.parse().context("REPLICATION")?);
+        Ok(())
+    }
+
+    async fn attempt(&mut self, api: &Api, connection: &Connection) -> Result<()> {
+        if matches!(Volume::at(&self.dir)?, Volume::Blank | Volume::Founding) {
+            self.read_members(api).await?;
+        }
         let mut machine = MachineArgs {
             name: Some(self.name.clone()),
             address: Some(self.address.clone()),

@@ -2,6 +2,7 @@
 
 mod api;
 mod join;
+mod repair;
 mod rollout;
 mod steward;
 mod tokens;
@@ -17,6 +18,8 @@ pub enum Verb {
     Join(WithConnection<join::Join>),
     /// Beside a namenode, while it leads: keep tokens in Secrets, and restart outdated pods when that is safe
     Steward(WithConnection<steward::Steward>),
+    /// Replace outdated pods that do not serve, even without a leader
+    Repair(repair::Repair),
 }
 
 impl Verb {
@@ -25,6 +28,7 @@ impl Verb {
         match self {
             Verb::Join(on) => on.connection.clone(),
             Verb::Steward(on) => on.connection.clone(),
+            Verb::Repair(_) => Connection::default(),
         }
     }
 }
@@ -37,6 +41,10 @@ pub async fn run(connection: Connection, verb: Verb) -> Result<u8> {
         Verb::Join(on) => tokio::select! {
             done = join::run(connection, on.args) => done.map(|()| 0),
             code = signals.recv() => Ok(code),
+        },
+        Verb::Repair(args) => tokio::select! {
+            done = repair::run(args) => done.map(|()| 0),
+            _ = signals.recv() => Ok(0),
         },
         Verb::Steward(on) => tokio::select! {
             done = steward::run(connection, on.args) => done.map(|()| 0),

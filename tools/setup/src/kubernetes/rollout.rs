@@ -4,6 +4,8 @@
 use anyhow::{Result, bail};
 use serde_json::Value;
 
+use super::api::Api;
+
 /// The pod of a namenode or datanode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pod {
@@ -19,9 +21,19 @@ pub struct Pod {
     pub is_ready: bool,
 }
 
+/// Returns the pods of these StatefulSets, in this order.
+pub async fn pods_of(api: &Api, sets: &[String]) -> Result<Vec<Pod>> {
+    let mut all = Vec::new();
+    for name in sets {
+        let (set, list) = api.stateful_set(name).await?;
+        all.extend(pods(&set, &list));
+    }
+    Ok(all)
+}
+
 /// Returns the pods that a StatefulSet is to have, in the order of their numbers. One that is missing or being deleted will
 /// come back up to date.
-pub fn pods(set: &Value, list: &Value) -> Vec<Pod> {
+fn pods(set: &Value, list: &Value) -> Vec<Pod> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let items = |value: &'_ Value| value.as_array().cloned().unwrap_or_default();
     let is_observed = set["status"]["observedGeneration"] == set["metadata"]["generation"];

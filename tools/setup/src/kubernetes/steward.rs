@@ -1,6 +1,6 @@
 //! `cairn kubernetes steward`: runs beside each namenode, with root's certificate, and acts while that namenode leads.
 //!
-//! It keeps no state, so a change of leader loses nothing.
+//! It stores no state, so a change of leader loses nothing.
 
 use std::time::Duration;
 
@@ -17,6 +17,9 @@ use crate::ok_to_stop::{self, OkToStop};
 
 /// Time between two rounds.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Rounds for which all pods must be ready before one that serves is restarted. Cluster DNS commonly caches the address of a
+/// replaced pod for 30 s, and clients cannot reach the new pod until then.
+const SETTLE_ROUNDS: u32 = 6;
 
 /// Arguments of `cairn kubernetes steward`.
 #[derive(Args)]
@@ -46,13 +49,19 @@ pub async fn run(connection: Connection, args: Steward) -> Result<()> {
         }
         tokio::time::sleep(INTERVAL).await;
     };
+    let mut ready_rounds = 0;
     loop {
         let round = async {
             let status = client.cluster().status().await?;
             if status.namenodes.iter().any(|node| node.leader && is_of(&node.address, &args.name)) {
                 let authority = kept::Cluster::new(&connection)?;
                 of_tokens.tell("tokens not kept", &tokens::keep(&api, &authority, &args.secrets).await);
-                of_rollout.tell("rolling restart waits", &args.restart_next(&api, &client, &status).await);
+                of_rollout.tell(
+                    "rolling restart waits",
+                    &args.restart_next(&api, &client, &status, &mut ready_rounds).await,
+                );
+            } else {
+                ready_rounds = 0;
             }
             Ok(())
         };
@@ -67,13 +76,19 @@ fn is_of(address: &str, pod: &str) -> bool {
 }
 
 impl Steward {
-    async fn restart_next(&self, api: &Api, client: &Client, status: &ClusterStatus) -> Result<()> {
-        let mut pods = Vec::new();
-        for name in &self.stateful_sets {
-            let (set, list) = api.stateful_set(name).await?;
-            pods.extend(rollout::pods(&set, &list));
-        }
+    async fn restart_next(
+        &self,
+        api: &Api,
+        client: &Client,
+        status: &ClusterStatus,
+        ready_rounds: &mut u32,
+    ) -> Result<()> {
+        let pods = rollout::pods_of(api, &self.stateful_sets).await?;
+        *ready_rounds = if pods.iter().all(|pod| pod.is_ready) { ready_rounds.saturating_add(1) } else { 0 };
         let Some(pod) = rollout::next(&pods, &self.name)? else { return Ok(()) };
+        if pod.is_ready && *ready_rounds <= SETTLE_ROUNDS {
+            return Ok(());
+        }
         let addresses = status.namenodes.iter().map(|node| &node.address);
         let addresses = addresses.chain(status.datanodes.iter().map(|node| &node.address));
         let nodes = Vec::from_iter(addresses.filter(|address| is_of(address, &pod.name)).cloned());
@@ -81,6 +96,7 @@ impl Steward {
             ok_to_stop::run(client.clone(), OkToStop { nodes }).await.with_context(|| pod.name.clone())?;
         }
         api.evict(&pod.name, &pod.uid).await?;
+        *ready_rounds = 0;
         tracing::info!(pod = pod.name, "outdated pod evicted");
         Ok(())
     }
