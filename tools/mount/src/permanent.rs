@@ -219,9 +219,13 @@ fn set_immutable(dir: &Path, wanted: bool) -> io::Result<()> {
         return Ok(());
     }
     let dir = File::open(dir)?;
-    let mut flags = ioctl_getflags(&dir)?;
-    flags.set(IFlags::IMMUTABLE, wanted);
-    ioctl_setflags(&dir, flags)?;
+    let set = || {
+        let mut flags = ioctl_getflags(&dir)?;
+        flags.set(IFlags::IMMUTABLE, wanted);
+        ioctl_setflags(&dir, flags)
+    };
+    // An overlay first reports the flags of its lower layer, which the upper one may not support.
+    set().or_else(|_| set())?;
     dir.sync_all()
 }
 
