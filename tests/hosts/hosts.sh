@@ -17,7 +17,7 @@ set_up_network() {
 init_of() {
     local pid
     for pid in $(cat "$group/$1/payload/init.scope/cgroup.procs" 2> /dev/null); do
-        grep -qsP '^NSpid:.*\t1$' "/proc/$pid/status" && echo "$pid" && return
+        grep -qsP '^NSpid:.*\t1$' "/proc/$pid/status" && echo "$pid" && return 0
     done
     false
 }
