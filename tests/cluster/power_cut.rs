@@ -108,8 +108,12 @@ impl Site {
         let status: serde_json::Value =
             serde_json::from_str(&self.cluster.cluster_verb(&["status", "--json"])).expect("JSON");
         let nodes = status["nodes"].as_array().expect("nodes");
-        let pids: Vec<i32> =
-            nodes.iter().filter_map(|node| node["pid"].as_i64()).map(|pid| pid as i32).collect();
+        let pids: Vec<i32> = nodes
+            .iter()
+            .flat_map(|node| ["keeper_pid", "pid"].map(|key| node[key].as_i64()))
+            .flatten()
+            .map(|pid| pid as i32)
+            .collect();
         assert!(pids.len() >= 7, "three namenodes, three datanodes and a mount: {status}");
         self.disk.cut_power();
         for pid in &pids {

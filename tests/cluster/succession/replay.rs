@@ -97,3 +97,20 @@ fn another_mount_waits_for_the_replay_and_sees_all_of_it() {
     let sink = File::create(mounts.cluster.scratch("sink")).unwrap();
     assert_eq!(rustix::fs::sendfile(&sink, &reader, Some(&mut 3), 9), Ok(4));
 }
+
+#[test]
+fn the_mount_of_a_local_cluster_has_a_keeper() {
+    let Some(mounts) = Mounts::kept(LONG_LEASE) else { return };
+    let (cluster, path) = (&mounts.cluster, mounts.other.join("own/file"));
+    // SAFETY: no memory is passed.
+    let kill = |pid: i32| assert_eq!(unsafe { libc::kill(pid, libc::SIGKILL) }, 0);
+    let server = cluster.pid("mount") as i32;
+    let keeper = nix::unistd::getsid(Some(nix::unistd::Pid::from_raw(server))).unwrap().as_raw();
+    fs::create_dir(mounts.other.join("own")).and_then(|()| fs::write(&path, "unsynced")).unwrap();
+    kill(server);
+    assert_eq!(fs::read(&path).unwrap(), b"unsynced");
+    // The mount can be stopped without its keeper.
+    kill(keeper);
+    cluster.cluster_verb(&["stop", "mount"]);
+    assert!(fs::read_dir(&*mounts.other).unwrap().next().is_none());
+}

@@ -116,8 +116,12 @@ impl LocalCluster {
         if self.layout.shape.secure && node.role.has_data() {
             certificates::make_for_node(&self.dir, &node.name)?;
         }
-        let identity = process::spawn(&arguments::of_node(&self.dir, &self.layout, node), &self.log(name))
-            .with_context(|| format!("cannot start {name}"))?;
+        let mut arguments = arguments::of_node(&self.dir, &self.layout, node);
+        if node.role == Role::Mount {
+            arguments.extend(["--daemon".into(), "--log-file".into(), self.log(name).into()]);
+        }
+        let identity =
+            process::spawn(&arguments, &self.log(name)).with_context(|| format!("cannot start {name}"))?;
         for node in &mut self.layout.nodes {
             if node.name == name {
                 node.process = Some(identity);
@@ -136,11 +140,17 @@ impl LocalCluster {
     }
 
     fn signal(&self, node: &Node, signal: Signal) -> Result<()> {
-        node.process.map_or(Ok(()), |process| process.signal(&marker(&self.dir, node), signal))
+        let (all, marker) = (processes(&self.dir, node), marker(&self.dir, node));
+        // A keeper passes other signals on.
+        let count = if signal == Signal::SIGKILL { all.len() } else { 1 };
+        all.iter().take(count).try_for_each(|process| process.signal(&marker, signal))?;
+        // A process that is ending has no arguments, so it would not be found again.
+        all.iter().take(count).skip(1).for_each(|process| _ = process.wait_gone(&marker, STOP_TIMEOUT));
+        Ok(())
     }
 
     fn wait_gone(&self, node: &Node, timeout: Duration) -> bool {
-        node.process.is_none_or(|process| process.wait_gone(&marker(&self.dir, node), timeout))
+        processes(&self.dir, node).iter().all(|process| process.wait_gone(&marker(&self.dir, node), timeout))
     }
 
     /// Sends a signal to a node and waits until its process has ended.
@@ -324,7 +334,15 @@ pub fn log_path(dir: &Path, name: &str) -> PathBuf {
 
 /// Whether a node of the cluster at `dir` is running.
 pub fn alive(dir: &Path, node: &Node) -> bool {
-    node.process.is_some_and(|process| process.alive(&marker(dir, node)))
+    !processes(dir, node).is_empty()
+}
+
+/// Returns the running processes of a node. A mount has two, of which its keeper is the first.
+pub fn processes(dir: &Path, node: &Node) -> Vec<process::Identity> {
+    let marker = marker(dir, node);
+    let followers =
+        node.process.iter().filter(|_| node.role == Role::Mount).flat_map(|keeper| keeper.followers(&marker));
+    node.process.filter(|process| process.alive(&marker)).into_iter().chain(followers).collect()
 }
 
 /// The argument that identifies a node's process: its data directory, the mount point, or a gateway's address.

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, waitpid};
-use nix::unistd::{Pid, setsid};
+use nix::unistd::{Pid, getsid, setsid};
 use serde::{Deserialize, Serialize};
 
 /// Number of bytes at the end of a log that are searched for its last lines.
@@ -45,6 +45,7 @@ pub fn spawn(args: &[OsString], log: &Path) -> Result<Identity> {
     command.args(args).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
     // The arguments alone name the cluster, wherever this command was called from.
     command.env_remove("CAIRN_NAMENODES").env_remove("CAIRN_CONFIG").env_remove("CAIRN_TLS").current_dir("/");
+    command.env(cairn_mount::KEEPER_VARIABLE, "1");
     // SAFETY: umask and setsid are async-signal-safe and touch no memory of the parent.
     unsafe {
         command.pre_exec(|| {
@@ -107,6 +108,24 @@ impl Identity {
         let _ = waitpid(Pid::from_raw(self.pid as i32), Some(WaitPidFlag::WNOHANG));
         let arguments = fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
         stat(self.pid).is_some_and(|stat| stat.started == self.started && stat.runs(&arguments, marker))
+    }
+
+    /// Returns the processes that this keeper has started for the mount on `marker`. They may outlive it.
+    pub fn followers(&self, marker: &OsStr) -> Vec<Identity> {
+        if stat(self.pid).is_some_and(|stat| stat.started != self.started) {
+            return Vec::new();
+        }
+        let follower = |entry: fs::DirEntry| {
+            let pid = entry.file_name().to_str()?.parse().ok().filter(|&pid| pid != self.pid)?;
+            getsid(Some(Pid::from_raw(pid as i32)))
+                .ok()
+                .filter(|session| session.as_raw() as u32 == self.pid)?;
+            let arguments = fs::read(entry.path().join("cmdline")).ok()?;
+            let has = |wanted: &[u8]| arguments.split(|&byte| byte == 0).any(|argument| argument == wanted);
+            (has(b"--daemon") && has(marker.as_bytes()))
+                .then_some(Identity { pid, started: stat(pid)?.started })
+        };
+        fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(follower).collect()
     }
 
     /// Sends a signal, unless the process has ended.

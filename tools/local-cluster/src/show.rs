@@ -6,7 +6,7 @@ use std::time::Duration;
 use cairn_cli::output::Table;
 use serde_json::{Value, json};
 
-use super::local::{alive, log_path};
+use super::local::{alive, log_path, processes};
 use super::ready;
 use super::spec::{CLIENT_CONFIG, ClusterSpec, Node, Role};
 
@@ -32,8 +32,7 @@ pub async fn leader(dir: &Path, layout: &ClusterSpec) -> Option<String> {
 pub fn table(dir: &Path, layout: &ClusterSpec, leader: Option<&str>) -> String {
     let mut table = Table::new(&["name", "role", "address", "http", ">pid", "state", "log"]);
     for node in &layout.nodes {
-        let pid =
-            node.process.filter(|_| alive(dir, node)).map_or("-".into(), |process| process.pid.to_string());
+        let pid = processes(dir, node).last().map_or("-".into(), |process| process.pid.to_string());
         let leads = node.role == Role::Namenode && leader == Some(node.address.as_str());
         let role = if leads { "namenode, leader" } else { node.role.name() };
         table.row(vec![
@@ -59,7 +58,8 @@ pub fn as_json(dir: &Path, layout: &ClusterSpec, leader: Option<&str>) -> Value 
             json!({
                 "name": node.name, "role": node.role.name(), "address": node.address, "http": Some(&node.http).filter(|http| !http.is_empty()), "rack": node.rack,
                 "state": state(dir, node), "running": running,
-                "pid": node.process.filter(|_| running).map(|process| process.pid),
+                "pid": processes(dir, node).last().map(|process| process.pid),
+                "keeper_pid": processes(dir, node).iter().rev().nth(1).map(|process| process.pid),
                 "leader": node.role == Role::Namenode && leader == Some(node.address.as_str()),
                 "dir": if node.role.has_data() { dir.join(&node.name).to_string_lossy().into() } else { Value::Null },
                 "log": log_path(dir, &node.name).to_string_lossy(),

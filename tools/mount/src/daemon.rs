@@ -23,7 +23,7 @@ use super::startup_files::{self, OwnMount};
 use super::{Keeping, Plan, log, succession};
 
 /// Environment variable that is set for both processes in the background.
-const SERVING: &str = "CAIRN_MOUNT_SERVE";
+pub const SERVING: &str = "CAIRN_MOUNT_SERVE";
 /// Its value for the one that mounts.
 const KEPT: &str = "kept";
 /// The signal with which the keeper passes on that it was asked to stop. Whoever stops both processes must not seem to insist.

@@ -87,6 +87,9 @@ pub struct Mount {
     all: bool,
 }
 
+/// With this variable set, `cairn mount --daemon` is itself the keeper, and ends with the mount.
+pub const KEEPER_VARIABLE: &str = daemon::SERVING;
+
 /// The arguments that a restart cannot follow.
 const MOUNTING_ARGUMENTS: [&str; 11] = [
     "subdir",
