@@ -5,4 +5,4 @@ mod data;
 mod names;
 mod refusals;
 mod rpc;
-mod web;
+pub mod web;

@@ -18,7 +18,7 @@ use crate::support::{Cluster, make_file, text};
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A user's way to a gateway.
-struct Web {
+pub struct Web {
     address: String,
     user: &'static str,
 }
@@ -79,7 +79,7 @@ fn exchange(address: &str, request: &[u8]) -> Vec<u8> {
 
 impl Web {
     /// Adds a gateway to a cluster.
-    fn start(cluster: &Cluster, user: &'static str) -> Web {
+    pub fn start(cluster: &Cluster, user: &'static str) -> Web {
         Web { address: Gateway::first(cluster).http, user }
     }
 
@@ -109,6 +109,12 @@ impl Web {
 
     fn url(&self, path: &str, query: &str) -> String {
         format!("/webhdfs/v1{path}?user.name={}&op={query}", self.user)
+    }
+
+    /// Creates a file, or returns the gateway's complaint.
+    pub fn try_create(&self, path: &str, content: &[u8]) -> Result<(), String> {
+        let reply = self.write("PUT", path, "CREATE", content);
+        if reply.status == 201 { Ok(()) } else { Err(String::from_utf8_lossy(&reply.body).into_owned()) }
     }
 
     /// Writes content in two steps, as clients do.

@@ -24,9 +24,11 @@ macro_rules! ensure {
 mod actor;
 mod chunks;
 mod delegations;
+mod grants;
 mod leaders;
 mod mounts;
 mod power;
+mod reclaim;
 mod sessions;
 mod tails;
 
@@ -75,10 +77,19 @@ pub const ALL: &[Scenario] = scenarios![
     delegations::synced_names_outlive_their_client,
     delegations::no_change_overtakes_a_closed_file,
     delegations::uncommitted_writes_end_with_their_session,
+    grants::acknowledged_writes_fit_on_unequal_disks,
+    grants::acknowledged_writes_keep_their_space_from_another_program,
+    grants::acknowledged_writes_outlive_their_chain_on_full_disks,
+    grants::acknowledged_writes_keep_their_room_below_a_quota,
+    grants::a_removed_file_counts_while_it_is_open,
     power::committed_bytes_survive_a_power_failure,
     power::synced_tails_survive_a_power_failure,
     power::sealed_replicas_survive_a_power_failure,
     power::a_tail_ends_before_a_torn_append,
+    reclaim::scattered_removals_free_their_space,
+    reclaim::a_snapshot_pins_no_foreign_garbage,
+    reclaim::removals_free_space_beside_a_dead_datanode,
+    reclaim::removals_free_the_space_of_stripes,
     chunks::a_snapshot_keeps_the_chunks_of_a_removed_file,
     chunks::a_dead_chunk_stays_for_the_grace_period,
     chunks::a_backup_holds_the_chunks_that_it_names,

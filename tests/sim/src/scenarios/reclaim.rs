@@ -1,0 +1,110 @@
+//! The invariant of full disks: after N bytes are removed, at least 0.9 N can be written.
+
+use cairn_engine::{ErrorCode, fs};
+use cairn_host::disk::Disk;
+use cairn_proto::ladder::datanode_reserve;
+
+use super::actor::{Actor, content, new_file};
+use super::{Outcome, pause};
+use crate::client::{CODING, at, root, snapshots};
+use crate::cluster::stage::Stage;
+use crate::event;
+use crate::nodes::namenode::GRACE_MS;
+use crate::plan::SCRIPTED_CHUNK_BYTES;
+
+/// Number of files in a chunk.
+const ROW: u64 = 8;
+const FILE_BYTES: u64 = SCRIPTED_CHUNK_BYTES / ROW;
+const FILES: u64 = 16 * ROW;
+/// Free bytes beyond the reserve below which a datanode gets no chunk.
+const UNUSABLE_BYTES: u64 = 8 << 20;
+
+pub async fn scattered_removals_free_their_space(stage: &Stage) -> Outcome {
+    let client = fill(stage, 0).await?;
+    remove_and_refill(&client, 1, 0).await
+}
+
+pub async fn a_snapshot_pins_no_foreign_garbage(stage: &Stage) -> Outcome {
+    let client = fill(stage, 0).await?;
+    client.create_snapshot(&root(), at("d7"), "s".into()).await?;
+    for row in 0..FILES / ROW {
+        client.unlink(&root(), at(&format!("d7/{row}"))).await?;
+    }
+    remove_and_refill(&client, 3, 0).await?;
+    for row in 0..FILES / ROW {
+        client.verify(&format!("{}/{row}", snapshots::path("d7", "s")), FILE_BYTES).await?;
+    }
+    Ok(())
+}
+
+pub async fn removals_free_space_beside_a_dead_datanode(stage: &Stage) -> Outcome {
+    let client = fill(stage, 0).await?;
+    stage.kill(&stage.datanodes[2..]).await;
+    remove_and_refill(&client, 3, 0).await
+}
+
+pub async fn removals_free_the_space_of_stripes(stage: &Stage) -> Outcome {
+    let client = fill(stage, CODING).await?;
+    remove_and_refill(&client, 4, CODING).await
+}
+
+fn request(path: &str, coding: u32) -> fs::CreateFile {
+    new_file(path, if coding == 0 { 3 } else { 2 }, coding)
+}
+
+/// Writes chunks that have one file of each directory. Then another program takes the room on two of the three disks.
+async fn fill(stage: &Stage, coding: u32) -> Outcome<Actor> {
+    let (writer, client) = (Actor::new(stage).await?, Actor::new(stage).await?);
+    for directory in 0..ROW {
+        writer.make_directory(&format!("d{directory}")).await?;
+    }
+    for number in 0..FILES {
+        writer.write(request(&format!("d{}/{}", number % ROW, number / ROW), coding), FILE_BYTES).await?;
+    }
+    writer.close().await?;
+    while client.status().await?.stripes.is_some_and(|info| info.candidates > 1) {
+        pause(500).await;
+    }
+    pause(GRACE_MS).await;
+    for (_, disk) in &stage.disks[..2] {
+        disk.limit("/data", 1 << 40);
+        let space = disk.mount().space("/data/a".as_ref())?;
+        let taken = space.total - space.available + UNUSABLE_BYTES;
+        let capacity =
+            (taken..).step_by(512).take_while(|total| total - datanode_reserve(*total) < taken).last();
+        disk.limit("/data", capacity.unwrap_or(taken));
+    }
+    pause(2_000).await;
+    ensure!(client.status().await?.fs.is_some_and(|fs| fs.available == 0), "the disks are not full");
+    Ok(client)
+}
+
+/// Empties the first `directories`, and checks the invariant, and that the next directory is unharmed.
+async fn remove_and_refill(client: &Actor, directories: u64, coding: u32) -> Outcome {
+    let mut removed = 0;
+    for number in (0..FILES).filter(|number| number % ROW < directories) {
+        client.unlink(&root(), at(&format!("d{}/{}", number % ROW, number / ROW))).await?;
+        removed += FILE_BYTES;
+    }
+    let mut written = 0;
+    while written * 10 < removed * 9 {
+        let attr = client.create(&root(), request(&format!("new{written}"), coding)).await?.attr;
+        let file = client.open(&root(), attr.expect("a created file has attributes"));
+        let stored = async {
+            file.write_at(0, content(0..SCRIPTED_CHUNK_BYTES)).await?;
+            file.flush().await
+        };
+        let stored = stored.await;
+        let is_refused = stored.as_ref().is_err_and(|error| error.code == ErrorCode::NoSpace);
+        ensure!(!is_refused, "{removed} bytes were removed, and only {written} can be written");
+        stored?;
+        written += SCRIPTED_CHUNK_BYTES;
+        // The leader must not place the next chunk by an old report.
+        pause(1_200).await;
+    }
+    event!("{removed} bytes were removed, and {written} written");
+    for row in 0..FILES / ROW {
+        client.verify(&format!("d{directories}/{row}"), FILE_BYTES).await?;
+    }
+    Ok(())
+}
