@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use cairn_datanode::limits::{ConnectionLimits, HEARTBEAT_INTERVAL};
+use cairn_datanode::limits::ConnectionLimits;
 use cairn_datanode::platform::Platform;
 use cairn_datanode::socket::{Direction, Socket, Transport};
 use cairn_host::net::{Network, Stream};
