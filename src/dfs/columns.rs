@@ -5,6 +5,9 @@ use cairn_engine::Metadata;
 
 use crate::mode;
 
+/// The bits of a mode that HDFS has.
+pub const PERMISSION_BITS: u32 = 0o1777;
+
 /// Formats a size as Hadoop's `-h` does: `48`, `24.1 K`, `252.0 G`.
 pub fn size(bytes: u64, human: bool) -> String {
     match output::short_size(bytes) {
@@ -45,7 +48,7 @@ impl Row {
         let is_directory = attr.is_dir();
         let (kind, acl) = (if is_directory { 'd' } else { '-' }, if attr.has_acl { '+' } else { ' ' });
         Row {
-            mode: format!("{kind}{}{acl}", &mode::shown(attr.file_type, attr.mode)[1..]),
+            mode: format!("{kind}{}{acl}", &mode::shown(attr.file_type, attr.mode & PERMISSION_BITS)[1..]),
             replication: if is_directory { "-".into() } else { attr.replication.to_string() },
             owner: owner.into(),
             group: group.into(),

@@ -12,7 +12,7 @@ use cairn_engine::Metadata;
 use cairn_engine::filesystem::Access;
 use cairn_transfer::tree::{self, Entry};
 
-use super::columns::{Row, Widths};
+use super::columns::{PERMISSION_BITS, Row, Widths};
 use super::syntax::Request;
 use super::{named, shown};
 use crate::mode;
@@ -112,8 +112,8 @@ pub async fn stat(client: &Client, request: &Request) -> Result<()> {
 fn formatted(format: &str, path: &ClusterPath, attr: &Metadata, names: &mut Names) -> String {
     let of_file = |value: u64| if attr.is_dir() { 0 } else { value }.to_string();
     let mut field = |letter| match letter {
-        'a' => format!("{:o}", attr.mode),
-        'A' => mode::shown(attr.file_type, attr.mode)[1..].into(),
+        'a' => format!("{:o}", attr.mode & PERMISSION_BITS),
+        'A' => mode::shown(attr.file_type, attr.mode & PERMISSION_BITS)[1..].into(),
         'b' => of_file(attr.size),
         'F' => if attr.is_dir() { "directory" } else { "regular file" }.into(),
         'g' => names.group(attr.gid),

@@ -1,8 +1,8 @@
 //! What S3 keeps about an object and a file system does not: an extended attribute of the file, in JSON.
 //!
 //! The file may be changed through a mount later. So the record says of which content its entity tag, checksum and
-//! metadata are, and they count only for as long as the file has that size, time and number of overwrites. A copy of the
-//! file starts without overwrites, so the namenodes also end the record with a line feed at the first one.
+//! metadata are, and they count only for as long as the file has that size and time, and is not overwritten. The
+//! namenodes mark the record of an overwritten file with a final line feed; below feature level 11, they only count.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -23,6 +23,10 @@ pub const ATTRIBUTE: &[u8] = b"user.cairn.s3";
 pub const IMPLICIT: &[u8] = b"user.cairn.s3.implicit";
 /// The entity tag of an object without content.
 pub const EMPTY_ETAG: &str = "d41d8cd98f00b204e9800998ecf8427e";
+
+/// Parts of the names of metadata by which clients such as rclone and s3cmd tell whether content has changed.
+const VALIDATORS: [&str; 8] =
+    ["mtime", "modified", "md5", "sha1", "sha256", "checksum", "digest", "s3cmd-attrs"];
 
 /// The standard headers that an object keeps.
 pub const STORED_HEADERS: [&str; 6] = [
@@ -45,6 +49,9 @@ pub struct ObjectRecord {
     /// The file's number of overwrites with that content. Programs can set the time back, but not this.
     #[serde(skip_serializing_if = "is_zero")]
     pub overwrites: u64,
+    /// Whether the namenodes mark this record. Then `overwrites` is not compared: a restore raises it, too.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub tracked: bool,
     /// Whether clients without a key may read it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub public: bool,
@@ -86,16 +93,19 @@ impl ObjectRecord {
     pub fn of(attr: &Attr, value: Option<&[u8]>) -> ObjectRecord {
         let record = value.filter(|value| !value.is_empty()).map(serde_json::from_slice::<ObjectRecord>);
         let mut record = record.and_then(Result::ok).unwrap_or_default();
-        let is_changed = (record.size, record.overwrites) != (attr.size, attr.overwrites)
+        let is_changed = record.size != attr.size
+            || !record.tracked && record.overwrites != attr.overwrites
             || value.is_some_and(|value| value.ends_with(b"\n"));
         if is_changed {
             record.headers.remove("content-encoding");
         }
         if is_changed || record.mtime_ns != attr.mtime_ns || record.etag.is_empty() {
             record = record.with_content(derived_etag(attr), None);
-            // Clients keep times and digests there. The time of a directory changes with its entries.
+            // After a mere `touch`, the rest stays: it may have the key of encrypted content.
             if attr.kind() != FileKind::Directory {
-                record.metadata.clear();
+                record
+                    .metadata
+                    .retain(|name, _| !is_changed && !VALIDATORS.iter().any(|word| name.contains(word)));
             }
         }
         record
@@ -229,5 +239,15 @@ mod tests {
             assert!(!is_kept(changed, value));
         }
         assert!(is_kept(Attr { kind: FileKind::Directory.into(), mtime_ns: 1, ..attr }, value));
+    }
+
+    #[test]
+    fn a_touch_and_a_restore_keep_other_metadata() {
+        let value = r#"{"size":3,"tracked":true,"etag":"a","metadata":{"key":"k","mtime":"1"}}"#;
+        let kept = |mtime_ns, overwrites, end: &str| {
+            let attr = Attr { size: 3, mtime_ns, overwrites, ..Attr::default() };
+            ObjectRecord::of(&attr, Some(format!("{value}{end}").as_bytes())).metadata.len()
+        };
+        assert_eq!([kept(0, 2, ""), kept(1, 0, ""), kept(0, 1, "\n")], [2, 1, 0]);
     }
 }

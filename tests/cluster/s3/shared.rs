@@ -16,6 +16,7 @@ fn users_and_programs_share_buckets() {
     content_counts_for_the_quota_on_arrival(&cluster, &root, &users);
     requests_for_what_holds_succeed(&cluster, &users);
     only_a_copy_of_the_same_content_has_its_metadata(&cluster, &root);
+    a_restore_brings_metadata_back(&cluster, &root);
     drafts_are_no_objects(&cluster, &root);
 }
 
@@ -34,6 +35,11 @@ fn prefixes_are_shared_as_their_bucket_is(cluster: &Cluster, [anna, bob, carl]: 
     share(bob, 204);
     cluster.ok(&["chmod", "1777", "/team"]);
     share(bob, 403);
+    anna.put("/team/a/k", b"x");
+    let close = || anna.send("PUT", "/team?acl", &[("x-amz-acl", "authenticated-read")], b"").status;
+    assert_eq!(close(), 501);
+    cluster.ok(&["chmod", "-R", "go-w", "/team"]);
+    assert_eq!((close(), bob.send("PUT", "/team/a/new", &[], b"").status), (200, 403));
 }
 
 fn content_counts_for_the_quota_on_arrival(cluster: &Cluster, root: &S3, [anna, bob, carl]: &[S3; 3]) {
@@ -98,6 +104,22 @@ fn only_a_copy_of_the_same_content_has_its_metadata(cluster: &Cluster, root: &S3
         cluster.ok(&["rm", "/files/copy"]);
         cluster.ok(&["dfs", "-truncate", "0", "/files/k"]);
         cluster.ok(&["append", text(&local), "/files/k"]);
+    }
+}
+
+fn a_restore_brings_metadata_back(cluster: &Cluster, root: &S3) {
+    root.put("/restored", b"");
+    let etag = root.send("PUT", "/restored/k", &[("x-amz-meta-key", "k")], b"content").ok().etag();
+    let is_described = || {
+        let found = root.get("/restored/k");
+        [found.etag() == etag, found.header("x-amz-meta-key").is_some()]
+    };
+    cluster.ok(&["snapshot", "create", "/restored", "s"]);
+    for size in ["1", "9"] {
+        cluster.ok(&["truncate", "-s", size, "/restored/k"]);
+        assert_eq!(is_described(), [false; 2]);
+        cluster.ok(&["snapshot", "restore", "/restored", "s"]);
+        assert_eq!(is_described(), [true; 2]);
     }
 }
 

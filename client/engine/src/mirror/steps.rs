@@ -85,6 +85,11 @@ impl Copier<'_> {
             }
             if is_file {
                 self.copy_content(before, wanted, attr).await?;
+                // Before the attributes, because a truncation outdates the record of an S3 object.
+                if attr.size > wanted.size {
+                    let (at, size) = (Some(by_number(inode)), Some(wanted.size));
+                    cluster.set_attr(&cred, fs::SetAttr { at, size, ..Default::default() }).await?;
+                }
             }
         }
         self.copy_xattrs(wanted.inode, inode).await?;

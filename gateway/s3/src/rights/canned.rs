@@ -6,19 +6,21 @@ use cairn_proto::acl;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, SetAttr};
 use cairn_proto::path::by_inode;
+use futures::TryStreamExt;
 use s3s::dto::{
     AccessControlPolicy, GetBucketAclInput, GetBucketAclOutput, GetObjectAclInput, GetObjectAclOutput, Grant,
     Grantee, Permission, PutBucketAclInput, PutBucketAclOutput, PutObjectAclInput, PutObjectAclOutput, Type,
 };
 use serde::{Deserialize, Serialize};
 
+use crate::arrival;
 use crate::call::Call;
 use crate::caller::{Caller, owner};
 use crate::error::{Result, bail, unless_missing};
 use crate::key_path::{ObjectPath, node};
 use crate::lookup::{Object, READ};
 use crate::rights::lookup::may;
-use crate::wire::set_xattr;
+use crate::wire::{self, Entry, set_xattr};
 
 /// The other canned lists of S3.
 const UNSUPPORTED: &str = "public-read public-read-write aws-exec-read log-delivery-write";
@@ -176,6 +178,25 @@ async fn check_unchanged(call: &Call, key: Option<&ObjectPath>, policy: AccessCo
     Ok(())
 }
 
+/// Refuses to make a bucket read-only for others while they may write below its prefixes, which no S3 request shows.
+async fn check_unshared(call: &Call) -> Result<()> {
+    // Only subdirectories add links.
+    if owned(call, None).await?.attr.nlink <= 2 {
+        return Ok(());
+    }
+    let path = call.bucket_path();
+    let mut entries = wire::entries(&call.gateway.root, &path, String::new(), arrival::ATTRIBUTE);
+    while let Some(Entry { name, attr, value }) = entries.try_next().await? {
+        if !value.is_empty() && attr.mode & 0o022 != 0 {
+            bail!(
+                NotImplemented,
+                "Others could still write below {name}/; run `cairn chmod -R go-w` on the bucket first."
+            );
+        }
+    }
+    Ok(())
+}
+
 async fn set<O: Default>(
     call: &Call,
     key: Option<&ObjectPath>,
@@ -189,6 +210,9 @@ async fn set<O: Default>(
     };
     if let Some(key) = key.filter(|key| key.is_directory) {
         canned.check_directory(call, key, &owned(call, Some(key)).await?.attr).await?;
+    }
+    if key.is_none() && canned != Canned::Private {
+        check_unshared(call).await?;
     }
     let change = |Object { attr, record }: &mut Object| {
         record.public = canned == Canned::Public;

@@ -168,9 +168,7 @@ pub(crate) fn overwrite(
 ) -> ApplyResult<()> {
     if start < end.min(inode.size) && batch.meta.feature_level >= cairn_proto::limits::LEVEL_0_2 {
         inode.overwrites += 1;
-        if inode.overwrites == 1 {
-            crate::namespace::xattr::outdate_object_record(batch, id)?;
-        }
+        crate::namespace::xattr::outdate_object_record(batch, id)?;
     }
     punch(batch, id, inode, start, end)
 }

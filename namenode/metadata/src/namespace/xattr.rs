@@ -61,8 +61,8 @@ pub(crate) fn remove(batch: &mut Batch, cred: &Cred, request: &RemoveXattr) -> A
     Ok(NOTHING)
 }
 
-/// Marks the S3 record of a file as outdated, by a final line feed, which older gateways ignore. A copy of the file starts
-/// without overwrites, so an unmarked record would be valid there again.
+/// Marks the S3 record of a file as outdated, by a final line feed, which older gateways ignore. Unlike the number of
+/// overwrites, the mark is copied with the file, and restored with its content.
 pub(crate) fn outdate_object_record(batch: &mut Batch, id: u64) -> ApplyResult<()> {
     let at = key::named(id, OBJECT_RECORD);
     if batch.meta.feature_level >= LEVEL_0_3

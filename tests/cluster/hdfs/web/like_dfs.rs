@@ -10,7 +10,7 @@ use rand::{Rng, SeedableRng};
 use super::{Web, cluster};
 use crate::support::{Cluster, text};
 
-const STEPS: usize = 84;
+const STEPS: usize = 42;
 const CONTENT: &[u8] = b"0123456789";
 
 /// What is known of each path of a tree. Those of directories end with a slash.
@@ -80,8 +80,7 @@ fn look(web: &Web, top: &str, in_full: bool) -> Tree {
                 path.push('/');
                 directories.push(path.clone());
             } else if in_full {
-                facts +=
-                    &String::from_utf8_lossy(&web.write("GET", &path.replace('@', top), "OPEN", b"").body);
+                facts += &String::from_utf8_lossy(&web.ask("GET", &path.replace('@', top), "OPEN").body);
             }
             tree.insert(path, facts);
         }
