@@ -7,7 +7,7 @@ use clap::{Parser, Subcommand};
 
 use crate::{commands, completion, dfs, manual, roles, sync, top};
 
-/// CairnFS: a replicated file system. Files in, files out, and it heals itself.
+/// CairnFS: a distributed file system with a POSIX mount and gateways for HDFS and S3
 #[derive(Parser)]
 #[command(name = "cairn", version, max_term_width = 100)]
 pub struct Cli {
@@ -37,7 +37,7 @@ pub enum Command {
     Tail(WithConnection<commands::tail::Tail>),
     /// Show the attributes of a file
     Stat(WithConnection<commands::stat::Stat>),
-    /// Make directories
+    /// Create directories
     Mkdir(WithConnection<commands::mkdir::Mkdir>),
     /// Remove files and directories
     Rm(WithConnection<commands::rm::Rm>),
@@ -56,7 +56,7 @@ pub enum Command {
     Dfs(WithConnection<dfs::Dfs>),
     /// Search for files by name, size, time and other attributes
     Find(WithConnection<commands::find::Find>),
-    /// Show how much space files take
+    /// Show the disk usage of files and directories
     #[command(disable_help_flag = true)]
     Du(WithConnection<commands::du::Du>),
     /// List, restore and empty the trash, and set its retention time
@@ -74,26 +74,26 @@ pub enum Command {
     /// Manage user and group names and rate limits
     #[command(subcommand)]
     User(commands::user::User),
-    /// Show how much space the cluster has
+    /// Show the capacity and free space of the cluster
     #[command(disable_help_flag = true)]
     Df(WithConnection<commands::df::Df>),
-    /// Make files or set their times to now
+    /// Create files or update their times
     Touch(WithConnection<commands::touch::Touch>),
     /// Change permissions
     Chmod(WithConnection<commands::chmod::Chmod>),
     /// Change owner and group
     Chown(WithConnection<commands::chown::Chown>),
-    /// Make hard or symbolic links
+    /// Create hard or symbolic links
     Ln(WithConnection<commands::ln::Ln>),
     /// Set the size of files
     Truncate(WithConnection<commands::truncate::Truncate>),
     /// Append local files to a file
     Append(WithConnection<commands::append::Append>),
-    /// Digest the content of files (BLAKE3)
+    /// Print the BLAKE3 checksums of files
     Checksum(WithConnection<commands::checksum::Checksum>),
-    /// Set how many replicas files have
+    /// Set the number of replicas of files
     Setrep(WithConnection<commands::setrep::Setrep>),
-    /// Show where a file's bytes are
+    /// Show the chunks and datanodes of a file
     Chunks(WithConnection<commands::chunks::Chunks>),
     /// Check files, chunks and replicas, and report problems
     Fsck(WithConnection<commands::fsck::Fsck>),
@@ -101,7 +101,7 @@ pub enum Command {
     ///
     /// Exit code: 0 healthy, 1 degraded, 2 data missing or cluster unreachable.
     Status(WithConnection<commands::status::Status>),
-    /// Watch the cluster work, as top(1) shows a machine
+    /// Monitor the cluster interactively
     Top(WithConnection<top::Top>),
     /// Diagnose this machine's setup and the cluster
     ///
@@ -132,7 +132,7 @@ pub enum Command {
     Admin(commands::admin::Admin),
     /// Mount the cluster on a directory
     Mount(WithConnection<cairn_mount::Mount>),
-    /// Unmount it
+    /// Commit written data and unmount
     Umount(cairn_mount::unmount::Umount),
     /// Manage the certificate authority, TLS certificates and join tokens
     #[command(subcommand)]

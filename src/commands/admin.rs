@@ -23,13 +23,13 @@ use super::node::resolve;
 /// Commands of `cairn admin`.
 #[derive(Subcommand)]
 pub enum Admin {
-    /// Take a namenode out of the group for good (a new one joins by starting with an empty directory)
+    /// Remove a namenode from the group permanently
     RemoveNamenode(WithConnection<Namenode>),
-    /// Let another namenode lead
+    /// Transfer the leadership to another namenode
     TransferLeader(WithConnection<Namenode>),
-    /// End an upgrade, once all namenodes run the new version: there is no way back afterwards
+    /// Finalize an upgrade once all namenodes run the new version; afterwards you cannot downgrade
     FinalizeUpgrade(WithConnection<FinalizeUpgrade>),
-    /// Have datanodes read and verify what they hold, now (`cairn status` shows how far they are)
+    /// Verify the checksums of stored data now; `cairn status` shows the progress
     Scrub(WithConnection<Scrub>),
 }
 

@@ -23,7 +23,7 @@ pub struct Append {
     /// Local files (- is stdin), then the file of the cluster they are appended to; it is made if there is none
     #[arg(value_names = ["LOCAL", "PATH"], num_args = 2.., required = true)]
     paths: Vec<std::ffi::OsString>,
-    /// Return only when it is on the disks
+    /// Wait until the data is on disk
     #[arg(long)]
     sync: bool,
 }

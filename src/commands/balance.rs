@@ -24,10 +24,10 @@ pub struct Balance {
     /// How far from the mean a datanode's used space may be, in percent of its capacity
     #[arg(long, short, value_name = "PERCENT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100))]
     threshold: u32,
-    /// Bytes a second to move in the whole cluster (0: no limit)
+    /// Rate limit for the whole cluster, in bytes per second; 0 is unlimited
     #[arg(long, value_name = "SIZE", default_value = "100M", value_parser = output::parse_size)]
     rate: u64,
-    /// Print the result as JSON, and nothing on the way
+    /// Print the result as JSON, without progress
     #[arg(long)]
     json: bool,
 }

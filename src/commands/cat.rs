@@ -12,7 +12,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 /// Arguments of `cairn cat`.
 #[derive(Args)]
 pub struct Cat {
-    /// What to print
+    /// Files to print
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
     /// Number all lines
@@ -23,13 +23,13 @@ pub struct Cat {
 /// Arguments of `cairn head`.
 #[derive(Args)]
 pub struct Head {
-    /// What to print
+    /// Files to print
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
-    /// So many lines
+    /// Number of lines to print
     #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
     lines: u64,
-    /// So many bytes, not lines
+    /// Number of bytes to print, instead of lines
     #[arg(short = 'c', long, value_name = "SIZE")]
     bytes: Option<String>,
 }

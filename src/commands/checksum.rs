@@ -15,13 +15,13 @@ use serde_json::json;
 /// Arguments of `cairn checksum`.
 #[derive(Args)]
 pub struct Checksum {
-    /// What to digest
+    /// Files to read
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
-    /// Also the files below directories
+    /// Process directories recursively
     #[arg(short, short_alias = 'R', long)]
     recursive: bool,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
 }

@@ -17,10 +17,10 @@ pub struct Chmod {
     /// 644, or u+x,go-w
     #[arg(value_name = "MODE", allow_hyphen_values = true)]
     mode: String,
-    /// What to change
+    /// Paths to change
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
-    /// Also what lies below directories
+    /// Process directories recursively
     #[arg(short = 'R', long)]
     recursive: bool,
 }

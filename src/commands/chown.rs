@@ -17,10 +17,10 @@ pub struct Chown {
     /// USER, USER:GROUP or :GROUP, by name or number
     #[arg(value_name = "OWNER")]
     owner: String,
-    /// What to change
+    /// Paths to change
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
-    /// Also what lies below directories
+    /// Process directories recursively
     #[arg(short = 'R', long)]
     recursive: bool,
 }

@@ -22,7 +22,7 @@ pub struct Chunks {
     /// The file
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
 }

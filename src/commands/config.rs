@@ -14,7 +14,7 @@ use super::List;
 /// Commands of `cairn config`.
 #[derive(Subcommand)]
 pub enum Config {
-    /// List the settings with the values in force
+    /// List the settings with their current values
     Ls(WithConnection<List>),
     /// Print the value of a setting
     Get(WithConnection<Get>),

@@ -22,7 +22,7 @@ use super::{Targets, check_new_target};
 /// Arguments of `cairn put`.
 #[derive(Args)]
 pub struct Put {
-    /// Local files and directories (- is stdin), then where they go in the cluster
+    /// Local files and directories (- is stdin), then the destination in the cluster
     #[arg(value_names = ["LOCAL", "PATH"], num_args = 2.., required = true)]
     paths: Vec<OsString>,
     /// Keep modes, access control lists, extended attributes, times, hard links, policies and, for root, owners
@@ -34,14 +34,13 @@ pub struct Put {
     /// Wait for all replicas on live datanodes (files are always synced, but after a failure one replica is enough)
     #[arg(long)]
     sync: bool,
-    /// Replicas of the files (else those of a replaced file, else the cluster's default)
+    /// Number of replicas [default: that of the replaced file, or the cluster's default]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_REPLICATION)))]
     replication: Option<u32>,
-    /// How the files and the new directories are protected, as `cairn policy set` has it (else as the directory says in
-    /// which they are put)
+    /// Storage policy of the new files and directories; see `cairn policy set` [default: that of the parent directory]
     #[arg(long, conflicts_with = "replication")]
     policy: Option<Protection>,
-    /// Files in flight, of large ones at most 16
+    /// Number of files to copy in parallel; at most 16 large ones
     #[arg(short, long, short_alias = 't', value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: u16,
     #[command(flatten)]
@@ -51,7 +50,7 @@ pub struct Put {
 /// Arguments of `cairn get`.
 #[derive(Args)]
 pub struct Get {
-    /// Files and directories of the cluster, then where they go on this machine (- is stdout)
+    /// Files and directories in the cluster, then the local destination (- is stdout)
     #[arg(value_names = ["PATH", "LOCAL"], num_args = 1.., required = true)]
     paths: Vec<OsString>,
     /// Keep modes, access control lists, extended attributes, times, hard links, policies and, for root, owners
@@ -60,7 +59,7 @@ pub struct Get {
     /// Replace files that exist
     #[arg(short, long)]
     force: bool,
-    /// Files in flight
+    /// Number of files to copy in parallel
     #[arg(short, long, short_alias = 't', value_name = "N", default_value_t = DEFAULT_JOBS, value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: u16,
     #[command(flatten)]
@@ -97,10 +96,10 @@ impl Common {
 /// Arguments of `cairn cp`.
 #[derive(Args)]
 pub struct Cp {
-    /// What to copy, and where to
+    /// Sources, then the destination
     #[arg(value_names = ["FROM", "TO"], num_args = 2.., required = true)]
     paths: Vec<OsString>,
-    /// Also directories and all they hold
+    /// Include directories and their contents
     #[arg(short, short_alias = 'R', long)]
     recursive: bool,
     /// Keep modes, access control lists, extended attributes, times, hard links, policies and, for root, owners

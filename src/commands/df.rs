@@ -11,13 +11,13 @@ use serde_json::json;
 /// Arguments of `cairn df`.
 #[derive(Args)]
 pub struct Df {
-    /// Sizes as 1.5G
+    /// Print sizes with units, such as 1.5G
     #[arg(short = 'h', long)]
     human_readable: bool,
-    /// Files and directories, whose policies say how much the free space is worth (else the default replication)
+    /// Show the usable space under the storage policy of these paths [default: the default replication]
     #[arg(value_name = "PATH")]
     paths: Vec<ClusterPath>,
-    /// As a JSON object
+    /// Print a JSON object
     #[arg(long)]
     json: bool,
     /// Print help

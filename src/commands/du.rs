@@ -18,7 +18,7 @@ use super::du_reports;
 /// Arguments of `cairn du`.
 #[derive(Args)]
 pub struct Du {
-    /// What to measure
+    /// Paths to measure
     #[arg(value_name = "PATH", default_value = "/")]
     paths: Vec<ClusterPath>,
     /// One line for each PATH, not for each entry in it
@@ -27,7 +27,7 @@ pub struct Du {
     /// One line for each directory down to this level below PATH, which is level 0
     #[arg(short = 'd', long, value_name = "N", conflicts_with = "summarize")]
     max_depth: Option<usize>,
-    /// Also the total of all PATHs
+    /// Print a grand total
     #[arg(short = 'c', long, conflicts_with = "json")]
     total: bool,
     /// The N largest directories at any depth below the PATHs, with their bytes and names; no tree is walked
@@ -36,10 +36,10 @@ pub struct Du {
     /// One line for each owner, over all PATHs
     #[arg(long, conflicts_with_all = ["summarize", "max_depth", "total"])]
     by_owner: bool,
-    /// Sizes as 1.5G
+    /// Print sizes with units, such as 1.5G
     #[arg(short = 'h', long)]
     human_readable: bool,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
     /// Print help

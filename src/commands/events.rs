@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Arguments of `cairn events`.
 #[derive(Args)]
 pub struct Events {
-    /// Go on and print new events as they happen
+    /// Keep printing new events
     #[arg(short, long)]
     follow: bool,
     /// Only events of this last time, as 30m, 2h or 7d, or from a date on, as 2026-03-31 or "2026-03-31 14:56"
@@ -30,7 +30,7 @@ pub struct Events {
     /// Only the last N events
     #[arg(short = 'n', long = "lines", value_name = "N")]
     lines: Option<usize>,
-    /// As one JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }

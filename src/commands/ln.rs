@@ -22,7 +22,7 @@ pub struct Ln {
     /// Make a symbolic link; TARGET is kept as it is written
     #[arg(short, long)]
     symbolic: bool,
-    /// Remove a file that has the name
+    /// Replace an existing file
     #[arg(short, long)]
     force: bool,
 }

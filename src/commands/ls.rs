@@ -22,37 +22,37 @@ use crate::names::Names;
 /// Arguments of `cairn ls`.
 #[derive(Args)]
 pub struct Ls {
-    /// What to list
+    /// Paths to list
     #[arg(value_name = "PATH", default_value = "/")]
     paths: Vec<ClusterPath>,
-    /// Mode, replicas, owner, group, size and time
+    /// Show mode, replicas, owner, group, size and time
     #[arg(short, long)]
     long: bool,
-    /// Also what lies below directories
+    /// Process directories recursively
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Sizes as 1.5G
+    /// Print sizes with units, such as 1.5G
     #[arg(short = 'h', long)]
     human_readable: bool,
-    /// Directories themselves, not what they hold
+    /// List directories themselves, not their contents
     #[arg(short, long)]
     directory: bool,
-    /// Newest first
+    /// Sort by modification time, newest first
     #[arg(short = 't')]
     by_time: bool,
-    /// Largest first
+    /// Sort by size, largest first
     #[arg(short = 'S', overrides_with = "by_time")]
     by_size: bool,
-    /// In reverse order
+    /// Reverse the sort order
     #[arg(short, long)]
     reverse: bool,
     /// One name a line, which is always so
     #[arg(short = '1', hide = true)]
     one_a_line: bool,
-    /// Also names that begin with a dot
+    /// Include hidden files
     #[arg(short, short_alias = 'A', long)]
     all: bool,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
     /// Print help

@@ -24,7 +24,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Commands of `cairn mirror`.
 #[derive(Subcommand)]
 pub enum Mirror {
-    /// Bring a read-only copy of a directory to its latest snapshot, once or again and again (root only)
+    /// Update a mirror to the latest snapshot of its source, once or continuously (root only)
     Run(WithConnection<Run>),
     /// List the mirrors in this cluster, with their ages
     Ls(WithConnection<List>),
@@ -43,10 +43,10 @@ pub struct Run {
     to: OsString,
     #[command(flatten)]
     certificates: Certificates,
-    /// Begin a round this often, such as 5m, and try again after failures (else one round)
+    /// Repeat at this interval, such as 5m, and retry after failures [default: run once]
     #[arg(long, value_name = "TIME", value_parser = output::parse_span)]
     every: Option<Duration>,
-    /// Copy at most so many bytes in a second, such as 20M
+    /// Rate limit in bytes per second, such as 20M
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     rate: Option<u64>,
     /// Take no snapshots of FROM: copy the latest one that it has
@@ -55,7 +55,7 @@ pub struct Run {
     /// Copy everything again if FROM has lost the snapshot of the last round
     #[arg(long)]
     anew: bool,
-    /// Shut out another process that keeps this mirror, or was killed less than 30 s ago
+    /// Take over from another process that updates this mirror, or was killed less than 30 s ago
     #[arg(long)]
     take_over: bool,
     /// Time for which files that are open in TO stay readable after the next round

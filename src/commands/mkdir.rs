@@ -13,10 +13,10 @@ use crate::mode::ModeChange;
 /// Arguments of `cairn mkdir`.
 #[derive(Args)]
 pub struct Mkdir {
-    /// What to make
+    /// Directories to create
     #[arg(value_name = "DIR", required = true)]
     paths: Vec<ClusterPath>,
-    /// Make missing parents, and accept directories that exist
+    /// Create missing parents, and accept existing directories
     #[arg(short, long)]
     parents: bool,
     /// Permissions, as for chmod; missing parents get the usual ones

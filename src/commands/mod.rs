@@ -60,7 +60,7 @@ const IN_FLIGHT: usize = 64;
 /// Arguments of a command that only lists.
 #[derive(Args)]
 pub struct List {
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     pub json: bool,
 }

@@ -17,7 +17,7 @@ use super::Targets;
 /// Arguments of `cairn mv`.
 #[derive(Args)]
 pub struct Mv {
-    /// What to move, and where to
+    /// Sources, then the destination
     #[arg(value_names = ["FROM", "TO"], num_args = 2.., required = true)]
     paths: Vec<std::ffi::OsString>,
     /// Refuse to replace a file

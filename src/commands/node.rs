@@ -24,7 +24,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 pub enum Node {
     /// Copy the replicas of datanodes to others, so that the datanodes can be removed
     Decommission(WithConnection<Decommission>),
-    /// Remove datanodes that are gone for good from the records
+    /// Remove permanently lost datanodes from the cluster
     Forget(WithConnection<Datanodes>),
     /// Pause the repair of datanodes' replicas for a planned downtime
     Maintenance(WithConnection<Maintenance>),
@@ -39,7 +39,7 @@ pub enum Node {
 pub struct Decommission {
     #[command(flatten)]
     nodes: Datanodes,
-    /// Also if too few datanodes or too little space would be left
+    /// Continue even if too few datanodes or too little space would remain
     #[arg(short, long)]
     force: bool,
     /// Wait until no replicas are left on them

@@ -15,9 +15,9 @@ use serde_json::{Value, json};
 /// Commands of `cairn policy`.
 #[derive(Subcommand)]
 pub enum Policy {
-    /// Set how files are protected: in directories, everything that is there and will be made there
+    /// Set the storage policy; on a directory, it applies to existing and new files
     Set(WithConnection<Set>),
-    /// Show how files are protected, and what new ones in a directory get
+    /// Show the storage policy of files and directories
     Get(WithConnection<Get>),
     /// List the directories whose policy differs from their parent's, with the datanodes that it needs
     Ls(WithConnection<Ls>),
@@ -32,7 +32,7 @@ pub struct Ls {
     /// Also files whose policy differs from their directory's
     #[arg(long)]
     files: bool,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
 }
@@ -54,7 +54,7 @@ pub struct Get {
     /// Files and directories
     #[arg(value_name = "PATH", default_value = "/")]
     paths: Vec<ClusterPath>,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
 }

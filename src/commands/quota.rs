@@ -39,7 +39,7 @@ pub struct Set {
     /// Maximum size of their files, such as 500M or 2T; replicas do not count
     #[arg(short, long, value_name = "SIZE", value_parser = output::parse_size)]
     bytes: Option<u64>,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
 }
@@ -56,7 +56,7 @@ pub struct Clear {
     /// Only the limit on bytes
     #[arg(short, long)]
     bytes: bool,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
 }
@@ -67,7 +67,7 @@ pub struct Get {
     /// Directories
     #[arg(value_name = "PATH", default_value = "/")]
     paths: Vec<ClusterPath>,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
 }

@@ -20,7 +20,7 @@ use crate::mode;
 /// Arguments of `cairn rm`.
 #[derive(Args)]
 pub struct Rm {
-    /// What to remove
+    /// Paths to remove
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
     #[command(flatten)]
@@ -30,13 +30,13 @@ pub struct Rm {
 /// How a path is removed.
 #[derive(Args, Default)]
 pub struct Options {
-    /// Also directories and all they hold
+    /// Include directories and their contents
     #[arg(short, short_alias = 'R', long)]
     pub recursive: bool,
     /// Ignore paths that do not exist
     #[arg(short, long, overrides_with = "interactive")]
     pub force: bool,
-    /// Ask before each PATH, which with -r stands for all that it holds
+    /// Prompt once for each PATH
     #[arg(short, long, overrides_with = "force")]
     pub interactive: bool,
     /// Delete permanently, without the trash (`cairn trash`)

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 /// Arguments of `cairn snapshot schedule`.
 #[derive(Args)]
 pub struct SnapshotSchedule {
-    /// The directory; it has a schedule for each interval (else all that one owns are listed; for root, all)
+    /// The directory; it has a schedule for each interval [default: all that one owns are listed; for root, all]
     #[arg(value_name = "DIR")]
     directory: Option<ClusterPath>,
     #[command(flatten)]
@@ -38,10 +38,10 @@ struct Change {
     /// Interval, as 15m, 1h or 1d; the first run is at once
     #[arg(long, value_name = "TIME", value_parser = output::parse_span)]
     every: Option<Duration>,
-    /// How many of the newest stay
+    /// Number of the most recent ones to keep
     #[arg(long, value_name = "N", requires = "every", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_SCHEDULE_KEEP)))]
     keep: Option<u32>,
-    /// End the schedule (with --every: of that interval only); all that it has made stays
+    /// Remove the schedule (with --every: only that interval), and keep what it has created
     #[arg(long, conflicts_with = "keep")]
     off: bool,
     /// List as a JSON array

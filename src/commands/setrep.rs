@@ -22,16 +22,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Arguments of `cairn setrep`.
 #[derive(Args)]
 pub struct Setrep {
-    /// How many replicas
+    /// Number of replicas
     #[arg(value_name = "N")]
     replication: u32,
     /// Files, or with -R directories
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
-    /// All files that lie below directories
+    /// Process directories recursively
     #[arg(short = 'R', long)]
     recursive: bool,
-    /// Wait until all the replicas are there
+    /// Wait until replication is complete
     #[arg(short, long)]
     wait: bool,
 }

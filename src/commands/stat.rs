@@ -18,7 +18,7 @@ use crate::names::Names;
 /// Arguments of `cairn stat`.
 #[derive(Args)]
 pub struct Stat {
-    /// What to show
+    /// Paths to show
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
     /// Show what a symbolic link points to
@@ -29,7 +29,7 @@ pub struct Stat {
     /// attributes in seconds, %y change of content in words
     #[arg(short = 'c', long, value_name = "FORMAT")]
     format: Option<String>,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
 }

@@ -25,10 +25,10 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Arguments of `cairn status`.
 #[derive(Args)]
 pub struct Status {
-    /// Repeat every so many seconds
+    /// Repeat at this interval
     #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "1", value_parser = seconds)]
     watch: Option<Duration>,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }

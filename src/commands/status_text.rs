@@ -70,7 +70,7 @@ fn upgrade_note(status: &fs::ClusterStatus) -> String {
             format!("; the upgrade to level {level} waits for {noun} {}", ids.join(", "))
         }
         Upgrade::Due(level) => format!(
-            "; all namenodes support {level}: run `cairn admin finalize-upgrade`, which ends the way back"
+            "; all namenodes support {level}: run `cairn admin finalize-upgrade`, after which you cannot downgrade"
         ),
     }
 }

@@ -23,7 +23,7 @@ const STEP: u64 = 256 << 10;
 /// Arguments of `cairn tail`.
 #[derive(Args)]
 pub struct Tail {
-    /// What to print
+    /// Files to print
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
     /// The last N lines; +N: from line N on

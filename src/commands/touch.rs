@@ -12,10 +12,10 @@ use clap::Args;
 /// Arguments of `cairn touch`.
 #[derive(Args)]
 pub struct Touch {
-    /// What to touch
+    /// Files to create or update
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
-    /// Make no files
+    /// Do not create missing files
     #[arg(short = 'c', long)]
     no_create: bool,
     /// This time instead of now: 2026-03-31, "2026-03-31 14:56:20" or @SECONDS since 1970

@@ -16,12 +16,12 @@ use crate::names::Names;
 /// Arguments of `cairn user limit`.
 #[derive(Args)]
 pub struct Limit {
-    /// Name or number (else all users with a limit are listed)
+    /// Name or number [default: all users with a limit are listed]
     user: Option<String>,
-    /// Requests a second, or `none`
+    /// Requests per second, or `none`
     #[arg(long, value_name = "N", requires = "user", value_parser = requests)]
     requests: Option<u64>,
-    /// Bytes a second, read and written together, or `none`
+    /// Bytes per second, reads and writes combined, or `none`
     #[arg(long, value_name = "SIZE", requires = "user", value_parser = bytes)]
     bytes: Option<u64>,
     /// List as a JSON array

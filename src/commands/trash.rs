@@ -40,7 +40,7 @@ pub struct List {
     /// List the trash of all users (root only)
     #[arg(short, long)]
     all: bool,
-    /// As a JSON object
+    /// Print a JSON object
     #[arg(long)]
     json: bool,
 }
@@ -48,10 +48,10 @@ pub struct List {
 /// Arguments of `cairn trash restore`.
 #[derive(Args)]
 pub struct Restore {
-    /// Numbers of `cairn trash ls`, or paths as they were: of several things from one path, what was removed last
+    /// Numbers from `cairn trash ls`, or original paths; a path selects its most recently removed item
     #[arg(value_name = "ITEM", required = true)]
     items: Vec<String>,
-    /// Restore to this path (else to the original one); if it is a directory, into it
+    /// Restore to this path, or into this directory [default: the original path]
     #[arg(long, value_name = "PATH")]
     to: Option<ClusterPath>,
     /// Recreate missing parent directories
@@ -62,7 +62,7 @@ pub struct Restore {
 /// Arguments of `cairn trash empty`.
 #[derive(Args)]
 pub struct Empty {
-    /// Numbers of `cairn trash ls`, or paths as they were (else all of one's own)
+    /// Numbers from `cairn trash ls`, or original paths [default: all your items]
     #[arg(value_name = "ITEM")]
     items: Vec<String>,
     /// Empty the trash of all users (root only)
@@ -73,7 +73,7 @@ pub struct Empty {
 /// Arguments of `cairn trash keep`.
 #[derive(Args)]
 pub struct Keep {
-    /// As 12h or 7d; `off`: `rm` removes for good, and nothing in the trash goes away by itself
+    /// Retention time, such as 12h or 7d. With `off`, `rm` deletes permanently, and existing items do not expire
     #[arg(value_name = "TIME", value_parser = retention_ns)]
     time: Option<i64>,
 }

@@ -17,10 +17,10 @@ pub struct Truncate {
     /// least, /SIZE rounds down to a multiple and %SIZE up
     #[arg(short, long, value_name = "SIZE", allow_hyphen_values = true)]
     size: String,
-    /// What to change; files that do not exist are made
+    /// Files to resize; missing ones are created
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<ClusterPath>,
-    /// Make no files
+    /// Do not create missing files
     #[arg(short = 'c', long)]
     no_create: bool,
 }

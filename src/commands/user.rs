@@ -17,20 +17,20 @@ use serde_json::json;
 pub enum User {
     /// List the users and groups that the cluster knows by name
     Ls(WithConnection<List>),
-    /// Give a user or group a number; all gateways know it within 30 s
+    /// Assign an ID to a user or group name; gateways apply it within 30 s
     Set(WithConnection<Set>),
-    /// Remove names; files keep their owners' numbers
+    /// Remove names; files keep their owners' IDs
     Rm(WithConnection<Remove>),
     /// List the users' requests and bytes, the busiest first
     Traffic(WithConnection<super::List>),
-    /// Limit a user's requests and bytes a second, or list the limits
+    /// Set a user's rate limits, or list all rate limits
     Limit(WithConnection<super::traffic::Limit>),
 }
 
 /// Arguments of `cairn user ls`.
 #[derive(Args)]
 pub struct List {
-    /// As a JSON object
+    /// Print a JSON object
     #[arg(long)]
     json: bool,
 }
@@ -43,13 +43,13 @@ pub struct Set {
     /// The name is that of a group
     #[arg(short, long, conflicts_with_all = ["uid", "groups"])]
     group: bool,
-    /// Number of the user (else that of this machine's user with this name)
+    /// User ID [default: that of the local user with this name]
     #[arg(long)]
     uid: Option<u32>,
-    /// Number of the user's primary group, or of the group
+    /// ID of the user's primary group, or of the group
     #[arg(long)]
     gid: Option<u32>,
-    /// Numbers of the user's other groups
+    /// Supplementary group IDs
     #[arg(long, value_name = "GID,...", value_delimiter = ',')]
     groups: Option<Vec<u32>>,
 }

@@ -25,7 +25,7 @@ pub struct Completions {
 /// Arguments of `cairn man`.
 #[derive(Args)]
 pub struct Man {
-    /// Where to write them; `man1` and `man5` are made in it
+    /// Output directory, in which `man1` and `man5` are created
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 }

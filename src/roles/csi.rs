@@ -114,7 +114,7 @@ pub struct Mounts {
 
 #[derive(Args)]
 struct Probes {
-    /// Address of the HTTP server with /healthz and /readyz (else off)
+    /// Address of the HTTP server with /healthz and /readyz [default: off]
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
 }

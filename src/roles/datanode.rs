@@ -24,19 +24,19 @@ pub struct Datanode {
     /// Listening address
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
-    /// Advertised address (else the listening address, or this host's name if that is a wildcard)
+    /// Advertised address [default: the listening address, or this host's name if that is a wildcard]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
     /// Accept unauthenticated connections from other machines when TLS is off
     #[arg(long)]
     insecure: bool,
-    /// Address of the HTTP server with metrics (else off)
+    /// Address of the HTTP server with metrics [default: off]
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
     /// Rack of the datanode; replicas are spread over racks
     #[arg(long, value_name = "NAME")]
     rack: Option<String>,
-    /// Machine of the datanode (else this host's name); replicas are spread over machines
+    /// Machine of the datanode [default: this host's name]; replicas are spread over machines
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
     /// Reserved free space on each disk

@@ -19,19 +19,19 @@ use super::{announce, watchdog};
 /// Arguments of `cairn namenode`; each overrides its key in section `[namenode]`.
 #[derive(Args)]
 pub struct Namenode {
-    /// Where it keeps its state
+    /// State directory
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Listening address
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
-    /// Its address for others (else the one it listens on, if that is not every address)
+    /// Advertised address [default: the listening address, unless that is a wildcard]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
     /// Accept unauthenticated connections from other machines when TLS is off
     #[arg(long)]
     insecure: bool,
-    /// Where it serves metrics and the dashboard over HTTP (else nowhere)
+    /// HTTP address for metrics and the dashboard [default: off]
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
     /// The advertised addresses of all namenodes, this one among them

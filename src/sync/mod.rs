@@ -24,7 +24,7 @@ pub struct Sync {
     /// A local path, cairn:/PATH in the cluster, or cairn://HOST:PORT,.../PATH in another one
     #[arg(value_name = "FROM")]
     from: OsString,
-    /// What is to become like FROM
+    /// The destination, in the same form
     #[arg(value_name = "TO")]
     to: OsString,
     #[command(flatten)]
@@ -46,7 +46,7 @@ pub struct Sync {
     /// Also remove what FROM does not have; in a cluster, into the trash
     #[arg(long)]
     delete: bool,
-    /// With --delete: also if FROM is empty, as a disk that is not mounted
+    /// Allow --delete if FROM is empty, which may mean that a disk is not mounted
     #[arg(long, requires = "delete")]
     force: bool,
     /// With --delete: remove at most so many names, and exit with 25 if there are more
@@ -72,7 +72,7 @@ pub struct Sync {
     /// Print each change
     #[arg(short, long)]
     verbose: bool,
-    /// Files in flight
+    /// Number of files to copy in parallel
     #[arg(short, long, value_name = "N", default_value_t = DEFAULT_JOBS, value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: u16,
     /// Show no progress

@@ -44,7 +44,7 @@ pub struct Verify {
     /// Print JSON
     #[arg(long)]
     json: bool,
-    /// Files in flight
+    /// Number of files to copy in parallel
     #[arg(short, long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: u16,
     /// Show no progress and no summary

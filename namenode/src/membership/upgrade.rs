@@ -1,4 +1,4 @@
-//! Finalizes an upgrade: raises the cluster's feature level to this program's, which ends the way back.
+//! Finalizes an upgrade: raises the cluster's feature level to this program's, after which you cannot downgrade.
 
 use bytes::Bytes;
 use cairn_metadata::records;

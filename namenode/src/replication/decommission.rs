@@ -26,7 +26,9 @@ pub(super) async fn set_state(shared: &Arc<Shared>, request: &SetDatanodeRequest
     let state = AdminState::try_from(request.state)
         .map_err(|_| ErrorCode::Invalid.because(format!("a datanode's state of {}", request.state)))?;
     if state == AdminState::Maintenance && !(1..=MAX_MAINTENANCE_MS).contains(&request.maintenance_ms) {
-        return Err(ErrorCode::Invalid.because("maintenance takes more than nothing and at most 30 days"));
+        return Err(
+            ErrorCode::Invalid.because("the duration of maintenance must be positive and at most 30 days")
+        );
     }
     if request.others.len() >= MAX_DATANODES {
         return Err(ErrorCode::TooLarge.because(format!("{} datanodes at once", request.others.len() + 1)));

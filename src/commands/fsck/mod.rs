@@ -36,7 +36,7 @@ const DOT: u64 = 1000;
 /// Arguments of `cairn fsck`.
 #[derive(Args)]
 pub struct Fsck {
-    /// Where to begin
+    /// Path to check
     #[arg(value_name = "PATH", default_value = "/")]
     path: ClusterPath,
     /// List every file
@@ -51,7 +51,7 @@ pub struct Fsck {
     /// With the racks of these datanodes
     #[arg(long)]
     racks: bool,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }

@@ -29,11 +29,11 @@ pub enum Metadata {
     Backup(WithConnection<SnapshotMetadata>),
     /// Create a namenode directory from a backup, after the whole group was lost
     Restore(RestoreMetadata),
-    /// Make a new group from the directory of a namenode, after a majority was lost for good
+    /// Create a new group from a surviving namenode, after a permanent loss of the majority
     Recover(Recover),
     /// Accept a restore or a recovery: replicas that it does not know are deleted from then on
     Accept(WithConnection<Accept>),
-    /// Have every namenode write backups at regular times, or show when they do
+    /// Schedule backups on every namenode, or show the schedule
     Schedule(WithConnection<BackupSchedule>),
 }
 

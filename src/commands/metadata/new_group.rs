@@ -23,10 +23,10 @@ pub struct RestoreMetadata {
     /// Backup file written by `cairn metadata backup`, or by a schedule
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The namenode's directory to make; it must be empty or not there
+    /// Namenode directory to create; it must be empty or missing
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// The namenode's address for others, as `cairn namenode --advertise` will say it
+    /// Advertised address of the new namenode, as for `cairn namenode --advertise`
     #[arg(long, value_name = "HOST:PORT")]
     advertise: String,
     #[command(flatten)]
@@ -39,7 +39,7 @@ pub struct Recover {
     /// Directory of the namenode that has survived; stop the namenode first
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// The namenode's address for others (else the one that it had)
+    /// Advertised address of the namenode [default: unchanged]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
     /// Go on although files that Hadoop clients were writing lose the bytes since their last commit
@@ -52,10 +52,11 @@ pub struct Recover {
 /// How the namenodes of the old group are asked whether they still run.
 #[derive(Args)]
 struct Survey {
-    /// Directory with a certificate, to ask the old namenodes whether they run (else CAIRN_TLS, else the configuration file)
+    /// Directory with a certificate, to ask the old namenodes whether they run [default: CAIRN_TLS, then the
+    /// configuration file]
     #[arg(long, value_name = "DIR")]
     tls: Option<PathBuf>,
-    /// Go on although old namenodes run, as for a test of a backup on other machines
+    /// Continue although old namenodes are running, for example to test a backup
     #[arg(long)]
     force: bool,
 }

@@ -23,10 +23,10 @@ pub struct Diff {
     /// The earlier snapshot
     #[arg(value_name = "FROM")]
     from: String,
-    /// The later one (else the present)
+    /// The later one [default: the present]
     #[arg(value_name = "TO")]
     to: Option<String>,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
 }

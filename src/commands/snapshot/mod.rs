@@ -43,10 +43,10 @@ pub struct Create {
     /// The directory
     #[arg(value_name = "DIR")]
     directory: ClusterPath,
-    /// Name of the snapshot (else `s` and the time in UTC)
+    /// Name of the snapshot [default: `s` and the time in UTC]
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// As a JSON object
+    /// Print a JSON object
     #[arg(long)]
     json: bool,
 }
@@ -54,10 +54,10 @@ pub struct Create {
 /// Arguments of `cairn snapshot ls`.
 #[derive(Args)]
 pub struct List {
-    /// Of this directory only (else of all that one owns; for root, all)
+    /// Directory [default: all that you own; for root, all]
     #[arg(value_name = "DIR")]
     directory: Option<ClusterPath>,
-    /// As a JSON array
+    /// Print a JSON array
     #[arg(long)]
     json: bool,
 }

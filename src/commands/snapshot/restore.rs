@@ -22,7 +22,7 @@ pub struct Restore {
     /// The snapshot
     #[arg(value_name = "NAME")]
     name: String,
-    /// Path to restore, relative to the directory (else all of it)
+    /// Path to restore, relative to the directory [default: all of it]
     #[arg(value_name = "PATH")]
     paths: Vec<ClusterPath>,
     /// Also delete files that are not in the snapshot

@@ -52,7 +52,8 @@ struct Settings {
     /// Listening address of WebHDFS and of the metrics
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
-    /// Advertised name or address of this machine (else the listening address, or the host name if that is a wildcard)
+    /// Advertised name or address of this machine [default: the listening address, or the host name if that is a
+    /// wildcard]
     #[arg(long, value_name = "HOST")]
     advertise: Option<String>,
     /// Names or addresses of the cluster's other gateways, which use the same ports

@@ -36,13 +36,13 @@ pub enum Key {
 /// Arguments of `cairn s3 key create`.
 #[derive(Args)]
 pub struct Create {
-    /// User of the key: a name of the cluster (`cairn user ls`) or of this machine (else yourself)
+    /// User of the key: a name of the cluster (`cairn user ls`) or of this machine [default: yourself]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
-    /// Address for the clients, such as a load balancer's (else that of section `[s3]`, or of a running gateway)
+    /// Address for the clients, such as a load balancer's [default: that of section `[s3]`, or of a running gateway]
     #[arg(long, value_name = "URL", value_parser = url)]
     endpoint: Option<String>,
-    /// As a JSON object
+    /// Print a JSON object
     #[arg(long)]
     json: bool,
 }

@@ -35,7 +35,7 @@ struct Settings {
     /// Listening address for clients
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
-    /// Advertised host name (else the listening address, or this host's name if that is a wildcard)
+    /// Advertised host name [default: the listening address, or this host's name if that is a wildcard]
     #[arg(long, value_name = "HOST")]
     advertise: Option<String>,
     /// Address of the HTTP server with metrics

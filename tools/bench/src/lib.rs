@@ -26,7 +26,7 @@ use figures::Line;
 /// Arguments of `cairn bench`.
 #[derive(Args)]
 pub struct Bench {
-    /// What to measure
+    /// Paths to measure
     #[command(subcommand)]
     what: What,
 }

@@ -23,7 +23,7 @@ pub struct Meta {
     #[arg(long, value_name = "N,...", value_delimiter = ',', default_value = "1,8,64,256",
           value_parser = clap::value_parser!(u16).range(1..=4096))]
     clients: Vec<u16>,
-    /// Number of sessions that the clients share (else each client has its own)
+    /// Number of sessions that the clients share [default: each client has its own]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     sessions: Option<u16>,
     /// Files of each round, over all clients (and at least ten for each)

@@ -19,13 +19,13 @@ const WIDTH: u32 = 1000;
 /// Arguments of `cairn bench small`.
 #[derive(Args)]
 pub struct Small {
-    /// How many files
+    /// Number of files
     #[arg(long, value_name = "N", default_value_t = 20_000)]
     files: u32,
-    /// Bytes of each
+    /// Size of each file
     #[arg(long, value_name = "SIZE", default_value = "4K", value_parser = parse)]
     size: usize,
-    /// How many at once
+    /// Number of files in parallel
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=4096))]
     at_once: u32,
     #[command(flatten)]

@@ -13,7 +13,7 @@ use rand::{RngCore, SeedableRng};
 /// Where a benchmark works, and how it shows what it saw.
 #[derive(Args)]
 pub struct Place {
-    /// The directory in which it makes one of its own
+    /// Parent of the benchmark's temporary directory
     #[arg(long, value_name = "PATH", default_value = "/")]
     pub dir: ClusterPath,
     /// Print JSON

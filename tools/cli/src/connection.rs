@@ -10,19 +10,19 @@ use crate::timeouts::seconds;
 /// Where the cluster is and what to log; taken before or after the command's name.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Connection {
-    /// Addresses of the namenodes (else CAIRN_NAMENODES, else the configuration file)
+    /// Addresses of the namenodes [default: CAIRN_NAMENODES, then the configuration file]
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
     pub namenodes: Vec<String>,
-    /// Configuration file in TOML (else CAIRN_CONFIG)
+    /// Configuration file in TOML [default: CAIRN_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Directory with a certificate, which turns on TLS (else CAIRN_TLS, else the configuration file)
+    /// Directory with a certificate, which turns on TLS [default: CAIRN_TLS, then the configuration file]
     #[arg(long, value_name = "DIR")]
     pub tls: Option<PathBuf>,
-    /// Timeout of an operation while the cluster does not respond (else 60)
+    /// Timeout of an operation while the cluster does not respond [default: 60]
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub timeout: Option<Duration>,
-    /// Log filter for stderr, such as info or cairn_engine=debug (else RUST_LOG)
+    /// Log filter for stderr, such as info or cairn_engine=debug [default: RUST_LOG]
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
 }
@@ -48,10 +48,10 @@ impl Connection {
 /// The certificates of a command that copies between two clusters, each of which may have its own authority.
 #[derive(Args, Debug)]
 pub struct Certificates {
-    /// Directory with the certificate for the cluster of FROM (else as --tls)
+    /// Directory with the certificate for the cluster of FROM [default: as --tls]
     #[arg(long, value_name = "DIR")]
     from_tls: Option<PathBuf>,
-    /// Directory with the certificate for the cluster of TO (else as --tls)
+    /// Directory with the certificate for the cluster of TO [default: as --tls]
     #[arg(long, value_name = "DIR")]
     to_tls: Option<PathBuf>,
 }

@@ -48,13 +48,13 @@ pub struct Doctor {
     /// Check only this machine; ask neither namenodes nor the cluster
     #[arg(long)]
     local: bool,
-    /// Check the set-up of this role (else of those that the configuration file has a section for)
+    /// Check this role [default: all roles in the configuration file]
     #[arg(long, value_name = "ROLE")]
     role: Vec<Role>,
-    /// Show only what is wrong
+    /// Show only warnings and failures
     #[arg(short, long)]
     quiet: bool,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
     /// Check nothing: print what a health code means, and what to do about it

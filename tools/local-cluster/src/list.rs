@@ -17,7 +17,7 @@ use super::spec::ClusterSpec;
 /// Arguments of `cairn cluster ls`.
 #[derive(Args)]
 pub struct List {
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }

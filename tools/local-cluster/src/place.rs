@@ -11,7 +11,7 @@ use clap::Args;
 /// Which cluster is meant.
 #[derive(Args)]
 pub struct InDir {
-    /// The cluster's directory (else CAIRN_CLUSTER_DIR, else the one of `cairn cluster up` or `use` last)
+    /// Cluster directory [default: that of the last `cairn cluster up` or `use`]
     #[arg(long, value_name = "DIR", env = "CAIRN_CLUSTER_DIR")]
     dir: Option<PathBuf>,
 }

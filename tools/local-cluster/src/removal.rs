@@ -23,7 +23,7 @@ use super::spec::{ClusterSpec, Role};
 pub struct Remove {
     #[command(flatten)]
     place: InDir,
-    /// Delete without a question, which is asked on a terminal only
+    /// Skip the confirmation, which appears only on a terminal
     #[arg(short, long)]
     yes: bool,
 }

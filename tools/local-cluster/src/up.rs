@@ -29,19 +29,19 @@ use super::{note, ready, show};
 pub struct Up {
     #[command(flatten)]
     place: InDir,
-    /// How many namenodes (3)
+    /// Number of namenodes [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=9))]
     namenodes: Option<u16>,
-    /// How many datanodes (4)
+    /// Number of datanodes [default: 4]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(0..=64))]
     datanodes: Option<u16>,
-    /// How many racks the datanodes stand in (1)
+    /// Number of racks [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     racks: Option<u16>,
-    /// Replicas of a chunk (3, or as many as there are datanodes)
+    /// Number of replicas [default: 3, or the number of datanodes if lower]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=16))]
     replication: Option<u32>,
-    /// Policy for files where no directory has another one, as `cairn policy set` has it
+    /// Default storage policy; see `cairn policy set`
     #[arg(long)]
     policy: Option<Protection>,
     /// Capacity limit of each datanode
@@ -73,7 +73,7 @@ pub struct Up {
     /// Time for which `cairn rm` keeps files in the trash, as 12h or 7d, or `off` (1d in a new cluster)
     #[arg(long, value_name = "TIME", value_parser = retention_ns)]
     trash: Option<i64>,
-    /// Ports from this one on (else free ones)
+    /// First of a range of ports to use [default: random free ports]
     #[arg(long, value_name = "PORT")]
     base_port: Option<u16>,
 }

@@ -26,17 +26,17 @@ pub enum Verb {
     Status(Status),
     /// Kill a node without warning (SIGKILL)
     Kill(Named),
-    /// Stop a node in order (SIGTERM)
+    /// Stop a node gracefully (SIGTERM)
     Stop(Named),
-    /// Start a node that does not run
+    /// Start a stopped node
     Start(Named),
-    /// Delete the data of a node that does not run
+    /// Delete the data of a stopped node
     Wipe(Wipe),
     /// Add a node and start it
     Add(Add),
     /// Stop everything; the data stays
     Down(InDir),
-    /// Stop everything and delete the data, after a question
+    /// Stop the cluster and delete its data, after confirmation
     Rm(Remove),
 }
 
@@ -65,7 +65,7 @@ pub struct Wipe {
 pub struct Status {
     #[command(flatten)]
     place: InDir,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -73,7 +73,7 @@ pub struct Status {
 /// What to add.
 #[derive(Args)]
 pub struct Add {
-    /// What kind of node
+    /// Node type
     kind: Kind,
     #[command(flatten)]
     place: InDir,

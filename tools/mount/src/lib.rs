@@ -40,16 +40,16 @@ pub use succession::{Terms, owner};
 /// Arguments of `cairn mount`; each overrides its key in section `[mount]`.
 #[derive(Args)]
 pub struct Mount {
-    /// The directory to mount on
+    /// Mount point
     #[arg(value_name = "DIR", required_unless_present = "all")]
     dir: Option<PathBuf>,
-    /// Mount this directory of the cluster (/)
+    /// Directory of the cluster to mount [default: /]
     #[arg(long, value_name = "PATH", value_parser = absolute)]
     subdir: Option<String>,
-    /// Create the directory to mount on, if it is missing
+    /// Create the mount point if it is missing
     #[arg(long)]
     mkdir: bool,
-    /// Mount options as mount(8) has them, such as ro,noatime (see docs/mounting.md)
+    /// Mount options as for mount(8), such as ro,noatime (see docs/mounting.md)
     #[arg(short, value_name = "OPTION,...")]
     options: Vec<String>,
     /// Serve in the background; return when the mount can be used
@@ -58,28 +58,28 @@ pub struct Mount {
     /// Mount now and at every boot, by a systemd mount unit; needs root
     #[arg(long, conflicts_with_all = ["daemon", "kept", "restart"])]
     permanent: bool,
-    /// Where it logs in the background (else the system's log)
+    /// Log file for --daemon [default: the system log]
     #[arg(long, value_name = "FILE", requires = "daemon")]
     log_file: Option<PathBuf>,
-    /// Refuse all changes
+    /// Mount read-only
     #[arg(long)]
     read_only: bool,
-    /// Let other users in (root does; needs user_allow_other in /etc/fuse.conf otherwise)
+    /// Allow access by other users: the default for root; others need user_allow_other in /etc/fuse.conf
     #[arg(long)]
     allow_other: bool,
     /// Longest time for which the kernel caches attributes and names, in milliseconds; above 1000, they can be old
     #[arg(long, value_name = "MS")]
     ttl_ms: Option<u64>,
-    /// Address of the HTTP server with metrics (else off)
+    /// Address of the HTTP server with metrics [default: off]
     #[arg(long, value_name = "IP:PORT")]
     http: Option<SocketAddr>,
-    /// Threads that answer the kernel
+    /// Number of threads for FUSE requests
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
     /// A supervisor keeps the mount between processes, as systemd's file descriptor store does; SIGHUP leaves it to the next
     #[arg(long, conflicts_with = "daemon")]
     kept: bool,
-    /// Have the mount's process go on with this program and its own arguments; programs that use the mount only wait
+    /// Restart the mount with this binary; open files stay valid
     #[arg(long, conflicts_with_all = MOUNTING_ARGUMENTS)]
     restart: bool,
     /// With --restart: all mounts that were started from the path of this program

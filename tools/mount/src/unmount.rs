@@ -25,19 +25,19 @@ const END_TIMEOUT: Duration = Duration::from_secs(10);
 /// Arguments of `cairn umount`.
 #[derive(Args)]
 pub struct Umount {
-    /// The directory that is mounted on
+    /// Mount point
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// Take it away although it is in use; it ends when the last user is gone
+    /// Detach the mount now, and stop it when it is no longer in use
     #[arg(short, long)]
     lazy: bool,
-    /// Take it away although the cluster does not answer: what waits for it fails, and what was written last may be lost
+    /// Unmount even if the cluster is unreachable; pending calls fail, and recent writes may be lost
     #[arg(short, long)]
     force: bool,
     /// Also undo `cairn mount --permanent`: remove the unit, and let the directory be changed again
     #[arg(long)]
     permanent: bool,
-    /// How long it may take until everything written is in the cluster (60)
+    /// Timeout for committing written data [default: 60]
     #[arg(long, value_name = "SECONDS", value_parser = cairn_cli::timeouts::seconds)]
     timeout: Option<Duration>,
 }

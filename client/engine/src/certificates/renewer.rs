@@ -111,7 +111,7 @@ async fn run(dir: PathBuf, mut pause: Duration, has_asked: watch::Sender<bool>) 
             Ok(reply) => (Duration::from_millis(reply.next_ms).clamp(RETRY_AFTER, FRESH_FOR), 0),
             Err(RefreshError::NotInstalled(error)) => {
                 if failures.is_multiple_of(10) {
-                    tracing::warn!(dir = %dir.display(), "certificates not installed: {}; no renewal or revocation arrives until that is mended", error.detail);
+                    tracing::warn!(dir = %dir.display(), "certificates not installed: {}; no renewal or revocation arrives until that is fixed", error.detail);
                 }
                 (longer, failures.wrapping_add(1))
             }

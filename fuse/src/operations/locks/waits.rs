@@ -51,7 +51,7 @@ pub(super) async fn interrupt_at<T>(
                 "wait for a lock aborted: the kernel would end the mount for a longer one; raise \
                  fs.fuse.max_request_timeout"
             );
-            ErrorCode::TooManyLocks.because("waited for as long as the kernel lets a mount")
+            ErrorCode::TooManyLocks.because("the kernel's FUSE request timeout was reached")
         }
         _ => error,
     })

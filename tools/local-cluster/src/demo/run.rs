@@ -33,19 +33,19 @@ const UNOPTIMIZED: &str = "
 /// Arguments of `cairn demo`.
 #[derive(Args)]
 pub struct Demo {
-    /// The tree to copy (else the Rust toolchain, or /usr/lib)
+    /// The tree to copy [default: the Rust toolchain, or /usr/lib]
     #[arg(long, value_name = "PATH")]
     source: Option<PathBuf>,
-    /// Most bytes to copy
+    /// Maximum number of bytes to copy
     #[arg(long, value_name = "SIZE", default_value = "512M", value_parser = output::parse_size)]
     bytes: u64,
-    /// Most files to copy
+    /// Maximum number of files to copy
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     files: usize,
-    /// Where the cluster is made (else a new temporary directory)
+    /// Cluster directory [default: a new temporary directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// How many datanodes
+    /// Number of datanodes
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=32))]
     datanodes: u16,
     /// Run without a mount

@@ -27,16 +27,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A new token.
 #[derive(Args)]
 pub struct Token {
-    /// What the machine that joins becomes
+    /// Role of the joining machine
     #[arg(value_name = "ROLE")]
     role: Role,
-    /// Its life, as 30m, 2h or 7d
+    /// Lifetime of the token, such as 30m, 2h or 7d
     #[arg(long = "for", value_name = "TIME", default_value = "1d", value_parser = output::parse_span)]
     life: Duration,
     /// Number of machines that may join with it
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     uses: u32,
-    /// The client gets this user's certificate (else one that acts for all users, as a shared mount needs)
+    /// The client gets this user's certificate [default: one that acts for all users, as a shared mount needs]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     #[command(flatten)]
@@ -68,7 +68,7 @@ pub struct Rotate {
 /// What to list.
 #[derive(Args)]
 pub struct List {
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }

@@ -22,13 +22,13 @@ pub use authority::{Authority, CertificateRequest, days};
 /// `cairn ca ...`.
 #[derive(Subcommand)]
 pub enum Verb {
-    /// Make a token with which a machine or a user joins the cluster
+    /// Create a join token for a machine or a user
     Token(WithConnection<kept::Token>),
     /// List the certificates and tokens that the cluster has issued
     Ls(WithConnection<kept::List>),
     /// Revoke the certificates of nodes or users, or tokens
     Revoke(WithConnection<Revoke>),
-    /// Replace the cluster's authority while it runs
+    /// Replace the certificate authority without downtime
     Rotate(WithConnection<kept::Rotate>),
     /// Renew this command's certificate now
     Renew(WithConnection<kept::Renew>),
@@ -53,7 +53,7 @@ pub enum Offline {
 /// Where the authority is.
 #[derive(Args)]
 struct CaDir {
-    /// The authority's directory (else the current one)
+    /// The authority's directory [default: the current one]
     #[arg(long, value_name = "DIR", env = "CAIRN_CA", default_value = ".", hide_default_value = true)]
     ca: PathBuf,
 }
@@ -63,7 +63,7 @@ struct CaDir {
 struct CertificateArgs {
     #[command(flatten)]
     at: CaDir,
-    /// Output directory for certificate and key (else nodes/NAME or users/NAME beside the authority)
+    /// Output directory for certificate and key [default: nodes/NAME or users/NAME beside the authority]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Validity
@@ -100,7 +100,7 @@ pub struct Node {
     /// Host names and IP addresses of the node, without ports
     #[arg(long, value_name = "HOST,...", value_delimiter = ',', required = true)]
     address: Vec<String>,
-    /// Allowed roles (else both)
+    /// Allowed roles [default: both]
     #[arg(long, value_name = "ROLE,...", value_delimiter = ',')]
     role: Vec<Role>,
     #[command(flatten)]
@@ -131,13 +131,13 @@ pub struct UserArgs {
 /// A user's numbers and rights.
 #[derive(Args, Default, PartialEq, Eq)]
 struct Numbers {
-    /// The user's number (else that of the user of this name on this machine)
+    /// User ID [default: that of the local user with this name]
     #[arg(long, value_name = "N")]
     uid: Option<u32>,
-    /// The number of the user's group (else as on this machine)
+    /// Primary group ID [default: that of the local user]
     #[arg(long, value_name = "N")]
     gid: Option<u32>,
-    /// Numbers of the user's other groups (else as on this machine)
+    /// Supplementary group IDs [default: those of the local user]
     #[arg(long, value_name = "N,...", value_delimiter = ',')]
     groups: Option<Vec<u32>>,
     /// Allow acting on behalf of every user, as a shared mount needs
@@ -154,7 +154,7 @@ pub struct Revoke {
     /// Names, or ids of tokens; for an offline authority, also files of certificates or their directories
     #[arg(value_name = "NAME|PATH", required = true)]
     targets: Vec<PathBuf>,
-    /// The directory of an offline authority (else the current one if it is one, else the cluster is asked)
+    /// The directory of an offline authority [default: the current one if it is one, then the cluster is asked]
     #[arg(long, value_name = "DIR", env = "CAIRN_CA")]
     ca: Option<PathBuf>,
 }
@@ -167,7 +167,7 @@ pub struct Show {
     dirs: Vec<PathBuf>,
     #[command(flatten)]
     at: CaDir,
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
 }

@@ -49,19 +49,19 @@ pub struct MachineArgs {
     /// Data directories, one for each disk: empty, or to be made; with them, the machine runs a datanode
     #[arg(long, value_name = "DIR,...", value_delimiter = ',', num_args = 1..)]
     pub disks: Vec<PathBuf>,
-    /// Name of this machine, unique in the cluster (else its host name)
+    /// Name of this machine, unique in the cluster [default: its host name]
     #[arg(long)]
     pub name: Option<String>,
-    /// Host name or IP address at which others reach this machine (else its IP address)
+    /// Host name or IP address at which others reach this machine [default: its IP address]
     #[arg(long, value_name = "HOST")]
     pub address: Option<String>,
-    /// Port of the namenode (else 7400); the datanode's is 100 higher, and each serves HTTPS 80 above its own
+    /// Port of the namenode [default: 7400]; the datanode's is 100 higher, and each serves HTTPS 80 above its own
     #[arg(long, value_parser = value_parser!(u16).range(1024..=65_355))]
     pub port: Option<u16>,
     /// Rack of the datanode; replicas are spread over racks
     #[arg(long, value_name = "NAME")]
     pub rack: Option<String>,
-    /// Directory for certificates and the namenode's state (else /var/lib/cairn, or ~/.local/share/cairn/machine)
+    /// Directory for certificates and the namenode's state [default: /var/lib/cairn, or ~/.local/share/cairn/machine]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
     /// Check everything and print what would be done, but change nothing
@@ -75,10 +75,10 @@ pub struct Init {
     /// The first machine.
     #[command(flatten)]
     pub machine: MachineArgs,
-    /// Time for which certificates are valid, such as 90d; they are renewed after half of it (else 365d)
+    /// Time for which certificates are valid, such as 90d; they are renewed after half of it [default: 365d]
     #[arg(long, value_name = "TIME", value_parser = parse_life)]
     pub certificate_life: Option<Duration>,
-    /// Replicas of a chunk (else 3)
+    /// Replicas of a chunk [default: 3]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..=i64::from(MAX_REPLICATION)))]
     pub replication: Option<u32>,
 }

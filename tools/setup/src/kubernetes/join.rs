@@ -40,7 +40,7 @@ pub struct Join {
     /// The Secret with the token
     #[arg(long, value_name = "NAME")]
     secret: String,
-    /// Set a datanode up, whose rack is the zone of this node (else a namenode)
+    /// Set a datanode up, whose rack is the zone of this node [default: a namenode]
     #[arg(long, value_name = "NODE")]
     datanode_on: Option<String>,
     /// Addresses of all pods of namenodes and datanodes; the first one may found the cluster
