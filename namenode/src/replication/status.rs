@@ -118,6 +118,8 @@ fn complete_stats(leader: &LeaderState, stats: &mut FsStats) {
     let free = space::available_for_files(&nodes, &space::Reclaimable::default(), stats.default_replication);
     stats.garbage = stats.available.saturating_sub(free);
     stats.used = leader.replicas.registry.used();
+    // Open chunks and compaction fill a part of what the capacity leaves out.
+    stats.capacity = stats.capacity.max(stats.used.unwrap_or(0));
 }
 
 /// Adds up the copies between each two datanodes. Those with the most bytes come first.
