@@ -12,7 +12,7 @@ use crate::config::Config;
 use crate::delegation::Namespace;
 use crate::dirty_limit::DirtyLimit;
 use crate::durable_chunks::DurableChunks;
-use crate::file::Rewrites;
+use crate::file::{Claims, Rewrites};
 use crate::metrics::Counters;
 use crate::open_files::OpenFiles;
 use crate::read::{Pool, Reader, ShortCircuitReader};
@@ -43,6 +43,7 @@ pub(crate) struct Client {
     pub(crate) layout_bytes: Arc<AtomicUsize>,
     pub(crate) reservations: Reservations,
     pub(crate) rewrites: Rewrites,
+    pub(crate) claims: Claims,
     pub(crate) durable: DurableChunks,
     pub(crate) policies: DirectoryPolicies,
 }
@@ -92,6 +93,7 @@ impl Client {
             layout_bytes: Arc::default(),
             reservations: Reservations::default(),
             rewrites: Rewrites::default(),
+            claims: Claims::default(),
             durable: DurableChunks::default(),
             policies: DirectoryPolicies::default(),
             channel,

@@ -63,6 +63,9 @@ impl MountState {
         if mode & libc::FALLOC_FL_PUNCH_HOLE == 0 {
             file.check_room_for(offset, length).await?;
         }
+        if wanted == (FallocateMode::Room { grow: true }) {
+            file.take_quota_for(offset, end).await?;
+        }
         let attr = match wanted {
             FallocateMode::Room { grow } => file.allocate(grow.then_some(end)).await?,
             FallocateMode::Zeros { grow } => file.clear_range(offset, length, grow).await?,

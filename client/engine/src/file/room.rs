@@ -1,14 +1,17 @@
 //! Checking for room ahead of the writes: before a file is emptied to be rewritten, and for `fallocate`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_proto::ladder::datanode_reserve;
 use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{ErrorCode, Result, fs, path};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{File, Inode};
+use crate::Cluster;
 use crate::reservation::stats_at;
 use crate::write::{Promise, lane_class};
 use crate::write_back::Request;
@@ -61,34 +64,8 @@ impl File {
         Ok(())
     }
 
-    /// Fails unless the disks and the quotas have room for the holes of a range, also beyond the end of the file.
-    pub async fn check_room_for(&self, offset: u64, length: u64) -> Result<()> {
-        if self.is_request_done() {
-            return Ok(());
-        }
-        self.commit().await?;
-        let (attr, end) = (self.attr(), offset.saturating_add(length));
-        let (mut at, inside) = (offset, end.min(attr.size));
-        let mut holes = length;
-        if attr.allocated >= attr.size {
-            holes -= inside.saturating_sub(offset);
-        }
-        while (1..attr.size).contains(&attr.allocated) && at < inside {
-            let page = self.inode.layout_page(&self.cred, at, inside).await?;
-            for extent in &page.extents {
-                let until = (extent.file_offset + extent.length).min(inside);
-                holes -= until.saturating_sub(extent.file_offset.max(at));
-                at = at.max(until);
-            }
-            if page.end || page.extents.is_empty() {
-                break;
-            }
-        }
-        if holes == 0 { Ok(()) } else { self.inode.check_room(holes, |_| holes).await }
-    }
-
     /// Returns whether an earlier process has completed the caller's request.
-    fn is_request_done(&self) -> bool {
+    pub(super) fn is_request_done(&self) -> bool {
         self.inode.client.channel.inherited_result(Request::current()).is_some()
     }
 }
@@ -105,15 +82,28 @@ impl Inode {
         }
         let (place, mut may_retry) = (reservation.map_or(0, |held| held.quota), true);
         loop {
-            let stats = stats_at(&client.channel, place).await?;
+            let mut stats = stats_at(&client.channel, place).await?;
             // Coding frees the replicas while the file is written.
             let replicas = if attr.coding == 0 { attr.replication } else { 1 };
+            if (1..stats.default_replication).contains(&replicas)
+                && check_disks(&stats, replicas, bytes).is_err()
+            {
+                // The leader's figure leaves out the space that files with the default replication cannot use.
+                stats.available = stats.available.max(self.room_of_datanodes().await);
+            }
             let checked =
                 check_quotas(&stats.limits, &below).and_then(|()| check_disks(&stats, replicas, bytes));
             if checked.is_ok() || !std::mem::take(&mut may_retry) || !self.release_files().await {
                 return checked;
             }
         }
+    }
+
+    /// Returns the room of all live datanodes together; 0 if this client may not ask for it.
+    async fn room_of_datanodes(&self) -> u64 {
+        let status = Cluster { client: Arc::clone(&self.client) }.status().await.unwrap_or_default();
+        let live = status.datanodes.iter().filter(|node| node.liveness() == fs::Liveness::Live);
+        live.map(|node| node.available.saturating_sub(datanode_reserve(node.capacity))).sum()
     }
 }
 

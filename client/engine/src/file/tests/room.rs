@@ -270,3 +270,33 @@ async fn a_rewrite_and_an_allocation_need_room() {
     outside.check_room_for(0, 10 << 20).await.unwrap();
     assert_eq!(outside.check_room_for(0, 11 << 20).await.unwrap_err().code, ErrorCode::NoSpace);
 }
+
+#[tokio::test]
+async fn an_allocation_takes_its_room_of_a_quota_and_keeps_the_bytes_of_another_client() {
+    let (group, _datanodes, cluster, file) = under_quota(3_000_000).await;
+    let other = group.client().await;
+    other.open(&root(), file.attr()).append("other".into()).await.unwrap();
+    other.close().await.unwrap();
+    file.take_quota_for(0, 3_000_000).await.unwrap();
+    assert_eq!(cluster.fs_stats_at(file.inode()).await.unwrap().limits[0].bytes, 3_000_000);
+    file.write_at(2_999_997, "own".into()).await.unwrap();
+    file.flush().await.unwrap();
+    assert!(file.read_at(0, 4 << 20).await.unwrap() == [&b"other"[..], &vec![0; 2_999_992], b"own"].concat());
+    group.purge_and_check();
+}
+
+#[tokio::test]
+async fn the_allocations_of_open_files_add_up() {
+    let (group, _datanodes, cluster, second) = one_file().await;
+    group.report_free_space(20 << 20);
+    let (first, _) = cluster.create_handle(&root(), ask("first")).await.unwrap();
+    for _ in 0..2 {
+        first.check_room_for(0, 6 << 20).await.unwrap();
+        first.allocate(Some(6 << 20)).await.unwrap();
+    }
+    for file in [&*first, &second] {
+        assert_eq!(file.check_room_for(6 << 20, 6 << 20).await.unwrap_err().code, ErrorCode::NoSpace);
+    }
+    drop(first);
+    second.check_room_for(0, 6 << 20).await.unwrap();
+}
