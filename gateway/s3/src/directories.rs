@@ -86,27 +86,20 @@ async fn make_prefix(
     {
         mark += SHARED;
         directory = Mkdir { mode: rights.mode | sticky, umask: 0, gid: rights.gid, ..directory };
-        if let Some(mut list) = acl::Acl::decode(&rights.acl)? {
-            list.follow_mode(rights.mode);
-            ops.push(set_xattr(node(path), acl::ACCESS, list.encode()));
-        }
     }
     ops.push(record.map_or_else(|| set_xattr(node(path), IMPLICIT, mark), |record| record.store(node(path))));
     ops.insert(0, Op::Mkdir(directory));
     call.transact(Vec::new(), ops).await.map(drop)
 }
 
-/// Returns the rights and the sticky bit of a user's new prefix, if its parent is shared and has no default list.
+/// Returns the rights and the sticky bit of a user's new prefix, if its parent is shared and has no lists.
 async fn shared_rights(
     gateway: &Gateway,
     path: &str,
     uid: u32,
 ) -> cairn_proto::Result<Option<(Rights, u32)>> {
     let (parent, rights) = gateway.rights_at(node(above(path)), true).await?;
-    if parent.acl && gateway.with_list(node(above(path)), true, acl::DEFAULT).await?.1.is_some() {
-        return Ok(None);
-    }
-    Ok(rights.of_shared_prefix(uid).map(|rights| (rights, parent.mode & STICKY)))
+    Ok(rights.of_shared_prefix(uid).filter(|_| !parent.acl).map(|rights| (rights, parent.mode & STICKY)))
 }
 
 fn above(path: &str) -> &str {
@@ -125,10 +118,11 @@ pub async fn create(
         let found = call.find_at(directory).await?;
         Condition::of(&call.headers).check(found.as_ref())?;
         if let Some(Object { attr, .. }) = found {
-            if let Some(canned) = canned {
-                canned.check_directory(call, directory, &attr).await?;
-            }
-            if keep(call, Object { attr, record: record.clone() }).await? {
+            let first = match canned {
+                Some(canned) => canned.on_directory(call, directory, &attr).await?,
+                None => Vec::new(),
+            };
+            if keep(call, Object { attr, record: record.clone() }, first).await? {
                 return Ok(());
             }
             continue;
@@ -144,10 +138,11 @@ pub async fn create(
 }
 
 /// Takes the mark from a directory, and stores its record. `false`: it is gone.
-async fn keep(call: &Call, directory: Object) -> Result<bool> {
+async fn keep(call: &Call, directory: Object, mut first: Vec<Op>) -> Result<bool> {
     let at = by_inode(directory.attr.inode);
     // Only a mark that is there can be removed.
-    call.amend(directory, vec![set_xattr(at.clone(), IMPLICIT, ""), remove_xattr(at, IMPLICIT)]).await
+    first.extend([set_xattr(at.clone(), IMPLICIT, ""), remove_xattr(at, IMPLICIT)]);
+    call.amend(directory, first).await
 }
 
 /// Removes the directory of a key with a slash at its end. If there are objects in it, it goes with the last of them.

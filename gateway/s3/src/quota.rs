@@ -31,13 +31,17 @@ struct Pending {
     /// The path of the directory that it is for, without symbolic links.
     directory: Bytes,
     bytes: u64,
+    /// The path of its key.
+    key: String,
+    /// The bytes that it replaces there.
+    freed: u64,
 }
 
 impl Pending {
-    /// Returns the bytes that count for a quota in addition to its usage. That of the root includes the hidden directory.
-    fn under(&self, quota: &TreeUsage) -> u64 {
+    /// Whether it counts for a quota in addition to its usage. That of the root includes the hidden directory.
+    fn is_under(&self, quota: &TreeUsage) -> bool {
         let rest = self.directory.strip_prefix(&quota.path[..]).filter(|_| quota.inode != ROOT_INODE);
-        if matches!(rest, Some([] | [b'/', ..])) { self.bytes } else { 0 }
+        matches!(rest, Some([] | [b'/', ..]))
     }
 }
 
@@ -52,18 +56,25 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Returns a quota without room for `bytes` that replace `freed` ones. `with_admitted`: other bodies count, too.
+    /// Returns a quota without room for new content. `with_admitted`: other bodies count, too.
     fn exceeded<'a>(
         &self,
         quotas: &'a [TreeUsage],
-        bytes: u64,
-        freed: u64,
+        new: &Pending,
         with_admitted: bool,
     ) -> Option<&'a TreeUsage> {
         quotas.iter().find(|quota| {
             let admitted = self.admitted.iter().filter(|_| with_admitted).map(Arc::as_ref);
-            let all = self.stored.values().chain(admitted).map(|pending| pending.under(quota));
-            let needed = all.fold(bytes, u64::saturating_add).saturating_sub(freed);
+            // An object makes room once, however many uploads replace it.
+            let mut keys = HashMap::from([(&new.key, (new.bytes, new.freed))]);
+            for other in self.stored.values().chain(admitted).filter(|other| other.is_under(quota)) {
+                let (bytes, _) = keys.entry(&other.key).or_insert((0, other.freed));
+                *bytes = bytes.saturating_add(other.bytes);
+            }
+            let needed = keys
+                .into_values()
+                .map(|(bytes, freed)| bytes.saturating_sub(freed))
+                .fold(0, u64::saturating_add);
             quota.max_bytes.is_some_and(|limit| needed > limit.saturating_sub(quota.bytes))
         })
     }
@@ -103,7 +114,14 @@ async fn parts_of(gateway: &Arc<Gateway>, users: &Table, upload: &Upload) -> Res
     uploader.check_writable(&key).await?;
     let directory = usage_at(gateway, &key).await?.tree.unwrap_or_default().path;
     let parts = unless_missing(gateway.cluster.usage(gateway.root.cred(), by_inode(attr.inode)).await)?;
-    Ok(Pending { directory, bytes: parts.and_then(|usage| usage.tree).map_or(0, |tree| tree.bytes) })
+    let bytes = parts.and_then(|usage| usage.tree).map_or(0, |tree| tree.bytes);
+    Ok(Pending { directory, bytes, freed: bytes_at(gateway, &key).await?, key: key.path })
+}
+
+/// Returns the bytes that the file at a path holds, if there is one.
+async fn bytes_at(gateway: &Gateway, path: &ObjectPath) -> Result<u64> {
+    let found = gateway.cluster.stat(gateway.root.cred(), path.node(), false).await;
+    Ok(unless_missing(found)?.map_or(0, |file| file.allocated))
 }
 
 /// Returns the usage and the quotas of the nearest existing directory of a key.
@@ -151,31 +169,32 @@ impl<'a> Charge<'a> {
         }
         let mut freed = 0;
         for replaced in [self.key].into_iter().chain(self.part) {
-            let found = self.gateway.cluster.stat(self.gateway.root.cred(), replaced.node(), false).await;
-            freed += unless_missing(found)?.map_or(0, |file| file.allocated);
+            freed += bytes_at(self.gateway, replaced).await?;
         }
+        let new =
+            Pending { directory: tree.unwrap_or_default().path, bytes, key: self.key.path.clone(), freed };
         let mut ledger = self.gateway.ledger.lock().await;
         if let Some(earlier) = self.admitted.take() {
             ledger.admitted.retain(|pending| !Arc::ptr_eq(pending, &earlier));
         }
         let is_old = ledger.counted.is_none_or(|counted| counted.elapsed() > COUNT_TTL);
-        if is_old || ledger.exceeded(&limits, bytes, freed, true).is_some() {
+        if is_old || ledger.exceeded(&limits, &new, true).is_some() {
             ledger.count(self.gateway).await?;
         }
-        if let Some(quota) = ledger.exceeded(&limits, bytes, freed, false) {
+        if let Some(quota) = ledger.exceeded(&limits, &new, false) {
             let (path, limit) = (shown(&quota.path), quota.max_bytes());
             let cause = format!("{path} may hold {limit} bytes, including unfinished multipart uploads");
             return Err(ErrorCode::QuotaExceeded.because(cause).into());
         }
         // These may fail, or be earlier attempts of this request.
-        if let Some(quota) = ledger.exceeded(&limits, bytes, freed, true) {
+        if let Some(quota) = ledger.exceeded(&limits, &new, true) {
             bail!(
                 SlowDown,
                 "Other requests have reserved the rest of the quota of {}; retry.",
                 shown(&quota.path)
             );
         }
-        let pending = Arc::new(Pending { directory: tree.unwrap_or_default().path, bytes });
+        let pending = Arc::new(new);
         ledger.admitted.push(Arc::clone(&pending));
         (self.covered, self.admitted) = (bytes, Some(pending));
         Ok(())
@@ -188,9 +207,14 @@ mod tests {
 
     #[test]
     fn content_without_a_key_counts_for_the_quotas_above_its_directory() {
-        let pending = |directory: &'static str, bytes| Pending { directory: directory.into(), bytes };
-        let stored = [((1, 1), pending("/a/b", 30)), ((2, 1), pending("/ab", 99))].into();
-        let ledger = Ledger { counted: None, stored, admitted: vec![Arc::new(pending("/a", 20))] };
+        let pending = |directory: &'static str, bytes, freed| Pending {
+            directory: directory.into(),
+            bytes,
+            key: format!("{directory}/k"),
+            freed,
+        };
+        let stored = [((1, 1), pending("/a/b", 37, 7)), ((2, 1), pending("/ab", 99, 0))].into();
+        let ledger = Ledger { counted: None, stored, admitted: vec![Arc::new(pending("/a", 20, 0))] };
         let quotas = [TreeUsage {
             inode: 7,
             path: "/a".into(),
@@ -199,7 +223,8 @@ mod tests {
             ..Default::default()
         }];
         for (room, freed, with_admitted) in [(60, 0, false), (40, 0, true), (45, 5, true)] {
-            let fits = |bytes| ledger.exceeded(&quotas, bytes, freed, with_admitted).is_none();
+            let fits =
+                |bytes| ledger.exceeded(&quotas, &pending("/a", bytes, freed), with_admitted).is_none();
             assert!(fits(room) && !fits(room + 1) && !fits(u64::MAX), "{room}");
         }
     }

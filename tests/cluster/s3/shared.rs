@@ -31,8 +31,17 @@ fn prefixes_are_shared_as_their_bucket_is(cluster: &Cluster, [anna, bob, carl]: 
     };
     share(anna, 204);
     cluster.ok(&["chmod", "2770", "/team"]);
-    cluster.ok(&["dfs", "-setfacl", "-m", "user:7001:rwx", "/team"]);
-    share(bob, 204);
+    share(anna, 204);
+    // The owner reads what a guest writes, and a guest who is removed keeps no right to her prefixes.
+    cluster.ok(&["dfs", "-setfacl", "-m", "user:7001:rwx,group::---,other::r-x", "/team"]);
+    bob.put("/team/his/k", b"x");
+    anna.put("/team/hers/k", b"x");
+    cluster.ok(&["dfs", "-setfacl", "-b", "/team"]);
+    assert_eq!(
+        [anna.get("/team/his/k").status, bob.send("PUT", "/team/hers/k", &[], b"").status],
+        [200, 403]
+    );
+    cluster.ok(&["rm", "-r", "/team/his", "/team/hers"]);
     cluster.ok(&["chmod", "1777", "/team"]);
     share(bob, 403);
     anna.put("/team/a/k", b"x");
@@ -82,6 +91,8 @@ fn requests_for_what_holds_succeed(cluster: &Cluster, [anna, bob, carl]: &[S3; 3
         assert_eq!(bob.get(target).status, 403);
     }
     assert_eq!([anna, bob].map(|user| user.send("DELETE", "/habits?policy", &[], b"").status), [204, 403]);
+    cluster.ok(&["chmod", "755", "/habits"]);
+    assert_eq!(bob.get("/habits/d/k").status, 403);
     let composite = [("x-amz-checksum-algorithm", "CRC64NVME"), ("x-amz-checksum-type", "COMPOSITE")];
     assert_eq!(anna.send("POST", "/habits/k?uploads", &composite, b"").error().1, "InvalidRequest");
     let head =

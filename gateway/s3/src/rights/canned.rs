@@ -68,7 +68,8 @@ impl Canned {
     }
 
     /// Refuses this list for an existing directory unless it holds already: another mode would count for all keys in it.
-    pub async fn check_directory(self, call: &Call, key: &ObjectPath, attr: &Attr) -> Result<()> {
+    /// Returns the change that keeps it private if a directory above is opened later.
+    pub async fn on_directory(self, call: &Call, key: &ObjectPath, attr: &Attr) -> Result<Vec<Op>> {
         let mut is_private = attr.mode & 0o077 == 0;
         // A symbolic link may lead out of a private directory.
         let real = call.gateway.root.canonicalize(&key.path).await?;
@@ -78,7 +79,9 @@ impl Canned {
         if !(if self == Canned::Private { is_private } else { attr.mode & 0o005 == 0o005 }) {
             bail!(NotImplemented, "This directory exists with another mode; `cairn chmod` changes it.");
         }
-        Ok(())
+        let close =
+            SetAttr { at: Some(by_inode(attr.inode)), mode: Some(attr.mode & !0o077), ..Default::default() };
+        Ok(Vec::from_iter((self == Canned::Private && attr.mode & 0o077 != 0).then_some(Op::SetAttr(close))))
     }
 }
 
@@ -208,16 +211,17 @@ async fn set<O: Default>(
         (None, Some(policy)) => return check_unchanged(call, key, policy).await.map(|()| O::default()),
         _ => bail!(InvalidRequest, "An ACL is either in the header x-amz-acl or in the body."),
     };
-    if let Some(key) = key.filter(|key| key.is_directory) {
-        canned.check_directory(call, key, &owned(call, Some(key)).await?.attr).await?;
-    }
+    let of_directory = match key.filter(|key| key.is_directory) {
+        Some(key) => canned.on_directory(call, key, &owned(call, Some(key)).await?.attr).await?,
+        None => Vec::new(),
+    };
     if key.is_none() && canned != Canned::Private {
         check_unshared(call).await?;
     }
     let change = |Object { attr, record }: &mut Object| {
         record.public = canned == Canned::Public;
         let mode = match key {
-            Some(key) if key.is_directory => return Ok(Vec::new()),
+            Some(key) if key.is_directory => return Ok(of_directory.clone()),
             Some(_) => canned.mode() & 0o666 | attr.mode & 0o100,
             // A directory keeps its sticky bit, and goes on handing its group down.
             None => canned.mode() | attr.mode & 0o7000,

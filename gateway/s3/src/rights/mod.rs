@@ -83,16 +83,12 @@ impl Rights {
         Rights::of(&Attr { uid: user.uid, gid, mode, ..Attr::default() }, list)
     }
 
-    /// Returns the rights of a user's new prefix in this directory, if others than its owner may write here: the same
-    /// users may write below the prefix. Other prefixes get the usual mode, so that they open with their bucket.
+    /// Returns the rights of a user's new prefix in this directory, if its mode lets others than its owner write: the same
+    /// users may write below the prefix. Whoever reaches it may read it, or the bucket's owner could be shut out. A
+    /// directory with a list passes on only its default list.
     pub fn of_shared_prefix(&self, uid: u32) -> Option<Rights> {
-        // The owner of a drop box, such as mode 1733, has to list what others put there.
-        let readers = if self.mode & 0o070 == 0o070 { 0o400 } else { 0o455 };
-        (self.mode & UMASK != 0).then(|| Rights {
-            uid,
-            mode: implicit_mode(self.mode) | readers,
-            ..self.clone()
-        })
+        let is_shared = self.mode & UMASK != 0 && self.acl.is_empty();
+        is_shared.then(|| Rights { uid, mode: implicit_mode(self.mode) | 0o777 & !UMASK, ..self.clone() })
     }
 
     /// Whether everybody may read it.

@@ -202,11 +202,12 @@ impl Model {
         };
         let (mut new, parent) = (Node { mode, uid, gid, replication, ..node }, &self.0[&path.parent()]);
         // A prefix is shared as its parent is.
-        if new.content.is_none() && matches!(step.door, Door::S3(_)) && parent.mode & 0o022 != 0 {
-            // A list may cost the bit, as in `Share`.
-            (parent.named.is_none() || !inherits || [0, parent.gid].contains(&uid)).then_some(())?;
-            let added = if parent.mode & 0o070 == 0o070 { 0o700 } else { 0o755 };
-            (new.mode, new.gid, new.named) = (parent.mode | added, parent.gid, parent.named);
+        if new.content.is_none()
+            && matches!(step.door, Door::S3(_))
+            && parent.mode & 0o022 != 0
+            && parent.named.is_none()
+        {
+            (new.mode, new.gid) = (parent.mode | 0o755, parent.gid);
         }
         self.0.insert(path.clone(), new);
         Some(Ok(Value::Done))
