@@ -29,8 +29,10 @@ pub struct Gateway {
     pub keys: KeyCache,
     /// Reads files for responses.
     pub content: ContentReader,
-    /// Memory for the bodies of requests and responses.
+    /// Memory for the bodies of requests.
     pub memory: Budget,
+    /// Memory for those of responses, apart, so that slow uploads stop no reader.
+    pub response_memory: Budget,
     /// Content that counts for quotas before it has a key.
     pub ledger: tokio::sync::Mutex<Ledger>,
     /// Counters.

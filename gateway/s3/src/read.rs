@@ -135,7 +135,8 @@ pub async fn get(call: &Call, input: GetObjectInput) -> Result<S3Response<GetObj
         let mut output = GetObjectOutput { metadata: metadata(&object), ..Default::default() };
         if !bytes.is_empty() {
             let memory =
-                memory::reserve(&call.gateway.memory, Transfer::Download, bytes.end - bytes.start).await?;
+                memory::reserve(&call.gateway.response_memory, Transfer::Download, bytes.end - bytes.start)
+                    .await?;
             output.body = match content(call, &object.attr, bytes, memory).await {
                 // Another object was put in its place meanwhile.
                 Err(error) if error.code == ErrorCode::Stale => continue,

@@ -87,6 +87,7 @@ async fn connect(config: Config, client: cairn_engine::Config, process: Process)
         keys: KeyCache::default(),
         content: ContentReader::default(),
         memory: Budget::new(config.request_memory_mib << 10),
+        response_memory: Budget::new(config.request_memory_mib << 10),
         ledger: Default::default(),
         metrics: Metrics::default(),
         cluster,

@@ -43,7 +43,7 @@ cairn_ops::settings! {
         upload_expiry_hours: u64 = 168, "h";
         /// Maximum number of connections of clients.
         max_connections: usize = 10_000, "";
-        /// Memory for the bodies of all requests and responses; further requests wait.
+        /// Memory for the bodies of all requests, and as much for responses; further requests wait.
         request_memory_mib: usize = 1024, "MiB";
     }
 }
