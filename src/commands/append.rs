@@ -53,7 +53,7 @@ pub async fn run(client: Client, mut args: Append) -> Result<()> {
     let (mut signals, stop) = (Signals::listen()?, Arc::new(AtomicBool::new(false)));
     let mut work = pin!(async {
         for source in sources {
-            client.report.ok(append(&file, arrivals::of(source.into(), stop.clone()), &path).await);
+            client.report.ok(append(&client, &file, arrivals::of(source.into(), stop.clone()), &path).await);
         }
         if args.sync {
             client.report.ok(file.sync().await.at(&path));
@@ -80,9 +80,31 @@ fn allowed_mode(source: &OsStr) -> u32 {
     }
 }
 
-async fn append(file: &cairn_engine::File, mut pieces: Content, path: &ClusterPath) -> Result<(), PathError> {
+async fn append(
+    client: &Client,
+    file: &cairn_engine::File,
+    mut pieces: Content,
+    path: &ClusterPath,
+) -> Result<(), PathError> {
     while let Some((_, piece)) = pieces.try_next().await? {
+        // An append that fails with its session may have been applied. So a pause must be noticed before the next one.
+        let cluster = client.cluster();
+        if let Some(session) = cluster.session_id()
+            && let Err(error) = cluster.confirm_session(session).await
+            && error.code != ErrorCode::SessionExpired
+        {
+            return Err(path.fails(error));
+        }
+        if client.files.follows_hdfs() && cluster.sessions_lost() > 0 {
+            return Err(path.fails(ErrorCode::SessionExpired.because("the lease on the file has ended")));
+        }
         file.append(piece).await.at(path)?;
+        // A reader keeps the inode alive, but not for long.
+        if file.attr().nlink == 0 {
+            return Err(
+                path.fails(ErrorCode::Stale.because("it was removed or replaced; the last bytes are lost"))
+            );
+        }
     }
     Ok(())
 }

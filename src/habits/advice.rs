@@ -88,6 +88,8 @@ fn advice_on_option(typed: &str) -> Option<&'static str> {
         "-D" => Some("settings are in cairn.toml; `cairn setrep` changes the replication of files"),
         "-v" | "--verbose" => Some("this command prints errors only; --log info prints more"),
         "-u" | "--update" => Some("`cairn sync` copies only what has changed"),
+        "-z" | "--compress" => Some("copies are not compressed; leave the option out"),
+        "--stats" | "--itemize-changes" => Some("`cairn sync` prints a summary, and with -v each change"),
         "-exec" => Some("pass the paths to another program: `cairn find ... -print0 | xargs -0 ...`"),
         _ => None,
     }

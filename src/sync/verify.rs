@@ -38,6 +38,9 @@ pub struct Verify {
     /// Differences that do not count, separated by commas
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = IGNORABLE.map(Aspect::name))]
     ignore: Vec<String>,
+    /// Leave out pipes, sockets and devices, as `cairn sync` does
+    #[arg(long)]
+    no_specials: bool,
     /// Also compare modification times
     #[arg(short, long)]
     times: bool,
@@ -64,7 +67,7 @@ async fn compare(connection: Connection, args: Verify) -> Result<u8> {
         Vec::from_iter(IGNORABLE.into_iter().filter(|it| args.ignore.iter().any(|name| name == it.name())));
     ignored.extend((!args.times).then_some(Aspect::Time));
     let sides = super::connect("verify", args.certificates.connections(&connection), addresses).await?;
-    let (Verify { json, jobs, quiet, .. }, printed) = (args, Arc::new(Mutex::new(0_u64)));
+    let (Verify { json, no_specials, jobs, quiet, .. }, printed) = (args, Arc::new(Mutex::new(0_u64)));
     if json {
         // The differences are printed as they are found: there may be more than fit into memory.
         output::print("{\n  \"differences\": [")?;
@@ -77,8 +80,12 @@ async fn compare(connection: Connection, args: Verify) -> Result<u8> {
         }
         *count += 1;
     };
-    let run =
-        Verifier::run(sides.clone(), Options { ignored, excluded, jobs, quiet }, Box::new(listener)).await;
+    let run = Verifier::run(
+        sides.clone(),
+        Options { ignored, excluded, no_specials, jobs, quiet },
+        Box::new(listener),
+    )
+    .await;
     for client in Vec::from_iter(sides.iter().filter_map(Side::client)) {
         client.close(false).await;
     }

@@ -53,15 +53,20 @@ fn files_and_pipes_outlive_the_loss_of_their_session() {
     let content = fs::read(&file).unwrap();
     let mut piped = start(&cluster, &["put", "/dev/fd/0", "/piped"]);
     piped.0.stdin.as_mut().unwrap().write_all(&content[..12 << 20]).unwrap();
+    let mut append = start(&cluster, &["append", "-", "/log"]);
+    append.0.stdin.as_mut().unwrap().write_all(b"before\n").unwrap();
+    cluster.wait_for("the first line", |_| cluster.run(&["cat", "/log"]).stdout == b"before\n");
     let plain = start(&cluster, &["put", "--bwlimit", "10M", text(&file), "/plain"]);
-    cluster.wait_for("both files", |_| cluster.ok(&["ls", "-a", "/"]).lines().count() == 2);
-    [&piped, &plain].into_iter().for_each(|put| send(put, Signal::SIGSTOP));
+    cluster.wait_for("all files", |_| cluster.ok(&["ls", "-a", "/"]).lines().count() == 3);
+    [&piped, &plain, &append].into_iter().for_each(|put| send(put, Signal::SIGSTOP));
     cluster.wait_for("the end of their sessions", |status| status["sessions"] == 0);
-    [&piped, &plain].into_iter().for_each(|put| send(put, Signal::SIGCONT));
+    [&piped, &plain, &append].into_iter().for_each(|put| send(put, Signal::SIGCONT));
     piped.0.stdin.as_mut().unwrap().write_all(&content[12 << 20..]).unwrap();
-    assert_eq!([piped, plain].map(code), [Some(0); 2]);
+    append.0.stdin.as_mut().unwrap().write_all(b"after\n").unwrap();
+    assert_eq!([piped, plain, append].map(code), [Some(0); 3]);
+    assert_eq!(cluster.ok(&["cat", "/log"]), "before\nafter\n");
     assert!(cluster.run(&["cat", "/piped", "/plain"]).stdout == content.repeat(2));
-    assert_eq!(cluster.ok(&["ls", "-a", "/"]), "piped\nplain\n");
+    assert_eq!(cluster.ok(&["ls", "-a", "/"]), "log\npiped\nplain\n");
 }
 
 #[test]
@@ -73,22 +78,28 @@ fn what_changes_after_the_listing_is_copied_whole_or_named_and_never_lost() {
     for number in 0..300 {
         std::os::unix::fs::symlink("x", tree.join(format!("{number:0250}"))).unwrap();
     }
+    fs::write(tree.join("edited"), "old").unwrap();
+    fs::write(tree.join("moved"), "old").unwrap();
     fs::write(tree.join("rewritten"), "old").unwrap();
     fs::write(tree.join("vanished"), "longer than old").unwrap();
     cluster.ok(&["put", text(&tree), "/t"]);
     fs::create_dir(&back).unwrap();
     fs::write(back.join("returned"), "precious").unwrap();
-    let mut sync = start(&cluster, &["sync", "-v", "-j1", "--delete", "cairn:/t", text(&back)]);
+    let mut sync = start(&cluster, &["sync", "-vu", "-j1", "--delete", "cairn:/t", text(&back)]);
     let mut lines = sync.0.stdout.take().unwrap();
     lines.read_exact(&mut [0]).unwrap();
     cluster.ok(&["truncate", "-s", "0", "/t/rewritten"]);
     cluster.ok(&["append", text(&tree.join("vanished")), "/t/rewritten"]);
     cluster.ok(&["put", text(&back.join("returned")), "/t"]);
     cluster.ok(&["rm", "--skip-trash", "/t/vanished"]);
+    cluster.ok(&["mv", "/t/moved", "/elsewhere"]);
+    cluster.ok(&["append", text(&tree.join("moved")), "/elsewhere"]);
+    fs::write(back.join("edited"), "newer").unwrap();
     lines.read_to_end(&mut Vec::new()).unwrap();
     assert_eq!(code(sync), Some(24));
+    assert!(!back.join("moved").exists());
     let read = |name| fs::read_to_string(back.join(name)).unwrap();
-    assert_eq!(["rewritten", "returned"].map(read), ["longer than old", "precious"]);
+    assert_eq!(["edited", "rewritten", "returned"].map(read), ["newer", "longer than old", "precious"]);
 }
 
 #[test]
@@ -99,8 +110,13 @@ fn a_reader_holds_its_file_and_an_appender_holds_nothing_back() {
     cluster.ok(&["put", text(&file), "/file"]);
     let (mut cat, mut read) = (start(&cluster, &["cat", "/file"]), vec![0]);
     cat.0.stdout.as_mut().unwrap().read_exact(&mut read).unwrap();
+    let mut late = start(&cluster, &["append", "-", "/file"]);
+    late.0.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+    cluster.wait_for("the first append", |status| status["live_bytes"] == (24 << 20) + 1);
     cluster.ok(&["rm", "--skip-trash", "/file"]);
-    assert_eq!(cluster.status().unwrap()["live_bytes"], 24 << 20);
+    assert_eq!(cluster.status().unwrap()["live_bytes"], (24 << 20) + 1);
+    late.0.stdin.as_mut().unwrap().write_all(b"to a file without a name\n").unwrap();
+    assert_eq!(code(late), Some(1));
     cat.0.stdout.as_mut().unwrap().read_to_end(&mut read).unwrap();
     assert!(code(cat) == Some(0) && read == fs::read(&file).unwrap());
 

@@ -88,6 +88,7 @@ fn a_line_for_rsync_makes_parents_and_leaves_pipes_out() {
         let said = sync(&cluster, &[options, "--delete", text(&tree), "cairn:/n1/n2/piped"]);
         assert!(said.contains("pipe: pipes, sockets and devices are left out"), "{said}");
     }
+    cluster.ok(&["verify", "--no-specials", text(&tree), "cairn:/n1/n2/piped"]);
     let back = cluster.scratch("n1/n2/back");
     sync(&cluster, &["-a", "--delete", "cairn:/n1/n2/piped/", text(&back)]);
     assert_eq!(fs::read_to_string(back.join("file")).unwrap(), "x");

@@ -242,7 +242,9 @@ fn new_content_gets_no_set_id_bit_and_stdout_has_a_name() {
     fs::write(&local, content).unwrap();
     cluster.ok(&["put", text(&local), "/script"]);
     cluster.ok(&["chmod", "6755", "/script"]);
+    cluster.ok(&["dfs", "-setfattr", "-n", "user.cairn.s3", "-v", "{}", "/script"]);
     cluster.ok(&["put", "-f", text(&local), "/script"]);
+    assert!(!cluster.ok(&["dfs", "-getfattr", "-d", "/script"]).contains("s3"), "nor the old checksums");
     assert_eq!(cluster.ok(&["stat", "-c", "%a", "/script"]), "755\n");
     assert_eq!(cluster.ok(&["get", "-f", "/script", "/dev/stdout"]), content);
 }

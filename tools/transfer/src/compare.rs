@@ -13,6 +13,8 @@ pub const SECOND: i64 = 1_000_000_000;
 const WAY_IN: u32 = 0o055;
 /// The start of the names of attributes with the settings of buckets and objects, which a local source cannot have.
 pub const OF_GATEWAYS: &[u8] = b"user.cairn.";
+/// The attribute with the checksums and metadata of an object. Only a cluster notices when the content outdates it.
+pub const S3_RECORD: &[u8] = b"user.cairn.s3";
 /// The attribute in which the gateways note since when they know a directory. Each copy has its own.
 const ARRIVAL: &[u8] = b"user.cairn.s3.arrival";
 
@@ -75,8 +77,9 @@ impl Options {
     /// Returns the rights of the copy of `item` that takes the place of something with the rights `old`. Extended attributes
     /// that the source lacks go only if the command is to remove what it lacks.
     pub(super) fn rights_over(&self, item: &Item, old: &Rights) -> Rights {
-        let stays =
-            |name: &[u8]| self.mode != Mode::Restore && (!self.delete || name.starts_with(OF_GATEWAYS));
+        let stays = |name: &[u8]| {
+            name == ARRIVAL || self.mode != Mode::Restore && (!self.delete || name.starts_with(OF_GATEWAYS))
+        };
         let kept = old.extended.clone().into_iter().filter(|(name, _)| stays(name));
         let copied = item.rights.extended.clone().into_iter().filter(|(name, _)| name != ARRIVAL);
         Rights { extended: kept.chain(copied).collect(), ..item.rights.clone() }

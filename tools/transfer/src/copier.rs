@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::task::JoinSet;
 
+use super::compare::S3_RECORD;
 use super::progress::Progress;
 use super::throttle::Throttle;
 use super::{Item, Job, Mode, Options, Side};
@@ -236,8 +237,12 @@ impl Copier {
         Ok(())
     }
 
-    /// A backup in another cluster is often coded. Only a policy that somebody has chosen overrides that.
-    pub(super) async fn drop_usual_policy(&self, from: &Side, to: &Side, item: &mut Item) {
+    /// Takes from a source's item what does not travel between these sides.
+    pub(super) async fn adapt(&self, from: &Side, to: &Side, item: &mut Item) {
+        if to.client().is_none() {
+            item.rights.extended.remove(S3_RECORD);
+        }
+        // A backup in another cluster is often coded. Only a policy that somebody has chosen overrides that.
         if let (Mode::Sync, Side::Cluster(source, _)) = (self.options.mode, from)
             && !from.shares_cluster(to)
         {

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use super::attempts::{Attempts, uninterrupted};
 use super::compare::{Action, lets_more_in};
 use super::copier::Running;
-use super::listing::{PAGE, joined};
+use super::listing::{PAGE, failure, joined};
 use super::{Copier, Item, Job, Listing, Mode, Side, draft};
 
 /// The state of a directory that is being copied.
@@ -30,7 +30,7 @@ impl Copier {
     /// Copies a directory. Returns whether it may have files that the source lacks.
     pub(super) async fn fill(self: &Arc<Self>, mut job: Job) -> Result<bool, PathError> {
         let (options, failures) = (&self.options, self.client.report.failures());
-        self.drop_usual_policy(&job.from, &job.to, &mut job.item).await;
+        self.adapt(&job.from, &job.to, &mut job.item).await;
         let mut attempts = Attempts::new(&[&job.from, &job.to]);
         let wanted = loop {
             match self.enter(&mut job).boxed().await {
@@ -219,6 +219,12 @@ impl Copier {
             return Ok(None);
         }
         let path = joined(path, &name);
+        if let Some(error) = failure([from, to], [&item, &old]) {
+            if !options.excluded.has(&path, true) {
+                report.failed(error);
+            }
+            return Ok(None);
+        }
         let is_included = |item: &Item| !options.excluded.has(&path, item.is_directory());
         let (action, item, old) = match (item.filter(is_included), old) {
             (Some(item), _)
@@ -244,7 +250,7 @@ impl Copier {
             }
             (Some(item), old) if options.spares(&item, old.as_ref()) => (Action::Keep, item, old),
             (Some(mut item), old) => {
-                self.drop_usual_policy(from, to, &mut item).await;
+                self.adapt(from, to, &mut item).await;
                 (options.action(&item, old.as_ref(), None, self.client.cred()), item, old)
             }
             (None, Some(old)) if is_included(&old) && options.delete => (Action::Remove, old, None),
@@ -259,7 +265,8 @@ impl Copier {
             self.progress.unchanged(item.attr.size);
             return Ok(None);
         }
-        let looks_up = directory.old.is_some() && options.mode == Mode::Copy;
+        let looks_up = directory.old.is_some()
+            && (options.mode == Mode::Copy || options.update && action != Action::Keep);
         let (parent, moves) = (Some(directory.item.id()), directory.moves);
         Ok(Some(Job {
             path,

@@ -5,6 +5,7 @@
 use std::fs::Permissions;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use cairn_cli::client::Client;
 use cairn_cli::path_error::{At, Change, PathError};
@@ -15,11 +16,14 @@ use cairn_engine::{Error, ErrorCode, Metadata, Protection};
 use futures::TryStreamExt;
 use tokio::task::{block_in_place, spawn_blocking};
 
-use super::compare::{Action, is_version_of};
+use super::compare::{Action, S3_RECORD, is_version_of};
 use super::content::{self, Begun, Content};
 use super::draft::{self, ClusterDraft, Lasting, LocalDraft, PRIVATE};
 use super::source::Source;
 use super::{Copier, Item, Job, MAX_INLINE_FILE, Mode, Side, local};
+
+/// Duration of a copy from which on `sync` spends a request on another look at its target.
+const SLOW_COPY: Duration = Duration::from_millis(500);
 
 /// Where the content of a new file comes from.
 pub enum Input {
@@ -80,8 +84,9 @@ impl Copier {
         let mode = if rights.is_some() { PRIVATE } else { job.mode_of_copy().await? };
         let (mtime_ns, is_of_pipe) = (kept.map(|it| it.attr.mtime_ns), matches!(input, Input::Pipe(_)));
         let mut new = NewFile { job, old, rights, mode, mtime_ns, policy, lasting: None, is_of_pipe };
-        // With --checksum, times do not prove that a draft is of this version.
-        if !from.shares_cluster(to) && !options.checksum && !job.may_grow {
+        // With --checksum or a writer, times do not prove that a draft is of this version.
+        let has_writer = matches!(&input, Input::File(source) if source.has_writer);
+        if !from.shares_cluster(to) && !has_writer && !options.checksum && !job.may_grow {
             let request = new.request(&self.client, to.node());
             let uid = if to.client().is_some() { request.uid } else { self.client.cred().uid };
             new.lasting = Lasting::of(to, item, uid, mode, request.umask);
@@ -104,10 +109,25 @@ impl Copier {
 
     /// Begins to read the input: from the offset of a lasting draft on, if there is one.
     async fn read(&self, new: &NewFile<'_>, input: Input, offset: Option<u64>) -> Result<Begun, PathError> {
-        let content = self.throttle.apply(match input {
+        let mut content = self.throttle.apply(match input {
             Input::File(source) => source.content(offset.unwrap_or(0), new.job.may_grow),
             Input::Pipe(content) => content,
         });
+        if self.options.mode == Mode::Sync {
+            // Meanwhile, a user may edit the target, or a later run may give it a newer version.
+            let state = |it: &Item| (it.id(), it.attr.mtime_ns);
+            let (to, old, update, began) =
+                (new.job.to.clone(), new.old.map(state), self.options.update, Instant::now());
+            content = content::ending_with(content, async move {
+                let now =
+                    if update || began.elapsed() >= SLOW_COPY { to.item(false, false).await? } else { None };
+                if now.is_none_or(|now| Some(state(&now)) == old) {
+                    Ok(())
+                } else {
+                    Err(to.changed(Change::Modified))
+                }
+            });
+        }
         let Some(offset) = offset else { return content::begin(content).await };
         self.progress.skipped(offset);
         Ok(Begun::Pieces(content))
@@ -303,7 +323,10 @@ impl Copier {
             // The error that counts is the first.
             let _ = client.files.set_permissions(&inode, inode.mode).await;
         }
-        self.give(new, made?, &old.rights.extended).await
+        // The overwrite has marked the record as outdated, so its value is not the known one.
+        let mut present = old.rights.extended.clone();
+        present.entry(S3_RECORD.into()).and_modify(|value| *value = None);
+        self.give(new, made?, &present).await
     }
 
     async fn begin(&self, new: &NewFile<'_>) -> Result<ClusterDraft, PathError> {

@@ -22,6 +22,12 @@ impl FileList {
     pub fn new(lines: &[Vec<u8>], is_recursive: bool) -> Result<FileList, Usage> {
         let mut list = FileList { is_recursive, ..FileList::default() };
         for line in lines {
+            if line.windows(3).any(|part| part == b"/./") {
+                return Err(Usage(format!(
+                    "--files-from: {}: rsync's /./ is not supported",
+                    line.escape_ascii()
+                )));
+            }
             let mut path = Vec::new();
             for name in line.split(|&byte| byte == b'/').filter(|name| !matches!(*name, b"" | b".")) {
                 if name == b".." || name.contains(&0) {

@@ -2,8 +2,8 @@
 
 use std::os::unix::ffi::OsStrExt;
 
-use cairn_cli::output;
 use cairn_cli::path_error::{Change, PathError};
+use cairn_cli::{exit, output};
 use cairn_engine::ErrorCode;
 use cairn_engine::fs::FileKind;
 use cairn_proto::acl::{Scope, Tag};
@@ -101,6 +101,9 @@ impl Copier {
     /// Does a job, again if a change or an interruption spoils it.
     pub(super) async fn change(&self, mut job: Job) -> Result<(), PathError> {
         let (mut attempts, mut has_only_grown) = (Attempts::new(&[&job.from, &job.to]), true);
+        if job.is_named() {
+            self.adapt(&job.from, &job.to, &mut job.item).await;
+        }
         let mut result = self.attempt(&mut job).boxed().await;
         while let Err(error) = &result
             && attempts.allow(error, self.options.overwrite).await
@@ -134,7 +137,7 @@ impl Copier {
             }
             _ => return Err(job.from.changed(Change::Vanished)),
         };
-        self.drop_usual_policy(&job.from, &job.to, &mut job.item).await;
+        self.adapt(&job.from, &job.to, &mut job.item).await;
         Ok(())
     }
 
@@ -147,7 +150,7 @@ impl Copier {
                 }
                 Some(item) => (job.item, job.action, job.looks_up) = (item, Action::Copy, true),
             }
-            self.drop_usual_policy(&job.from, &job.to, &mut job.item).await;
+            self.adapt(&job.from, &job.to, &mut job.item).await;
         }
         job.look_up().await?;
         if self.options.spares(&job.item, job.old.as_ref()) {
@@ -274,8 +277,10 @@ impl Copier {
         // Before anything is removed to make room.
         let mut source = None;
         if job.item.is_file() && !self.options.dry_run {
-            job.item =
-                source.insert(Source::open(&job.from, &job.item, self.options.keeps).await?).item.clone();
+            let source = source.insert(Source::open(&job.from, &job.item, self.options.keeps).await?);
+            source.outwait_writer().await?;
+            job.item = source.item.clone();
+            self.adapt(&job.from, &job.to, &mut job.item).await;
         } else if let Side::Cluster(client, path) = &job.from
             && job.item.is_file()
         {
@@ -289,8 +294,13 @@ impl Copier {
             }
             (_, Some(source)) => {
                 self.file(job, old, Input::File(source.clone())).await?;
-                if source.has_grown() {
-                    self.client.report.failed_at(job.from.changed(Change::Grown));
+                // A cluster proves that a file was only appended to. Hadoop's shell has no exit code for a warning.
+                match source.has_grown() && job.from.client().is_none() {
+                    true if exit::is_like_hadoop() => {
+                        self.client.report.note(job.from.changed(Change::Grown))
+                    }
+                    true => self.client.report.failed_at(job.from.changed(Change::Grown)),
+                    false => {}
                 }
             }
             (_, None) => self.make_like(job, old.is_some()).boxed().await?,
@@ -384,6 +394,7 @@ impl Copier {
             }
             _ => {}
         }
+        self.print_path(Action::Remove, &job.path, old.is_directory());
         if !options.dry_run {
             self.discard(to, old).boxed().await?;
         }

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use cairn_cli::client::Client;
+use cairn_cli::exit::io_text;
 use cairn_cli::path_error::{At, Change, PathError};
 use cairn_engine::filesystem::if_exists;
 use cairn_engine::{Error, ErrorCode, fs};
@@ -129,9 +130,9 @@ impl Listing {
             && let Some(name) = names.next().at(path)?
         {
             let entry = path.join(OsStr::from_bytes(&name));
-            self.page.extend(
-                local::item(&entry, false, self.with_extended).at(&entry)?.map(|item| Item { name, ..item }),
-            );
+            let unknown = |error| Some(Item { failure: Some(io_text(&error)), ..Item::default() });
+            let found = local::item(&entry, false, self.with_extended).unwrap_or_else(unknown);
+            self.page.extend(found.map(|item| Item { name, ..item }));
         }
         // The entries of a directory that was renamed must not look removed.
         if local::plain(&path.metadata().at(path)?).id() != self.id {
@@ -193,6 +194,14 @@ impl Listing {
 /// Whether a listing has an inode's latest attributes. Only a lookup makes a writer hand in its changes.
 fn is_current(attr: &fs::Attr) -> bool {
     !attr.has_tail && !attr.delegated
+}
+
+/// Returns the error of an entry that one of two directories has listed, but could not examine.
+pub fn failure(directories: [&Side; 2], entries: [&Option<Item>; 2]) -> Option<PathError> {
+    directories.into_iter().zip(entries).find_map(|(directory, entry)| {
+        let Item { name, failure, .. } = entry.as_ref()?;
+        failure.as_ref().map(|why| directory.below(name).says(why))
+    })
 }
 
 /// Returns the path of `name` in the directory at `path` below a tree.

@@ -2,6 +2,7 @@
 
 use std::fs::{File, Metadata, OpenOptions, Permissions};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -18,6 +19,7 @@ use rustix::fs::{CWD, XattrFlags, getxattr, lgetxattr, listxattr, llistxattr};
 use rustix::io::Errno;
 
 use super::Item;
+use super::compare::S3_RECORD;
 use super::content::has_holes;
 pub use cairn_engine::replacement::Replacement;
 
@@ -70,6 +72,24 @@ pub(super) fn is_unchanged(then: &Item, now: &Item) -> bool {
         && (then.attr.ctime_ns == now.attr.ctime_ns || then.attr.nlink != now.attr.nlink)
 }
 
+/// Whether a process is known to have the file open or mapped for writing. Only the owner and root can find that out.
+pub(super) fn has_writer(file: &File) -> bool {
+    const F_SETSIG: libc::c_int = 10;
+    /// NFS, CIFS and SMB2 refuse leases for other reasons, too.
+    const REMOTE: [u32; 3] = [0x6969, 0xff53_4d42, 0xfe53_4d42];
+    // SAFETY: the descriptor is open, and these commands take an integer.
+    let control = |command, value: libc::c_int| {
+        nix::Error::result(unsafe { libc::fcntl(file.as_raw_fd(), command, value) })
+    };
+    // A writer that comes before the lease is returned causes a signal. Unlike SIGIO, this one is ignored.
+    let leased = control(F_SETSIG, libc::SIGURG).and_then(|_| control(libc::F_SETLEASE, libc::F_RDLCK));
+    if leased.is_ok() {
+        let _ = control(libc::F_SETLEASE, libc::F_UNLCK);
+    }
+    leased == Err(nix::Error::EAGAIN)
+        && rustix::fs::fstatfs(file).is_ok_and(|it| !REMOTE.contains(&(it.f_type as u32)))
+}
+
 pub(super) fn described(path: &Path, metadata: &Metadata, with_extended: bool) -> io::Result<Item> {
     let (mut item, is_link) = (plain(metadata), metadata.is_symlink());
     if is_link {
@@ -80,7 +100,8 @@ pub(super) fn described(path: &Path, metadata: &Metadata, with_extended: bool) -
     // Security labels and the lists of other file systems belong to their machine.
     let is_wanted = |name: &[u8]| {
         let spaces: [&[u8]; 3] = [b"user.", b"trusted.", b"security.capability"];
-        is_list(name) || with_extended && spaces.iter().any(|space| name.starts_with(space))
+        is_list(name)
+            || with_extended && name != S3_RECORD && spaces.iter().any(|space| name.starts_with(space))
     };
     for name in names.split(|&byte| byte == 0).filter(|name| is_wanted(name)) {
         let get = |buffer: &mut [u8]| {
@@ -179,10 +200,11 @@ pub fn give(
     set_mode(mode).map(|()| left_out)
 }
 
-/// Returns the rights that new content gets from the file that it replaces: no set-id bits and no capabilities.
+/// Returns the rights that new content gets from the file that it replaces: no set-id bits, capabilities or S3 record.
 pub fn inherited(old: &Rights) -> Rights {
     let mut rights = Rights { mode: old.mode & 0o777, ..old.clone() };
     rights.extended.remove(&b"security.capability"[..]);
+    rights.extended.remove(S3_RECORD);
     rights
 }
 

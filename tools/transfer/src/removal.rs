@@ -160,12 +160,18 @@ impl Job {
         if !local::is_unchanged(&self.item, &look(path)?) {
             return Err(changed());
         }
+        let has_writer = |path: &Path| {
+            self.item.is_file() && std::fs::File::open(path).is_ok_and(|it| local::has_writer(&it))
+        };
+        if has_writer(path) {
+            return Err(self.from.says("a program has it open for writing; copied, but not removed"));
+        }
         // Another file may take the name at any time, so the last check is made under a name that nobody else uses.
         let aside = self.from.beside(&temporary_name(self.from.name(), "moved"));
         std::fs::rename(path, aside.path()).at(path)?;
         let mut taken = look(aside.path())?;
         taken.attr.ctime_ns = self.item.attr.ctime_ns;
-        if local::is_unchanged(&self.item, &taken) {
+        if local::is_unchanged(&self.item, &taken) && !has_writer(aside.path()) {
             return std::fs::remove_file(aside.path()).at(aside.path());
         }
         Err(match Replacement::lasting(aside.path()).publish(path, false) {
@@ -193,6 +199,9 @@ mod tests {
         let outdated = job(&path);
         std::fs::write(&path, "not copied").unwrap();
         assert!(outdated.remove_source().is_err() && job(dir.path()).remove_source().is_err());
+        let writer = std::fs::File::options().append(true).open(&path).unwrap();
+        assert!(job(&path).remove_source().is_err());
+        drop(writer);
         assert_eq!(std::fs::read(&path).unwrap(), b"not copied");
         job(&path).remove_source().and_then(|()| job(dir.path()).remove_source()).unwrap();
         assert!(!dir.path().exists());

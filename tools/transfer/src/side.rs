@@ -45,6 +45,8 @@ pub struct Item {
     pub rights: Rights,
     /// The policy of a file or directory in a cluster.
     pub policy: Option<Protection>,
+    /// Why nothing but the name of this entry is known.
+    pub failure: Option<String>,
 }
 
 impl Item {

@@ -10,11 +10,12 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use cairn_cli::path_error::{At, Change, PathError};
 use cairn_cli::version::Version;
+use cairn_proto::snapshot::is_inside;
 use futures::{StreamExt, TryFutureExt, TryStreamExt, stream};
 
 use super::compare::SECOND;
 use super::content::{self, Content, Sink, read_file};
-use super::{Item, MAX_INLINE_FILE, Side, local};
+use super::{Item, MAX_INLINE_FILE, PIECE_BYTES, Side, local};
 
 /// Time after which a further write gives a local file another change time: several ticks of the kernel's clock.
 const TICK: Duration = Duration::from_millis(30);
@@ -22,6 +23,8 @@ const TICK: Duration = Duration::from_millis(30);
 const COARSE_TICK: Duration = Duration::from_secs(2);
 /// Time after a change within which its system call may still be copying bytes.
 const LONGEST_WRITE: Duration = Duration::from_secs(60);
+/// Time within which a client commits what it has buffered, with a margin.
+const WRITE_BACK: Duration = Duration::from_secs(8);
 
 /// A regular file that is open for reading.
 pub struct Source {
@@ -29,6 +32,8 @@ pub struct Source {
     opened: Opened,
     /// The file at the time it was opened.
     pub item: Item,
+    /// A process has the local file open for writing. Its writes through a mapping need not show in the times.
+    pub has_writer: bool,
     has_grown: AtomicBool,
 }
 
@@ -59,6 +64,10 @@ impl Source {
                     let version = Version::open(client, path, &listed.attr, listed.attr.size).await?;
                     let mut item = listed.clone();
                     if version.attr.version != listed.attr.version {
+                        // It may have got this version under another name.
+                        if client.stat(path, true).await?.number != listed.attr.inode {
+                            return Err(side.changed(Change::Modified));
+                        }
                         client.require_read(path, &(&version.attr).into()).await?;
                         item.rights = client.files.rights_of(&version.attr, with_extended).await.at(path)?;
                     }
@@ -71,7 +80,14 @@ impl Source {
         if item.id() != listed.id() || !item.is_file() {
             return Err(side.changed(Change::Modified));
         }
-        Ok(Arc::new(Source { side: side.clone(), opened, item, has_grown: AtomicBool::new(false) }))
+        let has_writer = matches!(&opened, Opened::Local(file) if local::has_writer(file));
+        Ok(Arc::new(Source {
+            side: side.clone(),
+            opened,
+            item,
+            has_writer,
+            has_grown: AtomicBool::new(false),
+        }))
     }
 
     /// Whether the file was seen to be longer than the version that was read.
@@ -88,11 +104,7 @@ impl Source {
                 let file = file.clone();
                 content::spawn_reader(move |send| {
                     source.settle(&file);
-                    let is_whole = if may_grow {
-                        source.read_twice(&file, from, send)
-                    } else {
-                        source.read(&file, from, send)
-                    };
+                    let is_whole = source.read(&file, from, may_grow, send);
                     if is_whole.at(source.side.path())? {
                         Ok(())
                     } else {
@@ -111,6 +123,20 @@ impl Source {
                 }
             }
         }
+    }
+
+    /// Fails if a file of a cluster is still being overwritten. A client commits a long write in pieces, so the version that
+    /// was opened may have only some of them; the others then follow within the write-back delay.
+    pub async fn outwait_writer(&self) -> Result<(), PathError> {
+        let attr = &self.item.attr;
+        let wait = WRITE_BACK.saturating_sub(age_of(attr.ctime_ns));
+        let is_suspect =
+            attr.overwrites > 0 && attr.size > PIECE_BYTES as u64 && age_of(attr.mtime_ns) < 2 * WRITE_BACK;
+        if !is_suspect || wait.is_zero() || is_inside(attr.inode) {
+            return Ok(());
+        }
+        tokio::time::sleep(wait).await;
+        self.confirm().await
     }
 
     /// Fails if a file of a cluster was overwritten since it was opened.
@@ -137,34 +163,31 @@ impl Source {
         Ok(local::is_unchanged(&self.item, &local::plain(&file.metadata()?)))
     }
 
-    /// Sends a local file for as long as it is unchanged. Returns whether that was to its end.
-    fn read(&self, file: &File, from: u64, send: Sink) -> io::Result<bool> {
-        let read = read_file(file, &self.item.attr, from..u64::MAX, &mut |offset, bytes| match self
-            .is_unchanged(file)?
-        {
-            true => send(offset, bytes),
-            false => Err(io::ErrorKind::InvalidData.into()),
-        });
-        if self.is_unchanged(file)? { read.map(|()| true) } else { Ok(false) }
-    }
-
-    /// Sends a local file up to the size that it had. Returns whether it still begins with these bytes.
-    fn read_twice(&self, file: &File, from: u64, send: Sink) -> io::Result<bool> {
+    /// Sends a local file. Returns whether that was one version: by its times or, where they cannot tell, by a second reading.
+    fn read(&self, file: &File, from: u64, may_grow: bool, send: Sink) -> io::Result<bool> {
         let attr = &self.item.attr;
-        let digest = |send: Sink| {
-            let mut hasher = blake3::Hasher::new();
-            read_file(file, attr, from..attr.size, &mut |offset, bytes| {
-                hasher.update(&offset.to_le_bytes()).update(&bytes);
-                send(offset, bytes)
-            })?;
-            io::Result::Ok(hasher.finalize())
+        let pass = |send: Sink| {
+            let mut hasher = (may_grow || self.has_writer).then(blake3::Hasher::new);
+            read_file(
+                file,
+                attr,
+                from..if may_grow { attr.size } else { u64::MAX },
+                &mut |offset, bytes| {
+                    if !may_grow && !self.is_unchanged(file)? {
+                        return Err(io::ErrorKind::InvalidData.into());
+                    }
+                    if let Some(hasher) = &mut hasher {
+                        hasher.update(&offset.to_le_bytes()).update(&bytes);
+                    }
+                    send(offset, bytes)
+                },
+            )?;
+            io::Result::Ok(hasher.map(|hasher| hasher.finalize()))
         };
-        let sent = digest(send);
-        if self.is_unchanged(file)? {
-            return sent.map(|_| true);
-        }
-        self.has_grown.store(true, Ordering::Relaxed);
-        Ok(file.metadata()?.len() > attr.size && sent? == digest(&mut |_, _| Ok(()))?)
+        let is_stable = pass(send).and_then(|sent| Ok(sent.is_none() || sent == pass(&mut |_, _| Ok(()))?));
+        let has_grown = may_grow && file.metadata()?.len() > attr.size;
+        self.has_grown.store(has_grown, Ordering::Relaxed);
+        if has_grown || self.is_unchanged(file)? { is_stable } else { Ok(false) }
     }
 }
 

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::attempts::uninterrupted;
 use super::compare::{OF_GATEWAYS, same_time};
-use super::listing::joined;
+use super::listing::{failure, joined};
 use super::pattern::Excluded;
 use super::progress::Progress;
 use super::source::Source;
@@ -78,6 +78,8 @@ pub struct Options {
     pub ignored: Vec<Aspect>,
     /// What is left out.
     pub excluded: Excluded,
+    /// Leave out pipes, sockets and devices.
+    pub no_specials: bool,
     /// Files in flight.
     pub jobs: u16,
     /// Show no progress.
@@ -179,11 +181,17 @@ impl Verifier {
     ) -> Result<(), PathError> {
         let [mut one, mut other] = [0, 1].map(|side| Listing::new(&sides[side], &items[side], true));
         while let Some(mut entries) = one.next_with(&mut other).await? {
-            let mut below = Vec::new();
+            let below = entries.iter().flatten().next().map_or(Vec::new(), |item| joined(path, &item.name));
+            if let Some(error) = failure(sides.each_ref(), entries.each_ref()) {
+                if !self.options.excluded.has(&below, true) {
+                    self.report.failed(error);
+                }
+                continue;
+            }
             for (side, entry) in sides.iter().zip(&mut entries) {
                 let Some(item) = entry else { continue };
-                below = joined(path, &item.name);
                 if item.is_draft()
+                    || item.is_special() && self.options.no_specials
                     || self.options.excluded.has(&below, item.is_directory())
                     || self.report.ok(check_name(&item.name).map_err(|it| side.fails(it))).is_none()
                     || side.reserves(&item.name).await?
