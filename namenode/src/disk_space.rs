@@ -1,7 +1,7 @@
 //! Places the namenode's own disk on the [ladder](cairn_proto::ladder).
 //!
 //! Its reserve is what the log and the store need in order to go on with removals. Another program can take free space, so
-//! a part of the reserve is held in a *ballast* file, which is removed when the disk runs out.
+//! a part of the reserve is held in a *ballast* file, which is released when the disk runs out.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -53,14 +53,18 @@ impl Sizes {
     }
 
     /// Returns the size that the ballast should have. It returns only with room to spare, so that it does not come and go.
-    fn wanted_ballast(self) -> u64 {
-        let size = self.segment / 2 * 3;
-        let least = if self.ballast > 0 { size } else { 2 * size + self.segment };
+    /// A running namenode keeps a rest for its next start: the program that fills the disk may take all that is released.
+    fn wanted_ballast(self, is_starting: bool) -> u64 {
+        let (size, rest) = (self.segment / 2 * 3, self.segment / 4);
+        let least = if self.ballast == size { size } else { 2 * size + self.segment };
+        let lacks_inodes = self.space.inodes > 0 && self.space.free_inodes == 0;
         // A directory without a store has to stay empty for a restore.
-        if self.store > 0 && self.space.available >= least && self.ladder().available() > 0 {
+        if self.store == 0 || lacks_inodes || (is_starting && self.space.available < rest) {
+            0
+        } else if self.space.available >= least && (self.ballast > 0 || !self.ladder().lacks_inodes()) {
             size
         } else {
-            0
+            self.ballast.min(rest)
         }
     }
 }
@@ -150,8 +154,9 @@ impl DiskSpace {
             state.reusable = state.reusable.saturating_add_signed(freed_bytes);
         }
         let done = self.sizes().and_then(|sizes| {
+            let is_starting = self.report().is_none();
             self.publish(sizes);
-            self.adjust_ballast(sizes)?;
+            self.adjust_ballast(sizes, is_starting)?;
             self.save_reusable(sizes)
         });
         // The log and the store report a disk that has failed.
@@ -177,10 +182,13 @@ impl DiskSpace {
         }
     }
 
-    fn adjust_ballast(&self, sizes: Sizes) -> io::Result<()> {
-        let (path, wanted) = (self.dir.join(BALLAST), sizes.wanted_ballast());
+    fn adjust_ballast(&self, sizes: Sizes, is_starting: bool) -> io::Result<()> {
+        let (path, wanted) = (self.dir.join(BALLAST), sizes.wanted_ballast(is_starting));
         if wanted == 0 && sizes.ballast > 0 {
             return self.disk.remove(&path);
+        }
+        if wanted < sizes.ballast {
+            return self.disk.open(&path, Access::Write)?.set_length(wanted);
         }
         if wanted == sizes.ballast || self.state.lock().lacks_allocation {
             return Ok(());
@@ -234,9 +242,12 @@ mod tests {
         };
         let step = |capacity| open(capacity).report().unwrap().step();
         assert_eq!(step(100 * MIB), SpaceStep::Normal);
-        machine.limit(dir, 2 * MIB);
+        let running = open(100 * MIB);
+        machine.limit(dir, 5 * MIB / 2);
         assert_eq!(disk.space(dir).unwrap().available, 0);
-        assert_eq!((step(2 * MIB), disk.space(dir).unwrap().available), (SpaceStep::Full, MIB));
+        running.measure(0);
+        assert_eq!(disk.space(dir).unwrap().available, 5 * MIB / 4);
+        assert_eq!((step(5 * MIB / 4), disk.space(dir).unwrap().available), (SpaceStep::Full, MIB / 4));
         assert_eq!(step(9 * MIB / 2), SpaceStep::Full);
         open(9 * MIB / 2).measure(MIB as i64);
         assert!(step(9 * MIB / 2) < SpaceStep::Full);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use cairn_planner::chunk_health::preference;
+use cairn_planner::placement::FULL_BELOW;
 use cairn_planner::repair::InFlightCopies;
 use cairn_planner::scheduler::PAUSED;
 use cairn_planner::space;
@@ -192,6 +193,10 @@ fn add_disks(leader: &LeaderState, datanodes: &mut [DatanodeInfo]) {
             return;
         }
         info.disks = entry.disks.clone();
+        // Placement gives up on a datanode a little before its disks do.
+        if entry.space.is_some_and(|space| space.available.saturating_sub(space.kept) < FULL_BELOW) {
+            info.disks.iter_mut().for_each(|disk| disk.set_step(fs::SpaceStep::Full));
+        }
     }
 }
 
