@@ -87,8 +87,10 @@ fn a_mount_tells_its_programs() {
     endless.sync_all().unwrap();
     assert_eq!(nix::fcntl::posix_fallocate(&endless, 0, 9 << 20), Err(nix::errno::Errno::EDQUOT));
     drop(endless);
+    cluster.ok(&["quota", "set", "/team", "--bytes", "7M"]);
     assert!(is_over_quota(&fs::write(team.join("one"), "new").unwrap_err()));
     assert_eq!(fs::metadata(team.join("one")).unwrap().len(), 8 << 20);
+    cluster.ok(&["quota", "set", "/team", "--bytes", "8M"]);
 
     fs::create_dir(team.join("two")).unwrap();
     fs::hard_link(team.join("one"), team.join("two/three")).unwrap();

@@ -18,8 +18,9 @@ use crate::write_back::Request;
 
 /// Size up to which a file keeps its content if there is no room to replace it. Emptying a larger one frees space.
 const MAX_PROTECTED_BYTES: u64 = 8 << 20;
-/// Bytes by which the new content may be longer than the old; below a small quota, one of so many parts of it.
-const REWRITE_MARGIN: (u64, u64) = (64 << 10, 16);
+/// Bytes by which the new content may be longer than the old: on the disks, and below a quota.
+const DISK_MARGIN: u64 = 64 << 10;
+const QUOTA_MARGIN: u64 = 4 << 10;
 /// Time for which granted space waits for the new content.
 const REWRITE_HOLD: Duration = Duration::from_secs(2);
 
@@ -52,14 +53,16 @@ impl File {
     /// Fails unless the disks and the quotas have room to write the file again, a little longer. For a caller that is about
     /// to empty it: the old content does not come back.
     pub async fn prepare_rewrite(&self) -> Result<()> {
-        let (inode, attr, (margin, parts)) = (&self.inode, self.attr(), REWRITE_MARGIN);
+        let (inode, attr) = (&self.inode, self.attr());
         if !(1..=MAX_PROTECTED_BYTES).contains(&attr.size) || self.is_request_done() {
             return Ok(());
         }
-        let bytes = attr.allocated + margin;
+        let bytes = attr.allocated + DISK_MARGIN;
         let promise = inode.promise(bytes.min(MAX_PAYLOAD as u64)).await?.unwrap_or_default();
         // The truncation frees the room of the old content below a quota at once, and on the disks much later.
-        inode.check_room(bytes - promise.bytes(), |limit| margin.min(limit / parts)).await?;
+        // Emptying a log has to remain a way out of a full quota.
+        let margin = if attr.allocated < DISK_MARGIN { QUOTA_MARGIN } else { 0 };
+        inode.check_room(bytes - promise.bytes(), |limit| margin.min(limit / 16)).await?;
         inode.client.rewrites.0.lock().insert(inode.number, (Instant::now(), promise));
         Ok(())
     }
@@ -75,7 +78,7 @@ impl Inode {
     pub(super) async fn check_room(&self, bytes: u64, below: impl Fn(u64) -> u64) -> Result<()> {
         let (client, attr) = (&self.client, self.attr());
         let reservation = self.current_reservation().await;
-        if reservation.as_ref().is_none_or(|held| held.left(&client.channel) >= below(u64::MAX))
+        if reservation.as_ref().is_none_or(|held| held.left(&client.channel) >= below(u64::MAX).max(1))
             && (bytes == 0 || client.lanes.has_grants(lane_class(&attr), bytes))
         {
             return Ok(());

@@ -264,6 +264,8 @@ async fn a_rewrite_and_an_allocation_need_room() {
     file.check_room_for(0, 100_000).await.expect("only the hole counts");
     assert_eq!(file.check_room_for(0, 100_001).await.unwrap_err().code, ErrorCode::QuotaExceeded);
     set_quota(&cluster, 90_000).await;
+    file.prepare_rewrite().await.expect("a large file may be emptied at the limit");
+    set_quota(&cluster, 89_999).await;
     assert_eq!(file.prepare_rewrite().await.unwrap_err().code, ErrorCode::QuotaExceeded);
     group.report_free_space(20 << 20);
     let outside = make(&cluster, "outside").await;
