@@ -132,7 +132,7 @@ impl Namespace {
 
     /// Commits the writes to these files. They may have been acknowledged, so other clients must see them: a
     /// commit is retried until it succeeds or fails for good, or the session ends. Bytes without disk space
-    /// are dropped: other clients may need access to free some.
+    /// do not hold up the return, since other clients may need access to free some: they wait if they can, or are dropped.
     async fn commit_for_others(&self, mut files: Vec<u64>) {
         loop {
             let (mut without_space, mut full) = (Vec::new(), None);
@@ -150,7 +150,8 @@ impl Namespace {
                         files.push(inode);
                     }
                     Err(error) if error.code == ErrorCode::NoSpace => {
-                        without_space.extend(self.open_files.find(inode));
+                        without_space
+                            .extend(self.open_files.find(inode).filter(|file| !file.outlast_delegation()));
                         full = Some(error);
                     }
                     Err(error) => {
@@ -162,7 +163,7 @@ impl Namespace {
                     }
                 }
             }
-            if let Some(error) = full {
+            if let Some(error) = full.filter(|_| !without_space.is_empty()) {
                 self.delegations.lock().revoke(&without_space, &error);
             }
             if files.is_empty() || !self.delegations.has_session() {

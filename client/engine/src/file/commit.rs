@@ -272,6 +272,9 @@ impl State {
         if self.overlay.is_empty() {
             self.dirty_since = None;
             self.mtime_ns = None;
+            if std::mem::take(&mut self.is_stranded) {
+                self.expected_size = None;
+            }
         } else if self.dirty_since.is_some() {
             self.dirty_since = Some(tokio::time::Instant::now());
         }

@@ -62,6 +62,8 @@ pub(super) struct State {
     pub(super) is_sequential: bool,
     /// The size on which the next commit depends: see [`File::expect_size`](super::File::expect_size).
     pub(super) expected_size: Option<u64>,
+    /// That size holds only for the present writes: see [`Inode::outlast_delegation`].
+    pub(super) is_stranded: bool,
     pub(super) tail: Tail,
     /// Time of the last own write.
     pub(super) written_ns: i64,
@@ -255,6 +257,7 @@ impl State {
             lock_owner: 0,
             is_sequential: false,
             expected_size: None,
+            is_stranded: false,
             tail: Tail::default(),
             written_ns: 0,
             descriptors: 0,

@@ -129,6 +129,32 @@ async fn an_append_without_space_ends_with_its_delegation() {
 }
 
 #[tokio::test]
+async fn a_new_closed_file_waits_for_space_beyond_its_delegation_and_overwrites_nothing() {
+    let test = Clients::new(false).await;
+    test.group.upgrade(cairn_proto::limits::FEATURE_LEVEL);
+    test.cluster.fs_stats().await.unwrap();
+    let directory = mkdir(&test.cluster).await;
+    let files =
+        [create(&test.cluster, directory, "kept").await, create(&test.cluster, directory, "taken").await];
+    for file in &files {
+        file.write_at(0, "acknowledged".into()).await.unwrap();
+    }
+    test.group.fill(true);
+    set_fault(&test.datanodes, FaultMode::ClosesAt(0));
+    test.hand_back(directory).await;
+    let attr = test.other.stat(&root(), at(directory, "taken"), false).await.unwrap();
+    test.other.open(&root(), attr).truncate(3).await.unwrap();
+    set_fault(&test.datanodes, FaultMode::Well);
+    test.group.fill(false);
+    for file in &files {
+        while file.commit().await.is_err() {}
+    }
+    assert!(files[0].check_losses().is_ok() && files[1].check_losses().is_err());
+    assert_eq!(seen_by_others(&test.group, files[0].inode()).await, b"acknowledged");
+    assert_eq!(seen_by_others(&test.group, files[1].inode()).await, [0; 3]);
+}
+
+#[tokio::test]
 async fn a_change_that_holds_up_commits_does_not_wait_for_a_return() {
     for change in ["commit", "truncate", "clear"] {
         let test = Clients::new(false).await;
