@@ -458,3 +458,24 @@ fn write_asynchronously(file: &File, offset: i64) -> i64 {
         event[2]
     }
 }
+
+#[test]
+fn a_page_without_room_never_reads_as_its_older_bytes() {
+    let Some(mounts) = TwoMounts::up_with("20", "nodelegate") else { return };
+    mounts.cluster.ok(&["mkdir", "/full"]);
+    mounts.cluster.ok(&["quota", "set", "/full", "--bytes", "1K"]);
+    for name in ["evicted", "unlocked"] {
+        let path = mounts.second.join("full").join(name);
+        let (file, lock) = (open(&path), File::open(&path).unwrap());
+        file.set_len(PAGE as u64).and_then(|()| lock.lock()).unwrap();
+        let mapping = Mapping::new(&file, libc::PROT_WRITE);
+        mapping.store(b'N');
+        if name == "unlocked" {
+            assert_eq!(lock.unlock().unwrap_err().raw_os_error(), Some(libc::EDQUOT));
+        }
+        drop(mapping);
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        let mut byte = [0];
+        assert!(file.read_at(&mut byte, 0).is_err() || byte == *b"N", "{name}");
+    }
+}

@@ -6,6 +6,7 @@
 //! handle, also one that was opened later.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -26,6 +27,8 @@ struct Pages {
     was_closed: bool,
     /// An invalidation is under way, which commits all written pages at its end. True: there are some.
     deferred: Option<bool>,
+    /// A range around the pages that this process has refused.
+    refused: Option<Range<u64>>,
 }
 
 impl PageSessions {
@@ -68,6 +71,19 @@ impl PageSessions {
 
     pub(super) fn begin_invalidation(&self, inode: u64) {
         self.0.lock().entry(inode).and_modify(|pages| _ = pages.deferred.get_or_insert(false));
+    }
+
+    pub(crate) fn note_refused(&self, inode: u64, range: Range<u64>) {
+        self.0.lock().entry(inode).and_modify(|pages| {
+            let all = pages.refused.get_or_insert(range.clone());
+            *all = all.start.min(range.start)..all.end.max(range.end);
+        });
+    }
+
+    /// For a file with refused pages: whether one of them may be in this range.
+    pub(crate) fn may_be_refused(&self, inode: u64, range: Range<u64>) -> bool {
+        let refused = self.0.lock().get(&inode).and_then(|pages| pages.refused.clone());
+        refused.is_none_or(|refused| refused.start < range.end && range.start < refused.end)
     }
 
     pub(crate) fn is_invalidating(&self, inode: u64) -> bool {

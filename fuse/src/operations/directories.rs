@@ -84,12 +84,12 @@ impl MountState {
                 Err(error)
                     if error.code == ErrorCode::Stale && inode != self.device.root() && !is_inside(inode) =>
                 {
-                    return self.check_scope(inode, Scope::has_names);
+                    return self.check_scope(inode, Scope::bars_listing);
                 }
                 listing => stream.store_page(&fetch, listing?),
             }
         }
-        self.check_scope(inode, Scope::has_names)?;
+        self.check_scope(inode, Scope::bars_listing)?;
         if !is_own && !continues(&stream, kernel_offset) {
             return Err(
                 ErrorCode::Stale.because("the directory has changed since this offset; list it again")

@@ -323,7 +323,10 @@ impl MountState {
         let written = self.write_data(caller, handle, write, data).await;
         match &written {
             Ok(()) => self.kernel_cache.resized(handle.file.inode(), |size| size.max(end)),
-            Err(error) if write.from_cache => self.lose_pages(handle, error),
+            Err(error) if write.from_cache => {
+                self.page_sessions.note_refused(handle.file.inode(), write.offset..end);
+                self.lose_pages(handle, error);
+            }
             Err(_) if write.is_direct() => _ = handle.failed_end.fetch_max(end, Ordering::AcqRel),
             Err(_) => {}
         }
@@ -401,6 +404,9 @@ impl MountState {
         let data = handle.file.read_at(offset, length).await?;
         // The writes may have been lost during the read.
         handle.check_usable()?;
+        // The kernel takes refused pages for clean, and may have evicted them.
+        let (inode, range) = (handle.file.inode(), offset..offset.saturating_add(length as u64));
+        self.check_scope(inode, |_| self.page_sessions.may_be_refused(inode, range))?;
         if !handle.no_atime {
             self.record_read(&handle.file.attr());
         }

@@ -164,14 +164,20 @@ async fn reply(
     let is_removed = |error: &Error| mount.is_removed(node, error);
     let done = |()| Reply::Empty;
     Ok(match operation {
-        Lookup { name } => match mount.lookup(caller, (node, &name)).await {
-            Err(error) if error.code == ErrorCode::NotFound || is_removed(&error) => {
-                // As a number, so that it never becomes `EINTR`: programs would repeat the call for ever.
-                let lost = mount.check_scope(inode, |scope| scope.has(Item::name(&name))).err();
-                return Err(Failure::Errno(lost.map_or(libc::ENOENT, |lost| errno("lookup", inode, &lost))));
-            }
-            found => Reply::Entry(found?),
-        },
+        Lookup { name } => {
+            let found = match mount.lookup(caller, (node, &name)).await {
+                Err(error) if error.code == ErrorCode::NotFound || is_removed(&error) => None,
+                found => Some(found?),
+            };
+            // A file has a loss of its own, and can be replaced. The files in a directory have none.
+            let is_file = found.is_some_and(|entry| entry.stat.mode & libc::S_IFMT == libc::S_IFREG);
+            let checked = mount.check_scope(inode, |scope| {
+                scope.has(Item::Rights) || (!is_file && scope.has(Item::name(&name)))
+            });
+            // As a number, so that it never becomes `EINTR`: programs would repeat the call for ever.
+            checked.map_err(|lost| Failure::Errno(errno("lookup", inode, &lost)))?;
+            Reply::Entry(found.ok_or(Failure::Errno(libc::ENOENT))?)
+        }
         GetAttr { handle } => {
             let (stat, ttl) =
                 mount.getattr(inode, handle.is_some()).await.or_else(removed(Change::default()))?;

@@ -54,3 +54,22 @@ fn a_mount_changes_nothing_while_its_directory_is_in_the_trash() {
     drop(old);
     unmount(cluster, point);
 }
+
+#[test]
+fn a_lost_change_of_a_directory_does_not_lead_to_its_old_files() {
+    let Some(mounts) = Mounts::kept(SHORT_LEASE) else { return };
+    let own = mounts.point.join("own");
+    mounts
+        .newcomer("mkdir own && cd own && mkdir current private && echo old | tee current/f private/f")
+        .unwrap();
+    mounts.lose(|| {
+        // Later changes wait for these bytes.
+        fs::write(own.join("first"), "new")?;
+        fs::rename(own.join("current"), own.join("previous"))?;
+        fs::create_dir(own.join("current"))?;
+        fs::set_permissions(own.join("private"), std::os::unix::fs::PermissionsExt::from_mode(0o700))
+    });
+    ["current/f", "previous/f", "private/f"].iter().for_each(|path| assert_eio(fs::read(own.join(path))));
+    wait_until("the release of the files", || accept_loss(&mounts.point).is_ok());
+    assert_eq!(mounts.newcomer("sync own && cat own/current/f own/private/f").unwrap(), "old\nold\n");
+}

@@ -106,13 +106,13 @@ impl State {
         let is_needed =
             self.session.is_some() && !matches!(op, fs::mutation::Op::Open(_) | fs::mutation::Op::Close(_));
         let op = delegated(time_ns, created, op);
-        let item = Item::of(&op);
+        let items = Item::of(&op);
         let log = self.write_back.log.get().filter(|_| is_needed);
         let stamp =
             log.map(|log| log.operation(Operation { op: op.clone(), subjects: subjects.clone() }, request));
         if let Some(number) = self.push_back((vec![op], stamp.map(Part::of_operation)), inode, None) {
             self.last_change = number;
-            self.acknowledged.push_back(Acknowledged { stamp, subjects, item });
+            self.acknowledged.push_back(Acknowledged { stamp, subjects, items });
         }
     }
 

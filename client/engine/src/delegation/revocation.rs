@@ -19,7 +19,7 @@ pub(super) struct Acknowledged {
     /// In the replay log.
     pub(super) stamp: Option<u64>,
     pub(super) subjects: Vec<u64>,
-    pub(super) item: Option<(u64, Item)>,
+    pub(super) items: [Option<(u64, Item)>; 2],
 }
 
 impl State {
@@ -39,7 +39,9 @@ impl State {
     /// Gives up the first `count` of the acknowledged operations.
     pub(super) fn lose_operations(&mut self, count: usize, error: &Error) {
         let lost: Vec<Acknowledged> = self.acknowledged.drain(..count).collect();
-        self.write_back.losses.record_items(lost.iter().filter_map(|lost| lost.item), &error.clone().into());
+        self.write_back
+            .losses
+            .record_items(lost.iter().flat_map(|lost| lost.items).flatten(), &error.clone().into());
         self.record_losses(lost.iter().flat_map(|lost| &lost.subjects).copied().collect(), error);
         if let Some(log) = self.write_back.log.get() {
             lost.iter().filter_map(|lost| lost.stamp).for_each(|stamp| log.release_operation(stamp));

@@ -86,7 +86,8 @@ impl Succession {
                         self.cluster.inherit_loss(error.clone());
                     }
                     let loss = Loss::new(Cause::Crash, error.clone());
-                    let items = left.operations.iter().filter_map(|(_, operation)| Item::of(&operation.op));
+                    let items =
+                        left.operations.iter().flat_map(|(_, operation)| Item::of(&operation.op)).flatten();
                     self.cluster.losses().record_items(items, &loss);
                     let subjects = left.operations.into_iter().flat_map(|(_, operation)| operation.subjects);
                     for inode in

@@ -44,7 +44,7 @@ pub enum Call {
     Open,
     /// Opens it for writing only, as `truncate` does. The descriptor is good for nothing but a [`Call::Reset`].
     OpenToReset,
-    /// Asks for something in the [`Scope`] of the loss, or for a list that would have it.
+    /// Asks for something in the [`Scope`] of the loss, for a list that would have it, or for refused pages.
     Inspect,
     /// Reads or changes the attributes.
     Stat,
@@ -216,7 +216,7 @@ mod tests {
             (Call::Sync, "`fsync`"),
             (Call::Open, "`open`"),
             (Call::OpenToReset, "`open` with `O_WRONLY` and without `O_APPEND`"),
-            (Call::Inspect, "asking for a lost name or extended attribute, or for their list"),
+            (Call::Inspect, "asking for a lost name, extended attribute or page, or for a list with one"),
             (Call::Stat, "`stat`, `chmod` and the like"),
             (Call::Publish, "`rename`, `link`"),
             (Call::Reset, "a truncation to zero, accepting the loss"),

@@ -1,15 +1,18 @@
 //! The names and extended attributes that an inode has lost. Without this record, they would read as absent or as old.
 
+use cairn_proto::acl::is_list;
 use cairn_proto::checksum::crc32c;
 use cairn_proto::fs::{self, mutation::Op};
 
-/// Something that an inode has under a name. Only a checksum of the name is kept, which may also match another.
+/// A part of an inode's metadata. Only a checksum of a name is kept, which may also match another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item {
     /// An entry of a directory.
     Name(u32),
     /// An extended attribute.
     Xattr(u32),
+    /// The mode, the owner or an access control list.
+    Rights,
 }
 
 impl Item {
@@ -23,19 +26,29 @@ impl Item {
         Item::Xattr(crc32c(name))
     }
 
-    /// Returns the entry that a delegated operation adds or the attribute that it changes, with their inode.
-    pub(crate) fn of(op: &fs::DelegatedOp) -> Option<(u64, Item)> {
-        match op.mutation.as_ref()?.op.as_ref()? {
+    /// Returns what a delegated operation changes, each with its inode.
+    pub(crate) fn of(op: &fs::DelegatedOp) -> [Option<(u64, Item)>; 2] {
+        let entry = |at: &Option<fs::NodeRef>| at.as_ref().map(|at| (at.inode, Item::name(&at.path)));
+        let own = |at: &Option<fs::NodeRef>, item| at.as_ref().map(|at| (at.inode, item));
+        let Some(op) = op.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) else {
+            return [None; 2];
+        };
+        match op {
             Op::Create(fs::CreateFile { at, .. })
             | Op::Mkdir(fs::Mkdir { at, .. })
             | Op::Mknod(fs::Mknod { at, .. })
             | Op::Symlink(fs::Symlink { at, .. })
             | Op::Link(fs::Link { at, .. })
-            | Op::Rename(fs::Rename { to: at, .. }) => at.as_ref().map(|at| (at.inode, Item::name(&at.path))),
-            Op::SetXattr(fs::SetXattr { at, name, .. }) | Op::RemoveXattr(fs::RemoveXattr { at, name }) => {
-                Some((at.as_ref()?.inode, Item::xattr(name)))
+            | Op::Unlink(fs::Unlink { at })
+            | Op::Rmdir(fs::Rmdir { at }) => [entry(at), None],
+            Op::Rename(ask) => [entry(&ask.from), entry(&ask.to)],
+            Op::SetAttr(ask) if ask.mode.or(ask.uid).or(ask.gid).is_some() => {
+                [own(&ask.at, Item::Rights), None]
             }
-            _ => None,
+            Op::SetXattr(fs::SetXattr { at, name, .. }) | Op::RemoveXattr(fs::RemoveXattr { at, name }) => {
+                [own(at, Item::xattr(name)), own(at, Item::Rights).filter(|_| is_list(name))]
+            }
+            _ => [None; 2],
         }
     }
 }
@@ -47,6 +60,8 @@ pub struct Scope {
     names: Vec<u32>,
     #[prost(fixed32, repeated, tag = "2")]
     xattrs: Vec<u32>,
+    #[prost(bool, tag = "3")]
+    rights: bool,
 }
 
 impl Scope {
@@ -54,13 +69,14 @@ impl Scope {
     pub fn has(&self, item: Item) -> bool {
         match item {
             Item::Name(name) => self.names.binary_search(&name).is_ok(),
+            Item::Rights => self.rights,
             Item::Xattr(name) => self.xattrs.binary_search(&name).is_ok(),
         }
     }
 
-    /// Returns whether a listing of the directory would lack entries.
-    pub fn has_names(&self) -> bool {
-        !self.names.is_empty()
+    /// Returns whether a listing of the directory would be old, or might be forbidden.
+    pub fn bars_listing(&self) -> bool {
+        self.rights || !self.names.is_empty()
     }
 
     /// Returns whether changes of extended attributes are lost.
@@ -69,7 +85,12 @@ impl Scope {
     }
 
     pub(super) fn items(&self) -> impl Iterator<Item = Item> {
-        self.names.iter().copied().map(Item::Name).chain(self.xattrs.iter().copied().map(Item::Xattr))
+        self.names
+            .iter()
+            .copied()
+            .map(Item::Name)
+            .chain(self.xattrs.iter().copied().map(Item::Xattr))
+            .chain(self.rights.then_some(Item::Rights))
     }
 }
 
@@ -79,6 +100,7 @@ impl FromIterator<Item> for Scope {
         for item in items {
             match item {
                 Item::Name(name) => scope.names.push(name),
+                Item::Rights => scope.rights = true,
                 Item::Xattr(name) => scope.xattrs.push(name),
             }
         }

@@ -144,13 +144,16 @@ impl MountState {
         }
         // Otherwise the other pages stay, because the kernel cannot write pages back without dropping them.
         ranges.retain(|range| range.start < handle.file.attr().size);
+        let writes_pages = !ranges.is_empty();
         for range in ranges {
             let mount = self.clone();
             // In a task of its own, which outlasts the deadline of the request.
             let written = tokio::spawn(async move { mount.invalidate_pages(inode, range).await }).await;
             written.map_err(|error| ErrorCode::Io.because(format!("writing pages back: {error}")))??;
         }
-        self.flush(handle).await
+        self.flush(handle).await?;
+        // The lock may be held through a descriptor that only reads.
+        handle.lost_writes().filter(|_| writes_pages).map_or(Ok(()), Err)
     }
 
     async fn try_lock(
