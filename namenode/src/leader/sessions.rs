@@ -395,6 +395,8 @@ pub async fn succeed(
     SucceedSessionRequest { session, successor }: SucceedSessionRequest,
 ) -> Result<SucceedSessionReply, Error> {
     member.group.ensure_readable().await?;
+    // First: the session may end between the two reads, and must not seem to have another owner then.
+    let old_owner = member.owner_of(session)?;
     let (level, old, new) = member.view(|view| {
         let level = records::meta(view)?.unwrap_or_default().feature_level;
         Ok((level, records::session(view, session)?, records::session(view, successor)?))
@@ -408,7 +410,7 @@ pub async fn succeed(
     };
     if old.is_some() {
         // A session from before a restore has no owner: its locks are not those that its client knew.
-        if member.owner_of(session)?.as_deref() != Some(owner) || session == successor {
+        if old_owner.as_deref() != Some(owner) || session == successor {
             return Err(ErrorCode::NotPermitted
                 .because(format!("session {session} is of another certificate, or from before a restore")));
         }
