@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_metadata::chunk_index::SMALL_PART;
 use cairn_metadata::fragments::Rewrite;
 use cairn_metadata::stripe::wanted_replicas;
+use cairn_proto::coding::Coding;
 use cairn_proto::fs::{ChunkPiece, ChunkState, Liveness};
 use cairn_proto::ladder::max_chunk_bytes;
 use cairn_proto::limits::{BLOCK_SIZE, LEVEL_0_3};
@@ -73,10 +74,12 @@ impl Policy {
         }
     }
 
-    /// Whether a chunk is compacted for its garbage, with the datanodes that there are.
+    /// Whether compaction frees all garbage of a chunk, with the datanodes that there are.
     pub fn frees(self, chunk: &Chunk, usage: Usage, nodes: &Nodes) -> bool {
+        let candidate = Candidate::of(chunk, usage);
         usage.is_sparse(self.live_percent)
-            && Candidate::of(chunk, usage).needed(nodes, self.spares_dead).is_some()
+            && candidate.gains_uncoded(nodes).is_none()
+            && candidate.needed(nodes, self.spares_dead).is_some()
     }
 
     /// Returns the policy for scarce space: a chunk that is being overwritten may not die by itself before
@@ -134,8 +137,20 @@ impl Candidate {
         }
     }
 
+    /// For a part whose bytes cannot be coded again for lack of datanodes, returns whether their replicas would take less
+    /// space than the stripe does.
+    fn gains_uncoded(&self, nodes: &Nodes) -> Option<bool> {
+        let coding = Coding::from_number(self.coding).filter(|_| self.stripe.is_some())?;
+        let parts = takers(nodes).take(coding.parts()).count();
+        let replicated = self.usage.share * (coding.data() * self.held()) as u64;
+        (parts < coding.parts()).then_some(replicated < 1000 * parts as u64)
+    }
+
     /// Returns the replicas that a new chunk needs to replace this one; `None`: there are too few datanodes.
     fn needed(&self, nodes: &Nodes, spares_dead: bool) -> Option<usize> {
+        if self.gains_uncoded(nodes) == Some(false) {
+            return None;
+        }
         let possible = takers(nodes).take(self.held()).count();
         let is_left = |id: &&u32| nodes.get(id).is_some_and(|node| node.liveness != Liveness::Dead);
         let suffices = spares_dead

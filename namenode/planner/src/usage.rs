@@ -18,17 +18,23 @@ pub struct Usage {
     pub bytes: u64,
     /// Used share of the space that becomes free together: the chunk, or its stripe. In thousandths.
     pub share: u64,
+    /// Half of the parts of its stripe are empty, so it counts as sparse at any share.
+    is_remnant: bool,
 }
 
 impl Usage {
     /// Returns the usage of `bytes` in a chunk of `length` bytes.
     pub fn new(bytes: u64, length: u64) -> Usage {
-        Usage { bytes: bytes.min(length), share: bytes.min(length).saturating_mul(1000) / length.max(1) }
+        Usage {
+            bytes: bytes.min(length),
+            share: bytes.min(length).saturating_mul(1000) / length.max(1),
+            is_remnant: false,
+        }
     }
 
     /// Whether less than `live_percent` is used.
     pub fn is_sparse(self, live_percent: u64) -> bool {
-        self.share < live_percent * 10
+        self.is_remnant || self.share < live_percent * 10
     }
 }
 
@@ -85,21 +91,16 @@ impl Survey {
         let has_data = |part: &Chunk| !part.stripe.as_ref().is_some_and(is_parity);
         let own = (has_data(chunk) && self.can_move(chunk)).then(|| self.own(id, chunk))?;
         let data: Vec<_> = parts.filter(|(_, part)| has_data(part)).collect();
-        if data.is_empty() {
-            Some(own)
-        } else if !data.iter().all(|(_, part)| self.can_move(part)) {
-            None
-        } else if data.iter().filter(|(_, part)| counted(part) == 0).count() * 2 >= data.len() {
-            Some(Usage { share: 0, ..own })
-        } else if is_scarce {
-            let used = data.iter().map(|(id, part)| self.own(*id, part).bytes).sum();
-            Some(Usage {
-                bytes: own.bytes,
-                ..Usage::new(used, data.iter().map(|(_, part)| part.length).sum())
-            })
-        } else {
-            Some(own)
+        if !data.iter().all(|(_, part)| self.can_move(part)) {
+            return None;
         }
+        let is_remnant = data.iter().filter(|(_, part)| counted(part) == 0).count() * 2 >= data.len();
+        if data.is_empty() || !(is_remnant || is_scarce) {
+            return Some(own);
+        }
+        let used = data.iter().map(|(id, part)| self.own(*id, part).bytes).sum();
+        let length = data.iter().map(|(_, part)| part.length).sum();
+        Some(Usage { bytes: own.bytes, is_remnant, ..Usage::new(used, length) })
     }
 }
 
@@ -135,6 +136,6 @@ mod tests {
         };
         assert_eq!(shares([400, 1000, 0], false), [Some(400), Some(1000), None]);
         assert_eq!(shares([400, 1000, 0], true), [Some(700), Some(700), None]);
-        assert_eq!(shares([0, 1000, 0], false), [Some(0), Some(0), None]);
+        assert_eq!(shares([0, 1000, 0], false), [Some(500), Some(500), None]);
     }
 }

@@ -279,3 +279,13 @@ fn no_stripe_is_begun_that_cannot_be_finished() {
     assert_eq!(pressed(&parts, &full(3, 1600), 0), [(vec![1], 2), (vec![2], 2)]);
     assert_eq!(pressed(&parts, &full(3, 1500), 0), []);
 }
+
+#[test]
+fn a_stripe_that_cannot_be_coded_again_goes_only_if_its_replicas_are_smaller() {
+    let goes = |live, datanodes| {
+        let stripe = Some(cairn_proto::store::Stripe { coding: 0x402, index: 0, chunks: (1..=6).collect() });
+        let part = Chunk { stripe, coding: 0x402, replicas: vec![1], ..sealed(1000, live) };
+        !pressed(&[part], &full(datanodes, 9000), 0).is_empty()
+    };
+    assert_eq!([goes(500, 6), goes(500, 5), goes(400, 5)], [true, false, true]);
+}
