@@ -207,7 +207,7 @@ impl MountState {
     }
 
     /// The kernel's pages and size may still show the lost writes.
-    fn forget_lost_pages(&self, inode: u64) {
+    pub(crate) fn forget_lost_pages(&self, inode: u64) {
         self.invalidate_attributes(inode, 0);
         self.kernel_cache.mark_pages_invalid(inode);
     }

@@ -116,9 +116,20 @@ pub(super) async fn execute(
     if is_in_doubt && is_unrepeatable(&operation) && !adds_name(&operation) && !overwrites {
         return in_doubt();
     }
+    let writer = match &operation {
+        Operation::Write { handle, write, .. } if !write.from_cache => Some(*handle),
+        _ => None,
+    };
+    // The kernel copies a write into its pages first, and may keep them if the write fails.
+    let forget_refused_write = || {
+        if writer.and_then(|handle| mount.files.get(handle)).is_some_and(|handle| !handle.uncached) {
+            mount.forget_lost_pages(header.node.inode());
+        }
+    };
     // A repeated request may have been executed.
     if mount.has_movable_root() && !header.is_resent() {
-        check_root(mount, &operation).await.map_err(|error| errno(name, header.node.inode(), &error))?;
+        let checked = check_root(mount, &operation).await.inspect_err(|_| forget_refused_write());
+        checked.map_err(|error| errno(name, header.node.inode(), &error))?;
     }
     let error = match reply(mount, header, operation, signal).await {
         // The name may be the one that this request has made, or another client's.
@@ -132,6 +143,7 @@ pub(super) async fn execute(
         Err(Failure::Errno(errno)) => return Err(errno),
         Err(Failure::Error(error)) => error,
     };
+    forget_refused_write();
     if error.code == ErrorCode::Stale {
         mount.dentries.contest(header.node);
     }
