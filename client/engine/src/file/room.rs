@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cairn_proto::ladder::datanode_reserve;
 use cairn_proto::limits::MAX_PAYLOAD;
+use cairn_proto::protection::Protection;
 use cairn_proto::{ErrorCode, Result, fs, path};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -87,8 +88,14 @@ impl Inode {
         loop {
             let mut stats = stats_at(&client.channel, place).await?;
             // Coding frees the replicas while the file is written.
-            let replicas = if attr.coding == 0 { attr.replication } else { 1 };
-            if (1..stats.default_replication).contains(&replicas)
+            let (replicas, bytes) = match Protection::of(&attr) {
+                Protection::Coded(coding) => {
+                    (1, (bytes / coding.data() as u64).saturating_mul(coding.parts() as u64))
+                }
+                _ => (attr.replication, bytes),
+            };
+            if attr.coding == 0
+                && (1..stats.default_replication).contains(&replicas)
                 && check_disks(&stats, replicas, bytes).is_err()
             {
                 // The leader's figure leaves out the space that files with the default replication cannot use.
