@@ -168,9 +168,10 @@ async fn a_write_is_not_refused_for_space_that_an_earlier_removal_frees() {
     assert_eq!(file.write_at(0, "x".into()).await.unwrap_err().code, ErrorCode::NoSpace);
     drop(ballast);
     test.cluster.unlink(&root(), at(directory, "ballast")).await.unwrap();
+    assert_eq!(file.write_at(0, "x".into()).await.unwrap_err().code, ErrorCode::NoSpace);
+    assert!(test.group.take_series().concat().iter().any(|op| matches!(op, Op::Unlink(_))));
     test.group.fill(false);
     file.write_at(0, "x".into()).await.expect("the last answer is outdated");
-    assert!(test.group.take_series().concat().iter().any(|op| matches!(op, Op::Unlink(_))));
 }
 
 /// The leader relies on this before a snapshot or a backup.
