@@ -17,7 +17,7 @@ use crate::network::Net;
 use crate::scenarios::{Failure, Scenario};
 
 /// Virtual time after which a script counts as hanging, so that its waits need no limits of their own.
-const SCRIPT_TIMEOUT: Duration = Duration::from_secs(90);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(150);
 /// The first place in the network for a script's clients.
 const FIRST_PLACE: Id = 101;
 

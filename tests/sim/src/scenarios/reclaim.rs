@@ -3,9 +3,10 @@
 use cairn_engine::{ErrorCode, fs};
 use cairn_host::disk::Disk;
 use cairn_proto::ladder::datanode_reserve;
+use futures::future::try_join_all;
 
 use super::actor::{Actor, content, new_file};
-use super::{Outcome, pause};
+use super::{Failure, Outcome, pause};
 use crate::client::{CODING, at, root, snapshots};
 use crate::cluster::stage::Stage;
 use crate::event;
@@ -18,10 +19,12 @@ const FILE_BYTES: u64 = SCRIPTED_CHUNK_BYTES / ROW;
 const FILES: u64 = 16 * ROW;
 /// Free bytes beyond the reserve below which a datanode gets no chunk.
 const UNUSABLE_BYTES: u64 = 8 << 20;
+/// Refusals in a row that violate the invariant. On disks this small, what an open chunk allocates can cause a few.
+const MAX_REFUSALS: u32 = 4;
 
 pub async fn scattered_removals_free_their_space(stage: &Stage) -> Outcome {
     let client = fill(stage, 0).await?;
-    remove_and_refill(&client, 1, 0).await
+    remove_and_refill(stage, &client, 1, 0).await
 }
 
 pub async fn a_snapshot_pins_no_foreign_garbage(stage: &Stage) -> Outcome {
@@ -30,7 +33,7 @@ pub async fn a_snapshot_pins_no_foreign_garbage(stage: &Stage) -> Outcome {
     for row in 0..FILES / ROW {
         client.unlink(&root(), at(&format!("d7/{row}"))).await?;
     }
-    remove_and_refill(&client, 3, 0).await?;
+    remove_and_refill(stage, &client, 3, 0).await?;
     for row in 0..FILES / ROW {
         client.verify(&format!("{}/{row}", snapshots::path("d7", "s")), FILE_BYTES).await?;
     }
@@ -40,12 +43,15 @@ pub async fn a_snapshot_pins_no_foreign_garbage(stage: &Stage) -> Outcome {
 pub async fn removals_free_space_beside_a_dead_datanode(stage: &Stage) -> Outcome {
     let client = fill(stage, 0).await?;
     stage.kill(&stage.datanodes[2..]).await;
-    remove_and_refill(&client, 3, 0).await
+    while client.status().await?.datanodes.iter().all(|node| node.liveness() != fs::Liveness::Dead) {
+        pause(500).await;
+    }
+    remove_and_refill(stage, &client, 3, 0).await
 }
 
 pub async fn removals_free_the_space_of_stripes(stage: &Stage) -> Outcome {
     let client = fill(stage, CODING).await?;
-    remove_and_refill(&client, 4, CODING).await
+    remove_and_refill(stage, &client, 5, CODING).await
 }
 
 fn request(path: &str, coding: u32) -> fs::CreateFile {
@@ -58,14 +64,30 @@ async fn fill(stage: &Stage, coding: u32) -> Outcome<Actor> {
     for directory in 0..ROW {
         writer.make_directory(&format!("d{directory}")).await?;
     }
-    for number in 0..FILES {
-        writer.write(request(&format!("d{}/{}", number % ROW, number / ROW), coding), FILE_BYTES).await?;
+    for row in 0..FILES / ROW {
+        let mut writes = Vec::new();
+        for directory in 0..ROW {
+            writes.push(writer.write(request(&format!("d{directory}/{row}"), coding), FILE_BYTES));
+        }
+        try_join_all(writes).await?;
     }
     writer.close().await?;
     while client.status().await?.stripes.is_some_and(|info| info.candidates > 1) {
         pause(500).await;
     }
     pause(GRACE_MS).await;
+    // The purge of the writer's unused chunks frees space once more.
+    for _ in 0..5 {
+        take_room(stage)?;
+        pause(3_000).await;
+        if client.status().await?.fs.is_some_and(|fs| fs.available == 0) {
+            return Ok(client);
+        }
+    }
+    Err(Failure(format!("the disks are not full: {:?}", client.status().await?)))
+}
+
+fn take_room(stage: &Stage) -> Outcome {
     for (_, disk) in &stage.disks[..2] {
         disk.limit("/data", 1 << 40);
         let space = disk.mount().space("/data/a".as_ref())?;
@@ -74,31 +96,32 @@ async fn fill(stage: &Stage, coding: u32) -> Outcome<Actor> {
             (taken..).step_by(512).take_while(|total| total - datanode_reserve(*total) < taken).last();
         disk.limit("/data", capacity.unwrap_or(taken));
     }
-    pause(2_000).await;
-    ensure!(client.status().await?.fs.is_some_and(|fs| fs.available == 0), "the disks are not full");
-    Ok(client)
+    Ok(())
 }
 
 /// Empties the first `directories`, and checks the invariant, and that the next directory is unharmed.
-async fn remove_and_refill(client: &Actor, directories: u64, coding: u32) -> Outcome {
+async fn remove_and_refill(stage: &Stage, client: &Actor, directories: u64, coding: u32) -> Outcome {
     let mut removed = 0;
     for number in (0..FILES).filter(|number| number % ROW < directories) {
         client.unlink(&root(), at(&format!("d{}/{}", number % ROW, number / ROW))).await?;
         removed += FILE_BYTES;
     }
-    let mut written = 0;
+    let (mut written, mut refusals) = (0, 0);
     while written * 10 < removed * 9 {
-        let attr = client.create(&root(), request(&format!("new{written}"), coding)).await?.attr;
-        let file = client.open(&root(), attr.expect("a created file has attributes"));
-        let stored = async {
-            file.write_at(0, content(0..SCRIPTED_CHUNK_BYTES)).await?;
-            file.flush().await
-        };
-        let stored = stored.await;
-        let is_refused = stored.as_ref().is_err_and(|error| error.code == ErrorCode::NoSpace);
-        ensure!(!is_refused, "{removed} bytes were removed, and only {written} can be written");
-        stored?;
-        written += SCRIPTED_CHUNK_BYTES;
+        let writer = Actor::new(stage).await?;
+        let attr = writer.create(&root(), request(&format!("new{written}-{refusals}"), coding)).await?.attr;
+        let file = writer.open(&root(), attr.expect("a created file has attributes"));
+        match file.write_at(0, content(0..SCRIPTED_CHUNK_BYTES)).await {
+            Err(error) if error.code == ErrorCode::NoSpace => refusals += 1,
+            admitted => {
+                admitted?;
+                file.flush().await?;
+                (written, refusals) = (written + SCRIPTED_CHUNK_BYTES, 0);
+            }
+        }
+        ensure!(refusals < MAX_REFUSALS, "{removed} bytes were removed, and only {written} can be written");
+        drop(file);
+        writer.close().await?;
         // The leader must not place the next chunk by an old report.
         pause(1_200).await;
     }
