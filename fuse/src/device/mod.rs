@@ -112,11 +112,15 @@ impl Device {
 
     /// Sends one message. The device takes all of it or nothing.
     fn send(&self, unique: u64, status: i32, body: &[u8]) -> io::Result<()> {
-        let mut header = [0; REPLY_HEADER_BYTES];
-        let mut fields = &mut header[..];
-        fields.put_u32_ne((REPLY_HEADER_BYTES + body.len()) as u32);
-        fields.put_i32_ne(status);
-        fields.put_u64_ne(unique);
-        self.kernel.send(&header, body)
+        self.kernel.send(&reply_header(unique, status, body.len()), body)
     }
+}
+
+fn reply_header(unique: u64, status: i32, body_bytes: usize) -> [u8; REPLY_HEADER_BYTES] {
+    let mut header = [0; REPLY_HEADER_BYTES];
+    let mut fields = &mut header[..];
+    fields.put_u32_ne((REPLY_HEADER_BYTES + body_bytes) as u32);
+    fields.put_i32_ne(status);
+    fields.put_u64_ne(unique);
+    header
 }

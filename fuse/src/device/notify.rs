@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::BufMut;
 
-use super::{Device, Node};
+use super::{Device, Node, reply_header};
 
 const NOTIFY_INVAL_INODE: i32 = 2;
 const NOTIFY_STORE: i32 = 4;
@@ -35,15 +35,25 @@ impl Device {
         self.invalidate(node, offset, length)
     }
 
-    /// Stores a byte in the page cache. A size that ends before it is raised, which no other notification does.
-    pub(crate) fn store(&self, node: Node, offset: u64, byte: u8) -> io::Result<()> {
+    /// Raises the size of a node so that it includes the byte at `offset`.
+    ///
+    /// Only a store into the page cache does that. But a stored byte would replace what a program has just written there,
+    /// also in a write request that is not read yet. `fuse_notify_store` sets the size before it copies, so the copy is
+    /// made to fail.
+    pub(crate) fn extend_to(&self, node: Node, offset: u64) -> io::Result<()> {
         let mut body = Vec::new();
         body.put_u64_ne(self.number(node).0);
         body.put_u64_ne(offset);
         body.put_u32_ne(1);
         body.put_u32_ne(0);
-        body.put_u8(byte);
-        self.notify(NOTIFY_STORE, &body)
+        match self.kernel.send_with_fault(&reply_header(0, NOTIFY_STORE, body.len() + 1), &body) {
+            Err(error)
+                if matches!(error.raw_os_error(), Some(libc::EFAULT | libc::ENOENT | libc::ENODEV)) =>
+            {
+                Ok(())
+            }
+            sent => sent,
+        }
     }
 
     /// Has the kernel send the requests again that were read and not answered.

@@ -109,12 +109,13 @@ impl MountState {
         self.invalidate_pages(attr.inode, ALL).await?;
         if attr.size > self.kernel_cache.least_size(attr.inode)
             && !self.is_open_with_loss(attr.inode)
-            && let Some(&byte) = file.read_at(attr.size - 1, 1).await?.first()
+            // It may have been truncated meanwhile.
+ && attr.size <= file.attr().size
         {
             let last = attr.size - 1;
             let raise = move |device: &Device, node| {
-                device.store(node, last, byte)?;
-                // A program may have written the byte meanwhile.
+                device.extend_to(node, last)?;
+                // The page may have been read with the old size meanwhile.
                 device.invalidate_pages(node, last..last + 1)
             };
             self.notify_pages(attr.inode, raise).await?;

@@ -194,13 +194,14 @@ impl Device {
         }
         let (node, offset, length) = (body.get_u64_ne(), body.get_u64_ne(), body.get_u64_ne());
         linux.inode(node).invalidate_attributes();
-        let (data, end) = (body.to_vec(), if length == 0 { u64::MAX } else { offset + length });
+        let end = if length == 0 { u64::MAX } else { offset + length };
         let done = match code {
             NOTIFY_INVAL_INODE if (offset as i64) < 0 => return,
             NOTIFY_INVAL_INODE => linux.spawn(async move |linux| linux.drop_pages(node, offset..end).await),
             NOTIFY_STORE => linux.spawn(async move |linux| {
                 let _lock = linux.lock_page(node, offset).await;
-                linux.inode(node).put(offset, &data);
+                let mut inode = linux.inode(node);
+                inode.size = inode.size.max(end);
             }),
             _ => panic!("the model lacks notification {code}"),
         };
@@ -236,6 +237,10 @@ impl Kernel for Device {
         }
         process.linux.changed.notify_one();
         Ok(())
+    }
+
+    fn send_with_fault(&self, header: &[u8], body: &[u8]) -> io::Result<()> {
+        self.send(header, body).and(Err(io::Error::from_raw_os_error(libc::EFAULT)))
     }
 
     fn spawn_notifier(&self, work: Box<dyn FnOnce() + Send>) {
