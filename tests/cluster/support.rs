@@ -23,7 +23,7 @@ const LOG_LINES: usize = 20;
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Election timeout in seconds. With the default, a busy machine causes elections that no test has asked for.
-const ELECTION_TIMEOUT: &str = "1.2";
+pub const ELECTION_TIMEOUT: &str = "1.2";
 
 /// Returns whether all clusters use TLS: `CAIRN_TEST_TLS=1` runs all tests that way.
 pub fn over_tls() -> bool {
