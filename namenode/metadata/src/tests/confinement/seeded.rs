@@ -235,6 +235,8 @@ fn no_request_reaches_outside_and_each_kind_works_inside() {
             for (request, result) in [asked, changed] {
                 let secrets =
                     [SECRET.to_string(), format!("chunk: {},", run.secret_chunk), "\"/teams/ab".into()];
+                // A listing has the text of the directory's own links, too.
+                let result = result.replace("link_target: b\"/teams/ab\"", "");
                 let is_own_link = request.starts_with("ReadLink") && result.contains("/teams/ab");
                 assert!(
                     is_own_link || !secrets.iter().any(|it| result.contains(it)),
