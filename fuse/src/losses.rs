@@ -258,16 +258,14 @@ impl MountState {
     pub(crate) fn lose_pages(&self, handle: &FileHandle, error: &Error) {
         match Loss::from(error.clone()) {
             _ if handle.lost_writes().is_some() => {}
-            Loss { cause: Cause::NoRoom, error, .. }
-                if !self.page_sessions.is_invalidating(handle.file.inode()) =>
-            {
+            Loss { cause: Cause::NoRoom, error, .. } => {
                 self.cluster.add_loss(handle.file.inode(), Loss::new(Cause::RefusedPages, error))
             }
             Loss { error, .. } => handle.file.record_loss(error),
         }
     }
 
-    /// To be called when the mount has the kernel drop pages. Programs would then read the bytes from before refused ones.
+    /// To be called at an unlock. The next holder builds on the bytes from before refused pages, so no sync can make up for them.
     pub(crate) fn lose_refused_pages(&self, inode: u64) {
         if let Some(Loss { cause: Cause::RefusedPages, error, .. }) = self.cluster.loss_of(inode)
             && let Some(open) = self.cluster.opened(inode)

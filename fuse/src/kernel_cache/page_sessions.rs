@@ -86,10 +86,6 @@ impl PageSessions {
         refused.is_none_or(|refused| refused.start < range.end && range.start < refused.end)
     }
 
-    pub(crate) fn is_invalidating(&self, inode: u64) -> bool {
-        self.0.lock().get(&inode).is_some_and(|pages| pages.deferred.is_some())
-    }
-
     /// Leaves the commit of a written page to an invalidation. False: none is under way.
     pub(crate) fn defer_commit(&self, inode: u64) -> bool {
         self.0

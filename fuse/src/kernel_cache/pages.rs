@@ -80,11 +80,8 @@ impl MountState {
     pub(crate) async fn invalidate_pages(&self, inode: u64, range: Range<u64>) -> Result<()> {
         // The kernel writes one page at a time, and waits for each reply.
         self.page_sessions.begin_invalidation(inode);
-        self.lose_refused_pages(inode);
         let notified =
             self.notify_pages(inode, move |device, node| device.invalidate_pages(node, range.clone())).await;
-        // Another invalidation may have ended meanwhile.
-        self.lose_refused_pages(inode);
         if self.page_sessions.end_invalidation(inode)
             && !self.cluster.is_own(inode)
             && let Some(open) = self.cluster.opened(inode)

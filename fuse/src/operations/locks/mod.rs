@@ -151,6 +151,9 @@ impl MountState {
             let written = tokio::spawn(async move { mount.invalidate_pages(inode, range).await }).await;
             written.map_err(|error| ErrorCode::Io.because(format!("writing pages back: {error}")))??;
         }
+        if writes_pages {
+            self.lose_refused_pages(inode);
+        }
         self.flush(handle).await?;
         // The lock may be held through a descriptor that only reads.
         handle.lost_writes().filter(|_| writes_pages).map_or(Ok(()), Err)
