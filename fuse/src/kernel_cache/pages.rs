@@ -107,7 +107,7 @@ impl MountState {
         if attr.size > self.kernel_cache.least_size(attr.inode)
             && !self.is_open_with_loss(attr.inode)
             // It may have been truncated meanwhile.
- && attr.size <= file.attr().size
+            && attr.size <= file.attr().size
         {
             let last = attr.size - 1;
             let raise = move |device: &Device, node| {

@@ -366,6 +366,10 @@ impl MountState {
                 // For the unmount, unless a descriptor reports it.
                 handle.file.record_loss(error);
             }
+            if handle.file.loss().is_some() {
+                // The ledger does not say which pages were refused.
+                self.page_sessions.note_refused(handle.file.inode(), 0..u64::MAX);
+            }
             self.note_close(&handle);
             self.files.insert_as(key[1], handle);
         }
