@@ -177,7 +177,9 @@ mod tests {
 
     #[test]
     fn a_process_is_known_by_its_start_and_arguments() {
-        let mut child = Command::new("sleep").arg("600").spawn().unwrap();
+        // The hook forces a fork, as in `spawn`. After a vfork, the child may still show this process's arguments.
+        // SAFETY: the hook does nothing.
+        let mut child = unsafe { Command::new("sleep").arg("600").pre_exec(|| Ok(())).spawn() }.unwrap();
         let pid = child.id();
         let started = stat(pid).unwrap().started;
         let identity = Identity { pid, started };
