@@ -188,7 +188,9 @@ impl Hdfs<'_> {
         for length in 0..=names.len() {
             let name = names[..length].last().copied().unwrap_or_default();
             let at = NodeRef { inode, path: name.to_owned().into() };
-            let attr = match self.cluster.stat(self.cred, at, true).await {
+            // A link is removed itself, so its own owner counts in a sticky directory.
+            let follow = length < names.len() || required.parent & WRITE == 0;
+            let attr = match self.cluster.stat(self.cred, at, follow).await {
                 Err(error) if paths::is_missing(error.code) => break,
                 Err(error) if error.code == ErrorCode::PermissionDenied => {
                     denied = Some(Exception::at(path, error));
