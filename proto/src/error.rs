@@ -174,6 +174,8 @@ pub enum Cause {
     WrongProtocol,
     /// A certificate has expired.
     CertificateExpired,
+    /// This client's certificate was revoked.
+    CertificateRevoked,
     /// TLS has failed for another reason.
     Tls,
     /// The peer did not answer in time.

@@ -5,11 +5,15 @@ use std::io::{self, ErrorKind};
 
 use rustls::{AlertDescription, CertificateError};
 
+const REVOKED: &str = "it rejects this certificate, which was revoked";
+
 /// The cause of a failed connection with TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TlsFailure {
     /// The peer rejects this side's certificate, or requires one.
     Rejected,
+    /// The peer says that this side's certificate was revoked.
+    Revoked,
     /// The peer's certificate has expired.
     CertificateExpired,
     /// Any other cause, such as a peer that is not trusted or does not use TLS.
@@ -23,6 +27,9 @@ impl TlsFailure {
             (Some(explained), _) => Some(explained.failure),
             // In TLS 1.3 the server's alert follows the handshake, and by then the HTTP/2 library passes on only the kind
             // and the text of an error.
+            (None, ErrorKind::PermissionDenied) if error.to_string().contains(REVOKED) => {
+                Some(TlsFailure::Revoked)
+            }
             (None, ErrorKind::PermissionDenied) => Some(TlsFailure::Rejected),
             (None, ErrorKind::InvalidData) => Some(TlsFailure::Other),
             (None, _) => None,
@@ -50,7 +57,7 @@ impl std::error::Error for Explained {}
 
 /// Adds an explanation to an error. An alert carries no reason, so the text says where to look.
 pub(super) fn explained(error: io::Error) -> io::Error {
-    use TlsFailure::{CertificateExpired, Other, Rejected};
+    use TlsFailure::{CertificateExpired, Other, Rejected, Revoked};
     let Some(cause) = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) else {
         let text = "the connection was closed while TLS was being set up: is TLS on there, too?";
         return if error.kind() == ErrorKind::UnexpectedEof {
@@ -67,6 +74,9 @@ pub(super) fn explained(error: io::Error) -> io::Error {
             ErrorKind::PermissionDenied,
             "it rejects this certificate, as revoked or of another authority; its log has the reason",
         ),
+        rustls::Error::AlertReceived(AlertDescription::CertificateRevoked) => {
+            (Revoked, ErrorKind::PermissionDenied, REVOKED)
+        }
         rustls::Error::InvalidCertificate(reason) => {
             let has_expired =
                 matches!(reason, CertificateError::Expired | CertificateError::ExpiredContext { .. });

@@ -12,7 +12,8 @@ use rustls::{
 use super::peer::{CertificateIdentity, Kind};
 use crate::log_rate_limit::LogRateLimit;
 
-/// Verifies clients. The reason of a rejection is in the log of this process, and is not sent to the client.
+/// Verifies clients. The reason of a rejection is in the log of this process, and is not sent to the client,
+/// except for a revocation: the client must know that waiting is of no use.
 #[derive(Debug)]
 pub(super) struct ClientVerifier(pub(super) Arc<dyn ClientCertVerifier>);
 
@@ -50,7 +51,10 @@ impl ClientCertVerifier for ClientVerifier {
             Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure)
         };
         let verified = self.0.verify_client_cert(certificate, intermediates, now);
-        let verified = verified.map_err(|error| refuse(&error))?;
+        let verified = verified.map_err(|error| match (refuse(&error), &error) {
+            (_, Error::InvalidCertificate(CertificateError::Revoked)) => error,
+            (refusal, _) => refusal,
+        })?;
         match CertificateIdentity::of(certificate) {
             Some(_) => Ok(verified),
             None => Err(refuse(&"it names neither a node nor a user")),

@@ -79,7 +79,7 @@ pub fn check_namenodes(answers: &[ClusterAnswers], findings: &mut Findings) -> b
 fn code_of_silence(error: &Error) -> HealthCode {
     match error.cause {
         Some(Cause::CertificateExpired) => HealthCode::CertificateExpired,
-        Some(Cause::Tls) => HealthCode::TlsFails,
+        Some(Cause::Tls | Cause::CertificateRevoked) => HealthCode::TlsFails,
         _ => HealthCode::NamenodeSilent,
     }
 }

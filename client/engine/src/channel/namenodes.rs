@@ -208,7 +208,11 @@ impl Namenodes {
             return Ok(reply);
         }
         self.read_record().await;
-        // A failed authentication counts only if all namenodes report it: the others may be back soon.
+        // A failed authentication counts only if all namenodes report it: the others may be back soon. A revocation is final.
+        if let Some(revoked) = errors.iter().find(|error| error.cause == Some(Cause::CertificateRevoked)) {
+            self.record_error(revoked.clone());
+            return Err(revoked.clone());
+        }
         let all_rejected =
             !errors.is_empty() && errors.iter().all(|error| error.code == ErrorCode::NotPermitted);
         let error = errors

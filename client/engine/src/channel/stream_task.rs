@@ -13,7 +13,7 @@ use std::time::Duration;
 use cairn_host::trace::RequestId;
 use cairn_proto::control::{self, Call, CallBatch, ReplyBatch};
 use cairn_proto::limits::{MAX_BATCH_CALLS, MAX_MESSAGE};
-use cairn_proto::{Error, ErrorCode, Result};
+use cairn_proto::{Cause, Error, ErrorCode, Result};
 use futures::FutureExt;
 use futures::future::{Fuse, FusedFuture, OptionFuture};
 use prost::Message;
@@ -144,6 +144,11 @@ impl StreamTask {
                         // A client that was accepted before retries: an operator may be renewing
                         // certificates.
                         self.fail_all(&error);
+                    } else if error.cause == Some(Cause::CertificateRevoked) {
+                        while let Ok(pending) = self.queue.try_recv() {
+                            self.accept(pending);
+                        }
+                        self.fail_all(&Error { code: ErrorCode::PermissionDenied, ..error.clone() });
                     }
                     self.shared.namenodes.record_error(error);
                 }

@@ -42,6 +42,7 @@ fn known_cause(error: &(dyn std::error::Error + 'static)) -> Option<Cause> {
     let error = error.downcast_ref::<io::Error>().or_else(|| http2?.get_io())?;
     match (TlsFailure::of(error), error.kind()) {
         (Some(TlsFailure::CertificateExpired), _) => Some(Cause::CertificateExpired),
+        (Some(TlsFailure::Revoked), _) => Some(Cause::CertificateRevoked),
         (Some(_), _) => Some(Cause::Tls),
         (_, ErrorKind::ConnectionRefused) => Some(Cause::ConnectionRefused),
         (_, ErrorKind::TimedOut) => Some(Cause::NoAnswer),
