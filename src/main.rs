@@ -220,6 +220,8 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::User(User::Ls(on)) => verb!("user ls", on, user::list),
         Command::User(User::Set(on)) => verb!("user set", on, user::set),
         Command::User(User::Rm(on)) => verb!("user rm", on, user::remove),
+        Command::User(User::Show(on)) => own!("user show", on, cairn_setup::user_record::show, QUIET),
+        Command::User(User::Revoke(on)) => own!("user revoke", on, commands::user::revoke, QUIET),
         Command::User(User::Traffic(on)) => verb!("user traffic", on, commands::traffic::run),
         Command::User(User::Limit(on)) => verb!("user limit", on, commands::traffic::limit),
         Command::Mount(on) => own!("mount", on, cairn_mount::run, DEFAULT_LOG_FILTER),
@@ -272,9 +274,10 @@ async fn dispatch(cli: Cli) -> u8 {
             })
             .await
         }
-        Command::Ca(ca::Verb::Token(on)) => own!("ca token", on, ca::kept::token, QUIET),
+        Command::Ca(ca::Verb::Token(on)) => own!("ca token", on, ca::token::run, QUIET),
         Command::Ca(ca::Verb::Ls(on)) => own!("ca ls", on, ca::kept::list, QUIET),
         Command::Ca(ca::Verb::Revoke(on)) => own!("ca", on, ca::revoke, QUIET),
+        Command::Ca(ca::Verb::Narrow(on)) => own!("ca narrow", on, ca::narrow::run, QUIET),
         Command::Ca(ca::Verb::Rotate(on)) => own!("ca rotate", on, ca::kept::rotate, QUIET),
         Command::Ca(ca::Verb::Renew(on)) => own!("ca renew", on, ca::kept::renew, QUIET),
         Command::Ca(ca::Verb::Offline(verb)) => finish("ca", ca::run(verb)),

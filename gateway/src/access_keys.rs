@@ -2,12 +2,10 @@
 
 use cairn_engine::FileSystem;
 use cairn_engine::filesystem::if_exists;
+use cairn_proto::credentials::{S3_KEYS, access_key_file};
 use cairn_proto::{ErrorCode, Result};
 
 use crate::config::s3::is_id;
-
-/// Directory with a file for each access key. Everybody may list the ids; only root changes them.
-pub const KEYS: &str = ".s3/keys";
 
 /// An access key without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,7 +27,7 @@ pub async fn list(files: &FileSystem) -> Result<Vec<AccessKey>> {
 }
 
 async fn read_directory(files: &FileSystem) -> Result<Vec<AccessKey>> {
-    let (mut keys, mut entries) = (Vec::new(), files.read_dir(KEYS).await?);
+    let (mut keys, mut entries) = (Vec::new(), files.read_dir(S3_KEYS).await?);
     while let Some(entry) = entries.next_entry().await? {
         let file = entry.metadata();
         if let Some(id) = entry.file_name().to_str().filter(|id| is_id(id) && file.is_file()) {
@@ -44,5 +42,5 @@ pub async fn remove(files: &FileSystem, id: &str) -> Result<()> {
     if !is_id(id) {
         return Err(ErrorCode::NotFound.because("not the id of an access key"));
     }
-    files.remove_file(format!("{KEYS}/{id}")).await
+    files.cluster().unlink(files.cred(), access_key_file(id)).await.map(drop)
 }

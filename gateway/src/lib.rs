@@ -9,6 +9,7 @@ pub mod access_keys;
 pub mod budget;
 pub mod config;
 pub mod content;
+pub mod delegation_tokens;
 pub mod http;
 pub mod kerberos;
 pub mod port;

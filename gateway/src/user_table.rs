@@ -1,7 +1,7 @@
 //! The cluster's own table of users and groups: names and their numbers, the same for every gateway.
 //!
-//! The table is an extended attribute of the root directory, as text: a line for each user and each group. Lines of
-//! other kinds, which a newer version may write, are kept as they are.
+//! The table is an extended attribute of the root directory, as text: a line for each user, group and revocation.
+//! Lines of other kinds, which a newer version may write, are kept as they are.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,13 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_engine::Cluster;
 use cairn_proto::checksum::crc32c;
+use cairn_proto::credentials::USER_TABLE;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Cred, ExpectedInode, NodeRef, RemoveXattr, SetXattr, XattrMode};
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
 use tokio::time::Instant;
 
-/// The attribute with the table. Only root sets it.
-const ATTRIBUTE: &[u8] = b"trusted.cairn.users";
 /// The attribute that exists while somebody changes the table. Earlier versions rely on it alone.
 const LOCK: &[u8] = b"trusted.cairn.users.lock";
 /// Time after which a lock is removed: whoever took it has died.
@@ -26,6 +25,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The kind of line for a group whose name has spaces. Earlier versions would reject the table for such a `group` line.
 const SPACED_GROUP: &str = "spaced-group";
+/// Number of the user and the group without rights.
+pub const NOBODY: u32 = 65_534;
 /// Maximum length of a name in bytes.
 const MAX_NAME: usize = 255;
 /// The numbers of names that no administrator has set. They lie above the ranges of containers and of directory services.
@@ -52,6 +53,8 @@ pub struct Table {
     pub users: BTreeMap<String, User>,
     /// The groups.
     pub groups: BTreeMap<String, u32>,
+    /// The revoked users, each with those of its user IDs that nobody else has.
+    pub revoked: BTreeMap<String, Vec<u32>>,
     other_lines: Vec<String>,
 }
 
@@ -74,7 +77,10 @@ impl Table {
                 [SPACED_GROUP, gid, name @ ..] if !name.is_empty() => {
                     table.groups.insert(name.join(" "), number(gid).ok_or_else(malformed)?);
                 }
-                ["user" | "group" | SPACED_GROUP, ..] => return Err(malformed()),
+                ["revoked", name, uids, ..] => {
+                    table.revoked.insert((*name).to_owned(), parse_numbers(uids).ok_or_else(malformed)?);
+                }
+                ["user" | "revoked" | "group" | SPACED_GROUP, ..] => return Err(malformed()),
                 _ => table.other_lines.push(line.to_owned()),
             }
         }
@@ -85,9 +91,10 @@ impl Table {
     pub fn text(&self) -> String {
         let mut text = String::new();
         for (name, user) in &self.users {
-            let groups: Vec<String> = user.groups.iter().map(u32::to_string).collect();
-            let groups = if groups.is_empty() { "-".to_owned() } else { groups.join(",") };
-            let _ = writeln!(text, "user {name} {} {} {groups}", user.uid, user.gid);
+            let _ = writeln!(text, "user {name} {} {} {}", user.uid, user.gid, listed(&user.groups));
+        }
+        for (name, uids) in &self.revoked {
+            let _ = writeln!(text, "revoked {name} {}", listed(uids));
         }
         for (name, gid) in &self.groups {
             let _ = match name.contains(' ') {
@@ -112,30 +119,46 @@ impl Table {
         (first..DERIVED.end).chain(DERIVED).find(is_free).unwrap_or(first)
     }
 
+    /// Returns the numbers of a user that nobody has set. It is alone in a group with its own number, unless a group of
+    /// that name came first: that one has the same number, and other members.
+    pub fn derived_user(&self, name: &str) -> User {
+        let uid = self.derived_number(name);
+        User { uid, gid: if self.groups.get(name) == Some(&uid) { NOBODY } else { uid }, groups: Vec::new() }
+    }
+
+    /// Whether gateways refuse this name or this user ID.
+    pub fn is_revoked(&self, name: &str, uid: u32) -> bool {
+        self.revoked.contains_key(name) || self.is_revoked_id(uid)
+    }
+
+    /// Whether gateways refuse this user ID.
+    pub fn is_revoked_id(&self, uid: u32) -> bool {
+        self.revoked.values().any(|uids| uids.contains(&uid))
+    }
+
     /// Whether gateways may add names.
     pub fn has_room(&self) -> bool {
         self.text().len() < MAX_ADDED_BYTES
     }
 
-    /// Adds a user or, if `is_group`, a group with its derived number, so that all gateways show it by its name. A new user
-    /// is alone in a group with the same number. Returns false if the table has the name, or cannot hold it.
+    /// Adds a user or, if `is_group`, a group with its derived number, so that all gateways show it by its name. Returns
+    /// false if the table has the name, or cannot hold it.
     pub fn add(&mut self, name: &str, is_group: bool) -> bool {
         let is_known = if is_group { self.groups.contains_key(name) } else { self.users.contains_key(name) };
         let checked = if is_group { check_group_name(name) } else { check_name(name) };
         if is_known || checked.is_err() || !self.has_room() {
             return false;
         }
-        let (number, name) = (self.derived_number(name), name.to_owned());
         match is_group {
-            true => _ = self.groups.insert(name, number),
-            false => _ = self.users.insert(name, User { uid: number, gid: number, groups: Vec::new() }),
+            true => _ = self.groups.insert(name.into(), self.derived_number(name)),
+            false => _ = self.users.insert(name.into(), self.derived_user(name)),
         }
         true
     }
 
     /// Reads the table from the cluster; empty if there is none.
     pub async fn load(cluster: &Cluster, cred: &Cred) -> Result<Table> {
-        match cluster.get_xattr(cred, root(), Bytes::from_static(ATTRIBUTE)).await {
+        match cluster.get_xattr(cred, root(), Bytes::from_static(USER_TABLE)).await {
             Ok(text) => Table::parse(&String::from_utf8_lossy(&text)),
             Err(error) if error.code == ErrorCode::NoAttribute => Ok(Table::default()),
             Err(error) => Err(error),
@@ -168,7 +191,7 @@ impl Table {
         })?;
         let set = SetXattr {
             at: Some(root()),
-            name: Bytes::from_static(ATTRIBUTE),
+            name: Bytes::from_static(USER_TABLE),
             value: table.text().into(),
             ..SetXattr::default()
         };
@@ -222,11 +245,15 @@ pub fn number(text: &str) -> Option<u32> {
 }
 
 fn parse_user(uid: &str, gid: &str, groups: &str) -> Option<User> {
-    let groups = match groups {
-        "-" => Some(Vec::new()),
-        groups => groups.split(',').map(number).collect(),
-    };
-    Some(User { uid: number(uid)?, gid: number(gid)?, groups: groups? })
+    Some(User { uid: number(uid)?, gid: number(gid)?, groups: parse_numbers(groups)? })
+}
+
+fn parse_numbers(text: &str) -> Option<Vec<u32>> {
+    if text == "-" { Some(Vec::new()) } else { text.split(',').map(number).collect() }
+}
+
+fn listed(numbers: &[u32]) -> String {
+    if numbers.is_empty() { "-".into() } else { Vec::from_iter(numbers.iter().map(u32::to_string)).join(",") }
 }
 
 fn root() -> NodeRef {
@@ -268,7 +295,7 @@ mod tests {
 
     #[test]
     fn a_table_is_read_as_it_was_written() {
-        let text = "user anna 1000 1000 100,27\nuser bob 1001 100 -\ngroup staff 100\nkey AK anna\n";
+        let text = "user anna 1000 1000 100,27\nuser bob 1001 100 -\nrevoked bob 1001,7\ngroup staff 100\nkey AK anna\n";
         let table = Table::parse(text).unwrap();
         assert_eq!(table.users["anna"], User { uid: 1000, gid: 1000, groups: vec![100, 27] });
         assert!(table.users["bob"].groups.is_empty());
@@ -286,6 +313,8 @@ mod tests {
         assert_eq!([false, true, false].map(|is_group| table.add("etl", is_group)), [true, true, false]);
         assert_eq!((table.users["etl"].uid, table.groups["etl"]), (number + 2, number + 2));
         assert!(!table.add("a b", false));
+        assert!(table.add("finance", true) && table.add("finance", false));
+        assert_eq!(table.users["finance"].gid, NOBODY, "a name does not make a user a member");
     }
 
     #[test]

@@ -67,7 +67,7 @@ impl Authority {
 }
 
 fn user() -> Kind {
-    Kind::User(User { uid: 1000, gid: 100, groups: vec![], proxy: false, subdir: None })
+    Kind::User(User { uid: 1000, gid: 100, groups: vec![], proxy: false, subdir: None, stated: None })
 }
 
 /// A connection between two sockets, tuned as the data plane does it.

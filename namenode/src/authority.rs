@@ -26,6 +26,7 @@ use tonic::{Request, Response, Status};
 
 use crate::api::audit::administrator::Administrator;
 use crate::api::connection_limit::ConnectionHandle;
+use crate::api::rights::{self, Rpc};
 use crate::config::Config;
 use crate::membership::member::{Member, STORE};
 use crate::membership::node_state::NodeState;
@@ -58,16 +59,17 @@ pub fn known_only(request: Request<()>) -> Result<Request<()>, Status> {
     }
 }
 
-/// Returns the holder of the caller's certificate, if `rule` allows it.
-fn caller<T>(request: &Request<T>, rule: fn(&PeerIdentity) -> bool) -> Result<CertificateIdentity, Error> {
+/// Returns the holder of the caller's certificate, if it may use `rpc`.
+fn caller<T>(node_state: &NodeState, request: &Request<T>, rpc: Rpc) -> Result<CertificateIdentity, Error> {
     let connection = ConnectionHandle::of(request);
     match connection.as_ref().map(ConnectionHandle::caller) {
         None | Some(PeerIdentity::Unchecked) => {
             Err(ErrorCode::NotSupported.because("TLS is off in this cluster"))
         }
         Some(caller) => {
-            let allowed = caller.peer().filter(|_| rule(caller)).cloned();
-            allowed.ok_or_else(|| ErrorCode::NotPermitted.because("the certificate does not allow this"))
+            let effective = node_state.effective(caller);
+            let allowed = caller.peer().filter(|_| rpc.allows(&effective)).cloned();
+            allowed.ok_or_else(|| ErrorCode::NotPermitted.because(rights::refusal(&effective)))
         }
     }
 }
@@ -100,6 +102,7 @@ impl EnrollmentService {
         let Decision { reply, change } = decided.ok_or(ErrorCode::Unavailable)??;
         if let Some(change) = change {
             store(&member, change, by).await?;
+            self.node_state.narrowed.invalidate();
         }
         Ok((reply, member))
     }
@@ -167,7 +170,7 @@ impl Enrollment for EnrollmentService {
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<CertificateReply>, Status> {
         let decided = async {
-            let caller = caller(&request, PeerIdentity::is_known)?;
+            let caller = caller(&self.node_state, &request, Rpc::Renew)?;
             self.decide(None, |view, _, now_ns| renewal::renew(view, &caller, request.get_ref(), now_ns))
                 .await
         };
@@ -182,8 +185,9 @@ impl Enrollment for EnrollmentService {
             let action = request.get_ref().action.as_ref();
             let is_leaving = action.is_some_and(administration::is_leaving);
             let caller = &caller(
+                &self.node_state,
                 &request,
-                if is_leaving { PeerIdentity::is_known } else { PeerIdentity::may_administer },
+                if is_leaving { Rpc::RevokeOwnMachine } else { Rpc::Administer },
             )?;
             let decide = |view: &dyn View, member: &Member, now_ns| {
                 administration::administer(

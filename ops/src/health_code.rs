@@ -117,6 +117,9 @@ codes! {
     /// The root directory belongs to a system account.
     RootOwnerUnsafe => "ROOT_OWNER_UNSAFE",
         "Run `cairn chown 0:0 /` as root on a namenode's machine.";
+    /// Certificates have more rights than their holders need.
+    RightsExcessive => "RIGHTS_EXCESSIVE",
+        "Start all gateways, check `cairn ca narrow --dry-run`, then run `cairn ca narrow`.";
     // Of the way to a cluster.
     /// The addresses of the namenodes are not configured.
     NamenodesNotConfigured => "NAMENODES_NOT_CONFIGURED",

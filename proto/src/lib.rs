@@ -7,6 +7,7 @@ pub mod capability;
 pub mod checksum;
 pub mod checksummed_json;
 pub mod coding;
+pub mod credentials;
 mod datanode_name;
 mod delegation_conflict;
 pub mod error;

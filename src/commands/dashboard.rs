@@ -34,7 +34,7 @@ pub async fn run(connection: Connection, args: Dashboard) -> Result<u8> {
     let cluster = client::connect_with(config).await?;
     let relay = DashboardRelay::connect(network, namenodes, cluster.operation_timeout()).await;
     let relay = Arc::new(relay.map_err(|cause| {
-        anyhow!("not opened: {cause}; it needs a leader and an administrator's certificate")
+        anyhow!("not opened: {cause}; it needs a leader and a certificate without --subdir")
     })?);
     let address = (Ipv4Addr::LOCALHOST, args.port.unwrap_or(0)).into();
     let server =

@@ -4,11 +4,11 @@ use std::io::Write;
 
 use anyhow::Result;
 use cairn_cli::client::Client;
-use cairn_cli::connection::WithConnection;
+use cairn_cli::connection::{Connection, WithConnection};
 use cairn_cli::exit::Usage;
 use cairn_cli::output::{self, Table};
 use cairn_gateway::user_table::{Table as Names, User as Numbers, check_group_name, check_name};
-use cairn_setup::user_keys;
+use cairn_setup::{revocation, user_keys, user_record};
 use clap::{Args, Subcommand};
 use nix::unistd::Group;
 use serde_json::json;
@@ -18,8 +18,12 @@ use serde_json::json;
 pub enum User {
     /// List the users and groups that the cluster knows by name
     Ls(WithConnection<List>),
+    /// Show a user's or machine's IDs, certificates, keys, tokens and rate limits
+    Show(WithConnection<user_record::Show>),
     /// Assign an ID to a user or group name; gateways apply it within 30 s
     Set(WithConnection<Set>),
+    /// Lock users out: revoke their certificates, S3 access keys and Hadoop logins
+    Revoke(WithConnection<Revoke>),
     /// Remove names, and the users' S3 access keys; files keep their owners' IDs
     Rm(WithConnection<Remove>),
     /// List the users' requests and bytes, the busiest first
@@ -53,6 +57,9 @@ pub struct Set {
     /// Supplementary group IDs
     #[arg(long, value_name = "GID,...", value_delimiter = ',')]
     groups: Option<Vec<u32>>,
+    /// Admit a revoked user again
+    #[arg(long, conflicts_with = "group")]
+    readmit: bool,
 }
 
 /// Arguments of `cairn user rm`.
@@ -66,6 +73,19 @@ pub struct Remove {
     group: bool,
 }
 
+/// Arguments of `cairn user revoke`.
+#[derive(Args)]
+pub struct Revoke {
+    /// Names of users
+    #[arg(value_name = "NAME", required = true)]
+    names: Vec<String>,
+}
+
+/// Locks users out.
+pub async fn revoke(connection: Connection, args: Revoke) -> Result<u8> {
+    revocation::revoke_users(&connection, &args.names).await.map(|()| 0)
+}
+
 /// Lists the names.
 pub async fn list(client: Client, args: List) -> Result<()> {
     let names = Names::load(client.cluster(), client.cred()).await?;
@@ -74,7 +94,9 @@ pub async fn list(client: Client, args: List) -> Result<()> {
         let users: Vec<_> = names.users.iter().map(user).collect();
         let groups: Vec<_> =
             names.groups.iter().map(|(name, gid)| json!({ "name": name, "gid": gid })).collect();
-        return output::print_json(&json!({ "users": users, "groups": groups }));
+        return output::print_json(
+            &json!({ "users": users, "groups": groups, "revoked": Vec::from_iter(names.revoked.keys()) }),
+        );
     }
     let mut out = output::stdout();
     if !names.users.is_empty() {
@@ -92,9 +114,12 @@ pub async fn list(client: Client, args: List) -> Result<()> {
         }
         write!(out, "{}", table.render(0))?;
     }
+    if !names.revoked.is_empty() {
+        writeln!(out, "Revoked: {}", Vec::from_iter(names.revoked.keys().cloned()).join(", "))?;
+    }
     out.flush()?;
     if names.users.is_empty() && names.groups.is_empty() {
-        client.report.note("the cluster has no names of its own, or you are not root and cannot read them");
+        client.report.note("the cluster has no names of its own");
     }
     Ok(())
 }
@@ -113,8 +138,11 @@ pub async fn set(client: Client, args: Set) -> Result<()> {
         }
         return Ok(());
     }
-    let known = Names::load(client.cluster(), client.cred()).await?.users.remove(name);
-    let numbers = match known.filter(|_| args.uid.is_none() && (gid.is_some() || args.groups.is_some())) {
+    let mut table = Names::load(client.cluster(), client.cred()).await?;
+    let known = table.users.remove(name);
+    let numbers = match known
+        .filter(|_| args.uid.is_none() && (gid.is_some() || args.groups.is_some() || args.readmit))
+    {
         // A change of groups must not give the user the ID of a local account with the same name.
         Some(known) => Numbers {
             uid: known.uid,
@@ -125,6 +153,13 @@ pub async fn set(client: Client, args: Set) -> Result<()> {
     };
     let uid = numbers.uid;
     let old = change(&client, |names| names.users.insert(name.clone(), numbers)).await?;
+    if args.readmit {
+        revocation::readmit(&client, name, uid).await?;
+    } else if table.is_revoked(name, uid) {
+        client.report.note(format!(
+            "the gateways refuse {name}: the name or user ID {uid} was revoked; add --readmit to change that"
+        ));
+    }
     if let Some(old) = old.map(|old| old.uid).filter(|old| *old != uid) {
         warn_of_old_id(&client, name, "uid", old);
         for key in user_keys::of(&client, old).await? {
@@ -148,7 +183,8 @@ pub async fn remove(client: Client, args: Remove) -> Result<()> {
         // First, so that a repeated command still finds the user IDs.
         let table = Names::load(client.cluster(), client.cred()).await?;
         for user in args.names.iter().filter_map(|name| table.users.get(name)) {
-            user_keys::remove(&client, &table, user.uid, &args.names).await?;
+            user_keys::remove(&client, user.uid, user_keys::other_name(&table, user.uid, &args.names))
+                .await?;
         }
     }
     let missing = change(&client, |names| {
@@ -186,7 +222,14 @@ mod tests {
 
     #[test]
     fn missing_numbers_are_those_of_the_local_user() {
-        let args = |name: &str, uid, gid| Set { name: name.into(), group: false, uid, gid, groups: None };
+        let args = |name: &str, uid, gid| Set {
+            name: name.into(),
+            group: false,
+            uid,
+            gid,
+            groups: None,
+            readmit: false,
+        };
         let root = user_numbers(&args("root", None, None)).unwrap();
         assert_eq!((root.uid, root.gid), (0, 0));
         let other = user_numbers(&args("root", Some(7), Some(8))).unwrap();

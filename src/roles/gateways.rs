@@ -12,7 +12,7 @@ use cairn_cli::exit::Usage;
 use cairn_engine::Cluster;
 use cairn_engine::fs::SessionInfo;
 use cairn_host::tls::Tls;
-use cairn_host::tls::peer::{CertificateIdentity, Kind};
+use cairn_host::tls::right::Right;
 use cairn_local_cluster::local_config;
 use cairn_proto::limits::MAX_CLIENT_NAME;
 use cairn_setup::ServerFile;
@@ -37,14 +37,17 @@ pub fn gateway_client(
             "the certificate is confined to {subdir}, and a gateway serves the whole cluster: take one without --subdir"
         )));
     }
-    match own {
-        Some(CertificateIdentity { kind: Kind::User(user), .. }) if user.is_super() => Ok(client),
-        Some(CertificateIdentity { name, .. }) => bail!(Usage(format!(
-            "the certificate of {name} may not act for all users: run `cairn join` with a token from \
-             `cairn ca token client` (with an offline authority: `cairn ca user --proxy`)"
-        ))),
-        None => Ok(client),
+    if let (Some(own), Some(tls)) = (own, &client.machine.tls)
+        && own.user().is_none_or(|user| user.right() < Right::Gateway)
+    {
+        bail!(Usage(format!(
+            "the certificate of {} in {} may not act for all users as a gateway: run `cairn join` with a token from \
+             `cairn ca token client --right gateway` (with an offline authority: `cairn ca user --right gateway`)",
+            own.name,
+            tls.dir().display()
+        )));
     }
+    Ok(client)
 }
 
 /// Returns a gateway's section of the command's file, else that of the local cluster if the command is about that one.

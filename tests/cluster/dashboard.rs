@@ -79,20 +79,40 @@ fn the_dashboard_answers_an_administrators_questions() {
 }
 
 #[test]
-fn the_command_opens_the_dashboard_of_a_secure_cluster_for_an_administrator_only() {
+fn the_command_opens_the_dashboard_of_a_secure_cluster_with_the_callers_rights() {
     let Some(mut page) = Browser::start() else { return };
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--secure"]);
-    cluster.ok(&["mkdir", "/private"]);
-    let [anna, admin] = [("anna", "7000"), ("boss", "0")]
-        .map(|(name, id)| crate::security::user(&cluster, name, &["--uid", id, "--gid", id]));
-    let refusal = cluster.fails(&["dashboard", "--no-browser", "--tls", text(&anna)]);
+    let [observer, anna, admin, tenant] = [
+        ("monitor", "7000", "--right=observe"),
+        ("anna", "7000", "--right=files"),
+        ("boss", "0", "--right=admin"),
+        ("tenant", "0", "--subdir=/private"),
+    ]
+    .map(|(name, id, flag)| crate::security::user(&cluster, name, &["--uid", id, "--gid", id, flag]));
+    cluster.ok(&["mkdir", "-p", "/private/plans"]);
+    cluster.ok(&["chmod", "700", "/private"]);
+    cluster.ok(&["quota", "set", "--bytes", "1G", "/private/plans", "--tls", text(&admin)]);
+    let refusal = cluster.fails(&["dashboard", "--no-browser", "--tls", text(&tenant)]);
     assert!(refusal.contains("the certificate does not allow this"), "{refusal}");
 
-    let mut command = cluster.command(&["dashboard", "--no-browser", "--tls", text(&admin)]);
-    let mut relay = Killed(command.stdout(Stdio::piped()).spawn().unwrap());
-    let url = BufReader::new(relay.0.stdout.take().unwrap()).lines().next().expect("an address").unwrap();
-    page.open(url.trim_start_matches("http://").trim_end_matches('/'));
+    let mut relays = Vec::new();
+    for (certificate, statuses) in [(observer, [403, 403]), (anna, [200, 400]), (admin, [200, 200])] {
+        let mut command = cluster.command(&["dashboard", "--no-browser", "--tls", text(&certificate)]);
+        let mut relay = Killed(command.stdout(Stdio::piped()).spawn().unwrap());
+        let url = BufReader::new(relay.0.stdout.take().unwrap()).lines().next().expect("an address").unwrap();
+        relays.push(relay);
+        page.open(url.trim_start_matches("http://").trim_end_matches('/'));
+        let quota = page.wait_for("#quotas-rows td", |cells| cells.len() == 3 && cells[1] == "0 B of 1 GiB");
+        let events = page.wait_for("#events-list", |texts| texts.concat().contains("quota of"));
+        assert_eq!([quota, events].map(|texts| texts[0].contains("plans")), [statuses[1] == 200; 2]);
+        let listed = "Promise.all(['/', '/private'].map(async (path) => (await fetch(`api/list?path=${path}`)).status))";
+        assert_eq!(page.evaluate(listed), json!(statuses));
+    }
     page.wait_for(NAMES, |names| names.iter().any(|name| name == "▸private/"));
+    page.wait_for("#certificates-rows td:last-child", |ends| {
+        ends.len() == 3 && ends.iter().all(|end| end.starts_with("in "))
+    });
+    page.wait_for("#backups-rows td:last-child", |states| states.len() == 3);
     page.wait_for("#datanodes-rows td:last-child", |versions| versions == [VERSION]);
     let without_secret = "Promise.all(['/', '/events', '/api/list?path=/', '/0/api/sample'].map(async (path) => (await fetch(path)).status))";
     assert_eq!(page.evaluate(without_secret), json!([403, 403, 403, 403]));

@@ -1,6 +1,7 @@
 //! `cairn init` and `cairn join` on hosts in namespaces, and a cluster's life after them.
 
 mod hosts;
+mod identity;
 #[allow(dead_code, reason = "these tests cut no links")]
 #[path = "../chaos/network.rs"]
 mod network;

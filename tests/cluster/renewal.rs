@@ -27,7 +27,16 @@ fn a_program_that_only_connects_outlives_its_certificate() {
         authority.issue(&CertificateRequest { peer, addresses, life }, &out, false).unwrap();
         out
     };
-    let root = || Kind::User(peer::User { uid: 0, gid: 0, groups: Vec::new(), proxy: false, subdir: None });
+    let root = || {
+        Kind::User(peer::User {
+            uid: 0,
+            gid: 0,
+            groups: Vec::new(),
+            proxy: false,
+            subdir: None,
+            stated: None,
+        })
+    };
     let node =
         issue("nn", Kind::Node(Roles { namenode: true, datanode: false }), &["127.0.0.1".into()], days(1));
     let admin = issue("admin", root(), &[], days(1));

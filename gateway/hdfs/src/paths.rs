@@ -11,7 +11,7 @@ use crate::exception::{Exception, Result};
 /// Name in the root directory that HDFS keeps for itself.
 const RESERVED: &str = ".reserved";
 /// Name in the root directory of the directory with the delegation tokens.
-pub const TOKENS: &str = ".hdfs-tokens";
+pub const TOKENS: &str = cairn_gateway::delegation_tokens::DIRECTORY;
 
 /// Whether a path from the root lies in the trash or among the tokens. HDFS's clients do not see these: they would count
 /// and copy them.

@@ -5,34 +5,29 @@
 
 use cairn_engine::FileSystem;
 use cairn_engine::filesystem::if_exists;
-use cairn_gateway::access_keys::{AccessKey, KEYS};
+use cairn_gateway::access_keys::AccessKey;
 use cairn_gateway::config::s3::is_id;
-use cairn_proto::fs::mutation::Op;
-use cairn_proto::fs::{CreateFile, FileKind};
+use cairn_proto::credentials::{S3_SECRET, access_key_creation, access_key_file};
+use cairn_proto::fs::FileKind;
 use cairn_proto::{ErrorCode, Result};
 use rand::Rng;
 
-use crate::key_path::{join, node};
-use crate::wire::{set_xattr, with_xattr};
+use crate::wire::with_xattr;
 
-/// The attribute with the secret.
-const SECRET: &[u8] = b"trusted.cairn.s3_secret";
 /// Length of a new key's id and of its secret, as those of AWS have.
 const ID_LENGTH: usize = 20;
 const SECRET_LENGTH: usize = 40;
 const CAPITALS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
-/// Creates a key for a user, and returns its id and its secret. Only root may do this.
+/// Creates a key for a user, and returns its id and its secret. Only root may do this for another user.
 pub async fn create(files: &FileSystem, uid: u32, gid: u32) -> Result<(String, String)> {
     if !files.cluster().supports_transactions().await {
         return Err(ErrorCode::NotSupported
             .because("upgrade all namenodes first, then run `cairn admin finalize-upgrade`"));
     }
     let (id, secret) = (random(ID_LENGTH, CAPITALS), random(SECRET_LENGTH, LETTERS));
-    let at = node(&join(KEYS, &id));
-    let create = CreateFile { at: Some(at.clone()), uid, gid, exclusive: true, ..CreateFile::default() };
-    let ops = vec![Op::Create(create), set_xattr(at, SECRET, secret.clone())];
+    let ops = access_key_creation(&id, secret.clone().into(), uid, gid);
     files.cluster().transact(files.cred(), Vec::new(), ops).await?;
     Ok((id, secret))
 }
@@ -42,7 +37,7 @@ pub async fn find(root: &FileSystem, id: &str) -> Result<Option<(AccessKey, Stri
     if !is_id(id) {
         return Ok(None);
     }
-    let found = if_exists(with_xattr(root, node(&join(KEYS, id)), false, 0, SECRET).await)?;
+    let found = if_exists(with_xattr(root, access_key_file(id), false, 0, S3_SECRET).await)?;
     let Some((attr, secret)) = found else { return Ok(None) };
     let secret = secret.and_then(|secret| String::from_utf8(secret.to_vec()).ok());
     let secret = secret.filter(|secret| !secret.is_empty() && attr.kind() == FileKind::File);

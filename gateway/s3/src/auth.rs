@@ -62,10 +62,13 @@ impl Gateway {
                     "access key refused: the cluster has no such user; add it with `cairn user set`"
                 );
             }
+            let uid = uid.filter(|uid| !table.is_revoked(user, *uid));
             return Ok(uid.map(|uid| (Caller::in_table(&table, uid, uid), secret.into())));
         }
         let Some((key, secret)) = access_key::find(&self.root, id).await? else { return Ok(None) };
-        Ok(Some((Caller::in_table(&table().await?, key.uid, key.gid), secret.into())))
+        let table = table().await?;
+        Ok((!table.is_revoked_id(key.uid))
+            .then(|| (Caller::in_table(&table, key.uid, key.gid), secret.into())))
     }
 
     /// Rejects a request that expects another owner of a bucket.

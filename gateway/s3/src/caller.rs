@@ -1,11 +1,8 @@
 //! The user of a request.
 
-use cairn_gateway::user_table::Table;
+use cairn_gateway::user_table::{NOBODY, Table};
 use cairn_proto::fs::Cred;
 use s3s::dto::Owner;
-
-/// Number of the user and the group that stand for a client without a key.
-const NOBODY: u32 = 65_534;
 
 /// The user of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]

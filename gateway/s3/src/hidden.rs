@@ -4,8 +4,8 @@
 //! user with that user's rights.
 
 use cairn_engine::FileSystem;
-use cairn_gateway::access_keys::KEYS;
 use cairn_proto::Result;
+use cairn_proto::credentials::S3_KEYS;
 
 /// The directory with the others.
 const TOP: &str = ".s3";
@@ -14,7 +14,7 @@ pub const UPLOADS: &str = ".s3/uploads";
 
 /// Creates the directories that are missing.
 pub async fn create(root: &FileSystem) -> Result<()> {
-    for (path, mode) in [(TOP, 0o755), (KEYS, 0o755), (UPLOADS, 0o1733)] {
+    for (path, mode) in [(TOP, 0o755), (S3_KEYS, 0o755), (UPLOADS, 0o1733)] {
         root.create_dir_all(path).await?;
         // Also of one that exists: an administrator may have closed it for a while, or a restored backup may have other modes.
         root.set_permissions(path, mode).await?;

@@ -10,6 +10,7 @@ mod network;
 pub mod peer;
 pub mod reloaded;
 mod revalidate;
+pub mod right;
 mod session;
 mod stranger;
 mod verify;

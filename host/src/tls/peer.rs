@@ -3,6 +3,9 @@
 //! A certificate names a node or a user in an alternative name that is a URI, which no other authority uses:
 //! `cairn:node:dn1?roles=datanode` or `cairn:user:anna?uid=1000&gid=1000&groups=100,27`. A user's may end with
 //! `&subdir=/teams/a`, which versions that cannot enforce it reject.
+//!
+//! A second URI, such as `cairn-right:proxy`, states a user's right. Earlier versions ignore it, so their programs can use
+//! such a certificate.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -11,8 +14,12 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 use rustls_pki_types::CertificateDer;
 use webpki::EndEntityCert;
 
-/// Prefix of all names that have a meaning here.
+use super::right::Right;
+
+/// Prefix of the URI with the holder.
 const SCHEME: &str = "cairn:";
+/// Prefix of the URI with a user's right.
+const RIGHT_SCHEME: &str = "cairn-right:";
 /// Maximum length of the name of a node or user, in bytes.
 const MAX_NAME: usize = 64;
 /// Maximum number of groups of a user: a certificate is sent with every connection.
@@ -58,10 +65,12 @@ pub struct User {
     pub gid: u32,
     /// Ids of the other groups.
     pub groups: Vec<u32>,
-    /// The holder may act for every user, as a mount with many users must.
+    /// Implies all rights, unless one is stated. Programs of earlier versions need it to act for other users.
     pub proxy: bool,
     /// The directory outside of which the holder has no rights, as [`checked_subdir`] returns it.
     pub subdir: Option<String>,
+    /// The right that the certificate states; see [`User::right`].
+    pub stated: Option<Right>,
 }
 
 /// Identity of the peer of an accepted connection.
@@ -92,10 +101,32 @@ impl PeerIdentity {
 
     /// Whether the peer may administer the cluster, and see all of it.
     pub fn may_administer(&self) -> bool {
-        self.allows(|peer| match &peer.kind {
-            Kind::Node(roles) => roles.namenode,
-            Kind::User(user) => user.is_super() && user.subdir.is_none(),
-        })
+        self.may_be_namenode() || self.has(Right::Admin)
+    }
+
+    /// Whether the peer may see the metrics and the dashboard, which are about all directories.
+    pub fn may_observe_all(&self) -> bool {
+        self.is_known() && self.subdir().is_none()
+    }
+
+    /// Whether the peer is a user with at least this right.
+    pub fn has(&self, right: Right) -> bool {
+        self.allows(|peer| peer.user().is_some_and(|user| user.right() >= right))
+    }
+
+    /// Returns the same peer with at most this right.
+    pub fn limited_to(&self, limit: Right) -> PeerIdentity {
+        match (self.peer(), self.user()) {
+            (Some(peer), Some(user)) if user.right() > limit => {
+                PeerIdentity::Checked(Arc::new(peer.clone().stating(Some(limit)).into()))
+            }
+            _ => self.clone(),
+        }
+    }
+
+    /// Returns the user of the peer's certificate.
+    pub fn user(&self) -> Option<&User> {
+        self.peer()?.user()
     }
 
     /// Whether the peer has any certificate of the cluster.
@@ -136,7 +167,14 @@ impl fmt::Display for PeerIdentity {
 impl User {
     /// Whether the holder may act as any user. One with a `subdir` may only there, and is no administrator.
     pub fn is_super(&self) -> bool {
-        self.uid == 0 || self.proxy
+        self.right() >= Right::Proxy
+    }
+
+    /// Returns the stated right, or else the one that earlier versions derive.
+    pub fn right(&self) -> Right {
+        let implied = if self.uid == 0 || self.proxy { Right::Admin } else { Right::Files };
+        let right = self.stated.unwrap_or(implied);
+        if self.subdir.is_some() { right.min(Right::Proxy) } else { right }
     }
 }
 
@@ -146,18 +184,40 @@ impl CertificateIdentity {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
         let mut names = certificate.valid_uri_names().filter(|name| name.starts_with(SCHEME));
         let name = names.next()?;
-        names.next().is_none().then(|| CertificateIdentity::parse(name)).flatten()
+        let mut rights = certificate.valid_uri_names().filter_map(|name| name.strip_prefix(RIGHT_SCHEME));
+        let right = rights.next().map(str::parse).transpose().ok()?;
+        let identity = CertificateIdentity::parse(name)?.stating(right);
+        (names.next().is_none() && rights.next().is_none()).then_some(identity)
     }
 
-    /// Returns the directory that the holder is confined to.
-    pub fn subdir(&self) -> Option<&str> {
+    /// Returns a user's identity with this stated right, and a node's unchanged.
+    pub fn stating(mut self, right: Option<Right>) -> CertificateIdentity {
+        if let Kind::User(user) = &mut self.kind {
+            user.stated = right;
+        }
+        self
+    }
+
+    /// Returns the user, unless the holder is a node.
+    pub fn user(&self) -> Option<&User> {
         match &self.kind {
-            Kind::User(user) => user.subdir.as_deref(),
+            Kind::User(user) => Some(user),
             Kind::Node(_) => None,
         }
     }
 
-    /// Returns the URI for the certificate.
+    /// Returns the directory that the holder is confined to.
+    pub fn subdir(&self) -> Option<&str> {
+        self.user()?.subdir.as_deref()
+    }
+
+    /// Returns all URIs for the certificate.
+    pub fn uris(&self) -> Vec<String> {
+        let right = self.user().and_then(|user| user.stated).map(|right| format!("{RIGHT_SCHEME}{right}"));
+        [self.uri()].into_iter().chain(right).collect()
+    }
+
+    /// Returns the URI that names the holder, without a stated right.
     pub fn uri(&self) -> String {
         match &self.kind {
             Kind::Node(roles) => {
@@ -258,7 +318,14 @@ impl User {
                 _ => return None,
             }
         }
-        (groups.len() <= MAX_GROUPS).then_some(User { uid: uid?, gid: gid?, groups, proxy, subdir })
+        (groups.len() <= MAX_GROUPS).then_some(User {
+            uid: uid?,
+            gid: gid?,
+            groups,
+            proxy,
+            subdir,
+            stated: None,
+        })
     }
 }
 
@@ -268,7 +335,7 @@ mod tests {
 
     #[test]
     fn an_identity_survives_its_encoding_and_other_uris_are_rejected() {
-        let user = User { uid: 1000, gid: 100, groups: vec![7, 8], proxy: true, subdir: None };
+        let user = User { uid: 1000, gid: 100, groups: vec![7, 8], proxy: true, subdir: None, stated: None };
         let confined = User { subdir: Some("/teams/ä b&proxy=1%2f".into()), proxy: false, ..user.clone() };
         let plain = User { groups: vec![], proxy: false, ..user.clone() };
         for kind in [

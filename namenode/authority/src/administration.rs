@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cairn_host::tls::peer::{CertificateIdentity, Kind};
+use cairn_host::tls::right::Right;
 use cairn_metadata::store::View;
 use cairn_proto::control::authority_request::Action;
 use cairn_proto::control::{AuthorityReply, CreateToken};
@@ -13,6 +14,7 @@ use crate::certificate::Certificate;
 use crate::holder::{
     MACHINE_SUFFIX, awaited, is_machine_user, is_valid, machine_of, machine_user, needs_signer,
 };
+use crate::narrowing::{narrow, require_stated_rights};
 use crate::signer::{self, SIGNER_LIFE};
 use crate::token::{self, JoinToken, role_name};
 use crate::{Decision, authority, change, current, invalid, nanoseconds, records, refused, renewal, stored};
@@ -57,7 +59,13 @@ pub fn administer(
     }
     let (result, change) = match action {
         None => return Ok(Decision { reply: list(view, authority, context.now_ns)?, change: None }),
-        Some(Action::CreateToken(request)) => create_token(view, &authority, request, context)?,
+        Some(Action::CreateToken(request)) => create_token(view, &authority, request, None, context)?,
+        Some(Action::CreateTokenWithRight(request)) => {
+            require_stated_rights(view)?;
+            let right = Some(request.right.parse().map_err(invalid)?);
+            create_token(view, &authority, &request.token.clone().unwrap_or_default(), right, context)?
+        }
+        Some(Action::Narrow(request)) => told(narrow(view, authority, request, context)?),
         Some(Action::Revoke(request)) => revoke(view, authority, &request.name, context)?,
         Some(Action::Rotate(request)) => rotate(view, authority, request.retire, context)?,
     };
@@ -94,6 +102,7 @@ fn create_token(
     view: &dyn View,
     authority: &Authority,
     request: &CreateToken,
+    right: Option<Right>,
     context: Context<'_>,
 ) -> Result<Done> {
     let (life, role, now_ns) = (Duration::from_millis(request.life_ms), request.role(), context.now_ns);
@@ -107,6 +116,9 @@ fn create_token(
         return Err(invalid(format!(
             "only a client's token names a user, with up to 256 groups, and not as NAME{MACHINE_SUFFIX}"
         )));
+    }
+    if right.is_some() && role != TokenRole::Client {
+        return Err(invalid("only a client's token states a right"));
     }
     let all = stored(records::tokens(view))?;
     if all.iter().filter(|token| now_ns < token.not_after_ns).count() >= MAX_TOKENS {
@@ -124,13 +136,15 @@ fn create_token(
     );
     let (digest, user) = (token::digest(&made.secret), request.user.clone());
     let whom = person.map_or_else(|| format!("a {}", role_name(role)), |person| person.to_string());
-    let mut change = change(authority, Some(format!("{} made for {whom}", token::id(&digest))));
+    let stated = right.map(|right| format!(" with the right `{right}`")).unwrap_or_default();
+    let mut change = change(authority, Some(format!("{} made for {whom}{stated}", token::id(&digest))));
     change.tokens.push(Token {
         digest,
         role: role.into(),
         not_after_ns: now_ns + nanoseconds(life),
         uses_left: request.uses,
         user,
+        right: right.map_or("", Right::name).into(),
         maker: context.caller.to_string(),
     });
     let old = all.into_iter().filter(|token| token.not_after_ns < now_ns - nanoseconds(REMEMBERED));

@@ -133,9 +133,11 @@ pub fn adopt(dir: &Path, own: &Certificate, now_ns: i64) -> Result<ChangeAuthori
         not_after_ns: first.not_after_ns,
         uses_left: first.uses,
         user: String::new(),
+        right: String::new(),
         maker: own.identity.iter().map(ToString::to_string).collect(),
     };
-    let authority = Authority { version: 0, signers: vec![signer], certificate_life_ms: own.life_ms() };
+    let authority =
+        Authority { signers: vec![signer], certificate_life_ms: own.life_ms(), ..Authority::default() };
     let change = change(&authority, Some("the cluster has taken over its certificate authority".into()));
     let tokens = FirstToken::read(dir)?.into_iter().map(token).collect();
     Ok(ChangeAuthority {

@@ -4,19 +4,21 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use cairn_host::tls::peer::{CertificateIdentity, Kind, Roles, User, is_name};
+use cairn_host::tls::right::Right;
 use cairn_metadata::store::View;
 use cairn_proto::Result;
 use cairn_proto::control::{CertificateReply, EnrollRequest};
 use cairn_proto::fs::{Holder, Token, TokenRole};
 use rustls_pki_types::ServerName;
 
-use crate::holder::{self, MACHINE_SUFFIX, is_machine_user, is_valid, machine_user};
+use crate::holder::{self, MACHINE_SUFFIX, is_machine_user, is_valid, machine_user, right_of};
+use crate::narrowing::{raised_for, require_stated_rights};
 use crate::token::{digest, role_name};
 use crate::{Decision, authority, change, common_files, current, invalid, records, refused, stored};
 
 /// Maximum number of addresses in a certificate.
 const MAX_ADDRESSES: usize = 32;
-/// The user without rights.
+/// The user of a machine that is no namenode.
 const NOBODY: u32 = 65_534;
 
 /// Returns the identities of a machine: its node, unless it is a client, and the user of its commands.
@@ -28,7 +30,14 @@ pub fn identities(name: &str, role: TokenRole) -> Result<(Option<CertificateIden
     }
     // A namenode has the authority's key and all names anyway.
     let (id, namenode) = if role == TokenRole::Namenode { (0, true) } else { (NOBODY, false) };
-    let user = User { uid: id, gid: id, groups: Vec::new(), proxy: role == TokenRole::Client, subdir: None };
+    let user = User {
+        uid: id,
+        gid: id,
+        groups: Vec::new(),
+        proxy: role == TokenRole::Client,
+        subdir: None,
+        stated: None,
+    };
     let node =
         CertificateIdentity { name: name.into(), kind: Kind::Node(Roles { namenode, datanode: true }) };
     let user = CertificateIdentity { name: machine_user(name), kind: Kind::User(user) };
@@ -67,7 +76,7 @@ pub fn enroll(view: &dyn View, request: &EnrollRequest, now_ns: i64) -> Result<D
     }
     let mut token = usable(token, request.role(), now_ns)?;
     let (all, mut holders) = (stored(records::holders(view))?, wanted(request, &token.user)?);
-    let mut is_repeated = true;
+    let (mut is_repeated, states_rights) = (true, require_stated_rights(view).is_ok());
     for holder in &mut holders {
         let known =
             all.iter().find(|known| known.name == holder.name && known.public_key == holder.public_key);
@@ -76,6 +85,10 @@ pub fn enroll(view: &dyn View, request: &EnrollRequest, now_ns: i64) -> Result<D
             holder.uri.clone_from(&known.uri);
         }
         check_free(holder, known, &all, !token.user.is_empty(), now_ns)?;
+        if states_rights {
+            holder.admitted_by.clone_from(&token.maker);
+            state_right(holder, known.filter(|known| is_valid(known, now_ns)), &token)?;
+        }
         is_repeated &= known.is_some_and(|known| known.token == digest);
         holder.certificates = known.map(|known| known.certificates.clone()).unwrap_or_default();
         (holder.life_ms, holder.token) = (authority.certificate_life_ms, digest.clone());
@@ -97,8 +110,25 @@ pub fn enroll(view: &dyn View, request: &EnrollRequest, now_ns: i64) -> Result<D
         crate::token::id(&digest)
     );
     let mut change = change(&authority, Some(sentence));
+    change.authority = holders.last().and_then(|user| raised_for(authority, user));
     (change.holders, change.tokens) = (holders, vec![token]);
     Ok(Decision { reply, change: Some(change) })
+}
+
+/// Gives a user the right of its token. `known`: its valid record, which loses no right by joining again.
+fn state_right(holder: &mut Holder, known: Option<&Holder>, token: &Token) -> Result<()> {
+    let Some(implied) = right_of(holder) else { return Ok(()) };
+    let right = match token.role() {
+        _ if !token.right.is_empty() => token.right.parse().map_err(refused)?,
+        TokenRole::Client if token.user.is_empty() => Right::Proxy,
+        TokenRole::Datanode => Right::Observe,
+        TokenRole::Client | TokenRole::Namenode => implied,
+    };
+    holder.right = match known {
+        Some(known) if right_of(known) > Some(right) => known.right.clone(),
+        _ => right.to_string(),
+    };
+    Ok(())
 }
 
 /// Returns the certificates for a new machine with a restored store, which has no leader to ask. They are recorded at their

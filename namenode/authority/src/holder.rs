@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cairn_host::tls::peer::{CertificateIdentity, Kind};
+use cairn_host::tls::right::Right;
 use cairn_metadata::store::View;
 use cairn_proto::Result;
 use cairn_proto::control::HolderCertificate;
@@ -30,6 +31,17 @@ pub fn is_machine_user(name: &str) -> bool {
 pub fn machine_of(identity: &CertificateIdentity) -> Option<&str> {
     let is_user = matches!(&identity.kind, Kind::User(user) if user.subdir.is_none());
     identity.name.strip_suffix(MACHINE_SUFFIX).filter(|_| is_user)
+}
+
+/// Returns the identity that the holder's next certificate gets.
+pub fn identity(holder: &Holder) -> Option<CertificateIdentity> {
+    let stated = if holder.right.is_empty() { None } else { Some(holder.right.parse().ok()?) };
+    Some(CertificateIdentity::parse(&holder.uri)?.stating(stated))
+}
+
+/// Returns the right of a holder that is a user.
+pub(crate) fn right_of(holder: &Holder) -> Option<Right> {
+    Some(identity(holder)?.user()?.right())
 }
 
 /// Whether the holder has a certificate that is accepted now.
@@ -80,6 +92,7 @@ pub(crate) fn of(certificate: &Certificate) -> Result<Holder> {
         name: identity.to_string(),
         public_key: certificate.public_key.clone().into(),
         uri: identity.uri(),
+        right: identity.user().and_then(|user| user.stated).map_or("", Right::name).into(),
         addresses: certificate.addresses.clone(),
         life_ms: certificate.life_ms(),
         ..Holder::default()
@@ -88,8 +101,7 @@ pub(crate) fn of(certificate: &Certificate) -> Result<Holder> {
 
 /// Gives the holder another certificate, with the rights of its record.
 pub(crate) fn issue(holder: &mut Holder, signer: &Signer, now_ns: i64) -> Result<()> {
-    let identity = &CertificateIdentity::parse(&holder.uri)
-        .ok_or_else(|| invalid(format!("no identity: {:?}", holder.uri)))?;
+    let identity = &identity(holder).ok_or_else(|| invalid(format!("no identity: {:?}", holder.uri)))?;
     let life = Duration::from_millis(holder.life_ms);
     let request = Request { identity, addresses: &holder.addresses, public_key: &holder.public_key, life };
     holder.newest = signer::issue(signer, request, now_ns)?;

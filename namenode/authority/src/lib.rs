@@ -9,6 +9,7 @@ pub mod adoption;
 pub mod certificate;
 pub mod enrollment;
 mod holder;
+mod narrowing;
 pub mod renewal;
 pub mod signer;
 #[cfg(test)]
@@ -23,7 +24,9 @@ use cairn_proto::control::CertificateReply;
 use cairn_proto::fs::{Authority, ChangeAuthority, Event, EventKind, Signer};
 use cairn_proto::{Error, ErrorCode, Result};
 
-pub use holder::{awaited, end_ns, is_machine_user, is_valid, machine_of, machine_user, recorded_ends};
+pub use holder::{
+    awaited, end_ns, identity, is_machine_user, is_valid, machine_of, machine_user, recorded_ends,
+};
 
 /// A reply, and the change on which it rests.
 #[derive(Debug, Default)]

@@ -61,10 +61,12 @@ pub fn renew(
     let newest = Certificate::first(holder.newest.as_bytes()).ok().filter(|newest| {
         newest.issued.issued_ns >= own.issued.issued_ns && has_begun(&newest.issued, now_ns)
     });
+    let is_narrowed =
+        newest.as_ref().unwrap_or(&own).identity != holder::identity(&holder) && !holder.right.is_empty();
     let newest = newest.map_or_else(|| own.issued.clone(), |newest| newest.issued);
     let is_early = request.early && holder.certificates.len() < MAX_CERTIFICATES;
     let mut reply = CertificateReply::default();
-    if has_moved || is_early || newest.signer != signer.subject || is_due(&newest, now_ns) {
+    if has_moved || is_narrowed || is_early || newest.signer != signer.subject || is_due(&newest, now_ns) {
         holder::issue(&mut holder, &signer, now_ns)?;
         reply.certificates.push(holder::newest(&holder));
     } else if newest.serial != own.issued.serial {

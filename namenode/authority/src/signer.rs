@@ -85,7 +85,9 @@ pub fn issue(signer: &Signer, request: Request<'_>, now_ns: i64) -> Result<Strin
         .map_err(|error| invalid(format!("the key: {error}")))?;
     let mut params =
         CertificateParams::new(request.addresses).map_err(|_| invalid("an address is not one"))?;
-    params.subject_alt_names.push(SanType::URI(request.identity.uri().try_into().map_err(invalid)?));
+    for uri in request.identity.uris() {
+        params.subject_alt_names.push(SanType::URI(uri.try_into().map_err(invalid)?));
+    }
     params.distinguished_name = named(&request.identity.to_string());
     params.serial_number = Some(serial());
     (params.not_before, params.not_after) = term(request.life, now_ns)?;

@@ -1,5 +1,7 @@
 //! The leader's decisions over the real state machine.
 
+mod rights;
+
 use std::time::Duration;
 
 use cairn_host::tls::peer::CertificateIdentity;
@@ -41,7 +43,8 @@ impl Cluster {
             .unwrap();
         cluster.apply(Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level: 10 })).unwrap();
         let signers = vec![signer::create("test", signer::SIGNER_LIFE, None, cluster.now_ns).unwrap()];
-        let authority = Some(Authority { version: 0, signers, certificate_life_ms: LIFE_S as u64 * 1000 });
+        let authority =
+            Some(Authority { signers, certificate_life_ms: LIFE_S as u64 * 1000, ..Default::default() });
         cluster
             .apply(Op::ChangeAuthority(Box::new(ChangeAuthority { authority, ..Default::default() })))
             .unwrap();

@@ -5,14 +5,6 @@ use cairn_proto::control::call;
 use cairn_proto::fs::{Cred, Mutation, clone_range, file_commit, mutation};
 use cairn_proto::{Error, ErrorCode};
 
-/// Whether the caller may query the namespace: nodes may not.
-pub fn may_query(caller: &PeerIdentity) -> bool {
-    match caller {
-        PeerIdentity::Unchecked => true,
-        PeerIdentity::Checked(peer) => peer.get().is_some_and(|peer| matches!(peer.kind, Kind::User(_))),
-    }
-}
-
 /// Returns the caller's credentials. Root, and users that may act for all, may name any user; all others act
 /// as the user of their certificate, and choose at most which of their groups comes first.
 pub fn credentials(caller: &PeerIdentity, claimed: Option<Cred>) -> Option<Cred> {
@@ -171,11 +163,18 @@ mod tests {
     }
 
     fn user(uid: u32, proxy: bool) -> PeerIdentity {
-        caller(Kind::User(User { uid, gid: 100, groups: vec![7], proxy, subdir: None }))
+        caller(Kind::User(User { uid, gid: 100, groups: vec![7], proxy, subdir: None, stated: None }))
     }
 
     fn confined(uid: u32, subdir: &str) -> PeerIdentity {
-        caller(Kind::User(User { uid, gid: 100, groups: vec![7], proxy: false, subdir: Some(subdir.into()) }))
+        caller(Kind::User(User {
+            uid,
+            gid: 100,
+            groups: vec![7],
+            proxy: false,
+            subdir: Some(subdir.into()),
+            stated: None,
+        }))
     }
 
     #[test]
@@ -281,6 +280,7 @@ mod tests {
             assert_eq!(credentials(&all, root.clone()), root);
         }
         let node = caller(Kind::Node(cairn_host::tls::peer::Roles { namenode: true, datanode: true }));
-        assert!(!may_query(&node) && !may_query(&PeerIdentity::unknown()) && may_query(&user(1, false)));
+        let may_query = |caller| crate::api::rights::Rpc::ClientStream.allows(&caller);
+        assert_eq!([node, PeerIdentity::unknown(), user(1, false)].map(may_query), [false, false, true]);
     }
 }

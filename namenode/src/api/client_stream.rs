@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use cairn_host::clock::Clock;
 use cairn_host::tls::peer::PeerIdentity;
+use cairn_host::tls::right::Right;
 use cairn_host::trace::RequestId;
 use cairn_metadata::store::Store;
 use cairn_metadata::{Confinement, portion_recalls, records, require_level, user_limits};
@@ -24,7 +25,7 @@ use crate::api::full_disk;
 use crate::api::queries::{self, PendingQuery};
 use crate::api::reply_queue::{Disconnected, Outgoing, Replies, ReplySlot, reject_all, reserve_slot};
 use crate::api::reply_sender::send_replies;
-use crate::api::validate;
+use crate::api::{rights, self_service, validate};
 use crate::leader::commit_barrier::{self, Return, Scope};
 use crate::leader::inode_leases::LeaseStream;
 use crate::leader::open_files::OpenFiles;
@@ -180,6 +181,7 @@ async fn handle_batch(
     if let Err(error) = member.group.ensure_readable().await {
         return reject_all(replies, batch, error).await.map(|()| context.owner.is_empty());
     }
+    context.caller = node_state.narrowed.apply(&member, &context.caller);
     let mut is_own = true;
     let expired = match batch.session {
         0 => false,
@@ -187,8 +189,8 @@ async fn handle_batch(
             Ok(owner) => {
                 // Another caller's session is treated as expired.
                 // A number that no session has yet may be that of an unconfined one when the command is applied.
-                is_own =
-                    owner.as_ref().map_or(context.confinement.is_none(), |owner| *owner == context.owner);
+                is_own = context.caller.has(Right::Files)
+                    && owner.as_ref().map_or(context.confinement.is_none(), |owner| *owner == context.owner);
                 owner.is_none() || !is_own || !member.sessions.renew(session, Instant::now())
             }
             Err(error) => return reject_all(replies, batch, error).await.map(|()| false),
@@ -233,13 +235,23 @@ async fn handle_batch(
         let request = RequestId(trace_id);
         let cred = auth::credentials(&context.caller, cred);
         let uid = cred.as_ref().map(|cred| cred.uid);
-        let cred = auth::for_call(&context.caller, cred, kind.as_ref());
+        let mut cred = auth::for_call(&context.caller, cred, kind.as_ref());
+        let is_self_service = (cred.as_ref().zip(kind.as_ref()))
+            .is_some_and(|(cred, kind)| self_service::covers(&member, &context.caller, cred, kind));
+        if is_self_service {
+            cred = Some(Cred::default());
+        } else if let Some(Err(error)) = kind.as_ref().map(|kind| rights::check(&context.caller, kind)) {
+            slot.reject(id, error);
+            continue;
+        }
         match kind {
             Some(call::Kind::Mutation(write)) if !is_own && !opens_session(&write) => {
                 slot.reject(id, ErrorCode::SessionExpired.because(format!("session {}", batch.session)));
             }
             Some(call::Kind::Mutation(mut write)) => {
-                auth::set_owner(&context.caller, cred.as_ref(), write.mutation.as_mut());
+                if !is_self_service {
+                    auth::set_owner(&context.caller, cred.as_ref(), write.mutation.as_mut());
+                }
                 let op = write.mutation.as_mut().and_then(|mutation| mutation.op.as_mut());
                 match op {
                     Some(mutation::Op::ChangeSetting(change)) => change.uid = uid,
@@ -268,6 +280,7 @@ async fn handle_batch(
                                 request,
                                 id,
                                 session,
+                                caller: context.caller.clone(),
                                 cred,
                                 confinement,
                                 query,

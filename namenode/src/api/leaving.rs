@@ -9,11 +9,6 @@ use cairn_proto::{Error, ErrorCode};
 
 use crate::membership::member::Member;
 
-/// Whether the caller is an administrator, or the user of a machine.
-pub fn may_ask(caller: &PeerIdentity) -> bool {
-    caller.may_administer() || caller.peer().and_then(machine_of).is_some()
-}
-
 /// Lets a machine decommission its own datanodes, if the others can take their replicas.
 pub fn check_state(
     member: &Member,

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_host::tls::peer::PeerIdentity;
 use cairn_host::trace::{self, RequestId};
 use cairn_metadata::Confinement;
 use cairn_metadata::store::{StoreError, View};
@@ -12,6 +13,7 @@ use cairn_proto::fs::{Answer, Attr, Cred, FileKind, Query, answer, query};
 use cairn_proto::{DelegationConflict, Error, ErrorCode};
 use tokio::time::Instant;
 
+use crate::api::redaction;
 use crate::api::reply_queue::ReplySlot;
 use crate::leader::recalls::{RECALL_TIMEOUT, Recalls};
 use crate::leader::users::MAX_LISTED;
@@ -31,6 +33,8 @@ pub struct PendingQuery {
     pub id: u64,
     /// Session of the caller; 0: none.
     pub session: u64,
+    /// The caller's certificate.
+    pub caller: PeerIdentity,
     /// Credentials of the caller.
     pub cred: Cred,
     /// The directory that the caller's certificate is confined to.
@@ -182,6 +186,7 @@ fn reply(member: &Member, pending: PendingQuery, mut answer: Answer, lease: Opti
         // Again, for what the leader has added.
         confinement.hide_outside(&mut answer);
     }
+    redaction::apply(&pending.caller, &mut answer);
     member.replication.capabilities().sign_answer(&mut answer, pending.session, pending.cred.uid);
     pending.slot.send(pending.id, reply::Result::Answer(answer), lease);
 }

@@ -28,10 +28,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::api::audit::administrator::{self, Administrator};
-use crate::api::auth::{self, may_query};
+use crate::api::auth;
 use crate::api::client_stream;
 use crate::api::connection_limit::ConnectionHandle;
 use crate::api::leaving;
+use crate::api::rights::{self, Rpc};
 use crate::backup::{self, Backups};
 use crate::dashboard;
 use crate::leader::sessions;
@@ -64,20 +65,20 @@ impl NamenodeService {
         NamenodeService { node_state, network, backups: Backups::default(), clock, closing }
     }
 
-    /// Returns the caller if `rule` allows it, and marks its connection as trusted.
-    fn authorize<T>(request: &Request<T>, rule: fn(&PeerIdentity) -> bool) -> Result<PeerIdentity, Status> {
+    /// Returns the caller if it may use `rpc`, and marks its connection as trusted.
+    fn authorize<T>(&self, request: &Request<T>, rpc: Rpc) -> Result<PeerIdentity, Status> {
         // A request without a connection is a call from this process.
         let Some(connection) = ConnectionHandle::of(request) else { return Ok(PeerIdentity::Unchecked) };
-        let caller = connection.caller();
-        if !rule(caller) {
+        let caller = self.node_state.effective(connection.caller());
+        if !rpc.allows(&caller) {
             static LINES: LogRateLimit = LogRateLimit::new();
             if let Some(left_out) = LINES.admit() {
-                tracing::warn!(%caller, left_out, "request rejected: the certificate does not allow it");
+                tracing::warn!(%caller, ?rpc, left_out, "request rejected: the certificate does not allow it");
             }
-            return Err(Status::permission_denied("the certificate does not allow this"));
+            return Err(Status::permission_denied(rights::refusal(&caller)));
         }
         connection.trust();
-        Ok(caller.clone())
+        Ok(caller)
     }
 
     /// Runs a stream's handler until it ends or the namenode stops.
@@ -187,7 +188,7 @@ impl Namenode for NamenodeService {
         &self,
         request: Request<Streaming<CallBatch>>,
     ) -> Result<Response<Self::ClientStreamStream>, Status> {
-        let caller = NamenodeService::authorize(&request, may_query)?;
+        let caller = self.authorize(&request, Rpc::ClientStream)?;
         let (outgoing, receiver) = mpsc::channel(MAX_QUEUED_MESSAGES);
         self.spawn(client_stream::serve(self.node_state.clone(), caller, request.into_inner(), outgoing));
         Ok(Response::new(ReceiverStream::new(receiver)))
@@ -197,7 +198,7 @@ impl Namenode for NamenodeService {
         &self,
         request: Request<Streaming<DatanodeMessage>>,
     ) -> Result<Response<Self::DatanodeStreamStream>, Status> {
-        NamenodeService::authorize(&request, PeerIdentity::may_be_datanode)?;
+        self.authorize(&request, Rpc::DatanodeStream)?;
         let (outgoing, receiver) = mpsc::channel(MAX_QUEUED_ORDERS);
         match self.leader() {
             Ok(member) => {
@@ -222,7 +223,7 @@ impl Namenode for NamenodeService {
         &self,
         request: Request<ClientReplicaReport>,
     ) -> Result<Response<ClientReplicaReportReply>, Status> {
-        NamenodeService::authorize(&request, PeerIdentity::is_known)?;
+        self.authorize(&request, Rpc::ReportBadReplica)?;
         let member = self.leader().map_err(|error| Status::unavailable(error.to_string()))?;
         member.replication.report_bad(request.into_inner());
         Ok(Response::new(ClientReplicaReportReply {}))
@@ -233,10 +234,7 @@ impl Namenode for NamenodeService {
         request: Request<MembershipRequest>,
     ) -> Result<Response<MembershipReply>, Status> {
         let joins = request.get_ref().action == Action::Join as i32;
-        let caller = NamenodeService::authorize(
-            &request,
-            if joins { PeerIdentity::may_be_namenode } else { PeerIdentity::may_administer },
-        )?;
+        let caller = self.authorize(&request, if joins { Rpc::JoinGroup } else { Rpc::ChangeMembership })?;
         let request = request.into_inner();
         let by = Administrator::new(&caller, request.uid);
         let changed = match auth::check_administrator(&caller, request.uid) {
@@ -264,15 +262,17 @@ impl Namenode for NamenodeService {
         &self,
         request: Request<DashboardQuery>,
     ) -> Result<Response<DashboardReply>, Status> {
-        NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
-        Ok(Response::new(dashboard::answer_peer(&self.node_state, self.leader(), request.into_inner()).await))
+        let caller = self.authorize(&request, Rpc::QueryDashboard)?;
+        Ok(Response::new(
+            dashboard::answer_peer(&self.node_state, &caller, self.leader(), request.into_inner()).await,
+        ))
     }
 
     async fn succeed_session(
         &self,
         request: Request<SucceedSessionRequest>,
     ) -> Result<Response<SucceedSessionReply>, Status> {
-        let caller = NamenodeService::authorize(&request, auth::may_query)?;
+        let caller = self.authorize(&request, Rpc::SucceedSession)?;
         let reply =
             async { sessions::succeed(&*self.leader()?, &auth::owner(&caller), request.into_inner()).await };
         Ok(Response::new(reply.await.unwrap_or_else(|error| SucceedSessionReply {
@@ -286,7 +286,7 @@ impl Namenode for NamenodeService {
         &self,
         request: Request<EndSessionRequest>,
     ) -> Result<Response<EndSessionReply>, Status> {
-        let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
+        let caller = self.authorize(&request, Rpc::EndSession)?;
         let request = request.get_ref();
         let (by, target) = (Administrator::new(&caller, request.uid), request.session.to_string());
         let ended = async {
@@ -315,7 +315,7 @@ impl Namenode for NamenodeService {
         &self,
         request: Request<ForgetDatanodeRequest>,
     ) -> Result<Response<ForgetDatanodeReply>, Status> {
-        let caller = NamenodeService::authorize(&request, leaving::may_ask)?;
+        let caller = self.authorize(&request, Rpc::ForgetDatanode)?;
         let done = async {
             let member = self.leader_for(&caller, request.get_ref().uid)?;
             leaving::check_own(&member, &caller, request.get_ref().node)?;
@@ -341,7 +341,7 @@ impl Namenode for NamenodeService {
     }
 
     async fn scrub(&self, request: Request<ScrubRequest>) -> Result<Response<ScrubReply>, Status> {
-        let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
+        let caller = self.authorize(&request, Rpc::Scrub)?;
         let request = request.get_ref();
         let by = Administrator::new(&caller, request.uid);
         let what = match request.chunks.len() as u64 {
@@ -370,7 +370,7 @@ impl Namenode for NamenodeService {
     }
 
     async fn balance(&self, request: Request<BalanceRequest>) -> Result<Response<BalanceReply>, Status> {
-        let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
+        let caller = self.authorize(&request, Rpc::Balance)?;
         let request = request.get_ref();
         let (by, percent) = (Administrator::new(&caller, request.uid), request.threshold_percent);
         let target = percent.to_string();
@@ -399,7 +399,7 @@ impl Namenode for NamenodeService {
         &self,
         request: Request<SnapshotMetadataRequest>,
     ) -> Result<Response<Self::SnapshotMetadataStream>, Status> {
-        let caller = NamenodeService::authorize(&request, PeerIdentity::may_administer)?;
+        let caller = self.authorize(&request, Rpc::SnapshotMetadata)?;
         let (outgoing, receiver) = mpsc::channel(1);
         let by = Administrator::new(&caller, request.get_ref().uid);
         let leader = self.leader_for(&caller, request.get_ref().uid);
@@ -427,7 +427,7 @@ impl Namenode for NamenodeService {
         &self,
         request: Request<SetDatanodeRequest>,
     ) -> Result<Response<SetDatanodeReply>, Status> {
-        let caller = NamenodeService::authorize(&request, leaving::may_ask)?;
+        let caller = self.authorize(&request, Rpc::SetDatanode)?;
         let done = async {
             let member = self.leader_for(&caller, request.get_ref().uid)?;
             leaving::check_state(&member, &caller, request.get_ref())?;

@@ -7,8 +7,8 @@ use cairn_ops::health::liveness_name;
 use cairn_ops::metrics::{Histogram, OpHistograms};
 use cairn_ops::status::{as_json, disk_json};
 use cairn_proto::fs::{
-    ChunkInfo, ChunkState, ClientTraffic, ClusterStatus, Cred, DatanodeInfo, GetLayout, NodeRef, Query,
-    ReplicaInfo, TrafficCounts, TrafficList, UserTraffic, answer, query,
+    ChunkInfo, ChunkState, ClientTraffic, ClusterStatus, Cred, DatanodeInfo, GetLayout, ListQuotas, NodeRef,
+    Query, ReplicaInfo, TrafficCounts, TrafficList, TreeUsage, UserTraffic, answer, query,
 };
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 use serde_json::{Value, json};
@@ -20,8 +20,8 @@ use super::owners::Owners;
 use crate::membership::member::Member;
 use crate::replication::HealthCounts;
 
-/// Maximum number of users, and of clients, in one answer.
-const MAX_BUSIEST: usize = 100;
+/// Maximum number of users, of clients, and of quotas in one answer.
+const MAX_ROWS: usize = 100;
 
 /// An answer: an HTTP status and JSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +55,8 @@ pub enum ApiRequest {
     Disks,
     /// The busiest users and clients.
     Traffic,
+    /// The fullest quotas.
+    Quotas,
     /// A directory, from the name after `after` on.
     List {
         /// Its path, from the root.
@@ -74,14 +76,14 @@ pub enum ApiRequest {
 }
 
 /// Answers a query on the leader. Not on a thread of the runtime: a slice of a directory and the names of users take time.
-pub async fn answer(member: Arc<Member>, request: ApiRequest) -> ApiResponse {
-    match tokio::task::spawn_blocking(move || value(&member, &request)).await {
+pub async fn answer(member: Arc<Member>, cred: Cred, request: ApiRequest) -> ApiResponse {
+    match tokio::task::spawn_blocking(move || value(&member, &cred, &request)).await {
         Ok(value) => value.map_or_else(|refusal| refusal, ApiResponse::of),
         Err(error) => ApiResponse::refusal(500, error.to_string()),
     }
 }
 
-fn value(member: &Member, request: &ApiRequest) -> Result<Value, ApiResponse> {
+fn value(member: &Member, cred: &Cred, request: &ApiRequest) -> Result<Value, ApiResponse> {
     let status = || status(member).ok_or_else(|| ApiResponse::refusal(503, "the status cannot be read"));
     match request {
         ApiRequest::Sample => Ok(sample(member, status()?)),
@@ -93,12 +95,13 @@ fn value(member: &Member, request: &ApiRequest) -> Result<Value, ApiResponse> {
             };
             Ok(json!({ "datanodes": status()?.datanodes.iter().map(describe).collect::<Vec<_>>() }))
         }
-        ApiRequest::Traffic => Ok(traffic(&member.users.list(MAX_BUSIEST), &mut Owners::load(member))),
+        ApiRequest::Traffic => Ok(traffic(&member.users.list(MAX_ROWS), &mut Owners::load(member))),
         ApiRequest::List { path, after, sort } => {
             let order = Order::parse(sort).map_err(|why| ApiResponse::refusal(400, why))?;
-            listing::list(member, path, after, order)
+            listing::list(member, cred, path, after, order)
         }
-        ApiRequest::File { path, offset } => file(member, path, *offset),
+        ApiRequest::File { path, offset } => file(member, cred, path, *offset),
+        ApiRequest::Quotas => quotas(member, cred),
     }
 }
 
@@ -172,10 +175,36 @@ fn traffic(list: &TrafficList, owners: &mut Owners) -> Value {
     json!({ "users": users, "clients": clients, "all_users": list.all_users, "all_clients": list.all_clients })
 }
 
-/// Queries the namespace as root: every caller that reaches the port sees every name, as on the other ports.
-pub fn ask(member: &Member, op: query::Op) -> Result<answer::Result, ApiResponse> {
+fn quotas(member: &Member, cred: &Cred) -> Result<Value, ApiResponse> {
+    let share = |used: u64, limit: Option<u64>| limit.map_or(0.0, |limit| used as f64 / limit.max(1) as f64);
+    let fullness =
+        |tree: &TreeUsage| share(tree.bytes, tree.max_bytes).max(share(tree.names, tree.max_names));
+    let (mut fullest, mut all, mut next) = (Vec::new(), 0, Some(0));
+    while let Some(after) = next {
+        let answer::Result::Quotas(page) =
+            ask(member, cred, query::Op::ListQuotas(ListQuotas { after, limit: 0 }))?
+        else {
+            return Err(unreadable());
+        };
+        next = page.trees.last().map(|tree| tree.inode).filter(|_| !page.end);
+        all += page.trees.len();
+        fullest.extend(page.trees);
+        fullest.sort_by(|one, other| fullness(other).total_cmp(&fullness(one)));
+        fullest.truncate(MAX_ROWS);
+    }
+    let describe = |tree: &TreeUsage| {
+        json!({
+            "inode": tree.inode, "path": String::from_utf8_lossy(&tree.path), "bytes": tree.bytes, "names": tree.names,
+            "max_bytes": tree.max_bytes, "max_names": tree.max_names,
+        })
+    };
+    Ok(json!({ "quotas": Vec::from_iter(fullest.iter().map(describe)), "all": all }))
+}
+
+/// Queries the namespace.
+pub fn ask(member: &Member, cred: &Cred, op: query::Op) -> Result<answer::Result, ApiResponse> {
     let query = Query { op: Some(op) };
-    let found = member.view(|view| cairn_metadata::answer(view, &Cred::default(), &query));
+    let found = member.view(|view| cairn_metadata::answer(view, cred, &query));
     let mut answer = found.map_err(|_| unreadable())?;
     member.complete_answer(&mut answer);
     match answer.result.ok_or_else(unreadable)? {
@@ -196,9 +225,9 @@ pub fn unreadable() -> ApiResponse {
 }
 
 /// Returns a file's chunks: the parts of the file in them, as offset and length, and their replicas.
-fn file(member: &Member, path: &[u8], offset: u64) -> Result<Value, ApiResponse> {
+fn file(member: &Member, cred: &Cred, path: &[u8], offset: u64) -> Result<Value, ApiResponse> {
     let request = GetLayout { at: at(path), follow: true, offset, length: u64::MAX - offset, limit: 0 };
-    let answer::Result::Layout(layout) = ask(member, query::Op::Layout(request))? else {
+    let answer::Result::Layout(layout) = ask(member, cred, query::Op::Layout(request))? else {
         return Err(unreadable());
     };
     let mut pieces: BTreeMap<u64, Vec<[u64; 2]>> = BTreeMap::new();

@@ -18,6 +18,7 @@ pub(super) fn asset(path: &str) -> Option<HttpResponse> {
         "/map.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/map.js"))),
         "/nodes.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/nodes.js"))),
         "/table.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/table.js"))),
+        "/upkeep.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/upkeep.js"))),
         "/users.js" => Some(HttpResponse::of(SCRIPT, include_str!("page/users.js"))),
         "/icon.svg" => Some(HttpResponse::of("image/svg+xml", include_str!("page/icon.svg"))),
         _ => None,

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use cairn_metadata::records;
-use cairn_proto::fs::{Attr, FileKind, ListDirectory, answer, query};
+use cairn_proto::fs::{Attr, Cred, FileKind, ListDirectory, answer, query};
 use cairn_proto::protection::Protection;
 use serde_json::{Value, json};
 
@@ -69,7 +69,13 @@ struct Entry {
 }
 
 /// Answers with the entries after the name `after`.
-pub fn list(member: &Member, path: &[u8], after: &[u8], order: Option<Order>) -> Result<Value, ApiResponse> {
+pub fn list(
+    member: &Member,
+    cred: &Cred,
+    path: &[u8],
+    after: &[u8],
+    order: Option<Order>,
+) -> Result<Value, ApiResponse> {
     let (mut owners, mut entries, mut end) = (Owners::load(member), Vec::<Entry>::new(), false);
     let (mut next, wanted) = (Bytes::copy_from_slice(after), order.map_or(MAX_ENTRIES, |_| SLICE));
     while !end && entries.len() < wanted {
@@ -79,7 +85,7 @@ pub fn list(member: &Member, path: &[u8], after: &[u8], order: Option<Order>) ->
             limit: (wanted - entries.len()) as u32,
             details: false,
         };
-        let answer::Result::Listing(listing) = ask(member, query::Op::List(page))? else {
+        let answer::Result::Listing(listing) = ask(member, cred, query::Op::List(page))? else {
             return Err(unreadable());
         };
         let Some(last) = listing.entries.last() else {
@@ -94,7 +100,9 @@ pub fn list(member: &Member, path: &[u8], after: &[u8], order: Option<Order>) ->
         }));
     }
     let counted = member.view(|view| {
-        for entry in entries.iter_mut().filter(|entry| entry.attr.kind() == FileKind::Directory) {
+        for entry in entries.iter_mut().filter(|entry| {
+            entry.attr.kind() == FileKind::Directory && [0, entry.attr.uid].contains(&cred.uid)
+        }) {
             (entry.bytes, entry.names) =
                 records::tree(view, entry.attr.inode)?.map(|tree| (tree.bytes, tree.inodes)).unzip();
         }

@@ -13,6 +13,7 @@ use cairn_ops::upgrade::Upgrade;
 use cairn_proto::fs::{self, Cred, Liveness, Query, answer, query};
 
 use super::HttpStatus;
+use crate::api::redaction::unnamed;
 use crate::membership::member::Member;
 
 impl MetricsSource for HttpStatus {
@@ -132,9 +133,15 @@ fn namespace(status: &fs::ClusterStatus, page: &mut MetricsWriter<'_>) {
 }
 
 fn mirrors(status: &fs::ClusterStatus, now_ns: i64, page: &mut MetricsWriter<'_>) {
+    let shows_paths = page.shows_paths;
     let age = |mirror: &fs::Mirror| {
         let age_ns = now_ns.saturating_sub(mirror.copy_of.as_ref().map_or(0, |copy_of| copy_of.time_ns));
-        (vec![("directory", String::from_utf8_lossy(&mirror.path).into_owned())], age_ns.max(0) as f64 / 1e9)
+        let directory = if shows_paths {
+            String::from_utf8_lossy(&mirror.path).into_owned()
+        } else {
+            unnamed(mirror.directory)
+        };
+        (vec![("directory", directory)], age_ns.max(0) as f64 / 1e9)
     };
     page.gauges(
         "cairn_mirror_age_seconds",

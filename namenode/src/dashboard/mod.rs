@@ -8,11 +8,13 @@
 mod api;
 mod assets;
 pub(crate) mod history;
+pub(crate) mod last_disks;
 mod listing;
 mod metrics;
 mod owners;
 pub mod relay;
 mod sse;
+mod viewer;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,9 +23,11 @@ use std::time::Duration;
 use cairn_host::clock::Clock;
 use cairn_host::disk::{FileType, SharedDisk};
 use cairn_host::net::Network;
+use cairn_host::tls::peer::PeerIdentity;
 use cairn_ops::http::{HttpRequest, HttpResponse, StatusSource};
 use cairn_proto::Error;
 use cairn_proto::control::{DashboardQuery, DashboardReply};
+use cairn_proto::fs::Cred;
 use futures::future::{BoxFuture, join_all};
 use http::StatusCode;
 use serde_json::json;
@@ -38,11 +42,14 @@ use crate::membership::peer_client;
 use api::{ApiRequest, ApiResponse};
 pub use metrics::status;
 use sse::SamplePublisher;
+use viewer::Viewer;
 
 /// Time limit for the leader's answer to a follower that serves a page.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval at which the counters are asked for while no leader answers.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval at which the disks are asked for, whether a page is open or not.
+const DISKS_INTERVAL: Duration = Duration::from_secs(30);
 const HISTORY: &str = "/api/history";
 
 /// Serves the HTTP endpoints of a namenode.
@@ -53,6 +60,8 @@ pub struct HttpStatus {
     disk: SharedDisk,
     dir: PathBuf,
     publisher: SamplePublisher,
+    /// Pushes samples without paths.
+    observers: SamplePublisher,
     /// The task that keeps the history.
     recorder: AbortHandle,
 }
@@ -80,6 +89,7 @@ fn parse_request(http_request: &HttpRequest) -> Option<ApiRequest> {
         "/api/counters" => Some(ApiRequest::Counters),
         "/api/disks" => Some(ApiRequest::Disks),
         "/api/traffic" => Some(ApiRequest::Traffic),
+        "/api/quotas" => Some(ApiRequest::Quotas),
         "/api/list" => {
             let sort = String::from_utf8_lossy(&value("sort")).into_owned();
             Some(ApiRequest::List { path: value("path"), after: value("after"), sort })
@@ -92,13 +102,19 @@ fn parse_request(http_request: &HttpRequest) -> Option<ApiRequest> {
 /// Answers the RPC `QueryDashboard`. `leader`: this namenode if it leads.
 pub async fn answer_peer(
     node_state: &NodeState,
+    caller: &PeerIdentity,
     leader: Result<Arc<Member>, Error>,
     DashboardQuery { path, query }: DashboardQuery,
 ) -> DashboardReply {
     let http_request = HttpRequest { path, query };
     let ApiResponse { status, json } = match (leader, parse_request(&http_request)) {
         _ if http_request.path == HISTORY => own_history(node_state),
-        (Ok(member), Some(request)) => api::answer(member, request).await,
+        (Ok(member), Some(request)) => {
+            answer_viewer(node_state, &Viewer::of(caller), &request, |cred| {
+                api::answer(member, cred, request.clone())
+            })
+            .await
+        }
         (Ok(_), None) => ApiResponse { status: 404, json: String::new() },
         (Err(error), _) => {
             let leader_address = node_state.leader_info().leader_address;
@@ -106,6 +122,20 @@ pub async fn answer_peer(
         }
     };
     DashboardReply { status, json: json.into(), ..DashboardReply::default() }
+}
+
+/// Returns what `answer` does, as far as the viewer may see it.
+async fn answer_viewer<F: Future<Output = ApiResponse>>(
+    node_state: &NodeState,
+    viewer: &Viewer,
+    request: &ApiRequest,
+    answer: impl FnOnce(Cred) -> F,
+) -> ApiResponse {
+    let response = match viewer.admit(request) {
+        Ok(cred) => viewer.redact(answer(cred).await),
+        Err(refusal) => refusal,
+    };
+    if *request == ApiRequest::Disks { node_state.last_disks.lock().complete(response) } else { response }
 }
 
 fn own_history(node_state: &NodeState) -> ApiResponse {
@@ -169,14 +199,25 @@ impl HttpStatus {
             network: config.host.network.clone(),
             advertise: config.advertise.clone(),
         };
-        let sampling = context.clone();
-        let publisher = SamplePublisher::new(Arc::new(move || {
-            let context = sampling.clone();
-            Box::pin(async move { context.sample().await })
-        }));
+        let [publisher, observers] = [Viewer::Root, Viewer::Observer].map(|viewer| {
+            let sampling = context.clone();
+            SamplePublisher::new(Arc::new(move || {
+                let (context, viewer) = (sampling.clone(), viewer.clone());
+                Box::pin(async move { context.sample(&viewer).await })
+            }))
+        });
         let (clock, disk) = (config.host.clock.clone(), config.disk.clone());
         let recorder = tokio::spawn(context.clone().keep_history()).abort_handle();
-        HttpStatus { context, connections, clock, disk, dir: config.dir.clone(), publisher, recorder }
+        HttpStatus {
+            context,
+            connections,
+            clock,
+            disk,
+            dir: config.dir.clone(),
+            publisher,
+            observers,
+            recorder,
+        }
     }
 
     /// Returns the size of the store's file and of the log's files, in bytes.
@@ -194,10 +235,17 @@ impl HttpStatus {
 
 impl DashboardContext {
     /// Returns the leader's answer.
-    async fn answer(&self, http_request: HttpRequest, request: ApiRequest) -> ApiResponse {
+    async fn answer(&self, viewer: &Viewer, http_request: HttpRequest, request: ApiRequest) -> ApiResponse {
+        answer_viewer(&self.node_state, viewer, &request, |_| {
+            self.answer_as_root(http_request, request.clone())
+        })
+        .await
+    }
+
+    async fn answer_as_root(&self, http_request: HttpRequest, request: ApiRequest) -> ApiResponse {
         let leader = self.node_state.member().filter(|member| member.refusal().is_none());
         if let Some(member) = leader {
-            return api::answer(member, request).await;
+            return api::answer(member, Cred::default(), request).await;
         }
         let leader = self.node_state.leader_info().leader_address;
         if leader.is_empty() || leader == self.advertise {
@@ -207,8 +255,8 @@ impl DashboardContext {
     }
 
     /// Returns the data that is pushed: the namenode that serves the page, and the leader's sample.
-    async fn sample(&self) -> String {
-        let response = self.answer(without_query("/api/sample"), ApiRequest::Sample).await;
+    async fn sample(&self, viewer: &Viewer) -> String {
+        let response = self.answer(viewer, without_query("/api/sample"), ApiRequest::Sample).await;
         let known = self.node_state.leader_info();
         let namenode = json!({
             "id": known.id, "address": self.advertise, "term": known.term, "leader": known.leader_address,
@@ -218,14 +266,18 @@ impl DashboardContext {
 
     /// Adds a point to the history at each interval, whether a page is open or not.
     async fn keep_history(self) {
-        let mut has_inherited = false;
+        let (mut has_inherited, mut disks_due) = (false, Instant::now());
         loop {
-            let response = self.answer(without_query("/api/counters"), ApiRequest::Counters).await;
+            let response = self.answer_as_root(without_query("/api/counters"), ApiRequest::Counters).await;
             if let (200, Ok(counters)) = (response.status, serde_json::from_str(&response.json)) {
                 self.node_state.history.lock().record(Instant::now(), counters);
                 // Not earlier: with a leader, the members are known.
                 if !std::mem::replace(&mut has_inherited, true) {
                     self.inherit_history().await;
+                }
+                if Instant::now() >= disks_due {
+                    self.answer(&Viewer::Root, without_query("/api/disks"), ApiRequest::Disks).await;
+                    disks_due = Instant::now() + DISKS_INTERVAL;
                 }
             }
             tokio::time::sleep(if response.status == 503 { RETRY_INTERVAL } else { history::INTERVAL }).await;
@@ -261,10 +313,23 @@ impl StatusSource for HttpStatus {
         }
     }
 
-    fn page(&self, http_request: HttpRequest) -> BoxFuture<'static, Option<HttpResponse>> {
+    fn effective(&self, caller: &PeerIdentity) -> PeerIdentity {
+        self.context.node_state.effective(caller)
+    }
+
+    fn page(
+        &self,
+        http_request: HttpRequest,
+        caller: &PeerIdentity,
+    ) -> BoxFuture<'static, Option<HttpResponse>> {
+        let (viewer, publisher) = match Viewer::of(caller) {
+            Viewer::Root => (Viewer::Root, &self.publisher),
+            // A follower asks the leader with its own certificate, so it cannot browse as a user.
+            Viewer::User(_) | Viewer::Observer => (Viewer::Observer, &self.observers),
+        };
         let fixed = match http_request.path.as_str() {
             HISTORY => Some(HttpResponse::json(StatusCode::OK, own_history(&self.context.node_state).json)),
-            "/events" => Some(self.publisher.subscribe()),
+            "/events" => Some(publisher.subscribe()),
             path => assets::asset(path),
         };
         let request = parse_request(&http_request);
@@ -273,7 +338,7 @@ impl StatusSource for HttpStatus {
             if fixed.is_some() {
                 return fixed;
             }
-            Some(into_http(context.answer(http_request, request?).await))
+            Some(into_http(context.answer(&viewer, http_request, request?).await))
         })
     }
 }

@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use cairn_proto::ROOT_INODE;
-use cairn_proto::fs::{GetXattr, NodeRef, answer, query};
+use cairn_proto::credentials::USER_TABLE;
+use cairn_proto::fs::{Cred, GetXattr, NodeRef, answer, query};
 use nix::unistd::{Group, User};
 
 use super::api::ask;
 use crate::membership::member::Member;
-
-/// The attribute of the root directory that `cairn user set` writes (`gateway/src/user_table.rs`).
-const TABLE: &[u8] = b"trusted.cairn.users";
 
 /// The names that are known so far. A lookup may block on a directory service.
 #[derive(Debug, Default)]
@@ -23,7 +21,7 @@ impl Owners {
     /// Reads the cluster's table.
     pub fn load(member: &Member) -> Owners {
         let at = Some(NodeRef { inode: ROOT_INODE, ..NodeRef::default() });
-        match ask(member, query::Op::GetXattr(GetXattr { at, name: TABLE.into() })) {
+        match ask(member, &Cred::default(), query::Op::GetXattr(GetXattr { at, name: USER_TABLE.into() })) {
             Ok(answer::Result::Bytes(text)) => Owners::parse(&String::from_utf8_lossy(&text)),
             _ => Owners::default(),
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_host::net::Network;
+use cairn_host::tls::peer::PeerIdentity;
 use cairn_ops::http::{HttpRequest, HttpResponse, StatusSource};
 use cairn_ops::metrics::{MetricsSource, MetricsWriter};
 use cairn_proto::control::GetLeaderReply;
@@ -122,7 +123,11 @@ impl StatusSource for DashboardRelay {
         Ok(())
     }
 
-    fn page(&self, HttpRequest { path, query }: HttpRequest) -> BoxFuture<'static, Option<HttpResponse>> {
+    fn page(
+        &self,
+        HttpRequest { path, query }: HttpRequest,
+        _: &PeerIdentity,
+    ) -> BoxFuture<'static, Option<HttpResponse>> {
         let fixed = match below(self.secret, &path).map(|path| HttpRequest { path: path.into(), query }) {
             None => Some(HttpResponse::text(
                 StatusCode::FORBIDDEN,

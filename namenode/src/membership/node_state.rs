@@ -3,13 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use cairn_host::tls::peer::PeerIdentity;
 use cairn_proto::control::{GetLeaderReply, MembershipReply, RaftBytes};
 use cairn_proto::limits::FEATURE_LEVEL;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tonic::Status;
 
+use crate::api::narrowed::NarrowedRights;
 use crate::dashboard::history::History;
+use crate::dashboard::last_disks::LastDisks;
 use crate::identity::{Identity, Phase};
 use crate::leader::recalls::Recalls;
 use crate::membership::member::Member;
@@ -27,6 +30,10 @@ pub struct NodeState {
     pub imports_authority: Arc<AtomicBool>,
     /// The cluster's recent traffic, if this namenode serves the dashboard.
     pub history: Mutex<History>,
+    /// The datanodes' disks, for the dashboard.
+    pub last_disks: Mutex<LastDisks>,
+    /// The users whose certificates state more than they may do.
+    pub narrowed: NarrowedRights,
 }
 
 #[derive(Default)]
@@ -45,6 +52,11 @@ impl NodeState {
     /// Returns the running member, once there is one.
     pub fn member(&self) -> Option<Arc<Member>> {
         self.lock().member.clone()
+    }
+
+    /// Returns the caller with its present right. A namenode outside of a group has nothing to protect.
+    pub fn effective(&self, caller: &PeerIdentity) -> PeerIdentity {
+        self.member().map_or_else(|| caller.clone(), |member| self.narrowed.apply(&member, caller))
     }
 
     /// Makes this namenode a member.

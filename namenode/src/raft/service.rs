@@ -24,6 +24,7 @@ use super::snapshot::{self, Content, Snapshot};
 use super::snapshot_receive;
 use super::types::{Progress, SnapshotHead, Types, VoteMessage};
 use crate::api::connection_limit::ConnectionHandle;
+use crate::api::rights::Rpc;
 use crate::membership::node_state::NodeState;
 use crate::membership::peer_client;
 use crate::propose::own;
@@ -49,7 +50,7 @@ impl RaftService {
     fn check<T>(request: &Request<T>) -> Result<Option<ConnectionHandle>, Status> {
         let pass = ConnectionHandle::of(request);
         if let Some(caller) =
-            pass.as_ref().map(ConnectionHandle::caller).filter(|caller| !caller.may_be_namenode())
+            pass.as_ref().map(ConnectionHandle::caller).filter(|caller| !Rpc::Raft.allows(caller))
         {
             static LINES: RepeatedLog = RepeatedLog::new();
             if LINES.admit(&caller.to_string()) {

@@ -18,6 +18,7 @@ use std::time::Duration;
 use cairn_host::connection_limit::{ConnectionGuard, ConnectionLimiter};
 use cairn_host::net::Stream;
 use cairn_host::tls::peer::PeerIdentity;
+use cairn_host::tls::right::Right;
 use cairn_host::tls::{Tls, accept_http};
 use futures::future::BoxFuture;
 use http::{Method, Request, StatusCode};
@@ -45,8 +46,17 @@ pub trait StatusSource: MetricsSource {
     /// Whether the role is ready. The error is the reason why not, in one line.
     fn ready(&self) -> Result<(), String>;
 
+    /// Returns the caller with its present right, which may be less than its certificate states.
+    fn effective(&self, caller: &PeerIdentity) -> PeerIdentity {
+        caller.clone()
+    }
+
     /// Returns a page of the role, or `None` if it has none at this path.
-    fn page(&self, _request: HttpRequest) -> BoxFuture<'static, Option<HttpResponse>> {
+    fn page(
+        &self,
+        _request: HttpRequest,
+        _caller: &PeerIdentity,
+    ) -> BoxFuture<'static, Option<HttpResponse>> {
         Box::pin(std::future::ready(None))
     }
 }
@@ -176,26 +186,21 @@ async fn respond(
             }
             Err(why) => HttpResponse::text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {why}\n")),
         },
-        path if !may_see(caller, path) => {
-            HttpResponse::text(StatusCode::FORBIDDEN, "this needs a certificate that allows it\n")
+        _ if !caller.may_observe_all() => HttpResponse::text(
+            StatusCode::FORBIDDEN,
+            "this needs a certificate that allows it; `cairn dashboard` opens the dashboard with yours\n",
+        ),
+        "/metrics" => {
+            let shows_paths = role.effective(caller).user().is_none_or(|user| user.right() >= Right::Files);
+            HttpResponse::of(metrics::CONTENT_TYPE, metrics::render_for(role, shows_paths))
         }
-        "/metrics" => HttpResponse::of(metrics::CONTENT_TYPE, metrics::render(role)),
         path => {
             let request =
                 HttpRequest { path: path.to_owned(), query: uri.query().unwrap_or_default().to_owned() };
             let nothing =
                 || HttpResponse::text(StatusCode::NOT_FOUND, "there are /healthz, /readyz and /metrics\n");
-            role.page(request).await.unwrap_or_else(nothing)
+            role.page(request, &role.effective(caller)).await.unwrap_or_else(nothing)
         }
-    }
-}
-
-/// Whether the caller may see the path. Metrics are for all clients with a certificate that is not confined; pages
-/// show every name in the cluster, so they are for administrators.
-fn may_see(caller: &PeerIdentity, path: &str) -> bool {
-    match path {
-        "/metrics" => caller.is_known() && caller.subdir().is_none(),
-        _ => caller.may_administer(),
     }
 }
 

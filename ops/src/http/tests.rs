@@ -19,7 +19,7 @@ impl StatusSource for Example {
         Err("it rains".into())
     }
 
-    fn page(&self, request: HttpRequest) -> BoxFuture<'static, Option<HttpResponse>> {
+    fn page(&self, request: HttpRequest, _: &PeerIdentity) -> BoxFuture<'static, Option<HttpResponse>> {
         Box::pin(async move {
             if request.path != "/events" {
                 return None;

@@ -33,15 +33,23 @@ pub trait MetricsSource: Send + Sync + 'static {
 
 /// Returns all metrics of `source`, and of the process, in Prometheus' text format.
 pub fn render(source: Arc<dyn MetricsSource>) -> String {
+    render_for(source, true)
+}
+
+/// As [`render`], for a reader that may or may not see paths in the cluster.
+pub fn render_for(source: Arc<dyn MetricsSource>, shows_paths: bool) -> String {
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(SourceCollector(source)));
+    registry.register_collector(Box::new(SourceCollector { source, shows_paths }));
     let mut text = String::with_capacity(16 << 10);
     // Writing to a string does not fail.
     let _ = prometheus_text::encode(&mut text, &registry);
     text
 }
 
-struct SourceCollector(Arc<dyn MetricsSource>);
+struct SourceCollector {
+    source: Arc<dyn MetricsSource>,
+    shows_paths: bool,
+}
 
 impl fmt::Debug for SourceCollector {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -51,9 +59,9 @@ impl fmt::Debug for SourceCollector {
 
 impl Collector for SourceCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = MetricsWriter { encoder, result: Ok(()) };
+        let mut page = MetricsWriter { encoder, result: Ok(()), shows_paths: self.shows_paths };
         process(&mut page);
-        self.0.metrics(&mut page);
+        self.source.metrics(&mut page);
         page.result
     }
 }
@@ -83,6 +91,8 @@ fn names(name: &str) -> impl Iterator<Item = &str> {
 pub struct MetricsWriter<'a> {
     encoder: DescriptorEncoder<'a>,
     result: fmt::Result,
+    /// Whether labels may contain paths in the cluster.
+    pub shows_paths: bool,
 }
 
 impl MetricsWriter<'_> {

@@ -65,12 +65,22 @@ pub async fn run(before: &Connection, command: Key) -> Result<()> {
     let local = local_config().and_then(|path| File::read(&path).ok());
     let is_own =
         local.is_some_and(|file| file.client.namenodes == config.namenodes && file.client.tls.is_none());
+    // Such a certificate acts as its user, from any local account.
+    let certified =
+        config.machine.tls.as_ref().and_then(|tls| tls.own().user().filter(|user| !user.is_super()).cloned());
+    let own = certified.as_ref().map_or_else(User::current, |user| User {
+        uid: user.uid,
+        gid: user.gid,
+        ..User::root()
+    });
     let mut client = Client::from_cluster(client::connect_with(config).await?, "s3");
     if is_own {
         client.files = FileSystem::new(client.cluster(), &User::root());
+    } else if certified.is_some() {
+        client.files = FileSystem::new(client.cluster(), &own);
     }
     let result = match command {
-        Key::Create(on) => create(&client, &connection, on.args).await,
+        Key::Create(on) => create(&client, &connection, &own, on.args).await,
         Key::Ls(on) => list(&client, on.args).await,
         Key::Rm(on) => remove(&client, on.args).await,
     };
@@ -78,8 +88,8 @@ pub async fn run(before: &Connection, command: Key) -> Result<()> {
     result
 }
 
-async fn create(client: &Client, connection: &Connection, args: Create) -> Result<()> {
-    let (uid, gid) = numbers(client, args.user.as_deref()).await?;
+async fn create(client: &Client, connection: &Connection, own: &User, args: Create) -> Result<()> {
+    let (uid, gid) = numbers(client, own, args.user.as_deref()).await?;
     let (found, region) = gateway(client, connection).await?;
     let endpoint = args.endpoint.or(found).unwrap_or_default();
     // Without an address, programs would send their data to Amazon. An older cluster refuses the key, and says why.
@@ -94,7 +104,7 @@ async fn create(client: &Client, connection: &Connection, args: Create) -> Resul
             anyhow!("no S3 gateway has run in this cluster yet, or /.s3 was removed: start or restart one, then create keys")
         }
         ErrorCode::PermissionDenied | ErrorCode::NotPermitted => {
-            anyhow!("only root creates access keys: {error}")
+            anyhow!("only root creates access keys for other users: {error}")
         }
         _ => anyhow!("{error}"),
     })?;
@@ -135,17 +145,24 @@ fn url(text: &str) -> Result<String, &'static str> {
 }
 
 /// Returns the numbers of a user and its group.
-async fn numbers(client: &Client, name: Option<&str>) -> Result<(u32, u32)> {
-    let Some(name) = name else {
-        let own = User::current();
-        return Ok((own.uid, own.gid));
+async fn numbers(client: &Client, own: &User, name: Option<&str>) -> Result<(u32, u32)> {
+    let table = user_table::Table::load(client.cluster(), client.cred()).await?;
+    let (uid, gid) = match name {
+        None => (own.uid, own.gid),
+        Some(name) => {
+            match table.users.get(name).cloned().or_else(|| accounts::completed(name, None, None)) {
+                Some(user) if user.uid == own.uid && own.uid != 0 => (own.uid, own.gid),
+                Some(user) => (user.uid, user.gid),
+                None => bail!(
+                    "neither the cluster nor this machine knows a user {name}: `cairn user set` names one"
+                ),
+            }
+        }
     };
-    // Only root reads the table; others cannot create the key either, and learn that next.
-    let mut table = user_table::Table::load(client.cluster(), client.cred()).await.unwrap_or_default();
-    match table.users.remove(name).or_else(|| accounts::completed(name, None, None)) {
-        Some(user) => Ok((user.uid, user.gid)),
-        None => bail!("neither the cluster nor this machine knows a user {name}: `cairn user set` names one"),
+    if table.is_revoked(name.unwrap_or_default(), uid) {
+        bail!("no key created: the user was revoked; `cairn user set --readmit` admits it again");
     }
+    Ok((uid, gid))
 }
 
 /// Returns the gateway's address for clients.

@@ -56,7 +56,7 @@ fn keys_are_known_everywhere_until_they_are_removed() {
         exports.starts_with("export AWS_ACCESS_KEY_ID=") && exports.contains(&first.address),
         "{exports}"
     );
-    // On a machine without the cluster's files, only root creates keys.
+    // On a machine without the cluster's files, the address comes from a running gateway.
     if nix::unistd::geteuid().is_root() {
         let exports = |more: &[&str]| {
             String::from_utf8(cluster.run_elsewhere(&[&["s3", "key", "create"], more].concat()).stdout)

@@ -14,6 +14,7 @@ mod finding;
 mod kerberos;
 mod machine;
 mod port;
+mod rights;
 mod root_owner;
 
 use std::net::SocketAddr;
@@ -28,6 +29,7 @@ use cairn_cli::connection::Connection;
 use cairn_cli::exit::Usage;
 use cairn_cli::output;
 use cairn_engine::Probe;
+use cairn_host::tls::right::Right;
 use cairn_ops::health_code::HealthCode;
 use cairn_setup::ServerFile;
 use clap::{Args, ValueEnum};
@@ -291,8 +293,13 @@ async fn cluster(connection: &Connection, findings: &mut Findings) {
             cluster::check_cluster(&status, findings);
             // A confined client may not list the settings.
             cluster::explain_min_replicas(&status, &connected.settings().await.unwrap_or_default(), findings);
-            let is_confined = machine.tls.as_ref().is_some_and(|tls| tls.own().subdir().is_some());
+            let user = machine.tls.as_ref().and_then(|tls| tls.own().user().cloned());
+            let is_confined =
+                user.as_ref().is_some_and(|user| user.subdir.is_some() || user.right() == Right::Observe);
             root_owner::check(&connected, &connection.namenodes, is_confined, findings).await;
+            if user.is_some_and(|user| user.right() == Right::Admin) {
+                rights::check(connection, &connected, &status, findings).await;
+            }
         }
         Err(error) => findings.fail("cluster", HealthCode::ClusterUnreachable, format!("{error:#}")),
     }

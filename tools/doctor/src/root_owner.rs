@@ -13,7 +13,7 @@ use super::port;
 /// The uids that each machine gives to its services, in the order of their installation.
 const SYSTEM_UIDS: Range<u32> = 1..1000;
 
-/// Reports the owner of `/` in the cluster at these addresses. `is_confined`: the certificate is, to a directory.
+/// Reports the owner of `/` in the cluster at these addresses. `is_confined`: the certificate does not reach it.
 pub async fn check(cluster: &Cluster, namenodes: &[String], is_confined: bool, findings: &mut Findings) {
     let owner = match FileSystem::new(cluster, &User::current()).metadata("/").await {
         Ok(root) => root.uid,

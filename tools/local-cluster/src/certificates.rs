@@ -31,7 +31,8 @@ pub fn make(cluster: &Path) -> Result<()> {
     let authority = Authority::create(&dir(cluster), "local cluster", LIFE, false)?;
     let own = cairn_engine::User::current();
     // The user who starts the cluster has the authority's key, and could act as any user anyway.
-    let user = User { uid: own.uid, gid: own.gid, groups: Vec::new(), proxy: true, subdir: None };
+    let user =
+        User { uid: own.uid, gid: own.gid, groups: Vec::new(), proxy: true, subdir: None, stated: None };
     let peer = CertificateIdentity { name: "client".into(), kind: Kind::User(user) };
     authority.issue(&CertificateRequest { peer, addresses: &[], life: LIFE }, &of_client(cluster), false)
 }

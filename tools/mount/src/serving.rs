@@ -14,6 +14,7 @@ use cairn_fuse::{MountHandle, MountOptions};
 use cairn_host::sd_notify;
 use cairn_host::tls::Tls;
 use cairn_host::tls::peer::{CertificateIdentity, Kind};
+use cairn_host::tls::right::Right;
 use cairn_ops::http::{self, AllowedHosts};
 use cairn_proto::limits::MAX_CLIENT_NAME;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -257,11 +258,17 @@ async fn hand_over(
 fn acts_for_all(tls: Option<&Tls>, options: &MountOptions) -> Result<bool> {
     match tls.map(Tls::own) {
         Some(CertificateIdentity { name, kind: Kind::User(user) }) if !user.is_super() => {
+            if user.right() == Right::Observe {
+                bail!(Usage(format!(
+                    "the certificate of {name} may only observe the cluster: run `cairn join` with a token from \
+                     `cairn ca token client`"
+                )));
+            }
             if options.allow_other {
                 bail!(Usage(format!(
                     "whatever others do in this mount would be done as {name}, whose certificate it has: mount with \
                      noallow_other, or take a certificate that may act for all (`cairn join` with a token from \
-                     `cairn ca token client`; with an offline authority, `cairn ca user --proxy`)"
+                     `cairn ca token client`; with an offline authority, `cairn ca user --right proxy`)"
                 )));
             }
             Ok(false)

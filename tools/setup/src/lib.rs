@@ -9,10 +9,12 @@ pub mod ca;
 pub mod install;
 pub mod kubernetes;
 pub mod ok_to_stop;
+pub mod revocation;
 mod server_file;
 pub mod shutdown;
 mod timeouts;
 pub mod user_keys;
+pub mod user_record;
 
 pub use server_file::ServerFile;
 pub use timeouts::TimeoutArgs;

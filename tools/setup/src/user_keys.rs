@@ -13,10 +13,13 @@ pub async fn of(client: &Client, uid: u32) -> Result<Vec<String>> {
     Ok(keys.into_iter().filter(|key| key.uid == uid).map(|key| key.id).collect())
 }
 
-/// Removes the keys of a user ID, unless it also has a name other than those that are `leaving`. Names the keys in both cases.
-pub async fn remove(client: &Client, table: &Table, uid: u32, leaving: &[String]) -> Result<()> {
-    let local = User::from_uid(uid.into()).ok().flatten().map(|user| user.name);
-    let other = remaining_name(table, uid, local, leaving);
+/// Returns a name that the user ID keeps when these are `leaving`.
+pub fn other_name(table: &Table, uid: u32, leaving: &[String]) -> Option<String> {
+    remaining_name(table, uid, User::from_uid(uid.into()).ok().flatten().map(|user| user.name), leaving)
+}
+
+/// Removes the keys of a user ID, unless it also has an `other` name. Names the keys in both cases.
+pub async fn remove(client: &Client, uid: u32, other: Option<String>) -> Result<()> {
     for id in of(client, uid).await? {
         if let Some(other) = &other {
             client.report.note(format!(
@@ -41,7 +44,7 @@ fn remaining_name(table: &Table, uid: u32, local: Option<String>, leaving: &[Str
     if names.is_empty() {
         names.extend(local);
     }
-    names.into_iter().find(|name| !leaving.contains(name))
+    names.into_iter().find(|name| !leaving.contains(name) && !table.revoked.contains_key(name))
 }
 
 #[cfg(test)]

@@ -1,17 +1,18 @@
 //! Delegation tokens, which the cluster stores, so that they hold at every gateway.
 //!
 //! A token is an empty file that is named after the hash of its identifier, so no identifier from a client is parsed. Its
-//! [`Record`] is an attribute of the file that only root can read and set. That includes the root of a confined
-//! certificate, so a record counts only if its password is the cluster's signature of identifier and owner.
+//! [`Record`] is an attribute of the file that only root can read and set. Under earlier namenodes, that includes the root
+//! of a confined certificate, so a record counts only if its password is the cluster's signature of identifier and owner.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use cairn_engine::Cluster;
 use cairn_engine::filesystem::if_exists;
+use cairn_gateway::delegation_tokens;
+use cairn_proto::credentials::HDFS_TOKEN;
 use cairn_proto::fs::mutation::Op;
-use cairn_proto::fs::{Access, CreateFile, Cred, FileKind, ListDirectory, Mkdir, NodeRef, SetXattr};
-use cairn_proto::limits::MAX_LIST_PAGE;
+use cairn_proto::fs::{Access, CreateFile, Cred, FileKind, Mkdir, NodeRef, SetXattr};
 use cairn_proto::{ErrorCode, ROOT_INODE, snapshot};
 use prost::Message;
 use subtle::ConstantTimeEq;
@@ -21,8 +22,6 @@ use crate::paths::{self, TOKENS};
 use crate::proto::Token;
 use crate::writable::{append_bytes, append_number};
 
-/// The attribute with the record.
-const RECORD: &[u8] = b"trusted.cairn.hdfs_token";
 /// The kind by which Java's RPC client finds the token.
 const KIND: &str = "HDFS_DELEGATION_TOKEN";
 /// What errors of the cluster are about.
@@ -31,6 +30,7 @@ const SUBJECT: &str = "delegation token";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// What the cluster knows about a token. Times are in milliseconds since 1970.
+/// [`delegation_tokens::Summary`] reads some of its fields.
 #[derive(Clone, Message)]
 #[prost(skip_debug)]
 pub struct Record {
@@ -105,7 +105,7 @@ impl Record {
     fn store(&self, at: NodeRef) -> SetXattr {
         SetXattr {
             at: Some(at),
-            name: RECORD.into(),
+            name: HDFS_TOKEN.into(),
             value: self.encode_to_vec().into(),
             ..SetXattr::default()
         }
@@ -179,42 +179,22 @@ impl Tokens {
     /// Removes expired tokens for as long as the future is polled.
     pub async fn sweep(&self) {
         loop {
-            if let Err(error) = if_exists(self.remove_expired().await) {
+            let limit_ms = now_ms().saturating_sub(milliseconds(SWEEP_INTERVAL));
+            if let Err(error) =
+                delegation_tokens::remove(&self.cluster, &self.root, |token| token.expires_ms < limit_ms)
+                    .await
+            {
                 tracing::warn!(%error, "expired delegation tokens not removed; retrying in an hour");
             }
             tokio::time::sleep(SWEEP_INTERVAL).await;
         }
     }
 
-    async fn remove_expired(&self) -> cairn_proto::Result<()> {
-        let inode = self.cluster.stat(&self.root, top(), false).await?.inode;
-        let (limit_ms, mut after) = (now_ms().saturating_sub(milliseconds(SWEEP_INTERVAL)), Bytes::new());
-        loop {
-            let list = ListDirectory {
-                at: Some(paths::by_inode(inode)),
-                after: after.clone(),
-                limit: MAX_LIST_PAGE,
-                details: false,
-            };
-            let found = self.cluster.list_with_xattr(&self.root, list, RECORD.into()).await?;
-            let page = found.listing.unwrap_or_default();
-            let is_last = page.end || page.entries.is_empty();
-            for (entry, value) in page.entries.into_iter().zip(found.values) {
-                after = entry.name;
-                if !value.is_empty() && Record::decode(value).is_ok_and(|record| record.expires_ms < limit_ms)
-                {
-                    if_exists(self.cluster.unlink(&self.root, NodeRef { inode, path: after.clone() }).await)?;
-                }
-            }
-            if is_last {
-                return Ok(());
-            }
-        }
-    }
-
     async fn load(&self, identifier: &[u8]) -> Result<Record> {
         let ask = Access { at: Some(place(identifier)), follow: false, mask: 0 };
-        match if_exists(self.cluster.access_with_xattr(&self.root, ask, RECORD.into()).await).at(SUBJECT)? {
+        match if_exists(self.cluster.access_with_xattr(&self.root, ask, HDFS_TOKEN.into()).await)
+            .at(SUBJECT)?
+        {
             // Whoever may write the root directory could link to a snapshot, which keeps cancelled tokens.
             Some((file, Some(value))) if !snapshot::is_inside(file.inode) => {
                 let record = Record::decode(value).ok();

@@ -2,17 +2,15 @@
 
 use bytes::Bytes;
 use cairn_engine::Cluster;
+use cairn_proto::credentials::HDFS_KEY;
 use cairn_proto::fs::{Cred, SetXattr, XattrMode};
 use cairn_proto::{ErrorCode, ROOT_INODE, Result};
 
 use crate::paths;
 
-/// The root directory's attribute with the key. Only root reads it.
-const ATTRIBUTE: &[u8] = b"trusted.cairn.hdfs_key";
-
 /// Returns the cluster's key. The first gateway creates it; one that comes second reads it.
 pub async fn load(cluster: &Cluster) -> Result<[u8; 32]> {
-    let (root, name) = (Cred::default(), Bytes::from_static(ATTRIBUTE));
+    let (root, name) = (Cred::default(), Bytes::from_static(HDFS_KEY));
     loop {
         match cluster.get_xattr(&root, paths::by_inode(ROOT_INODE), name.clone()).await {
             Ok(key) => {

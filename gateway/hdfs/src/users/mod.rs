@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use cairn_engine::Cluster;
 use cairn_gateway::config::proxy_user::ProxyUser;
-use cairn_gateway::user_table::{DERIVED, Table, User, check_name, number};
+use cairn_gateway::user_table::{DERIVED, NOBODY, Table, User, check_name, number};
 use cairn_proto::fs::Cred;
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::{Mutex, RwLock};
@@ -24,10 +24,8 @@ use crate::exception::{self, At, Exception};
 use crate::method::{Caller, Login, Proof};
 use local::LocalNames;
 
-/// Number of the user and the group that stand for root's names, unless they are superusers.
-const NOBODY: u32 = 65_534;
 /// Time between two reads of the cluster's table.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(30);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum length of a name that is looked up, in bytes.
 const MAX_NAME: usize = 255;
 /// Maximum number of derived numbers that are remembered besides the table: clients choose the names.
@@ -112,7 +110,17 @@ impl Users {
                 return Err(Exception::access_control(format!("unknown user {}", error.detail)));
             }
         }
-        Ok(Caller { cred: self.cred(&user), user, proof, address, call: 0, client: None })
+        let (cred, shared) = (self.cred(&user), self.shared());
+        let real = if let Proof::Ticket { holder } = &proof { holder } else { &user };
+        let revoked = if shared.table.is_revoked(&user, cred.uid) {
+            Some(&user)
+        } else {
+            shared.table.revoked.contains_key(real).then_some(real)
+        };
+        if let Some(name) = revoked {
+            return Err(Exception::access_control(format!("user {name} was revoked")));
+        }
+        Ok(Caller { cred, user, proof, address, call: 0, client: None })
     }
 
     /// Returns the numbers of a user and its groups.
@@ -125,11 +133,14 @@ impl Users {
             let named = self.name_of(uid).and_then(|name| self.find(&name)).filter(|found| found.uid == uid);
             Some(named.unwrap_or(User { uid, gid: NOBODY, groups: Vec::new() }))
         });
-        let alone = |uid| Cred { uid, gid: uid, groups: Vec::new() };
         match known {
             Some(User { uid, gid, groups }) if uid != 0 => Cred { uid, gid, groups },
-            Some(_) => alone(NOBODY),
-            None => alone(self.derive(user)),
+            Some(_) => Cred { uid: NOBODY, gid: NOBODY, groups: Vec::new() },
+            None => Cred {
+                uid: self.derive(user),
+                gid: self.shared().table.derived_user(user).gid,
+                groups: Vec::new(),
+            },
         }
     }
 
@@ -236,7 +247,7 @@ impl Users {
         let allows = |proxy: &ProxyUser| proxy.name == real && proxy.allows(address, effective, is_in);
         if (real.is_empty() && !self.requires_proof)
             || real == effective
-            || self.proxy_users.iter().any(allows)
+            || (self.proxy_users.iter().any(allows) && !self.shared().table.revoked.contains_key(real))
         {
             return Ok(effective.to_owned());
         }

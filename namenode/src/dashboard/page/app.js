@@ -5,6 +5,7 @@ import * as files from "./files.js";
 import { bytes, counted, make, number, poll, set, span } from "./format.js";
 import * as map from "./map.js";
 import * as nodes from "./nodes.js";
+import * as upkeep from "./upkeep.js";
 import "./users.js";
 
 const at = (id) => document.getElementById(id);
@@ -184,6 +185,7 @@ function draw({ here, sample }) {
   drawCopies(status);
   drawActivity(status);
   nodes.update(sample, here, nodeRates);
+  upkeep.update(status);
   drawEvents(status.events || []);
 }
 

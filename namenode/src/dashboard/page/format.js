@@ -51,6 +51,13 @@ export function button(className, text, action) {
   return element;
 }
 
+/** A text above a bar that is `value` full. */
+export function space(text, value) {
+  const meter = Object.assign(make("meter"), { low: 0.85, high: 0.95, optimum: 0, value: value.toFixed(3) });
+  meter.setAttribute("aria-label", `${Math.round(100 * value)}% full`);
+  return [text, meter];
+}
+
 /** Sets the text of the element with this id. */
 export function set(id, text) {
   const element = document.getElementById(id);

@@ -1,6 +1,6 @@
 // The tables of datanodes, their disks, and namenodes.
 
-import { bytes, counted, make, number, poll, set, span } from "./format.js";
+import { bytes, counted, make, number, poll, set, space, span } from "./format.js";
 import { Table, compare } from "./table.js";
 
 // The datanodes of the last sample, each with its `rates`, and the disks of each by its number.
@@ -23,11 +23,8 @@ const fullness = ({ used, available }) => (used + available > 0 ? used / (used +
 /** The part of a disk that is not free, whoever has filled it. */
 const diskFullness = ({ capacity, available }) => (capacity > 0 ? 1 - available / capacity : null);
 
-function space(text, value) {
-  const meter = Object.assign(make("meter"), { low: 0.85, high: 0.95, optimum: 0, value: value.toFixed(3) });
-  meter.setAttribute("aria-label", `${Math.round(100 * value)}% full`);
-  return [text, meter];
-}
+/** Nothing is available on a datanode that does not report, which is not to say that it is full. */
+const spaceOf = (node) => (["dead", "unknown"].includes(node.liveness) ? "–" : space(`${bytes(node.used)} used, ${bytes(node.available)} free`, fullness(node)));
 
 function verifiedOf(scrub) {
   if (!scrub) return "–";
@@ -77,7 +74,7 @@ const datanodes = new Table("datanodes", {
       title: "State", key: trouble, largestFirst: true,
       cell: (node) => [...states(node).map(pill), ["live", "unknown"].includes(node.liveness) ? "" : sub(`heard ${span(Math.round(node.last_heard_ms / 1000))} ago`)],
     },
-    { title: "Space", className: "wide", key: fullness, largestFirst: true, cell: (node) => space(`${bytes(node.used)} used, ${bytes(node.available)} free`, fullness(node)) },
+    { title: "Space", className: "wide", key: fullness, largestFirst: true, cell: spaceOf },
     { title: "Disks", className: "number", key: (node) => disksOf.get(node.node)?.length, cell: disksLink },
     { title: "Replicas", className: "number", key: (node) => node.replicas, cell: (node) => number(node.replicas) },
     rate("Read", "read"), rate("Written", "written"),

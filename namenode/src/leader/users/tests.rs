@@ -61,7 +61,8 @@ async fn made_up_users_and_names_take_bounded_memory() {
 #[tokio::test(start_paused = true)]
 async fn a_limit_holds_over_all_clients_of_a_user_whatever_name_they_give() {
     let users = users();
-    let kind = Kind::User(User { uid: 7, gid: 7, groups: Vec::new(), proxy: false, subdir: None });
+    let kind =
+        Kind::User(User { uid: 7, gid: 7, groups: Vec::new(), proxy: false, subdir: None, stated: None });
     let anna =
         PeerIdentity::Checked(Arc::new(OnceLock::from(CertificateIdentity { name: "anna".into(), kind })));
     let (own, gateway) = (users.connect(&anna, "user anna", "cat", 0), client(&users, "gateway"));

@@ -3,59 +3,27 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use cairn_authority::administration::OWN_MACHINE;
 use cairn_authority::token::{id, role_name};
-use cairn_authority::{awaited, end_ns};
+use cairn_authority::{awaited, end_ns, identity};
 use cairn_cli::connection::Connection;
 use cairn_cli::exit::{self, Usage};
 use cairn_cli::output::{self, Table};
 use cairn_engine::certificates::calls::{Client, Namenodes};
 use cairn_engine::{FileSystem, User, certificates};
-use cairn_gateway::user_table;
 use cairn_host::clock::{Clock, RealClock};
-use cairn_host::tls::peer::{CertificateIdentity, Kind};
+use cairn_host::tls::peer::CertificateIdentity;
 use cairn_proto::control::authority_request::Action;
-use cairn_proto::control::{AuthorityReply, AuthorityRequest, CreateToken, RevokeName, RotateAuthority};
-use cairn_proto::fs::{self, Holder, TokenRole};
-use clap::{Args, ValueEnum};
+use cairn_proto::control::{AuthorityReply, AuthorityRequest, RevokeName, RotateAuthority};
+use cairn_proto::fs::{self, Holder};
+use clap::Args;
 use serde_json::{Value, json};
 
-use super::{Numbers, plain, show};
-use crate::user_keys;
+use super::{plain, show};
 
 /// Time between two looks at a rotation.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A new token.
-#[derive(Args)]
-pub struct Token {
-    /// Role of the joining machine
-    #[arg(value_name = "ROLE")]
-    role: Role,
-    /// Lifetime of the token, such as 30m, 2h or 7d
-    #[arg(long = "for", value_name = "TIME", default_value = "1d", value_parser = output::parse_span)]
-    life: Duration,
-    /// Number of machines that may join with it
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
-    uses: u32,
-    /// The client gets this user's certificate [default: one that acts for all users, as a shared mount needs]
-    #[arg(long, value_name = "NAME")]
-    user: Option<String>,
-    #[command(flatten)]
-    numbers: Numbers,
-}
-
-/// What a token is good for.
-#[derive(Clone, Copy, ValueEnum)]
-enum Role {
-    /// A namenode, with or without a datanode
-    Namenode,
-    /// A datanode
-    Datanode,
-    /// A machine for commands, mounts and gateways
-    Client,
-}
 
 /// A new authority for the cluster.
 #[derive(Args)]
@@ -93,6 +61,38 @@ impl Cluster {
         Ok(Cluster(config))
     }
 
+    /// Returns the authority of a cluster, unless it has none or an offline one.
+    pub async fn if_kept(
+        connection: &Connection,
+        cluster: &cairn_engine::Cluster,
+    ) -> Result<Option<Cluster>> {
+        is_kept(&cluster.status().await?).then(|| Cluster::new(connection)).transpose()
+    }
+
+    /// Returns the identity of this command.
+    pub fn own(&self) -> Option<CertificateIdentity> {
+        self.0.machine.tls.as_ref().map(|tls| tls.own())
+    }
+
+    /// Connects as root, which an administrator may do from any local account.
+    pub async fn root_client(&self, verb: &'static str) -> Result<cairn_cli::client::Client> {
+        let connected = cairn_cli::client::connect_with(self.0.clone()).await?;
+        let mut client = cairn_cli::client::Client::from_cluster(connected, verb);
+        client.files = FileSystem::new(client.cluster(), &User::root());
+        Ok(client)
+    }
+
+    /// Has the leader do this, and returns its result.
+    pub async fn act(&self, action: Action) -> Result<String> {
+        let result = self.ask(Some(action)).await?.result;
+        if result.is_empty() {
+            bail!(
+                "the leader does not know rights; upgrade all namenodes, then run `cairn admin finalize-upgrade`"
+            );
+        }
+        Ok(result)
+    }
+
     async fn refresh(&self, early: bool) -> Result<()> {
         let Some(tls) = &self.0.machine.tls else { return Ok(()) };
         certificates::refresh(tls.dir(), &self.0.namenodes, early.then_some(self.0.operation_timeout))
@@ -116,75 +116,15 @@ impl Cluster {
     }
 }
 
-/// Prints a new token.
-pub async fn token(connection: Connection, args: Token) -> Result<u8> {
-    let role = match args.role {
-        Role::Namenode => TokenRole::Namenode,
-        Role::Datanode => TokenRole::Datanode,
-        Role::Client => TokenRole::Client,
-    };
-    let user = match args.user {
-        Some(_) if role != TokenRole::Client => bail!(Usage("only a client's token names a user".into())),
-        Some(name) => super::user_identity(name, args.numbers)?.uri(),
-        None if args.numbers != Numbers::default() => {
-            bail!(Usage("numbers and rights are those of a user: give --user".into()))
-        }
-        None => String::new(),
-    };
-    let life_ms = u64::try_from(args.life.as_millis()).unwrap_or(u64::MAX);
-    let request = CreateToken { role: role.into(), life_ms, uses: Some(args.uses), user };
-    output::print_line(Cluster::new(&connection)?.ask(Some(Action::CreateToken(request))).await?.result)?;
-    Ok(0)
-}
-
-/// Revokes all certificates of nodes or users, or tokens. Users also lose their S3 access keys.
-pub async fn revoke(connection: &Connection, names: Vec<String>) -> Result<()> {
-    let cluster = Cluster::new(connection)?;
-    let AuthorityReply { holders, tokens, .. } = cluster.ask(None).await?;
-    let uris = holders.iter().map(|holder| &holder.uri).chain(tokens.iter().map(|token| &token.user));
-    let identities = Vec::from_iter(uris.filter_map(|uri| CertificateIdentity::parse(uri)));
-    let (mut revoked, mut result) = (Vec::new(), Ok(()));
-    for name in names {
-        result =
-            cluster.ask(Some(Action::Revoke(RevokeName { name: name.clone() }))).await.and_then(|reply| {
-                revoked.push(name);
-                output::print_line(reply.result)
-            });
-        if result.is_err() {
-            break;
-        }
-    }
-    let users = Vec::from_iter(identities.into_iter().filter_map(|identity| match identity.kind {
-        Kind::User(user) if revoked.contains(&identity.name) => Some((identity.name, user.uid)),
-        _ => None,
-    }));
-    if !users.is_empty() {
-        let removed = remove_access_keys(cluster, users, &revoked).await;
-        removed.context("S3 access keys stay valid; remove them with `cairn s3 key rm`")?;
-    }
-    result
+/// Whether the cluster keeps its authority.
+pub fn is_kept(status: &fs::ClusterStatus) -> bool {
+    status.certificates.is_some_and(|info| info.life_ms != 0)
 }
 
 /// Revokes the caller's own machine, which needs no administrator.
 pub async fn revoke_own_machine(connection: &Connection) -> Result<()> {
     let request = Action::Revoke(RevokeName { name: OWN_MACHINE.into() });
     output::print_line(Cluster::new(connection)?.ask(Some(request)).await?.result)
-}
-
-/// Removes the S3 keys of these users, each given with the user ID of a certificate.
-async fn remove_access_keys(cluster: Cluster, users: Vec<(String, u32)>, revoked: &[String]) -> Result<()> {
-    let connected = cairn_cli::client::connect_with(cluster.0).await?;
-    let mut client = cairn_cli::client::Client::from_cluster(connected, "ca revoke");
-    // Whoever may revoke may act as root, from any local account.
-    client.files = FileSystem::new(client.cluster(), &User::root());
-    let table = user_table::Table::load(client.cluster(), client.cred()).await?;
-    let in_table = users.iter().filter_map(|(name, _)| Some(table.users.get(name)?.uid));
-    let uids: BTreeSet<u32> = users.iter().map(|(_, uid)| *uid).chain(in_table).collect();
-    for uid in uids {
-        user_keys::remove(&client, &table, uid, revoked).await?;
-    }
-    client.close(false).await;
-    Ok(())
 }
 
 /// Renews the command's own certificate now.
@@ -243,7 +183,7 @@ pub async fn list(connection: Connection, args: List) -> Result<u8> {
     let left: BTreeSet<_> = left.into_iter().map(|holder| (&holder.name, &holder.public_key)).collect();
     let holder = |holder: &Holder| Row {
         holder: holder.name.clone(),
-        rights: show::rights(CertificateIdentity::parse(&holder.uri).as_ref()),
+        rights: show::rights(identity(holder).as_ref()),
         addresses: holder.addresses.clone(),
         state: match () {
             () if holder.revoked => "revoked",
@@ -258,7 +198,8 @@ pub async fn list(connection: Connection, args: List) -> Result<u8> {
     let token = |token: &fs::Token| Row {
         holder: id(&token.digest),
         rights: CertificateIdentity::parse(&token.user)
-            .map_or(role_name(token.role()).into(), |user| user.to_string()),
+            .map_or(role_name(token.role()).into(), |user| user.to_string())
+            + &show::stated(token.right.parse().ok()),
         state: match token.uses_left {
             None => "good".into(),
             Some(0) => "used up".into(),

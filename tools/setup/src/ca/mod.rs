@@ -3,7 +3,9 @@
 mod authority;
 pub(crate) mod enrollment;
 pub mod kept;
+pub mod narrow;
 pub mod show;
+pub mod token;
 
 use std::path::{Path, PathBuf};
 
@@ -15,6 +17,7 @@ use cairn_cli::output;
 use cairn_gateway::user_table;
 use cairn_host::tls::files::CA;
 use cairn_host::tls::peer::{CertificateIdentity, Kind, Roles, User, is_name};
+use cairn_host::tls::right::Right;
 use clap::{Args, Subcommand, ValueEnum};
 
 pub use authority::{Authority, CertificateRequest, days};
@@ -23,11 +26,13 @@ pub use authority::{Authority, CertificateRequest, days};
 #[derive(Subcommand)]
 pub enum Verb {
     /// Create a join token for a machine or a user
-    Token(WithConnection<kept::Token>),
+    Token(WithConnection<token::Token>),
     /// List the certificates and tokens that the cluster has issued
     Ls(WithConnection<kept::List>),
     /// Revoke the certificates of nodes or users, or tokens
     Revoke(WithConnection<Revoke>),
+    /// Take from certificates the rights that they do not need
+    Narrow(WithConnection<narrow::Narrow>),
     /// Replace the certificate authority without downtime
     Rotate(WithConnection<kept::Rotate>),
     /// Renew this command's certificate now
@@ -140,8 +145,12 @@ struct Numbers {
     /// Supplementary group IDs [default: those of the local user]
     #[arg(long, value_name = "N,...", value_delimiter = ',')]
     groups: Option<Vec<u32>>,
-    /// Allow acting on behalf of every user, as a shared mount needs
-    #[arg(long)]
+    /// What the holder may do: observe, files, proxy, gateway or admin; each includes those before it [default: files;
+    /// admin for user ID 0; proxy for a token without --user]
+    #[arg(long, value_name = "RIGHT")]
+    right: Option<Right>,
+    /// Allow acting on behalf of every user, and administering the cluster; prefer --right
+    #[arg(long, conflicts_with = "right")]
     proxy: bool,
     /// Confine the certificate to this directory of the cluster; it then never administers the cluster
     #[arg(long, value_name = "/PATH", value_parser = cairn_host::tls::peer::checked_subdir)]
@@ -180,13 +189,18 @@ pub async fn revoke(connection: Connection, args: Revoke) -> Result<u8> {
         .map(|target| target.to_str().filter(|name| is_name(name)).map(String::from))
         .collect();
     match (args.ca, names) {
-        (None, Some(names)) if !is_authority(Path::new(".")) => kept::revoke(&connection, names).await?,
+        (None, Some(names)) if !is_authority(Path::new(".")) => {
+            crate::revocation::revoke_certificates(&connection, &names).await?
+        }
         (ca, _) => {
             let list = Authority::open(&ca.unwrap_or_else(|| ".".into()))?.revoke(&args.targets)?;
             output::print_line(format!(
                 "{} is to be copied to every directory of certificates that nodes use; they read it within seconds",
                 list.display()
             ))?;
+            cairn_cli::exit::print_stderr(
+                "a user keeps S3 access keys and Hadoop logins until you run `cairn user revoke NAME`",
+            );
         }
     }
     Ok(0)
@@ -238,8 +252,16 @@ fn user(args: UserArgs) -> Result<()> {
     issue(user_identity(args.name, args.numbers)?, &[], args.wanted)
 }
 
-fn user_identity(name: String, given: Numbers) -> Result<CertificateIdentity> {
+fn user_identity(name: String, mut given: Numbers) -> Result<CertificateIdentity> {
     checked_name(&name)?;
+    if given.subdir.is_some()
+        && given.right.is_some_and(|right| !matches!(right, Right::Files | Right::Proxy))
+    {
+        bail!(Usage("with --subdir, the right is files or proxy".into()));
+    }
+    if given.right == Some(Right::Observe) && given.uid.is_none() {
+        (given.uid, given.gid) = (Some(user_table::NOBODY), given.gid.or(Some(user_table::NOBODY)));
+    }
     let Some(user_table::User { uid, gid, groups }) = crate::accounts::completed(&name, given.uid, given.gid)
     else {
         let number = given.uid.map(|uid| format!(" with the number {uid}")).unwrap_or_default();
@@ -249,7 +271,14 @@ fn user_identity(name: String, given: Numbers) -> Result<CertificateIdentity> {
     let groups = given.groups.or(given.uid.is_none().then_some(groups)).unwrap_or_default();
     Ok(CertificateIdentity {
         name,
-        kind: Kind::User(User { uid, gid, groups, proxy: given.proxy, subdir: given.subdir }),
+        kind: Kind::User(User {
+            uid,
+            gid,
+            groups,
+            proxy: given.proxy || given.right >= Some(Right::Proxy),
+            subdir: given.subdir,
+            stated: given.right,
+        }),
     })
 }
 

@@ -9,6 +9,7 @@ use cairn_cli::output::{self, Table};
 use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::files::{CA, CERTIFICATE, REVOKED};
 use cairn_host::tls::peer::{CertificateIdentity, Kind};
+use cairn_host::tls::right::Right;
 use serde_json::{Value, json};
 
 use super::is_authority;
@@ -47,11 +48,16 @@ pub fn rights(identity: Option<&CertificateIdentity>) -> String {
             let groups: Vec<String> = user.groups.iter().map(u32::to_string).collect();
             let groups =
                 if groups.is_empty() { String::new() } else { format!(" groups {}", groups.join(",")) };
-            let proxy = if user.proxy { ", acts for all" } else { "" };
+            let proxy = if user.proxy && user.is_super() { ", acts for all" } else { "" };
             let subdir = user.subdir.as_ref().map(|path| format!(", only in {path}")).unwrap_or_default();
-            format!("uid {} gid {}{groups}{proxy}{subdir}", user.uid, user.gid)
+            format!("uid {} gid {}{groups}{proxy}{subdir}{}", user.uid, user.gid, stated(user.stated))
         }
     }
+}
+
+/// Returns the end of a description of rights.
+pub fn stated(right: Option<Right>) -> String {
+    right.map(|right| format!(", right {right}")).unwrap_or_default()
 }
 
 /// Serial numbers of the certificates in a revocation list; none if the file does not exist.

@@ -29,6 +29,7 @@ use cairn_cli::quoting::shell_escaped;
 use cairn_cli::systemd;
 use cairn_host::tls::Tls;
 use cairn_host::tls::files::CERTIFICATE;
+use cairn_host::tls::right::Right;
 use cairn_proto::limits::MAX_REPLICATION;
 use clap::{Args, value_parser};
 use nix::unistd::geteuid;
@@ -109,9 +110,7 @@ pub async fn init(connection: Connection, args: Init) -> Result<u8> {
                 ("two more machines, for the second and third namenode", " --disks DIR,...")
             }
             TokenRole::Datanode => ("each further machine with disks", " --disks DIR,..."),
-            TokenRole::Client => {
-                ("each client; it may then act for all users and administer the cluster", "")
-            }
+            TokenRole::Client => ("each client; it may then use the files of all users", ""),
         };
         print_line(format_args!("\nOn {whom}:\n  cairn join {token}{disks}"))?;
     }
@@ -294,6 +293,13 @@ pub async fn join_with(
             Some(subdir) => print_line(format_args!(
                 "Commands reach only {subdir}; `cairn mount --daemon --subdir {subdir} DIR` mounts it."
             ))?,
+            None if own
+                .as_ref()
+                .and_then(|own| own.user())
+                .is_some_and(|user| user.right() == Right::Observe) =>
+            {
+                print_line("`cairn status` and `cairn dashboard` find the cluster now.")?
+            }
             None => {
                 let how =
                     if geteuid().is_root() && systemd::is_running() { "--permanent" } else { "--daemon" };

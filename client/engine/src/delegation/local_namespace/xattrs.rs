@@ -253,5 +253,6 @@ fn may_have(kind: FileKind, name: &[u8]) -> bool {
     let plain = matches!(kind, FileKind::File | FileKind::Directory);
     name.len() <= MAX_NAME
         && !name.contains(&0)
+        && !cairn_proto::credentials::is_protected(name)
         && (has_place(b"user.") && plain || has_place(b"trusted.") || has_place(b"security."))
 }

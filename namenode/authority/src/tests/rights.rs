@@ -1,0 +1,91 @@
+use cairn_host::tls::right::Right;
+use cairn_proto::control::CreateTokenWithRight;
+
+use super::*;
+
+impl Cluster {
+    fn finalize(&self) {
+        self.apply(Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level: 11 })).unwrap();
+    }
+
+    fn token_with(&self, right: &str) -> Result<JoinToken> {
+        let token =
+            Some(CreateToken { role: TokenRole::Client.into(), life_ms: 100_000, ..Default::default() });
+        Ok(self
+            .act(Action::CreateTokenWithRight(CreateTokenWithRight { token, right: right.into() }))?
+            .parse()
+            .unwrap())
+    }
+
+    /// Returns the user's certificate.
+    fn join(&self, machine: &EnrollRequest, token: JoinToken) -> String {
+        let request = EnrollRequest {
+            secret: token.secret.to_vec().into(),
+            role: token.role.into(),
+            ..machine.clone()
+        };
+        self.enroll(&request).unwrap().pop().unwrap()
+    }
+
+    fn narrow(&self, name: &str, right: &str) -> Result<String> {
+        self.act(Action::Narrow(fs::RightLimit { name: name.into(), right: right.into() }))
+    }
+
+    fn limits(&self) -> Vec<String> {
+        self.view(crate::authority).unwrap().narrowed.into_iter().map(|limit| limit.right).collect()
+    }
+}
+
+fn right(certificate: &str) -> Right {
+    read(certificate).identity.unwrap().user().unwrap().right()
+}
+
+#[test]
+fn each_token_adds_its_right_and_takes_none() {
+    use Right::*;
+    let cluster = Cluster::new();
+    cluster.finalize();
+    let token = |role| cluster.token(role, 1, "");
+    let machine = request(&token(TokenRole::Datanode), "h1");
+    let tokens = [
+        token(TokenRole::Datanode),
+        token(TokenRole::Client),
+        cluster.token_with("gateway").unwrap(),
+        token(TokenRole::Client),
+        token(TokenRole::Datanode),
+        token(TokenRole::Namenode),
+    ];
+    assert_eq!(
+        tokens.map(|token| right(&cluster.join(&machine, token))),
+        [Observe, Proxy, Gateway, Gateway, Gateway, Admin]
+    );
+    assert_refused(cluster.narrow("h1.host", "files"), "namenode");
+    assert_refused(cluster.token_with("all"), "unknown right");
+}
+
+#[test]
+fn an_earlier_certificate_keeps_its_rights_until_it_is_narrowed() {
+    let mut cluster = Cluster::new();
+    let machine = request(&cluster.token(TokenRole::Client, 1, ""), "c");
+    let mut certificate = cluster.enroll(&machine).unwrap().remove(0);
+    let mut copy = certificate.clone();
+    cluster.narrow("c.host", "proxy").unwrap_err();
+    cluster.token_with("observe").unwrap_err();
+    cluster.finalize();
+    cluster.pass(LIFE_S * 3 / 4);
+    assert_eq!(cluster.renew(&mut certificate).unwrap().certificates.len(), 1);
+    assert_eq!(right(&certificate), Right::Admin);
+    assert_eq!(right(&cluster.join(&machine, cluster.token(TokenRole::Client, 1, ""))), Right::Admin);
+
+    cluster.narrow("c.host", "proxy").unwrap();
+    assert_eq!(cluster.limits(), ["proxy"]);
+    for certificate in [&mut certificate, &mut copy] {
+        cluster.renew(certificate).unwrap();
+        assert_eq!(right(certificate), Right::Proxy);
+        assert_eq!(cluster.renew(certificate).unwrap().certificates, []);
+    }
+    assert_eq!(right(&cluster.join(&machine, cluster.token(TokenRole::Client, 1, ""))), Right::Proxy);
+    assert_refused(cluster.narrow("c.host", "admin"), "has only");
+    assert_eq!(right(&cluster.join(&machine, cluster.token_with("gateway").unwrap())), Right::Gateway);
+    assert_eq!(cluster.limits(), ["gateway"]);
+}

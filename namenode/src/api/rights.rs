@@ -1,0 +1,211 @@
+//! The right that each call needs. The matches have no wildcard, so each new call needs a decision.
+//!
+//! `docs/security.md` prints this table, and a cluster test compares the two. File permissions and the confinement to a
+//! directory are checked afterwards, by the state machine.
+
+use cairn_authority::machine_of;
+use cairn_host::tls::peer::PeerIdentity;
+use cairn_host::tls::right::Right;
+use cairn_proto::control::call;
+use cairn_proto::credentials::{is_protected, is_secret};
+use cairn_proto::fs::{Mutation, mutation, query};
+use cairn_proto::{Error, ErrorCode};
+
+/// The remote procedures that need a certificate.
+#[derive(Debug, Clone, Copy)]
+pub enum Rpc {
+    ClientStream,
+    DatanodeStream,
+    ReportBadReplica,
+    JoinGroup,
+    ChangeMembership,
+    Scrub,
+    SetDatanode,
+    ForgetDatanode,
+    QueryDashboard,
+    Balance,
+    SnapshotMetadata,
+    EndSession,
+    SucceedSession,
+    Raft,
+    Renew,
+    RevokeOwnMachine,
+    Administer,
+}
+
+impl Rpc {
+    /// Whether the caller may use this procedure.
+    pub fn allows(self, caller: &PeerIdentity) -> bool {
+        match self {
+            Rpc::Renew | Rpc::RevokeOwnMachine => caller.is_known(),
+            Rpc::ClientStream => caller.has(Right::Observe),
+            Rpc::QueryDashboard => caller.may_observe_all(),
+            Rpc::SucceedSession => caller.has(Right::Files),
+            Rpc::ReportBadReplica => caller.has(Right::Files) || caller.may_be_datanode(),
+            // `leaving` restricts a machine to its own datanodes.
+            Rpc::SetDatanode | Rpc::ForgetDatanode => {
+                caller.may_administer() || caller.peer().and_then(machine_of).is_some()
+            }
+            Rpc::ChangeMembership
+            | Rpc::Scrub
+            | Rpc::Balance
+            | Rpc::SnapshotMetadata
+            | Rpc::EndSession
+            | Rpc::Administer => caller.may_administer(),
+            Rpc::DatanodeStream => caller.may_be_datanode(),
+            Rpc::JoinGroup | Rpc::Raft => caller.may_be_namenode(),
+        }
+    }
+}
+
+/// Refuses a call on a client's stream unless the caller has its right.
+pub fn check(caller: &PeerIdentity, kind: &call::Kind) -> Result<(), Error> {
+    let needed = match kind {
+        call::Kind::Query(query) => query.op.as_ref().map_or(Right::Observe, of_query),
+        call::Kind::Mutation(write) => of_all(&write.mutation, caller.subdir().is_some()),
+    };
+    if caller.has(needed) {
+        return Ok(());
+    }
+    let is_about_files = needed == Right::Files || caller.subdir().is_some();
+    let code = if is_about_files { ErrorCode::PermissionDenied } else { ErrorCode::NotPermitted };
+    Err(code.because(format!("{}; this needs the right `{needed}`", refusal(caller))))
+}
+
+/// Returns the text with which a caller is refused.
+pub fn refusal(caller: &PeerIdentity) -> String {
+    let refused = "the certificate does not allow this";
+    match (caller.user(), caller.subdir()) {
+        (Some(_), Some(subdir)) => format!("{refused}: it is confined to {subdir}"),
+        (Some(user), None) => format!("{refused}: {caller} has the right `{}`", user.right()),
+        (None, _) => refused.into(),
+    }
+}
+
+fn of_query(op: &query::Op) -> Right {
+    use query::Op;
+    let of_attribute = |name: &[u8]| if is_secret(name) { Right::Gateway } else { Right::Files };
+    match op {
+        Op::Status(_)
+        | Op::ListEvents(_)
+        | Op::ListSessions(_)
+        | Op::ListSettings(_)
+        | Op::ListTraffic(_)
+        | Op::ListUserLimits(_) => Right::Observe,
+        // With an inode, the answer has the paths of its quotas.
+        Op::StatFs(request) if request.inode <= cairn_proto::ROOT_INODE => Right::Observe,
+        Op::GetXattr(request) => of_attribute(&request.name),
+        Op::AccessWithXattr(request) => of_attribute(&request.name),
+        Op::ListWithXattr(request) => of_attribute(&request.name),
+        Op::StatFs(_)
+        | Op::Stat(_)
+        | Op::Access(_)
+        | Op::ReadLink(_)
+        | Op::List(_)
+        | Op::ListInodes(_)
+        | Op::ListChanged(_)
+        | Op::ListXattr(_)
+        | Op::HashNames(_)
+        | Op::Layout(_)
+        | Op::OpenFile(_)
+        | Op::Chunk(_)
+        | Op::GetLock(_)
+        | Op::Call(_)
+        | Op::Usage(_)
+        | Op::ListQuotas(_)
+        | Op::ListTrash(_)
+        | Op::ListSnapshots(_)
+        | Op::ListSchedules(_)
+        | Op::FsckFile(_)
+        | Op::FsckChunks(_)
+        | Op::FsckNode(_) => Right::Files,
+    }
+}
+
+fn of_all<'a>(mutations: impl IntoIterator<Item = &'a Mutation>, is_confined: bool) -> Right {
+    let ops = mutations.into_iter().filter_map(|mutation| mutation.op.as_ref());
+    ops.map(|op| of_mutation(op, is_confined)).max().unwrap_or(Right::Files)
+}
+
+fn of_mutation(op: &mutation::Op, is_confined: bool) -> Right {
+    use mutation::Op;
+    let of_attribute = |name: &[u8]| if is_protected(name) { Right::Gateway } else { Right::Files };
+    match op {
+        Op::Transaction(all) => of_all(&all.mutations, is_confined),
+        Op::ApplyDelegatedOps(all) => {
+            of_all(all.ops.iter().filter_map(|op| op.mutation.as_ref()), is_confined)
+        }
+        Op::SetXattr(request) => of_attribute(&request.name),
+        Op::RemoveXattr(request) => of_attribute(&request.name),
+        // A tenant divides its own quota, which it cannot change.
+        Op::SetQuota(_) if is_confined => Right::Files,
+        Op::SetQuota(_) => Right::Gateway,
+        Op::SetSchedule(request) if request.at.is_some() => Right::Files,
+        Op::SetSchedule(_)
+        | Op::SetTrash(_)
+        | Op::ChangeSetting(_)
+        | Op::AcceptRestore(_)
+        | Op::SetUserLimit(_) => Right::Admin,
+        // `validate` refuses these for every client.
+        cairn_proto::leader_mutation!() => Right::Admin,
+        Op::Create(_)
+        | Op::Mkdir(_)
+        | Op::Mknod(_)
+        | Op::Symlink(_)
+        | Op::Link(_)
+        | Op::Rename(_)
+        | Op::Unlink(_)
+        | Op::Rmdir(_)
+        | Op::RemoveTree(_)
+        | Op::SetAttr(_)
+        | Op::SetReplication(_)
+        | Op::UpdateAtimes(_)
+        | Op::Allocate(_)
+        | Op::Commit(_)
+        | Op::Seal(_)
+        | Op::ClearRange(_)
+        | Op::CloneRange(_)
+        | Op::Open(_)
+        | Op::Close(_)
+        | Op::SetLock(_)
+        | Op::OpenSession(_)
+        | Op::CloseSession(_)
+        | Op::ReserveInodes(_)
+        | Op::ReserveQuota(_)
+        | Op::ChangePortion(_)
+        | Op::DelegateTree(_)
+        | Op::ReturnDelegations(_)
+        | Op::MoveToTrash(_)
+        | Op::RestoreFromTrash(_)
+        | Op::PurgeTrash(_)
+        | Op::CreateSnapshot(_)
+        | Op::RemoveSnapshot(_)
+        | Op::RenameSnapshot(_)
+        | Op::ChangeMirror(_) => Right::Files,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::credentials::{S3_SECRET, USER_TABLE};
+    use cairn_proto::fs::{ApplyDelegatedOps, DelegatedOp, SetXattr, Transaction};
+
+    use super::*;
+
+    #[test]
+    fn a_series_needs_the_highest_right_of_its_parts() {
+        use mutation::Op;
+        let set = |name: &'static [u8]| Mutation {
+            op: Some(Op::SetXattr(SetXattr { name: name.into(), ..Default::default() })),
+        };
+        for (name, right) in
+            [(S3_SECRET, Right::Gateway), (USER_TABLE, Right::Gateway), (b"trusted.a", Right::Files)]
+        {
+            let inner =
+                Op::Transaction(Transaction { expected: vec![], mutations: vec![set(b"user.a"), set(name)] });
+            let ops =
+                vec![DelegatedOp { mutation: Some(Mutation { op: Some(inner) }), ..Default::default() }];
+            assert_eq!(of_mutation(&Op::ApplyDelegatedOps(ApplyDelegatedOps { ops, last: 0 }), false), right);
+        }
+    }
+}

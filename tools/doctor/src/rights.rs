@@ -1,0 +1,34 @@
+//! Checks for certificates that have more rights than they need.
+
+use cairn_cli::connection::Connection;
+use cairn_ops::health_code::HealthCode;
+use cairn_proto::fs::ClusterStatus;
+use cairn_proto::limits::LEVEL_0_3;
+use cairn_setup::ca::{kept, narrow};
+
+use super::finding::Findings;
+
+/// Reports them, if the cluster can narrow them. The caller must be an administrator.
+pub async fn check(
+    connection: &Connection,
+    cluster: &cairn_engine::Cluster,
+    status: &ClusterStatus,
+    findings: &mut Findings,
+) {
+    if status.fs.as_ref().is_none_or(|stats| stats.feature_level < LEVEL_0_3) || !kept::is_kept(status) {
+        return;
+    }
+    match async { narrow::excessive(&kept::Cluster::new(connection)?, cluster).await }.await {
+        Ok(found) if found.is_empty() => {
+            findings.fine("cluster", "no certificate has more rights than it needs")
+        }
+        Ok(found) => {
+            let all = Vec::from_iter(found.iter().map(|(name, right)| format!("{name} (needs {right})")))
+                .join(", ");
+            findings.warn("cluster", HealthCode::RightsExcessive, format!("more rights than needed: {all}"));
+        }
+        Err(error) => {
+            findings.warn("cluster", HealthCode::RightsExcessive, format!("rights not checked: {error:#}"))
+        }
+    }
+}
