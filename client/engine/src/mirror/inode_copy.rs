@@ -1,5 +1,6 @@
 //! Copies an inode without its content, for mirrors and for clones of volumes.
 
+use cairn_proto::credentials;
 use cairn_proto::{Result, fs};
 
 use super::End;
@@ -74,10 +75,12 @@ impl InodeCopy<'_> {
     async fn copy_xattrs(&self, inode: u64) -> Result<()> {
         let (source, source_cred) = (&self.source.cluster, self.source.user.cred());
         let (target, cred) = (&self.target.cluster, self.target.user.cred());
-        let (wanted, present) = futures::try_join!(
+        let (mut wanted, present) = futures::try_join!(
             source.list_xattr(&source_cred, by_number(self.original.number)),
             target.list_xattr(&cred, by_number(inode))
         )?;
+        // Whoever administers the target must not be able to log in at the source.
+        wanted.retain(|name| !credentials::is_protected(name));
         for name in present {
             if !wanted.contains(&name) {
                 target.remove_xattr(&cred, fs::RemoveXattr { at: Some(by_number(inode)), name }).await?;
