@@ -12,6 +12,7 @@ use cairn_cli::client;
 use cairn_cli::connection::{Connection, WithConnection};
 use cairn_cli::exit::Usage;
 use cairn_cli::role::shutdown;
+use cairn_cli::signals::Signals;
 use cairn_csi::mounts::Committed;
 use cairn_csi::{Readiness, controller, mounts, node};
 use cairn_engine::Cluster;
@@ -168,7 +169,16 @@ async fn mounts(connection: Connection, args: Mounts) -> Result<u8> {
     if !nix::unistd::geteuid().is_root() {
         bail!("only root can mount for pods");
     }
-    let (stop, (readiness, _http)) = (shutdown()?, args.probes.start().await?);
+    // A second signal does not end this role: its mounts would be killed with their uncommitted changes.
+    let (mut signals, (stopping, stop)) = (Signals::listen()?, watch::channel(false));
+    tokio::spawn(async move {
+        loop {
+            signals.recv().await;
+            tracing::info!("shutting down once no mount is left");
+            stopping.send_replace(true);
+        }
+    });
+    let (readiness, _http) = args.probes.start().await?;
     let path = std::env::current_exe().context("finding this program")?;
     let owner = cairn_mount::owner(&client::settings("csi mounts", &connection, None)?);
     let program = ThisProgram { path, connection: connection.clone(), owner, node: args.node };

@@ -81,6 +81,8 @@ fn a_writer_sees_no_error_while_the_driver_is_replaced() {
     assert!(has_ended_well(&mut second));
     stop(&first);
     driver.wait_for_log("first", "until a successor");
+    // As `ExecStop=kill` does, whose signal systemd repeats.
+    stop(&first);
     goes_on();
     let third = driver.mounts("third");
     assert!(has_ended_well(&mut first));
