@@ -12,6 +12,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use cairn_cli::exit;
@@ -32,6 +33,8 @@ const KEPT: &str = "kept";
 const KEEPER_VERSION: &str = "CAIRN_MOUNT_KEEPER";
 /// The signal with which the keeper passes on that it was asked to stop. Whoever stops both processes must not seem to insist.
 pub const STOP: i32 = libc::SIGUSR1;
+/// Time between two of these signals.
+const STOP_INTERVAL: Duration = Duration::from_secs(1);
 /// Name of the keeper's process.
 pub const KEEPER_NAME: &CStr = c"cairn-keeper";
 /// Output of the background process when the mount can be used; any other text is the reason why not.
@@ -115,6 +118,8 @@ async fn keep(plan: Plan) -> Result<()> {
         };
         let mut command = succession::same_command(program, &mount_point);
         command.env(SERVING, KEPT).env(KEEPER_VERSION, env!("CARGO_PKG_VERSION")).stdout(Stdio::null());
+        // SAFETY: it makes one system call, which may be made between `fork` and `exec`.
+        unsafe { command.pre_exec(|| Ok(super::ending::stop_signals().thread_block()?)) };
         command
     };
     let keeper = Arc::new(Keeper::start(command, Stored::new()).context("starting the mount's process")?);
@@ -122,7 +127,10 @@ async fn keep(plan: Plan) -> Result<()> {
     tokio::spawn(async move {
         signals.recv().await;
         stopped.stop(STOP);
-        signals.insisted().await;
+        // A process that restarts just then takes the signal with it.
+        while tokio::time::timeout(STOP_INTERVAL, signals.insisted()).await.is_err() {
+            stopped.stop(STOP);
+        }
         // At a shutdown, signals come from several senders, and the mount's process has to commit.
         let may_be_shutdown = || systemd::is_running() && systemd::ask_if_stopping() != Some(false);
         if !tokio::task::spawn_blocking(may_be_shutdown).await.unwrap_or(true) {

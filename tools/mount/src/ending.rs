@@ -13,6 +13,7 @@ use cairn_cli::role::STOP_GRACE;
 use cairn_cli::systemd;
 use cairn_engine::{Cluster, ErrorCode};
 use cairn_fuse::MountHandle;
+use nix::sys::signal::{SigSet, Signal};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -28,6 +29,12 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(super) const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which a process that gets no answer from systemd waits for the announcement of a shutdown.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the signals that stop a mount. A successor starts with them blocked, and unblocks them once it has handlers:
+/// until then they would kill it, with the changes that it inherits.
+pub(super) fn stop_signals() -> SigSet {
+    SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGUSR1])
+}
 
 /// How far the end of a mount has come. It only advances, and may skip phases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

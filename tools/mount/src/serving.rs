@@ -102,6 +102,8 @@ async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
     let ending = Arc::<Ending>::default();
     let (mut stop, leave) = listen(keeping, &ending)?;
     let mut warned = signal(SignalKind::from_raw(libc::SIGURG))?;
+    // One thread is enough to receive them.
+    super::ending::stop_signals().thread_unblock()?;
     let inheritance = succession::inheritance()?;
     set(&mut options.mount_point, succession::known_mount_point());
     match &inheritance {
@@ -189,6 +191,8 @@ async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
         }
         // SIGKILL can follow at any time: su(1) sends it after two seconds.
         mounted.write_through();
+        let backlog = cluster.clone();
+        tokio::spawn(async move { backlog.wait_until_applied().await });
         until_stopped(&mut stop).await;
         ending.admit_signal(keeping == Keeping::InBackground).await;
     };

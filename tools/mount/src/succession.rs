@@ -18,6 +18,7 @@ use cairn_fuse::{Inheritance, KEPT_FILES, MountHandle, MountOptions};
 use cairn_host::sd_notify::{self, Stored};
 use serde::{Deserialize, Serialize};
 
+use super::ending::stop_signals;
 use super::startup_files::OwnMount;
 
 /// Environment variable with the real path of the mount point: a relative one may lead elsewhere by now.
@@ -164,9 +165,8 @@ pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Pat
                 said.trim().lines().last().unwrap_or_default()
             );
         }
-        if mounted.has_long_setxattr()
-            && !String::from_utf8_lossy(&tried.stdout).contains(KNOWS_LONG_SETXATTR)
-        {
+        let is_recent = String::from_utf8_lossy(&tried.stdout).contains(KNOWS_LONG_SETXATTR);
+        if mounted.has_long_setxattr() && !is_recent {
             bail!(
                 "{} is too old for this mount, and could not set extended attributes; unmount, and mount with it",
                 program.display()
@@ -176,7 +176,11 @@ pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Pat
         let leaving = mounted.leave().await?;
         sd_notify::pass(&mut successor, &leaving.files()?)?;
         tracing::info!(program = %program.display(), "mount restarts");
-        Err::<std::convert::Infallible, _>(anyhow!(successor.exec()).context(shown()))
+        // Version 0.2.0 would never unblock them.
+        if is_recent { stop_signals().thread_block() } else { stop_signals().thread_unblock() }?;
+        let failure = successor.exec();
+        stop_signals().thread_unblock()?;
+        Err::<std::convert::Infallible, _>(anyhow!(failure).context(shown()))
     };
     match tokio::time::timeout(RESTART_TIMEOUT, replace).await {
         Ok(Err(error)) => error,
