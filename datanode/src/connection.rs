@@ -222,7 +222,7 @@ impl Served {
             _ if connection.stage() == Stage::New => return malformed("a connection starts with Hello"),
             request::Kind::Read(read) => self.job = Some(Job::read(read, RequestId(trace_id))),
             request::Kind::Stat(stat) => self.job = Some(Job::Stat(stat)),
-            request::Kind::List(list) if caller.is_some_and(PeerIdentity::may_administer) => {
+            request::Kind::List(list) if caller.is_some_and(PeerIdentity::may_see_all_files) => {
                 self.job = Some(Job::List(list));
             }
             request::Kind::List(_) => {

@@ -109,6 +109,11 @@ impl PeerIdentity {
         self.is_known() && self.subdir().is_none()
     }
 
+    /// Whether the peer may know every file and chunk.
+    pub fn may_see_all_files(&self) -> bool {
+        self.may_be_namenode() || (self.has(Right::Proxy) && self.subdir().is_none())
+    }
+
     /// Whether the peer is a user with at least this right.
     pub fn has(&self, right: Right) -> bool {
         self.allows(|peer| peer.user().is_some_and(|user| user.right() >= right))

@@ -22,7 +22,7 @@ pub enum Viewer {
 impl Viewer {
     /// Returns the viewer with the caller's rights.
     pub fn of(caller: &PeerIdentity) -> Viewer {
-        if caller.may_administer() || caller.has(Right::Proxy) {
+        if caller.may_see_all_files() {
             return Viewer::Root;
         }
         auth::credentials(caller, None)
