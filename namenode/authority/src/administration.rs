@@ -161,15 +161,24 @@ fn revoke(view: &dyn View, mut authority: Authority, name: &str, context: Contex
         let change = change(&authority, Some(format!("{name} revoked")));
         return Ok(told(ChangeAuthority { removed_tokens: vec![token.digest.clone()], ..change }));
     }
+    let (name, machine) = name.split_once('@').map_or((name, None), |(name, machine)| (name, Some(machine)));
     let (mut holders, mut names) = (Vec::new(), Vec::new());
     // A machine chooses its name, which may be that of a person.
     let person = (!is_own).then(|| format!("user {name}"));
     for name in
         [format!("node {name}")].into_iter().chain(person).chain([format!("user {}", machine_user(name))])
     {
-        let named = stored(records::holders_named(view, &name))?;
-        names.extend((!named.is_empty()).then_some(name));
+        let mut named = stored(records::holders_named(view, &name))?;
+        named.retain(|holder| machine.is_none_or(|machine| !machine.is_empty() && holder.machine == machine));
+        names.extend(
+            (!named.is_empty())
+                .then(|| machine.map_or(name.clone(), |machine| format!("{name} on {machine}"))),
+        );
         holders.extend(named);
+    }
+    if let Some(machine) = machine.filter(|_| holders.is_empty()) {
+        return Err(ErrorCode::NotFound
+            .because(format!("no user {name:?} has joined on {machine:?}; `cairn ca ls` lists them")));
     }
     // They must not come back with a token that they know.
     let is_theirs = |token: &Token| {
@@ -200,7 +209,7 @@ fn revoke(view: &dyn View, mut authority: Authority, name: &str, context: Contex
                 "{name} runs namenode {id}; stop it, or run `cairn admin remove-namenode {id}`"
             )));
         }
-        if holder.name == context.caller.to_string() && !is_own {
+        if holder.name == context.caller.to_string() && !is_own && machine.is_none() {
             return Err(refused(format!(
                 "this command runs as {}; revoke it with another certificate",
                 holder.name

@@ -87,6 +87,9 @@ pub fn enroll(view: &dyn View, request: &EnrollRequest, now_ns: i64) -> Result<D
         check_free(holder, known, &all, !token.user.is_empty(), now_ns)?;
         if states_rights {
             holder.admitted_by.clone_from(&token.maker);
+            if !token.user.is_empty() {
+                holder.machine.clone_from(&request.name);
+            }
             state_right(holder, known.filter(|known| is_valid(known, now_ns)), &token)?;
         }
         is_repeated &= known.is_some_and(|known| known.token == digest);

@@ -188,10 +188,12 @@ initContainers:
     args:
       - join
       - --token-file=/token/token
-      - --name=kubernetes
+      - --name=$(POD_UID)
       - --dir=/var/lib/cairn
       - --config=/var/lib/cairn/cairn.toml
       - {{ printf "--namenodes=%s" (include "cairnfs.namenodes" $top) | quote }}
+    env:
+      - {name: POD_UID, valueFrom: {fieldRef: {fieldPath: metadata.uid}}}
     {{- include "cairnfs.unprivileged" . | nindent 4 }}
     resources: {{ toJson $top.Values.auxiliaryResources }}
     terminationMessagePolicy: FallbackToLogsOnError

@@ -89,3 +89,18 @@ fn an_earlier_certificate_keeps_its_rights_until_it_is_narrowed() {
     assert_eq!(right(&cluster.join(&machine, cluster.token_with("gateway").unwrap())), Right::Gateway);
     assert_eq!(cluster.limits(), ["gateway"]);
 }
+
+#[test]
+fn the_key_on_one_machine_is_revoked_alone_with_the_users_tokens() {
+    let cluster = Cluster::new();
+    cluster.finalize();
+    let token = cluster.token(TokenRole::Client, 5, "cairn:user:root?uid=0&gid=0");
+    let mut certificates =
+        ["lost", "kept"].map(|machine| cluster.enroll(&request(&token, machine)).unwrap().remove(0));
+    for wrong in ["root@", "root@other", "@lost"] {
+        assert_refused(cluster.revoke(wrong), "has joined on");
+    }
+    cluster.revoke("root@lost").unwrap();
+    assert_eq!(certificates.each_mut().map(|certificate| cluster.renew(certificate).is_ok()), [false, true]);
+    assert_refused(cluster.enroll(&request(&token, "back")), "does not know");
+}

@@ -185,6 +185,7 @@ pub async fn list(connection: Connection, args: List) -> Result<u8> {
         holder: holder.name.clone(),
         rights: show::rights(identity(holder).as_ref()),
         addresses: holder.addresses.clone(),
+        machine: Some(holder.machine.clone()).filter(|machine| !machine.is_empty()),
         state: match () {
             () if holder.revoked => "revoked",
             () if holder.certificates.is_empty() => "locked out",
@@ -223,7 +224,7 @@ pub async fn list(connection: Connection, args: List) -> Result<u8> {
         let cells = [
             row.holder,
             row.rights,
-            row.addresses.join(", "),
+            row.machine.unwrap_or_else(|| row.addresses.join(", ")),
             row.state,
             if row.not_after_ns == 0 { "-".into() } else { output::local_time(row.not_after_ns, false) },
         ];
@@ -239,6 +240,7 @@ struct Row {
     holder: String,
     rights: String,
     addresses: Vec<String>,
+    machine: Option<String>,
     state: String,
     not_after_ns: i64,
 }
@@ -247,7 +249,7 @@ impl Row {
     fn into_json(self) -> Value {
         json!({
             "holder": self.holder, "rights": self.rights, "addresses": self.addresses, "state": self.state,
-            "not_after_unix": self.not_after_ns / 1_000_000_000,
+            "not_after_unix": self.not_after_ns / 1_000_000_000, "machine": self.machine,
         })
     }
 }

@@ -160,7 +160,7 @@ struct Numbers {
 /// A certificate that is good no more.
 #[derive(Args)]
 pub struct Revoke {
-    /// Names, or ids of tokens; for an offline authority, also files of certificates or their directories
+    /// Names, USER@MACHINE for one key of a user, or ids of tokens; for an offline authority, also files of certificates or their directories
     #[arg(value_name = "NAME|PATH", required = true)]
     targets: Vec<PathBuf>,
     /// The directory of an offline authority [default: the current one if it is one, then the cluster is asked]
@@ -186,7 +186,7 @@ pub async fn revoke(connection: Connection, args: Revoke) -> Result<u8> {
     let names: Option<Vec<String>> = args
         .targets
         .iter()
-        .map(|target| target.to_str().filter(|name| is_name(name)).map(String::from))
+        .map(|target| target.to_str().filter(|name| name.splitn(2, '@').all(is_name)).map(String::from))
         .collect();
     match (args.ca, names) {
         (None, Some(names)) if !is_authority(Path::new(".")) => {
