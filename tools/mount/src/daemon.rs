@@ -126,8 +126,8 @@ async fn keep(plan: Plan) -> Result<()> {
     let stopped = Arc::clone(&keeper);
     tokio::spawn(async move {
         signals.recv().await;
-        stopped.stop(STOP);
-        // A process that restarts just then takes the signal with it.
+        // A process that crashes or restarts just then takes the signal with it, and still needs its successor.
+        stopped.signal(STOP);
         while tokio::time::timeout(STOP_INTERVAL, signals.insisted()).await.is_err() {
             stopped.stop(STOP);
         }
