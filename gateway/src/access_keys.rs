@@ -7,6 +7,9 @@ use cairn_proto::{ErrorCode, Result};
 
 use crate::config::s3::is_id;
 
+/// The attribute with the name in the certificate that has created a key, unless the key's own user has.
+pub const ISSUER: &[u8] = b"trusted.cairn.s3_issuer";
+
 /// An access key without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AccessKey {
@@ -35,6 +38,14 @@ async fn read_directory(files: &FileSystem) -> Result<Vec<AccessKey>> {
         }
     }
     Ok(keys)
+}
+
+/// Returns the [`ISSUER`] of a key, if it has one.
+pub async fn issuer(files: &FileSystem, id: &str) -> Result<Option<String>> {
+    match files.cluster().get_xattr(files.cred(), access_key_file(id), ISSUER.into()).await {
+        Err(error) if matches!(error.code, ErrorCode::NoAttribute | ErrorCode::NotFound) => Ok(None),
+        name => Ok(Some(String::from_utf8_lossy(&name?).into())),
+    }
 }
 
 /// Removes a key.

@@ -26,6 +26,13 @@ pub struct Summary {
     pub expires_ms: u64,
 }
 
+impl Summary {
+    /// Whether this user owns the token, or has fetched it.
+    pub fn is_of(&self, name: &str) -> bool {
+        self.owner == name || self.real_user == name
+    }
+}
+
 /// Returns the files of the tokens that are `wanted`.
 pub async fn find(cluster: &Cluster, cred: &Cred, wanted: impl Fn(&Summary) -> bool) -> Result<Vec<NodeRef>> {
     let top = NodeRef { inode: ROOT_INODE, path: DIRECTORY.into() };

@@ -79,11 +79,14 @@ pub struct Revoke {
     /// Names of users
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
+    /// Also accept names that the cluster does not know, such as those of Kerberos principals
+    #[arg(long)]
+    force: bool,
 }
 
 /// Locks users out.
 pub async fn revoke(connection: Connection, args: Revoke) -> Result<u8> {
-    revocation::revoke_users(&connection, &args.names).await.map(|()| 0)
+    revocation::revoke_users(&connection, &args.names, args.force).await.map(|()| 0)
 }
 
 /// Lists the names.
@@ -140,6 +143,14 @@ pub async fn set(client: Client, args: Set) -> Result<()> {
     }
     let mut table = Names::load(client.cluster(), client.cred()).await?;
     let known = table.users.remove(name);
+    // A name that was revoked without numbers needs none to come back.
+    if args.readmit
+        && known.is_none()
+        && (args.uid, gid, &args.groups) == (None, &None, &None)
+        && table.revoked.contains_key(name)
+    {
+        return revocation::readmit(&client, name, table.derived_number(name)).await;
+    }
     let numbers = match known
         .filter(|_| args.uid.is_none() && (gid.is_some() || args.groups.is_some() || args.readmit))
     {
@@ -182,6 +193,15 @@ pub async fn remove(client: Client, args: Remove) -> Result<()> {
     if !args.group {
         // First, so that a repeated command still finds the user IDs.
         let table = Names::load(client.cluster(), client.cred()).await?;
+        for name in args
+            .names
+            .iter()
+            .filter(|name| table.users.contains_key(*name) && !table.revoked.contains_key(*name))
+        {
+            client
+                .report
+                .note(format!("{name} keeps certificates and Hadoop logins; `cairn user revoke` ends them"));
+        }
         for user in args.names.iter().filter_map(|name| table.users.get(name)) {
             user_keys::remove(&client, user.uid, user_keys::other_name(&table, user.uid, &args.names))
                 .await?;

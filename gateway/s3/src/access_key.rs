@@ -5,14 +5,14 @@
 
 use cairn_engine::FileSystem;
 use cairn_engine::filesystem::if_exists;
-use cairn_gateway::access_keys::AccessKey;
+use cairn_gateway::access_keys::{AccessKey, ISSUER};
 use cairn_gateway::config::s3::is_id;
 use cairn_proto::credentials::{S3_SECRET, access_key_creation, access_key_file};
 use cairn_proto::fs::FileKind;
 use cairn_proto::{ErrorCode, Result};
 use rand::Rng;
 
-use crate::wire::with_xattr;
+use crate::wire::{set_xattr, with_xattr};
 
 /// Length of a new key's id and of its secret, as those of AWS have.
 const ID_LENGTH: usize = 20;
@@ -21,13 +21,19 @@ const CAPITALS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
 const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
 
 /// Creates a key for a user, and returns its id and its secret. Only root may do this for another user.
-pub async fn create(files: &FileSystem, uid: u32, gid: u32) -> Result<(String, String)> {
+pub async fn create(
+    files: &FileSystem,
+    uid: u32,
+    gid: u32,
+    issuer: Option<String>,
+) -> Result<(String, String)> {
     if !files.cluster().supports_transactions().await {
         return Err(ErrorCode::NotSupported
             .because("upgrade all namenodes first, then run `cairn admin finalize-upgrade`"));
     }
     let (id, secret) = (random(ID_LENGTH, CAPITALS), random(SECRET_LENGTH, LETTERS));
-    let ops = access_key_creation(&id, secret.clone().into(), uid, gid);
+    let mut ops = access_key_creation(&id, secret.clone().into(), uid, gid);
+    ops.extend(issuer.map(|name| set_xattr(access_key_file(&id), ISSUER, name)));
     files.cluster().transact(files.cred(), Vec::new(), ops).await?;
     Ok((id, secret))
 }

@@ -65,14 +65,15 @@ pub async fn run(before: &Connection, command: Key) -> Result<()> {
     let local = local_config().and_then(|path| File::read(&path).ok());
     let is_own =
         local.is_some_and(|file| file.client.namenodes == config.namenodes && file.client.tls.is_none());
+    let holder = config.machine.tls.as_ref().map(|tls| tls.own());
     // Such a certificate acts as its user, from any local account.
-    let certified =
-        config.machine.tls.as_ref().and_then(|tls| tls.own().user().filter(|user| !user.is_super()).cloned());
+    let certified = holder.as_ref().and_then(|holder| holder.user()).filter(|user| !user.is_super()).cloned();
     let own = certified.as_ref().map_or_else(User::current, |user| User {
         uid: user.uid,
         gid: user.gid,
         ..User::root()
     });
+    let issuer = holder.filter(|_| certified.is_none()).map(|holder| holder.name);
     let mut client = Client::from_cluster(client::connect_with(config).await?, "s3");
     if is_own {
         client.files = FileSystem::new(client.cluster(), &User::root());
@@ -80,7 +81,7 @@ pub async fn run(before: &Connection, command: Key) -> Result<()> {
         client.files = FileSystem::new(client.cluster(), &own);
     }
     let result = match command {
-        Key::Create(on) => create(&client, &connection, &own, on.args).await,
+        Key::Create(on) => create(&client, &connection, &own, issuer, on.args).await,
         Key::Ls(on) => list(&client, on.args).await,
         Key::Rm(on) => remove(&client, on.args).await,
     };
@@ -88,7 +89,13 @@ pub async fn run(before: &Connection, command: Key) -> Result<()> {
     result
 }
 
-async fn create(client: &Client, connection: &Connection, own: &User, args: Create) -> Result<()> {
+async fn create(
+    client: &Client,
+    connection: &Connection,
+    own: &User,
+    issuer: Option<String>,
+    args: Create,
+) -> Result<()> {
     let (uid, gid) = numbers(client, own, args.user.as_deref()).await?;
     let (found, region) = gateway(client, connection).await?;
     let endpoint = args.endpoint.or(found).unwrap_or_default();
@@ -98,13 +105,13 @@ async fn create(client: &Client, connection: &Connection, own: &User, args: Crea
             "no key created: no S3 gateway runs that this machine can reach; start one, or give --endpoint URL"
         );
     }
-    let created = access_key::create(&client.files, uid, gid).await;
+    let created = access_key::create(&client.files, uid, gid, issuer).await;
     let (id, secret) = created.map_err(|error| match error.code {
         ErrorCode::NotFound => {
             anyhow!("no S3 gateway has run in this cluster yet, or /.s3 was removed: start or restart one, then create keys")
         }
         ErrorCode::PermissionDenied | ErrorCode::NotPermitted => {
-            anyhow!("only root creates access keys for other users: {error}")
+            anyhow!("no key created: {error}; keys for other users need root, and an own key a certificate with the right `files`")
         }
         _ => anyhow!("{error}"),
     })?;

@@ -23,7 +23,7 @@ fn a_token_gives_only_its_right_and_one_revocation_closes_every_door() {
         )
     };
     hosts.ok("root@h2", &with_tokens("cairn join CLIENT_TOKEN", &tokens));
-    hosts.ok("root@h2", "cairn mkdir /home && cairn chmod 700 /home");
+    hosts.ok("root@h2", "cairn mkdir /home && cairn chmod 700 /home && cairn fsck /");
     for line in [
         "ca token namenode",
         "config set safe_mode on",
@@ -71,6 +71,15 @@ fn a_token_gives_only_its_right_and_one_revocation_closes_every_door() {
     hosts.ok("root@h1", "cairn user set dora --readmit");
     hosts.until("Hadoop's door", || is_open(HADOOP));
     assert_eq!(doors.map(is_open), [false, false, true]);
+
+    hosts.fails("root@h1", "cairn user revoke principal", "--force");
+    hosts.ok("root@h1", "cairn user revoke principal --force && cairn user set principal --readmit");
+    let key = hosts.ok("root@h2", r#"eval "$(cairn s3 key create)"; echo $AWS_ACCESS_KEY_ID"#);
+    let said = hosts.ok("root@h1", "cairn ca revoke h2 2>&1");
+    assert!(
+        said.contains(&format!("key {} of", key.trim())) && said.matches("stays valid").count() == 1,
+        "{said}"
+    );
 }
 
 fn keys_are_their_users_own(hosts: &Hosts) {

@@ -7,18 +7,23 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail};
 use cairn_authority::token::id;
-use cairn_authority::{identity, is_valid, machine_user};
+use cairn_authority::{identity, is_machine_user, is_valid, machine_user};
 use cairn_cli::client::Client;
 use cairn_cli::connection::Connection;
 use cairn_cli::exit::{self, Usage};
 use cairn_cli::output;
-use cairn_gateway::delegation_tokens::{self, Summary};
-use cairn_gateway::user_table::{Table, check_name};
+use cairn_gateway::access_keys;
+use cairn_gateway::delegation_tokens;
+use cairn_gateway::user_table::{NOBODY, Table, check_name};
 use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::peer::CertificateIdentity;
+use cairn_host::tls::right::Right;
 use cairn_ops::health::counted;
+use cairn_proto::ROOT_INODE;
 use cairn_proto::control::authority_request::Action;
 use cairn_proto::control::{AuthorityReply, RevokeName};
+use cairn_proto::credentials::HDFS_KEY;
+use cairn_proto::fs::NodeRef;
 
 use crate::ca::kept::Cluster;
 use crate::{accounts, user_keys};
@@ -27,28 +32,29 @@ use crate::{accounts, user_keys};
 pub async fn revoke_certificates(connection: &Connection, names: &[String]) -> Result<()> {
     let cluster = Cluster::new(connection)?;
     let listed = cluster.ask(None).await?;
-    let (mut users, mut result) = (Vec::new(), Ok(()));
+    let (mut revoked, mut result) = (Vec::new(), Ok(()));
     for name in names {
         result = revoke_name(&cluster, &listed, name).await;
         if result.is_err() {
             break;
         }
-        users.extend(identities(&listed, name).next().map(|user| user.name));
+        revoked.push(name.clone());
     }
-    if !users.is_empty() {
-        let locked = async {
-            let client = cluster.root_client("ca revoke").await?;
-            let locked = lock_out(&client, &users, &listed).await;
-            client.close(false).await;
-            locked
-        };
-        locked.await.context("S3 access keys and Hadoop logins stay valid; run the command again")?;
-    }
+    let is_user = |name: &&String| !is_machine_user(name) && identities(&listed, name).next().is_some();
+    let users = Vec::from_iter(revoked.iter().filter(is_user).cloned());
+    let locked = async {
+        let client = cluster.root_client("ca revoke").await?;
+        let locked =
+            lock_out(&client, &users, &listed).await.and(report_secrets(&client, &revoked, &listed).await);
+        client.close(false).await;
+        locked
+    };
+    locked.await.context("S3 access keys and Hadoop logins may stay valid; run the command again")?;
     result
 }
 
-/// Revokes users, whether they have certificates or not.
-pub async fn revoke_users(connection: &Connection, names: &[String]) -> Result<()> {
+/// Revokes users, whether they have certificates or not. `force`: also names that the cluster has never seen.
+pub async fn revoke_users(connection: &Connection, names: &[String], force: bool) -> Result<()> {
     names.iter().try_for_each(|name| check_name(name)).map_err(|error| Usage(error.detail))?;
     let client = Client::connect("user revoke", connection).await?;
     let authority = Cluster::if_kept(connection, client.cluster()).await?;
@@ -59,16 +65,24 @@ pub async fn revoke_users(connection: &Connection, names: &[String]) -> Result<(
     let table = Table::load(client.cluster(), client.cred()).await?;
     let is_certified = |name: &&String| identities(&listed, name).next().is_some();
     for name in names {
-        if listed.holders.iter().any(|holder| holder.name == format!("user {}", machine_user(name))) {
+        if is_machine_user(name)
+            || listed.holders.iter().any(|holder| holder.name == format!("user {}", machine_user(name)))
+        {
             bail!(
                 "{name} is the name of a machine; `cairn ca revoke {name}` revokes it, and a user of that name"
             );
         }
-        if !is_certified(&name)
-            && !table.users.contains_key(name)
-            && accounts::completed(name, None, None).is_none()
-        {
-            bail!("neither the cluster nor this machine knows a user {name}; `cairn user set` adds one");
+        let is_known = is_certified(&name)
+            || table.users.contains_key(name)
+            || table.revoked.contains_key(name)
+            || accounts::completed(name, None, None).is_some()
+            || !delegation_tokens::find(client.cluster(), client.cred(), |token| token.is_of(name))
+                .await?
+                .is_empty();
+        if !is_known && !force {
+            bail!(
+                "neither the cluster nor this machine knows a user {name}; add --force if only Kerberos or a gateway does"
+            );
         }
     }
     if let Some(cluster) = &authority {
@@ -80,7 +94,7 @@ pub async fn revoke_users(connection: &Connection, names: &[String]) -> Result<(
             .report
             .note("certificates stay valid: the authority is offline; run `cairn ca revoke NAME --ca DIR`");
     }
-    let locked = lock_out(&client, names, &listed).await;
+    let locked = lock_out(&client, names, &listed).await.and(report_secrets(&client, names, &listed).await);
     client.close(false).await;
     locked
 }
@@ -107,7 +121,7 @@ pub async fn readmit(client: &Client, name: &str, uid: u32) -> Result<()> {
         Ok(())
     })
     .await?;
-    client.report.note(format!("{name} (user ID {uid}) is no longer revoked at the gateways"));
+    client.report.note(format!("{name} is no longer revoked at the gateways"));
     Ok(())
 }
 
@@ -122,9 +136,47 @@ fn identities(listed: &AuthorityReply, name: &str) -> impl Iterator<Item = Certi
         .filter(move |it| it.name == name && it.user().is_some())
 }
 
-/// Returns the user ID of a person. That of a tenant or a proxy may well be somebody else's.
-fn personal_uid(identity: &CertificateIdentity) -> Option<u32> {
-    identity.user().filter(|user| user.subdir.is_none() && !user.proxy).map(|user| user.uid)
+/// Returns the user ID of a person. That of a tenant, a proxy or an observer may well be somebody else's.
+pub(crate) fn personal_uid(identity: &CertificateIdentity) -> Option<u32> {
+    let user = identity.user().filter(|user| user.subdir.is_none() && user.uid != NOBODY)?;
+    (!user.proxy || user.stated == Some(Right::Admin)).then_some(user.uid)
+}
+
+/// Names the secrets that these holders have created or could read. They stay valid, because others use them.
+pub(crate) async fn report_secrets(client: &Client, names: &[String], listed: &AuthorityReply) -> Result<()> {
+    let holders = listed.holders.iter().filter_map(|holder| {
+        let own = identity(holder)
+            .filter(|own| own.user().is_some_and(|user| user.right() >= Right::Gateway))?
+            .name;
+        let is_meant = |name: &String| {
+            own == *name || own == machine_user(name) || format!("{own}@{}", holder.machine) == *name
+        };
+        names.iter().any(is_meant).then_some(own)
+    });
+    let holders = BTreeSet::from_iter(holders);
+    if holders.is_empty() {
+        return Ok(());
+    }
+    let keys = access_keys::list(&client.files).await?;
+    for key in &keys {
+        if let Some(issuer) =
+            access_keys::issuer(&client.files, &key.id).await?.filter(|name| holders.contains(name))
+        {
+            let (id, uid) = (&key.id, key.uid);
+            client.report.note(format!("S3 access key {id} of user ID {uid} stays valid: {issuer} has created it; see `cairn s3 key rm`"));
+        }
+    }
+    let attributes = client
+        .cluster()
+        .list_xattr(client.cred(), NodeRef { inode: ROOT_INODE, ..NodeRef::default() })
+        .await?;
+    if !keys.is_empty() || attributes.iter().any(|name| name == HDFS_KEY) {
+        client.report.note(format!(
+            "{} could read all S3 access keys and the key of Hadoop's tokens; after a compromise, replace them (docs/security.md)",
+            Vec::from_iter(holders).join(", ")
+        ));
+    }
+    Ok(())
 }
 
 async fn revoke_name(cluster: &Cluster, listed: &AuthorityReply, name: &str) -> Result<()> {
@@ -177,8 +229,7 @@ async fn lock_out(client: &Client, names: &[String], listed: &AuthorityReply) ->
 }
 
 async fn cancel_tokens(client: &Client, name: &str) -> Result<()> {
-    let is_theirs = |token: &Summary| token.owner == name || token.real_user == name;
-    let count = delegation_tokens::remove(client.cluster(), client.cred(), is_theirs).await?;
+    let count = delegation_tokens::remove(client.cluster(), client.cred(), |token| token.is_of(name)).await?;
     if count > 0 {
         client.report.note(format!("{} of {name} cancelled", counted(count as u64, "delegation token")));
     }

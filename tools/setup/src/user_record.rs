@@ -75,22 +75,27 @@ impl Record {
         let local = accounts::completed(&name, None, None).filter(|_| !table.users.contains_key(&name));
         let numbers =
             Vec::from_iter(table.users.get(&name).cloned().into_iter().chain(certified).chain(local));
-        let is_marked = table.revoked.contains_key(&name);
-        if numbers.is_empty() && certificates.is_empty() && join_tokens.is_empty() && !is_marked {
-            bail!("no user or machine is called {name:?}; `cairn user ls` and `cairn ca ls` list them");
-        }
-        let is_revoked = is_marked
-            || numbers.is_empty() && join_tokens.is_empty() && certificates.iter().all(|it| it.revoked);
-        certificates.retain(|holder| is_valid(holder, now_ns));
-        let mut access_keys = Vec::new();
-        for uid in BTreeSet::from_iter(numbers.iter().map(|user| user.uid)) {
-            access_keys.extend(user_keys::of(client, uid).await?);
-        }
         let now_ms = now_ns.unsigned_abs() / 1_000_000;
         let delegation_tokens =
             delegation_tokens::find(cluster, cred, |it| it.owner == name && now_ms < it.expires_ms)
                 .await?
                 .len();
+        let is_marked = table.revoked.contains_key(&name);
+        if numbers.is_empty()
+            && certificates.is_empty()
+            && join_tokens.is_empty()
+            && !is_marked
+            && delegation_tokens == 0
+        {
+            bail!("no user or machine is called {name:?}; `cairn user ls` and `cairn ca ls` list them");
+        }
+        let is_revoked = is_marked
+            || numbers.is_empty() && !certificates.is_empty() && certificates.iter().all(|it| it.revoked);
+        certificates.retain(|holder| is_valid(holder, now_ns));
+        let mut access_keys = Vec::new();
+        for uid in BTreeSet::from_iter(numbers.iter().map(|user| user.uid)) {
+            access_keys.extend(user_keys::of(client, uid).await?);
+        }
         let numbers = numbers.into_iter().next();
         let is_own = |limit: &UserLimit| numbers.as_ref().is_some_and(|user| user.uid == limit.user);
         let limit = cluster.user_limits().await?.into_iter().find(is_own).unwrap_or_default();

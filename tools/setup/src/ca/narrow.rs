@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Result, bail};
 use cairn_authority::{identity, is_machine_user, is_valid, machine_user};
 use cairn_cli::connection::Connection;
-use cairn_cli::{client, exit, output};
+use cairn_cli::{exit, output};
 use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::peer::CertificateIdentity;
 use cairn_host::tls::right::Right;
@@ -14,6 +14,7 @@ use cairn_proto::fs::{RightLimit, SessionInfo};
 use clap::Args;
 
 use super::kept::Cluster;
+use crate::revocation::report_secrets;
 
 /// Arguments of `cairn ca narrow`.
 #[derive(Args)]
@@ -32,7 +33,8 @@ pub struct Narrow {
 /// Narrows the certificates, unless a running client needs more.
 pub async fn run(connection: Connection, args: Narrow) -> Result<u8> {
     let authority = Cluster::new(&connection)?;
-    let cluster = client::connect("ca narrow", &connection, None).await?;
+    let client = authority.root_client("ca narrow").await?;
+    let cluster = client.cluster();
     let mut wanted = BTreeMap::new();
     if let Some(right) = args.right {
         let (users, sessions) = (valid_users(&authority).await?, cluster.sessions().await?);
@@ -50,17 +52,26 @@ pub async fn run(connection: Connection, args: Narrow) -> Result<u8> {
             wanted.insert(user.name.clone(), right);
         }
     } else {
-        wanted = excessive(&authority, &cluster).await?;
+        wanted = excessive(&authority, cluster).await?;
     }
     if wanted.is_empty() {
         exit::print_stderr("no certificate has more rights than it needs");
     }
-    for (name, right) in wanted {
+    let before = authority.ask(None).await?;
+    for (name, right) in wanted.clone() {
         output::print_line(match args.dry_run {
             true => format!("would narrow user {name} to the right `{right}`"),
             false => authority.act(Action::Narrow(RightLimit { name, right: right.to_string() })).await?,
         })?;
     }
+    for (name, _) in wanted.iter().filter(|(name, right)| **right == Right::Observe && !is_machine_user(name))
+    {
+        exit::print_stderr(format_args!(
+            "{name} keeps S3 access keys and Hadoop logins; `cairn user revoke` ends them"
+        ));
+    }
+    wanted.retain(|_, right| *right < Right::Gateway);
+    report_secrets(&client, &Vec::from_iter(wanted.into_keys()), &before).await?;
     Ok(0)
 }
 

@@ -1,5 +1,6 @@
 //! `cairn ca token`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -8,7 +9,7 @@ use cairn_cli::connection::Connection;
 use cairn_cli::exit::Usage;
 use cairn_cli::output;
 use cairn_gateway::user_table::{self, Table, check_name};
-use cairn_host::tls::peer::User;
+use cairn_host::tls::peer::{CertificateIdentity, User};
 use cairn_host::tls::right::Right;
 use cairn_proto::control::authority_request::Action;
 use cairn_proto::control::{CreateToken, CreateTokenWithRight};
@@ -81,7 +82,7 @@ pub async fn run(connection: Connection, args: Token) -> Result<u8> {
     create(identity.uri()).await?;
     // In safe mode the table cannot change, and the token works without it.
     if let Some(user) = identity.user().filter(|user| user.subdir.is_none() && user.right() > Right::Observe)
-        && let Err(error) = record(&client, &identity.name, user, known).await
+        && let Err(error) = record(&client, &identity, user, known).await
     {
         client.report.note(format!(
             "the gateways may not accept {identity}: {error:#}; run `cairn user set --readmit`"
@@ -98,27 +99,42 @@ fn completed(given: Numbers, known: Option<&user_table::User>) -> Numbers {
     Numbers { uid: Some(known.uid), gid: given.gid.or(Some(known.gid)), groups, ..given }
 }
 
-/// Gives the user the same numbers at the gateways. A name that this machine resolves to the same ID is left to the site's
+/// Gives the user the same numbers at the gateways. A name that this machine resolves is left to the site's
 /// directory service, whose changes of groups the table would hide.
-async fn record(client: &Client, name: &str, user: &User, known: Option<user_table::User>) -> Result<()> {
-    revocation::readmit(client, name, user.uid).await?;
-    match known.or_else(|| accounts::completed(name, None, None)) {
-        Some(known) if known.uid != user.uid => client.report.note(format!(
-            "the certificate and the gateways will differ: {name} has the user ID {} there; see `cairn user set`",
-            known.uid
-        )),
-        None if user.uid != 0 && !user.proxy && check_name(name).is_ok() => {
-            let numbers = user_table::User { uid: user.uid, gid: user.gid, groups: user.groups.clone() };
+async fn record(
+    client: &Client,
+    identity: &CertificateIdentity,
+    user: &User,
+    known: Option<user_table::User>,
+) -> Result<()> {
+    let (name, &User { uid, gid, .. }) = (&identity.name, user);
+    revocation::readmit(client, name, uid).await?;
+    if revocation::personal_uid(identity).is_none_or(|uid| uid == 0) || check_name(name).is_err() {
+        return Ok(());
+    }
+    let known = match (known, accounts::completed(name, None, None)) {
+        (Some(known), _) => Some(known),
+        // S3 gateways take supplementary groups only from the table.
+        (None, Some(local)) => Some(user_table::User { groups: Vec::new(), ..local }),
+        (None, None) => {
             Table::change(client.cluster(), client.cred(), |table| {
                 // A second name would change the groups of the first one's S3 keys.
-                if table.has_room() && table.users.values().all(|other| other.uid != user.uid) {
-                    table.users.entry(name.into()).or_insert(numbers);
+                if table.has_room() && table.users.values().all(|other| other.uid != uid) {
+                    table.users.entry(name.clone()).or_insert(user_table::User {
+                        uid,
+                        gid,
+                        groups: user.groups.clone(),
+                    });
                 }
-                Ok(())
+                Ok(table.users.get(name).cloned())
             })
-            .await?;
+            .await?
         }
-        _ => {}
+    };
+    if known.is_none_or(|it| {
+        (it.uid, it.gid, BTreeSet::from_iter(&it.groups)) != (uid, gid, BTreeSet::from_iter(&user.groups))
+    }) {
+        client.report.note(format!("{name} has other IDs or groups at the gateways than in this certificate; `cairn user set` changes those"));
     }
     Ok(())
 }
