@@ -95,6 +95,9 @@ impl Exception {
     /// [`crate::protocol::Hdfs::refusal`] says more.
     pub fn at(path: &str, error: Error) -> Exception {
         match error.code {
+            _ if error.cause == Some(Cause::CertificateRevoked) => {
+                Exception::standby(format!("this gateway is locked out: {error}"))
+            }
             ErrorCode::NotFound | ErrorCode::Stale => {
                 Exception::file_not_found(format!("File does not exist: {path}"))
             }
@@ -174,6 +177,8 @@ mod tests {
         assert_eq!(class(ErrorCode::NotFound), "java.io.FileNotFoundException");
         assert_eq!(class(ErrorCode::PermissionDenied), "org.apache.hadoop.security.AccessControlException");
         assert_eq!(class(ErrorCode::NoLeader), "org.apache.hadoop.ipc.StandbyException");
+        let revoked = Error::from(ErrorCode::PermissionDenied).caused_by(Cause::CertificateRevoked);
+        assert_eq!(Exception::at("/a", revoked).class, class(ErrorCode::NoLeader));
         let in_safe_mode = Exception::at("/a", cairn_proto::safe_mode::error());
         assert_eq!(in_safe_mode.class, "org.apache.hadoop.hdfs.server.namenode.SafeModeException");
         assert_eq!(in_safe_mode.message.lines().next(), Some("Cannot change /a. Name node is in safe mode."));

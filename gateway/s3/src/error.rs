@@ -46,6 +46,9 @@ pub fn custom(code: &'static str, status: StatusCode, message: impl Into<String>
 impl From<cairn_proto::Error> for Error {
     fn from(error: cairn_proto::Error) -> Error {
         match error.code {
+            _ if error.cause == Some(cairn_proto::Cause::CertificateRevoked) => {
+                s3_error!(ServiceUnavailable, "This gateway is locked out: {error}")
+            }
             ErrorCode::NotFound | ErrorCode::NotDirectory | ErrorCode::IsDirectory | ErrorCode::Loop => {
                 no_such_key()
             }
