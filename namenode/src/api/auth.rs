@@ -1,9 +1,12 @@
 //! Credentials of callers: a client's certificate takes precedence over the user that the client names.
 
 use cairn_host::tls::peer::{CertificateIdentity, Kind, PeerIdentity, User};
+use cairn_host::tls::right::Right;
 use cairn_proto::control::call;
 use cairn_proto::fs::{Cred, Mutation, clone_range, file_commit, mutation};
 use cairn_proto::{Error, ErrorCode};
+
+use crate::api::rights;
 
 /// Returns the caller's credentials. Root, and users that may act for all, may name any user; all others act
 /// as the user of their certificate, and choose at most which of their groups comes first.
@@ -17,14 +20,29 @@ pub fn credentials(caller: &PeerIdentity, claimed: Option<Cred>) -> Option<Cred>
 }
 
 /// Returns the credentials for a call. Without TLS or with root's certificate, the user who runs the namenode administers
-/// the cluster, as in HDFS: for administrative calls, it counts as root.
+/// the cluster, as in HDFS: for administrative calls, it counts as root. So does a person whose certificate states `admin`.
 pub fn for_call(caller: &PeerIdentity, cred: Option<Cred>, kind: Option<&call::Kind>) -> Option<Cred> {
     match cred {
         Some(cred) if is_administrator(caller, cred.uid) && kind.is_some_and(is_administrative) => {
             Some(Cred { uid: 0, ..cred })
         }
+        Some(cred)
+            if is_stated_administrator(caller, cred.uid)
+                && kind.is_some_and(|kind| {
+                    is_administrative(kind) || rights::needed(caller, kind) >= Right::Gateway
+                }) =>
+        {
+            Some(Cred { uid: 0, ..cred })
+        }
         cred => cred,
     }
+}
+
+/// Whether a call is that of the certificate's own user. A mount or gateway also passes on the calls of others.
+fn is_stated_administrator(caller: &PeerIdentity, uid: u32) -> bool {
+    caller.has(Right::Admin)
+        && caller.user().is_some_and(|user| user.stated.is_some() && user.uid == uid)
+        && caller.peer().and_then(cairn_authority::machine_of).is_none()
 }
 
 /// Whether a user may administer the cluster, where certificates do not decide it.
@@ -260,6 +278,11 @@ mod tests {
         assert_eq!(uid(&PeerIdentity::Unchecked, own, &stat), own, "files keep their permissions");
         assert_eq!(uid(&PeerIdentity::Unchecked, own + 7, &check), own + 7);
         assert_eq!(uid(&user(own + 7, false), own + 7, &check), own + 7);
+        let admin = caller(user(own + 7, true).peer().unwrap().clone().stating(Some(Right::Admin)).kind);
+        assert_eq!(
+            [uid(&admin, own + 7, &check), uid(&admin, own + 8, &check), uid(&admin, own + 7, &stat)],
+            [0, own + 8, own + 7]
+        );
         assert!(check_administrator(&PeerIdentity::Unchecked, Some(own)).is_ok());
         assert!(
             check_administrator(&PeerIdentity::Unchecked, None).is_ok(),

@@ -58,12 +58,17 @@ impl Rpc {
     }
 }
 
-/// Refuses a call on a client's stream unless the caller has its right.
-pub fn check(caller: &PeerIdentity, kind: &call::Kind) -> Result<(), Error> {
-    let needed = match kind {
+/// Returns the right that a call on a client's stream needs.
+pub fn needed(caller: &PeerIdentity, kind: &call::Kind) -> Right {
+    match kind {
         call::Kind::Query(query) => query.op.as_ref().map_or(Right::Observe, of_query),
         call::Kind::Mutation(write) => of_all(&write.mutation, caller.subdir().is_some()),
-    };
+    }
+}
+
+/// Refuses a call on a client's stream unless the caller has its right.
+pub fn check(caller: &PeerIdentity, kind: &call::Kind) -> Result<(), Error> {
+    let needed = needed(caller, kind);
     if caller.has(needed) {
         return Ok(());
     }
