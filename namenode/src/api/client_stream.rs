@@ -317,7 +317,9 @@ async fn change(
     mut command: Command,
     slot: ReplySlot,
 ) {
-    let is_rejected = |op: &mutation::Op| member.replication.is_in_safe_mode() && safe_mode::is_rejected(op);
+    let is_rejected = |op: &mutation::Op| {
+        member.replication.is_in_safe_mode() && safe_mode::is_rejected(op) && !is_for_revocation(op)
+    };
     if command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).is_some_and(is_rejected) {
         return slot.reject(id, safe_mode::error());
     }
@@ -347,6 +349,22 @@ async fn change(
             Err(error) => slot.reject(id, error),
         }
     });
+}
+
+/// Whether a mutation only changes the table of users or removes an access key. An incident is a reason for safe mode.
+fn is_for_revocation(op: &mutation::Op) -> bool {
+    use cairn_proto::credentials::{USER_TABLE, access_key_id};
+    use mutation::Op;
+    match op {
+        Op::SetXattr(fs::SetXattr { name, .. }) | Op::RemoveXattr(fs::RemoveXattr { name, .. }) => {
+            name.starts_with(USER_TABLE)
+        }
+        Op::Unlink(request) => request.at.as_ref().and_then(access_key_id).is_some(),
+        Op::Transaction(all) => {
+            all.mutations.iter().all(|one| one.op.as_ref().is_some_and(is_for_revocation))
+        }
+        _ => false,
+    }
 }
 
 /// Refuses a snapshot outside of a caller's directory before its barrier would disturb the writers there.

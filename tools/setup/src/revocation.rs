@@ -136,10 +136,9 @@ fn identities(listed: &AuthorityReply, name: &str) -> impl Iterator<Item = Certi
         .filter(move |it| it.name == name && it.user().is_some())
 }
 
-/// Returns the user ID of a person. That of a tenant, a proxy or an observer may well be somebody else's.
+/// Returns the user ID of a person. That of a tenant or an observer may well be somebody else's.
 pub(crate) fn personal_uid(identity: &CertificateIdentity) -> Option<u32> {
-    let user = identity.user().filter(|user| user.subdir.is_none() && user.uid != NOBODY)?;
-    (!user.proxy || user.stated == Some(Right::Admin)).then_some(user.uid)
+    identity.user().filter(|user| user.subdir.is_none() && user.uid != NOBODY).map(|user| user.uid)
 }
 
 /// Names the secrets that these holders have created or could read. They stay valid, because others use them.
@@ -222,7 +221,10 @@ async fn lock_out(client: &Client, names: &[String], listed: &AuthorityReply) ->
         for uid in uids {
             user_keys::remove(client, uid, other_name(uid)).await?;
         }
-        cancel_tokens(client, name).await?;
+        // In safe mode they stay, and are of no use.
+        if let Err(error) = cancel_tokens(client, name).await {
+            client.report.note(format!("delegation tokens of {name} not deleted: {error:#}"));
+        }
         client.report.note(format!("the gateways refuse {name} within 30 s"));
     }
     Ok(())

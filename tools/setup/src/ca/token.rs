@@ -80,7 +80,7 @@ pub async fn run(connection: Connection, args: Token) -> Result<u8> {
     let known = Table::load(client.cluster(), client.cred()).await?.users.remove(&name);
     let identity = user_identity(name, completed(args.numbers, known.as_ref()))?;
     create(identity.uri()).await?;
-    // In safe mode the table cannot change, and the token works without it.
+    // The token works without the table.
     if let Some(user) = identity.user().filter(|user| user.subdir.is_none() && user.right() > Right::Observe)
         && let Err(error) = record(&client, &identity, user, known).await
     {
