@@ -23,6 +23,12 @@ pub fn apply(caller: &PeerIdentity, answer: &mut Answer) {
                 mirror.copy_of.iter_mut().chain(next).for_each(|snapshot| snapshot.name.clear());
             }
         }
+        Some(answer::Result::Sessions(list)) if hides_paths => {
+            list.sessions.iter_mut().for_each(|it| hide_subdir(&mut it.owner))
+        }
+        Some(answer::Result::Traffic(list)) if hides_paths => {
+            list.clients.iter_mut().for_each(|it| hide_subdir(&mut it.owner))
+        }
         _ => {}
     }
 }
@@ -35,6 +41,11 @@ pub fn unnamed(inode: u64) -> String {
 /// Cuts the sentence of an administrator's act where a path begins. A path can contain any text, so its end is unknown.
 pub fn without_path(sentence: &str) -> String {
     sentence.split_once(" /").map_or_else(|| sentence.into(), |(head, _)| format!("{head} (hidden)"))
+}
+
+/// The owner of a confined session is its whole identity.
+fn hide_subdir(owner: &mut String) {
+    owner.truncate(owner.find("&subdir=").unwrap_or(owner.len()));
 }
 
 fn hide_event_paths(events: &mut [Event]) {

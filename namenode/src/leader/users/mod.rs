@@ -113,8 +113,8 @@ impl Users {
     pub fn connect(&self, caller: &PeerIdentity, owner: &str, client: &str, now_ns: i64) -> Meter {
         let certified = match caller.peer() {
             Some(CertificateIdentity { name, kind: Kind::User(user) }) if !user.is_super() => {
-                // The machines of all datanodes share a number.
-                let is_shared = cairn_authority::is_machine_user(name);
+                // The machines of all datanodes share a number, and so do all who act as root.
+                let is_shared = user.uid == 0 || cairn_authority::is_machine_user(name);
                 Some((user.uid, if is_shared { String::new() } else { name.clone() }))
             }
             _ => None,
