@@ -102,6 +102,7 @@ pub fn enroll(view: &dyn View, request: &EnrollRequest, now_ns: i64) -> Result<D
         token.uses_left = token.uses_left.map(|left| left.checked_sub(1).ok_or_else(used_up)).transpose()?;
     }
     reply.certificates = holders.iter().map(holder::newest).collect();
+    let raised = holders.last().map_or(Ok(None), |user| raised_for(authority.clone(), user, &all, now_ns))?;
     if request.dry_run {
         reply.certificates.iter_mut().for_each(|certificate| certificate.chain.clear());
         return Ok(Decision { reply, change: None });
@@ -113,7 +114,7 @@ pub fn enroll(view: &dyn View, request: &EnrollRequest, now_ns: i64) -> Result<D
         crate::token::id(&digest)
     );
     let mut change = change(&authority, Some(sentence));
-    change.authority = holders.last().and_then(|user| raised_for(authority, user));
+    change.authority = raised;
     (change.holders, change.tokens) = (holders, vec![token]);
     Ok(Decision { reply, change: Some(change) })
 }
@@ -233,8 +234,12 @@ fn check_free(
         known.uri != holder.uri && is_valid(known, now_ns) && !is_promotion(known, holder)
     }) {
         let (name, machine) = (&holder.name, machine(holder));
+        let place = known
+            .filter(|known| !known.machine.is_empty())
+            .map(|known| format!("@{}", known.machine))
+            .unwrap_or_default();
         return Err(refused(format!(
-            "{name} has joined with other rights; use a token of its role, or `cairn ca revoke {machine}`"
+            "{name} has joined with other rights; use a token of its role, or `cairn ca revoke {machine}{place}`"
         )));
     }
     let is_other = |other: &&Holder| {
@@ -260,11 +265,11 @@ fn check_free(
     Ok(())
 }
 
-/// Whether both are the user of a machine, and differ only in that `wider` may act for all users.
+/// Whether both are users, and differ only in that `wider` may act for all users.
 fn adds_proxy(narrower: &Holder, wider: &Holder) -> bool {
     match CertificateIdentity::parse(&narrower.uri) {
         Some(CertificateIdentity { name, kind: Kind::User(user) })
-            if is_machine_user(&name) && !user.proxy =>
+            if user.subdir.is_none() && !user.proxy =>
         {
             CertificateIdentity { name, kind: Kind::User(User { proxy: true, ..user }) }.uri() == wider.uri
         }

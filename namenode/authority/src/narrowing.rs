@@ -11,6 +11,7 @@ use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::{ErrorCode, Result};
 
 use crate::administration::Context;
+use crate::certificate::Certificate;
 use crate::holder::{identity, is_machine_user, is_valid, right_of};
 use crate::{change, invalid, records, refused, stored};
 
@@ -64,10 +65,40 @@ pub(crate) fn narrow(
     Ok(ChangeAuthority { authority: Some(authority), holders, removed_tokens, ..change })
 }
 
-/// Returns the authority with a raised limit, if a narrowed user has joined with a token for more.
-pub(crate) fn raised_for(mut authority: Authority, holder: &Holder) -> Option<Authority> {
-    let (name, right) = (identity(holder)?.name, right_of(holder)?);
-    let is_lower = |limit: &&mut RightLimit| limit.name == name && limit.right.parse().ok() < Some(right);
-    authority.narrowed.iter_mut().find(is_lower)?.right = right.to_string();
-    Some(authority)
+/// Returns the authority with a raised limit, if a narrowed user has joined with a token for more. The user's other keys
+/// would regain their right, so their earlier certificates are revoked.
+pub(crate) fn raised_for(
+    mut authority: Authority,
+    holder: &Holder,
+    all: &[Holder],
+    now_ns: i64,
+) -> Result<Option<Authority>> {
+    let Some((user, right)) = identity(holder).zip(right_of(holder)) else { return Ok(None) };
+    let is_lower =
+        |limit: &&mut RightLimit| limit.name == user.name && limit.right.parse().ok() < Some(right);
+    let Some(limit) = authority.narrowed.iter_mut().find(is_lower) else { return Ok(None) };
+    limit.right = right.to_string();
+    let is_other = |other: &&Holder| {
+        other.name == holder.name && other.public_key != holder.public_key && is_valid(other, now_ns)
+    };
+    for other in all.iter().filter(is_other) {
+        let newest = Certificate::first(other.newest.as_bytes())
+            .ok()
+            .filter(|newest| newest.identity == identity(other));
+        let (current, earlier): (Vec<_>, Vec<_>) =
+            other.certificates.iter().cloned().partition(|issued| {
+                newest.as_ref().is_some_and(|newest| newest.issued.serial == issued.serial)
+            });
+        if !earlier.is_empty() && !current.iter().any(|issued| issued.in_use) {
+            return Err(refused(format!(
+                "{user} has a narrowed certificate on another machine that is not renewed yet; run `cairn status` there, revoke it, or use another name"
+            )));
+        }
+        for signer in &mut authority.signers {
+            let its =
+                Vec::from_iter(earlier.iter().filter(|issued| issued.signer == signer.subject).cloned());
+            crate::signer::revoke(signer, its, now_ns)?;
+        }
+    }
+    Ok(Some(authority))
 }

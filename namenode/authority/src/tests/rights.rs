@@ -104,3 +104,23 @@ fn the_key_on_one_machine_is_revoked_alone_with_the_users_tokens() {
     assert_eq!(certificates.each_mut().map(|certificate| cluster.renew(certificate).is_ok()), [false, true]);
     assert_refused(cluster.enroll(&request(&token, "back")), "does not know");
 }
+
+#[test]
+fn a_new_token_does_not_restore_the_right_of_another_key() {
+    let cluster = Cluster::new();
+    cluster.finalize();
+    let join = |machine| {
+        cluster.enroll(&request(&cluster.token(TokenRole::Client, 1, "cairn:user:kim?uid=0&gid=0"), machine))
+    };
+    let mut certificate = join("old").unwrap().remove(0);
+    let mut wide = certificate.clone();
+    cluster.narrow("kim", "files").unwrap();
+    for _ in ["issued", "in use"] {
+        assert_refused(join("new"), "not renewed");
+        cluster.renew(&mut certificate).unwrap();
+    }
+    assert_eq!(right(&join("new").unwrap()[0]), Right::Admin);
+    assert_refused(cluster.renew(&mut wide), "revoked");
+    cluster.renew(&mut certificate).unwrap();
+    assert_eq!(right(&certificate), Right::Files);
+}
