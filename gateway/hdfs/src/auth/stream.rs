@@ -154,8 +154,12 @@ impl Unwrapper {
         let memory = if length > FREE_BYTES { Some(self.budget.reserve(length).await?) } else { None };
         let mut frame = vec![0; length];
         timeout(MESSAGE_TIMEOUT, self.socket.read_exact(&mut frame)).await??;
-        let wrapped =
-            (self.framing.decode)(frame.into()).ok_or_else(|| invalid("a message is not wrapped".into()))?;
+        let wrapped = (self.framing.decode)(frame.into()).ok_or_else(|| {
+            invalid(
+                "a message is not wrapped; the client may support only the protection `authentication`"
+                    .into(),
+            )
+        })?;
         let message = self.layer.lock().unwrap(&wrapped).map_err(invalid)?;
         Ok(Some((Bytes::from_owner(Unwrapped { message, _memory: memory }), self)))
     }

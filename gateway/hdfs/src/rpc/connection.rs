@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use cairn_host::connection_limit::Limited;
+use cairn_host::log_rate_limit::LogRateLimit;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Notify, Semaphore};
@@ -104,7 +105,11 @@ pub async fn serve(server: Arc<Server>, state: Arc<ConnectionState>, stream: Tcp
     if let Err(error) = ended
         && !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
     {
-        tracing::debug!(client = %address, %error, "RPC connection closed");
+        static LINES: LogRateLimit = LogRateLimit::new();
+        match (error.kind() == ErrorKind::InvalidData).then(|| LINES.admit()).flatten() {
+            Some(left_out) => tracing::info!(client = %address, %error, left_out, "RPC connection closed"),
+            None => tracing::debug!(client = %address, %error, "RPC connection closed"),
+        }
     }
     // The answers to calls that are under way are still sent.
     let _ = state.calls.acquire_many(MAX_CALLS).await;
