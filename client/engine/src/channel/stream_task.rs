@@ -115,6 +115,8 @@ impl StreamTask {
     pub(super) async fn run(mut self) {
         let mut target = self.shared.namenodes.leader();
         let mut backoff = Backoff::new();
+        // Kept, because namenodes no longer know the certificate after a rotation of the authority.
+        let mut revocation = None;
         loop {
             if self.unanswered.is_empty() && self.shared.live_session().is_none() {
                 match self.queue.recv().await {
@@ -126,6 +128,7 @@ impl StreamTask {
             match self.open(target.take()).await {
                 Ok(stream) => {
                     self.streams_opened += 1;
+                    revocation = None;
                     if self.streams_opened > 1 {
                         Counters::add(&self.shared.counters.leader_changes, 1);
                     }
@@ -140,15 +143,18 @@ impl StreamTask {
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot open the client stream; retrying");
+                    if error.cause == Some(Cause::CertificateRevoked) {
+                        revocation = Some(Error { code: ErrorCode::PermissionDenied, ..error.clone() });
+                    }
                     if error.code == ErrorCode::NotPermitted && self.streams_opened == 0 {
                         // A client that was accepted before retries: an operator may be renewing
                         // certificates.
                         self.fail_all(&error);
-                    } else if error.cause == Some(Cause::CertificateRevoked) {
+                    } else if let Some(revocation) = &revocation {
                         while let Ok(pending) = self.queue.try_recv() {
                             self.accept(pending);
                         }
-                        self.fail_all(&Error { code: ErrorCode::PermissionDenied, ..error.clone() });
+                        self.fail_all(revocation);
                     }
                     self.shared.namenodes.record_error(error);
                 }
