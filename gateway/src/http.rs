@@ -24,6 +24,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
+use crate::permit::Permit;
 use crate::process::UnderWay;
 use crate::server_certificate::ServerCertificate;
 
@@ -48,7 +49,7 @@ pub trait HttpService: Send + Sync + 'static {
     /// The counter of open connections.
     fn open_connections(&self) -> &UnderWay;
 
-    /// Answers a request of the client at this address.
+    /// Answers a request of the client at this address. Its extensions have the connection's [`Permit`].
     fn respond(
         self: Arc<Self>,
         request: Request<Incoming>,
@@ -127,12 +128,14 @@ async fn serve_connection<S: HttpService>(
 ) {
     let _counted = service.open_connections().begin();
     let state = guard.state();
+    let Ok(enforcing) = state.permit.enforce(&stream) else { return };
     let stream = tokio::select! {
         secured = secured(stream, settings.certificate.as_ref(), client) => secured,
         () = state.closed.notified() => None,
     };
     let Some(stream) = stream else { return };
-    let answer = service_fn(|request: Request<Incoming>| {
+    let answer = service_fn(|mut request: Request<Incoming>| {
+        request.extensions_mut().insert(state.permit.clone());
         let (service, busy) = (Arc::clone(&service), Busy::new(state));
         async move {
             let response = service.respond(request, client).await;
@@ -153,6 +156,7 @@ async fn serve_connection<S: HttpService>(
             }
         }
         () = state.closed.notified() => {}
+        never = enforcing => match never {},
     }
 }
 
@@ -163,6 +167,7 @@ struct ConnectionState {
     /// The end of the last request; before the first one, the beginning of the connection.
     last_used: Mutex<Instant>,
     closed: Notify,
+    permit: Permit,
 }
 
 impl ConnectionState {
@@ -171,6 +176,7 @@ impl ConnectionState {
             requests: AtomicUsize::new(0),
             last_used: Instant::now().into(),
             closed: Notify::new(),
+            permit: Permit::default(),
         }
     }
 }
@@ -202,7 +208,9 @@ impl Busy {
 impl Drop for Busy {
     fn drop(&mut self) {
         *self.0.last_used.lock() = Instant::now();
-        self.0.requests.fetch_sub(1, Ordering::Relaxed);
+        if self.0.requests.fetch_sub(1, Ordering::Relaxed) == 1 {
+            self.0.permit.clear();
+        }
     }
 }
 

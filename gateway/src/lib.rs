@@ -12,6 +12,7 @@ pub mod content;
 pub mod delegation_tokens;
 pub mod http;
 pub mod kerberos;
+pub mod permit;
 pub mod port;
 pub mod process;
 pub mod rules;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use cairn_gateway::permit::Permit;
 use cairn_gateway::user_table::{Table, number};
 use s3s::S3Result;
 use s3s::access::{S3Access, S3AccessContext};
@@ -71,6 +72,11 @@ impl Gateway {
             .then(|| (Caller::in_table(&table, key.uid, key.gid), secret.into())))
     }
 
+    /// Whether a user's transfer may go on. It may while the cluster does not answer.
+    async fn admits(self: Arc<Self>, uid: u32) -> bool {
+        !Table::load(&self.cluster, self.root.cred()).await.is_ok_and(|table| table.is_revoked_id(uid))
+    }
+
     /// Rejects a request that expects another owner of a bucket.
     pub async fn check_owner(self: &Arc<Self>, bucket: &str, expected: Option<String>) -> Result<()> {
         let Some(expected) = expected else { return Ok(()) };
@@ -118,6 +124,10 @@ impl S3Access for Api {
             Some(caller) => caller,
             None => gateway.anonymous(operation, bucket).await?,
         };
+        if let Some(permit) = extensions.get::<Permit>() {
+            let (gateway, uid) = (Arc::clone(gateway), caller.cred.uid);
+            permit.holds_while(move || Arc::clone(&gateway).admits(uid));
+        }
         let Sent { headers, trailers } = extensions.remove().ok_or_else(needs_key)?;
         let call = Call { key, headers, trailers, ..Call::new(gateway, caller, bucket) };
         gateway.check_owner(bucket, call.header("x-amz-expected-bucket-owner")).await?;

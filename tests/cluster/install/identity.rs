@@ -7,6 +7,8 @@ const S3: &str = r#". /home/anna/key; curl -fsS --noproxy '*' --aws-sigv4 aws:am
     -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" -H x-amz-content-sha256:UNSIGNED-PAYLOAD http://127.0.0.1:9000/home/file"#;
 const HADOOP: &str =
     "curl -fsSL --noproxy '*' 'http://127.0.0.1:9870/webhdfs/v1/home/file?op=OPEN&user.name=dora'";
+const ENDLESS_UPLOAD: &str = "while head -c 20000 /dev/zero; do sleep 0.2; done | curl -fsS --noproxy '*' -T - \
+    'http://127.0.0.1:9870/webhdfs/v1/home/log?op=CREATE&user.name=dora&data=true'";
 
 #[test]
 fn a_token_gives_only_its_right_and_one_revocation_closes_every_door() {
@@ -58,7 +60,17 @@ fn a_token_gives_only_its_right_and_one_revocation_closes_every_door() {
     let shown = hosts.ok("root@h1", "cairn user show dora");
     assert!(shown.contains("right files") && shown.matches("S3 access key").count() == 1, "{shown}");
 
-    hosts.ok("root@h1", "cairn user revoke dora");
+    hosts.ok("anna@h2", &format!("({ENDLESS_UPLOAD}; echo $? > /tmp/ended) > /dev/null 2>&1 &"));
+    hosts.until("the upload", || {
+        hosts.ok("root@h1", "cairn find /home -name log; cairn find /home -draft").contains("log")
+    });
+    assert_eq!(hosts.read("h2", "/tmp/ended"), "");
+
+    hosts.ok(
+        "root@h1",
+        "cairn config set safe_mode on && cairn user revoke dora && cairn config set safe_mode off",
+    );
+    hosts.until("the upload's failure", || !["", "0\n"].contains(&&*hosts.read("h2", "/tmp/ended")));
     hosts.until("three closed doors", || !doors.into_iter().any(is_open));
     for (door, cause) in doors.into_iter().zip(["Permission denied", "403", "403"]) {
         hosts.fails("anna@h2", door, cause);

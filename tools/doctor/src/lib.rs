@@ -262,7 +262,7 @@ fn s3_gateway(config: cairn_gateway::config::s3::Config, findings: &mut Findings
     }
     certificates::check_server(role, config.https.as_deref(), findings);
     let pid = port::check_all(role, [("listen", Some(config.listen)), ("http", config.http)], findings);
-    let wanted = config.max_connections as u64 + FILES_OF_ROLE;
+    let wanted = (config.max_connections as u64).saturating_mul(2) + FILES_OF_ROLE;
     machine::check_open_files(role, machine::open_files(pid), wanted, findings);
 }
 

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cairn_engine::for_user;
+use cairn_gateway::permit::Permit;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -39,16 +40,27 @@ pub struct Connection {
     pub reader: BufReader<Input>,
     pub writer: Output,
     pub client: IpAddr,
+    permit: Permit,
 }
 
 impl Connection {
     /// Begins a connection. `None`: the client was refused.
-    pub async fn open(gateway: &Gateway, stream: TcpStream, client: IpAddr) -> Option<Connection> {
+    pub async fn open(
+        gateway: &Gateway,
+        stream: TcpStream,
+        client: IpAddr,
+        permit: Permit,
+    ) -> Option<Connection> {
         // Acknowledgements are small, and writers wait for them.
         _ = stream.set_nodelay(true);
         let (stream, channel) = login::run(gateway, stream, client).await?;
         let (reader, writer) = channel.split(stream);
-        Some(Connection { reader: BufReader::with_capacity(READ_BUFFER_BYTES, reader), writer, client })
+        Some(Connection {
+            reader: BufReader::with_capacity(READ_BUFFER_BYTES, reader),
+            writer,
+            client,
+            permit,
+        })
     }
 
     /// Returns what the token of an operation allows, and the number of its user.
@@ -59,6 +71,7 @@ impl Connection {
             .users
             .caller(Login { user: claims.user.clone(), proof: Proof::Token }, self.client);
         let caller = caller.map_err(|exception| Failure::new(Status::ErrorAccessToken, exception.message))?;
+        server.gateway.users.watch(&caller, &self.permit);
         Ok((claims, caller.cred.uid))
     }
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_gateway::content::ContentReader;
+use cairn_gateway::permit::Permit;
 use cairn_proto::fs::Attr;
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -77,8 +78,13 @@ pub async fn serve(listener: TcpListener, gateway: Arc<Gateway>) {
         let server = Arc::clone(&server);
         connections.spawn(async move {
             let _counted = server.gateway.metrics.connections(Port::Data).begin();
-            if let Some(connection) = Connection::open(&server.gateway, stream, client.ip()).await {
-                connection.serve(&server).await;
+            let permit = Permit::default();
+            let Ok(enforcing) = permit.enforce(&stream) else { return };
+            if let Some(connection) = Connection::open(&server.gateway, stream, client.ip(), permit).await {
+                tokio::select! {
+                    () = connection.serve(&server) => {}
+                    never = enforcing => match never {},
+                }
             }
         });
     }

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use cairn_engine::Cluster;
 use cairn_gateway::config::proxy_user::ProxyUser;
+use cairn_gateway::permit::Permit;
 use cairn_gateway::user_table::{DERIVED, NOBODY, Table, User, check_name, number};
 use cairn_proto::fs::Cred;
 use cairn_proto::{ErrorCode, Result};
@@ -62,6 +63,15 @@ impl SharedNames {
         let group_names = table.groups.iter().map(|(name, gid)| (*gid, name.clone())).collect();
         SharedNames { has_room: table.has_room(), table, user_names, group_names }
     }
+
+    /// Returns the caller's user, or the proxy that acts for it, if that is revoked.
+    fn revoked<'a>(&self, caller: &'a Caller) -> Option<&'a str> {
+        match &caller.proof {
+            _ if self.table.is_revoked(&caller.user, caller.cred.uid) => Some(&caller.user),
+            Proof::Ticket { holder } if self.table.revoked.contains_key(holder) => Some(holder),
+            _ => None,
+        }
+    }
 }
 
 impl Drop for Users {
@@ -110,17 +120,17 @@ impl Users {
                 return Err(Exception::access_control(format!("unknown user {}", error.detail)));
             }
         }
-        let (cred, shared) = (self.cred(&user), self.shared());
-        let real = if let Proof::Ticket { holder } = &proof { holder } else { &user };
-        let revoked = if shared.table.is_revoked(&user, cred.uid) {
-            Some(&user)
-        } else {
-            shared.table.revoked.contains_key(real).then_some(real)
-        };
-        if let Some(name) = revoked {
-            return Err(Exception::access_control(format!("user {name} was revoked")));
+        let caller = Caller { cred: self.cred(&user), user, proof, address, call: 0, client: None };
+        match self.shared().revoked(&caller) {
+            Some(name) => Err(Exception::access_control(format!("user {name} was revoked"))),
+            None => Ok(caller),
         }
-        Ok(Caller { cred, user, proof, address, call: 0, client: None })
+    }
+
+    /// Ends the caller's transfer when the caller is revoked.
+    pub fn watch(&self, caller: &Caller, permit: &Permit) {
+        let (shared, caller) = (Arc::clone(&self.shared), caller.clone());
+        permit.holds_while(move || std::future::ready(shared.read().revoked(&caller).is_none()));
     }
 
     /// Returns the numbers of a user and its groups.

@@ -154,6 +154,9 @@ impl WebServer {
         let mut request =
             WebRequest::parse(&head.method, &head.uri, &head.headers, (self.scheme, &self.gateway.config))?;
         let caller = authenticated.map_or_else(|| request.caller(&self.gateway.users, client), Ok)?;
+        if let Some(permit) = head.extensions.get() {
+            self.gateway.users.watch(&caller, permit);
+        }
         request.path = inode_paths::resolve(&self.gateway, &request.path).await?;
         Box::pin(self.operate(&request, body, caller)).await
     }

@@ -7,6 +7,7 @@ mod policy;
 
 use std::collections::BTreeMap;
 
+use cairn_gateway::permit::Permit;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use quick_xml::escape::partial_escape;
 use s3s::Body;
@@ -64,7 +65,9 @@ pub async fn post(verified: &Verified, bucket: &str, request: Request<Body>) -> 
     // Nothing may fail once the object is stored.
     set_header(&mut HeaderMap::new(), "location", redirect.unwrap_or(&path))?;
     let content = Body::from(StreamingBlob::wrap(SyncStream::new(reader.file(sizes))));
-    let put = Request::builder().method(Method::PUT).uri(&path).extension(caller).body(content);
+    let permit = head.extensions.get::<Permit>().cloned().unwrap_or_default();
+    let put =
+        Request::builder().method(Method::PUT).uri(&path).extension(caller).extension(permit).body(content);
     let mut response = verified.operate(put.map_err(|_| s3_error!(KeyTooLongError))?, sent).await?;
     if !response.status().is_success() {
         return Ok(response);
