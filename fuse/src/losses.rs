@@ -246,7 +246,7 @@ impl MountState {
     }
 
     /// Returns the handles through which the file can be mapped for writing.
-    fn handles_for_pages(&self, inode: u64) -> Vec<Arc<FileHandle>> {
+    pub(crate) fn handles_for_pages(&self, inode: u64) -> Vec<Arc<FileHandle>> {
         let mut all = if self.page_sessions.has(inode) { self.files.all() } else { Vec::new() };
         all.retain(|handle| handle.can_change_pages() && handle.file.inode() == inode);
         all

@@ -22,6 +22,8 @@ use crate::handles::{DirectoryHandle, FileHandle, Handles};
 use crate::interrupts::Interrupts;
 use crate::kernel_cache::aliases::Aliases;
 use crate::kernel_cache::dentries::{Dentries, Name};
+use crate::kernel_cache::file_ends::FileEnds;
+use crate::kernel_cache::kernel_inode::OwnCalls;
 use crate::kernel_cache::page_sessions::PageSessions;
 use crate::kernel_cache::page_sync::SyncThreads;
 use crate::kernel_cache::pages::{PendingReads, Refreshes};
@@ -62,6 +64,8 @@ pub(crate) struct MountState {
     pub page_sessions: PageSessions,
     pub pending_reads: Arc<PendingReads>,
     pub refreshes: Refreshes,
+    pub file_ends: Arc<FileEnds>,
+    pub own_calls: OwnCalls,
     pub attr_ttl: Ttl,
     pub entry_ttl: Ttl,
     pub sync_threads: SyncThreads,
@@ -130,6 +134,8 @@ impl MountState {
             page_sessions: PageSessions::default(),
             pending_reads: Arc::default(),
             refreshes: Refreshes::default(),
+            file_ends: Arc::default(),
+            own_calls: OwnCalls::default(),
             sync_threads: SyncThreads::default(),
             locks: Locks::new(ledger.clone()),
             fence: Fence::default(),

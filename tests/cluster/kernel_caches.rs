@@ -479,3 +479,20 @@ fn a_page_without_room_never_reads_as_its_older_bytes() {
         assert!(file.read_at(&mut byte, 0).is_err() || byte == *b"N", "{name}");
     }
 }
+
+#[test]
+fn a_file_that_another_mount_has_shortened_ends_without_zeros() {
+    let Some(mounts) = TwoMounts::up("30") else { return };
+    let (changed, file) = mounts.both("f");
+    let refresh = || file.lock_shared().and_then(|()| file.unlock()).unwrap();
+    for size in (1..=10).map(|round| round * 1000) {
+        changed.write_all_at(&vec![7; 3 << 20], 0).and_then(|()| changed.sync_all()).unwrap();
+        refresh();
+        changed.set_len(size).unwrap();
+        refresh();
+        // These requests ask for no size first, and the reply to one makes the kernel ignore the sizes of the others.
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::WillNeed).unwrap();
+        let copy = tempfile::tempfile().unwrap();
+        assert_eq!(rustix::fs::sendfile(&copy, &file, Some(&mut 0), 1 << 20), Ok(size as usize));
+    }
+}

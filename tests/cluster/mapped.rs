@@ -237,13 +237,18 @@ fn own_changes_of_a_mapped_file_drop_no_page() {
     let [path, moved, lock] = ["mapped", "moved", "lock"].map(|name| mounts.first.join(name));
     let (file, lock) = (open(&path), open(&lock));
     let mut mapping = Mapping::of(&file, MIB);
-    let changes: [(&str, &dyn Fn()); 5] = [
+    let changes: [(&str, &dyn Fn()); 6] = [
         ("the truncation", &|| ()),
         ("a write", &|| file.write_all_at(b"x", MIB as u64).unwrap()),
         ("a rename", &|| fs::rename(&path, &moved).and_then(|()| fs::rename(&moved, &path)).unwrap()),
         ("a new mode", &|| run("chmod", &["600", text(&path)])),
         ("a restart", &|| drop(mounts.cluster.ok(&["mount", "--restart", text(&mounts.first)]))),
+        ("another mount's new mode", &|| run("chmod", &["640", text(&mounts.second.join("mapped"))])),
     ];
+    mapping.write(0, &[0]);
+    file.write_all_at(b"x", 1).unwrap();
+    (0..200).for_each(|_| assert_eq!(file.read_at(&mut [0], 2 * MIB as u64).unwrap(), 0));
+    assert!(mapping.has_first_page(), "before the first write-back");
     for (turn, (name, change)) in (1..).zip(changes) {
         mapping.write(0, &[turn]);
         change();
@@ -255,6 +260,11 @@ fn own_changes_of_a_mapped_file_drop_no_page() {
         assert_eq!(open(&path).read_at(&mut [0], 2 * MIB as u64).unwrap(), 0);
         assert!(mapping.has_first_page(), "after {name}");
     }
+    let cached = rustix::fs::AtFlags::EMPTY_PATH | rustix::fs::AtFlags::STATX_DONT_SYNC;
+    assert_eq!(
+        rustix::fs::statx(&file, "", cached, rustix::fs::StatxFlags::MODE).unwrap().stx_mode & 0o777,
+        0o640
+    );
     open(&mounts.second.join("mapped")).write_all_at(&[9], 0).unwrap();
     assert_eq!(fs::read(&path).unwrap()[0], 9);
 }

@@ -4,12 +4,19 @@
 //! applies another mtime, also one that stems from its own writes. So it gets the mtime that it has, with no time to live. `stat`
 //! then has to ask, and takes the true one from a reply that the kernel is made to ignore.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::mappings::is_mapped_by;
+use crate::credentials::Caller;
+use crate::device::Node;
 use crate::device::reply::{Entry, Stat};
 use crate::handles::FileHandle;
 use crate::mount_state::MountState;
 use crate::succession::entries::PagesEntry;
+
+/// Number of reads of a changed file after which its mappings are looked for.
+const READS_PER_SEARCH: u64 = 64;
 
 impl MountState {
     /// Whether the file can be changed through a mapping, and all own changes have passed through its pages.
@@ -33,6 +40,11 @@ impl MountState {
     pub(crate) fn entry_keeping_pages(&self, mut entry: Entry) -> Entry {
         if entry.stat.mode & libc::S_IFMT == libc::S_IFREG {
             let inode = entry.node.inode();
+            if self.has_changed_pages(inode) {
+                // So that the kernel ignores the size.
+                self.invalidate_attributes(inode, 0);
+                self.kernel_cache.forget_least_size(inode);
+            }
             let mtime_ns = self.kernel_cache.show(inode, &entry.stat, self.keeps_pages(inode));
             if mtime_ns != entry.stat.mtime_ns {
                 (entry.stat.mtime_ns, entry.attr_ttl) = (mtime_ns, Duration::ZERO);
@@ -42,17 +54,22 @@ impl MountState {
     }
 
     /// Returns the reply to a request for attributes, if the pages are current. No program sees those `by_handle`.
-    pub(crate) fn attr_keeping_pages(
-        &self,
-        inode: u64,
+    pub(crate) async fn attr_keeping_pages(
+        self: &Arc<MountState>,
+        caller: Caller,
+        node: Node,
         (stat, ttl): (Stat, Duration),
         by_handle: bool,
     ) -> (Stat, Duration) {
+        let inode = node.inode();
         let keeps = self.keeps_pages(inode)
+            && self.kernel_cache.mtime_ns(inode).is_some_and(|mtime_ns| mtime_ns != stat.mtime_ns)
             && match by_handle {
-                // From then on each `read` asks, which would slow down all files that are written and read.
-                true => self.page_sessions.is_mapped(inode),
-                false => self.kernel_cache.can_ignore(inode, &stat),
+                true => Box::pin(self.may_be_mapped(caller, inode)).await,
+                false => {
+                    self.kernel_cache.can_ignore(inode, &stat)
+                        || self.cluster.loss_of(inode).is_none() && Box::pin(self.give_rights(node)).await
+                }
             };
         match self.kernel_cache.show(inode, &stat, keeps) {
             mtime_ns if mtime_ns == stat.mtime_ns => (stat, ttl),
@@ -62,6 +79,27 @@ impl MountState {
                 (stat, Duration::ZERO)
             }
         }
+    }
+
+    /// While the kernel keeps an old mtime, each `read` asks. That would slow down all files that are written and read, and so would
+    /// a search for mappings at each request.
+    async fn may_be_mapped(&self, caller: Caller, inode: u64) -> bool {
+        if self.page_sessions.is_mapped(inode)
+            || !self.page_sessions.count_read(inode).is_multiple_of(READS_PER_SEARCH)
+        {
+            return true;
+        }
+        let openers = self.handles_for_pages(inode).into_iter().map(|handle| handle.opened_by);
+        is_mapped_by(openers.filter(|thread| *thread != 0).chain([caller.pid]).collect(), inode).await
+            == Some(true)
+    }
+
+    /// Gives the kernel the rights of a file without its mtime. False: the reply has to.
+    async fn give_rights(self: &Arc<MountState>, node: Node) -> bool {
+        let Ok(Some(kernel)) = self.kernel_inode(node).await else { return false };
+        // If this fails, the kernel would have ignored the reply, too.
+        self.correct(node.inode(), &kernel).await;
+        true
     }
 
     /// Returns what a successor needs to keep the pages.

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
 /// `PF_KTHREAD` among the flags in `/proc/PID/stat`.
 const KERNEL_THREAD: u64 = 0x20_0000;
+/// Time after which a search is given up: the process may hold its mappings locked while it waits for this mount.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A shared mapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +30,12 @@ pub(crate) async fn mapped_by(threads: BTreeSet<u32>) -> Option<Vec<Mapping>> {
     let read = move || threads.into_iter().map(of_thread).collect::<Option<Vec<_>>>();
     // The read waits while another thread of the process unmaps a file, which waits for this mount.
     Some(tokio::task::spawn_blocking(read).await.ok()??.into_iter().flatten().collect())
+}
+
+/// Whether one of these processes has a shared mapping of the inode; `None` if that is not known in time.
+pub(crate) async fn is_mapped_by(threads: BTreeSet<u32>, inode: u64) -> Option<bool> {
+    let mappings = tokio::time::timeout(SEARCH_TIMEOUT, mapped_by(threads)).await.ok()??;
+    Some(mappings.iter().any(|mapping| mapping.inode == inode))
 }
 
 /// A process that has ended has none: the kernel has written its pages back.

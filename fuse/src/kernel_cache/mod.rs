@@ -7,7 +7,9 @@
 
 pub(crate) mod aliases;
 pub(crate) mod dentries;
+pub(crate) mod file_ends;
 mod kept_pages;
+pub(crate) mod kernel_inode;
 pub(crate) mod mappings;
 pub(crate) mod page_sessions;
 pub(crate) mod page_sync;

@@ -163,23 +163,27 @@ impl MountState {
         self.pending_reads.until_prompt(file.inode()).await;
         self.await_short_reads(file.inode()).await;
         let attr = file.attr();
+        let announced = Arc::new(self.file_ends.announce(attr.inode, attr.size));
+        self.kernel_cache.may_have_size(attr.inode, attr.size);
         self.invalidate_attributes(attr.inode, 0);
         // First, because a larger size would show the zeros after the old end in its last page.
         self.invalidate_pages(attr.inode, ALL).await?;
-        if attr.size > self.kernel_cache.least_size(attr.inode)
-            && !self.is_open_with_loss(attr.inode)
-            // It may have been truncated meanwhile.
-            && attr.size <= file.attr().size
-        {
-            let last = attr.size - 1;
+        // Whatever size was sent before: the kernel may have ignored it.
+        if attr.size > 0 && !self.is_open_with_loss(attr.inode) {
+            let (last, file, announced) = (attr.size - 1, file.clone(), Arc::downgrade(&announced));
             let raise = move |device: &Device, node| {
-                device.extend_to(node, last)?;
+                // It may have been truncated meanwhile.
+                let announced = announced.upgrade().filter(|_| last < file.attr().size);
+                announced.and_then(|it| it.unless_cancelled(|| device.extend_to(node, last))).transpose()?;
                 // The page may have been read with the old size meanwhile.
                 device.invalidate_pages(node, last..last + 1)
             };
             self.notify_pages(attr.inode, raise).await?;
         }
         self.kernel_cache.refreshed(&attr);
+        if announced.unless_cancelled(|| file.attr().size) < Some(attr.size) {
+            self.kernel_cache.forget_least_size(attr.inode);
+        }
         Ok(())
     }
 

@@ -202,7 +202,14 @@ impl KernelCache {
         (record.least_size, record.most_size) = (change(record.least_size), change(record.most_size));
     }
 
-    /// Has the next refresh raise the kernel's size.
+    /// Records a size that the kernel may get.
+    pub(crate) fn may_have_size(&self, inode: u64, size: u64) {
+        let mut generations = self.generations.lock();
+        let record = generations.entry(inode);
+        (record.least_size, record.most_size) = (record.least_size.min(size), record.most_size.max(size));
+    }
+
+    /// Has the next open raise the kernel's size.
     pub(crate) fn forget_least_size(&self, inode: u64) {
         self.generations.lock().entry(inode).least_size = 0;
     }

@@ -13,6 +13,7 @@ use cairn_proto::{ErrorCode, Result};
 
 use crate::attr::without_privileges;
 use crate::credentials::{Caller, ROOT};
+use crate::device::Node;
 use crate::device::reply::Stat;
 use crate::device::request::{Change, Time};
 use crate::handles::FileHandle;
@@ -53,10 +54,12 @@ impl MountState {
     /// Returns the attributes, and the time for which the kernel may cache them. A request `by_handle` precedes a read.
     pub(crate) async fn getattr(
         self: &Arc<MountState>,
-        inode: u64,
+        caller: Caller,
+        file_node: Node,
         by_handle: bool,
     ) -> Result<(Stat, Duration)> {
-        let _pending = by_handle.then(|| self.pending_reads.begin(inode, 0));
+        let inode = file_node.inode();
+        let pending = by_handle.then(|| self.pending_reads.begin(inode, 0));
         let (attr, ttl) = match self.known_attr(inode, by_handle) {
             Some(known) => known,
             None => {
@@ -66,10 +69,14 @@ impl MountState {
         };
         let mut shown = self.kernel_attr(&attr);
         if !self.has_changed_pages(inode) {
-            return Ok(self.attr_keeping_pages(inode, (shown, ttl), by_handle));
+            return Ok(self.attr_keeping_pages(caller, file_node, (shown, ttl), by_handle).await);
         }
         if !self.must_drop_pages(inode).await {
-            return Ok(self.attr_keeping_pages(inode, (shown, Duration::ZERO), by_handle));
+            return Ok(self.attr_keeping_pages(caller, file_node, (shown, Duration::ZERO), by_handle).await);
+        }
+        drop(pending);
+        if Box::pin(self.refresh_instead_of(file_node, &shown)).await {
+            return Ok((shown, Duration::ZERO));
         }
         if by_handle {
             // The kernel drops its pages if the mtime differs, which may have been set back. No program sees this one.
@@ -83,6 +90,29 @@ impl MountState {
             mount.refresh_changed_pages(inode).await;
         });
         Ok((shown, Duration::ZERO))
+    }
+
+    /// Brings a changed file up to date in the kernel, and has that ignore the reply: it would set the size first, and drop the pages
+    /// while other threads read them. False: the reply is needed.
+    async fn refresh_instead_of(self: &Arc<MountState>, file_node: Node, reply: &Stat) -> bool {
+        let inode = file_node.inode();
+        if self.cluster.loss_of(inode).is_some() {
+            return false;
+        }
+        let mut kernel = None;
+        if !self.kernel_cache.can_ignore(inode, reply) {
+            kernel = self.kernel_inode(file_node).await.unwrap_or_default();
+            if kernel.is_none() {
+                return false;
+            }
+        }
+        self.refresh_changed_pages(inode).await;
+        if let Some(kernel) = kernel {
+            // If this fails, the kernel would have ignored the reply, too.
+            self.correct(inode, &kernel).await;
+        }
+        self.invalidate_attributes(inode, 0);
+        true
     }
 
     /// Returns the attributes of an open file and their time in the kernel's cache, if they are recent enough.
@@ -217,6 +247,7 @@ impl MountState {
             && let Some(size) = change.size.take()
         {
             // After earlier writes of this mount, which the namenode does not know yet.
+            self.before_truncation(open, size);
             open.truncate(size).await?;
             if !by_handle {
                 // No close follows that would give the truncation its place among the changes.

@@ -187,7 +187,8 @@ impl MountState {
     async fn refresh_at_open(&self, open: &File, attr: &Attr, wanted: OpenFlags) -> Result<()> {
         let Attr { inode, version, size, .. } = *attr;
         let was_sent = self.kernel_cache.latest_is(inode, version);
-        let is_short = !was_sent && size > self.kernel_cache.least_size(inode);
+        let least_size = self.kernel_cache.least_size(inode);
+        let is_short = (!was_sent || least_size == 0) && size > least_size;
         let is_old = match self.keeps_pages(inode) {
             true => self.must_drop_pages(inode).await,
             // The open itself drops only the pages of its own node.
@@ -313,6 +314,7 @@ impl MountState {
     /// truncated, because that frees space.
     async fn truncate_to_zero(&self, caller: Caller, open: &File, unprivileged: bool) -> Result<()> {
         open.prepare_rewrite().await?;
+        self.before_truncation(open, 0);
         open.truncate(0).await?;
         self.kernel_cache.resized(open.inode(), |_| 0);
         self.outdate_aliases(open.inode());
@@ -520,6 +522,7 @@ impl MountState {
         }
         self.unlock_closed(&handle, number).await;
         drop(handle);
+        self.file_ends.release(inode, || self.cluster.opened(inode).is_some());
         // It may have been removed while it was open.
         self.end_loss_if_removed(Some(inode)).await;
         self.free_space().await;

@@ -112,7 +112,10 @@ pub(super) async fn execute(
     operation: Operation,
     signal: Option<&Signal>,
 ) -> Result<Reply, i32> {
-    if let Some(reply) = mount.reply_to_sync_thread(&header, &operation) {
+    if let Some(reply) = mount
+        .reply_to_sync_thread(&header, &operation)
+        .or_else(|| mount.reply_to_own_call(&header, &operation))
+    {
         return Ok(reply);
     }
     if mount.activity.has_ended() && !matches!(&operation, Operation::Write { write, .. } if write.from_cache)
@@ -218,7 +221,7 @@ async fn reply(
         }
         GetAttr { handle } => {
             let (stat, ttl) =
-                mount.getattr(inode, handle.is_some()).await.or_else(removed(Change::default()))?;
+                mount.getattr(caller, node, handle.is_some()).await.or_else(removed(Change::default()))?;
             // The kernel would end reads at an older size without asking. `fstat` names no handle.
             match handle.and_then(|handle| mount.files.get(handle)) {
                 Some(handle) => handle.check_usable()?,
@@ -258,7 +261,11 @@ async fn reply(
             Reply::Created(entry, deliver(mount, unique, opened).await?)
         }
         Read { handle, offset, size } => {
-            Reply::Data(mount.read(&*usable(handle)?, offset, size as usize).await?)
+            let handle = usable(handle)?;
+            Reply::Data(match handle.uncached {
+                true => mount.read(&handle, offset, size as usize).await?,
+                false => mount.read_pages(node, &handle, offset, size as usize).await?,
+            })
         }
         Write { handle, write, data } => {
             Reply::Size(mount.write(caller, &*file(handle)?, write, data).await?)

@@ -361,6 +361,7 @@ impl MountState {
             // Not the cluster's size, which others may have raised. Nor zero: the byte that raises a size must not be stored over
             // one that is mapped.
             self.kernel_cache.resized(entry.inode, |size| size.max(entry.kernel_size));
+            self.file_ends.note_unsure(entry.inode);
             // Only for the next refresh. After a notification, the kernel would ignore the sizes in the replies to repeated requests.
             self.kernel_cache.mark_pages_invalid(entry.inode);
             if entry.has_lost_names {

@@ -1,0 +1,142 @@
+//! Keeps programs from reading the zeros with which the kernel fills its pages beyond the end of a file.
+//!
+//! They show whenever the kernel's size is above the end that a page was read with. So a read ends early only once the kernel's size
+//! is known not to be higher, and another client's growth reaches the kernel only through a refresh, which drops the pages first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_engine::File;
+use cairn_proto::{ErrorCode, Result};
+use parking_lot::Mutex;
+
+use crate::device::Node;
+use crate::handles::FileHandle;
+use crate::mount_state::MountState;
+
+/// Number of attempts after which a read fails.
+const MAX_ATTEMPTS: usize = 100;
+/// Time between two attempts while the size is being raised. That may wait for a page of the read.
+const RAISE_DELAY: Duration = Duration::from_millis(1);
+
+/// The files whose size in the kernel may be, or become, higher than it is recorded.
+#[derive(Default)]
+pub(crate) struct FileEnds {
+    /// The open ones that a predecessor had open, or that this mount has shortened: the kernel applies that some time later.
+    unsure: Mutex<BTreeSet<u64>>,
+    /// The size that a refresh is going to raise it to, and whether it has begun to.
+    raises: Mutex<BTreeMap<u64, (u64, bool)>>,
+}
+
+/// The announcement of a higher size, until it is dropped. A file has one at a time.
+pub(super) struct Raise(Arc<FileEnds>, u64);
+
+impl FileEnds {
+    pub(crate) fn note_unsure(&self, inode: u64) {
+        self.unsure.lock().insert(inode);
+    }
+
+    /// Forgets a file unless it is open.
+    pub(crate) fn release(&self, inode: u64, is_open: impl FnOnce() -> bool) {
+        let mut unsure = self.unsure.lock();
+        if unsure.contains(&inode) && !is_open() {
+            unsure.remove(&inode);
+        }
+    }
+
+    /// To be called before the pages are dropped.
+    pub(super) fn announce(self: &Arc<FileEnds>, inode: u64, size: u64) -> Raise {
+        self.raises.lock().insert(inode, (size, false));
+        Raise(Arc::clone(self), inode)
+    }
+
+    /// Cancels a raise beyond the present size of a file, and returns that size. `None`: such a raise has begun.
+    fn cancel_beyond(&self, inode: u64, size: impl FnOnce() -> u64) -> Option<u64> {
+        let (mut raises, size) = (self.raises.lock(), size());
+        match raises.get(&inode).filter(|(to, _)| *to > size) {
+            Some((_, true)) => return None,
+            Some(_) => _ = raises.remove(&inode),
+            None => {}
+        }
+        Some(size)
+    }
+}
+
+impl Raise {
+    /// Calls `raise`, unless a read has ended below the size since the announcement.
+    pub(super) fn unless_cancelled<T>(&self, raise: impl FnOnce() -> T) -> Option<T> {
+        let note = |has_begun| self.0.raises.lock().get_mut(&self.1).map(|entry| entry.1 = has_begun);
+        note(true)?;
+        let result = raise();
+        note(false);
+        Some(result)
+    }
+}
+
+impl Drop for Raise {
+    fn drop(&mut self) {
+        self.0.raises.lock().remove(&self.1);
+    }
+}
+
+impl MountState {
+    /// Has reads check the kernel's size if this truncation lowers it.
+    pub(crate) fn before_truncation(&self, file: &File, size: u64) {
+        if size < self.kernel_cache.most_size(file.inode()) {
+            self.file_ends.note_unsure(file.inode());
+        }
+    }
+
+    /// As [`MountState::read`], for the kernel's pages. The kernel repeats a read-ahead that fails.
+    pub(crate) async fn read_pages(
+        self: &Arc<MountState>,
+        node: Node,
+        handle: &FileHandle,
+        offset: u64,
+        length: usize,
+    ) -> Result<Bytes> {
+        let inode = node.inode();
+        for _ in 0..MAX_ATTEMPTS {
+            let data = self.read(handle, offset, length).await?;
+            let end = offset + data.len() as u64;
+            if data.len() == length
+                || self.kernel_cache.most_size(inode) <= end && !self.file_ends.unsure.lock().contains(&inode)
+            {
+                return Ok(data);
+            }
+            match self.file_ends.cancel_beyond(inode, || handle.file.attr().size) {
+                None => tokio::time::sleep(RAISE_DELAY).await,
+                Some(size) if size > end => {}
+                Some(_) => {
+                    // Without it, the reply itself lowers the size, unless it is overtaken.
+                    let Some(kernel) = Box::pin(self.kernel_inode(node)).await? else { return Ok(data) };
+                    let is_stuck = !kernel.ends_within(end) && !Box::pin(self.correct(inode, &kernel)).await;
+                    if kernel.ends_within(end) {
+                        return Ok(data);
+                    } else if is_stuck {
+                        break;
+                    }
+                }
+            }
+        }
+        Err(ErrorCode::Io
+            .because("read refused: the file was shortened, and the kernel keeps its old size; read again"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_that_ends_below_a_raise_cancels_it_or_waits_for_it() {
+        let ends = Arc::new(FileEnds::default());
+        let raise = ends.announce(7, 100);
+        assert_eq!(ends.cancel_beyond(7, || 100), Some(100));
+        assert_eq!(raise.unless_cancelled(|| ends.cancel_beyond(7, || 99)), Some(None));
+        assert_eq!(ends.cancel_beyond(7, || 99), Some(99));
+        assert_eq!(raise.unless_cancelled(|| ()), None);
+    }
+}

@@ -1,0 +1,149 @@
+//! Reads and corrects the size and the rights that the kernel has of a file.
+//!
+//! Only a reply lowers a size or changes the rights, and the kernel silently ignores one that anything has overtaken. So a thread
+//! of the mount looks the node up under a private name, and calls `statx` on it until the kernel has applied a reply.
+
+use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cairn_proto::{ErrorCode, Result};
+use parking_lot::RwLock;
+use rustix::fs::{AtFlags, Mode, OFlags, Statx, StatxFlags};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use crate::device::Node;
+use crate::device::reply::{Entry, Reply, Stat};
+use crate::device::request::{Header, Operation};
+use crate::mount_state::MountState;
+
+/// Time after which a call is given up. It may wait for a lock in the kernel whose holder waits for the caller's request.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval between two looks at the result of a call that has not returned.
+const CHECK_INTERVAL: Duration = Duration::from_millis(1);
+/// Number of ignored replies after which a correction is given up.
+const MAX_REPLIES: usize = 100;
+
+/// A reference to a node in the kernel.
+#[derive(Clone)]
+pub(crate) struct KernelInode(Arc<OwnedFd>);
+
+#[derive(Clone)]
+enum Call {
+    Lookup(Node),
+    Correct(KernelInode),
+}
+
+/// The calls that threads of this process are making, by thread.
+#[derive(Default)]
+pub(crate) struct OwnCalls(RwLock<BTreeMap<u32, Call>>);
+
+impl KernelInode {
+    fn stat(&self, sync: AtFlags) -> Option<Statx> {
+        rustix::fs::statx(&self.0, "", AtFlags::EMPTY_PATH | sync, StatxFlags::BASIC_STATS).ok()
+    }
+
+    /// Causes no request.
+    fn cached(&self) -> Option<Statx> {
+        self.stat(AtFlags::STATX_DONT_SYNC)
+    }
+
+    /// Whether the kernel's size is at most this one.
+    pub(crate) fn ends_within(&self, size: u64) -> bool {
+        self.cached().is_some_and(|cached| cached.stx_size <= size)
+    }
+
+    fn agrees_with(&self, stat: &Stat) -> bool {
+        self.cached().is_some_and(|it| {
+            it.stx_size <= stat.size
+                && [it.stx_mode.into(), it.stx_uid, it.stx_gid] == [stat.mode, stat.uid, stat.gid]
+        })
+    }
+}
+
+impl MountState {
+    /// Returns the kernel's node of an open file; the kernel then ignores the replies in flight for it. `None`: the mount is not
+    /// reachable at its mount point.
+    pub(crate) async fn kernel_inode(self: &Arc<MountState>, node: Node) -> Result<Option<KernelInode>> {
+        if self.device.kernel.file().is_none() {
+            return Ok(None);
+        }
+        let open = move |mount: &MountState| {
+            let flags = OFlags::PATH | OFlags::CLOEXEC;
+            let root =
+                KernelInode(rustix::fs::open(&mount.options.mount_point, flags, Mode::empty()).ok()?.into());
+            root.cached()
+                .filter(|it| format!("{}:{}", it.stx_dev_major, it.stx_dev_minor) == mount.device_number)?;
+            // Longer than the name of any file.
+            let name = format!("{:0256}", node.0);
+            Some(KernelInode(rustix::fs::openat(&root.0, name, flags, Mode::empty()).ok()?.into()))
+        };
+        let opened = timeout(CALL_TIMEOUT, self.own_call(Call::Lookup(node), open).await).await;
+        opened.ok().and_then(|ended| ended.ok()).ok_or_else(|| {
+            ErrorCode::Io
+                .because("the kernel's size of the file is unknown: the mount's root is locked; try again")
+        })
+    }
+
+    /// Gives the kernel the rights of an open file, and its size if that is lower; only the latter drops pages. False: the kernel
+    /// ignores all replies, as it does while a write beyond its size is under way.
+    pub(crate) async fn correct(self: &Arc<MountState>, inode: u64, kernel: &KernelInode) -> bool {
+        let is_correct = || {
+            self.cluster.opened(inode).is_none_or(|open| kernel.agrees_with(&self.kernel_attr(&open.attr())))
+        };
+        let ask = async {
+            for _ in (0..MAX_REPLIES).take_while(|_| !is_correct()) {
+                let own = kernel.clone();
+                let stat = move |_: &MountState| own.stat(AtFlags::STATX_FORCE_SYNC);
+                let mut call = self.own_call(Call::Correct(kernel.clone()), stat).await;
+                // After it has set the size, the call waits for the pages that are being read, which may be the caller's.
+                while timeout(CHECK_INTERVAL, &mut call).await.is_err() && !is_correct() {}
+            }
+        };
+        let _ = timeout(CALL_TIMEOUT, ask).await;
+        is_correct()
+    }
+
+    async fn own_call<T: Send + 'static>(
+        self: &Arc<MountState>,
+        call: Call,
+        work: impl FnOnce(&MountState) -> T + Send + 'static,
+    ) -> JoinHandle<T> {
+        let (mount, notifying) = (Arc::clone(self), Arc::clone(&self.activity.notifying).read_owned().await);
+        tokio::task::spawn_blocking(move || {
+            let (_notifying, thread) = (notifying, nix::unistd::gettid().as_raw() as u32);
+            mount.own_calls.0.write().insert(thread, call);
+            let result = work(&mount);
+            mount.own_calls.0.write().remove(&thread);
+            result
+        })
+    }
+
+    /// Returns the reply to a request of such a call.
+    pub(crate) fn reply_to_own_call(&self, header: &Header, operation: &Operation) -> Option<Reply> {
+        let call = self.own_calls.0.read().get(&header.caller.pid)?.clone();
+        let stat_of = |node: Node| Some(self.kernel_attr(&self.cluster.opened(node.inode())?.attr()));
+        match (call, operation) {
+            (Call::Lookup(node), Operation::Lookup { .. }) => {
+                let stat = stat_of(node)?;
+                // Or the lookup would apply the attributes, and wait for pages.
+                self.invalidate_attributes(node.inode(), 0);
+                self.aliases.referenced(node);
+                Some(Reply::Entry(Entry { node, generation: self.generation, stat, ..Entry::default() }))
+            }
+            (Call::Correct(kernel), Operation::GetAttr { .. }) => {
+                // If these change from now on, the kernel ignores the reply.
+                let (Statx { stx_size, stx_mtime, .. }, stat) = (kernel.cached()?, stat_of(header.node)?);
+                let mtime_ns =
+                    stx_mtime.tv_sec.wrapping_mul(1_000_000_000).wrapping_add(stx_mtime.tv_nsec.into());
+                let stat = Stat { size: stat.size.min(stx_size), mtime_ns, ..stat };
+                self.kernel_cache.may_have_size(header.node.inode(), stat.size);
+                self.kernel_cache.show(header.node.inode(), &stat, true);
+                Some(Reply::Attr(stat, Duration::ZERO))
+            }
+            _ => None,
+        }
+    }
+}
