@@ -186,6 +186,8 @@ fn addresses_and_options_of_other_programs_are_refused_and_names_with_colons_are
         ("sync cairn:/d s3://bucket/key", "remote address"),
         ("sync cairn:/d me@host:dir", "remote address"),
         ("sync cairn:/d host:dir", "remote address"),
+        ("sync cairn:/d nas-01:22/srv", "put ./ before"),
+        ("get /d nas:backup", "put ./ before"),
         ("get /d me@host:dir", "remote address"),
         ("put cairn:/d /d", "remote address"),
         ("mkdir -p cairn://127.0.0.1:1/x", "remote address"),
@@ -210,7 +212,7 @@ fn addresses_and_options_of_other_programs_are_refused_and_names_with_colons_are
         "ls cairn:/e/f@g:h",
         "sync cairn:/d ./a:b",
         "sync cairn:/d a:b",
-        "sync cairn:/d at-12:30",
+        "sync cairn:/d at-2026-01-01T12:30",
         "mkdir -p a:b /s3:/x ./cairn:/x",
         "ln -s s3://bucket/key /link",
     ] {

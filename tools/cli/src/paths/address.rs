@@ -88,12 +88,14 @@ impl Address {
 
     /// As [`Address::parse`], but `host:path` is local only if its first component exists.
     pub fn parse_unambiguous(text: &OsStr) -> Result<Address, Usage> {
-        let first = Path::new(Path::new(text).iter().next().unwrap_or_default());
-        if Form::of(text) == Form::Ambiguous && first.symlink_metadata().is_err() {
-            return Err(remote::refusal(text, EXPECTED));
-        }
-        Address::parse(text)
+        Address::parse(require_unambiguous(text, EXPECTED)?)
     }
+}
+
+fn require_unambiguous<'a>(text: &'a OsStr, expected: &str) -> Result<&'a OsStr, Usage> {
+    let first = Path::new(Path::new(text).iter().next().unwrap_or_default());
+    let may_be_remote = Form::of(text) == Form::Ambiguous && first.symlink_metadata().is_err();
+    if may_be_remote { Err(remote::refusal(text, expected)) } else { Ok(text) }
 }
 
 fn empty() -> Usage {
@@ -128,7 +130,7 @@ pub fn all_in_cluster(texts: &[OsString]) -> Result<Vec<ClusterPath>, Usage> {
 /// Parses an argument that must be on this machine.
 pub fn local(text: &OsStr) -> Result<PathBuf, Usage> {
     let expected = "a path on this machine";
-    match Address::expecting(text, expected)? {
+    match Address::expecting(require_unambiguous(text, expected)?, expected)? {
         Address::Local(path) => Ok(path),
         Address::Cluster { .. } => Err(remote::refusal(text, expected)),
     }

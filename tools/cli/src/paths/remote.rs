@@ -9,7 +9,7 @@ use crate::exit::{self, Usage};
 /// What the colon in the first component of an argument means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// There is none, or it belongs to a name: `./a:b`, `log-12:30`.
+    /// There is none, or it belongs to a name: `./a:b`, `log-2026-01-01T12:30`.
     Path,
     /// `a:b`: a name, but an address to rsync and rclone.
     Ambiguous,
@@ -29,13 +29,11 @@ impl Form {
         let first = text.split('/').next().unwrap_or_default();
         let Some((before, after)) = first.split_once(':') else { return Form::Path };
         let stem = before.trim_end_matches(|letter: char| letter.is_ascii_digit());
-        // The ends of `web01`, `10.0.0.12` and `me@web-01` are no hours, unless a date comes before.
-        let may_be_host =
-            stem.contains('@') || stem.ends_with(|last: char| last == '.' || last.is_alphabetic());
+        // The ends of `web01`, `10.0.0.12` and `nas-01` are no hours, unless a date comes before.
         let has_date = stem.bytes().filter(u8::is_ascii_digit).count() >= 8
             && stem.as_bytes().windows(4).any(|year| year.iter().all(u8::is_ascii_digit));
         let is_time = before.len() - stem.len() == 2
-            && (has_date || !may_be_host)
+            && (has_date || stem.is_empty())
             && after.bytes().take_while(u8::is_ascii_digit).count() == 2;
         match () {
             () if is_time => Form::Path,
@@ -69,7 +67,7 @@ mod tests {
                 Form::Path,
                 "a ./a:b /a:b /s3://b d/me@host:x 12:30/x db@2026-01-01T12:30:00 db@daily-2026-01-01T12:30",
             ),
-            (Form::Ambiguous, "a:b host: host::module nas1:2026/x nas01:22/srv"),
+            (Form::Ambiguous, "a:b host: host::module nas1:2026/x nas01:22/srv nas-01:22/srv nas_01:22"),
             (
                 Form::Remote,
                 "me@host:dir me@host: cairn:x me@10.0.0.12:22/srv me@nas1:01-backup me@web01:22/srv me@web-01:22/srv",
