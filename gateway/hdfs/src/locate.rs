@@ -12,7 +12,17 @@ use crate::paths;
 use crate::proto::{LocatedBlock, LocatedBlocks};
 
 /// Maximum number of blocks in one answer. Java's client takes answers of up to 128 MiB.
-const MAX_BLOCKS: u64 = 64 << 10;
+pub const MAX_BLOCKS: u64 = 64 << 10;
+
+/// The blocks that an answer lets its client read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// It has the locations of the range, with tokens for content that never existed.
+    Nothing,
+    Range,
+    /// All. Those outside the range are not sorted by their distance from the bytes.
+    File,
+}
 
 /// Returns the blocks that touch a range of a file, with tokens to read them. The caller has checked that the user may.
 pub async fn locate(
@@ -21,6 +31,17 @@ pub async fn locate(
     file: &Attr,
     offset: u64,
     length: u64,
+) -> exception::Result<LocatedBlocks> {
+    locate_within(gateway, caller, file, (offset, length), Reach::Range).await
+}
+
+/// As [`locate`], for a client that may be a stream.
+pub async fn locate_within(
+    gateway: &Gateway,
+    caller: &Caller,
+    file: &Attr,
+    (offset, length): (u64, u64),
+    reach: Reach,
 ) -> exception::Result<LocatedBlocks> {
     let size = gateway.blocks.size(file);
     let wanted = slices(file.size, size, offset, length);
@@ -43,7 +64,8 @@ pub async fn locate(
         tokio::join!(layout, gateway.writers.is_under_construction(file.inode));
     let failed = |error| Exception::at(&format!("inode {}", file.inode), error);
     let holders = Holders::new(&layout.map_err(failed)?);
-    let block = |index| locate_block(&gateway.blocks, caller, file, index, &holders);
+    let wanted = if reach == Reach::File { slices(file.size, size, 0, u64::MAX) } else { wanted };
+    let block = |index| locate_block(&gateway.blocks, caller, file, index, &holders, reach);
     Ok(LocatedBlocks {
         file_length: file.size,
         blocks: wanted.map(block).collect(),
@@ -60,9 +82,13 @@ fn locate_block(
     file: &Attr,
     index: u64,
     holders: &Holders,
+    reach: Reach,
 ) -> LocatedBlock {
     let size = blocks.size(file);
-    let claims = read_claims(caller, file, size, index);
+    let mut claims = read_claims(caller, file, size, index);
+    if reach == Reach::Nothing {
+        claims.overwrites = Some(u64::MAX);
+    }
     let length = size.min(file.size - claims.start);
     let bytes_on = |host: &str| holders.bytes_on(host, claims.start, claims.start + length);
     let gateways = blocks.datanodes.nearest(caller.address, file.inode + index, bytes_on);

@@ -1,7 +1,8 @@
 //! The content that clients have opened of files whose blocks they locate in several calls.
 //!
 //! A Hadoop stream locates its first blocks when it is opened, and later ones by the path alone. It does not notice if they
-//! are of other content.
+//! are of other content. But after a failed read, it locates the first ones again, and gives up if they have changed. So a stream
+//! gets all blocks at once if it can be recognized, and later ones are readable only if they are known to be of its content.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -10,39 +11,90 @@ use std::time::Instant;
 use cairn_proto::fs::Attr;
 use parking_lot::Mutex;
 
+use crate::locate::{MAX_BLOCKS, Reach};
+
 /// Number of readers at which the half is forgotten that has asked longest ago. Clients do not report a close.
 const MAX_READERS: usize = 64 << 10;
+/// Number of its own blocks that a stream asks for by default, and the least size of a block.
+const PREFETCH: (u64, u64) = (10, 1 << 20);
+/// What the size of each block is a multiple of.
+const CHUNK_BYTES: u64 = 512;
 
 /// The readers, by the hash of client and path.
 #[derive(Default)]
 pub struct Readers(Mutex<HashMap<blake3::Hash, Reader>>);
 
 struct Reader {
-    /// The inode and its number of overwrites.
-    content: (u64, u64),
+    /// The inode and its number of overwrites. `None`: it may have streams of several contents.
+    content: Option<(u64, u64)>,
     asked: Instant,
 }
 
+/// Whether a stream asks for so many bytes by default. A checksum of the first bytes must not get more blocks than it asks for.
+fn is_prefetch(bytes: u64, block_size: u64) -> bool {
+    let block = bytes / PREFETCH.0;
+    bytes.is_multiple_of(PREFETCH.0)
+        && (block == block_size || block >= PREFETCH.1 && block.is_power_of_two())
+}
+
 impl Readers {
-    /// Notes that a client locates a range of the file at a path. False: it has opened other content there.
-    pub fn admit(&self, client: &blake3::Hash, path: &str, file: &Attr, range: Range<u64>) -> bool {
+    /// Notes that a client locates a range of the file at a path, and returns what it may read.
+    pub fn admit(
+        &self,
+        client: &blake3::Hash,
+        path: &str,
+        file: &Attr,
+        block_size: u64,
+        range: Range<u64>,
+    ) -> Reach {
         let key = blake3::keyed_hash(client.as_bytes(), path.as_bytes());
-        let (content, asked) = ((file.inode, file.overwrites), Instant::now());
-        let mut readers = self.0.lock();
+        let (content, asked) = (Some((file.inode, file.overwrites)), Instant::now());
+        let (mut readers, is_part) = (self.0.lock(), range.end - range.start < file.size);
+        let is_same = readers.get_mut(&key).map(|reader| {
+            reader.asked = asked;
+            reader.content == content
+        });
         if range.start > 0 {
-            return readers.get_mut(&key).is_none_or(|reader| {
-                reader.asked = asked;
-                reader.content == content
-            });
+            // A stream that asks for the size of the file at a time has no later blocks.
+            return if is_same.unwrap_or(!is_part) { Reach::Range } else { Reach::Nothing };
         }
         if readers.len() >= MAX_READERS {
             let mut times = Vec::from_iter(readers.values().map(|reader| reader.asked));
             let median = *times.select_nth_unstable(MAX_READERS / 2).1;
             readers.retain(|_, reader| reader.asked > median);
         }
-        if range.end < file.size || readers.contains_key(&key) {
-            readers.insert(key, Reader { content, asked });
+        let has_several = is_same == Some(false);
+        if is_part || has_several {
+            readers.insert(key, Reader { content: content.filter(|_| !has_several), asked });
         }
-        true
+        let may_be_stream = is_prefetch(range.end, block_size)
+            || has_several && range.end >= PREFETCH.1 && range.end.is_multiple_of(CHUNK_BYTES);
+        if may_be_stream && file.size.div_ceil(block_size) <= MAX_BLOCKS { Reach::File } else { Reach::Range }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn later_blocks_are_readable_only_for_a_client_with_one_content() {
+        let (readers, client) = (Readers::default(), blake3::hash(b"client"));
+        for (what, overwrites, blocks, reach) in [
+            ("after a failover", 0, 4..8, Reach::Nothing),
+            ("a default stream", 0, 0..10, Reach::File),
+            ("another stream", 0, 0..4, Reach::Range),
+            ("its next blocks", 0, 4..8, Reach::Range),
+            ("after an overwrite", 1, 8..12, Reach::Nothing),
+            ("a stream of the new content", 1, 0..4, Reach::File),
+            ("the old stream", 1, 8..12, Reach::Nothing),
+        ] {
+            let file = Attr { size: 20 << 20, overwrites, ..Attr::default() };
+            assert_eq!(
+                readers.admit(&client, "/f", &file, 1 << 20, blocks.start << 20..blocks.end << 20),
+                reach,
+                "{what}"
+            );
+        }
     }
 }

@@ -68,6 +68,9 @@ pub struct TokenKey {
 }
 
 impl TokenKey {
+    /// The refusal of a token that is too old.
+    pub const EXPIRED: &str = "the token has expired";
+
     /// Creates a signer with this secret.
     pub fn new(key: [u8; 32]) -> TokenKey {
         TokenKey { key, prefix: &[] }
@@ -118,7 +121,7 @@ impl TokenKey {
         let claims = token.identifier.strip_prefix(self.prefix).and_then(|rest| Claims::decode(rest).ok());
         let claims = claims.ok_or("the token is malformed")?;
         if claims.expires < now() {
-            return Err("the token has expired");
+            return Err(TokenKey::EXPIRED);
         }
         Ok(claims)
     }

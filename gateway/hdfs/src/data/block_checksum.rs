@@ -57,6 +57,11 @@ pub async fn serve(
 ) -> Result<Next, Failure> {
     let kind = op.block_checksum_options.unwrap_or_default().block_checksum_type();
     let known = op.header.block.num_bytes.unwrap_or(0);
+    if op.header.block.num_bytes == Some(0) && claims.start > 0 && kind == BlockChecksumType::Md5crc {
+        // The client was taken for a stream, and has got blocks beyond its range. They would change the checksum of the file.
+        let message = "no MD5 checksum of the first bytes at this length; set dfs.checksum.combine.mode to COMPOSITE_CRC";
+        return Err(Failure::new(Status::ErrorUnsupported, message));
+    }
     let (attr, _open) = read::open(server, &claims, known).await?;
     let length = read::length_of(&claims, &attr);
     let end = if known == 0 { length } else { known.min(length) };

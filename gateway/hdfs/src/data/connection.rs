@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::wire::{self, Failure, Op};
 use super::{DataServer, block_checksum, login, read, write};
 use crate::auth::stream::{Input, Output};
-use crate::blocks::Claims;
+use crate::blocks::{Claims, TokenKey};
 use crate::gateway::Gateway;
 use crate::method::{Login, Proof};
 use crate::proto::{BaseHeader, BlockOpResponse, Status};
@@ -107,7 +107,13 @@ impl Connection {
     async fn perform(&mut self, server: &DataServer, op: Op) -> Result<Next, Failure> {
         match op {
             Op::Read(op) => {
-                let (claims, uid) = self.verify_reader(server, &op.header.base_header)?;
+                let (claims, uid) =
+                    self.verify_reader(server, &op.header.base_header).map_err(|failure| {
+                        // After an error of the token, a stream takes the blocks that the path has now, without comparing them.
+                        let status =
+                            if failure.message == TokenKey::EXPIRED { Status::Error } else { failure.status };
+                        Failure { status, ..failure }
+                    })?;
                 for_user(uid, read::serve(self, server, op, claims)).await
             }
             Op::Write(op) => {

@@ -64,7 +64,7 @@ pub async fn open(server: &DataServer, claims: &Claims, end: u64) -> Result<(Att
     if claims.overwrites.is_some_and(|count| count != attr.overwrites) {
         return Err(Failure::new(
             Status::Error,
-            "the file was overwritten since it was opened; open it again",
+            "the file may have been overwritten since it was opened; open it again",
         ));
     }
     // Listings have tokens, too.

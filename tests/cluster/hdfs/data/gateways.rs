@@ -224,16 +224,18 @@ fn all_blocks_of_a_file_are_listed_or_none() {
     assert_eq!(Writing::create(&mut rpc, "/w/f", "one", CREATE).unwrap().complete(&mut rpc), Ok(true));
     cluster.ok(&["truncate", "-s", &(16_385 * BLOCK_SIZE).to_string(), "/w/f"]);
     assert_eq!(locations(&mut rpc, "/w/f").blocks.len(), 16_385);
-    let mut locates = |offset| {
-        let part = GetBlockLocationsRequest { src: "/w/f".into(), offset, length: 1 };
-        rpc.call::<GetBlockLocationsResponse>("getBlockLocations", &part).is_ok()
+    let mut last_is_readable = |offset, length| {
+        let part = GetBlockLocationsRequest { src: "/w/f".into(), offset, length };
+        let blocks =
+            rpc.ok::<GetBlockLocationsResponse>("getBlockLocations", &part).locations.unwrap().blocks;
+        (blocks.len(), stream::read(blocks.last().unwrap(), 0, 512).is_ok())
     };
-    assert!(locates(0));
-    cluster.ok(&["truncate", "-s", &(2 * BLOCK_SIZE).to_string(), "/w/f"]);
+    assert_eq!([0, BLOCK_SIZE].map(|offset| last_is_readable(offset, 1)), [(1, true); 2]);
+    cluster.ok(&["truncate", "-s", &(12 * BLOCK_SIZE).to_string(), "/w/f"]);
     assert_eq!(
-        [BLOCK_SIZE, 0, BLOCK_SIZE].map(locates),
-        [false, true, true],
-        "a reader has to open it again"
+        [10 * BLOCK_SIZE, 0, 10 * BLOCK_SIZE].map(|offset| last_is_readable(offset, 10 * BLOCK_SIZE)),
+        [(2, false), (12, true), (2, false)],
+        "only a new stream reads the new content"
     );
     cluster.ok(&["truncate", "-s", &(65_537 * BLOCK_SIZE).to_string(), "/w/f"]);
     let all = GetBlockLocationsRequest { src: "/w/f".into(), offset: 0, length: u64::MAX };

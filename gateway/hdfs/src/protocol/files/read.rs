@@ -6,9 +6,9 @@ use cairn_proto::fs::{AtimeUpdate, Attr, Cred, UpdateAtimes, mutation};
 use cairn_proto::snapshot::is_inside;
 
 use super::{file_at, open_at};
-use crate::exception::{Exception, Result};
+use crate::exception::Result;
 use crate::gateway::Gateway;
-use crate::locate::locate;
+use crate::locate::{Reach, locate_within};
 use crate::method::Caller;
 use crate::proto::{
     ChecksumType, FsServerDefaults, GetBlockLocationsRequest, GetBlockLocationsResponse,
@@ -30,12 +30,9 @@ pub async fn get_block_locations(
     // The client comes to the data port next, which then needs no query.
     let (file, _) = open_at(gateway, caller, &request.src).await?;
     let (path, range) = (&request.src, request.offset..request.offset.saturating_add(request.length));
-    if caller.client.is_some_and(|client| !gateway.readers.admit(&client, path, &file, range)) {
-        return Err(Exception::io(format!(
-            "{path} was overwritten or replaced since it was opened; open it again"
-        )));
-    }
-    let locations = locate(gateway, caller, &file, request.offset, request.length).await?;
+    let admit = |client| gateway.readers.admit(&client, path, &file, gateway.blocks.size(&file), range);
+    let reach = caller.client.map_or(Reach::Range, admit);
+    let locations = locate_within(gateway, caller, &file, (request.offset, request.length), reach).await?;
     note_read(gateway, &file);
     Ok(GetBlockLocationsResponse { locations: Some(locations) })
 }
