@@ -11,6 +11,7 @@
 mod content;
 mod inode_copy;
 mod losses;
+mod mixed;
 mod plan;
 mod ranges;
 mod steps;
@@ -74,7 +75,7 @@ pub struct Round {
     pub inodes: u64,
     /// Bytes of content that have travelled.
     pub bytes: u64,
-    /// The paths of the copied files that the snapshot has in the middle of a rewrite, as a crash would have left them.
+    /// The paths of the files that the snapshot has in the middle of a rewrite, as a crash would have left them.
     pub mixed: Vec<Vec<u8>>,
 }
 
@@ -268,8 +269,10 @@ impl Rounds<'_> {
             Ok::<_, Error>(plan)
         };
         match prepared.await {
-            Ok(None) => {}
-            Ok(Some(plan)) if plan.inodes.is_empty() => self.target.change(Step::Publish(to)).await?,
+            // An interrupted round has just named them.
+            Ok(None) if !self.mixed.is_empty() => {}
+            Ok(None) => self.mixed = self.still_mixed(from).await?.into_values().collect(),
+            Ok(Some(plan)) if plan.inodes.is_empty() => self.publish(to, &plan).await?,
             Ok(Some(plan)) => {
                 self.target.change(Step::Begin(fs::MirrorRound { from, to: Some(to.clone()) })).await?;
                 self.copy(from, to, &plan).await?;
@@ -295,11 +298,7 @@ impl Rounds<'_> {
     async fn copy(&mut self, from: u64, to: fs::MirroredSnapshot, plan: &Plan) -> Result<()> {
         self.copier(from, &to).run(plan).await?;
         self.inodes += plan.inodes.len() as u64;
-        if let Transport::Copy(meter) = &self.transport {
-            let mixed = std::mem::take(&mut *meter.mixed.lock());
-            self.mixed.extend(mixed.iter().filter_map(|id| Some(plan.inodes.get(id)?.path.to_vec())));
-        }
-        self.target.change(Step::Publish(to)).await
+        self.publish(to, plan).await
     }
 
     fn copier(&self, from: u64, to: &fs::MirroredSnapshot) -> Copier<'_> {
@@ -341,7 +340,12 @@ impl Rounds<'_> {
             let name = format!("{}{}", self.own_prefix(), cluster.client().now_ns());
             cluster.create_snapshot(&user.cred(), by_number(self.directory), name.into()).await?
         };
-        Ok(fs::MirroredSnapshot { seq: latest.seq, time_ns: latest.time_ns, name: latest.name })
+        Ok(fs::MirroredSnapshot {
+            seq: latest.seq,
+            time_ns: latest.time_ns,
+            name: latest.name,
+            mixed: Vec::new(),
+        })
     }
 
     async fn remove_own_snapshots(&self, is_unused: impl Fn(u64) -> bool) -> Result<()> {
