@@ -157,6 +157,7 @@ fn a_small_write_without_space_fails_and_the_old_content_stays() {
     small.cluster.ok(&["put", text(&old), "/settings"]);
     let large = small.cluster.scratch("large");
     fs::write(&large, vec![7; 6 * MIB]).expect("a file");
+    fs::write(small.point.join("rotated"), vec![7; 64 << 10]).expect("a file");
     for number in 0..3 {
         small.cluster.ok(&["put", text(&large), &format!("/{number}")]);
     }
@@ -172,6 +173,7 @@ fn a_small_write_without_space_fails_and_the_old_content_stays() {
     assert!(small.create("settings").set_len(0).is_err(), "a rewrite may follow");
     assert!(!shell(&small.point, "echo 'new content' > settings"), "there is no space");
     assert_eq!(fs::read(small.point.join("settings")).expect("a file"), b"old content\n");
+    small.create("rotated").set_len(0).expect("this frees space");
     // Each write that succeeds is there, also for other clients.
     for number in 0..40 {
         let line = format!("head -c 200000 /dev/zero | tr '\\0' x >> log{number}");
