@@ -74,6 +74,8 @@ pub const MAX_REMOVAL_CURSOR: usize = 1 << 20;
 
 /// Maximum number of mirrors in one cluster.
 pub const MAX_MIRRORS: usize = 256;
+/// Maximum overdraft of a quota by callers who could not raise it. The leader cannot verify that bytes were admitted.
+pub const MAX_OVERDRAFT: u64 = 4 << 30;
 
 /// Maximum number of users with a limit of their requests or bytes.
 pub const MAX_USER_LIMITS: usize = 4096;

@@ -468,6 +468,8 @@ fn a_page_without_room_never_reads_as_its_older_bytes() {
         let path = mounts.second.join("full").join(name);
         let (file, lock) = (open(&path), File::open(&path).unwrap());
         file.set_len(PAGE as u64).and_then(|()| lock.lock()).unwrap();
+        assert_eq!(Mapping::new(&file, libc::PROT_READ).byte(0), None, "a store would have no room");
+        file.read_exact_at(&mut [0], 0).unwrap();
         let mapping = Mapping::new(&file, libc::PROT_WRITE);
         mapping.store(b'N');
         if name == "unlocked" {

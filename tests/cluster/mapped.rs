@@ -31,6 +31,12 @@ impl Mapping {
         Mapping { start: start.cast(), length }
     }
 
+    /// Returns a mapping whose holes were read before, so that the mount cannot refuse them.
+    fn of_cached(file: &File, length: usize) -> Mapping {
+        file.set_len(length as u64).and_then(|()| file.read_exact_at(&mut vec![0; length], 0)).unwrap();
+        Mapping::of(file, length)
+    }
+
     fn has_first_page(&self) -> bool {
         let mut resident = 0;
         // SAFETY: one byte is written for the one page.
@@ -126,7 +132,7 @@ fn written_over_quota() -> Option<(Cluster, PathBuf, File)> {
     crate::overdraft::exhaust(&cluster, "/team", &["sparse", "other", "unlocked"]);
     let path = mount.join("team/sparse");
     let file = open(&path);
-    Mapping::of(&file, MIB).write(0, &[7; 100]);
+    Mapping::of_cached(&file, MIB).write(0, &[7; 100]);
     // The kernel gives its error to this close, and none to that of the writer.
     drop(File::open(&path).unwrap());
     Some((cluster, mount, file))
@@ -136,7 +142,8 @@ fn written_over_quota() -> Option<(Cluster, PathBuf, File)> {
 fn the_unmount_reports_why_writes_through_a_mapping_are_lost_also_after_a_restart() {
     let Some((cluster, mount, file)) = written_over_quota() else { return };
     drop(file);
-    let (lock, mut mapping) = (open(&mount.join("lock")), Mapping::of(&open(&mount.join("team/other")), MIB));
+    let (lock, mut mapping) =
+        (open(&mount.join("lock")), Mapping::of_cached(&open(&mount.join("team/other")), MIB));
     lock.lock().unwrap();
     mapping.write(MIB / 2, &[7; 100]);
     drop(mapping);
@@ -276,7 +283,7 @@ fn refused_pages_that_no_sync_reports_are_a_loss_of_the_file() {
     let (lock, path) = (open(&mount.join("lock")), mount.join("team/unlocked"));
     let file = open(&path);
     lock.lock().unwrap();
-    Mapping::of(&file, MIB).write(0, &[7; 100]);
+    Mapping::of_cached(&file, MIB).write(0, &[7; 100]);
     assert_eq!(lock.unlock().unwrap_err().raw_os_error(), Some(libc::EDQUOT));
     assert!((0..3).all(|_| file.sync_all().is_err()), "no sync ends it");
     for refused in [File::open(&path).map(drop), fs::rename(&path, mount.join("team/done"))] {

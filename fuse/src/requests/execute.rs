@@ -262,10 +262,12 @@ async fn reply(
         }
         Read { handle, offset, size } => {
             let handle = usable(handle)?;
-            Reply::Data(match handle.uncached {
+            let data = match handle.uncached {
                 true => mount.read(&handle, offset, size as usize).await?,
                 false => mount.read_pages(node, &handle, offset, size as usize).await?,
-            })
+            };
+            handle.admit_pages(caller.pid, offset, &data).await?;
+            Reply::Data(data)
         }
         Write { handle, write, data } => {
             Reply::Size(mount.write(caller, &*file(handle)?, write, data).await?)

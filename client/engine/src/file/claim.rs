@@ -28,6 +28,8 @@ pub(super) struct Claim {
     /// The room of a rewrite that has no range yet, below the quotas and on the disks. The first new bytes get it, at any offset.
     pub spare_quota: u64,
     pub spare_space: u64,
+    /// Holes without a claim that a mapping has got, and may have stored into.
+    pub mapped_holes: RangeSet,
     /// The latest `fallocate` needed no room but that of a rewrite.
     pub is_within_rewrite: bool,
 }
@@ -102,6 +104,7 @@ impl Claim {
     }
 
     fn release_space(&mut self, range: Range<u64>) {
+        self.mapped_holes.remove(range.clone());
         self.unwritten.remove(range);
         self.space.truncate(self.needed_space(0));
     }

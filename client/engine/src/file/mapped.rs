@@ -4,17 +4,21 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use cairn_proto::limits::{LEVEL_0_3, MAX_OVERDRAFT};
 use cairn_proto::{Error, ErrorCode, Result};
 
 use super::File;
 use super::admit::Admission;
 use crate::backoff::Backoff;
+use crate::reservation::stats_at;
 use crate::write::Promise;
 
 /// Maximum number of files that are remembered to have had pages without room.
 const MAX_OVERDRAWING: usize = 4096;
 /// Shorter holes need no room: programs allocate a page by writing one byte of it.
 const PAGE_BYTES: u64 = 4096;
+/// The divisor of the room below a quota up to which holes are read ahead for mappings.
+const READ_AHEAD_SHARE: u64 = 8;
 
 /// Returns whether pages can be stored later. While space is being freed, its lack shows as a timeout.
 pub(super) fn may_pass(error: &Error) -> bool {
@@ -73,19 +77,58 @@ impl File {
         if !overdrawing.lock().contains(&inode.number) {
             return Ok(());
         }
-        let range = offset..offset.saturating_add(length).min(self.attr().size);
-        let is_new = |hole: &Range<u64>| {
-            let state = inode.state();
-            hole.end - hole.start >= PAGE_BYTES
-                && state.claim.below_quota.overlap(hole.clone()) == 0
-                && !state.overlay.overlaps(hole.start, hole.end)
-        };
-        let holes = Box::pin(self.holes_in(range)).await?;
-        let bytes: u64 = holes.into_iter().filter(is_new).map(|hole| hole.end - hole.start).sum();
+        let holes = self.unclaimed_holes(offset, length).await?;
+        let bytes: u64 =
+            holes.iter().map(|hole| hole.end - hole.start).filter(|bytes| *bytes >= PAGE_BYTES).sum();
         if bytes > 0 {
             Box::pin(inode.check_room(bytes, |_| bytes)).await?;
             overdrawing.lock().remove(&inode.number);
         }
         Ok(())
+    }
+
+    /// Returns whether a store into a mapping can add to the usage of a quota.
+    pub async fn has_holes_below_quota(&self) -> bool {
+        let attr = self.attr();
+        attr.allocated < attr.size && self.inode.current_reservation().await.is_some()
+    }
+
+    /// Fails unless the leader would accept stores into all holes that mappings have got, with those of this range. A read-ahead
+    /// gets only a part of that room, so that it leaves most to the pages that the program touches.
+    pub async fn admit_mapped_holes(&self, offset: u64, length: u64, is_read_ahead: bool) -> Result<()> {
+        let (inode, channel) = (&self.inode, &self.inode.client.channel);
+        let holes = self.unclaimed_holes(offset, length).await?;
+        let Some(reservation) = inode.current_reservation().await.filter(|_| !holes.is_empty()) else {
+            return Ok(());
+        };
+        let limits = stats_at(channel, reservation.quota).await?.limits;
+        let overdraft = if channel.supports(LEVEL_0_3) { MAX_OVERDRAFT } else { 0 };
+        let rooms = limits
+            .iter()
+            .filter_map(|tree| Some(tree.max_bytes?.saturating_add(overdraft).saturating_sub(tree.bytes)));
+        let mut state = inode.state();
+        let room = rooms.min().unwrap_or(u64::MAX).saturating_sub(state.overlay.bytes());
+        let (attr, mapped) = (state.shown(), &mut state.claim.mapped_holes);
+        let new: u64 = holes.iter().map(|hole| hole.end - hole.start - mapped.overlap(hole.clone())).sum();
+        let most = if is_read_ahead { room / READ_AHEAD_SHARE } else { room };
+        if attr.size.saturating_sub(attr.allocated) > room && mapped.bytes() + new > most {
+            return Err(
+                ErrorCode::QuotaExceeded.because("no room for stores into the mapped holes of the file")
+            );
+        }
+        holes.into_iter().for_each(|hole| mapped.insert(hole));
+        Ok(())
+    }
+
+    async fn unclaimed_holes(&self, offset: u64, length: u64) -> Result<Vec<Range<u64>>> {
+        let size = self.attr().size;
+        let mut holes = Box::pin(self.holes_in(offset..offset.saturating_add(length).min(size))).await?;
+        let state = self.inode.state();
+        holes.retain(|hole| {
+            (hole.end - hole.start >= PAGE_BYTES || hole.end == size)
+                && state.claim.below_quota.overlap(hole.clone()) == 0
+                && !state.overlay.overlaps(hole.start, hole.end)
+        });
+        Ok(holes)
     }
 }

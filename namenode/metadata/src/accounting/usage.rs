@@ -11,7 +11,7 @@ use std::collections::btree_map::Entry;
 
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::{Cred, FileCommit, FileKind};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, MAX_OVERDRAFT};
 use cairn_proto::store::DirUsage;
 
 use crate::accounting::{accounting_dir, dir_usage, limits, portion, reservation};
@@ -21,9 +21,6 @@ use crate::sessions::delegation;
 use crate::snapshot::coverage;
 use crate::txn::batch::Batch;
 use crate::txn::usage_deltas::UsageDelta;
-
-/// Maximum overdraft of a quota by callers who could not raise it. The leader cannot verify that bytes were admitted.
-pub(crate) const MAX_OVERDRAFT: u64 = 4 << 30;
 
 /// How the limits apply to a command.
 #[derive(Default)]

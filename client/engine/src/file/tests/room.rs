@@ -457,6 +457,24 @@ async fn mapped_pages_overdraw_a_quota_and_the_next_hole_fails() {
 }
 
 #[tokio::test]
+async fn a_mapping_gets_only_the_holes_whose_stores_the_leader_would_accept() {
+    const PAGE: u64 = 4096;
+    for (level, room) in [(LEVEL_0_2, 4 * PAGE), (LEVEL_0_3, 4 * PAGE + cairn_proto::limits::MAX_OVERDRAFT)] {
+        let (_group, _datanodes, cluster, file) = without_quota(level).await;
+        set_quota(&cluster, 4 * PAGE).await;
+        file.truncate(2 * room).await.unwrap();
+        file.admit_mapped_holes(0, room / 2, true).await.expect_err("a read-ahead");
+        for _ in 0..2 {
+            file.admit_mapped_holes(0, room, false).await.unwrap();
+            let refused = file.admit_mapped_holes(room, PAGE, false).await.unwrap_err();
+            assert_eq!(refused.code, ErrorCode::QuotaExceeded);
+            file.in_session(0).write_at(0, vec![1; PAGE as usize].into()).await.unwrap();
+            file.flush().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
 async fn mapped_pages_wait_for_the_buffer_while_their_file_has_a_name() {
     for is_removed in [false, true] {
         let (group, _datanodes) = small_cluster().await;
