@@ -40,7 +40,6 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
     loop {
         tokio::time::sleep(if has_leases { FOLLOW_INTERVAL.0 } else { FOLLOW_INTERVAL.1 }).await;
         let Some(mount) = mount.upgrade() else { return };
-        mount.end_paused_rewrites();
         refreshing.retain(|_, task| !task.is_finished());
         let handles = mount.files.all().into_iter().filter(|handle| handle.readable);
         let mut inodes: Vec<u64> = handles.map(|handle| handle.file.inode()).collect();

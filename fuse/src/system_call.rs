@@ -151,21 +151,11 @@ pub(crate) fn is_of_other_process(thread: u32, other: u32) -> bool {
     proc::read(other, &format!("task/{thread}/comm")).is_none() && !has_ended(thread)
 }
 
-/// Whether the request that a thread waits for is known to have all bytes of its call.
-pub(crate) fn writes_exactly(thread: u32, bytes: usize) -> bool {
-    thread != 0 && proc::read(thread, "syscall").is_some_and(|state| is_write_of(&state, bytes))
-}
-
 /// Whether a thread is known to wait in an `msync` of fewer than `bytes`.
 pub(crate) async fn syncs_less_than(thread: u32, bytes: u64) -> bool {
     let state = state_of(thread).await;
     let length = || u64::from_str_radix(state.split(' ').nth(2)?.strip_prefix("0x")?, 16).ok();
     number_in(&state) == Some(libc::SYS_msync) && length().is_some_and(|length| length < bytes)
-}
-
-fn is_write_of(state: &str, bytes: usize) -> bool {
-    matches!(number_in(state), Some(libc::SYS_write | libc::SYS_pwrite64))
-        && state.split(' ').nth(3) == Some(&format!("{bytes:#x}"))
 }
 
 /// Empty if the thread is not visible from here.
@@ -196,15 +186,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_another_call_or_its_whole_length_ends_a_write() {
+    fn only_another_call_ends_a_write() {
         let call = |number| format!("{number} 0x3 0x7f00 0x1000 0x0 0x0 0x0 0x7ffd 0x7f21\n");
         assert_eq!(activity_in(&call(libc::SYS_futex)), Activity::Other);
         assert_eq!(activity_in("247 0x1 0x7ffd00000000 0x401000\n"), Activity::Other);
         for state in [call(libc::SYS_splice), call(146), "running\n".into()] {
-            assert_eq!((activity_in(&state), is_write_of(&state, 4096)), (Activity::MayBeWriting, false));
+            assert_eq!(activity_in(&state), Activity::MayBeWriting);
         }
         assert_eq!(["", "0 0x0 0x0\n"].map(activity_in), [Activity::Unknown; 2]);
-        assert_eq!([4096, 512].map(|bytes| is_write_of(&call(libc::SYS_pwrite64), bytes)), [true, false]);
     }
 
     #[tokio::test]

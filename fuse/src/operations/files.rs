@@ -22,7 +22,6 @@ use crate::mount_state::{MountState, child};
 use crate::sparse::is_all_hole;
 use crate::succession::entries::{FILE, FileEntry};
 use crate::succession::ledger::Recorded;
-use crate::system_call;
 
 /// Maximum number of attempts to create a file whose name is taken at each create and free at each lookup.
 const MAX_CREATE_ATTEMPTS: usize = 8;
@@ -359,6 +358,12 @@ impl MountState {
         }
         self.outdate_aliases(handle.file.inode());
         written?;
+        // No old byte is left, as in a PID file.
+        if write.offset == 0 && end >= handle.file.attr().size && handle.end_rewrite_of(caller.pid) {
+            // The file reports a failure at its next flush.
+            let _ = Box::pin(handle.file.commit()).await;
+        }
+        handle.record_rewriter();
         // `munmap` waits for this reply, but not for the release of the handle.
         if write.from_cache
             && handle.was_closed.load(Ordering::Acquire)
@@ -395,7 +400,6 @@ impl MountState {
         if write.unprivileged {
             self.strip_privileges(caller, &handle.file).await?;
         }
-        let length = data.len();
         if write.is_append() {
             let landed = handle.file.append(data).await?;
             if landed != write.offset && !handle.uncached {
@@ -404,10 +408,6 @@ impl MountState {
         } else {
             let author = if write.from_cache { Author::Mapping } else { Author::Thread(caller.pid) };
             cache.as_ref().unwrap_or(&handle.file).written_by(author).write_at(write.offset, data).await?;
-        }
-        // The commit below would mark the file, and a database's next sync would need another one to remove the mark.
-        if write.is_direct() && system_call::writes_exactly(caller.pid, length) {
-            handle.end_rewrite_of(caller.pid);
         }
         self.check_locks_after_write(handle)?;
         handle.check_usable()?;

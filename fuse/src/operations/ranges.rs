@@ -5,7 +5,7 @@
 
 use std::time::Instant;
 
-use cairn_engine::File;
+use cairn_engine::{Author, File};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::{ErrorCode, Result};
 
@@ -74,7 +74,10 @@ impl MountState {
             FallocateMode::Room { grow } => file.allocate(grow.then_some(end)).await?,
             FallocateMode::Zeros { grow } => {
                 self.page_sessions.note_bypass(file.inode());
-                file.clear_range(offset, length, grow).await?
+                let cleared =
+                    file.written_by(Author::Thread(caller.pid)).clear_range(offset, length, grow).await;
+                handle.record_rewriter();
+                cleared?
             }
         };
         handle.file.learn_since(&attr, asked);
@@ -108,7 +111,10 @@ impl MountState {
         let length = length.min(u64::from(u32::MAX));
         self.page_sessions.note_bypass(to.file.inode());
         let end = to_offset.saturating_add(length.min(from.file.attr().size.saturating_sub(offset)));
-        let cloned = match from.file.clone_range(offset, &to.file, to_offset, length).await {
+        let target = to.file.written_by(Author::Thread(caller.pid));
+        let cloned = from.file.clone_range(offset, &target, to_offset, length).await;
+        to.record_rewriter();
+        let cloned = match cloned {
             // The kernel writes the data instead.
             Err(error)
                 if matches!(error.code, ErrorCode::QuotaExceeded | ErrorCode::NoSpace)

@@ -1,9 +1,7 @@
 //! The facts that end a program's rewrite of a file, so that the content can be copied again.
 //!
 //! No request says that it is the last of its system call. But a thread that closes, syncs or unlocks is not writing, and
-//! `/proc` shows what the others are doing.
-
-use std::time::Duration;
+//! `/proc` shows what the others are doing. A pause ends nothing: the program may be waiting for the rest of its input.
 
 use cairn_engine::{Author, File, Writer};
 use futures::future::join_all;
@@ -12,12 +10,15 @@ use crate::handles::FileHandle;
 use crate::mount_state::MountState;
 use crate::system_call::{self, Activity};
 
-/// Time without an overwrite after which the kernel is asked about a thread that keeps its file open.
-const PAUSE: Duration = Duration::from_secs(5);
-/// Size up to which a locked file is taken for a PID file, whose lock lasts as long as its program.
-const MAX_PID_FILE_BYTES: u64 = 512;
-
 impl FileHandle {
+    /// Tells a successor who has an unfinished rewrite through this handle.
+    pub(crate) fn record_rewriter(&self) {
+        self.entry.update(|entry| {
+            let writers = self.file.writers().into_iter().filter(|it| it.uses(&self.file));
+            entry.rewriter = writers.map(|it| thread_of(&it).unwrap_or(0)).reduce(|_, _| 0);
+        });
+    }
+
     /// Ends the rewrite of a thread that is known not to be writing through this handle.
     pub(crate) fn end_rewrite_of(&self, thread: u32) -> bool {
         self.file.end_writers(|it| it.uses(&self.file) && it.author == Author::Thread(thread))
@@ -66,31 +67,16 @@ impl MountState {
         join_all(due.iter().map(|handle| handle.file.commit())).await;
     }
 
-    /// A pause under an exclusive lock ends nothing: the unlock will.
-    fn may_be_in_transaction(&self, file: &File) -> bool {
-        let Some(session) = self.locks.session_of_exclusive() else { return false };
-        let mut locked =
-            self.locks.exclusive_in(session).into_keys().filter_map(|number| self.files.get(number));
-        file.attr().size > MAX_PID_FILE_BYTES && locked.any(|handle| handle.file.inode() == file.inode())
-    }
-
-    /// Ends, in the background, the rewrites of threads that have turned to something else.
-    pub(crate) fn end_paused_rewrites(&self) {
-        for handle in self.files.all().into_iter().filter(|handle| handle.writable) {
-            let mut writers = handle.file.writers();
-            writers.retain(|it| {
-                it.uses(&handle.file) && thread_of(it).is_some() && it.last_write.elapsed() >= PAUSE
-            });
-            if writers.is_empty() || self.may_be_in_transaction(&handle.file) {
-                continue;
-            }
+    /// Goes on with the rewrites of a predecessor, and removes the marks of those that have ended.
+    pub(crate) fn inherit_rewrites(&self) {
+        let mut handles = self.files.all();
+        handles.retain(|handle| handle.writable);
+        handles
+            .iter()
+            .for_each(|handle| handle.file.inherit_rewrite(handle.entry.get().rewriter.map(Author::Thread)));
+        for handle in handles.iter().filter(|handle| handle.file.end_writers(|_| false)) {
             let file = File::clone(&handle.file);
-            tokio::spawn(async move {
-                if end_if(&file, writers, &[Activity::Other]).await {
-                    // The file reports a failure at its next flush.
-                    let _ = file.commit().await;
-                }
-            });
+            tokio::spawn(async move { file.commit().await });
         }
     }
 }
@@ -102,15 +88,13 @@ fn thread_of(writer: &Writer) -> Option<u32> {
     }
 }
 
-/// Ends the writers with one of these activities, unless they have written again. Returns whether a commit is due.
-async fn end_if(file: &File, writers: Vec<Writer>, finished: &[Activity]) -> bool {
-    let mut is_due = false;
+/// Ends the writers with one of these activities, unless they have written again.
+async fn end_if(file: &File, writers: Vec<Writer>, finished: &[Activity]) {
     for writer in writers {
         let activity = match thread_of(&writer) {
             Some(thread) => Box::pin(system_call::activity(thread)).await,
             None => Activity::Unknown,
         };
-        is_due = file.end_writers(|it| *it == writer && finished.contains(&activity));
+        file.end_writers(|it| *it == writer && finished.contains(&activity));
     }
-    is_due
 }

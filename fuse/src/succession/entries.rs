@@ -118,6 +118,9 @@ pub(crate) struct FileEntry {
     pub has_lost_exclusive_lock: bool,
     #[prost(message, optional, tag = "12")]
     pub pages: Option<PagesEntry>,
+    /// The thread with an unfinished rewrite through it; 0: several, a mapping, or an unknown one.
+    #[prost(uint32, optional, tag = "13")]
+    pub rewriter: Option<u32>,
 }
 
 /// The kernel's pages of a file are current as long as it has this version and mtime.

@@ -172,7 +172,9 @@ impl Inheritance {
             );
             return Err(ErrorCode::WrongCluster.because(detail));
         }
-        let succession = cluster.succession(self.files.iter().map(|(_, file)| file.inode).collect());
+        let mut succession = cluster.succession(self.files.iter().map(|(_, file)| file.inode).collect());
+        let in_rewrite = self.files.iter().filter(|(_, file)| file.rewriter.is_some());
+        succession.rewritten.extend(in_rewrite.map(|(_, file)| file.inode));
         let session = succession.session().await?;
         // Before it gets anything: this process may end, too.
         let [sessions, of_successors] =
@@ -380,5 +382,6 @@ impl MountState {
             self.files.insert_as(key[1], handle);
         }
         self.files.all().iter().for_each(|handle| self.inherit_pages(handle));
+        self.inherit_rewrites();
     }
 }

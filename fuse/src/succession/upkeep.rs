@@ -9,6 +9,7 @@ impl MountState {
     /// Records the session, the kernel's sizes of files, and the losses that are still to be reported.
     pub(crate) fn update_ledger(&self) {
         for handle in self.files.all() {
+            handle.record_rewriter();
             let kernel_size = self.kernel_cache.least_size(handle.file.inode());
             handle.entry.update(|entry| {
                 entry.has_lost_names = handle.file.has_lost_changes();

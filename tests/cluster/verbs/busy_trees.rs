@@ -81,11 +81,16 @@ fn a_part_of_a_rewrite_is_not_taken_for_a_version() {
         );
         assert!(done.status.code() == Some(24) && cluster.ok(&["cat", copy]) == pages("ba"));
     }
-    commit(0, "cc");
+    assert_eq!(cluster.run(&["mirror", "run", "--existing", "cairn:/d", "cairn:/m"]).status.code(), Some(24));
+    let round = || cluster.run(&["mirror", "run", "cairn:/d", "cairn:/m"]).status.code();
+    commit(1, "c");
+    assert_eq!([round(), round()], [Some(24); 2]);
+    commit(0, "c");
     cluster.ok(&["snapshot", "create", "/d", "t"]);
     drop(file);
     assert!(cluster.ok(&["cat", "/d/.snapshot/t/f"]) == pages("cc"), "no write has followed");
     check(0, "cc");
+    assert_eq!(round(), Some(0));
 }
 
 #[test]
@@ -109,6 +114,18 @@ fn a_source_on_a_mount_shows_the_rewrite_of_another_mount() {
     // A program that keeps the file open and waits for something else.
     file.write_all_at(b"c", 0).unwrap();
     fs::read(mounts.first.join("f")).unwrap();
-    mounts.cluster.wait_for("the end of the rewrite", |_| put() == Some(0));
+    mounts.cluster.ok(&["mount", "--restart", text(&mounts.first)]);
+    assert_eq!(put(), Some(24));
+    file.sync_all().unwrap();
+    assert_eq!(put(), Some(0));
     assert!(mounts.cluster.ok(&["cat", "/copy"]).starts_with("cb"));
+
+    let punch = rustix::fs::FallocateFlags::PUNCH_HOLE | rustix::fs::FallocateFlags::KEEP_SIZE;
+    rustix::fs::fallocate(&file, punch, 0, 4096).unwrap();
+    assert_eq!(put(), Some(24));
+    file.sync_all().unwrap();
+    assert_eq!(rustix::fs::copy_file_range(&file, Some(&mut 4096), &file, Some(&mut 0), 100), Ok(100));
+    assert_eq!(put(), Some(24));
+    file.write_all_at(&[b'd'; 8192], 0).unwrap();
+    assert_eq!(put(), Some(0), "no old byte is left");
 }

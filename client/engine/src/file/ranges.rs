@@ -15,10 +15,11 @@ impl File {
     /// before the range does is extended to its end; otherwise the size stays.
     pub async fn clear_range(&self, offset: u64, length: u64, grow: bool) -> Result<fs::Attr> {
         let request = Request::current();
-        let File { inode, cred, .. } = self.clone();
+        let (File { inode, cred, .. }, file) = (self.clone(), self.clone());
         owned(async move {
             inode.commit_all().await?;
             let _in_order = inode.committing.lock().await;
+            file.mark_rewrite(offset).await?;
             let mut cleared = inode.client.channel.inherited_result(request).unwrap_or(0);
             while cleared < length {
                 let ask = fs::ClearRange {
@@ -46,6 +47,7 @@ impl File {
     /// holes stay holes. Returns the number of bytes: fewer than `length` at the end of this file, or when a
     /// later part failed. Ranges of one file that overlap are `Invalid`.
     pub async fn clone_range(&self, offset: u64, to: &File, to_offset: u64, length: u64) -> Result<u64> {
+        let target = to.clone();
         let (from, File { inode: to, cred, .. }) = (Arc::clone(&self.inode), to.clone());
         let request = Request::current();
         if let Some(cloned) = to.client.channel.inherited_result(request) {
@@ -55,6 +57,7 @@ impl File {
             from.commit_all().await?;
             to.commit_all().await?;
             let _in_order = to.committing.lock().await;
+            target.mark_rewrite(to_offset).await?;
             let mut cloned = 0;
             while cloned < length {
                 let ask = fs::CloneRange {

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use cairn_proto::fs;
 use cairn_proto::limits::LEVEL_0_3;
-use tokio::time::Instant;
 
 use super::descriptor::Descriptor;
 use super::inode::State;
@@ -34,8 +33,6 @@ pub enum Author {
 pub struct Writer {
     /// Who it is.
     pub author: Author,
-    /// The time of its last overwrite.
-    pub last_write: Instant,
     descriptor: u64,
     serial: u64,
 }
@@ -93,7 +90,7 @@ impl Rewrite {
     fn note(&mut self, descriptor: u64, author: Author) {
         self.serial += 1;
         self.has_bytes = true;
-        let writer = Writer { author, last_write: Instant::now(), descriptor, serial: self.serial };
+        let writer = Writer { author, descriptor, serial: self.serial };
         self.writers.insert((descriptor, author), writer);
     }
 
@@ -141,6 +138,32 @@ impl File {
         let rewrite = &mut self.inode.state().rewrite;
         rewrite.end(is_finished);
         rewrite.is_end_due()
+    }
+
+    /// Takes over the mark of a predecessor's session, if the file has one, and an unfinished writer of this descriptor.
+    pub fn inherit_rewrite(&self, author: Option<Author>) {
+        let mut state = self.inode.state();
+        state.rewrite.is_marked |= state.entry.attr().in_rewrite;
+        author.into_iter().for_each(|author| state.rewrite.note(self.descriptor.number, author));
+    }
+
+    /// Marks the file before a change at this offset that no commit carries. The caller holds `committing`.
+    pub(super) async fn mark_rewrite(&self, at: u64) -> cairn_proto::Result<()> {
+        let (inode, attr) = (&self.inode, self.attr());
+        // For the library, such a call is complete by itself.
+        if self.descriptor.author == Author::Library
+            || at >= attr.size
+            || !inode.client.channel.supports_now(LEVEL_0_3).await
+        {
+            return Ok(());
+        }
+        inode.state().note_offset(&self.descriptor, at);
+        if std::mem::replace(&mut inode.state().rewrite.is_marked, true) && attr.in_rewrite {
+            return Ok(());
+        }
+        let (target, mtime_ns) = (Some(fs::file_commit::Target::Inode(inode.number)), Some(attr.mtime_ns));
+        let mark = fs::FileCommit { target, mtime_ns, continues_rewrite: true, ..Default::default() };
+        inode.client.commit_file(&self.cred, mark, inode.client.now_ns()).await.map(drop)
     }
 
     /// As [`File::end_writers`], for all that use this descriptor.

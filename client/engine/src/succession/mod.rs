@@ -5,6 +5,7 @@ mod replay;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,13 +27,15 @@ const POLL_DELAY: (Duration, Duration) = (Duration::from_millis(5), Duration::fr
 pub struct Succession {
     cluster: Cluster,
     open: Vec<u64>,
+    /// The files with unfinished rewrites, which the commits of a replay have to mark.
+    pub rewritten: BTreeSet<u64>,
 }
 
 impl Cluster {
     /// Begins a takeover of sessions that had these files open.
     pub fn succession(&self, open: Vec<u64>) -> Succession {
         self.client().channel.report_open(&open);
-        Succession { cluster: self.clone(), open }
+        Succession { cluster: self.clone(), open, rewritten: BTreeSet::new() }
     }
 
     /// Keeps all changes in `log` until they are stored. To be called once, before the first change, with a log that is new or

@@ -111,7 +111,15 @@ impl Succession {
         stand_in.on_session_lost(move |_| expire.send_replace(()));
         channel.report_open(&self.open);
         channel.adopt(&session, log);
-        Ok(Replayer { successor: &self.cluster, stand_in, session, in_doubt, expired, log })
+        Ok(Replayer {
+            successor: &self.cluster,
+            stand_in,
+            session,
+            in_doubt,
+            expired,
+            log,
+            rewritten: &self.rewritten,
+        })
     }
 
     /// Extends the losses of a replay to the directories further up, whose trees are incomplete, too. To be called after
@@ -159,6 +167,7 @@ struct Replayer<'a> {
     in_doubt: Vec<MutationSeq>,
     expired: watch::Receiver<()>,
     log: &'a ReplayLog,
+    rewritten: &'a BTreeSet<u64>,
 }
 
 impl Drop for Replayer<'_> {
@@ -193,7 +202,8 @@ fn bundles(files: &BTreeMap<u64, Content>) -> Vec<Bundle> {
 }
 
 /// Returns the commits that give a file its content, of which only the first truncates it.
-fn commits(content: &Content, extents: &[fs::Extent]) -> Vec<QueuedCommit> {
+fn commits(content: &Content, extents: &[fs::Extent], continues_rewrite: bool) -> Vec<QueuedCommit> {
+    let last = extents.len().div_ceil(COMMIT_EXTENTS).checked_sub(1);
     let commit = |(index, extents): (usize, &[fs::Extent])| {
         let (target, mtime_ns) =
             (Some(fs::file_commit::Target::Inode(content.last.inode)), content.last.mtime_ns);
@@ -202,6 +212,8 @@ fn commits(content: &Content, extents: &[fs::Extent]) -> Vec<QueuedCommit> {
             extents: extents.to_vec(),
             mtime_ns: Some(mtime_ns),
             is_admitted: true,
+            continues_rewrite,
+            ends_rewrite: !continues_rewrite && Some(index) == last,
             ..Default::default()
         };
         let settles = Settled::by(&file, content.stamp);
@@ -264,7 +276,9 @@ impl Replayer<'_> {
             .collect();
         let mut shared = Vec::new();
         for (inode, content) in &files {
-            for commit in commits(content, &extents.remove(inode).unwrap_or_default()) {
+            for commit in
+                commits(content, &extents.remove(inode).unwrap_or_default(), self.rewritten.contains(inode))
+            {
                 if content.truncates || content.last.is_delegated {
                     let (ops, part) = commit.into_ops();
                     steps.push((content.stamp, ops, part));

@@ -1,20 +1,36 @@
 //! Rewrites: changes in place of which a session has committed only a part. A copy must not take that content for a version.
 
+use std::ops::ControlFlow;
+
 use cairn_proto::fs::FileCommit;
 use cairn_proto::limits::LEVEL_0_3;
-use cairn_proto::store::Inode;
+use cairn_proto::store::{Inode, Session};
 
-use crate::records;
-use crate::store::{StoreError, View};
+use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
+use crate::{key, records};
 
-/// Returns the sessions that are rewriting a file. What an ended one has left is the content for good.
+/// Returns the sessions that are rewriting a file. What one has left that ended without a successor is the content for good.
 pub(crate) fn sessions(view: &dyn View, inode: &Inode) -> Result<Vec<u64>, StoreError> {
     let mut existing = Vec::new();
     for &session in &inode.rewriters {
-        existing.extend(records::session(view, session)?.map(|_| session));
+        existing.extend(heir(view, session)?.filter(|heir| !existing.contains(heir)));
     }
     Ok(existing)
+}
+
+/// Returns a session if it exists, or else the one that has succeeded it, which has a higher number.
+fn heir(view: &dyn View, session: u64) -> Result<Option<u64>, StoreError> {
+    if records::session(view, session)?.is_some() {
+        return Ok(Some(session));
+    }
+    let mut found = Ok(None);
+    view.scan(Table::Session, &key::after(session), &[], &mut |at, value| {
+        found = records::decode(Table::Session, value)
+            .map(|later: Session| key::number(at, 0).filter(|_| later.inherited.contains(&session)));
+        if matches!(found, Ok(None)) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    found
 }
 
 /// Records what a commit says of its session's rewrite. Returns whether that is its only effect.

@@ -200,7 +200,12 @@ fn a_rewrite_lasts_until_each_session_has_ended_it_or_has_expired() {
     let before = cluster.stat("a").unwrap();
     cluster.run(commit(false, true)).unwrap();
     assert_eq!(cluster.stat("a").unwrap(), before);
-    cluster.leader(Op::ExpireSession(ExpireSession { session: second, ..Default::default() })).unwrap();
+    let successor = cluster.begin();
+    cluster
+        .leader(Op::ExpireSession(ExpireSession { session: second, successor, ..Default::default() }))
+        .unwrap();
+    assert!(in_rewrite(&mut cluster));
+    cluster.leader(Op::ExpireSession(ExpireSession { session: successor, ..Default::default() })).unwrap();
     assert!(!in_rewrite(&mut cluster));
     cluster.assert_sound();
 }
