@@ -366,7 +366,8 @@ impl MountState {
         handle.record_rewriter();
         // `munmap` waits for this reply, but not for the release of the handle.
         if write.from_cache
-            && handle.was_closed.load(Ordering::Acquire)
+            && (handle.was_closed.load(Ordering::Acquire)
+                || self.activity.writes_through.load(Ordering::Acquire))
             && !self.page_sessions.defer_commit(handle.file.inode())
         {
             self.commit_if_writing_through(handle).await?;
