@@ -2,7 +2,8 @@
 //!
 //! Close-to-open: an open here must see the data that another client committed before its close returned,
 //! although the kernel would use its cached attributes and pages for a while. An inode without a record
-//! counts as stale, so records can be evicted safely and the memory is bounded.
+//! counts as stale, so records can be evicted safely and the memory is bounded. Only the version of the pages
+//! outlasts its record, until the kernel forgets the inode: reading them again costs far more than any attributes.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -10,10 +11,13 @@ use std::time::{Duration, Instant};
 use cairn_proto::fs::Attr;
 use parking_lot::Mutex;
 
+use crate::device::Node;
 use crate::device::reply::Stat;
 
 /// Maximum number of inodes per generation; there are two.
 const GENERATION_INODES: usize = 32 << 10;
+/// Maximum number of files without a record whose pages stay valid. Their table then takes 34 to 68 MiB.
+const MAX_IDLE_FILES: usize = 1_800_000;
 /// Time after which no reply to the kernel is still in flight.
 const IN_FLIGHT: Duration = Duration::from_secs(60);
 
@@ -56,6 +60,8 @@ struct CachedVersions {
     invalidated_at: u64,
     /// The version of the pages; `None` if they are not known to be valid.
     pages: Option<u64>,
+    /// The kernel has evicted the inode since its last open. A hint only: the message may be late.
+    is_forgotten: bool,
     /// The bounds of the kernel's size.
     least_size: u64,
     most_size: u64,
@@ -68,6 +74,8 @@ struct CachedVersions {
 struct Generations {
     young: HashMap<u64, CachedVersions>,
     old: HashMap<u64, CachedVersions>,
+    /// The versions of the pages in evicted records, until the next open.
+    idle_pages: HashMap<u64, u64>,
     /// When records were last evicted.
     evicted_at: Option<Instant>,
 }
@@ -78,7 +86,13 @@ impl Generations {
             if !self.old.is_empty() {
                 self.evicted_at = Some(Instant::now());
             }
-            self.old = std::mem::take(&mut self.young);
+            let evicted = std::mem::replace(&mut self.old, std::mem::take(&mut self.young));
+            let idle = evicted
+                .into_iter()
+                .filter(|(inode, record)| !record.is_forgotten && !self.old.contains_key(inode));
+            let room = MAX_IDLE_FILES - self.idle_pages.len();
+            self.idle_pages
+                .extend(idle.filter_map(|(inode, record)| Some((inode, record.pages?))).take(room));
         }
         self.young.entry(inode).or_insert_with(|| self.old.get(&inode).copied().unwrap_or_default())
     }
@@ -172,7 +186,22 @@ impl KernelCache {
     ///
     /// The file did not change between two opens at one version, so pages read meanwhile are of that version.
     pub(crate) fn keep_pages(&self, inode: u64, version: u64) -> bool {
-        self.generations.lock().entry(inode).pages.replace(version) == Some(version)
+        let mut generations = self.generations.lock();
+        let record = generations.entry(inode);
+        record.is_forgotten = false;
+        let recorded = record.pages.replace(version);
+        recorded.or(generations.idle_pages.remove(&inode)) == Some(version)
+    }
+
+    /// Records that the kernel has evicted nodes, with their pages.
+    pub(crate) fn forget(&self, nodes: &[(Node, u64)]) {
+        let Generations { young, old, idle_pages, .. } = &mut *self.generations.lock();
+        for inode in nodes.iter().map(|(node, _)| node.inode()) {
+            idle_pages.remove(&inode);
+            if let Some(record) = young.get_mut(&inode).or_else(|| old.get_mut(&inode)) {
+                record.is_forgotten = true;
+            }
+        }
     }
 
     /// Whether the kernel may have pages from before this version, of a file that is open.
@@ -255,6 +284,7 @@ impl KernelCache {
         let mut generations = self.generations.lock();
         let record = generations.entry(inode);
         (record.pages, record.attributes) = (None, CachedAttrs::Ambiguous);
+        generations.idle_pages.remove(&inode);
     }
 }
 
@@ -361,5 +391,27 @@ mod tests {
         assert!(!kernel_cache.attributes_are(2, 9), "an answer from before may still be under way");
         let generations = kernel_cache.generations.lock();
         assert!(generations.young.len() <= GENERATION_INODES && generations.old.len() <= GENERATION_INODES);
+    }
+
+    #[test]
+    fn unchanged_pages_outlast_their_record_until_the_kernel_forgets_the_inode() {
+        let kernel_cache = KernelCache::default();
+        let mut others = 100..;
+        let mut look_at_others = |generations| {
+            for inode in others.by_ref().take(generations * GENERATION_INODES) {
+                kernel_cache.record_sent(&attr(inode, 1));
+            }
+        };
+        (1..=6).for_each(|inode| assert!(!kernel_cache.keep_pages(inode, 9)));
+        look_at_others(1);
+        kernel_cache.mark_pages_invalid(3);
+        kernel_cache.forget(&[(Node(4), 1)]);
+        look_at_others(3);
+        kernel_cache.mark_pages_invalid(5);
+        kernel_cache.forget(&[(Node(6), 1)]);
+        assert_eq!(kernel_cache.generations.lock().idle_pages.len(), 2);
+        assert!(kernel_cache.keep_pages(1, 9) && !kernel_cache.keep_pages(2, 10));
+        assert!((3..=6).all(|inode| !kernel_cache.keep_pages(inode, 9)));
+        assert!(kernel_cache.generations.lock().idle_pages.is_empty());
     }
 }

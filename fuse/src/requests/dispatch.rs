@@ -91,6 +91,7 @@ pub(crate) fn accept(mount: &Arc<MountState>, runtime: &Handle, message: &[u8]) 
     {
         (_, Operation::Forget(nodes)) => {
             mount.aliases.forget(&nodes);
+            mount.kernel_cache.forget(&nodes);
             mount.last_attrs.forget(&nodes);
         }
         (header, Operation::Interrupt { unique }) => interrupt(mount, runtime, header, unique),
