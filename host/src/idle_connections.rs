@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Maximum number of idle connections to one address.
-const MAX_FOR_ADDRESS: usize = 8;
+/// Maximum number of idle connections to one address: as many as a client has reads at once, so that a burst makes no new ones.
+const MAX_FOR_ADDRESS: usize = 64;
 /// Age at which a connection is not used again: the server may be about to close it.
 const MAX_AGE: Duration = Duration::from_secs(60);
 
@@ -88,10 +88,10 @@ mod tests {
     #[test]
     fn an_address_has_few_connections_and_no_old_ones() {
         let (mut idle, now) = (IdleConnections::new(300), Instant::now());
-        (0..20).for_each(|number| idle.keep("a", number, now));
+        (0..100).for_each(|number| idle.keep("a", number, now));
         assert_eq!(idle.take("a", now), Some(MAX_FOR_ADDRESS - 1));
-        idle.keep("a", 20, now + MAX_AGE / 2);
-        assert_eq!([(); 2].map(|()| idle.take("a", now + MAX_AGE)), [Some(20), None]);
+        idle.keep("a", 100, now + MAX_AGE / 2);
+        assert_eq!([(); 2].map(|()| idle.take("a", now + MAX_AGE)), [Some(100), None]);
         (0..2).for_each(|number| idle.keep("a", number, now));
         idle.forget("a");
         assert_eq!(idle.take("a", now), None);

@@ -14,6 +14,7 @@ use cairn_proto::data::{
 use cairn_proto::limits::COMPUTED_READ_MS;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use parking_lot::Mutex;
+use rustix::process::{Resource, getrlimit};
 use tokio::time::{Instant, timeout};
 
 use super::replicas::ChunkSpan;
@@ -22,7 +23,7 @@ use crate::metrics::Counters;
 use crate::suspects::Suspects;
 
 /// Maximum number of idle connections to all datanodes.
-const MAX_IDLE: usize = 2048;
+const MAX_IDLE: u64 = 2048;
 /// Maximum number of round trips remembered; all are forgotten when there are more.
 const MAX_ROUND_TRIPS: usize = 4096;
 
@@ -53,7 +54,9 @@ impl Pool {
         timeout: Duration,
         counters: Arc<Counters>,
     ) -> Pool {
-        let idle = Mutex::new(IdleConnections::new(MAX_IDLE));
+        // The program that uses this client needs descriptors, too.
+        let spare = getrlimit(Resource::Nofile).current.map_or(MAX_IDLE, |limit| MAX_IDLE.min(limit / 4));
+        let idle = Mutex::new(IdleConnections::new(spare as usize));
         Pool {
             cluster_id,
             network,
