@@ -4,6 +4,7 @@
 //! certificates are renewed or revoked without a restart. Connections with a certificate that is no longer
 //! valid are closed.
 
+mod bulk_reader;
 mod failure;
 pub mod files;
 mod network;

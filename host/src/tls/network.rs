@@ -16,6 +16,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::Tls;
+use super::bulk_reader::{BULK_BYTES, BulkReader};
 use super::failure::{TlsFailure, explained};
 use super::peer::{CertificateIdentity, PeerIdentity};
 use super::revalidate::PeerRevalidator;
@@ -60,10 +61,11 @@ pub(super) fn connect(
     let connector = TlsConnector::from(config);
     Box::pin(async move {
         let name = name?;
-        let stream = connecting.await?;
+        let stream = BulkReader::new(connecting.await?);
         let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, connector.connect(name, stream));
         let late = |_| TlsFailure::Other.error(io::ErrorKind::TimedOut, "TLS was not set up in time".into());
-        let stream = handshake.await.map_err(late)?.map_err(explained)?;
+        let mut stream = handshake.await.map_err(late)?.map_err(explained)?;
+        stream.get_mut().1.set_buffer_limit(Some(BULK_BYTES));
         Ok(Box::new(ConnectedStream(stream)) as Stream)
     })
 }
@@ -266,7 +268,7 @@ impl AsyncWrite for AcceptedStream {
 /// A connection that this process made. The peer verifies this process's certificate after the handshake is
 /// complete on this side, so a rejection arrives with the first read.
 #[derive(Debug)]
-struct ConnectedStream(tokio_rustls::client::TlsStream<Stream>);
+struct ConnectedStream(tokio_rustls::client::TlsStream<BulkReader<Stream>>);
 
 impl AsyncRead for ConnectedStream {
     fn poll_read(

@@ -1,7 +1,7 @@
 //! TLS on a blocking socket that one thread reads and others write.
 //!
-//! The library's connection is behind a lock that is held to encrypt and decrypt only, never while a thread
-//! waits for the network. A reader holds the incoming buffer, a writer the outgoing one.
+//! The library's connection is behind a lock that is never held while a thread waits for the network.
+//! A reader holds the incoming buffer, a writer the outgoing one.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream;
@@ -12,15 +12,14 @@ use rustls::{ClientConnection, Connection, ServerConnection};
 use socket2::SockRef;
 
 use super::Tls;
+use super::bulk_reader::BULK_BYTES;
 use super::failure::explained;
 use super::network::server_name;
 use super::peer::CertificateIdentity;
 use super::revalidate::PeerRevalidator;
 
-/// Maximum number of bytes in one read from the network.
-const READ_BYTES: usize = 64 << 10;
-/// Number of bytes encrypted at once: about as many as the network accepts without waiting.
-const ENCRYPT_BYTES: usize = 256 << 10;
+/// Size of the incoming buffer until a read has filled it. Most connections receive only small requests.
+const FIRST_READ_BYTES: usize = 16 << 10;
 
 /// The TLS state of one connection. The socket is passed with every call.
 #[derive(Debug)]
@@ -136,7 +135,7 @@ impl Session {
         let mut left = parts;
         IoSlice::advance_slices(&mut left, 0);
         while !left.is_empty() || !outgoing.is_empty() {
-            let taken = self.encrypt(left, &mut outgoing)?;
+            let taken = self.encrypt(tcp, left, &mut outgoing)?;
             IoSlice::advance_slices(&mut left, taken);
             send(tcp, &mut outgoing, deadline)?;
         }
@@ -153,16 +152,23 @@ impl Session {
                 sent => drop(outgoing.drain(..sent)),
             }
         }
-        self.encrypt(parts, &mut outgoing)
+        self.encrypt(tcp, parts, &mut outgoing)
     }
 
-    /// Appends the start of `parts` to `outgoing`, encrypted, and returns its length.
-    fn encrypt(&self, parts: &[IoSlice<'_>], outgoing: &mut Vec<u8>) -> io::Result<usize> {
+    /// Encrypts the start of `parts`, and returns its length. Only what the socket does not take at once is copied to `outgoing`.
+    fn encrypt(&self, tcp: &TcpStream, parts: &[IoSlice<'_>], outgoing: &mut Vec<u8>) -> io::Result<usize> {
         let (mut connection, mut taken) = (self.connection(), 0);
         for part in parts {
-            let part = &part[..part.len().min(ENCRYPT_BYTES - taken)];
+            let part = &part[..part.len().min(BULK_BYTES - taken)];
             connection.writer().write_all(part)?;
             taken += part.len();
+        }
+        if outgoing.is_empty()
+            && connection.wants_write()
+            && let Err(error) = connection.write_tls(&mut WithoutWaiting(tcp))
+            && error.kind() != ErrorKind::WouldBlock
+        {
+            return Err(error);
         }
         take_encrypted(&mut connection, outgoing).map(|()| taken)
     }
@@ -194,7 +200,7 @@ impl Session {
         let taken = take_encrypted(&mut self.connection(), &mut outgoing);
         // After an error or a partial write, the next read or write handles the rest.
         if taken.is_ok()
-            && let Ok(sent) = SockRef::from(tcp).send_with_flags(&outgoing, libc::MSG_DONTWAIT)
+            && let Ok(sent) = WithoutWaiting(tcp).write(&outgoing)
         {
             outgoing.drain(..sent);
         }
@@ -208,7 +214,9 @@ impl Incoming {
             return Ok(self.end - self.start);
         }
         if self.bytes.is_empty() {
-            self.bytes = vec![0; READ_BYTES].into_boxed_slice();
+            self.bytes = vec![0; FIRST_READ_BYTES].into_boxed_slice();
+        } else if self.end == self.bytes.len() && self.end < BULK_BYTES {
+            self.bytes = vec![0; BULK_BYTES].into_boxed_slice();
         }
         let received = tcp.read(&mut self.bytes)?;
         (self.start, self.end) = (0, received);
@@ -238,6 +246,23 @@ impl Incoming {
                 return Ok(Some(filled));
             }
         }
+    }
+}
+
+/// A socket whose writes do not wait, even if it is a blocking one.
+struct WithoutWaiting<'a>(&'a TcpStream);
+
+impl Write for WithoutWaiting<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        SockRef::from(self.0).send_vectored_with_flags(parts, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
