@@ -163,14 +163,13 @@ impl LanePools {
         self.datanodes.refresh(&self.context.allocator, self.run_bytes()).await;
     }
 
-    /// Returns the number of lanes that a file may have: chains that share datanodes are no faster than one.
+    /// Returns the number of lanes that a file may have: chains that share disks are no faster than one.
     pub(crate) fn width(&self, class: u32) -> usize {
         if self.was_full() {
             return 1;
         }
-        let chains = self.datanodes.get().checked_div(replication_of(class) as usize).unwrap_or(0);
         let streams = self.pools().get(&class).map_or(1, |pool| pool.streams.max(1));
-        chains.min(MAX_WIDTH / streams).max(1)
+        self.datanodes.chains(replication_of(class) as usize, MAX_WIDTH / streams)
     }
 
     /// Waits until the first `length` bytes of a chunk written here are on the disks of its whole chain.

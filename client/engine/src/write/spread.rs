@@ -1,10 +1,11 @@
-//! Puts the lanes of one file on different datanodes, and knows how many datanodes there are for that.
+//! Puts the lanes of one file on different datanodes, and knows how many disks there are for that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cairn_proto::Result;
+use cairn_proto::fs::DatanodeInfo;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -66,19 +67,21 @@ impl Member {
     }
 }
 
-/// The number of datanodes over which a file can be spread, as the leader last reported it.
+/// The datanodes over which a file can be spread, as the leader last reported them.
 #[derive(Default)]
 pub(super) struct DatanodeCount(Mutex<Count>);
 
 #[derive(Default)]
 struct Count {
-    datanodes: usize,
+    /// The number of disks of each.
+    disks: Vec<usize>,
     asked: Option<Instant>,
 }
 
 impl DatanodeCount {
-    pub(super) fn get(&self) -> usize {
-        self.0.lock().datanodes
+    /// Returns the number of chains that need to share no disk, between 1 and `most`.
+    pub(super) fn chains(&self, replication: usize, most: usize) -> usize {
+        separate_chains(&self.0.lock().disks, replication, most)
     }
 
     /// Asks the leader if the count is old. Waits only for the first answer: until then, a writer would fill all its
@@ -93,8 +96,8 @@ impl DatanodeCount {
         };
         let (this, allocator) = (Arc::clone(self), Arc::clone(allocator));
         let counting = tokio::spawn(async move {
-            if let Ok(datanodes) = count_datanodes(&*allocator, run_bytes).await {
-                this.0.lock().datanodes = datanodes;
+            if let Ok(disks) = count_disks(&*allocator, run_bytes).await {
+                this.0.lock().disks = disks;
             }
         });
         if is_first {
@@ -103,11 +106,56 @@ impl DatanodeCount {
     }
 }
 
-async fn count_datanodes(allocator: &dyn ChunkAllocator, run_bytes: u64) -> Result<usize> {
+async fn count_disks(allocator: &dyn ChunkAllocator, run_bytes: u64) -> Result<Vec<usize>> {
     let chunk_size = allocator.chunk_size().await?;
     // With chunks that small, the backlog of a single lane is on its way through many chains.
     if chunk_size <= 2 * run_bytes {
-        return Ok(0);
+        return Ok(Vec::new());
     }
-    Ok(allocator.datanodes().await?.iter().filter(|datanode| takes_chunks(datanode, chunk_size)).count())
+    Ok(allocator.datanodes().await?.iter().map(|datanode| usable_disks(datanode, chunk_size)).collect())
+}
+
+fn usable_disks(datanode: &DatanodeInfo, chunk_size: u64) -> usize {
+    let is_draining = |path: &str| datanode.draining.iter().any(|dir| dir.path == path);
+    let usable =
+        datanode.disks.iter().filter(|disk| disk.available >= chunk_size && !is_draining(&disk.path));
+    // Version 0.1.0 reports no disks.
+    if takes_chunks(datanode, chunk_size) { usable.count().max(1) } else { 0 }
+}
+
+fn separate_chains(disks: &[usize], replication: usize, most: usize) -> usize {
+    // A chain uses at most one disk of a datanode.
+    let fit =
+        |&chains: &usize| disks.iter().map(|&disks| disks.min(chains)).sum::<usize>() >= chains * replication;
+    (1..=most).rev().find(fit).filter(|_| replication > 0).unwrap_or(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::fs::{DiskInfo, DrainingDirectory, Liveness};
+
+    use super::*;
+
+    #[test]
+    fn chains_are_counted_by_disks_on_different_datanodes() {
+        for (disks, chains) in
+            [(&[4, 4, 4][..], 4), (&[1; 6], 2), (&[12, 1, 1], 1), (&[12, 12], 1), (&[12; 5], 8), (&[], 1)]
+        {
+            assert_eq!(separate_chains(disks, 3, 8), chains, "{disks:?}");
+        }
+    }
+
+    #[test]
+    fn disks_that_are_full_or_being_drained_do_not_count() {
+        let disk =
+            |(path, available): (&str, u64)| DiskInfo { path: path.into(), available, ..Default::default() };
+        let mut datanode =
+            DatanodeInfo { liveness: Liveness::Live.into(), available: 1 << 30, ..Default::default() };
+        assert_eq!(usable_disks(&datanode, 10), 1);
+        datanode.disks = [("a", 10), ("b", 10), ("full", 9), ("old", 10)].map(disk).into();
+        datanode.draining = vec![DrainingDirectory { path: "old".into(), ..Default::default() }];
+        assert_eq!(usable_disks(&datanode, 10), 2);
+        datanode.set_liveness(Liveness::Dead);
+        assert_eq!(usable_disks(&datanode, 10), 0);
+    }
 }
