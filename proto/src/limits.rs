@@ -54,6 +54,8 @@ pub const MAX_TRANSACTION: usize = 256;
 pub const MAX_DELEGATED_OPS: usize = 2048;
 /// Maximum number of names below an existing directory that is delegated.
 pub const MAX_DELEGATED_TREE: u64 = 8192;
+/// The same for a client that is removing them. The command reads each, and others wait for it.
+pub const MAX_REMOVED_TREE: u64 = 64 << 10;
 /// Maximum number of inodes in one request to delegate the directory around them.
 pub const MAX_TREE_HINTS: usize = 8;
 /// Maximum number of inode numbers in one reservation.

@@ -5,10 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cairn_proto::ROOT_INODE;
+use cairn_proto::limits::{MAX_DELEGATED_TREE, MAX_REMOVED_TREE};
 use tokio::time::Instant;
 
 /// Number of successive changes at the namenode after which the directory around them is requested.
 const SUCCESSIVE_CHANGES: usize = 3;
+/// Number of names that may be fetched for each removal at the namenode. So a large tree is fetched only after its removal
+/// has cost about as much.
+const NAMES_PER_REMOVAL: u64 = 64;
 /// Maximum time between successive changes.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Time without a request after one was rejected.
@@ -28,6 +32,8 @@ pub(super) struct Change {
     pub directory: Option<u64>,
     /// It creates an inode.
     pub creates: bool,
+    /// It removes a name.
+    pub removes: bool,
 }
 
 /// The latest changes that the namenode had to make.
@@ -40,6 +46,10 @@ pub(super) struct ChangeHistory {
     /// The directory that was delegated last, while the changes go on next to it.
     tree: Option<Tree>,
     rejected_until: Option<Instant>,
+    /// Number of removals in a row since the last delegation or recall.
+    removals: u64,
+    /// Time of the last of them.
+    removed_at: Option<Instant>,
     contended: BTreeMap<u64, Contention>,
     /// The end of the last contention.
     contended_until: Option<Instant>,
@@ -62,6 +72,7 @@ impl ChangeHistory {
     /// Records a change. Returns inodes around which a directory is to be requested.
     pub fn record(&mut self, change: &Change, now: Instant) -> Option<Vec<u64>> {
         let changed = *change.inodes.first()?;
+        self.count_removal(change, now);
         if change.inodes.contains(&ROOT_INODE) || self.rejected_until.is_some_and(|until| now < until) {
             return None;
         }
@@ -86,6 +97,22 @@ impl ChangeHistory {
         Some(std::mem::take(&mut self.inodes).into_iter().chain(tree).collect())
     }
 
+    fn count_removal(&mut self, change: &Change, now: Instant) {
+        let before = self.max_names();
+        let follows = self.removed_at.is_some_and(|last| now.duration_since(last) <= MAX_PAUSE);
+        self.removals = if change.removes && follows { self.removals + 1 } else { 0 };
+        self.removed_at = change.removes.then_some(now);
+        if self.max_names() > before {
+            // The last request may have been rejected for its size.
+            self.rejected_until = None;
+        }
+    }
+
+    /// Returns the number of names that the requested tree may have.
+    pub fn max_names(&self) -> u64 {
+        1 << (self.removals * NAMES_PER_REMOVAL).clamp(MAX_DELEGATED_TREE, MAX_REMOVED_TREE).ilog2()
+    }
+
     /// Returns whether one of the changes behind the last request has created an inode. Only then does a directory help
     /// without its entries.
     pub fn has_created(&self) -> bool {
@@ -102,7 +129,7 @@ impl ChangeHistory {
     }
 
     pub fn record_delegation(&mut self, directory: u64, parent: u64) {
-        self.tree = Some(Tree { directory, parent: Some(parent) });
+        (self.tree, self.removals) = (Some(Tree { directory, parent: Some(parent) }), 0);
     }
 
     pub fn record_rejection(&mut self, now: Instant) {
@@ -121,7 +148,7 @@ impl ChangeHistory {
 
     /// Records that another client needs directories that were delegated to this one, or the ones in them.
     pub fn record_contention(&mut self, directories: &BTreeSet<u64>, now: Instant) {
-        (self.inodes, self.tree) = (Vec::new(), None);
+        (self.inodes, self.tree, self.removals) = (Vec::new(), None, 0);
         self.contended.retain(|_, contention| now <= contention.until + MAX_CONTENTION_DELAY);
         for &directory in directories {
             let last = self.contended.get(&directory);
@@ -143,11 +170,11 @@ mod tests {
     const TOP: u64 = 10;
 
     fn name_in(directory: u64) -> Change {
-        Change { inodes: vec![directory], directory: Some(directory), creates: false }
+        Change { inodes: vec![directory], directory: Some(directory), ..Change::default() }
     }
 
     fn content_of(inode: u64) -> Change {
-        Change { inodes: vec![inode], directory: None, creates: false }
+        Change { inodes: vec![inode], ..Change::default() }
     }
 
     /// Records changes one after the other, and returns the last request.
@@ -208,5 +235,20 @@ mod tests {
         history.record_rejection(now);
         assert_eq!(record(&mut history, &three, now), None);
         assert!(record(&mut history, &three, now + REJECTION_DELAY).is_some());
+    }
+
+    #[test]
+    fn a_long_removal_asks_for_trees_in_proportion_to_its_length() {
+        let (mut history, now) = (ChangeHistory::default(), Instant::now());
+        let mut requests = Vec::new();
+        for count in 1..5000 {
+            if history.record(&Change { removes: true, ..name_in(11) }, now).is_some() {
+                requests.push((count, history.max_names()));
+                history.record_rejection(now);
+            }
+        }
+        assert_eq!(requests, [(3, 8192), (259, 16_384), (515, 32_768), (1027, 65_536)]);
+        history.record(&name_in(11), now);
+        assert_eq!(history.max_names(), 8192);
     }
 }

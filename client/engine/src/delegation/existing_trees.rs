@@ -48,7 +48,13 @@ fn change_of(op: &mutation::Op, effects: &Effects) -> Change {
         Scope::Entry => {
             let first = effects.paths.first().map(|at| at.inode);
             let is_one = effects.paths.iter().all(|at| Some(at.inode) == first && is_plain_name(&at.path));
-            Change { inodes: effects.starts(), directory: first.filter(|_| is_one), creates: creates(op) }
+            let removes = matches!(op, mutation::Op::Unlink(_) | mutation::Op::Rmdir(_));
+            Change {
+                inodes: effects.starts(),
+                directory: first.filter(|_| is_one),
+                creates: creates(op),
+                removes,
+            }
         }
         Scope::Attributes | Scope::Commit => Change { inodes: effects.inodes.clone(), ..Change::default() },
         Scope::Range | Scope::Other | Scope::Bookkeeping => Change::default(),
@@ -65,12 +71,16 @@ impl Namespace {
         effects: &Effects<'_>,
     ) {
         let change = if self.delegates_existing && cred.uid == 0 { change_of(op, effects) } else { return };
-        let (around, or_partial) = {
+        let (around, or_partial, max_names) = {
             let mut state = self.delegations.lock();
             if change.inodes.iter().any(|&inode| state.tree.node(inode).is_some()) {
                 return;
             }
-            (state.history.record(&change, Instant::now()), state.history.has_created())
+            (
+                state.history.record(&change, Instant::now()),
+                state.history.has_created(),
+                state.history.max_names(),
+            )
         };
         let Some(around) = around else { return };
         if !self.channel.supports_now(DELEGATED_TREES).await {
@@ -80,7 +90,7 @@ impl Namespace {
         let exclusive = timeout(EXCLUSIVE_TIMEOUT, self.delegations.changing.write());
         let Ok(_exclusive) = exclusive.await else { return };
         let began = Instant::now();
-        match self.fetch_tree(fs::DelegateTree { inodes: around, shared, or_partial }).await {
+        match self.fetch_tree(fs::DelegateTree { inodes: around, shared, or_partial, max_names }).await {
             Ok(tree) => self.adopt_tree(tree, began).await,
             Err(error) => {
                 tracing::debug!(%error, "existing directory not delegated");

@@ -9,7 +9,7 @@
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, DelegateTree, DelegatedTree, FileKind, outcome};
-use cairn_proto::limits::{DELEGATED_TREES, LEVEL_0_2, MAX_DELEGATED_TREE};
+use cairn_proto::limits::{DELEGATED_TREES, LEVEL_0_2, LEVEL_0_3, MAX_DELEGATED_TREE, MAX_REMOVED_TREE};
 use cairn_proto::store::{Dentry, Inode};
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 
@@ -49,7 +49,9 @@ pub(crate) fn delegate(
     if dir_usage::is_in_trash(&dir_usage::path_of(batch, top)?) || (quota != 0 && !shared) {
         return Err(refused("the trash and directories with a quota are not delegated").into());
     }
-    let terms = Terms { session, shared, quota };
+    let wanted = if batch.meta.feature_level >= LEVEL_0_3 { request.max_names } else { 0 };
+    let terms =
+        Terms { session, shared, quota, max_names: wanted.clamp(MAX_DELEGATED_TREE, MAX_REMOVED_TREE) };
     let (Content { directories, files }, is_partial) = match content(batch, &terms, top)? {
         Ok(content) => (content, false),
         Err(_) if shared && request.or_partial && is_one_directory(batch, top, &request.inodes)? => {
@@ -128,6 +130,7 @@ struct Terms {
     shared: bool,
     /// The nearest directory with a quota; 0: none.
     quota: u64,
+    max_names: u64,
 }
 
 /// The directories of a tree, and the numbers of its other inodes.
@@ -156,7 +159,7 @@ fn check_directory(batch: &Batch, terms: &Terms, inode: &Inode) -> ApplyResult<(
 
 /// Returns the content of a tree, or the reason why its top can only be delegated without that.
 fn content(batch: &Batch, terms: &Terms, top: u64) -> ApplyResult<Result<Content, &'static str>> {
-    if dir_usage::tree(batch, top)?.inodes > MAX_DELEGATED_TREE {
+    if dir_usage::tree(batch, top)?.inodes > terms.max_names {
         return Ok(Err("the tree is too large"));
     }
     let mut directories = vec![(top, batch.inode(top)?)];

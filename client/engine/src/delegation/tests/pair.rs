@@ -198,7 +198,12 @@ impl Pair {
 
     fn delegate_existing(&mut self) {
         let inodes = vec![self.directories[self.now as usize % self.directories.len()], self.root];
-        match self.apply(Op::DelegateTree(fs::DelegateTree { inodes, shared: true, or_partial: false })) {
+        match self.apply(Op::DelegateTree(fs::DelegateTree {
+            inodes,
+            shared: true,
+            or_partial: false,
+            max_names: 0,
+        })) {
             outcome::Result::DelegatedTree(tree) => {
                 let mut listed: Vec<ExistingDirectory> = Vec::new();
                 let mut rest = vec![tree.directory.unwrap()];

@@ -150,7 +150,12 @@ impl Run {
             21 => clone(clone_range::Target::Create(create)),
             22 => Op::Open(fs::OpenInode { inode }),
             23 => lock(inode, fs::LockMode::Shared),
-            24 => Op::DelegateTree(fs::DelegateTree { inodes: vec![inode], shared: true, or_partial: flag }),
+            24 => Op::DelegateTree(fs::DelegateTree {
+                inodes: vec![inode],
+                shared: true,
+                or_partial: flag,
+                max_names: 0,
+            }),
             25 => Op::UpdateAtimes(fs::UpdateAtimes {
                 files: vec![fs::AtimeUpdate { inode, atime_ns: i64::MAX, version: 0 }],
             }),

@@ -236,10 +236,8 @@ fn nothing_is_shared_below_the_feature_level_or_for_other_users() {
     assert_eq!(dir.cluster.query(hashes).unwrap_err().code, ErrorCode::NotPermitted);
 }
 
-#[test]
-fn a_large_directory_is_delegated_without_a_look_at_its_entries() {
-    let mut cluster = TestCluster::new();
-    cluster.upgrade(FEATURE_LEVEL);
+/// Returns a directory with one name too many for a delegation, and a directory in it.
+fn large_directory(cluster: &mut TestCluster) -> (u64, u64) {
     let directory = cluster.mkdir("large").unwrap().inode;
     let inner = cluster.mkdir("large/inner").unwrap().inode;
     let create = |number| Mutation {
@@ -254,8 +252,31 @@ fn a_large_directory_is_delegated_without_a_look_at_its_entries() {
             .run(Op::Transaction(Transaction { mutations: some.to_vec(), ..Transaction::default() }))
             .unwrap();
     }
+    (directory, inner)
+}
+
+#[test]
+fn a_larger_tree_is_delegated_on_request_from_its_feature_level_on() {
+    let mut cluster = TestCluster::new();
+    cluster.upgrade(cairn_proto::limits::LEVEL_0_2);
+    let (directory, _) = large_directory(&mut cluster);
+    let ask = |max_names| {
+        Op::DelegateTree(DelegateTree { inodes: vec![directory], shared: true, or_partial: false, max_names })
+    };
+    assert_eq!(cluster.run(ask(u64::MAX)).unwrap_err().code, ErrorCode::NotSupported);
+    cluster.upgrade(FEATURE_LEVEL);
+    assert_eq!(cluster.run(ask(MAX_DELEGATED_TREE)).unwrap_err().code, ErrorCode::NotSupported);
+    assert!(!delegated_tree(cluster.run(ask(2 * MAX_DELEGATED_TREE))).is_partial);
+    assert!(cluster.stat("large/inner").unwrap().delegated);
+}
+
+#[test]
+fn a_large_directory_is_delegated_without_a_look_at_its_entries() {
+    let mut cluster = TestCluster::new();
+    cluster.upgrade(FEATURE_LEVEL);
+    let (directory, inner) = large_directory(&mut cluster);
     let ask = |inodes: &[u64], or_partial| {
-        Op::DelegateTree(DelegateTree { inodes: inodes.into(), shared: true, or_partial })
+        Op::DelegateTree(DelegateTree { inodes: inodes.into(), shared: true, or_partial, max_names: 0 })
     };
     for refused in [ask(&[directory], false), ask(&[directory, inner], true)] {
         assert_eq!(cluster.run(refused).unwrap_err().code, ErrorCode::NotSupported);
