@@ -63,7 +63,7 @@ pub struct MountOptions {
     pub fs_name: String,
     /// Threads that read the kernel's requests.
     pub threads: usize,
-    /// Read-ahead of the kernel for sequential reads, in KiB.
+    /// Read-ahead of the kernel in KiB, which each page fault of a mapping also fetches.
     pub read_ahead_kib: usize,
 }
 
@@ -92,7 +92,7 @@ impl MountOptions {
             entry_ttl: Duration::from_secs(1),
             fs_name: "cairn".into(),
             threads: cores.clamp(2, 4),
-            read_ahead_kib: 4096,
+            read_ahead_kib: 256,
         }
     }
 

@@ -286,6 +286,7 @@ impl MountState {
         opened_by: u32,
     ) -> FileHandle {
         let wanted = OpenFlags::from(entry.flags);
+        file.read_ahead_eagerly();
         if entry.has_lost_exclusive_lock {
             self.fence.add(number);
         }

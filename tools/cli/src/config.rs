@@ -76,7 +76,7 @@ cairn_ops::settings! {
         http: Option<SocketAddr> = None, "";
         /// Host names that the HTTP server accepts, besides IP addresses.
         http_allowed_hosts | "http_names": Vec<String> = Vec::new(), "";
-        /// Read-ahead of the kernel, in KiB; 4096 unless set.
+        /// Read-ahead of the kernel, in KiB; 256 unless set.
         read_ahead_kib: Option<usize> = None, "KiB";
     }
 }

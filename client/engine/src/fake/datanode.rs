@@ -68,6 +68,8 @@ pub(crate) struct Datanode {
     pub(crate) frames: Arc<AtomicU64>,
     /// Number of reads that arrived.
     pub(crate) reads: Arc<AtomicU64>,
+    /// Number of connections that were accepted.
+    pub(crate) connections: Arc<AtomicU64>,
 }
 
 impl Datanode {
@@ -88,10 +90,12 @@ impl Datanode {
             commits: Arc::default(),
             frames: Arc::default(),
             reads: Arc::default(),
+            connections: Arc::default(),
         };
         let shared = node.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
+                shared.connections.fetch_add(1, Ordering::Relaxed);
                 let _ = stream.set_nodelay(true);
                 tokio::spawn(serve(stream, shared.clone()));
             }

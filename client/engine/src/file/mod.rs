@@ -179,6 +179,12 @@ impl File {
         }
     }
 
+    /// Declares that the reader has few reads in flight and does not know where it will stop, like a program on a mount. The
+    /// client then reads ahead of it sooner, and also from a datanode that is near.
+    pub fn read_ahead_eagerly(&self) {
+        self.window.make_eager();
+    }
+
     /// Reads `length` bytes, at most 64 MiB; fewer only at the end of the file.
     pub async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes> {
         let bytes = for_user(self.user, self.inode.read_at(self, offset, length as u64)).await?;

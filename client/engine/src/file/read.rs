@@ -15,10 +15,10 @@ use super::{File, Inode};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::inode_table;
-use crate::read::{ChunkSpan, WINDOW};
+use crate::read::{ChunkSpan, Piece, WINDOW};
 
 /// Maximum number of pieces of one read that are fetched at the same time.
-const MAX_PARALLEL_READS: usize = 8;
+const MAX_PARALLEL_READS: usize = 32;
 /// Maximum number of unneeded bytes between two pieces of a chunk, if one read fetches both: that costs less
 /// than two. Less than a block, so that no block is read on account of unneeded bytes alone: it may be
 /// damaged.
@@ -231,6 +231,22 @@ fn coalesce(sources: &[Source]) -> (Vec<ChunkRead>, Vec<usize>) {
         read_of[index] = reads.len() - 1;
     }
     (reads, read_of)
+}
+
+/// The offset in the file of the first piece that a read serves, its range, and the replicas.
+pub(super) type LocatedRead = (u64, ChunkSpan, Arc<[fs::ReplicaInfo]>);
+
+/// Returns the reads that a reader of these pieces would make, in the order of the file.
+pub(super) fn reads_of(pieces: Vec<Piece>) -> Vec<LocatedRead> {
+    let stored = pieces.into_iter().filter_map(|piece| {
+        let (chunk, offset, replicas) = piece.at?;
+        let span = ChunkSpan { chunk, offset, length: piece.length };
+        Some((piece.offset, Source::Chunk(ChunkRead { span, replicas: Some(replicas), committed: true })))
+    });
+    let (offsets, sources): (Vec<_>, Vec<_>) = stored.unzip();
+    let (mut reads, read_of) = coalesce(&sources);
+    let once = |(offset, read): (u64, usize)| Some((offset, reads[read].span, reads[read].replicas.take()?));
+    offsets.into_iter().zip(read_of).filter_map(once).collect()
 }
 
 /// Splits a range into reads of at most a frame's payload. `replicas`: from the layout, if the range is committed.

@@ -1,13 +1,14 @@
 //! Reading ahead of a sequential reader, from several datanodes at once (`docs/decisions/0040-wide-streams.md`).
 //!
-//! The kernel and [`super::stream`] keep one near datanode busy by themselves. The window adds what they do not reach: the
-//! next bytes on *other* datanodes, and more bytes from one that is far away. What it has read is found by its place in a
-//! chunk, and committed bytes never change, so no change of the file makes it wrong.
+//! A [`super::stream`] keeps one near datanode busy by itself. Its window adds the next bytes on *other* datanodes, and more
+//! bytes from one that is far away. The window of a mount's descriptor is *eager*: it does all the reading ahead. What a window
+//! has read is found by its place in a chunk, and committed bytes never change, so no change of the file makes it wrong.
 
 mod limits;
 mod sequence;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -17,19 +18,25 @@ use cairn_proto::{Result, fs};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::File;
 use super::overlay::joined;
+use super::read::{LocatedRead, reads_of};
 use super::task::Task;
 use crate::client::Client;
 use crate::read::{ChunkSpan, WINDOW};
-use crate::traffic::for_user;
+use crate::traffic::{for_user, inherit};
 pub(crate) use limits::WindowBudget;
 use limits::{Gate, Share};
-use sequence::Sequence;
+use sequence::Sequences;
 
-/// Number of extents in one step of the window beyond which the rest of the file is too scattered to be read ahead.
-const MAX_PIECES: usize = 8;
+/// Number of reads for one step of the window beyond which the rest of the file is too scattered to be read ahead.
+const MAX_STEP_READS: usize = 16;
+/// Number of extents after which a window ends: it looks at all of them at each step.
+const MAX_EXTENTS: usize = 1024;
+/// Stands for all datanodes that compute bytes from a stripe. That is costly, so they share the window of one.
+const COMPUTED: u32 = 0;
 /// Time without reads after which a window gives up its memory, at the earliest.
 const IDLE: Duration = Duration::from_secs(10);
 
@@ -38,6 +45,10 @@ const IDLE: Duration = Duration::from_secs(10);
 struct Sizes {
     /// What a window has of each datanode but the one that is being read.
     base: u64,
+    /// What it has of the one that is being read, beside the bytes in transit.
+    near: u64,
+    /// What a reader has to read before it gets a window.
+    least: u64,
     /// Length of one read.
     step: u64,
     /// Greatest distance from the reader.
@@ -47,9 +58,16 @@ struct Sizes {
 }
 
 impl Sizes {
-    fn of(client: &Client) -> Sizes {
+    fn of(client: &Client, is_eager: bool) -> Sizes {
         let base = client.config.read_ahead_bytes.min(u32::MAX as usize) as u64;
-        Sizes { base, step: (base / 8).clamp(1, MAX_PAYLOAD as u64), reach: 8 * base, memory: 16 * base }
+        let step = (base / 8).clamp(1, MAX_PAYLOAD as u64);
+        let (near, least) = if is_eager { (base, step / 4) } else { (0, base / 2) };
+        Sizes { base, near, least, step, reach: 8 * base, memory: 16 * base }
+    }
+
+    /// Returns the beginning of the step that contains an offset.
+    fn step_at(self, offset: u64) -> u64 {
+        offset - offset % self.step
     }
 
     /// Returns the bytes that are in transit at full speed: 4 MiB for each whole millisecond, up to 32 MiB.
@@ -67,23 +85,25 @@ pub(super) struct ReadWindow {
 
 #[derive(Default)]
 struct State {
-    sequence: Sequence,
-    stream: Option<Stream>,
+    is_eager: bool,
+    sequences: Sequences<Stream>,
+    expiry: Option<Task<()>>,
 }
 
-/// A sequence of reads that is long enough. Dropping it ends its tasks.
+/// What is read ahead of one sequence. Dropping it cancels the reads that have not begun.
 struct Stream {
     /// Chooses the same replica for all reads of a chunk.
     seed: u64,
     /// By their offset in the file.
     parts: BTreeMap<u64, Part>,
     gates: BTreeMap<u32, Arc<Gate>>,
-    /// Offset from which the window was last filled.
-    filled_from: u64,
+    /// The steps for which the window was last filled.
+    filled: Range<u64>,
+    /// Whether parts stay for one step after they were taken. The kernel asks again for pages that it has dropped, as it does
+    /// at each append of another client.
+    keeps_taken: bool,
     /// The last query for a layout, with its offset.
     layout_query: Option<(u64, Task<()>)>,
-    is_used: bool,
-    _expiry: Task<()>,
     _counted: Share,
 }
 
@@ -106,26 +126,38 @@ impl ReadWindow {
         Arc::new(ReadWindow { end, state: Mutex::default() })
     }
 
+    /// See [`File::read_ahead_eagerly`].
+    pub(super) fn make_eager(&self) {
+        self.state.lock().is_eager = true;
+    }
+
     /// Records a read of `file`, and reads ahead of it if it is sequential.
     pub(super) fn advance(self: &Arc<ReadWindow>, file: &File, offset: u64, length: u64) {
-        let client = &file.inode.client;
-        let sizes = Sizes::of(client);
-        let State { sequence, stream } = &mut *self.state.lock();
-        if !sequence.note(offset, length, sizes.base) {
-            *stream = None;
+        let (client, size) = (&file.inode.client, file.inode.state().kept().size);
+        let State { is_eager, sequences, expiry } = &mut *self.state.lock();
+        let sizes = Sizes::of(client, *is_eager);
+        // Small files are read ahead with their neighbours.
+        if size <= sizes.step / 2 {
+            return;
         }
-        let reach = sequence.reach(sizes.base / 2).min(sizes.reach);
+        let sequence = sequences.note(offset, length, sizes.base, sizes.least);
+        let reach =
+            client.channel.traffic().read_ahead(file.user, sequence.reach().min(sizes.reach) as usize) as u64;
         if reach == 0 {
             return;
         }
-        let stream = stream.get_or_insert_with(|| Stream::new(self, client));
-        stream.is_used = true;
-        let from = sequence.end.min(self.end).div_ceil(sizes.step).saturating_mul(sizes.step);
-        if std::mem::replace(&mut stream.filled_from, from) != from {
+        expiry.get_or_insert_with(|| Task::spawn(expire(Arc::downgrade(self))));
+        let stream = sequence.ahead.get_or_insert_with(|| Stream::new(client));
+        let end = sequence.end.min(size);
+        stream.keeps_taken = *is_eager && end < size;
+        let (step, next) = (sizes.step_at(end), sizes.step_at(end) + sizes.step);
+        let until = sizes.step_at(end + reach).max(next).min(self.end);
+        if std::mem::replace(&mut stream.filled, step..until) != (step..until) {
             // The kernel skips what it has in its cache.
             stream.parts = stream.parts.split_off(&offset.saturating_sub(2 * sizes.base));
-            let reach = client.channel.traffic().read_ahead(file.user, reach as usize) as u64;
-            stream.fill(file, from, from.saturating_add(reach).min(self.end), sizes);
+            stream.parts.retain(|at, part| part.left > 0 || at + sizes.step >= step);
+            let from = if stream.parts.range(step..next).next().is_some() { next } else { end };
+            stream.fill(file, from, until, sizes);
         }
     }
 
@@ -136,7 +168,12 @@ impl ReadWindow {
         span: ChunkSpan,
         replicas: &[fs::ReplicaInfo],
     ) -> Result<Bytes> {
-        let taken = self.state.lock().stream.as_mut().map(|stream| (stream.seed, stream.take(span)));
+        let taken = self
+            .state
+            .lock()
+            .sequences
+            .find(|stream| stream.has_part_of(span))
+            .map(|stream| (stream.seed, stream.take(span)));
         let Some((seed, pieces)) = taken else { return client.read_committed(span, replicas).await };
         let pieces = pieces.into_iter().map(|(piece, ahead)| async move {
             if let Some((from, bytes)) = ahead
@@ -152,17 +189,24 @@ impl ReadWindow {
 }
 
 impl Stream {
-    fn new(window: &Arc<ReadWindow>, client: &Client) -> Stream {
+    fn new(client: &Client) -> Stream {
         Stream {
             seed: rand::random(),
             parts: BTreeMap::new(),
             gates: BTreeMap::new(),
-            filled_from: 0,
+            filled: 0..0,
+            keeps_taken: false,
             layout_query: None,
-            is_used: true,
-            _expiry: Task::spawn(expire(Arc::downgrade(window))),
             _counted: client.open_files.windows.join(),
         }
+    }
+
+    fn has_part_of(&self, wanted: ChunkSpan) -> bool {
+        self.parts.values().any(|Part { span, .. }| {
+            span.chunk == wanted.chunk
+                && span.offset < wanted.offset + wanted.length
+                && wanted.offset < span.offset + span.length
+        })
     }
 
     /// Cuts `span` into pieces, each with the part that has it and its offset in that, if there is one.
@@ -183,7 +227,7 @@ impl Stream {
             pieces.push((ChunkSpan { offset: at, length: until - at, ..span }, ahead));
             at = until;
         }
-        self.parts.retain(|_, part| part.left > 0);
+        self.parts.retain(|_, part| part.left > 0 || self.keeps_taken);
         pieces
     }
 
@@ -195,12 +239,17 @@ impl Stream {
         let (mut ahead, mut present) = (BTreeMap::<u32, u64>::new(), None);
         for (offset, span, replicas) in self.locate(file, from, until, sizes.step) {
             let source = sources.entry(span.chunk).or_insert_with(|| {
-                let (node, round_trip) = client.reader.stream_source(span.chunk, &replicas, self.seed)?;
-                Some((node, sizes.in_transit(round_trip)))
+                match client.reader.stream_source(span.chunk, &replicas, self.seed) {
+                    Some((node, round_trip)) => Some((node, sizes.in_transit(round_trip))),
+                    None => (sizes.near > 0).then_some((COMPUTED, 0)),
+                }
             });
             let Some((node, in_transit)) = *source else { continue };
-            let room =
-                if *present.get_or_insert(node) == node { in_transit } else { in_transit.max(sizes.base) };
+            let room = if *present.get_or_insert(node) == node {
+                sizes.near + in_transit
+            } else {
+                in_transit.max(sizes.base)
+            };
             let taken = ahead.entry(node).or_default();
             *taken += span.length;
             if *taken > room || self.parts.contains_key(&offset) {
@@ -212,13 +261,7 @@ impl Stream {
             held += span.length;
             let new_gate = || Arc::new(Gate::new((in_transit / sizes.step) as usize));
             let gate = Arc::clone(self.gates.entry(node).or_insert_with(new_gate));
-            let (client, seed) = (Arc::clone(client), self.seed);
-            let read = Task::spawn(async move {
-                let read = client.reader.read_in_stream(span, &replicas, seed);
-                let bytes = gate.pass(&client.open_files.windows, read).await;
-                bytes.ok().filter(|bytes| bytes.len() as u64 == span.length)
-            });
-            let bytes = read.join().map(|joined| joined.ok().flatten()).boxed().shared();
+            let bytes = fetch(Arc::clone(client), gate, span, replicas, self.seed);
             self.parts.insert(offset, Part { span, node, left: span.length, bytes, _memory: memory });
         }
         self.gates.retain(|node, _| self.parts.values().any(|part| part.node == *node));
@@ -226,28 +269,24 @@ impl Stream {
 
     /// Returns the ranges of chunks in `[from, until)` with their offsets in the file, cut at each `step`, as far as the layout
     /// is known. Queries the layout of what follows.
-    fn locate(
-        &mut self,
-        file: &File,
-        from: u64,
-        until: u64,
-        step: u64,
-    ) -> Vec<(u64, ChunkSpan, Arc<[fs::ReplicaInfo]>)> {
+    fn locate(&mut self, file: &File, from: u64, until: u64, step: u64) -> Vec<LocatedRead> {
         let mut located = Vec::new();
         let mut state = file.inode.state();
         let kept = state.kept();
         state.layout.keep(kept.version);
         let until = until.min(kept.size);
-        for start in (from..until).step_by(step as usize) {
-            match state.layout.view(start, until.min(start + step)) {
-                Ok(pieces) if pieces.len() <= MAX_PIECES => {
-                    let unwritten = pieces
-                        .into_iter()
-                        .filter(|piece| !state.overlay.overlaps(piece.offset, piece.offset + piece.length));
-                    located.extend(unwritten.filter_map(|piece| {
-                        let (chunk, offset, replicas) = piece.at?;
-                        Some((piece.offset, ChunkSpan { chunk, offset, length: piece.length }, replicas))
-                    }));
+        let (mut start, mut extents) = (from, 0);
+        while start < until && extents < MAX_EXTENTS {
+            let end = until.min((start / step + 1) * step);
+            match state.layout.view(start, end) {
+                Ok(mut pieces) => {
+                    (start, extents) = (end, extents + pieces.len());
+                    pieces.retain(|piece| !state.overlay.overlaps(piece.offset, piece.offset + piece.length));
+                    let reads = reads_of(pieces);
+                    if reads.len() > MAX_STEP_READS {
+                        break;
+                    }
+                    located.extend(reads);
                 }
                 // The reader itself queries any other part of the layout.
                 Err(at)
@@ -265,15 +304,40 @@ impl Stream {
     }
 }
 
-/// Empties a window once its reader has paused.
+/// Starts a read ahead. Once it has passed the gate it runs to its end, because to cancel it would close its connection.
+fn fetch(
+    client: Arc<Client>,
+    gate: Arc<Gate>,
+    span: ChunkSpan,
+    replicas: Arc<[fs::ReplicaInfo]>,
+    seed: u64,
+) -> Fetched {
+    let (done, bytes) = oneshot::channel();
+    tokio::spawn(inherit(async move {
+        let read = async {
+            if !done.is_closed()
+                && let Ok(bytes) = client.reader.read_in_stream(span, &replicas, seed).await
+                && bytes.len() as u64 == span.length
+            {
+                let _ = done.send(bytes);
+            }
+        };
+        gate.pass(&client.open_files.windows, read).await;
+    }));
+    bytes.map(|bytes| bytes.ok()).boxed().shared()
+}
+
+/// Ends the sequences whose readers have paused.
 async fn expire(window: Weak<ReadWindow>) {
+    let mut since = 0;
     loop {
         tokio::time::sleep(IDLE).await;
         let Some(window) = window.upgrade() else { return };
         let mut state = window.state.lock();
-        if !state.stream.as_mut().is_some_and(|stream| std::mem::take(&mut stream.is_used)) {
-            *state = State::default();
+        let Some(now) = state.sequences.end_idle(since) else {
+            state.expiry = None;
             return;
-        }
+        };
+        since = now;
     }
 }

@@ -6,7 +6,7 @@ mod pool;
 mod replicas;
 mod short_circuit;
 
-pub(crate) use layout::{LayoutCache, WINDOW};
+pub(crate) use layout::{LayoutCache, Piece, WINDOW};
 pub(crate) use pool::Pool;
 pub(crate) use replicas::{ChunkSpan, Reader};
 pub(crate) use short_circuit::ShortCircuitReader;

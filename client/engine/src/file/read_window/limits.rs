@@ -38,9 +38,10 @@ impl WindowBudget {
         Share(Arc::clone(&self.streams), 1)
     }
 
-    /// Reserves memory for a stream that has `held` bytes, within `limit` and within its equal part of that.
+    /// Reserves memory for a stream that has `held` bytes, within `limit` and within its equal part of that. Streams that
+    /// have paused count, too, so the part has a lower bound.
     pub(super) fn reserve(&self, bytes: u64, held: u64, limit: u64) -> Option<Share> {
-        if held + bytes > limit / self.streams.load(Ordering::Relaxed).max(1) {
+        if held + bytes > limit / self.streams.load(Ordering::Relaxed).clamp(1, MAX_READS as u64) {
             return None;
         }
         let before = self.bytes.fetch_add(bytes, Ordering::Relaxed);

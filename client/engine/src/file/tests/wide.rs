@@ -257,3 +257,70 @@ async fn a_stream_stays_with_one_replica_and_other_streams_use_the_others() {
     let source = |seed| other.client().reader.stream_source(chunk.chunk, &chunk.replicas, seed).unwrap().0;
     assert_eq!((0..100).map(source).collect::<BTreeSet<u32>>().len(), 3);
 }
+
+/// Returns a file of 24 runs on one datanode, opened as by a mount. A step of its window is a quarter of a run.
+async fn near_file() -> (Group, Vec<Datanode>, Cluster, File, Bytes) {
+    let ((group, datanodes), content) = (cluster_of(&[FaultMode::Well]).await, content(24));
+    let attr = group.client().await.put_small(&root(), ask("f"), content.clone(), None, false).await.unwrap();
+    let cluster = connect(&group, small_windows()).await;
+    let file = cluster.open(&root(), attr);
+    file.read_ahead_eagerly();
+    (group, datanodes, cluster, file, content)
+}
+
+#[tokio::test]
+async fn small_reads_in_order_take_one_request_for_each_step_also_around_overwrites() {
+    for overwrites in [0, 96] {
+        let (_group, datanodes, cluster, file, content) = near_file().await;
+        let mut content = content.to_vec();
+        for at in (0..overwrites).map(|step| step * RUN / 4 + 3000) {
+            file.write_at(at as u64, Bytes::from_static(b"new")).await.unwrap();
+            content[at..at + 3].copy_from_slice(b"new");
+        }
+        file.flush().await.unwrap();
+        for at in (0..content.len()).step_by(2048) {
+            assert!(file.read_at(at as u64, 2048).await.unwrap() == content[at..at + 2048]);
+        }
+        assert_eq!(reads(&datanodes), [(1 + 96 + overwrites) as u64]);
+        assert_eq!(cluster.metrics().bytes_read, (content.len() + 3 * overwrites) as u64);
+    }
+}
+
+#[tokio::test]
+async fn threads_that_share_a_descriptor_each_get_a_window() {
+    let (_group, datanodes, _cluster, file, content) = near_file().await;
+    let half = content.len() / 2;
+    for at in (0..half).step_by(512).flat_map(|at| [at, half + at]) {
+        assert!(file.read_at(at as u64, 512).await.unwrap() == content[at..at + 512]);
+    }
+    // Of 1,536 reads. The first window runs into the second half.
+    assert!(reads(&datanodes)[0] < 200, "{:?}", reads(&datanodes));
+}
+
+#[tokio::test]
+async fn reads_at_random_fetch_only_their_bytes_over_connections_that_stay() {
+    let (_group, datanodes, cluster, file, content) = near_file().await;
+    let before = datanodes[0].connections.load(Ordering::Relaxed);
+    for _ in 0..5 {
+        let read =
+            async |at: usize| assert!(file.read_at(at as u64, 100).await.unwrap() == content[at..at + 100]);
+        futures::future::join_all((1..=64).map(|number| read(number * 10_000))).await;
+    }
+    assert_eq!(cluster.metrics().bytes_read, 5 * 64 * 100);
+    let made = datanodes[0].connections.load(Ordering::Relaxed) - before;
+    assert!(made <= 64, "{made} connections");
+}
+
+#[tokio::test]
+async fn a_reader_that_repeats_its_last_reads_after_each_append_fetches_no_byte_twice() {
+    let (_group, _datanodes, cluster, file, content) = near_file().await;
+    file.read_at(0, 2048).await.unwrap();
+    for at in (2048..content.len() - 4096).step_by(2048) {
+        assert!(file.read_at(at as u64, 4096).await.unwrap() == content[at..at + 4096]);
+        if at % RUN == 0 {
+            file.append(Bytes::from_static(b"line")).await.unwrap();
+        }
+        assert!(cluster.client().open_files.windows.reserved() <= 3 * RUN as u64);
+    }
+    assert!(cluster.metrics().bytes_read <= file.attr().size);
+}
