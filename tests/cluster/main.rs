@@ -62,6 +62,7 @@ mod readme;
 mod released;
 mod renewal;
 mod repair;
+mod request_counts;
 mod rights;
 mod rolling;
 mod s3;

@@ -29,7 +29,7 @@ fn write_files(directory: &Path, count: usize) {
 }
 
 /// Returns the sum of all series of all nodes that begin with one of the names.
-fn total(cluster: &Cluster, names: &[&str]) -> usize {
+pub fn total(cluster: &Cluster, names: &[&str]) -> usize {
     let series = servers(cluster).into_values().flat_map(|address| metrics(&address));
     let wanted = series.filter(|(series, _)| names.iter().any(|name| series.starts_with(name)));
     wanted.map(|(_, value)| value as usize).sum()

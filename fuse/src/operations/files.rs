@@ -37,7 +37,7 @@ impl Write {
         self.flags & libc::O_DSYNC != 0
     }
 
-    /// `O_DIRECT`: the program takes success to mean that there was space for the data.
+    /// `O_DIRECT`: the program takes success to mean that other clients find the data at their next open.
     pub(crate) fn is_direct(self) -> bool {
         self.flags & libc::O_DIRECT != 0 && !self.from_cache
     }
@@ -178,7 +178,10 @@ impl MountState {
         if is_mapped && sets_atime && wanted.readable {
             self.record_read(&attr);
         }
-        let current = (self.kernel_cache.keep_pages(inode, attr.version) && !sets_atime) || is_mapped;
+        // Uncommitted writes have no version yet, and may have bypassed the pages.
+        let is_settled = file.dirty_bytes() == 0 && file.attr().version == attr.version;
+        let current =
+            (self.kernel_cache.keep_pages(inode, attr.version) && is_settled && !sets_atime) || is_mapped;
         Ok(self.opened(caller, file, flags, current))
     }
 
@@ -416,10 +419,17 @@ impl MountState {
         // For cached files, the kernel requests a sync by itself.
         if handle.uncached && !write.from_cache && (self.options.sync || write.is_sync()) {
             self.sync(handle).await?;
-        } else if write.is_direct() {
+        } else if write.is_direct() && !self.may_defer_commit(&handle.file) {
             self.commit(handle).await?;
         }
         Ok(())
+    }
+
+    /// Whether a direct write that is buffered may stay so: the return of the delegation commits it before others see the file.
+    fn may_defer_commit(&self, file: &File) -> bool {
+        self.cluster.is_own(file.inode())
+            && !self.activity.writes_through.load(Ordering::Acquire)
+            && file.check_losses().is_ok()
     }
 
     /// Returns the file for a write-back, bound to the session of the kernel's pages.

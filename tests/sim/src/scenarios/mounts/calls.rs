@@ -171,6 +171,15 @@ impl Fd {
         written.map(|()| inode.put(offset, data))
     }
 
+    /// Writes after `fcntl` has set `O_DIRECT`.
+    pub async fn write_direct(&self, offset: u64, data: &[u8]) -> Sys {
+        let (flags, end) = ((self.flags | libc::O_DIRECT) as u32, offset + data.len() as u64);
+        self.linux.drop_pages(self.node, offset..end).await;
+        self.request(Opcode::Write, &[offset], &[data.len() as u32, 0, 0, 0, flags, 0], data).await?;
+        self.grow(end);
+        Ok(())
+    }
+
     /// Writes through a descriptor with `O_APPEND`, which bypasses the pages.
     pub async fn append(&self, data: &[u8]) -> Sys {
         let offset = self.linux.inode(self.node).size;

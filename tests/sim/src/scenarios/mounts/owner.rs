@@ -18,6 +18,7 @@ enum Change {
     Write {
         offset: usize,
         length: usize,
+        is_direct: bool,
     },
     Append(usize),
     Truncate(usize),
@@ -29,7 +30,7 @@ enum Change {
 impl Change {
     fn apply(self, mut content: Vec<u8>, byte: u8) -> Vec<u8> {
         match self {
-            Change::Write { offset, length } => {
+            Change::Write { offset, length, .. } => {
                 content.resize(content.len().max(offset + length), 0);
                 content[offset..offset + length].fill(byte);
             }
@@ -121,7 +122,7 @@ impl Owner {
         let (offset, length) = (offset as usize, random.between(1, PAGE - offset % PAGE) as usize);
         match random.below(24) {
             _ if self.files[at].contents.len() >= MAX_CONTENTS => self.read(at).await,
-            0..6 => self.change(at, Change::Write { offset, length }).await,
+            kind @ 0..6 => self.change(at, Change::Write { offset, length, is_direct: kind >= 4 }).await,
             6..9 => self.change(at, Change::Append(length)).await,
             9 => self.change(at, Change::Truncate(offset)).await,
             10 => self.change(at, Change::Allocate(offset + 1)).await,
@@ -171,7 +172,12 @@ impl Owner {
         };
         let result: Sys = match (&opened, change) {
             (Err(errno), _) => Err(*errno),
-            (Ok(fd), Change::Write { offset, length }) => fd.write(offset as u64, &vec![byte; length]).await,
+            (Ok(fd), Change::Write { offset, length, is_direct: true }) => {
+                fd.write_direct(offset as u64, &vec![byte; length]).await
+            }
+            (Ok(fd), Change::Write { offset, length, .. }) => {
+                fd.write(offset as u64, &vec![byte; length]).await
+            }
             (Ok(fd), Change::Append(length)) => fd.append(&vec![byte; length]).await,
             (Ok(fd), Change::Truncate(size)) => fd.truncate(size as u64).await,
             (Ok(fd), Change::Allocate(size)) => fd.allocate(size as u64).await,
