@@ -26,8 +26,10 @@ const STACK_BYTES: usize = 256 << 10;
 /// Threads that poll the connections of this process, and the workers. The runtime that sends the heartbeats is another.
 static POLLER: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
     let mut builder = runtime::Builder::new_multi_thread();
+    // These threads also do all TLS handshakes.
+    let pollers = std::thread::available_parallelism().map_or(2, |cores| (cores.get() / 4).clamp(2, 8));
     // Turns bound the workers. A bound here would let the disks that hang take all.
-    builder.worker_threads(2).max_blocking_threads(1 << 20);
+    builder.worker_threads(pollers).max_blocking_threads(1 << 20);
     builder.thread_name("data").thread_stack_size(STACK_BYTES).enable_all().build()
 });
 

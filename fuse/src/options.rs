@@ -91,7 +91,7 @@ impl MountOptions {
             attr_ttl: Duration::from_secs(1),
             entry_ttl: Duration::from_secs(1),
             fs_name: "cairn".into(),
-            threads: cores.clamp(2, 4),
+            threads: cores.clamp(2, 4).max(cores / 2).min(16),
             read_ahead_kib: 256,
         }
     }

@@ -146,6 +146,8 @@ impl ClientSection {
             tls: self.tls.or(other.tls),
             operation_timeout_seconds: self.operation_timeout_seconds.or(other.operation_timeout_seconds),
             lanes: self.lanes.or(other.lanes),
+            write_buffer_mib: self.write_buffer_mib.or(other.write_buffer_mib),
+            read_ahead_mib: self.read_ahead_mib.or(other.read_ahead_mib),
         }
     }
 

@@ -228,7 +228,19 @@ pub fn settings(
     config.operation_timeout =
         connection.timeout.or(timeout).or(configured).unwrap_or(config.operation_timeout);
     config.lanes = section.lanes.map_or(config.lanes, |lanes| lanes.max(1));
+    config.dirty_bytes =
+        bytes_of("write_buffer_mib", section.write_buffer_mib, (4, 2048))?.unwrap_or(config.dirty_bytes);
+    config.read_ahead_bytes =
+        bytes_of("read_ahead_mib", section.read_ahead_mib, (1, 256))?.unwrap_or(config.read_ahead_bytes);
     Ok(config)
+}
+
+/// Converts the value of a key of `[client]` from MiB.
+fn bytes_of(key: &str, mib: Option<usize>, (least, most): (usize, usize)) -> Result<Option<usize>> {
+    if let Some(mib) = mib.filter(|mib| !(least..=most).contains(mib)) {
+        bail!(Usage(format!("[client] {key} is out of range: {mib}; use {least} to {most}")));
+    }
+    Ok(mib.map(|mib| mib << 20))
 }
 
 /// The environment of this machine, with the certificate in `tls`, if given.
@@ -292,5 +304,13 @@ mod tests {
         assert!(!mode_permits_read(&cred(10, 20, &[]), &attr));
         assert!(mode_permits_read(&cred(11, 1, &[20]), &attr));
         assert!(mode_permits_read(&cred(11, 1, &[]), &attr));
+    }
+
+    #[test]
+    fn sizes_of_buffers_are_converted_or_refused() {
+        let bytes = |mib| bytes_of("key", mib, (1, 256)).map_err(|error| error.to_string());
+        assert_eq!([None, Some(256)].map(bytes), [Ok(None), Ok(Some(256 << 20))]);
+        assert_eq!(bytes(Some(0)).unwrap_err(), "[client] key is out of range: 0; use 1 to 256");
+        assert!(bytes(Some(usize::MAX)).is_err());
     }
 }

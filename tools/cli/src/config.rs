@@ -54,6 +54,10 @@ cairn_ops::settings! {
         operation_timeout_seconds: Option<u64> = None, "s";
         /// Number of open chunks that a client writes to at the same time; 2 unless set.
         lanes: Option<usize> = None, "";
+        /// Memory for written bytes that the datanodes have not acknowledged, 4 to 2048; 64 unless set. A mount with a replay log uses at most 192.
+        write_buffer_mib: Option<usize> = None, "MiB";
+        /// What a sequential reader fetches ahead from a near datanode, 1 to 256; 8 unless set. All readers together take up to 16 times as much.
+        read_ahead_mib: Option<usize> = None, "MiB";
     }
 }
 
@@ -68,7 +72,7 @@ cairn_ops::settings! {
         attr_ttl_ms: Option<u64> = None, "ms";
         /// Longest time for which the kernel caches names, in milliseconds; 1000 unless set. Above that, they can be old.
         entry_ttl_ms: Option<u64> = None, "ms";
-        /// Number of threads that answer the kernel; as many as processors, 2 to 4, unless set.
+        /// Number of threads that answer the kernel; unless set, 2 to 4 for up to 8 processors, then one for every two, up to 16.
         threads: Option<usize> = None, "";
         /// Mount options as `mount -o` takes them (docs/mounting.md).
         options: Option<String> = None, "";
