@@ -94,6 +94,7 @@ def arguments() -> argparse.Namespace:
     )
     add = parser.add_argument
     add("--peers", type=names, default="MooseFS,GlusterFS,CephFS,SeaweedFS", help="(%(default)s), and `local` for the disk")
+    add("--no-tls", action="store_true", help="leave out the column of the last build with TLS")
     add("--ms", type=distances, default="0,0.2,1,10", help="round trips to add; 0 is loopback (%(default)s)")
     add("--rows", type=names, default=",".join(ROWS), help="(%(default)s)")
     add("--seconds", type=float, default=5, help="a row stops early after this time; some get up to three times as much (5)")
@@ -113,6 +114,12 @@ def arguments() -> argparse.Namespace:
         parser.error(f"not installed: {', '.join(missing)}; see bench/README.md, or choose other --peers")
     if args.go and args.go.exists():
         parser.error(f"{args.go} exists already; remove it")
+    args.tls_name = None if args.no_tls else f"{args.cairn[-1][0]} with TLS"
+    if args.tls_name in dict(args.cairn):
+        parser.error("each build needs a name of its own")
+    if args.tls_name:
+        # Not last: the peers run without encryption, and the last build is compared with them.
+        args.cairn.insert(-1, (args.tls_name, args.cairn[-1][1]))
     args.sizes = Sizes(args.mib, args.overwrites, args.files, args.loader_files, args.seconds)
     return args
 
@@ -160,7 +167,8 @@ class Comparison:
     def set_up(self, stack: ExitStack, directory: Path) -> None:
         args, relay = self.args, build_relay(directory)
         systems: list[System] = [
-            Cairn(stack, name, directory / f"cairn{number}", program) for number, (name, program) in enumerate(args.cairn)
+            Cairn(stack, name, directory / f"cairn{number}", program, has_tls=name == args.tls_name)
+            for number, (name, program) in enumerate(args.cairn)
         ]
         systems += [PEERS[name](stack, name, directory / name) for name in dict.fromkeys(args.peers)]
         for system in systems:

@@ -87,13 +87,14 @@ class System(ABC):
 class Cairn(System):
     NAMENODES = ",".join(f"{SERVER}:{7401 + number}" for number in range(3))
 
-    def __init__(self, stack: ExitStack, name: str, base: Path, program: Path) -> None:
+    def __init__(self, stack: ExitStack, name: str, base: Path, program: Path, *, has_tls: bool = False) -> None:
         super().__init__(stack, name, base)
-        self.program = program
+        self.program, self.has_tls = program, has_tls
         self._datanodes: list[tuple[Host, str]] = []
         # Neither the user's configuration nor the user's cluster has a say.
         (base / "cairn.toml").touch()
         self.cairn: list[Word] = ["env", "-i", f"PATH={os.environ['PATH']}", f"CAIRN_CONFIG={base}/cairn.toml", program]
+        self._bare = list(self.cairn)
         self.cairn += ["--namenodes", self.NAMENODES]
 
     def version(self) -> str:
@@ -104,13 +105,25 @@ class Cairn(System):
 
     def start_nodes(self, datanodes: list[tuple[Host, str]], replicas: int) -> None:
         self._datanodes = datanodes
+        if self.has_tls:
+            run(*self._bare, "ca", "init", self.base / "ca")
+            self.cairn += self._certificate("user", "client", "--uid", 0, "--gid", 0, "--proxy")
         for number, address in enumerate(self.NAMENODES.split(",")):
-            options: list[Word] = ["--dir", self.base / f"nn{number}", "--insecure", "--listen", address]
-            self.spawn(f"nn{number}", *self.cairn, "namenode", *options, "--peers", self.NAMENODES, "--replication", replicas)
+            options: list[Word] = ["--listen", address, "--peers", self.NAMENODES, "--replication", replicas]
+            self.spawn(f"nn{number}", *self._node_command("namenode", f"nn{number}", SERVER), *options)
         for number, (host, address) in enumerate(datanodes):
-            options = ["--dir", self.base / f"dn{number}", "--insecure", "--listen", f"{address}:{7501 + number}"]
-            host.spawn(self.base / f"dn{number}.log", *self.cairn, "datanode", *options, "--host", f"dn{number}")
+            options = ["--listen", f"{address}:{7501 + number}", "--host", f"dn{number}"]
+            host.spawn(self.base / f"dn{number}.log", *self._node_command("datanode", f"dn{number}", address), *options)
         wait_for(f"the datanodes of {self.name}", lambda: self._live_datanodes() == len(datanodes))
+
+    def _certificate(self, kind: str, name: str, *options: Word) -> list[Word]:
+        """Issues a certificate, and returns the option that uses it."""
+        run(*self._bare, "ca", kind, name, "--ca", self.base / "ca", *options)
+        return ["--tls", self.base / "ca" / f"{kind}s" / name]
+
+    def _node_command(self, role: str, name: str, address: str) -> list[Word]:
+        security: list[Word] = self._certificate("node", name, "--address", address) if self.has_tls else ["--insecure"]
+        return [*self._bare, "--namenodes", self.NAMENODES, role, "--dir", self.base / name, *security]
 
     def _live_datanodes(self) -> int:
         status = json.loads(self.host.run(*self.cairn, "status", "--json"))

@@ -3,6 +3,7 @@
 import contextlib
 import io
 import itertools
+import mmap
 import os
 import random
 import subprocess
@@ -20,6 +21,8 @@ from tables import Figure
 
 MIB = 1 << 20
 SMALL_BYTES = 4096
+DIRECT_BYTES = 64 << 10
+READS_AT_ONCE = 64
 WORKERS = 8
 FILES_PER_DIRECTORY = 100
 SHARED_GROUP = 4242
@@ -276,6 +279,74 @@ def random_read(turn: Turn) -> None:
             count.done += 1
 
 
+def random_pages(sizes: Sizes) -> list[int]:
+    """The offsets of --files different pages of a large file."""
+    offsets = range(0, sizes.mib * MIB, SMALL_BYTES)
+    return random.Random(6).sample(offsets, min(len(offsets), sizes.files))
+
+
+def check_bytes(path: Path, offset: int, found: bytes) -> None:
+    """`found` should be the 64 bytes at this offset of a large file."""
+    if found != content(offset // MIB, MIB)[offset % MIB :][:64]:
+        raise BenchError(f"{path} is wrong at offset {offset}")
+
+
+def parallel_read(turn: Turn) -> None:
+    """the same, 64 at a time"""
+    path, offsets = turn.root / "parallel", random_pages(turn.sizes)
+    with path.open("rb", buffering=0) as file, turn.rate("read 4 KiB at random, 64 at a time", "reads") as count:
+        for first in until(turn.deadline(), range(0, len(offsets), READS_AT_ONCE)):
+            batch = offsets[first : first + READS_AT_ONCE]
+            for offset in batch:
+                os.posix_fadvise(file.fileno(), offset, SMALL_BYTES, os.POSIX_FADV_WILLNEED)
+            for offset in batch:
+                check_bytes(path, offset, os.pread(file.fileno(), SMALL_BYTES, offset)[:64])
+            count.done += len(batch)
+
+
+def mapped(turn: Turn) -> None:
+    """map a file of --mib, and touch one random page for each 4 MiB"""
+    path, offsets = turn.root / "mapped", random_pages(turn.sizes)[: max(1, turn.sizes.mib // 4)]
+    with (
+        path.open("rb") as file,
+        mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as mapping,
+        turn.rate("touch a mapping at random", "touches") as count,
+    ):
+        for offset in until(turn.deadline(), offsets):
+            check_bytes(path, offset, mapping[offset : offset + 64])
+            count.done += 1
+
+
+def open_direct(path: str, flags: int) -> int:
+    return os.open(path, flags | os.O_DIRECT, 0o644)
+
+
+def direct(turn: Turn) -> None:
+    """with O_DIRECT, in pieces of 64 KiB: read a file of --mib; write one in a new directory, and fsync"""
+    # A mapping is aligned.
+    buffer, offsets = mmap.mmap(-1, DIRECT_BYTES), range(0, turn.sizes.mib * MIB, DIRECT_BYTES)
+    path = turn.root / "direct"
+    with open(path, "rb", buffering=0, opener=open_direct) as file, turn.rate("read with `O_DIRECT`", "MiB") as count:
+        for offset in until(turn.deadline(), offsets):
+            count.done += os.readv(file.fileno(), [buffer]) / MIB
+            check_bytes(path, offset, buffer[:64])
+    path = turn.new_directory("direct") / "file"
+    with open(path, "xb", buffering=0, opener=open_direct) as file, turn.rate("write with `O_DIRECT`", "MiB") as count:
+        for number in until(turn.deadline(), range(len(offsets))):
+            buffer[:] = content(number, DIRECT_BYTES)
+            count.done += os.write(file.fileno(), buffer) / MIB
+        os.fsync(file.fileno())
+    path.unlink()
+
+
+def reread(turn: Turn) -> None:
+    """read a file of --mib that the mount has just written"""
+    path = turn.new_directory("reread") / "file"
+    write_large(path, turn.sizes.mib)
+    stream(turn, "read a file after writing it", str(path.relative_to(turn.root)))
+    path.unlink()
+
+
 def long_listing(turn: Turn) -> None:
     """ls -l of a directory with half of --files"""
     with turn.rate("`ls -l`", "files") as count:
@@ -291,7 +362,7 @@ def tree(turn: Turn) -> None:
 
 
 def loader(turn: Turn) -> None:
-    """list a tree of --loader-files files of 4 KiB; then 8 processes read them in random order"""
+    """list a tree of --loader-files files of 4 KiB; then 8 processes read them in random order, twice"""
     with turn.rate("data loader: list the files", "files") as count:
         paths = list(walk(turn.root / "loader"))
         count.done = len(paths)
@@ -300,6 +371,10 @@ def loader(turn: Turn) -> None:
     random.Random(5).shuffle(paths)
     shares = [paths[number::WORKERS] for number in range(WORKERS)]
     with workers() as pool, turn.rate("data loader: 8 workers read at random", "files") as count:
+        done = list(pool.map(read_small, shares, itertools.repeat(turn.deadline(2))))
+        count.done = sum(done)
+    shares = [share[:files] for share, files in zip(shares, done, strict=True)]
+    with workers() as pool, turn.rate("data loader: second epoch", "files") as count:
         count.done = sum(pool.map(read_small, shares, itertools.repeat(turn.deadline(2))))
 
 
@@ -359,14 +434,18 @@ ROWS: dict[str, Callable[[Turn], None]] = {
     "read": read,
     "aged": aged,
     "random": random_read,
+    "parallel": parallel_read,
+    "mapped": mapped,
     "ls": long_listing,
     "tree": tree,
     "loader": loader,
+    "direct": direct,
     "fsync": fsync,
     "create": create,
     "untar": untar,
     "shared": shared,
     "write": write,
+    "reread": reread,
     "checkpoint": checkpoint,
 }
 
@@ -374,7 +453,7 @@ ROWS: dict[str, Callable[[Turn], None]] = {
 def prepare(system: System, rows: list[str], sizes: Sizes) -> None:
     """Makes the files that `rows` expect, through a mount that is gone before they run."""
     with system.mounted(system.host) as root:
-        for row in ("aged", "read", "random"):
+        for row in ("aged", "read", "random", "parallel", "mapped", "direct"):
             if row in rows:
                 write_large(root / row, sizes.mib)
         if "aged" in rows:
