@@ -29,7 +29,7 @@ use crate::read::{ChunkSpan, WINDOW};
 use crate::traffic::{for_user, inherit};
 pub(crate) use limits::WindowBudget;
 use limits::{Gate, Share};
-use sequence::Sequences;
+use sequence::{Direction, Sequences};
 
 /// Number of reads for one step of the window beyond which the rest of the file is too scattered to be read ahead.
 const MAX_STEP_READS: usize = 16;
@@ -143,21 +143,29 @@ impl ReadWindow {
         let sequence = sequences.note(offset, length, sizes.base, sizes.least);
         let reach =
             client.channel.traffic().read_ahead(file.user, sequence.reach().min(sizes.reach) as usize) as u64;
-        if reach == 0 {
+        let Some(direction) =
+            sequence.direction.filter(|it| reach > 0 && (*is_eager || *it == Direction::Forward))
+        else {
             return;
-        }
+        };
         expiry.get_or_insert_with(|| Task::spawn(expire(Arc::downgrade(self))));
         let stream = sequence.ahead.get_or_insert_with(|| Stream::new(client));
-        let end = sequence.end.min(size);
-        stream.keeps_taken = *is_eager && end < size;
-        let (step, next) = (sizes.step_at(end), sizes.step_at(end) + sizes.step);
-        let until = sizes.step_at(end + reach).max(next).min(self.end);
-        if std::mem::replace(&mut stream.filled, step..until) != (step..until) {
-            // The kernel skips what it has in its cache.
-            stream.parts = stream.parts.split_off(&offset.saturating_sub(2 * sizes.base));
-            stream.parts.retain(|at, part| part.left > 0 || at + sizes.step >= step);
-            let from = if stream.parts.range(step..next).next().is_some() { next } else { end };
-            stream.fill(file, from, until, sizes);
+        let (start, end) = (sequence.start.min(size), sequence.end.min(size));
+        let wanted = match direction {
+            Direction::Forward => {
+                stream.keeps_taken = *is_eager && end < size;
+                let until = sizes.step_at(end + reach.max(sizes.step));
+                stream.move_forward(end..until.min(sequence.unread.end).min(self.end), sizes)
+            }
+            Direction::Backward => {
+                let from = sizes.step_at(start.saturating_sub(reach.min(sizes.base)));
+                // The reader itself queries the layout before its own.
+                stream
+                    .move_backward(from.max(sequence.unread.start).max(start - start % WINDOW)..start, sizes)
+            }
+        };
+        if let Some(wanted) = wanted {
+            stream.fill(file, wanted, direction, sizes);
         }
     }
 
@@ -201,6 +209,27 @@ impl Stream {
         }
     }
 
+    /// Moves the window to a range that begins at the reader. Returns what is to be filled, if it has moved by a step.
+    fn move_forward(&mut self, to: Range<u64>, sizes: Sizes) -> Option<Range<u64>> {
+        let (step, next) = (sizes.step_at(to.start), sizes.step_at(to.start) + sizes.step);
+        if std::mem::replace(&mut self.filled, step..to.end) == self.filled {
+            return None;
+        }
+        // Reads may come late, or never: the kernel skips what it has in its cache.
+        self.parts.retain(|at, part| at + if part.left > 0 { 2 * sizes.base } else { sizes.step } >= step);
+        Some(if self.parts.range(step..next).next().is_some() { next..to.end } else { to })
+    }
+
+    /// As [`Stream::move_forward`], for a range that ends at the reader.
+    fn move_backward(&mut self, to: Range<u64>, sizes: Sizes) -> Option<Range<u64>> {
+        let step = sizes.step_at(to.end);
+        if std::mem::replace(&mut self.filled, to.start..step) == self.filled {
+            return None;
+        }
+        self.parts.retain(|at, _| *at < step + sizes.base);
+        Some(to)
+    }
+
     fn has_part_of(&self, wanted: ChunkSpan) -> bool {
         self.parts.values().any(|Part { span, .. }| {
             span.chunk == wanted.chunk
@@ -231,13 +260,17 @@ impl Stream {
         pieces
     }
 
-    /// Starts the reads of `[from, until)` that each datanode has room for.
-    fn fill(&mut self, file: &File, from: u64, until: u64, sizes: Sizes) {
+    /// Starts the reads of a range that each datanode has room for, those next to the reader first.
+    fn fill(&mut self, file: &File, range: Range<u64>, direction: Direction, sizes: Sizes) {
         let client = &file.inode.client;
         let mut held: u64 = self.parts.values().map(|part| part.span.length).sum();
         let mut sources: BTreeMap<u64, Option<(u32, u64)>> = BTreeMap::new();
         let (mut ahead, mut present) = (BTreeMap::<u32, u64>::new(), None);
-        for (offset, span, replicas) in self.locate(file, from, until, sizes.step) {
+        let mut located = self.locate(file, range.start, range.end, sizes.step);
+        if direction == Direction::Backward {
+            located.reverse();
+        }
+        for (offset, span, replicas) in located {
             let source = sources.entry(span.chunk).or_insert_with(|| {
                 match client.reader.stream_source(span.chunk, &replicas, self.seed) {
                     Some((node, round_trip)) => Some((node, sizes.in_transit(round_trip))),

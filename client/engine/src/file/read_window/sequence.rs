@@ -1,19 +1,35 @@
 //! Tells from the reads of a descriptor which of them are sequential, and how far to read ahead of them.
 
+use std::ops::Range;
+
 /// Maximum number of sequences of one descriptor, which threads and mappings may share.
 const MAX_SEQUENCES: usize = 16;
 /// Number of reads that may overtake each other. So many in a row are no coincidence, and hardly one system call.
 const DEPTH: u64 = 8;
 
+/// The way in which a reader moves through a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Direction {
+    Forward,
+    /// As `memcpy` does through a mapping, for some alignments.
+    Backward,
+}
+
 /// Reads that follow each other.
 #[derive(Debug)]
 pub(super) struct Sequence<T> {
-    start: u64,
+    pub(super) start: u64,
     /// End of the read that goes farthest.
     pub(super) end: u64,
     bytes: u64,
-    /// It has been long enough to be read ahead of. From then on, it also continues across small gaps.
-    is_established: bool,
+    /// Length of its longest read.
+    longest: u64,
+    /// Number of reads in a row that have lowered its start.
+    descents: u64,
+    /// Set once it is long enough to be read ahead of. From then on, it also continues across small gaps.
+    pub(super) direction: Option<Direction>,
+    /// The range around it that no other such sequence has read. The kernel probably has the rest.
+    pub(super) unread: Range<u64>,
     /// The value of [`Sequences::bytes`] at its last read.
     used_at: u64,
     /// What is read ahead for it.
@@ -36,44 +52,40 @@ impl<T> Default for Sequences<T> {
 }
 
 impl<T> Sequences<T> {
-    /// Records a read, and returns its sequence. `base` is the size of a window. A sequence is established after `least` bytes
+    /// Records a read, and returns its sequence. `base` is the size of a window. A sequence gets a direction after `least` bytes
     /// from the beginning of the file, and later elsewhere.
     pub(super) fn note(&mut self, offset: u64, length: u64, base: u64, least: u64) -> &mut Sequence<T> {
         self.all.retain(|it| self.bytes - it.used_at < 4 * base);
         self.bytes += length;
-        let slack = length.saturating_mul(DEPTH).min(base);
-        let earlier = self.all.iter().rposition(|it| {
-            (it.start.max(it.end.saturating_sub(2 * slack))..=it.last_offset(slack)).contains(&offset)
-        });
-        let mut sequence = match earlier {
-            Some(index) => self.all.remove(index),
-            None => Sequence {
-                start: offset,
-                end: offset,
-                bytes: 0,
-                is_established: false,
-                used_at: 0,
-                ahead: None,
-            },
-        };
-        sequence.used_at = self.bytes;
-        sequence.extend(offset.saturating_add(length), length);
+        let read = Sequence::of_read(offset, length);
+        let earlier = self.all.iter().rposition(|it| it.is_continued_by(&read, base));
+        let mut sequence =
+            earlier.map_or_else(|| Sequence::of_read(offset, 0), |index| self.all.remove(index));
+        (sequence.used_at, sequence.descents) = (self.bytes, 0);
+        sequence.absorb(&read);
         loop {
-            // Not by a read at its front: a reader that goes backwards has no use for what follows.
-            sequence.is_established |= match sequence.start {
-                0 => sequence.covered() >= least,
-                _ => earlier.is_some() && sequence.covered() >= slack.max(base / 8).max(least),
-            };
+            let is_long = sequence.covered() >= sequence.slack(base).max(base / 8).max(least);
+            sequence.direction = sequence.direction.or(match sequence.start {
+                0 if sequence.covered() >= least => Some(Direction::Forward),
+                _ if is_long && earlier.is_some() => Some(Direction::Forward),
+                _ if is_long && sequence.descents >= DEPTH => Some(Direction::Backward),
+                _ => None,
+            });
             let follows = |it: &Sequence<T>| {
-                !it.is_established && offset < it.start && it.start <= sequence.last_offset(slack)
+                it.direction.is_none() && offset < it.start && it.start <= sequence.last_offset(base)
             };
             let Some(index) = self.all.iter().position(follows) else { break };
             let later = self.all.remove(index);
-            sequence.extend(later.end, later.bytes);
+            sequence.absorb(&later);
+            sequence.descents = later.descents + 1;
         }
+        let others = || self.all.iter().filter(|it| it.direction.is_some());
+        let before = others().map(|it| it.end).filter(|end| *end <= sequence.start).max();
+        let after = others().map(|it| it.start).filter(|start| *start >= sequence.end).min();
+        sequence.unread = before.unwrap_or(0)..after.unwrap_or(u64::MAX);
         if self.all.len() == MAX_SEQUENCES {
             // Random reads do not displace a scan.
-            self.all.remove(self.all.iter().position(|it| !it.is_established).unwrap_or(0));
+            self.all.remove(self.all.iter().position(|it| it.direction.is_none()).unwrap_or(0));
         }
         let index = self.all.len();
         self.all.push(sequence);
@@ -95,13 +107,46 @@ impl<T> Sequences<T> {
 }
 
 impl<T> Sequence<T> {
-    fn extend(&mut self, end: u64, bytes: u64) {
-        (self.end, self.bytes) = (self.end.max(end), self.bytes.saturating_add(bytes));
+    fn of_read(start: u64, bytes: u64) -> Sequence<T> {
+        let end = start.saturating_add(bytes);
+        Sequence {
+            start,
+            end,
+            bytes,
+            longest: bytes,
+            descents: 0,
+            direction: None,
+            unread: 0..0,
+            used_at: 0,
+            ahead: None,
+        }
     }
 
-    /// Returns the highest offset at which a read continues it.
-    fn last_offset(&self, slack: u64) -> u64 {
-        self.end.saturating_add(if self.is_established { slack } else { 0 })
+    fn absorb(&mut self, other: &Sequence<T>) {
+        (self.start, self.end) = (self.start.min(other.start), self.end.max(other.end));
+        (self.bytes, self.longest) =
+            (self.bytes.saturating_add(other.bytes), self.longest.max(other.longest));
+    }
+
+    /// Returns the number of bytes by which a read may come early. It may come twice as many late.
+    fn slack(&self, base: u64) -> u64 {
+        self.longest.saturating_mul(DEPTH).min(base)
+    }
+
+    fn is_continued_by(&self, read: &Sequence<T>, base: u64) -> bool {
+        let slack = self.slack(base);
+        match self.direction {
+            Some(Direction::Backward) => {
+                read.start < self.start && self.start.saturating_sub(slack) <= read.end
+            }
+            _ => (self.start.max(self.end.saturating_sub(2 * slack))..=self.last_offset(base))
+                .contains(&read.start),
+        }
+    }
+
+    /// Returns the highest offset at which a read joins it.
+    fn last_offset(&self, base: u64) -> u64 {
+        self.end.saturating_add(if self.direction == Some(Direction::Forward) { self.slack(base) } else { 0 })
     }
 
     fn covered(&self) -> u64 {
@@ -112,7 +157,7 @@ impl<T> Sequence<T> {
     /// file is likely to stop soon, and wastes no more than it has read.
     pub(super) fn reach(&self) -> u64 {
         match self.covered() {
-            covered if !self.is_established || covered < (self.end - self.start) / 2 => 0,
+            covered if self.direction.is_none() || covered < (self.end - self.start) / 2 => 0,
             covered if self.start == 0 => covered.saturating_mul(4),
             covered => covered,
         }
@@ -146,7 +191,7 @@ mod tests {
         assert_eq!(reach_after((0..100).map(|n| (n * 10, 1))), 0);
         assert_eq!(reach_after([(0, 10); 100]), 0);
         assert_eq!(reach_after([(u64::MAX, 100)]), 0);
-        assert_eq!(reaches((1..=50).rev().map(|n| (n * 10, 10))), [0; 50]);
+        assert_eq!(reach_after([(1000, 50), (1050, 1)]), 0, "one call in two requests");
         assert_eq!(reaches((1..=100).map(|n| (n * 37 % 101 * 10, 10))), [0; 100]);
     }
 

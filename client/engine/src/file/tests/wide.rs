@@ -288,13 +288,22 @@ async fn small_reads_in_order_take_one_request_for_each_step_also_around_overwri
 
 #[tokio::test]
 async fn threads_that_share_a_descriptor_each_get_a_window() {
-    let (_group, datanodes, _cluster, file, content) = near_file().await;
+    let (_group, datanodes, cluster, file, content) = near_file().await;
     let half = content.len() / 2;
     for at in (0..half).step_by(512).flat_map(|at| [at, half + at]) {
         assert!(file.read_at(at as u64, 512).await.unwrap() == content[at..at + 512]);
     }
-    // Of 1,536 reads. The first window runs into the second half.
-    assert!(reads(&datanodes)[0] < 200, "{:?}", reads(&datanodes));
+    // One for each of the 96 steps, and 19 for the first reads.
+    assert_eq!((reads(&datanodes)[0], cluster.metrics().bytes_read), (96 + 19, content.len() as u64));
+}
+
+#[tokio::test]
+async fn a_reader_that_goes_backwards_gets_a_window() {
+    let (_group, datanodes, cluster, file, content) = near_file().await;
+    for at in (0..content.len()).step_by(1024).rev() {
+        assert!(file.read_at(at as u64, 1024).await.unwrap() == content[at..at + 1024]);
+    }
+    assert_eq!((reads(&datanodes)[0], cluster.metrics().bytes_read), (96 + 8, content.len() as u64));
 }
 
 #[tokio::test]
