@@ -79,7 +79,11 @@ pub async fn revoke_users(connection: &Connection, names: &[String], force: bool
             || !delegation_tokens::find(client.cluster(), client.cred(), |token| token.is_of(name))
                 .await?
                 .is_empty();
-        if !is_known && !force {
+        if !is_known && name.contains('@') {
+            bail!(
+                "{name} is no user; give the name that a principal maps to, or use `cairn ca revoke` for USER@MACHINE"
+            );
+        } else if !is_known && !force {
             bail!(
                 "neither the cluster nor this machine knows a user {name}; add --force if only Kerberos or a gateway does"
             );
@@ -180,6 +184,11 @@ pub(crate) async fn report_secrets(client: &Client, names: &[String], listed: &A
 
 async fn revoke_name(cluster: &Cluster, listed: &AuthorityReply, name: &str) -> Result<()> {
     output::print_line(cluster.ask(Some(Action::Revoke(RevokeName { name: name.into() }))).await?.result)?;
+    if let Some((user, _)) = name.split_once('@') {
+        exit::print_stderr(format_args!(
+            "the S3 access keys of {user} stay valid; `cairn user show {user}` lists them"
+        ));
+    }
     let own = [format!("node {name}"), format!("user {name}"), format!("user {}", machine_user(name))];
     let tokens = Vec::from_iter(listed.tokens.iter().filter(|token| own.contains(&token.maker)));
     for token in &tokens {

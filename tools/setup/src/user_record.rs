@@ -112,7 +112,12 @@ impl Record {
     }
 
     fn json(&self) -> Value {
-        let certificate = |holder: &Holder| json!({ "holder": holder.name, "rights": rights(identity(holder).as_ref()), "not_after_unix": end_ns(holder) / 1_000_000_000 });
+        let certificate = |holder: &Holder| {
+            json!({
+                "holder": holder.name, "machine": Some(&holder.machine).filter(|name| !name.is_empty()),
+                "rights": rights(identity(holder).as_ref()), "not_after_unix": end_ns(holder) / 1_000_000_000,
+            })
+        };
         let (user, limit) = (self.numbers.as_ref(), |rate: u64| Some(rate).filter(|rate| *rate != 0));
         json!({
             "name": self.name, "revoked": self.is_revoked, "uid": user.map(|it| it.uid), "gid": user.map(|it| it.gid),
@@ -130,10 +135,12 @@ impl Record {
             lines.extend([("user ID", uid.to_string()), ("group IDs", groups.join(", "))]);
         }
         lines.extend(self.certificates.iter().map(|holder| {
+            let place =
+                if holder.machine.is_empty() { String::new() } else { format!("on {}; ", holder.machine) };
             (
                 "certificate",
                 format!(
-                    "{}; until {}",
+                    "{place}{}; until {}",
                     rights(identity(holder).as_ref()),
                     output::local_time(end_ns(holder), false)
                 ),
