@@ -7,7 +7,7 @@ const S3: &str = r#". /home/anna/key; curl -fsS --noproxy '*' --aws-sigv4 aws:am
     -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" -H x-amz-content-sha256:UNSIGNED-PAYLOAD http://127.0.0.1:9000/home/file"#;
 const HADOOP: &str =
     "curl -fsSL --noproxy '*' 'http://127.0.0.1:9870/webhdfs/v1/home/file?op=OPEN&user.name=dora'";
-const ENDLESS_UPLOAD: &str = "while head -c 20000 /dev/zero; do sleep 0.2; done | curl -fsS --noproxy '*' -T - \
+const ENDLESS_UPLOAD: &str = "while seq 4000; do sleep 0.2; done | curl -fsS --noproxy '*' -T - \
     'http://127.0.0.1:9870/webhdfs/v1/home/log?op=CREATE&user.name=dora&data=true'";
 
 #[test]
