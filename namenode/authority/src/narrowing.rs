@@ -91,7 +91,7 @@ pub(crate) fn raised_for(
             });
         if !earlier.is_empty() && !current.iter().any(|issued| issued.in_use) {
             return Err(refused(format!(
-                "{user} has a narrowed certificate on another machine that is not renewed yet; run `cairn status` there, revoke it, or use another name"
+                "{user} has a narrowed certificate on another machine that is not renewed yet; run `cairn ca renew` there, revoke it, or use another name"
             )));
         }
         for signer in &mut authority.signers {
