@@ -21,11 +21,15 @@ const MAX_ATTEMPTS: usize = 100;
 /// Time between two attempts while the size is being raised. That may wait for a page of the read.
 const RAISE_DELAY: Duration = Duration::from_millis(1);
 
-/// The files whose size in the kernel may be, or become, higher than it is recorded.
+/// What may put the kernel's size of an open file above the end of its pages, by inode.
 #[derive(Default)]
 pub(crate) struct FileEnds {
-    /// The open ones that a predecessor had open, or that this mount has shortened: the kernel applies that some time later.
+    /// The lowest end with which pages were read since the last [`MountState::before_growth`].
+    padded: Mutex<BTreeMap<u64, u64>>,
+    /// A predecessor had the file open, or this mount has shortened it, which the kernel applies some time later.
     unsure: Mutex<BTreeSet<u64>>,
+    /// An element for each change under way that extends the file and bypasses its pages.
+    growing: Mutex<Vec<u64>>,
     /// The size that a refresh is going to raise it to, and whether it has begun to.
     raises: Mutex<BTreeMap<u64, (u64, bool)>>,
 }
@@ -33,16 +37,44 @@ pub(crate) struct FileEnds {
 /// The announcement of a higher size, until it is dropped. A file has one at a time.
 pub(super) struct Raise(Arc<FileEnds>, u64);
 
+/// A change that extends a file and bypasses its pages, until it is dropped.
+pub(crate) struct Growth<'a>(&'a FileEnds, u64);
+
+impl Drop for Growth<'_> {
+    fn drop(&mut self) {
+        let mut growing = self.0.growing.lock();
+        if let Some(index) = growing.iter().position(|inode| *inode == self.1) {
+            growing.swap_remove(index);
+        }
+    }
+}
+
 impl FileEnds {
+    pub(crate) fn begin_growth(&self, inode: u64) -> Growth<'_> {
+        self.growing.lock().push(inode);
+        Growth(self, inode)
+    }
+
+    /// Whether attributes may have a size for which the last page is not dropped yet.
+    pub(crate) fn is_growing(&self, inode: u64) -> bool {
+        self.growing.lock().contains(&inode)
+    }
+
     pub(crate) fn note_unsure(&self, inode: u64) {
         self.unsure.lock().insert(inode);
     }
 
+    /// Whether the kernel's size may be higher than it is recorded.
+    pub(crate) fn is_unsure(&self, inode: u64) -> bool {
+        self.unsure.lock().contains(&inode)
+    }
+
     /// Forgets a file unless it is open.
     pub(crate) fn release(&self, inode: u64, is_open: impl FnOnce() -> bool) {
-        let mut unsure = self.unsure.lock();
-        if unsure.contains(&inode) && !is_open() {
+        let (mut unsure, mut padded) = (self.unsure.lock(), self.padded.lock());
+        if !is_open() {
             unsure.remove(&inode);
+            padded.remove(&inode);
         }
     }
 
@@ -89,6 +121,19 @@ impl MountState {
         }
     }
 
+    /// Drops the last page before the reply to a change that has bypassed it, and makes the kernel raise its size to `end`. The
+    /// kernel drops it before its request, or after it has set the size.
+    pub(crate) async fn before_growth(&self, inode: u64, end: u64) {
+        self.kernel_cache.resized(inode, |size| size.max(end));
+        let padded = self.file_ends.padded.lock().extract_if(inode..=inode, |_, padded| *padded < end).next();
+        if let Some((_, padded)) = padded
+            && let Err(error) = Box::pin(self.invalidate_pages(inode, padded..end)).await
+        {
+            tracing::warn!(inode, %error, "last page not dropped; the next refresh drops it");
+            self.kernel_cache.mark_pages_invalid(inode);
+        }
+    }
+
     /// As [`MountState::read`], for the kernel's pages. The kernel repeats a read-ahead that fails.
     pub(crate) async fn read_pages(
         self: &Arc<MountState>,
@@ -101,9 +146,17 @@ impl MountState {
         for _ in 0..MAX_ATTEMPTS {
             let data = self.read(handle, offset, length).await?;
             let end = offset + data.len() as u64;
-            if data.len() == length
-                || self.kernel_cache.most_size(inode) <= end && !self.file_ends.unsure.lock().contains(&inode)
-            {
+            if data.len() == length {
+                return Ok(data);
+            }
+            // First, so that a growth either finds this or is found.
+            self.file_ends
+                .padded
+                .lock()
+                .entry(inode)
+                .and_modify(|lowest| *lowest = end.min(*lowest))
+                .or_insert(end);
+            if self.kernel_cache.most_size(inode) <= end && !self.file_ends.is_unsure(inode) {
                 return Ok(data);
             }
             match self.file_ends.cancel_beyond(inode, || handle.file.attr().size) {

@@ -40,10 +40,14 @@ impl MountState {
     pub(crate) fn entry_keeping_pages(&self, mut entry: Entry) -> Entry {
         if entry.stat.mode & libc::S_IFMT == libc::S_IFREG {
             let inode = entry.node.inode();
-            if self.has_changed_pages(inode) {
+            if self.has_changed_pages(inode) || self.file_ends.is_growing(inode) {
                 // So that the kernel ignores the size.
                 self.invalidate_attributes(inode, 0);
                 self.kernel_cache.forget_least_size(inode);
+                // A first record would take these rights for the kernel's.
+                if self.kernel_cache.mtime_ns(inode).is_none() {
+                    return Entry { attr_ttl: Duration::ZERO, ..entry };
+                }
             }
             let mtime_ns = self.kernel_cache.show(inode, &entry.stat, self.keeps_pages(inode));
             if mtime_ns != entry.stat.mtime_ns {
@@ -62,6 +66,11 @@ impl MountState {
         by_handle: bool,
     ) -> (Stat, Duration) {
         let inode = node.inode();
+        if self.file_ends.is_growing(inode) && (by_handle || self.kernel_cache.can_ignore(inode, &stat)) {
+            // The reply to that change brings the size.
+            self.invalidate_attributes(inode, 0);
+            return (stat, Duration::ZERO);
+        }
         let keeps = self.keeps_pages(inode)
             && self.kernel_cache.mtime_ns(inode).is_some_and(|mtime_ns| mtime_ns != stat.mtime_ns)
             && match by_handle {

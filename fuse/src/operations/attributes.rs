@@ -100,7 +100,7 @@ impl MountState {
             return false;
         }
         let mut kernel = None;
-        if !self.kernel_cache.can_ignore(inode, reply) {
+        if self.file_ends.is_unsure(inode) || !self.kernel_cache.can_ignore(inode, reply) {
             kernel = self.kernel_inode(file_node).await.unwrap_or_default();
             if kernel.is_none() {
                 return false;
@@ -172,6 +172,11 @@ impl MountState {
             false if change.is_empty() => self.change_nothing(caller, inode).await?,
             false => self.current_attr(inode).await?,
         };
+        // The reply may raise the size. During a truncation, the kernel would not write changed pages back.
+        if change.size.is_none() && self.has_changed_pages(inode) {
+            self.file_ends.note_unsure(inode);
+            Box::pin(self.refresh_changed_pages(inode)).await;
+        }
         let shown = self.kernel_attr(&attr);
         self.kernel_cache.replaced(inode, &shown);
         if change.size.is_some() {

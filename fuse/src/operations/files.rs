@@ -347,11 +347,15 @@ impl MountState {
         } else if handle.uncached || write.is_direct() || write.is_append() {
             self.page_sessions.note_bypass(handle.file.inode());
         }
+        let grows =
+            handle.uncached && !write.from_cache && (write.is_append() || end > handle.file.attr().size);
+        let _growth = grows.then(|| self.file_ends.begin_growth(handle.file.inode()));
         let written = self.write_data(caller, handle, write, data).await;
         if !write.from_cache {
             self.await_short_reads(handle.file.inode()).await;
         }
         match &written {
+            Ok(()) if grows => self.before_growth(handle.file.inode(), end).await,
             Ok(()) => self.kernel_cache.resized(handle.file.inode(), |size| size.max(end)),
             Err(error) if write.from_cache => {
                 self.page_sessions.note_refused(handle.file.inode(), write.offset..end);

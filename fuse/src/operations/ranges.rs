@@ -111,6 +111,7 @@ impl MountState {
         let length = length.min(u64::from(u32::MAX));
         self.page_sessions.note_bypass(to.file.inode());
         let end = to_offset.saturating_add(length.min(from.file.attr().size.saturating_sub(offset)));
+        let _growth = self.file_ends.begin_growth(to.file.inode());
         let target = to.file.written_by(Author::Thread(caller.pid));
         let cloned = from.file.clone_range(offset, &target, to_offset, length).await;
         to.record_rewriter();
@@ -124,6 +125,9 @@ impl MountState {
             }
             cloned => cloned?,
         };
+        if cloned > 0 {
+            self.before_growth(to.file.inode(), to_offset + cloned).await;
+        }
         self.outdate_aliases(to.file.inode());
         u32::try_from(cloned).map_err(|_| ErrorCode::Malformed.because("more bytes cloned than requested"))
     }
