@@ -88,6 +88,9 @@ fn another_mount_waits_for_the_replay_and_sees_all_of_it() {
     assert_eq!(fs::read_to_string(there.join("log")).unwrap(), "older|first|other|last");
     assert_eq!(fs::read_to_string(there.join("moved")).unwrap(), "new");
     assert_eq!(fs::metadata(there.join("moved")).unwrap().modified().unwrap(), time);
+    let printed = mounts.cluster.run(&["cat", "/shared"]);
+    assert_eq!((&printed.stdout[..], printed.status.code()), (&b"olNEW"[..], Some(24)), "its writer goes on");
+    shared.sync_all().unwrap();
     assert_eq!(mounts.cluster.ok(&["cat", "/shared"]), "olNEW");
 
     // The successor does not take the cluster's size for the kernel's, by which `sendfile` goes.
