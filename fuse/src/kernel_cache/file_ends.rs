@@ -114,9 +114,11 @@ impl Drop for Raise {
 }
 
 impl MountState {
-    /// Has reads check the kernel's size if this truncation lowers it.
+    /// Has reads check the kernel's size if this truncation lowers it under a reader.
     pub(crate) fn before_truncation(&self, file: &File, size: u64) {
-        if size < self.kernel_cache.most_size(file.inode()) {
+        if size < self.kernel_cache.most_size(file.inode())
+            && self.files.any(|handle| handle.readable && handle.file.inode() == file.inode())
+        {
             self.file_ends.note_unsure(file.inode());
         }
     }
@@ -163,8 +165,12 @@ impl MountState {
                 None => tokio::time::sleep(RAISE_DELAY).await,
                 Some(size) if size > end => {}
                 Some(_) => {
-                    // Without it, the reply itself lowers the size, unless it is overtaken.
-                    let Some(kernel) = Box::pin(self.kernel_inode(node)).await? else { return Ok(data) };
+                    let kernel = match Box::pin(self.kernel_inode(node)).await {
+                        Ok(Some(kernel)) => kernel,
+                        Err(error) if self.kernel_cache.most_size(inode) > end => return Err(error),
+                        // The reply itself lowers the size, unless it is overtaken.
+                        _ => return Ok(data),
+                    };
                     let is_stuck = !kernel.ends_within(end) && !Box::pin(self.correct(inode, &kernel)).await;
                     if kernel.ends_within(end) {
                         return Ok(data);

@@ -1,10 +1,10 @@
 //! Reads and corrects the size and the rights that the kernel has of a file.
 //!
 //! Only a reply lowers a size or changes the rights, and the kernel silently ignores one that anything has overtaken. So a thread
-//! of the mount looks the node up under a private name, and calls `statx` on it until the kernel has applied a reply.
+//! of the mount opens the node, and calls `statx` on it until the kernel has applied a reply.
 
 use std::collections::BTreeMap;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::device::Node;
-use crate::device::reply::{Entry, Reply, Stat};
+use crate::device::reply::{Entry, Opened, Reply, Stat};
 use crate::device::request::{Header, Operation};
 use crate::mount_state::MountState;
 
@@ -63,6 +63,24 @@ impl KernelInode {
     }
 }
 
+/// Needs `CAP_DAC_READ_SEARCH`, but no lock of a directory.
+fn open_by_handle(root: &OwnedFd, node: Node, generation: u64) -> Option<OwnedFd> {
+    /// `FILEID_INO64_GEN`, and the length of such a handle.
+    const FORM: (u32, u32) = (0x81, 12);
+    let root = rustix::fs::openat(root, ".", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()).ok()?;
+    let handle = [FORM.1, FORM.0, (node.0 >> 32) as u32, node.0 as u32, generation as u32];
+    // SAFETY: the array has the layout of a `file_handle` of that length, and a new descriptor has no other owner.
+    unsafe {
+        let opened = libc::syscall(
+            libc::SYS_open_by_handle_at,
+            root.as_raw_fd(),
+            handle.as_ptr(),
+            libc::O_PATH | libc::O_CLOEXEC,
+        );
+        (opened >= 0).then(|| OwnedFd::from_raw_fd(opened as i32))
+    }
+}
+
 impl MountState {
     /// Returns the kernel's node of an open file; the kernel then ignores the replies in flight for it. `None`: the mount is not
     /// reachable at its mount point.
@@ -76,14 +94,18 @@ impl MountState {
                 KernelInode(rustix::fs::open(&mount.options.mount_point, flags, Mode::empty()).ok()?.into());
             root.cached()
                 .filter(|it| format!("{}:{}", it.stx_dev_major, it.stx_dev_minor) == mount.device_number)?;
-            // Longer than the name of any file.
+            if let Some(file) = open_by_handle(&root.0, node, mount.generation) {
+                mount.invalidate_attributes(node.inode(), 0);
+                return Some(KernelInode(file.into()));
+            }
+            // Longer than the name of any file. The lookup waits for changes of the root.
             let name = format!("{:0256}", node.0);
             Some(KernelInode(rustix::fs::openat(&root.0, name, flags, Mode::empty()).ok()?.into()))
         };
         let opened = timeout(CALL_TIMEOUT, self.own_call(Call::Lookup(node), open).await).await;
         opened.ok().and_then(|ended| ended.ok()).ok_or_else(|| {
             ErrorCode::Io
-                .because("the kernel's size of the file is unknown: the mount's root is locked; try again")
+                .because("the kernel's size of the file is unknown: the mount's root is busy; try again")
         })
     }
 
@@ -126,6 +148,10 @@ impl MountState {
         let call = self.own_calls.0.read().get(&header.caller.pid)?.clone();
         let stat_of = |node: Node| Some(self.kernel_attr(&self.cluster.opened(node.inode())?.attr()));
         match (call, operation) {
+            // No directory has this handle.
+            (Call::Lookup(_), Operation::OpenDir { .. }) => {
+                Some(Reply::Opened(Opened { handle: 0, flags: 0 }))
+            }
             (Call::Lookup(node), Operation::Lookup { .. }) => {
                 let stat = stat_of(node)?;
                 // Or the lookup would apply the attributes, and wait for pages.
