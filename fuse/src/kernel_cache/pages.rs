@@ -23,7 +23,9 @@ pub(crate) const ALL: Range<u64> = 0..u64::MAX;
 /// Interval between checks whether reads have ended.
 const READ_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// Time within which reads end if their datanodes answer.
-const PROMPT_READ: Duration = Duration::from_millis(100);
+const PROMPT_READ: Duration = Duration::from_secs(2);
+/// Time within which the kernel repeats a read that has failed.
+const REPEAT_DELAY: Duration = Duration::from_millis(100);
 
 /// The kernel's reads that are not answered. Their pages are locked.
 #[derive(Default)]
@@ -54,13 +56,12 @@ impl PendingReads {
         loop {
             let (earlier, since) = ((inode, 0)..(inode, self.begun.load(Ordering::Acquire)), Instant::now());
             while self.reads.lock().range(earlier.clone()).next().is_some() {
-                tokio::time::sleep(READ_CHECK_INTERVAL.max(since.elapsed() / 8).min(PROMPT_READ)).await;
+                tokio::time::sleep(READ_CHECK_INTERVAL.max(since.elapsed() / 8).min(REPEAT_DELAY)).await;
             }
             if since.elapsed() < PROMPT_READ {
                 return;
             }
-            // The kernel repeats a read that has failed.
-            tokio::time::sleep(PROMPT_READ).await;
+            tokio::time::sleep(REPEAT_DELAY).await;
         }
     }
 }
