@@ -498,3 +498,15 @@ fn a_file_that_another_mount_has_shortened_ends_without_zeros() {
         assert_eq!(rustix::fs::sendfile(&copy, &file, Some(&mut 0), 1 << 20), Ok(size as usize));
     }
 }
+
+#[test]
+fn a_write_behind_the_bytes_of_another_mount_leaves_no_zeros() {
+    let Some(mounts) = TwoMounts::up("30") else { return };
+    let (other, file) = mounts.both("f");
+    for size in (0..1000).step_by(200) {
+        other.write_all_at(&[7; 100], size).and_then(|()| other.sync_all()).unwrap();
+        let mut found = [0; 200];
+        file.write_all_at(&[7; 100], size + 100).and_then(|()| file.read_exact_at(&mut found, size)).unwrap();
+        assert_eq!(found, [7; 200]);
+    }
+}

@@ -69,6 +69,11 @@ impl FileEnds {
         self.unsure.lock().contains(&inode)
     }
 
+    /// Whether the kernel may have a page with zeros beyond the end.
+    pub(crate) fn is_padded(&self, inode: u64) -> bool {
+        self.padded.lock().contains_key(&inode)
+    }
+
     /// Forgets a file unless it is open.
     pub(crate) fn release(&self, inode: u64, is_open: impl FnOnce() -> bool) {
         let (mut unsure, mut padded) = (self.unsure.lock(), self.padded.lock());

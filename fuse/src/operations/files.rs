@@ -347,6 +347,15 @@ impl MountState {
         } else if handle.uncached || write.is_direct() || write.is_append() {
             self.page_sessions.note_bypass(handle.file.inode());
         }
+        let is_positioned = !handle.uncached && !write.from_cache && !write.is_append();
+        if is_positioned
+            && write.offset > handle.file.attr().size
+            && !self.cluster.is_own(handle.file.inode())
+            && (handle.readable || self.file_ends.is_padded(handle.file.inode()))
+        {
+            // Another client may have filled the gap, which would read as zeros. The write itself does not depend on it.
+            let _ = Box::pin(self.refresh(&handle.file)).await;
+        }
         let grows =
             handle.uncached && !write.from_cache && (write.is_append() || end > handle.file.attr().size);
         let _growth = grows.then(|| self.file_ends.begin_growth(handle.file.inode()));
