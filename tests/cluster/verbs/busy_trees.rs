@@ -126,6 +126,7 @@ fn a_source_on_a_mount_shows_the_rewrite_of_another_mount() {
     file.sync_all().unwrap();
     assert_eq!(rustix::fs::copy_file_range(&file, Some(&mut 4096), &file, Some(&mut 0), 100), Ok(100));
     assert_eq!(put(), Some(24));
-    file.write_all_at(&[b'd'; 8192], 0).unwrap();
+    // Not a constant: the kernel splits a write at a page of the buffer that is not present.
+    file.write_all_at("d".repeat(8192).as_bytes(), 0).unwrap();
     assert_eq!(put(), Some(0), "no old byte is left");
 }
