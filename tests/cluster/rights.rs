@@ -181,7 +181,10 @@ fn each_certificate_may_make_exactly_the_documented_calls() {
         (issue("boss", "--uid 0 --gid 0"), calls(&RIGHTS)),
         (issue("earlier", "--uid 7 --gid 7 --proxy"), calls(&RIGHTS)),
         (issue("backup", "--uid 0 --gid 0 --right files"), calls(&RIGHTS[..2])),
-        (issue("h1.host", "--right observe"), calls(&RIGHTS[..1])),
+        (
+            issue("h1.host", "--right observe"),
+            [calls(&RIGHTS[..1]), vec!["OpenSession", "Close", "CloseSession"]].concat(),
+        ),
         (issue("tenant", "--uid 0 --gid 0 --subdir /a"), tenant),
     ];
     holders.extend((0..RIGHTS.len()).map(|at| (with_right(&cluster, RIGHTS[at]), calls(&RIGHTS[..=at]))));

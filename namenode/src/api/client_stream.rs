@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use cairn_host::clock::Clock;
 use cairn_host::tls::peer::PeerIdentity;
-use cairn_host::tls::right::Right;
 use cairn_host::trace::RequestId;
 use cairn_metadata::store::Store;
 use cairn_metadata::{Confinement, portion_recalls, records, require_level, user_limits};
@@ -189,7 +188,7 @@ async fn handle_batch(
             Ok(owner) => {
                 // Another caller's session is treated as expired.
                 // A number that no session has yet may be that of an unconfined one when the command is applied.
-                is_own = context.caller.has(Right::Files)
+                is_own = rights::may_have_session(&context.caller)
                     && owner.as_ref().map_or(context.confinement.is_none(), |owner| *owner == context.owner);
                 owner.is_none() || !is_own || !member.sessions.renew(session, Instant::now())
             }

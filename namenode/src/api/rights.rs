@@ -62,8 +62,26 @@ impl Rpc {
 pub fn needed(caller: &PeerIdentity, kind: &call::Kind) -> Right {
     match kind {
         call::Kind::Query(query) => query.op.as_ref().map_or(Right::Observe, of_query),
+        call::Kind::Mutation(write)
+            if is_session_upkeep(write.mutation.as_ref()) && may_have_session(caller) =>
+        {
+            Right::Observe
+        }
         call::Kind::Mutation(write) => of_all(&write.mutation, caller.subdir().is_some()),
     }
+}
+
+/// Whether the caller may hold a session. A machine announces its shutdown with one, also for the mounts of its users.
+pub fn may_have_session(caller: &PeerIdentity) -> bool {
+    caller.has(Right::Files) || caller.peer().and_then(machine_of).is_some()
+}
+
+fn is_session_upkeep(mutation: Option<&Mutation>) -> bool {
+    use mutation::Op::{Close, CloseSession, OpenSession};
+    matches!(
+        mutation.and_then(|mutation| mutation.op.as_ref()),
+        Some(OpenSession(_) | CloseSession(_) | Close(_))
+    )
 }
 
 /// Refuses a call on a client's stream unless the caller has its right.
