@@ -12,15 +12,19 @@ use crate::paths;
 use crate::proto::{LocatedBlock, LocatedBlocks};
 
 /// Maximum number of blocks in one answer. Java's client takes answers of up to 128 MiB.
-pub const MAX_BLOCKS: u64 = 64 << 10;
+const MAX_BLOCKS: u64 = 64 << 10;
 
 /// The blocks that an answer lets its client read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// It has the locations of the range, with tokens for content that never existed.
     Nothing,
+    /// Those of the range.
     Range,
-    /// All. Those outside the range are not sorted by their distance from the bytes.
+    /// Those of the range, of which the last extends to the end of the file. A client that computes the checksum of the range
+    /// cuts that block, whereas further blocks would change its result.
+    Rest,
+    /// All. If they are too many, the last extends to the end of the file.
     File,
 }
 
@@ -64,8 +68,22 @@ pub async fn locate_within(
         tokio::join!(layout, gateway.writers.is_under_construction(file.inode));
     let failed = |error| Exception::at(&format!("inode {}", file.inode), error);
     let holders = Holders::new(&layout.map_err(failed)?);
-    let wanted = if reach == Reach::File { slices(file.size, size, 0, u64::MAX) } else { wanted };
-    let block = |index| locate_block(&gateway.blocks, caller, file, index, &holders, reach);
+    let wanted = if reach == Reach::File { 0..file.size.div_ceil(size).min(MAX_BLOCKS) } else { wanted };
+    let extended = wanted
+        .clone()
+        .last()
+        .filter(|index| matches!(reach, Reach::Rest | Reach::File) && Some(*index) != last);
+    let block = |index| {
+        let mut claims = read_claims(caller, file, size, index);
+        if reach == Reach::Nothing {
+            claims.overwrites = Some(u64::MAX);
+        }
+        if Some(index) == extended {
+            claims.block = BlockId::for_rest(file.inode, index, file.overwrites).number();
+            claims.length = file.size - claims.start;
+        }
+        locate_block(&gateway.blocks, caller, file, index, &holders, &claims)
+    };
     Ok(LocatedBlocks {
         file_length: file.size,
         blocks: wanted.map(block).collect(),
@@ -82,20 +100,15 @@ fn locate_block(
     file: &Attr,
     index: u64,
     holders: &Holders,
-    reach: Reach,
+    claims: &Claims,
 ) -> LocatedBlock {
-    let size = blocks.size(file);
-    let mut claims = read_claims(caller, file, size, index);
-    if reach == Reach::Nothing {
-        claims.overwrites = Some(u64::MAX);
-    }
-    let length = size.min(file.size - claims.start);
+    let length = claims.length.min(file.size - claims.start);
     let bytes_on = |host: &str| holders.bytes_on(host, claims.start, claims.start + length);
     let gateways = blocks.datanodes.nearest(caller.address, file.inode + index, bytes_on);
     // Also a file with one replica outlives a gateway.
     let count = (file.replication as usize).max(gateways.len().min(2));
     let datanodes: Vec<Datanode> = spread(&gateways, count);
-    blocks.located(&claims, length, &datanodes)
+    blocks.located(claims, length, &datanodes)
 }
 
 /// Returns the caller's token claims for reading a slice of a file.

@@ -1,8 +1,10 @@
-//! The content that clients have opened of files whose blocks they locate in several calls.
+//! Which blocks a client gets, so that a stream stays with one content.
 //!
-//! A Hadoop stream locates its first blocks when it is opened, and later ones by the path alone. It does not notice if they
-//! are of other content. But after a failed read, it locates the first ones again, and gives up if they have changed. So a stream
-//! gets all blocks at once if it can be recognized, and later ones are readable only if they are known to be of its content.
+//! A Hadoop stream locates its first blocks when it is opened, and those that it lacks by the path alone. It does not notice if
+//! they are of other content. But after a failed read, it locates the first ones again, and gives up if they have changed. So
+//! the answer for offset 0 always covers the whole file, and depends on nothing that a gateway remembers.
+//!
+//! A client that asks for later blocks nevertheless may read them if this gateway has seen it open no other content.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -11,14 +13,12 @@ use std::time::Instant;
 use cairn_proto::fs::Attr;
 use parking_lot::Mutex;
 
-use crate::locate::{MAX_BLOCKS, Reach};
+use crate::locate::Reach;
 
 /// Number of readers at which the half is forgotten that has asked longest ago. Clients do not report a close.
 const MAX_READERS: usize = 64 << 10;
 /// Number of its own blocks that a stream asks for by default, and the least size of a block.
 const PREFETCH: (u64, u64) = (10, 1 << 20);
-/// What the size of each block is a multiple of.
-const CHUNK_BYTES: u64 = 512;
 
 /// The readers, by the hash of client and path.
 #[derive(Default)]
@@ -67,9 +67,7 @@ impl Readers {
         if is_part || has_several {
             readers.insert(key, Reader { content: content.filter(|_| !has_several), asked });
         }
-        let may_be_stream = is_prefetch(range.end, block_size)
-            || has_several && range.end >= PREFETCH.1 && range.end.is_multiple_of(CHUNK_BYTES);
-        if may_be_stream && file.size.div_ceil(block_size) <= MAX_BLOCKS { Reach::File } else { Reach::Range }
+        if is_prefetch(range.end, block_size) { Reach::File } else { Reach::Rest }
     }
 }
 
@@ -83,10 +81,10 @@ mod tests {
         for (what, overwrites, blocks, reach) in [
             ("after a failover", 0, 4..8, Reach::Nothing),
             ("a default stream", 0, 0..10, Reach::File),
-            ("another stream", 0, 0..4, Reach::Range),
-            ("its next blocks", 0, 4..8, Reach::Range),
+            ("another stream", 0, 0..4, Reach::Rest),
+            ("later blocks", 0, 4..8, Reach::Range),
             ("after an overwrite", 1, 8..12, Reach::Nothing),
-            ("a stream of the new content", 1, 0..4, Reach::File),
+            ("a stream of the new content", 1, 0..4, Reach::Rest),
             ("the old stream", 1, 8..12, Reach::Nothing),
         ] {
             let file = Attr { size: 20 << 20, overwrites, ..Attr::default() };

@@ -40,6 +40,12 @@ impl BlockId {
         }
     }
 
+    /// Returns the block from the start of a slice to the end of the file. Its number differs from the slice's, so that a
+    /// reader which knows the following slices gives up instead of applying their offsets to this block.
+    pub fn for_rest(inode: u64, index: u64, overwrites: u64) -> BlockId {
+        hashed(&format!("rest {overwrites}"), inode, index)
+    }
+
     /// Returns the block's number on the wire: positive, since negative numbers stand for erasure-coded blocks.
     pub fn number(self) -> u64 {
         match self {

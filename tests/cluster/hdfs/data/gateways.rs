@@ -63,8 +63,49 @@ fn two_gateways_act_as_one() {
     a_recovered_lease_shuts_out_the_writer_at_the_other_gateway(&cluster, &gateways);
     a_closed_file_is_closed_and_has_its_new_bytes_everywhere(&gateways);
     a_log_goes_to_all_datanodes_and_outgrows_its_block(&cluster, &gateways);
+    a_stream_has_blocks_of_one_content_whatever_it_prefetches(&cluster, &gateways);
     a_gateway_that_hangs_is_named_last(&cluster, &gateways);
     the_other_gateway_finishes_the_work_of_one_that_has_stopped(&cluster, &gateways);
+}
+
+/// Returns the blocks that a stream gets when it is opened. They leave no gap that it would locate by the path.
+fn open_stream(rpc: &mut RpcClient, src: &str, prefetch: u64) -> Vec<LocatedBlock> {
+    let request = GetBlockLocationsRequest { src: src.into(), offset: 0, length: prefetch };
+    let located = rpc.ok::<GetBlockLocationsResponse>("getBlockLocations", &request).locations.unwrap();
+    let end = located
+        .blocks
+        .iter()
+        .try_fold(0, |end, block| (block.offset == end).then(|| end + block.b.num_bytes()));
+    assert_eq!(end, Some(located.file_length), "prefetch {prefetch}");
+    located.blocks
+}
+
+fn a_stream_has_blocks_of_one_content_whatever_it_prefetches(cluster: &Cluster, gateways: &[Gateway; 2]) {
+    let [mut one, mut two] = gateways.each_ref().map(|gateway| gateway.connect("anna"));
+    (two.client_id, two.next_call) = (one.client_id, 1000);
+    let numbers = |blocks: &[LocatedBlock]| Vec::from_iter(blocks.iter().map(|block| block.b.block_id));
+    for (prefetch, count) in [(0, 1), (1000, 1), (2 * BLOCK_SIZE, 2), (10 * BLOCK_SIZE, 13)] {
+        let src = &format!("/w/prefetch-{prefetch}");
+        assert_eq!(Writing::create(&mut one, src, "one", CREATE).unwrap().complete(&mut one), Ok(true));
+        let end_with = |rpc: &mut RpcClient, data| {
+            cluster.ok(&["truncate", "-s", &(12 * BLOCK_SIZE + 512).to_string(), src]);
+            append(rpc, &gateways[0], src, data);
+        };
+        let read_end = |blocks: &[LocatedBlock]| {
+            let last = at(&gateways[1], blocks.last().unwrap());
+            stream::read(&last, last.b.num_bytes() - 3, 3)
+        };
+        end_with(&mut one, b"old");
+        let old = open_stream(&mut one, src, prefetch);
+        assert_eq!((old.len(), read_end(&old)), (count, Ok(b"old".to_vec())));
+        let after_failover = open_stream(&mut gateways[1].connect("anna"), src, prefetch);
+        assert_eq!(numbers(&after_failover), numbers(&old));
+
+        end_with(&mut one, b"new");
+        let new = open_stream(&mut two, src, prefetch);
+        assert_eq!([read_end(&new), read_end(&old)], [Ok(b"new".to_vec()), Err(Status::Error)]);
+        assert_ne!(numbers(&new)[0], numbers(&old)[0], "the old stream notices the change");
+    }
 }
 
 fn a_recovered_lease_shuts_out_the_writer_at_the_other_gateway(cluster: &Cluster, gateways: &[Gateway; 2]) {
@@ -238,6 +279,7 @@ fn all_blocks_of_a_file_are_listed_or_none() {
         "only a new stream reads the new content"
     );
     cluster.ok(&["truncate", "-s", &(65_537 * BLOCK_SIZE).to_string(), "/w/f"]);
+    assert_eq!(open_stream(&mut rpc, "/w/f", 10 * BLOCK_SIZE).len(), 65_536);
     let all = GetBlockLocationsRequest { src: "/w/f".into(), offset: 0, length: u64::MAX };
     let refused = rpc.call::<GetBlockLocationsResponse>("getBlockLocations", &all).unwrap_err();
     assert!(refused.message.contains("more than 65536 blocks"), "{refused:?}");

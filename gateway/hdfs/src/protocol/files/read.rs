@@ -29,10 +29,12 @@ pub async fn get_block_locations(
 ) -> Result<GetBlockLocationsResponse> {
     // The client comes to the data port next, which then needs no query.
     let (file, _) = open_at(gateway, caller, &request.src).await?;
-    let (path, range) = (&request.src, request.offset..request.offset.saturating_add(request.length));
+    // Also a stream that prefetches nothing has to get its blocks now.
+    let length = if request.offset == 0 { request.length.max(1) } else { request.length };
+    let (path, range) = (&request.src, request.offset..request.offset.saturating_add(length));
     let admit = |client| gateway.readers.admit(&client, path, &file, gateway.blocks.size(&file), range);
     let reach = caller.client.map_or(Reach::Range, admit);
-    let locations = locate_within(gateway, caller, &file, (request.offset, request.length), reach).await?;
+    let locations = locate_within(gateway, caller, &file, (request.offset, length), reach).await?;
     note_read(gateway, &file);
     Ok(GetBlockLocationsResponse { locations: Some(locations) })
 }
