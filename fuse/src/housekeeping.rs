@@ -12,7 +12,7 @@ use crate::mount_state::MountState;
 
 /// Interval between two reports of access times.
 const ATIME_REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval between two checks for overdue requests.
+/// Interval between two checks for overdue requests, and for deferred ones.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two checks of the open files for changes: under leases, and without, where each is a query.
 const FOLLOW_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
@@ -23,6 +23,15 @@ const LEDGER_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) async fn update_ledger(mount: Weak<MountState>) {
     while mount.upgrade().map(|mount| mount.update_ledger()).is_some() {
         tokio::time::sleep(LEDGER_INTERVAL).await;
+    }
+}
+
+/// Releases the locks that have waited for room.
+pub(crate) async fn release_deferred_locks(mount: Weak<MountState>) {
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Some(mount) = mount.upgrade() else { return };
+        mount.release_deferred().await;
     }
 }
 

@@ -13,9 +13,12 @@ use cairn_proto::lock;
 use parking_lot::{Mutex as StdMutex, MutexGuard};
 use tokio::sync::{Mutex, Notify};
 
+use self::deferred::Deferred;
 use crate::proc::Lineage;
 use crate::succession::entries::{FCNTL_LOCKS, FLOCK_LOCKS, LocksEntry};
 use crate::succession::ledger::{Key, Ledger};
+
+mod deferred;
 
 /// Maximum number of lock requests in flight. Requests of one owner are sent one after another.
 const MAX_CONCURRENT: usize = 64;
@@ -59,6 +62,7 @@ struct OwnerLocks {
     closed_by: Option<u32>,
     /// The inodes of which pages were refused under these locks, each with a process that had it open.
     refusals: BTreeSet<(u64, Lineage)>,
+    deferred: Deferred,
 }
 
 impl OwnerLocks {
@@ -76,7 +80,7 @@ pub(crate) enum ReleaseState {
     Releasing,
     /// A descriptor was closed a moment ago. It may have been the last one.
     MayRelease,
-    /// There is no sign of a release.
+    /// There is no sign of a release, or it may take any time.
     Held,
 }
 
@@ -119,7 +123,7 @@ impl Locks {
 
     /// Adds locks of a predecessor.
     pub(crate) fn restore(&self, owner: LockOwner, entry: LocksEntry) {
-        let LocksEntry { session, ranges, handles, is_releasing: releasing } = entry;
+        let LocksEntry { session, ranges, handles, is_releasing: releasing, deferred } = entry;
         let locks = OwnerLocks {
             session,
             ranges,
@@ -128,6 +132,7 @@ impl Locks {
             closed_at: None,
             closed_by: None,
             refusals: BTreeSet::new(),
+            deferred: Deferred { requests: deferred, ..Deferred::default() },
         };
         let mut held = self.held();
         self.record(owner, Some(&locks));
@@ -151,12 +156,20 @@ impl Locks {
 
     /// Puts the locks that an owner has now into the ledger.
     fn record(&self, owner: LockOwner, held: Option<&OwnerLocks>) {
-        let Some(OwnerLocks { session, ranges, handles, releasing, .. }) = held else {
+        let Some(OwnerLocks { session, ranges, handles, releasing, deferred, .. }) = held else {
             return self.ledger.remove(owner.key());
         };
         let (ranges, handles) = (ranges.clone(), handles.iter().copied().collect());
-        self.ledger
-            .put(owner.key(), &LocksEntry { session: *session, ranges, handles, is_releasing: *releasing });
+        self.ledger.put(
+            owner.key(),
+            &LocksEntry {
+                session: *session,
+                ranges,
+                handles,
+                is_releasing: *releasing,
+                deferred: deferred.requests.clone(),
+            },
+        );
     }
 
     /// Waits until the requests that are under way have their answers.
@@ -194,13 +207,16 @@ impl Locks {
             closed_at: None,
             closed_by: None,
             refusals: BTreeSet::new(),
+            deferred: Deferred::default(),
         };
         let mut entry = held.remove(&owner).unwrap_or_else(nothing);
         if entry.session != session {
             entry.ranges.clear();
+            entry.deferred.requests.clear();
             entry.session = session;
         }
         entry.ranges = lock::set_range(&entry.ranges, &range);
+        entry.deferred.cut(range);
         if range.mode() != LockMode::Unlocked {
             entry.handles.insert(handle);
         }
@@ -298,7 +314,9 @@ impl Locks {
     pub(crate) fn release_state(&self, owner: LockOwner, is_open: impl Fn(u64) -> bool) -> ReleaseState {
         let held = self.held();
         let Some(held) = held.get(&owner) else { return ReleaseState::Released };
-        if held.releasing || !held.handles.iter().any(|&handle| is_open(handle)) {
+        if held.deferred.is_stalled {
+            ReleaseState::Held
+        } else if held.releasing || !held.handles.iter().any(|&handle| is_open(handle)) {
             ReleaseState::Releasing
         } else if held.closed_at.is_some_and(|at| at.elapsed() < CLOSE_WINDOW) {
             ReleaseState::MayRelease

@@ -22,7 +22,8 @@ use crate::device::Device;
 use crate::device::attach::{attach, fixed_options};
 use crate::device::init::Terms;
 use crate::housekeeping::{
-    abort_overdue_requests, age_dentries, follow_open_files, report_atimes, update_ledger,
+    abort_overdue_requests, age_dentries, follow_open_files, release_deferred_locks, report_atimes,
+    update_ledger,
 };
 use crate::http_status::HttpStatus;
 use crate::last_paths::LastPaths;
@@ -120,6 +121,7 @@ pub(crate) fn start_tasks(mount: Arc<MountState>, passed_on: &[Bytes]) -> Arc<Mo
     let runtime = Handle::current();
     passed_on.iter().for_each(|message| dispatch::begin_again(&mount, &runtime, message));
     runtime.spawn(update_ledger(Arc::downgrade(&mount)));
+    runtime.spawn(release_deferred_locks(Arc::downgrade(&mount)));
     runtime.spawn(age_dentries(Arc::downgrade(&mount)));
     runtime.spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
     runtime.spawn(report_atimes(Arc::downgrade(&mount)));

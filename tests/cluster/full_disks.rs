@@ -225,6 +225,33 @@ fn a_stopped_mount_names_the_files_that_wait_for_space_and_stores_them() {
     assert!(cluster.run(&["cat", "/mapped"]).stdout == content);
 }
 
+/// SQLite in WAL mode changes its mapped index under such locks, even to read.
+#[test]
+fn locks_over_pages_without_space_block_no_call_and_are_released_when_there_is_space() {
+    let Some(small) = Small::up(&["--datanodes", "1", "--capacity", "16M"]) else { return };
+    let filler = small.cluster.scratch("filler");
+    fs::write(&filler, vec![1; 5 * MIB]).unwrap();
+    small.cluster.ok(&["put", text(&filler), "/filler"]);
+    let names = ["unlocked", "downgraded", "retaken", "closed"];
+    let ([unlocked, downgraded, retaken, closed], next) =
+        (names.map(|name| small.create(name)), names.map(|name| small.create(name)));
+    [&unlocked, &downgraded, &retaken, &closed].iter().for_each(|file| file.lock().unwrap());
+    // Too much even for the reserve.
+    let (mapped, content) = (small.create("mapped"), vec![7; 12 * MIB]);
+    Mapping::of_cached(&mapped, content.len()).write(0, &content);
+    retaken.unlock().and_then(|()| retaken.lock()).unwrap();
+    unlocked.unlock().and_then(|()| downgraded.lock_shared()).unwrap();
+    drop(closed);
+    let is_held = |file: &File| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
+    assert!(next.iter().all(is_held));
+    fs::remove_file(small.point.join("filler")).unwrap();
+    wait_until("the releases", || next.each_ref().map(is_held) == [false, false, true, false]);
+    assert!(small.cluster.run(&["cat", "/mapped"]).stdout == content);
+    next[1].try_lock().expect_err("the shared lock stays");
+    drop((unlocked, downgraded, retaken, next, mapped));
+    small.down();
+}
+
 /// In a delegated directory no `close` waits for the datanodes, and the writer is faster than their reports.
 #[test]
 fn a_writer_that_fills_the_disks_loses_no_closed_file() {

@@ -182,6 +182,8 @@ pub(crate) struct LocksEntry {
     pub handles: Vec<u64>,
     #[prost(bool, tag = "4")]
     pub is_releasing: bool,
+    #[prost(message, repeated, tag = "5")]
+    pub deferred: Vec<LockRange>,
 }
 
 /// What the unmount has to report.

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::claim::Claim;
 use super::durable::ChunkEnds;
+use super::mapped::UncommittedPages;
 use super::overlay::Overlay;
 use super::rewrite::Rewrite;
 use super::tail::Tail;
@@ -51,6 +52,7 @@ pub(super) struct State {
     /// The granted space for the bytes of the overlay that are not sent yet.
     pub(super) promise: Promise,
     pub(super) claim: Claim,
+    pub(super) pages: UncommittedPages,
     pub(super) write_back: Arc<WriteBack>,
     /// Spans of the overlay that the client has counted.
     counted: usize,
@@ -258,6 +260,7 @@ impl State {
             overlay: Overlay::default(),
             promise: Promise::default(),
             claim: Claim::default(),
+            pages: UncommittedPages::default(),
             write_back,
             counted: 0,
             layout,

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
-use cairn_engine::File;
+use cairn_engine::{File, Locked};
 use cairn_proto::fs::LockMode;
 use cairn_proto::snapshot::is_inside;
-use cairn_proto::{ErrorCode, Result};
+use cairn_proto::{Error, ErrorCode, Result};
 use futures::future::join_all;
 
-use super::{LockRequest, whole_file};
+use super::{LockRequest, RELEASE_RETRY_DELAY, is_in_doubt, whole_file};
 use crate::handles::FileHandle;
 use crate::kernel_cache::mappings::mapped_by;
 use crate::kernel_cache::pages::ALL;
@@ -21,27 +21,95 @@ use crate::locks::LockOwner;
 use crate::mount_state::MountState;
 use crate::proc::Lineage;
 
+/// Sets the errors apart that end when there is room.
+fn lack_of_room(result: Result<()>) -> Result<Option<Error>> {
+    match result {
+        Err(error) if matches!(error.code, ErrorCode::NoSpace | ErrorCode::QuotaExceeded) => Ok(Some(error)),
+        other => other.map(|()| None),
+    }
+}
+
 impl MountState {
-    /// Commits what was written under the locks that a request of `thread` gives up.
+    /// Commits what was written under the locks that a request of `thread` gives up. Returns the cause if bytes wait for room.
     pub(super) async fn flush_locked(
         self: &Arc<MountState>,
         handle: &FileHandle,
         request: LockRequest,
         thread: u32,
-    ) -> Result<()> {
+    ) -> Result<Option<Error>> {
         let inode = request.owner.inode;
         handle.end_rewrite_of(thread);
+        let flush = async {
+            lack_of_room(self.flush(handle).await).and_then(|lack| match lack {
+                Some(_) => handle.check_usable().map(|()| lack),
+                None => Ok(None),
+            })
+        };
         let ranges = self.locks.exclusive_within(request.owner, &request.range);
         if ranges.is_empty() {
-            return self.flush(handle).await;
+            let is_release = request.range.mode() == LockMode::Unlocked;
+            return Ok(flush.await?.filter(|_| is_release && self.cluster.has_shared_writes()));
         }
         let written = self.write_pages_back([thread].into(), inode, ranges).await;
         handle.end_rewrite_of_mapping();
         self.end_rewrites_at_unlock(thread).await;
-        let (own, others) = tokio::join!(self.flush(handle), self.cluster.commit_shared_writes());
-        own.and(others)?;
+        let (own, others) = tokio::join!(flush, self.cluster.commit_shared_writes());
+        let pages =
+            self.check_pages_stored(request.owner, [thread].into(), written.clone().unwrap_or_default());
+        let lack = own.and(lack_of_room(others.and(pages)))?;
         // The lock may be held through a descriptor that only reads, or through one of another file.
-        written?.into_iter().find_map(|inode| self.lost_writes_of(inode)).map_or(Ok(()), Err)
+        written?.into_iter().find_map(|inode| self.lost_writes_of(inode)).map_or(Ok(lack), Err)
+    }
+
+    /// Fails while a quota has no room for pages that `threads` may have changed under the owner's locks, such as those of `inodes`.
+    fn check_pages_stored(
+        &self,
+        owner: LockOwner,
+        threads: BTreeSet<u32>,
+        mut inodes: Vec<u64>,
+    ) -> Result<()> {
+        let is_related =
+            |opener: &Lineage| threads.iter().any(|&thread| opener.may_be_related(&Lineage::of(thread)));
+        inodes.extend(
+            self.locks
+                .refusals(owner)
+                .iter()
+                .filter(|(_, opener)| is_related(opener))
+                .map(|(inode, _)| inode),
+        );
+        if self.awaits_quota(owner, &inodes) {
+            return Err(
+                ErrorCode::QuotaExceeded.because("pages that were changed under the lock wait for room")
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn awaits_quota(&self, owner: LockOwner, more: &[u64]) -> bool {
+        self.locks.await_files(owner, more, |inode| self.cluster.is_over_quota(inode))
+    }
+
+    /// Sends the unlocks and downgrades whose bytes have found room.
+    pub(crate) async fn release_deferred(&self) {
+        let mut owners = self.locks.deferring();
+        owners.retain(|(owner, _)| !self.awaits_quota(*owner, &[]));
+        if owners.is_empty() || self.cluster.commit_shared_writes().await.is_err() {
+            return;
+        }
+        for (owner, stamp) in owners {
+            let _guard = self.locks.owner_mutex(owner).lock().await;
+            while let Some((range, session, handle)) = self.locks.next_deferred(owner, stamp) {
+                let request = LockRequest { owner, range, handle }.to_proto();
+                match self.cluster.set_lock(request, Some(session)).await {
+                    Ok(Locked::Done { .. }) => self.locks.update(owner, handle, session, range),
+                    // Under the mutex until the result is certain: the owner may take the range again.
+                    Err(error) if is_in_doubt(&error) && self.cluster.session_id() == Some(session) => {
+                        tokio::time::sleep(RELEASE_RETRY_DELAY).await
+                    }
+                    _ => break,
+                }
+            }
+        }
     }
 
     /// Fails if pages were refused under the owner's locks that may have been changed for `thread`: `munmap` reports nothing.
@@ -62,8 +130,9 @@ impl MountState {
         if self.locks.exclusive_within(owner, &whole_file(LockMode::Unlocked)).is_empty() {
             return Ok(());
         }
-        self.write_pages_back(self.locks.threads_of(owner), owner.inode, Vec::new()).await?;
-        self.cluster.commit_shared_writes().await
+        let written = self.write_pages_back(self.locks.threads_of(owner), owner.inode, Vec::new()).await?;
+        self.cluster.commit_shared_writes().await?;
+        self.check_pages_stored(owner, self.locks.threads_of(owner), written)
     }
 
     /// Has the kernel write back the files that the processes of `threads` map, and at least `ranges` of the `locked` one. A

@@ -103,19 +103,34 @@ impl MountState {
         }
         let deadline = self.request_timeout.max_duration().map(|within| Instant::now() + within);
         // The next holder of the lock must see the data written under it.
-        let flushed = match request.range.mode() {
-            LockMode::Exclusive => Ok(()),
-            LockMode::Shared => {
-                Ok(with_deadline(deadline, self.flush_locked(&handle, request, thread)).await?)
-            }
-            LockMode::Unlocked => match with_deadline(deadline, self.flush_locked(&handle, request, thread))
-                .await
-            {
+        let flush = with_deadline(deadline, self.flush_locked(&handle, request, thread));
+        let (lack_of_room, flushed) = match request.range.mode() {
+            LockMode::Exclusive => (None, Ok(())),
+            LockMode::Shared => (flush.await?, Ok(())),
+            LockMode::Unlocked => match flush.await {
                 // The lock stays while a later commit could put bytes over those of the next holder. Lost bytes cannot.
-                Err(error) if is_in_doubt(&error) || self.cluster.has_shared_writes() => return Err(error),
-                flushed => flushed.and(self.check_refusals(request.owner, thread)),
+                Err(error)
+                    if is_in_doubt(&error)
+                        || self.cluster.has_shared_writes()
+                        || self.awaits_quota(request.owner, &[]) =>
+                {
+                    return Err(error);
+                }
+                flushed => (
+                    flushed.clone().unwrap_or_default(),
+                    flushed.and(self.check_refusals(request.owner, thread)),
+                ),
             },
         };
+        if let Some(error) = lack_of_room {
+            // Programs do not repeat an unlock that has failed, so the lock would outlast the lack of room.
+            let _guard = self.locks.owner_mutex(request.owner).lock().await;
+            return if self.locks.defer(request.owner, request.range) {
+                flushed.map(|()| true)
+            } else {
+                Err(error)
+            };
+        }
         let had_some = self.locks.overlaps(request.owner, &request.range);
         let mut in_doubt = false;
         let work = async {
@@ -406,7 +421,7 @@ impl MountState {
 
     async fn release_all(self: &Arc<MountState>, owner: LockOwner) -> Result<()> {
         let Some(session) = self.locks.session_of(owner) else { return Ok(()) };
-        self.flush_closed(owner).await?;
+        self.flush_closed(owner).await.inspect_err(|_| self.locks.note_stalled(owner))?;
         let range = whole_file(LockMode::Unlocked);
         let unlock = LockRequest { owner, range, handle: 0 }.to_proto();
         match self.cluster.set_lock(unlock, Some(session)).await {
