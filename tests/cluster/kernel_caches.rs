@@ -486,7 +486,21 @@ fn a_page_without_room_never_reads_as_its_older_bytes() {
 #[test]
 fn a_file_that_another_mount_has_shortened_ends_without_zeros() {
     let Some(mounts) = TwoMounts::up("30") else { return };
-    let (changed, file) = mounts.both("f");
+    shorten_and_read(mounts.both("f"));
+}
+
+#[test]
+fn a_shortened_file_ends_without_zeros_in_a_detached_mount() {
+    let Some(mounts) = TwoMounts::up("30") else { return };
+    let (plain, (changed, _)) = (mounts.both("f"), mounts.both("g"));
+    // Its reads bypass the pages, but `sendfile` may use them.
+    let appending = File::options().read(true).append(true).open(mounts.second.join("g")).unwrap();
+    crate::two_mounts::detach(&mounts.second);
+    shorten_and_read(plain);
+    shorten_and_read((changed, appending));
+}
+
+fn shorten_and_read((changed, file): (File, File)) {
     let refresh = || file.lock_shared().and_then(|()| file.unlock()).unwrap();
     for size in (1..=10).map(|round| round * 1000) {
         changed.write_all_at(&vec![7; 3 << 20], 0).and_then(|()| changed.sync_all()).unwrap();

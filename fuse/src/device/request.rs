@@ -172,6 +172,8 @@ pub(crate) enum Operation {
         handle: u64,
         offset: u64,
         size: u32,
+        /// The bytes go into the caller's memory, not into the kernel's pages. Only such a read names a lock owner.
+        is_direct: bool,
     },
     Write {
         handle: u64,
@@ -287,7 +289,12 @@ impl Fields<'_> {
             12 => Rename { to: Node(self.u64()?), flags: 0, name: self.name()?, new_name: self.name()? },
             13 => Link { file: Node(self.u64()?), name: self.name()? },
             14 => Open { flags: self.i32()?, unprivileged: self.u32()? & 1 != 0 },
-            15 => Read { handle: self.u64()?, offset: self.u64()?, size: self.u32()? },
+            15 => Read {
+                handle: self.u64()?,
+                offset: self.u64()?,
+                size: self.u32()?,
+                is_direct: self.u32()? & 2 != 0,
+            },
             16 => self.write()?,
             17 => StatFs,
             18 => Release { handle: self.u64()? },

@@ -74,6 +74,11 @@ impl FileEnds {
         self.padded.lock().contains_key(&inode)
     }
 
+    /// Whether a size would show such zeros.
+    pub(crate) fn is_padded_below(&self, inode: u64, size: u64) -> bool {
+        self.padded.lock().get(&inode).is_some_and(|end| *end < size)
+    }
+
     /// Forgets a file unless it is open.
     pub(crate) fn release(&self, inode: u64, is_open: impl FnOnce() -> bool) {
         let (mut unsure, mut padded) = (self.unsure.lock(), self.padded.lock());
@@ -145,6 +150,7 @@ impl MountState {
     pub(crate) async fn read_pages(
         self: &Arc<MountState>,
         node: Node,
+        thread: u32,
         handle: &FileHandle,
         offset: u64,
         length: usize,
@@ -170,11 +176,8 @@ impl MountState {
                 None => tokio::time::sleep(RAISE_DELAY).await,
                 Some(size) if size > end => {}
                 Some(_) => {
-                    let kernel = match Box::pin(self.kernel_inode(node)).await {
-                        Ok(Some(kernel)) => kernel,
-                        Err(error) if self.kernel_cache.most_size(inode) > end => return Err(error),
-                        // The reply itself lowers the size, unless it is overtaken.
-                        _ => return Ok(data),
+                    let Some(kernel) = Box::pin(self.kernel_inode(node, thread)).await? else {
+                        return Ok(data);
                     };
                     let is_stuck = !kernel.ends_within(end) && !Box::pin(self.correct(inode, &kernel)).await;
                     if kernel.ends_within(end) {

@@ -77,7 +77,8 @@ impl MountState {
                 true => Box::pin(self.may_be_mapped(caller, inode)).await,
                 false => {
                     self.kernel_cache.can_ignore(inode, &stat)
-                        || self.cluster.loss_of(inode).is_none() && Box::pin(self.give_rights(node)).await
+                        || self.cluster.loss_of(inode).is_none()
+                            && Box::pin(self.give_rights(node, caller.pid)).await
                 }
             };
         match self.kernel_cache.show(inode, &stat, keeps) {
@@ -104,8 +105,8 @@ impl MountState {
     }
 
     /// Gives the kernel the rights of a file without its mtime. False: the reply has to.
-    async fn give_rights(self: &Arc<MountState>, node: Node) -> bool {
-        let Ok(Some(kernel)) = self.kernel_inode(node).await else { return false };
+    async fn give_rights(self: &Arc<MountState>, node: Node, thread: u32) -> bool {
+        let Ok(Some(kernel)) = self.kernel_inode(node, thread).await else { return false };
         // If this fails, the kernel would have ignored the reply, too.
         self.correct(node.inode(), &kernel).await;
         true

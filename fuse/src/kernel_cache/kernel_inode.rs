@@ -3,7 +3,7 @@
 //! Only a reply lowers a size or changes the rights, and the kernel silently ignores one that anything has overtaken. So a thread
 //! of the mount opens the node, and calls `statx` on it until the kernel has applied a reply.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use rustix::fs::{AtFlags, Mode, OFlags, Statx, StatxFlags};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::page_sync::open_if_same;
 use crate::device::Node;
 use crate::device::reply::{Entry, Opened, Reply, Stat};
 use crate::device::request::{Header, Operation};
@@ -82,13 +83,17 @@ fn open_by_handle(root: &OwnedFd, node: Node, generation: u64) -> Option<OwnedFd
 }
 
 impl MountState {
-    /// Returns the kernel's node of an open file; the kernel then ignores the replies in flight for it. `None`: the mount is not
-    /// reachable at its mount point.
-    pub(crate) async fn kernel_inode(self: &Arc<MountState>, node: Node) -> Result<Option<KernelInode>> {
+    /// Returns the kernel's node of a file that `thread` uses; the kernel then ignores the replies in flight for it. `None`: the
+    /// kernel is a model.
+    pub(crate) async fn kernel_inode(
+        self: &Arc<MountState>,
+        node: Node,
+        thread: u32,
+    ) -> Result<Option<KernelInode>> {
         if self.device.kernel.file().is_none() {
             return Ok(None);
         }
-        let open = move |mount: &MountState| {
+        let by_mount_point = move |mount: &MountState| {
             let flags = OFlags::PATH | OFlags::CLOEXEC;
             let root =
                 KernelInode(rustix::fs::open(&mount.options.mount_point, flags, Mode::empty()).ok()?.into());
@@ -98,15 +103,42 @@ impl MountState {
                 mount.invalidate_attributes(node.inode(), 0);
                 return Some(KernelInode(file.into()));
             }
+            if let Some(file) = mount.open_in_proc(node, thread) {
+                return Some(file);
+            }
             // Longer than the name of any file. The lookup waits for changes of the root.
             let name = format!("{:0256}", node.0);
             Some(KernelInode(rustix::fs::openat(&root.0, name, flags, Mode::empty()).ok()?.into()))
         };
-        let opened = timeout(CALL_TIMEOUT, self.own_call(Call::Lookup(node), open).await).await;
-        opened.ok().and_then(|ended| ended.ok()).ok_or_else(|| {
-            ErrorCode::Io
-                .because("the kernel's size of the file is unknown: the mount's root is busy; try again")
-        })
+        let open =
+            move |mount: &MountState| by_mount_point(mount).or_else(|| mount.open_in_proc(node, thread));
+        let cause = match timeout(CALL_TIMEOUT, self.own_call(Call::Lookup(node), open).await).await {
+            Ok(Ok(Some(kernel))) => return Ok(Some(kernel)),
+            Ok(Ok(None)) => {
+                "neither the mount point nor /proc leads to it; mount again, or read with O_DIRECT"
+            }
+            _ => "the mount's root is busy; try again",
+        };
+        Err(ErrorCode::Io.because(format!("the kernel's size of the file is unknown: {cause}")))
+    }
+
+    /// Finds a node among the descriptors and mappings of its users, if the mount is detached, covered or not searchable.
+    fn open_in_proc(&self, node: Node, thread: u32) -> Option<KernelInode> {
+        let inode = node.inode();
+        // Aliases have the same numbers.
+        if !crate::proc::is_usable() || self.aliases.all(inode).count() > 1 {
+            return None;
+        }
+        let handles = self.files.all().into_iter().filter(|handle| handle.file.inode() == inode);
+        let openers: BTreeSet<u32> = handles.map(|handle| handle.opened_by).collect();
+        let found = [thread]
+            .into_iter()
+            .chain(openers)
+            .flat_map(|user| ["fd", "map_files"].map(|links| format!("/proc/{user}/{links}")))
+            .flat_map(|links| std::fs::read_dir(links).into_iter().flatten().flatten())
+            .find_map(|link| open_if_same(&link.path(), inode, &self.device_number).ok())?;
+        self.invalidate_attributes(inode, 0);
+        Some(KernelInode(found.into()))
     }
 
     /// Gives the kernel the rights of an open file, and its size if that is lower; only the latter drops pages. False: the kernel

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,14 +94,19 @@ fn sync_mapping(mapping: &Mapping, device_number: &str) -> io::Result<()> {
     }
 }
 
-/// Fails with `CrossesDevices` if the path leads to anything else by now, which must not be opened.
-fn sync_file(path: &Path, inode: u64, device_number: &str) -> io::Result<()> {
+/// Opens with `O_PATH`. Fails with `CrossesDevices` if the path leads to anything else by now, which must not be opened.
+pub(super) fn open_if_same(path: &Path, inode: u64, device_number: &str) -> io::Result<OwnedFd> {
     let path = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
     let found =
         rustix::fs::statx(&path, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::INO)?;
     if found.stx_ino != inode || format!("{}:{}", found.stx_dev_major, found.stx_dev_minor) != device_number {
         return Err(io::ErrorKind::CrossesDevices.into());
     }
+    Ok(path)
+}
+
+fn sync_file(path: &Path, inode: u64, device_number: &str) -> io::Result<()> {
+    let path = open_if_same(path, inode, device_number)?;
     let file = File::open(format!("/proc/self/fd/{}", path.as_raw_fd()))?;
     let flags =
         libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;

@@ -75,7 +75,7 @@ impl MountState {
             return Ok(self.attr_keeping_pages(caller, file_node, (shown, Duration::ZERO), by_handle).await);
         }
         drop(pending);
-        if Box::pin(self.refresh_instead_of(file_node, &shown)).await {
+        if Box::pin(self.refresh_instead_of(file_node, caller.pid, &shown)).await? {
             return Ok((shown, Duration::ZERO));
         }
         if by_handle {
@@ -94,17 +94,27 @@ impl MountState {
 
     /// Brings a changed file up to date in the kernel, and has that ignore the reply: it would set the size first, and drop the pages
     /// while other threads read them. False: the reply is needed.
-    async fn refresh_instead_of(self: &Arc<MountState>, file_node: Node, reply: &Stat) -> bool {
+    async fn refresh_instead_of(
+        self: &Arc<MountState>,
+        file_node: Node,
+        thread: u32,
+        reply: &Stat,
+    ) -> Result<bool> {
         let inode = file_node.inode();
         if self.cluster.loss_of(inode).is_some() {
-            return false;
+            return Ok(false);
         }
         let mut kernel = None;
         if self.file_ends.is_unsure(inode) || !self.kernel_cache.can_ignore(inode, reply) {
-            kernel = self.kernel_inode(file_node).await.unwrap_or_default();
-            if kernel.is_none() {
-                return false;
-            }
+            kernel = match self.kernel_inode(file_node, thread).await {
+                Ok(Some(kernel)) => Some(kernel),
+                // The reply would show zeros, and after the refresh the kernel would ignore its rights. The next call works.
+                Err(error) if self.file_ends.is_padded_below(inode, reply.size) => {
+                    self.refresh_changed_pages(inode).await;
+                    return Err(error);
+                }
+                _ => return Ok(false),
+            };
         }
         self.refresh_changed_pages(inode).await;
         if let Some(kernel) = kernel {
@@ -112,7 +122,7 @@ impl MountState {
             self.correct(inode, &kernel).await;
         }
         self.invalidate_attributes(inode, 0);
-        true
+        Ok(true)
     }
 
     /// Returns the attributes of an open file and their time in the kernel's cache, if they are recent enough.

@@ -131,9 +131,8 @@ fn begin(
         _logged,
     };
     let read = match operation {
-        Operation::Read { handle, offset, size } => {
-            let is_cached = mount.files.get(handle).is_some_and(|handle| !handle.uncached);
-            let end = if is_cached { offset.saturating_add(size.into()) } else { 0 };
+        Operation::Read { offset, size, is_direct, .. } => {
+            let end = if is_direct { 0 } else { offset.saturating_add(size.into()) };
             Some(mount.pending_reads.begin(header.node.inode(), end))
         }
         _ => None,

@@ -260,11 +260,11 @@ async fn reply(
             let (entry, opened) = mount.create(caller, (node, &name), mode, flags, unprivileged).await?;
             Reply::Created(entry, deliver(mount, unique, opened).await?)
         }
-        Read { handle, offset, size } => {
+        Read { handle, offset, size, is_direct } => {
             let handle = usable(handle)?;
-            let data = match handle.uncached {
+            let data = match is_direct {
                 true => mount.read(&handle, offset, size as usize).await?,
-                false => mount.read_pages(node, &handle, offset, size as usize).await?,
+                false => mount.read_pages(node, caller.pid, &handle, offset, size as usize).await?,
             };
             handle.admit_pages(caller.pid, offset, &data).await?;
             Reply::Data(data)
