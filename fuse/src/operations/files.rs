@@ -344,6 +344,7 @@ impl MountState {
         };
         if write.from_cache {
             self.page_sessions.note_mapped(handle.file.inode());
+            self.direct_reads.note_write_back();
         } else if handle.uncached || write.is_direct() || write.is_append() {
             self.page_sessions.note_bypass(handle.file.inode());
         }
