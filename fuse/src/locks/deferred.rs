@@ -54,6 +54,11 @@ impl Locks {
         queue.next
     }
 
+    /// Whether any release waits for a commit that has failed before.
+    pub(crate) fn has_waiting_releases(&self) -> bool {
+        self.held().values().any(|held| held.deferred.is_stalled || !held.deferred.requests.is_empty())
+    }
+
     /// Returns the owners that have deferred requests, each with the stamp of its latest one.
     pub(crate) fn deferring(&self) -> Vec<(LockOwner, u64)> {
         let all = self.held();

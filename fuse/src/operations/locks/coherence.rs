@@ -39,7 +39,14 @@ impl MountState {
     ) -> Result<Option<Error>> {
         let inode = request.owner.inode;
         handle.end_rewrite_of(thread);
+        // Each attempt to commit takes a while to fail, and programs make hundreds of requests before they give up.
+        let is_starved =
+            self.cluster.is_full() && self.locks.has_waiting_releases() && self.cluster.has_shared_writes();
+        let no_space = || ErrorCode::NoSpace.because("earlier writes wait for space");
         let flush = async {
+            if is_starved && handle.file.dirty_bytes() > 0 && !self.cluster.is_own(inode) {
+                return handle.check_usable().map(|()| Some(no_space()));
+            }
             lack_of_room(self.flush(handle).await).and_then(|lack| match lack {
                 Some(_) => handle.check_usable().map(|()| lack),
                 None => Ok(None),
@@ -53,7 +60,9 @@ impl MountState {
         let written = self.write_pages_back([thread].into(), inode, ranges).await;
         handle.end_rewrite_of_mapping();
         self.end_rewrites_at_unlock(thread).await;
-        let (own, others) = tokio::join!(flush, self.cluster.commit_shared_writes());
+        let commit =
+            async { if is_starved { Err(no_space()) } else { self.cluster.commit_shared_writes().await } };
+        let (own, others) = tokio::join!(flush, commit);
         let pages =
             self.check_pages_stored(request.owner, [thread].into(), written.clone().unwrap_or_default());
         let lack = own.and(lack_of_room(others.and(pages)))?;
