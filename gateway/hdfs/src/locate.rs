@@ -88,7 +88,8 @@ pub async fn locate_within(
         file_length: file.size,
         blocks: wanted.map(block).collect(),
         under_construction: under_construction.map_err(failed)?,
-        last_block: last.map(block),
+        // Hadoop 3.3.4 takes its length as the limit for the last block of a range, and would compute another checksum.
+        last_block: extended.or(last).map(block),
         // All bytes that the answer counts are committed: readers need not ask a datanode for the length.
         is_last_block_complete: true,
     })

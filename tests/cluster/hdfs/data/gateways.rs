@@ -77,6 +77,7 @@ fn open_stream(rpc: &mut RpcClient, src: &str, prefetch: u64) -> Vec<LocatedBloc
         .iter()
         .try_fold(0, |end, block| (block.offset == end).then(|| end + block.b.num_bytes()));
     assert_eq!(end, Some(located.file_length), "prefetch {prefetch}");
+    assert_eq!(located.last_block.unwrap().b, located.blocks.last().unwrap().b);
     located.blocks
 }
 
