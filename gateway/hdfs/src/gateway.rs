@@ -1,5 +1,7 @@
 //! What the servers of a gateway share.
 
+use std::sync::atomic::AtomicU64;
+
 use cairn_engine::Cluster;
 use cairn_gateway::kerberos::Settings;
 use cairn_gateway::process::Process;
@@ -9,6 +11,8 @@ use cairn_proto::{ErrorCode, Result};
 use crate::auth::Kerberos;
 use crate::blocks::Blocks;
 use crate::config::Config;
+use crate::idle_changes::IdleChanges;
+use crate::leased_paths::LeasedPaths;
 use crate::metrics::Metrics;
 use crate::open_files::OpenFiles;
 use crate::readers::Readers;
@@ -33,6 +37,14 @@ pub struct Gateway {
     pub open_files: OpenFiles,
     /// What the readers of large files have opened.
     pub readers: Readers,
+    /// Paths whose status takes no query.
+    pub leased_paths: LeasedPaths,
+    /// Calls of `mkdirs` for a directory that exists.
+    pub idle_mkdirs: IdleChanges,
+    /// The highest inode that `mkdirs` has returned. Its outcome does not say whether it is new, but numbers only grow.
+    pub newest_directory: AtomicU64,
+    /// Calls of `delete` for a path that does not.
+    pub idle_deletes: IdleChanges,
     /// Counters.
     pub metrics: Metrics,
     /// Whether it is ready, or stops.
@@ -46,6 +58,7 @@ impl Gateway {
         for service in settings.iter().flat_map(Settings::services) {
             service.check().map_err(|cause| ErrorCode::Invalid.because(cause))?;
         }
+        let leased_paths = LeasedPaths::new(&client);
         let cluster = Cluster::connect(client).await?;
         let blocks = Blocks::load(&cluster, &config).await?;
         Ok(Gateway {
@@ -56,6 +69,10 @@ impl Gateway {
             writers: Writers::new(&cluster, &config),
             open_files: OpenFiles::default(),
             readers: Readers::default(),
+            leased_paths,
+            idle_mkdirs: IdleChanges::default(),
+            newest_directory: AtomicU64::new(0),
+            idle_deletes: IdleChanges::default(),
             metrics: Metrics::default(),
             cluster,
             config,

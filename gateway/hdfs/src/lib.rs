@@ -13,6 +13,8 @@ mod exception;
 #[doc(hidden)]
 pub mod fuzz;
 mod gateway;
+mod idle_changes;
+mod leased_paths;
 mod locate;
 mod md5_of_crcs;
 mod method;

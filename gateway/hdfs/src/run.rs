@@ -93,7 +93,8 @@ async fn serve(
         () = process.watch(&gateway.cluster) => {}
     }
     gateway.writers.close().await;
-    disconnect(&gateway.cluster).await
+    let connections = std::iter::once(&gateway.cluster).chain(gateway.leased_paths.connection());
+    futures::future::join_all(connections.map(disconnect)).await.into_iter().collect()
 }
 
 fn log_authentication(gateway: &Gateway, has_tls: bool) {

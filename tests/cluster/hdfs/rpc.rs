@@ -13,6 +13,7 @@ use cairn_hdfs::proto::{
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::client::{CLIENT_PROTOCOL, GREETING, Gateway, RpcClient, cluster_with_gateway};
+use crate::http::{metrics, servers};
 use crate::support::{Cluster, text};
 
 fn mkdirs(src: &str) -> MkdirsRequest {
@@ -144,6 +145,77 @@ fn a_repeated_call_gets_the_first_outcome_also_at_another_gateway() {
     assert!(again.repeat::<RenameResponse>(call, 1, "rename", &rename).unwrap().result);
     assert!(again.repeat::<DeleteResponse>(call + 1, 1, "delete", &delete).unwrap().result);
     assert!(!again.repeat::<RenameResponse>(call + 3, 1, "rename", &rename).unwrap().result, "another call");
+}
+
+/// Returns the sum of the namenode's series that begin with `name`.
+fn total(cluster: &Cluster, name: &str) -> usize {
+    let series = metrics(&servers(cluster)["nn1"]).into_iter();
+    series.filter(|(series, _)| series.starts_with(name)).map(|(_, value)| value as usize).sum()
+}
+
+#[test]
+fn calls_that_change_nothing_take_no_log_entry() {
+    let (cluster, gateway) = cluster_with_gateway();
+    let other = Gateway::start(&cluster);
+    let mut client = gateway.connect("anna");
+    let changes = || {
+        let of = |name| format!("cairn_namenode_mutation_duration_seconds_count{{operation=\"{name}\"");
+        ["mkdir", "remove_tree"].map(|name| total(&cluster, &of(name)))
+    };
+    let delete = |src: &str| DeleteRequest { src: src.into(), recursive: true };
+    let before = changes();
+    for _ in 0..50 {
+        assert!(client.ok::<MkdirsResponse>("mkdirs", &mkdirs("/w/a")).result);
+        assert!(!client.ok::<DeleteResponse>("delete", &delete("/w/b")).result);
+    }
+    assert_eq!(changes(), [before[0] + 2, before[1] + 1]);
+
+    cluster.ok(&["ln", "-s", "/nowhere", "/w/link"]);
+    cluster.ok(&["touch", "/w/file"]);
+    assert!(client.call::<MkdirsResponse>("mkdirs", &mkdirs("/w/file")).is_err());
+    assert!(client.ok::<DeleteResponse>("delete", &delete("/w/link")).result);
+    let mut other = RpcClient { client_id: client.client_id, ..other.connect("anna") };
+    assert!(other.repeat::<DeleteResponse>(1000, 1, "delete", &delete("/w/a")).unwrap().result);
+    assert!(
+        client.repeat::<DeleteResponse>(1000, 0, "delete", &delete("/w/a")).unwrap().result,
+        "the same call"
+    );
+    assert!(client.ok::<MkdirsResponse>("mkdirs", &mkdirs("/w/a")).result && exists(&mut client, "/w/a"));
+}
+
+#[test]
+fn a_repeated_status_takes_no_query_and_hides_no_change() {
+    let (cluster, gateway) = cluster_with_gateway();
+    let mut client = gateway.connect("anna");
+    let mut length = |src: &str| {
+        let status =
+            client.call::<GetFileInfoResponse>("getFileInfo", &GetFileInfoRequest { src: src.into() });
+        status.map(|status| status.fs.map(|file| file.length)).map_err(drop)
+    };
+    let queries = || total(&cluster, "cairn_namenode_query_duration_seconds_count");
+    let rename = RenameRequest { src: "/w/e".into(), dst: "/w/moved".into() };
+    let run = |args: &[&str]| drop(cluster.ok(args));
+    run(&["mkdir", "--mode", "755", "/w/d", "/w/e"]);
+    run(&["touch", "/w/d/a", "/w/d/b", "/w/d/c", "/w/e/f"]);
+    let mut check = |src, before, change: &dyn Fn(), after| {
+        cluster.wait_for("the path is leased", |_| {
+            let asked = queries();
+            (0..100).for_each(|_| assert_eq!(length(src), Ok(before), "{src}"));
+            queries() - asked < 20
+        });
+        change();
+        (0..50).for_each(|_| assert_eq!(length(src), after, "{src}"));
+    };
+    check("/w/d/a", Some(0), &|| run(&["truncate", "-s", "7", "/w/d/a"]), Ok(Some(7)));
+    check("/w/d/new", None, &|| run(&["touch", "/w/d/new"]), Ok(Some(0)));
+    check("/w/d/b", Some(0), &|| run(&["rm", "/w/d/b"]), Ok(None));
+    check(
+        "/w/e/f",
+        Some(0),
+        &|| assert!(gateway.connect("anna").ok::<RenameResponse>("rename", &rename).result),
+        Ok(None),
+    );
+    check("/w/d/c", Some(0), &|| run(&["chmod", "700", "/w/d"]), Err(()));
 }
 
 #[test]

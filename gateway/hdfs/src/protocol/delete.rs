@@ -16,6 +16,12 @@ impl Hdfs<'_> {
         if at.path.is_empty() {
             return self.refuse_root(recursive).await;
         }
+        let idle = &self.gateway.idle_deletes;
+        if idle.are_likely() && self.look_first(path).await? == Err(ErrorCode::NotFound) {
+            idle.record(true);
+            // Another gateway may just have done this very call.
+            return self.cluster.is_done(self.caller.call).await.at(path);
+        }
         let deleted = match recursive {
             true => self.once(self.files().delete_tree(at)).await,
             false => {
@@ -25,6 +31,7 @@ impl Hdfs<'_> {
                     .await
             }
         };
+        idle.record(deleted.as_ref().is_err_and(|error| error.code == ErrorCode::NotFound));
         let Err(error) = deleted else { return Ok(true) };
         match error.code {
             ErrorCode::NotFound | ErrorCode::NameTooLong | ErrorCode::Stale => return Ok(false),

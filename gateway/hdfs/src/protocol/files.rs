@@ -26,7 +26,9 @@ pub use lease::{complete, fsync, is_file_closed, list_open_files, recover_lease,
 pub use pipeline::{
     abandon_block, add_block, get_additional_datanode, update_block_for_pipeline, update_pipeline,
 };
-pub use read::{get_block_locations, get_preferred_block_size, get_server_defaults, report_bad_blocks};
+pub use read::{
+    get_block_locations, get_preferred_block_size, get_server_defaults, is_atime_due, report_bad_blocks,
+};
 
 /// Returns a file with which the caller may do what `wanted` says.
 pub async fn file_at(gateway: &Gateway, caller: &Caller, path: &str, wanted: u32) -> Result<Attr> {

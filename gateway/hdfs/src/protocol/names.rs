@@ -1,5 +1,7 @@
 //! Single names: their status, new directories, and links.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use cairn_engine::filesystem::inheritance::OWNER_WRITE_EXECUTE;
 use cairn_proto::ErrorCode;
@@ -10,6 +12,7 @@ use super::Hdfs;
 use super::permission::Required;
 use super::status::{PERMISSION_BITS, file_status};
 use crate::exception::{At, Exception, Result, missing_as};
+use crate::gateway::Gateway;
 use crate::paths;
 use crate::proto::HdfsFileStatus;
 
@@ -60,7 +63,18 @@ impl Hdfs<'_> {
 
     /// Returns the status of a file or directory, or nothing if it does not exist. Links are shown as what they lead to.
     pub async fn status(self, path: &str) -> Result<Option<HdfsFileStatus>> {
-        Ok(self.find(path).await?.map(|attr| file_status(self.gateway, &attr, Bytes::new())))
+        if paths::node(path).is_err() {
+            return Ok(None);
+        }
+        let found = match self.gateway.leased_paths.find(self.cred, path).await {
+            Some(Some(file)) => {
+                self.gateway.users.learn(vec![file.uid, file.gid]).await;
+                Some(file)
+            }
+            Some(None) => None,
+            None => self.find(path).await?,
+        };
+        Ok(found.map(|attr| file_status(self.gateway, &attr, Bytes::new())))
     }
 
     /// As [`Hdfs::status`], with the locations of a file's blocks.
@@ -78,17 +92,52 @@ impl Hdfs<'_> {
         let files = self.files().following_hdfs().await;
         let mkdir =
             Mkdir { parents, umask, ..files.new_directory(&paths::new_node(path)?.into(), mode).at(path)? };
+        let Gateway { idle_mkdirs, newest_directory, .. } = self.gateway;
+        if idle_mkdirs.are_likely()
+            && let Ok(attr) = self.look_first(path).await?
+            && attr.kind() == FileKind::Directory
+            && !snapshot::is_inside(attr.inode)
+        {
+            idle_mkdirs.record(true);
+            return Ok(());
+        }
+        let newest = newest_directory.load(Ordering::Relaxed);
         if parents && mode & OWNER_WRITE_EXECUTE != OWNER_WRITE_EXECUTE {
             let at = Some(paths::node(paths::parent(path))?);
             self.mkdir(path, Mkdir { at, mode: mkdir.mode | OWNER_WRITE_EXECUTE, ..mkdir.clone() }).await?;
         }
-        self.mkdir(path, mkdir).await
+        let inode = self.mkdir(path, mkdir).await?.unwrap_or(newest);
+        idle_mkdirs.record(inode <= newest);
+        newest_directory.fetch_max(inode, Ordering::Relaxed);
+        Ok(())
     }
 
-    async fn mkdir(self, path: &str, mkdir: Mkdir) -> Result<()> {
-        let Err(error) = self.cluster.mkdir(self.cred, mkdir).await else { return Ok(()) };
+    /// Looks up a name whose change may be needless. Fails only if the cluster does not answer: the change would wait as long again.
+    pub(super) async fn look_first(self, path: &str) -> Result<Result<Attr, ErrorCode>> {
+        if paths::components(path).any(|name| name.as_bytes() == SNAPSHOT_DIR_NAME) {
+            return Ok(Err(ErrorCode::ReadOnly));
+        }
+        match self.cluster.stat(self.cred, paths::node(path)?, false).await {
+            Err(error)
+                if matches!(
+                    error.code,
+                    ErrorCode::Timeout | ErrorCode::Unavailable | ErrorCode::NoLeader
+                ) =>
+            {
+                Err(Exception::at(path, error))
+            }
+            found => Ok(found.map_err(|error| error.code)),
+        }
+    }
+
+    /// Returns the directory's inode, unless the cluster has answered that it exists.
+    async fn mkdir(self, path: &str, mkdir: Mkdir) -> Result<Option<u64>> {
+        let error = match self.cluster.mkdir(self.cred, mkdir).await {
+            Ok(attr) => return Ok(Some(attr.inode)),
+            Err(error) => error,
+        };
         match error.code {
-            ErrorCode::Exists if self.is_directory(path).await? => Ok(()),
+            ErrorCode::Exists if self.is_directory(path).await? => Ok(None),
             ErrorCode::Exists => Err(Exception::already_exists(format!("Path is not a directory: {path}"))),
             ErrorCode::NotFound => Err(no_parent(path)),
             _ => Err(self.refusal(path, Required::CREATE, error).await),

@@ -247,7 +247,7 @@ pub fn require_owner(caller: &Caller, path: &str, attr: &Attr) -> Result<()> {
 }
 
 /// Returns what the mode of an inode without an access control list permits.
-fn mode_permissions(cred: &Cred, attr: &Attr) -> u32 {
+pub fn mode_permissions(cred: &Cred, attr: &Attr) -> u32 {
     let shift = match cred {
         Cred { uid: 0, .. } => return ALL,
         Cred { uid, .. } if *uid == attr.uid => 6,

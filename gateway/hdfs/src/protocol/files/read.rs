@@ -39,13 +39,21 @@ pub async fn get_block_locations(
     Ok(GetBlockLocationsResponse { locations: Some(locations) })
 }
 
+fn now_ns() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as i64
+}
+
+/// Whether a read sets the file's time of access.
+pub fn is_atime_due(file: &Attr) -> bool {
+    now_ns().saturating_sub(file.atime_ns) >= ATIME_PRECISION_NS
+}
+
 /// Sets a file's time of access, if that is old. The reader does not wait for it.
 fn note_read(gateway: &Gateway, file: &Attr) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as i64;
-    if now - file.atime_ns < ATIME_PRECISION_NS || is_inside(file.inode) {
+    if !is_atime_due(file) || is_inside(file.inode) {
         return;
     }
-    let read = AtimeUpdate { inode: file.inode, atime_ns: now, version: file.version };
+    let read = AtimeUpdate { inode: file.inode, atime_ns: now_ns(), version: file.version };
     let cluster = gateway.cluster.clone();
     tokio::spawn(async move {
         let update = mutation::Op::UpdateAtimes(UpdateAtimes { files: vec![read] });
