@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use cairn_host::disk::Handle;
+use cairn_host::disk::{DiskFile, Handle};
 use cairn_proto::checksum::{BlockCrc, pieces};
 use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::{ErrorCode, Result};
@@ -18,6 +18,14 @@ use super::replica::{Replica, Sealed, State};
 /// Bytes after which the disk starts to write them. Without that, the sync at the end would have the disk write a whole
 /// chunk at once, and the clients' syncs would wait for it.
 const WRITEBACK_STEP: u64 = 4 << 20;
+
+/// Starts to write back the steps of a file that an append has completed.
+pub(super) fn write_behind(file: &dyn DiskFile, appended: std::ops::Range<u64>) {
+    let (before, after) = (appended.start / WRITEBACK_STEP, appended.end / WRITEBACK_STEP);
+    if after > before {
+        file.start_writeback(before * WRITEBACK_STEP, (after - before) * WRITEBACK_STEP);
+    }
+}
 
 /// A copy under way: its file in `tmp` does not count until [`Incoming::finish`].
 #[derive(Debug)]
@@ -87,11 +95,7 @@ impl Incoming {
         self.dir.check_usable()?;
         self.dir.write_at(&*self.data, bytes, self.held())?;
         self.dir.count_copied(bytes.len() as u64);
-        let (before, after) =
-            (self.held() / WRITEBACK_STEP, (self.held() + bytes.len() as u64) / WRITEBACK_STEP);
-        if after > before {
-            self.data.start_writeback(before * WRITEBACK_STEP, (after - before) * WRITEBACK_STEP);
-        }
+        write_behind(&*self.data, self.held()..self.held() + bytes.len() as u64);
         let first = pieces(self.held(), bytes.len()).next().map_or(0, |(block, ..)| block);
         let crcs = self.tail.append(bytes);
         self.crcs.truncate(first as usize);

@@ -34,6 +34,7 @@ mod rebuild;
 mod recover;
 mod remains;
 mod replica;
+mod running_hash;
 mod seal;
 mod start_tasks;
 #[cfg(test)]

@@ -9,6 +9,7 @@ use super::directory::Directory;
 use super::format::{HEADER, Header, Kind, RECORD, encode_file};
 use super::journal;
 use super::prewritten::Prewritten;
+use super::running_hash::RunningHash;
 
 /// Maximum number of records beyond one a block in an open chunk's log before it is rewritten. Bounds the log
 /// of a chunk that grows by a few bytes at a time.
@@ -28,6 +29,7 @@ pub(super) struct OpenLog {
     pub tail: BlockCrc,
     /// One CRC for each block, the last over the bytes that it has so far.
     pub crcs: Vec<u32>,
+    pub hash: RunningHash,
     /// Records in the checksum file.
     pub records: u64,
     /// Commit records among them that may still be needed.
@@ -55,6 +57,7 @@ impl OpenLog {
             unjournaled: 0,
             tail: BlockCrc::default(),
             crcs: Vec::new(),
+            hash: RunningHash::default(),
             records: 0,
             commits: Commits::default(),
             synced: 0,

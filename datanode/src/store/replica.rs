@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Instant;
 
 use cairn_host::disk::Handle;
 use cairn_proto::checksum::BlockCrc;
@@ -17,6 +18,7 @@ use super::choose_directory::{Purpose, Writing};
 use super::commits;
 use super::directory::Directory;
 use super::format::{HEADER, RECORD, Record, Seal};
+use super::incoming::write_behind;
 use super::journal;
 use super::open_log::OpenLog;
 
@@ -526,6 +528,7 @@ impl Appender {
         log.crcs.truncate(first as usize);
         log.crcs.extend_from_slice(crcs);
         log.tail = tail;
+        log.hash.append(before, data, Instant::now());
         if !is_journaled {
             log.unjournaled = after;
         }
@@ -533,7 +536,9 @@ impl Appender {
         dir.gained(data.len() as u64);
         self.allocation.shrink(data.len() as u64);
         replica.length.store(after, Ordering::Release);
+        let file = log.data.clone();
         drop(state);
+        write_behind(&*file, before..after);
         let rewritten = replica.rewrite_log(is_journaled, |log| !log.sealing && log.is_long());
         if replica.phase() == ReplicaState::Open { unless_full(rewritten) } else { rewritten }
     }

@@ -1,5 +1,7 @@
 //! Sealing a replica.
 
+use std::time::Instant;
+
 use cairn_host::disk::DiskFile;
 use cairn_proto::checksum::crc32c;
 use cairn_proto::limits::BLOCK_SIZE;
@@ -17,7 +19,7 @@ impl Replica {
     /// Sealing again at the same length returns the same seal.
     pub(super) fn seal(&self, length: u64) -> Result<Seal> {
         let chunk = self.chunk();
-        let (data, held, crcs) = {
+        let (data, held, crcs, begun) = {
             let mut state = self.lock();
             match &mut *state {
                 State::Sealed(sealed) if sealed.seal.length == length => return Ok(sealed.seal),
@@ -28,7 +30,13 @@ impl Replica {
                 }
                 State::Open(log) => {
                     log.sealing = true;
-                    (log.data.clone(), log.tail.length(), log.crcs.clone())
+                    let held = log.tail.length();
+                    (
+                        log.data.clone(),
+                        held,
+                        log.crcs.clone(),
+                        log.hash.for_seal(held, length, Instant::now()),
+                    )
                 }
                 State::Sealed(sealed) => {
                     let had = sealed.seal.length;
@@ -38,7 +46,7 @@ impl Replica {
                 other => return Err(other.rejection(chunk)),
             }
         };
-        let hashed = self.hash(&*data, held, length, crcs);
+        let hashed = self.hash(&*data, held, length, crcs, begun);
         let sealed = hashed.and_then(|(seal, crcs)| self.finish_seal(&*data, seal, &crcs));
         if sealed.is_err()
             && let State::Open(log) = &mut *self.lock()
@@ -81,7 +89,7 @@ impl Replica {
         }
     }
 
-    /// Reads the first `length` bytes once: verifies every block, and hashes them all. The CRC of the last
+    /// Verifies the blocks from `at` to `length`, and hashes what `hasher` lacks. The CRC of the last
     /// block changes when the cut goes through it. `held`: number of bytes that were appended.
     fn hash(
         &self,
@@ -89,11 +97,10 @@ impl Replica {
         held: u64,
         length: u64,
         mut crcs: Vec<u32>,
+        (mut hasher, mut at): (blake3::Hasher, u64),
     ) -> Result<(Seal, Vec<u32>)> {
         let chunk = self.chunk();
-        let mut hasher = blake3::Hasher::new();
-        let mut buffer = vec![0; READ_BYTES];
-        let mut at = 0;
+        let mut buffer = vec![0; READ_BYTES.min((held - at) as usize)];
         while at < length {
             // Whole blocks as they were appended are read, so that the cut block can be verified too.
             let size = ((held - at) as usize).min(READ_BYTES);
@@ -112,7 +119,7 @@ impl Replica {
                 if kept.len() < block.len() {
                     crcs[number] = crc32c(kept);
                 }
-                hasher.update(kept);
+                hasher.update(kept.get((hasher.count() - start) as usize..).unwrap_or_default());
             }
             at += size as u64;
         }
@@ -124,8 +131,39 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use super::super::ReplicaState;
-    use super::super::tests::{bytes, open, with_chunk};
+    use super::super::tests::{append, bytes, flip, open, with_chunk};
     use super::*;
+
+    #[test]
+    fn the_digest_is_that_of_the_content_however_it_has_arrived() {
+        let data = bytes(1, 5 << 20);
+        let (large, small) = data.split_at(data.len() - 200_000);
+        for (step, cut) in [(200_000, 0), (1000, 0), (1000, 7), (200_000, 7), (1000, 300_000)] {
+            let dir = tempfile::tempdir().unwrap();
+            let (store, mut appender, _peer) = with_chunk(dir.path(), 5, large, 999_999);
+            small.chunks(step).for_each(|part| append(&mut appender, part).unwrap());
+            let kept = &data[..data.len() - cut];
+            let seal = appender.replica().seal(kept.len() as u64).unwrap();
+            assert_eq!(blake3::hash(kept), seal.blake3, "{step} {cut}");
+            store.verify(5).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_replica_that_was_damaged_while_open_is_neither_cut_nor_verified() {
+        let data = bytes(1, 5 << 20);
+        let length = data.len() as u64;
+        for damaged in [0, length - 2] {
+            let dir = tempfile::tempdir().unwrap();
+            let (store, appender, _peer) = with_chunk(dir.path(), 5, &data, 1 << 20);
+            let replica = appender.replica();
+            flip(&replica.dir().data_path(5), damaged);
+            assert_eq!(replica.seal(length - 1).unwrap_err().code, ErrorCode::Corrupt);
+            let sealed = replica.seal(length).map(|seal| assert_eq!(blake3::hash(&data), seal.blake3));
+            assert!(damaged == 0 || sealed.is_err(), "the last block is read");
+            assert_eq!(sealed.and_then(|()| store.verify(5)).unwrap_err().code, ErrorCode::Corrupt);
+        }
+    }
 
     #[test]
     fn a_sync_that_fails_beside_a_seal_ends_it() {
@@ -137,7 +175,7 @@ mod tests {
             State::Open(log) => (log.data.clone(), log.crcs.clone()),
             other => panic!("{other:?}"),
         };
-        let (seal, crcs) = replica.hash(&*file, 100_000, 90_000, crcs).unwrap();
+        let (seal, crcs) = replica.hash(&*file, 100_000, 90_000, crcs, Default::default()).unwrap();
         let lost = ErrorCode::DiskFull.because("written back too late");
         replica.fail_sync(&mut replica.lock(), &lost);
         // The disk works again, and does not report the dropped pages a second time.
