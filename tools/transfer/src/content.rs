@@ -16,7 +16,7 @@ use futures::{StreamExt, TryStreamExt};
 use rustix::fs::SeekFrom::{Data, Hole};
 use tokio::sync::mpsc;
 
-use super::{MAX_INLINE_FILE, PIECE_BYTES, local};
+use super::{MAX_INLINE_FILE, PIECE_BYTES, local, pieces};
 
 /// Minimum length in bytes of a hole that is preserved; shorter ones are copied as zeros.
 const MIN_HOLE: u64 = 64 << 10;
@@ -224,10 +224,10 @@ pub(super) fn read_file(mut file: &File, attr: &fs::Attr, range: Range<u64>, sen
 /// Sends a piece of up to `want` bytes, then pieces of 1 MiB. Returns the offset after the last one.
 fn read_pieces(mut from: impl Read, mut at: u64, mut want: usize, send: Sink) -> io::Result<u64> {
     loop {
-        let mut piece = Vec::with_capacity(want);
-        let length = from.by_ref().take(want as u64).read_to_end(&mut piece)?;
+        let piece = pieces::read(&mut from, want)?;
+        let length = piece.len();
         if length > 0 {
-            send(at, piece.into())?;
+            send(at, piece)?;
         }
         at += length as u64;
         if length < want {

@@ -23,6 +23,7 @@ pub mod local;
 mod nfs4_acl;
 pub mod overlap;
 pub mod pattern;
+mod pieces;
 mod progress;
 mod removal;
 mod revisit;
