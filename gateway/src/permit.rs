@@ -46,7 +46,9 @@ impl Permit {
                 if let Some(check) = check
                     && !check.await
                 {
-                    tracing::info!(%client, "transfer ended: its user was revoked");
+                    tracing::info!(%client, "transfer ended: its user or key was revoked");
+                    // Or a slow reader would still get the megabytes in the socket's buffer.
+                    _ = socket.set_linger(Some(Duration::ZERO));
                     _ = socket.shutdown(Shutdown::Both);
                     return std::future::pending().await;
                 }

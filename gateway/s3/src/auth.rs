@@ -36,17 +36,21 @@ const ANONYMOUS_OPERATIONS: [&str; 7] = [
 impl Gateway {
     /// Returns the user and the secret of a key.
     pub async fn key(&self, id: &str) -> Result<Key> {
-        let found = match self.keys.get(id) {
-            Some(found) => found,
-            None => {
-                let found = self.find_key(id).await?;
-                self.keys.insert(id, found.clone());
-                found
-            }
-        };
-        found.ok_or_else(|| {
+        self.cached_key(id).await?.ok_or_else(|| {
             s3_error!(InvalidAccessKeyId, "The cluster has no such access key; `cairn s3 key ls` lists them.")
         })
+    }
+
+    async fn cached_key(&self, id: &str) -> cairn_proto::Result<Option<Key>> {
+        if let Some(found) = self.keys.get(id) {
+            return Ok(found);
+        }
+        let found = self
+            .find_key(id)
+            .await?
+            .map(|(caller, secret)| (Caller { key: Some(id.into()), ..caller }, secret));
+        self.keys.insert(id, found.clone());
+        Ok(found)
     }
 
     async fn find_key(&self, id: &str) -> cairn_proto::Result<Option<Key>> {
@@ -72,9 +76,9 @@ impl Gateway {
             .then(|| (Caller::in_table(&table, key.uid, key.gid), secret.into())))
     }
 
-    /// Whether a user's transfer may go on. It may while the cluster does not answer.
-    async fn admits(self: Arc<Self>, uid: u32) -> bool {
-        !Table::load(&self.cluster, self.root.cred()).await.is_ok_and(|table| table.is_revoked_id(uid))
+    /// Whether a transfer with this key may go on. It may while the cluster does not answer.
+    async fn admits(self: Arc<Self>, id: String) -> bool {
+        !matches!(self.cached_key(&id).await, Ok(None))
     }
 
     /// Rejects a request that expects another owner of a bucket.
@@ -124,9 +128,9 @@ impl S3Access for Api {
             Some(caller) => caller,
             None => gateway.anonymous(operation, bucket).await?,
         };
-        if let Some(permit) = extensions.get::<Permit>() {
-            let (gateway, uid) = (Arc::clone(gateway), caller.cred.uid);
-            permit.holds_while(move || Arc::clone(&gateway).admits(uid));
+        if let Some((permit, id)) = extensions.get::<Permit>().zip(caller.key.clone()) {
+            let gateway = Arc::clone(gateway);
+            permit.holds_while(move || Arc::clone(&gateway).admits(id.clone()));
         }
         let Sent { headers, trailers } = extensions.remove().ok_or_else(needs_key)?;
         let call = Call { key, headers, trailers, ..Call::new(gateway, caller, bucket) };

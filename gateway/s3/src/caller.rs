@@ -13,12 +13,19 @@ pub struct Caller {
     pub name: String,
     /// Whether it may use only what was made public: it has no key, and the bucket is not open to everybody.
     pub public_only: bool,
+    /// The id of the access key with which it has signed.
+    pub key: Option<String>,
 }
 
 impl Caller {
     /// Returns a user without a name and further groups.
     pub fn numbered(uid: u32, gid: u32) -> Caller {
-        Caller { cred: Cred { uid, gid, groups: Vec::new() }, name: uid.to_string(), public_only: false }
+        Caller {
+            cred: Cred { uid, gid, groups: Vec::new() },
+            name: uid.to_string(),
+            public_only: false,
+            key: None,
+        }
     }
 
     /// Returns the gateway itself.
@@ -37,7 +44,7 @@ impl Caller {
             return Caller::numbered(uid, gid);
         };
         let cred = Cred { uid, gid: user.gid, groups: user.groups.clone() };
-        Caller { cred, name: name.clone(), public_only: false }
+        Caller { cred, name: name.clone(), public_only: false, key: None }
     }
 }
 

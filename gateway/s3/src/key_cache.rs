@@ -8,8 +8,9 @@ use s3s::auth::SecretKey;
 
 use crate::caller::Caller;
 
-/// Time for which a key is used without asking the cluster, and after which one that was removed counts no longer.
-const CACHE_TIME: Duration = Duration::from_secs(30);
+/// Time for which a key is used without asking the cluster. With the next check of a running transfer, a removed key
+/// ends within 30 s.
+const CACHE_TIME: Duration = Duration::from_secs(15);
 /// Time for which an unknown key is remembered as such. A new one should work at once.
 const UNKNOWN_CACHE_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of keys in memory: clients choose the ids.

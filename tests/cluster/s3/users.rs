@@ -1,5 +1,7 @@
 //! Access keys and permissions.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use super::client::S3;
@@ -74,7 +76,23 @@ fn keys_are_known_everywhere_until_they_are_removed() {
         cluster.ok(&["stat", &file]).contains("0000")
             || cluster.ok(&["ls", "-l", &file]).contains("----------")
     );
+    cluster.ok(&["mkdir", "/running"]);
+    let mut upload = TcpStream::connect(&second.address).unwrap();
+    let head = second.head("PUT", "/running/k", &[("expect", "100-continue")], 1 << 20, "UNSIGNED-PAYLOAD");
+    upload.write_all(head.as_bytes()).unwrap();
+    let mut status_line = [0; 12];
+    upload.read_exact(&mut status_line).unwrap();
+    assert_eq!(&status_line, b"HTTP/1.1 100");
     cluster.ok(&["s3", "key", "rm", &first.id]);
+    let has_ended = || Some((&upload).write_all(b"x").is_err().into());
+    wait_for(
+        "the end of the upload",
+        Duration::from_secs(60),
+        has_ended,
+        |ended| *ended == true,
+        || cluster.logs(),
+    );
+    assert!(cluster.logs().contains("transfer ended"));
     assert!(cluster.fails(&["s3", "key", "rm", &first.id]).contains("no access key"));
     let status = || Some(second.get("/").status.into());
     wait_for(
