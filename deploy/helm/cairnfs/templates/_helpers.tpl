@@ -176,7 +176,7 @@ metadata: {{ toJson $metadata }}
 
 {{/* Drivers and gateways are clients. Each of their pods joins with a key of its own, unless a certificate is given. */}}
 
-{{/* The end of a client's spec, up to the pod's own volumes. Second: as for cairnfs.image. */}}
+{{/* The end of a client's spec, up to the pod's own volumes. Second: as for cairnfs.image. Third: its token, client or admin. */}}
 {{- define "cairnfs.client.join" -}}
 {{- $top := first . }}
 {{- $external := $top.Values.external }}
@@ -184,7 +184,7 @@ metadata: {{ toJson $metadata }}
 {{- if $joins -}}
 initContainers:
   - name: join
-    {{- include "cairnfs.image" . | nindent 4 }}
+    {{- include "cairnfs.image" (initial .) | nindent 4 }}
     args:
       - join
       - --token-file=/token/token
@@ -218,7 +218,7 @@ volumes:
   # The pod waits until the key is there.
   - name: token
     secret:
-      secretName: {{ $external.tokenSecret | default (printf "%s-token-client" $top.Release.Name) | quote }}
+      secretName: {{ $external.tokenSecret | default (printf "%s-token-%s" $top.Release.Name (last .)) | quote }}
       items: [{key: token, path: token}]
   {{- end }}
 {{- end }}

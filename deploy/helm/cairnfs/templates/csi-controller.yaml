@@ -52,7 +52,7 @@ spec:
         {{- end }}
         {{- end }}
         {{- end }}
-      {{- include "cairnfs.client.join" (list . $csi.tag) | nindent 6 }}
+      {{- include "cairnfs.client.join" (list . $csi.tag "client") | nindent 6 }}
         - {name: socket, emptyDir: {}}
 ---
 apiVersion: v1

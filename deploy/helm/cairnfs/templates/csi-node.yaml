@@ -57,7 +57,7 @@ spec:
           volumeMounts:
             - {name: kubelet, mountPath: {{ $csi.kubeletDir }}, mountPropagation: Bidirectional}
             - {name: plugin, mountPath: /csi}
-      {{- include "cairnfs.client.join" (list . $csi.tag) | nindent 6 }}
+      {{- include "cairnfs.client.join" (list . $csi.tag "client") | nindent 6 }}
         - name: kubelet
           hostPath: {path: {{ $csi.kubeletDir }}, type: Directory}
         - name: plugin

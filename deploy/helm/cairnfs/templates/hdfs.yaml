@@ -54,5 +54,5 @@ spec:
           {{- include "cairnfs.unprivileged" . | nindent 10 }}
           resources: {{ toJson .Values.hdfs.resources }}
           {{- include "cairnfs.client" (list . "") | nindent 10 }}
-      {{- include "cairnfs.client.join" (list . "") | nindent 6 }}
+      {{- include "cairnfs.client.join" (list . "" "client") | nindent 6 }}
 {{- end }}

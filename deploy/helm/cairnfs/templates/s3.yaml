@@ -49,7 +49,7 @@ spec:
             {{- if .Values.s3.httpsSecret }}
             - {name: https, mountPath: /https}
             {{- end }}
-      {{- include "cairnfs.client.join" (list . "") | nindent 6 }}
+      {{- include "cairnfs.client.join" (list . "" "client") | nindent 6 }}
         {{- with .Values.s3.httpsSecret }}
         - name: https
           secret:

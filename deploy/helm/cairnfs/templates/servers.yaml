@@ -117,7 +117,7 @@ data:
   NAMENODES: {{ include "cairnfs.namenodes" . }}
   PODS: {{ include "cairnfs.hosts" (list . "namenode" .Values.namenodes.replicas "") }},{{ include "cairnfs.hosts" (list . "datanode" .Values.datanodes.replicas "") }}
   REPLICATION: {{ quote .Values.replication }}
-{{- range list "namenode" "datanode" "client" }}
+{{- range list "namenode" "datanode" "client" "admin" }}
 ---
 # The steward fills it.
 apiVersion: v1
@@ -130,7 +130,7 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [secrets]
-    resourceNames: [{{ $name }}-token-namenode, {{ $name }}-token-datanode, {{ $name }}-token-client]
+    resourceNames: [{{ $name }}-token-namenode, {{ $name }}-token-datanode, {{ $name }}-token-client, {{ $name }}-token-admin]
     verbs: [get, patch]
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}-namenode, {{ $name }}-datanode], verbs: [get]}
   - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ $name }}-members], verbs: [get]}

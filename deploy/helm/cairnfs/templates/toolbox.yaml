@@ -24,5 +24,5 @@ spec:
             capabilities: {drop: [ALL], add: [CHOWN, DAC_OVERRIDE, FOWNER]}
           resources: {{ toJson .Values.toolbox.resources }}
           {{- include "cairnfs.client" (list . "") | nindent 10 }}
-      {{- include "cairnfs.client.join" (list . "") | nindent 6 }}
+      {{- include "cairnfs.client.join" (list . "" "admin") | nindent 6 }}
 {{- end }}

@@ -14,6 +14,7 @@ use cairn_proto::fs::{RightLimit, SessionInfo};
 use clap::Args;
 
 use super::kept::Cluster;
+use crate::kubernetes::tokens::CLIENTS;
 use crate::revocation::report_secrets;
 
 /// Arguments of `cairn ca narrow`.
@@ -96,6 +97,7 @@ fn excess(users: &[CertificateIdentity], sessions: &[SessionInfo]) -> BTreeMap<S
     let mut rights = BTreeMap::new();
     for (identity, user) in users.iter().filter_map(|identity| Some((identity, identity.user()?))) {
         let of_role = match () {
+            () if user.stated.is_none() && user.uid == 0 && identity.name == CLIENTS => Right::Gateway,
             // An administrator has chosen these.
             () if user.stated.is_some() || user.uid == 0 => user.right(),
             () if user.proxy => Right::Proxy,
@@ -138,6 +140,7 @@ mod tests {
             user("gateway.host", 65534, "&proxy=1"),
             user("mounted.host", 65534, ""),
             user("namenode.host", 0, ""),
+            user(CLIENTS, 0, "&proxy=1"),
             user("anna", 5, ""),
             user("tenant", 5, "&proxy=1&subdir=/a"),
             user("chosen", 5, "&proxy=1").stating(Some(Right::Admin)),
@@ -154,6 +157,7 @@ mod tests {
             ("client.host", Right::Proxy),
             ("datanode.host", Right::Observe),
             ("gateway.host", Right::Gateway),
+            (CLIENTS, Right::Gateway),
         ];
         assert_eq!(excess(&users, &sessions), expected.map(|(name, right)| (name.to_owned(), right)).into());
     }

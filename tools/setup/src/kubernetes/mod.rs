@@ -5,7 +5,7 @@ mod join;
 mod repair;
 mod rollout;
 mod steward;
-mod tokens;
+pub(crate) mod tokens;
 
 use anyhow::Result;
 use cairn_cli::connection::{Connection, WithConnection};

@@ -4,45 +4,69 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cairn_authority::nanoseconds;
-use cairn_authority::token::{JoinToken, digest, role_name};
+use cairn_authority::token::{JoinToken, digest};
 use cairn_host::clock::{Clock, RealClock};
-use cairn_proto::control::CreateToken;
+use cairn_host::tls::right::Right;
 use cairn_proto::control::authority_request::Action;
+use cairn_proto::control::{CreateToken, CreateTokenWithRight};
 use cairn_proto::fs::{Token, TokenRole};
+use cairn_proto::limits::LEVEL_0_3;
 
 use super::api::Api;
 use crate::ca::kept::Cluster;
 
 /// Life of a token. It is replaced after half of it.
 const LIFE: Duration = Duration::from_secs(2 * 86_400);
-/// The identity of drivers and gateways. Unlike a machine, a user may have a key in each of many pods; and a mount's
+/// The user of drivers and gateways. Unlike a machine, a user may have a key in each of many pods; and a mount's
 /// successor must be the same holder as its predecessor.
-const CLIENTS: &str = "cairn:user:kubernetes?uid=0&gid=0&groups=&proxy=1";
+pub const CLIENTS: &str = "kubernetes";
+/// The end of each Secret's name, with the role of its token, and for a client its user and right.
+const SECRETS: [(&str, TokenRole, Option<User>); 4] = [
+    ("namenode", TokenRole::Namenode, None),
+    ("datanode", TokenRole::Datanode, None),
+    ("client", TokenRole::Client, Some((CLIENTS, Right::Gateway))),
+    ("admin", TokenRole::Client, Some(("kubernetes-admin", Right::Admin))),
+];
 
-/// Replaces the tokens in the Secrets `PREFIX-ROLE` that will not do for long.
-pub async fn keep(api: &Api, cluster: &Cluster, prefix: &str) -> Result<()> {
+type User = (&'static str, Right);
+
+fn identity(name: &str) -> String {
+    format!("cairn:user:{name}?uid=0&gid=0&groups=&proxy=1")
+}
+
+/// Replaces the tokens in the Secrets `PREFIX-*` that will not do for long.
+pub async fn keep(api: &Api, cluster: &Cluster, prefix: &str, feature_level: u32) -> Result<()> {
     let known = cluster.ask(None).await?.tokens;
-    for role in [TokenRole::Namenode, TokenRole::Datanode, TokenRole::Client] {
-        let secret = format!("{prefix}-{}", role_name(role));
+    for (suffix, role, user) in SECRETS {
+        let secret = format!("{prefix}-{suffix}");
+        let right = user.filter(|_| feature_level >= LEVEL_0_3).map_or("", |(_, right)| right.name());
         let held = api.token(&secret).await?;
-        if held.as_deref().is_some_and(|held| is_fresh(held, role, &known, RealClock.now_ns())) {
+        if held.as_deref().is_some_and(|held| is_fresh(held, (role, right), &known, RealClock.now_ns())) {
             continue;
         }
         // A cluster has room for few tokens: make none unless the Secret can be written.
         api.set_token(&secret, held.as_deref().unwrap_or_default()).await?;
-        let user = if role == TokenRole::Client { CLIENTS } else { "" }.to_owned();
-        let request = CreateToken { role: role.into(), life_ms: LIFE.as_millis() as u64, uses: None, user };
-        api.set_token(&secret, &cluster.ask(Some(Action::CreateToken(request))).await?.result).await?;
+        let user = user.map(|(name, _)| identity(name)).unwrap_or_default();
+        let token = CreateToken { role: role.into(), life_ms: LIFE.as_millis() as u64, uses: None, user };
+        let action = match right {
+            "" => Action::CreateToken(token),
+            _ => {
+                Action::CreateTokenWithRight(CreateTokenWithRight { token: Some(token), right: right.into() })
+            }
+        };
+        api.set_token(&secret, &cluster.ask(Some(action)).await?.result).await?;
         tracing::info!(secret, "new token stored");
     }
     Ok(())
 }
 
 /// Whether a token has half of its life left, and is among the `known` ones: a revocation or a rotation ends it early.
-fn is_fresh(text: &str, role: TokenRole, known: &[Token], now_ns: i64) -> bool {
+fn is_fresh(text: &str, (role, right): (TokenRole, &str), known: &[Token], now_ns: i64) -> bool {
     let Ok(token) = text.parse::<JoinToken>() else { return false };
     let record = known.iter().find(|record| record.digest == digest(&token.secret));
-    record.is_some_and(|record| record.role() == role && record.not_after_ns - now_ns > nanoseconds(LIFE / 2))
+    record.is_some_and(|record| {
+        record.role() == role && record.right == right && record.not_after_ns - now_ns > nanoseconds(LIFE / 2)
+    })
 }
 
 #[cfg(test)]
@@ -62,17 +86,19 @@ mod tests {
             not_after_ns: life_ns,
             ..Token::default()
         }];
+        assert!(!is_fresh(&text, (role, "gateway"), &known, 0), "the upgrade was finalized");
+        let role = (role, "");
         assert!(is_fresh(&text, role, &known, life_ns / 2 - 1));
         assert!(!is_fresh(&text, role, &known, life_ns / 2));
         assert!(!is_fresh(&text, role, &[], 0));
-        assert!(!is_fresh(&text, TokenRole::Client, &known, 0));
+        assert!(!is_fresh(&text, (TokenRole::Client, ""), &known, 0));
         assert!(!is_fresh("", role, &known, 0));
     }
 
     #[test]
     fn drivers_and_gateways_may_act_for_all_users() {
         assert!(
-            matches!(CertificateIdentity::parse(CLIENTS).unwrap().kind, Kind::User(user) if user.is_super())
+            matches!(CertificateIdentity::parse(&identity(CLIENTS)).unwrap().kind, Kind::User(user) if user.is_super())
         );
     }
 }
