@@ -20,6 +20,8 @@ use super::right::Right;
 const SCHEME: &str = "cairn:";
 /// Prefix of the URI with a user's right.
 const RIGHT_SCHEME: &str = "cairn-right:";
+/// A URI that versions before 0.3.0 take for a second holder, so that they reject the certificate.
+const NEEDS_RIGHTS: &str = "cairn:needs-rights";
 /// Maximum length of the name of a node or user, in bytes.
 const MAX_NAME: usize = 64;
 /// Maximum number of groups of a user: a certificate is sent with every connection.
@@ -187,7 +189,8 @@ impl CertificateIdentity {
     /// Returns the identity in a verified certificate, or `None` unless it names exactly one node or user.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<CertificateIdentity> {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
-        let mut names = certificate.valid_uri_names().filter(|name| name.starts_with(SCHEME));
+        let mut names =
+            certificate.valid_uri_names().filter(|name| name.starts_with(SCHEME) && *name != NEEDS_RIGHTS);
         let name = names.next()?;
         let mut rights = certificate.valid_uri_names().filter_map(|name| name.strip_prefix(RIGHT_SCHEME));
         let right = rights.next().map(str::parse).transpose().ok()?;
@@ -216,10 +219,17 @@ impl CertificateIdentity {
         self.user()?.subdir.as_deref()
     }
 
-    /// Returns all URIs for the certificate.
-    pub fn uris(&self) -> Vec<String> {
+    /// Returns all URIs for the certificate. An offline authority does not know the version of the namenodes, and earlier ones
+    /// must not accept a certificate with more than its stated right.
+    pub fn uris(&self, is_offline: bool) -> Vec<String> {
         let right = self.user().and_then(|user| user.stated).map(|right| format!("{RIGHT_SCHEME}{right}"));
-        [self.uri()].into_iter().chain(right).collect()
+        let is_reduced =
+            self.user().is_some_and(|user| user.right() < User { stated: None, ..user.clone() }.right());
+        [self.uri()]
+            .into_iter()
+            .chain(right)
+            .chain((is_offline && is_reduced).then(|| NEEDS_RIGHTS.into()))
+            .collect()
     }
 
     /// Returns the URI that names the holder, without a stated right.

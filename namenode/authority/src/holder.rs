@@ -103,7 +103,13 @@ pub(crate) fn of(certificate: &Certificate) -> Result<Holder> {
 pub(crate) fn issue(holder: &mut Holder, signer: &Signer, now_ns: i64) -> Result<()> {
     let identity = &identity(holder).ok_or_else(|| invalid(format!("no identity: {:?}", holder.uri)))?;
     let life = Duration::from_millis(holder.life_ms);
-    let request = Request { identity, addresses: &holder.addresses, public_key: &holder.public_key, life };
+    let request = Request {
+        identity,
+        addresses: &holder.addresses,
+        public_key: &holder.public_key,
+        life,
+        is_offline: false,
+    };
     holder.newest = signer::issue(signer, request, now_ns)?;
     holder.certificates.retain(|issued| now_ns < issued.not_after_ns);
     holder.certificates.push(Certificate::first(holder.newest.as_bytes())?.issued);

@@ -31,6 +31,8 @@ pub struct Request<'a> {
     pub public_key: &'a [u8],
     /// Validity from now on.
     pub life: Duration,
+    /// Whether an authority outside the cluster signs.
+    pub is_offline: bool,
 }
 
 /// Returns a new private key in PEM format.
@@ -85,7 +87,7 @@ pub fn issue(signer: &Signer, request: Request<'_>, now_ns: i64) -> Result<Strin
         .map_err(|error| invalid(format!("the key: {error}")))?;
     let mut params =
         CertificateParams::new(request.addresses).map_err(|_| invalid("an address is not one"))?;
-    for uri in request.identity.uris() {
+    for uri in request.identity.uris(request.is_offline) {
         params.subject_alt_names.push(SanType::URI(uri.try_into().map_err(invalid)?));
     }
     params.distinguished_name = named(&request.identity.to_string());

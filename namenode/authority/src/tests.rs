@@ -123,8 +123,13 @@ impl Cluster {
     fn issue_offline(&self, uri: &str) -> String {
         let identity = &CertificateIdentity::parse(uri).unwrap();
         let public_key = &signer::public_key(&signer::new_key().unwrap()).unwrap();
-        let request =
-            signer::Request { identity, addresses: &[], public_key, life: Duration::from_secs(1000) };
+        let request = signer::Request {
+            identity,
+            addresses: &[],
+            public_key,
+            life: Duration::from_secs(1000),
+            is_offline: true,
+        };
         signer::issue(&self.view(crate::authority).unwrap().signers[0], request, self.now_ns).unwrap()
     }
 
@@ -264,7 +269,13 @@ fn a_certificate_of_another_signer_is_not_renewed() {
     let cluster = Cluster::new();
     let identity = &CertificateIdentity::parse("cairn:node:h?roles=namenode").unwrap();
     let public_key = &signer::public_key(&signer::new_key().unwrap()).unwrap();
-    let request = signer::Request { identity, addresses: &[], public_key, life: Duration::from_secs(1) };
+    let request = signer::Request {
+        identity,
+        addresses: &[],
+        public_key,
+        life: Duration::from_secs(1),
+        is_offline: true,
+    };
     let foreign = signer::create("test", signer::SIGNER_LIFE, None, cluster.now_ns).unwrap();
     assert_refused(
         cluster.renew(&mut signer::issue(&foreign, request, cluster.now_ns).unwrap()),

@@ -90,8 +90,13 @@ impl Authority {
     /// As [`Authority::issue`], for this key and into a directory that exists.
     pub fn issue_for(&self, order: &CertificateRequest<'_>, key: &str, out: &Path) -> Result<()> {
         let public_key = &signer::public_key(key).map_err(plain)?;
-        let request =
-            Request { identity: &order.peer, addresses: order.addresses, public_key, life: order.life };
+        let request = Request {
+            identity: &order.peer,
+            addresses: order.addresses,
+            public_key,
+            life: order.life,
+            is_offline: true,
+        };
         let certificate = signer::issue(&self.signer, request, RealClock.now_ns()).map_err(plain)?;
         self.record(&Certificate::first(certificate.as_bytes()).map_err(plain)?, certificate.as_bytes())?;
         write_whole(&out.join(KEY), SECRET, key)?;

@@ -246,8 +246,13 @@ mod tests {
         let reply = CertificateReply { authorities: signer.certificate.clone(), ..Default::default() };
         let identity = &CertificateIdentity::parse("cairn:node:h?roles=datanode").unwrap();
         let public_key = &signer::public_key(&signer::new_key().unwrap()).unwrap();
-        let request =
-            signer::Request { identity, addresses: &[], public_key, life: Duration::from_secs(3600) };
+        let request = signer::Request {
+            identity,
+            addresses: &[],
+            public_key,
+            life: Duration::from_secs(3600),
+            is_offline: true,
+        };
         let [good, early, late] =
             [0, day_ns, -day_ns].map(|off_ns| signer::issue(&signer, request, now_ns + off_ns).unwrap());
         certificates::install(dir.path(), &reply, Some(&good)).unwrap();
