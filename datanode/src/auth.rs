@@ -4,7 +4,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use cairn_host::tls::Tls;
-use cairn_proto::capability::{Grant, Keyring, Rights};
+use cairn_proto::capability::{Grant, Keyring, RANGES_SETTING, Ranges, Rights};
+use cairn_proto::data::Read;
 use cairn_proto::{ErrorCode, Result, control};
 use parking_lot::Mutex;
 
@@ -62,6 +63,18 @@ impl Authorizer {
             tracing::warn!(chunk, why, "capability rejected");
             error
         })
+    }
+
+    /// Rejects a read that its capability does not allow completely.
+    pub fn authorize_read(&self, read: &Read) -> Result<()> {
+        self.authorize(&read.capability, read.chunk, Rights::READ)?;
+        if Ranges::of(&read.capability).cover(read.offset..read.offset.saturating_add(read.length)) {
+            return Ok(());
+        }
+        Err(ErrorCode::InvalidCapability.because(format!(
+            "the read includes bytes outside the file; upgrade a client older than 0.3.0, or run \
+             `cairn config set {RANGES_SETTING} off`"
+        )))
     }
 
     /// Returns a capability with which this datanode copies from another one: the keys that check

@@ -4,12 +4,18 @@
 //! datanodes have, too (keyed BLAKE3). Keys are derived from a secret that only namenodes know, one for each
 //! hour, and datanodes hold those around the present hour: a leaked key is of use for hours at most.
 
+mod ranges;
+
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::{ErrorCode, Result};
+pub use ranges::Ranges;
 
+/// Name of the setting that limits users' capabilities to the bytes of their files.
+pub const RANGES_SETTING: &str = "range_capabilities";
 /// Size of a key, and of the secret, in bytes.
 pub const KEY: usize = 32;
 /// Lifetime of a capability in seconds. A client that needs it longer requests a new one.
@@ -19,6 +25,8 @@ const SLACK_S: u64 = 120;
 /// Time for which a key is used, in seconds.
 const EPOCH_S: u64 = 3600;
 const VERSION: u8 = 1;
+/// The version that has [`Ranges`] between the head and the signature.
+const RANGE_VERSION: u8 = 2;
 /// Size in bytes of version, epoch, rights, session and expiry.
 const HEAD: usize = 1 + 8 + 1 + 8 + 8;
 const CONTEXT: &str = "CairnFS 2026-11 key of chunk capabilities";
@@ -91,14 +99,24 @@ impl Keyring {
 
     /// Signs a capability. Returns an empty one if the key of the present hour is missing.
     pub fn mint(&self, grant: Grant, now_s: u64) -> Bytes {
+        self.encode(VERSION, grant, &[], now_s)
+    }
+
+    /// As [`Keyring::mint`], for reading only these ranges of the chunk.
+    pub fn mint_for_ranges(&self, grant: Grant, ranges: Vec<Range<u64>>, now_s: u64) -> Bytes {
+        self.encode(RANGE_VERSION, grant, &ranges::encode(ranges), now_s)
+    }
+
+    fn encode(&self, version: u8, grant: Grant, ranges: &[u8], now_s: u64) -> Bytes {
         let epoch = now_s / EPOCH_S;
         let Some(key) = self.keys.get(&epoch) else { return Bytes::new() };
-        let mut token = BytesMut::with_capacity(HEAD + blake3::OUT_LEN);
-        token.put_u8(VERSION);
+        let mut token = BytesMut::with_capacity(HEAD + ranges.len() + blake3::OUT_LEN);
+        token.put_u8(version);
         token.put_u64_le(epoch);
         token.put_u8(grant.rights.0);
         token.put_u64_le(grant.session);
         token.put_u64_le(now_s.saturating_add(LIFETIME_S));
+        token.extend_from_slice(ranges);
         let signature = self.sign(key, &token, grant.chunk);
         token.extend_from_slice(signature.as_bytes());
         token.freeze()
@@ -114,17 +132,16 @@ impl Keyring {
         now_s: u64,
     ) -> Result<(), (crate::Error, &'static str)> {
         let refuse = |why| Err((ErrorCode::InvalidCapability.into(), why));
-        let Some((head, signature)) = token.split_at_checked(HEAD) else {
+        let Some((head, signature)) = token.split_last_chunk().filter(|(head, _)| head.len() >= HEAD) else {
             return refuse("none, or a torn one");
         };
         let (version, epoch, rights, end) = (head[0], number(&head[1..9]), head[9], number(&head[18..26]));
-        let Ok(signature) = <[u8; blake3::OUT_LEN]>::try_from(signature) else { return refuse("a torn one") };
-        if version != VERSION {
+        if version != VERSION && version != RANGE_VERSION {
             return refuse("of an unknown version");
         }
         let Some(key) = self.keys.get(&epoch) else { return refuse("of an hour whose key is not here") };
         // Compared in constant time.
-        if self.sign(key, head, chunk) != blake3::Hash::from_bytes(signature) {
+        if self.sign(key, head, chunk) != blake3::Hash::from_bytes(*signature) {
             return refuse("not a namenode's, or for another chunk");
         }
         if now_s > end.saturating_add(SLACK_S) {
@@ -200,9 +217,26 @@ mod tests {
     }
 
     #[test]
+    fn ranges_cover_exactly_the_bytes_of_their_union() {
+        let granted = vec![20..25, 3..8, 8..10, 4..6, 11..12, 22..30];
+        let token = ring(b"secret").mint_for_ranges(GRANT, granted.clone(), NOW);
+        for wanted in (0..32).flat_map(|start| (start + 1..33).map(move |end| start..end)) {
+            let is_granted = wanted.clone().all(|byte| granted.iter().any(|range| range.contains(&byte)));
+            assert_eq!(Ranges::of(&token).cover(wanted.clone()), is_granted, "{wanted:?}");
+        }
+        assert!(!Ranges::of(&ring(b"secret").mint_for_ranges(GRANT, Vec::new(), NOW)).cover(0..1));
+        assert!(Ranges::of(&ring(b"secret").mint(GRANT, NOW)).cover(0..u64::MAX));
+    }
+
+    #[test]
     fn no_bit_can_be_changed_and_nothing_torn_is_taken() {
+        assert_tamper_proof(ring(b"secret").mint(GRANT, NOW));
+        assert_tamper_proof(ring(b"secret").mint_for_ranges(GRANT, vec![3..8, 10..12], NOW));
+    }
+
+    fn assert_tamper_proof(token: Bytes) {
         let ring = ring(b"secret");
-        let token = ring.mint(GRANT, NOW);
+        assert_eq!(code(&ring, &token, 7, Rights::READ, NOW), None);
         for at in 0..token.len() * 8 {
             let mut changed = token.to_vec();
             changed[at / 8] ^= 1 << (at % 8);

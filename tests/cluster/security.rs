@@ -1,5 +1,7 @@
 //! Authentication and authorization. These tests always use TLS, whatever the others do.
 
+mod private_files;
+
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;

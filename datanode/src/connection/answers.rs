@@ -101,7 +101,7 @@ impl Reading {
     fn next_piece(&mut self, shared: &ServerState) -> Result<(Data, Bytes)> {
         let Read { chunk, offset, .. } = self.rest;
         if !self.is_authorized {
-            shared.settings.trust.authorize(&self.rest.capability, chunk, Rights::READ)?;
+            shared.settings.trust.authorize_read(&self.rest)?;
         }
         // Pieces end on multiples of the largest payload, so that all but the edges are whole blocks.
         let length = self.rest.length.min(MAX_PAYLOAD as u64 - offset % MAX_PAYLOAD as u64);

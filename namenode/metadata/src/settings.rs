@@ -1,5 +1,6 @@
 //! Settings of a running cluster, which all leaders follow instead of their own configuration.
 
+use cairn_proto::capability::RANGES_SETTING;
 use cairn_proto::fs::{
     ChangeSetting, Cred, Event, EventKind, ListSettings, Setting, SettingInfo, SettingList, answer, outcome,
 };
@@ -48,7 +49,7 @@ const fn define(
 }
 
 /// All settings. A new one needs a feature level of its own, because earlier versions reject it.
-const DEFINITIONS: [Definition; 10] = [
+const DEFINITIONS: [Definition; 11] = [
     define(
         BACKUP_HOLD_MS,
         "ms",
@@ -68,6 +69,12 @@ const DEFINITIONS: [Definition; 10] = [
         "",
         (1, 16),
         "fewest replicas of new data while datanodes are down (from 3 datanodes on)",
+    ),
+    define(
+        RANGES_SETTING,
+        "switch",
+        (0, 1),
+        "with TLS, datanodes give a user only the bytes of readable files",
     ),
     define(
         "repair_bytes_per_second",
@@ -97,7 +104,7 @@ fn definitions(meta: &Meta) -> impl Iterator<Item = &'static Definition> + use<>
     DEFINITIONS.iter().filter(move |definition| match definition.name {
         BACKUP_HOLD_MS => level >= LEVEL_0_2,
         REPAIR_WAIT_MS => level >= LEVEL_0_2,
-        MIN_REPLICAS => level >= LEVEL_0_3,
+        MIN_REPLICAS | RANGES_SETTING => level >= LEVEL_0_3,
         _ => true,
     })
 }

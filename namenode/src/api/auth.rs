@@ -19,6 +19,11 @@ pub fn credentials(caller: &PeerIdentity, claimed: Option<Cred>) -> Option<Cred>
     }
 }
 
+/// Whether the caller can act only as the user of its certificate.
+pub fn is_one_user(caller: &PeerIdentity) -> bool {
+    caller.user().is_some_and(|user| !user.is_super())
+}
+
 /// Returns the credentials for a call. Without TLS or with root's certificate, the user who runs the namenode administers
 /// the cluster, as in HDFS: for administrative calls, it counts as root. So does a person whose certificate states `admin`.
 pub fn for_call(caller: &PeerIdentity, cred: Option<Cred>, kind: Option<&call::Kind>) -> Option<Cred> {
@@ -102,8 +107,7 @@ fn certificate_cred(user: &User, claimed: Option<&Cred>) -> Cred {
 /// Makes the caller the owner of the inodes that a mutation creates: the client knows only its local user id. A session
 /// gets the confinement of the certificate.
 pub fn set_owner(caller: &PeerIdentity, cred: Option<&Cred>, mutation: Option<&mut Mutation>) {
-    let is_user =
-        matches!(caller.peer(), Some(CertificateIdentity { kind: Kind::User(user), .. }) if !user.is_super());
+    let is_user = is_one_user(caller);
     match (mutation.and_then(|mutation| mutation.op.as_mut()), cred) {
         (Some(mutation::Op::OpenSession(open)), _) => {
             open.subdir = caller.subdir().unwrap_or_default().into();

@@ -25,6 +25,7 @@ use crate::api::queries::{self, PendingQuery};
 use crate::api::reply_queue::{Disconnected, Outgoing, Replies, ReplySlot, reject_all, reserve_slot};
 use crate::api::reply_sender::send_replies;
 use crate::api::{rights, self_service, validate};
+use crate::leader::capabilities::Readable;
 use crate::leader::commit_barrier::{self, Return, Scope};
 use crate::leader::inode_leases::LeaseStream;
 use crate::leader::open_files::OpenFiles;
@@ -49,7 +50,6 @@ pub async fn serve(
     let (mut registration, recalled) = node_state.recalls.register();
     let mut context = CallerContext {
         owner: auth::owner(&caller),
-        confinement: caller.subdir().map(|subdir| Arc::new(Confinement::new(subdir.into()))),
         caller,
         reports_open_files: false,
         reported: None,
@@ -95,8 +95,6 @@ struct CallerContext {
     caller: PeerIdentity,
     /// Owner of the caller's sessions.
     owner: String,
-    /// Confines the caller's queries. Its mutations are confined by their session.
-    confinement: Option<Arc<Confinement>>,
     /// The client reports its open files; one of an earlier version does not.
     reports_open_files: bool,
     /// Session that has reported its open files on this stream, and the leader's era at that time.
@@ -189,7 +187,9 @@ async fn handle_batch(
                 // Another caller's session is treated as expired.
                 // A number that no session has yet may be that of an unconfined one when the command is applied.
                 is_own = rights::may_have_session(&context.caller)
-                    && owner.as_ref().map_or(context.confinement.is_none(), |owner| *owner == context.owner);
+                    && owner
+                        .as_ref()
+                        .map_or(context.caller.subdir().is_none(), |owner| *owner == context.owner);
                 owner.is_none() || !is_own || !member.sessions.renew(session, Instant::now())
             }
             Err(error) => return reject_all(replies, batch, error).await.map(|()| false),
@@ -243,6 +243,11 @@ async fn handle_batch(
             slot.reject(id, error);
             continue;
         }
+        let is_one_user = !is_self_service && auth::is_one_user(&context.caller);
+        let confinement = Confinement::of(
+            context.caller.subdir().unwrap_or_default(),
+            cred.as_ref().filter(|_| is_one_user),
+        );
         match kind {
             Some(call::Kind::Mutation(write)) if !is_own && !opens_session(&write) => {
                 slot.reject(id, ErrorCode::SessionExpired.because(format!("session {}", batch.session)));
@@ -261,8 +266,11 @@ async fn handle_batch(
                     _ => {}
                 }
                 match validate::command(batch.session, &context.owner, cred, write) {
-                    Ok(command) => match check_reach(&member, context.confinement.as_deref(), &command) {
-                        Ok(()) => change(&member, &node_state.recalls, (request, id), command, slot).await,
+                    Ok(command) => match check_reach(&member, confinement.as_ref(), &command) {
+                        Ok(()) => {
+                            let command = Command { is_one_user, ..command };
+                            change(&member, &node_state.recalls, (request, id), command, slot).await;
+                        }
                         Err(error) => slot.reject(id, error),
                     },
                     Err(error) => slot.reject(id, error),
@@ -273,20 +281,18 @@ async fn handle_batch(
                     let session = if is_own { batch.session } else { 0 };
                     let cred = cred.unwrap_or_else(no_rights);
                     match queries::open(&member, if expired { 0 } else { session }, &query) {
-                        Ok(()) => {
-                            let confinement = context.confinement.clone();
-                            pending.push(PendingQuery {
-                                request,
-                                id,
-                                session,
-                                caller: context.caller.clone(),
-                                cred,
-                                confinement,
-                                query,
-                                lease,
-                                slot,
-                            })
-                        }
+                        Ok(()) => pending.push(PendingQuery {
+                            request,
+                            id,
+                            session,
+                            caller: context.caller.clone(),
+                            cred,
+                            confinement,
+                            query,
+                            lease,
+                            readable: Readable::Nothing,
+                            slot,
+                        }),
                         Err(error) => slot.reject(id, error),
                     }
                 }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::api::redaction;
 use crate::api::reply_queue::ReplySlot;
+use crate::leader::capabilities::Readable;
 use crate::leader::recalls::{RECALL_TIMEOUT, Recalls};
 use crate::leader::users::MAX_LISTED;
 use crate::membership::member::Member;
@@ -37,12 +38,14 @@ pub struct PendingQuery {
     pub caller: PeerIdentity,
     /// Credentials of the caller.
     pub cred: Cred,
-    /// The directory that the caller's certificate is confined to.
-    pub confinement: Option<Arc<Confinement>>,
+    /// The part of the namespace that the caller's certificate is confined to.
+    pub confinement: Option<Confinement>,
     /// The query.
     pub query: Query,
     /// The client wants a lease on what the answer is about.
     pub lease: bool,
+    /// What the caller may read of the chunks in the answer, once there is one.
+    pub readable: Readable,
     /// Slot for the reply.
     pub slot: ReplySlot,
 }
@@ -129,6 +132,10 @@ fn answer_one(
 ) -> Result<(Answer, Duration), StoreError> {
     let since = Instant::now();
     let answer = match (&pending.confinement, &pending.query.op) {
+        (_, Some(query::Op::ListTraffic(request))) if pending.caller.subdir().is_none() => {
+            let limit = if request.limit == 0 { MAX_LISTED } else { MAX_LISTED.min(request.limit as usize) };
+            Answer { result: Some(answer::Result::Traffic(member.users.list(limit))) }
+        }
         (Some(confinement), _) => cairn_metadata::answer_confined(
             view,
             pending.session,
@@ -136,12 +143,10 @@ fn answer_one(
             &pending.cred,
             &pending.query,
         )?,
-        (None, Some(query::Op::ListTraffic(request))) => {
-            let limit = if request.limit == 0 { MAX_LISTED } else { MAX_LISTED.min(request.limit as usize) };
-            Answer { result: Some(answer::Result::Traffic(member.users.list(limit))) }
-        }
         (None, _) => cairn_metadata::answer_to(view, pending.session, &pending.cred, &pending.query)?,
     };
+    pending.readable =
+        Readable::of(view, &answer, (pending.session, pending.cred.uid), pending.confinement.is_some())?;
     let done = !matches!(answer.result, Some(answer::Result::Error(_)));
     let operation = pending.query.op.as_ref().map_or(usize::MAX, query_number);
     let took = since.elapsed();
@@ -187,7 +192,7 @@ fn reply(member: &Member, pending: PendingQuery, mut answer: Answer, lease: Opti
         confinement.hide_outside(&mut answer);
     }
     redaction::apply(&pending.caller, &mut answer);
-    member.replication.capabilities().sign_answer(&mut answer, pending.session, pending.cred.uid);
+    member.replication.capabilities().sign_answer(&mut answer, pending.session, pending.readable);
     pending.slot.send(pending.id, reply::Result::Answer(answer), lease);
 }
 

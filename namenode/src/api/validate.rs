@@ -46,6 +46,7 @@ pub fn command(session: u64, owner: &str, cred: Option<Cred>, write: MutationCal
         cred,
         mutation: Some(Mutation { op: Some(op) }),
         call: if opens { 0 } else { write.call },
+        is_one_user: false,
     })
 }
 

@@ -4,19 +4,65 @@
 //! capability, and datanodes need not learn of it first. Without TLS, capabilities are neither signed nor
 //! checked, because any process could pose as a datanode and get the keys.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use cairn_host::clock::Clock;
-use cairn_metadata::records;
-use cairn_metadata::store::Store;
-use cairn_proto::capability::{Grant, Keyring, Rights};
+use cairn_metadata::store::{Store, StoreError, View};
+use cairn_metadata::{records, settings};
+use cairn_proto::capability::{Grant, Keyring, RANGES_SETTING, Rights};
 use cairn_proto::coding::signed_id;
 use cairn_proto::control::{CapabilityKey, CapabilityKeys};
-use cairn_proto::fs::{Answer, ChunkInfo, Layout, Listing, Outcome, answer, outcome};
+use cairn_proto::fs::{Answer, ChunkInfo, Extent, Layout, Listing, Outcome, answer, outcome};
 use parking_lot::Mutex;
 
 /// Time for which derived keys are reused, in seconds; the current key is valid for longer.
 const KEPT_S: u64 = 60;
+
+/// What a caller may read of the chunks in an answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Readable {
+    /// No bytes.
+    Nothing,
+    /// The bytes of the answer's extents. The rest of a chunk can belong to other users.
+    Extents,
+    /// All bytes.
+    Chunks,
+}
+
+impl Readable {
+    /// Decides it for a caller with this session and user. `is_confined`: its certificate is not for all files.
+    pub fn of(
+        view: &dyn View,
+        answer: &Answer,
+        (session, uid): (u64, u32),
+        is_confined: bool,
+    ) -> Result<Readable, StoreError> {
+        let gets_ranges = || -> Result<bool, StoreError> {
+            Ok(is_confined
+                && settings::value(&records::meta(view)?.unwrap_or_default(), RANGES_SETTING) == Some(1))
+        };
+        let has_written = |chunk| -> Result<bool, StoreError> {
+            Ok(session != 0 && records::chunk(view, chunk)?.is_some_and(|record| record.session == session))
+        };
+        Ok(match &answer.result {
+            Some(answer::Result::Layout(_) | answer::Result::Listing(_)) => {
+                if gets_ranges()? {
+                    Readable::Extents
+                } else {
+                    Readable::Chunks
+                }
+            }
+            Some(answer::Result::Chunk(info))
+                if (uid == 0 && !gets_ranges()?) || has_written(info.chunk)? =>
+            {
+                Readable::Chunks
+            }
+            _ => Readable::Nothing,
+        })
+    }
+}
 
 /// Signs capabilities.
 pub struct Capabilities {
@@ -70,23 +116,22 @@ impl Capabilities {
         Some(CapabilityKeys { keys: keys.collect(), now_ns })
     }
 
-    /// Adds to an answer the capabilities for its chunks: a client that got a layout may read them. A query for a chunk
-    /// by id does not give that right, unless the chunk is the session's own open one, or the caller is root.
-    pub fn sign_answer(&self, answer: &mut Answer, session: u64, uid: u32) {
-        match &mut answer.result {
-            Some(
-                answer::Result::Layout(Layout { chunks, .. })
-                | answer::Result::Listing(Listing { chunks, .. }),
-            ) => {
-                self.sign(chunks, Rights::READ.and(Rights::STAT), session);
+    /// Adds to an answer the capabilities for its chunks.
+    pub fn sign_answer(&self, answer: &mut Answer, session: u64, readable: Readable) {
+        let has_ranges = readable == Readable::Extents;
+        let (chunks, ranges) = match &mut answer.result {
+            Some(answer::Result::Layout(Layout { chunks, extents, .. })) => {
+                (&mut chunks[..], has_ranges.then(|| by_chunk(extents.iter())))
             }
-            Some(answer::Result::Chunk(chunk)) => {
-                let is_own = uid == 0 || session != 0 && chunk.session == session;
-                let rights = if is_own { Rights::READ.and(Rights::STAT) } else { Rights::STAT };
-                self.sign(std::slice::from_mut(chunk), rights, session);
+            Some(answer::Result::Listing(Listing { chunks, details, .. })) => {
+                (&mut chunks[..], has_ranges.then(|| by_chunk(details.iter().flat_map(|file| &file.extents))))
             }
-            _ => {}
-        }
+            Some(answer::Result::Chunk(chunk)) => (std::slice::from_mut(chunk), None),
+            _ => return,
+        };
+        let rights =
+            if readable == Readable::Nothing { Rights::STAT } else { Rights::READ.and(Rights::STAT) };
+        self.sign(chunks, rights, session, ranges);
     }
 
     /// Adds to the outcome of an allocation the capability to append to the chunk, and to read it.
@@ -95,18 +140,24 @@ impl Capabilities {
             && let Some(chunk) = &mut allocated.chunk
         {
             let rights = Rights::READ.and(Rights::APPEND).and(Rights::STAT);
-            self.sign(std::slice::from_mut(chunk), rights, session);
+            self.sign(std::slice::from_mut(chunk), rights, session, None);
         }
     }
 
-    fn sign(&self, chunks: &mut [ChunkInfo], rights: Rights, session: u64) {
+    fn sign(&self, chunks: &mut [ChunkInfo], rights: Rights, session: u64, mut ranges: Option<ChunkRanges>) {
         if !self.on || chunks.is_empty() {
             return;
         }
         let now_s = self.now_s();
         let Some(ring) = self.ring(now_s) else { return };
         for chunk in chunks {
-            let token = ring.mint(Grant { chunk: chunk.chunk, rights, session }, now_s);
+            let grant = Grant { chunk: chunk.chunk, rights, session };
+            let token = match &mut ranges {
+                Some(ranges) => {
+                    ring.mint_for_ranges(grant, ranges.remove(&chunk.chunk).unwrap_or_default(), now_s)
+                }
+                None => ring.mint(grant, now_s),
+            };
             for replica in &mut chunk.computed_by {
                 let Some(stripe) = &mut replica.stripe else { continue };
                 let grant = Grant { chunk: signed_id(stripe), rights, session };
@@ -116,4 +167,17 @@ impl Capabilities {
             replicas.for_each(|replica| replica.capability = token.clone());
         }
     }
+}
+
+type ChunkRanges = BTreeMap<u64, Vec<Range<u64>>>;
+
+fn by_chunk<'a>(extents: impl Iterator<Item = &'a Extent>) -> ChunkRanges {
+    let mut ranges = ChunkRanges::new();
+    for extent in extents {
+        ranges
+            .entry(extent.chunk)
+            .or_default()
+            .push(extent.chunk_offset..extent.chunk_offset + extent.length);
+    }
+    ranges
 }

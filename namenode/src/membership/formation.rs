@@ -2,6 +2,7 @@
 
 use cairn_metadata::settings::{DEFAULT_TRASH_KEEP_MS, MIN_REPLICAS};
 use cairn_proto::ROOT_INODE;
+use cairn_proto::capability::RANGES_SETTING;
 use cairn_proto::fs::{
     ChangeSetting, CloseSession, Command, Cred, InitializeCluster, Mutation, NodeRef, OpenSession,
     RaiseFeatureLevel, SetReplication, SetTrash, mutation,
@@ -26,6 +27,7 @@ pub fn commands(
     min_replicas: u32,
 ) -> Vec<Command> {
     let client = "formation of the cluster".to_owned();
+    let has_capabilities = !record.secret.is_empty();
     let mut commands = vec![own(mutation::Op::InitializeCluster(record))];
     if feature_level > 0 {
         commands.push(own(mutation::Op::RaiseFeatureLevel(RaiseFeatureLevel { level: feature_level })));
@@ -49,6 +51,10 @@ pub fn commands(
             "min_replicas has no effect: a namenode has an earlier version; upgrade it, then run \
              `cairn admin finalize-upgrade` and `cairn config set min_replicas`"
         );
+    }
+    if has_capabilities && feature_level >= LEVEL_0_3 {
+        let name = RANGES_SETTING.into();
+        in_session.push(mutation::Op::ChangeSetting(ChangeSetting { name, value: Some(1), uid: None }));
     }
     in_session.push(mutation::Op::CloseSession(CloseSession {}));
     commands.extend((1..).zip(in_session).map(|(seq, op)| Command {

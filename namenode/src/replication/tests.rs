@@ -137,7 +137,11 @@ impl TestLeader {
         let (session, seq) = if self.session == 0 { (0, 0) } else { (self.session, self.seq) };
         let cred = Some(Cred::default());
         let mutation = Some(Mutation { op: Some(op) });
-        apply_one(&self.store, Command { session, seq, acked: 0, cred, mutation, call: 0 }).result
+        apply_one(
+            &self.store,
+            Command { session, seq, acked: 0, cred, mutation, call: 0, is_one_user: false },
+        )
+        .result
     }
 
     fn live(&self) -> usize {

@@ -292,7 +292,11 @@ async fn cluster(connection: &Connection, findings: &mut Findings) {
         Ok((status, connected)) => {
             cluster::check_cluster(&status, findings);
             // A confined client may not list the settings.
-            cluster::explain_min_replicas(&status, &connected.settings().await.unwrap_or_default(), findings);
+            let settings = connected.settings().await.unwrap_or_default();
+            cluster::explain_min_replicas(&status, &settings, findings);
+            if machine.tls.is_some() {
+                rights::check_capabilities(&settings, findings);
+            }
             let user = machine.tls.as_ref().and_then(|tls| tls.own().user().cloned());
             let is_confined =
                 user.as_ref().is_some_and(|user| user.subdir.is_some() || user.right() == Right::Observe);

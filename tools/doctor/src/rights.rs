@@ -2,7 +2,8 @@
 
 use cairn_cli::connection::Connection;
 use cairn_ops::health_code::HealthCode;
-use cairn_proto::fs::ClusterStatus;
+use cairn_proto::capability::RANGES_SETTING;
+use cairn_proto::fs::{ClusterStatus, SettingInfo};
 use cairn_proto::limits::LEVEL_0_3;
 use cairn_setup::ca::{kept, narrow};
 
@@ -30,5 +31,15 @@ pub async fn check(
         Err(error) => {
             findings.warn("cluster", HealthCode::RightsExcessive, format!("rights not checked: {error:#}"))
         }
+    }
+}
+
+/// Reports a cluster with TLS whose users get capabilities for whole chunks.
+pub fn check_capabilities(settings: &[SettingInfo], findings: &mut Findings) {
+    if settings.iter().any(|setting| setting.name == RANGES_SETTING && setting.value == 0) {
+        let text = format!(
+            "{RANGES_SETTING} is off: a modified client can read other users' bytes in shared chunks"
+        );
+        findings.warn("cluster", HealthCode::RangeCapabilitiesOff, text);
     }
 }

@@ -256,8 +256,15 @@ impl Shared {
                     ask.targets = targets;
                 }
                 let (cred, mutation) = (Some(cred), Some(fs::Mutation { op }));
-                let command =
-                    fs::Command { session, seq: write.seq, acked: write.acked, cred, mutation, call: 0 };
+                let command = fs::Command {
+                    session,
+                    seq: write.seq,
+                    acked: write.acked,
+                    cred,
+                    mutation,
+                    call: 0,
+                    is_one_user: false,
+                };
                 reply::Result::Outcome(self.apply(command))
             }
         };

@@ -15,7 +15,7 @@ use super::{File, Inode};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::inode_table;
-use crate::read::{ChunkSpan, Piece, WINDOW};
+use crate::read::{ChunkSpan, Piece, WINDOW, granted};
 
 /// Maximum number of pieces of one read that are fetched at the same time.
 const MAX_PARALLEL_READS: usize = 32;
@@ -221,6 +221,7 @@ fn coalesce(sources: &[Source]) -> (Vec<ChunkRead>, Vec<usize>) {
                 && read.committed == committed
                 && gap(read) <= MAX_GAP_BYTES.min(MAX_UNNEEDED - unneeded)
                 && end <= read.span.offset + MAX_PAYLOAD as u64
+                && granted(read.replicas.as_deref().unwrap_or_default()).cover(read.span.offset..end)
         }) {
             Some(read) => {
                 unneeded += gap(read);

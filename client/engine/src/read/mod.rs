@@ -6,6 +6,8 @@ mod pool;
 mod replicas;
 mod short_circuit;
 
+use cairn_proto::capability::Ranges;
+
 pub(crate) use layout::{LayoutCache, Piece, WINDOW};
 pub(crate) use pool::Pool;
 pub(crate) use replicas::{ChunkSpan, Reader};
@@ -14,4 +16,9 @@ pub(crate) use short_circuit::ShortCircuitReader;
 /// Returns the datanodes that can deliver a chunk: from a replica, or computed from the rest of its stripe.
 pub(crate) fn sources(chunk: cairn_proto::fs::ChunkInfo) -> Vec<cairn_proto::fs::ReplicaInfo> {
     chunk.replicas.into_iter().chain(chunk.computed_by).collect()
+}
+
+/// Returns the bytes of a chunk that these sources will deliver. They all come with the same capability.
+pub(crate) fn granted<'a>(sources: impl IntoIterator<Item = &'a cairn_proto::fs::ReplicaInfo>) -> Ranges<'a> {
+    sources.into_iter().next().map(|source| Ranges::of(&source.capability)).unwrap_or_default()
 }

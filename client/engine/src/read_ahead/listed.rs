@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cairn_proto::acl;
+use cairn_proto::capability::Ranges;
 use cairn_proto::fs::{Attr, ChunkInfo, InodeDetails, Layout};
 use prost::Message;
 use tokio::time::Instant;
@@ -21,8 +22,9 @@ const CHUNK_TRUST: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct Listed {
     inodes: HashMap<u64, InodeDetails>,
-    /// Each with the time until which it is trusted.
-    chunks: HashMap<u64, (ChunkInfo, Option<Instant>)>,
+    /// Each with the time until which it is trusted. A chunk has several, the latest last, if their capabilities cover only
+    /// the files of one page each.
+    chunks: HashMap<u64, Vec<(ChunkInfo, Option<Instant>)>>,
     chunk_bytes: usize,
 }
 
@@ -46,7 +48,7 @@ impl Listed {
     /// Updates those of the chunks that are known, so that one query for a layout serves all files in its chunk.
     pub(super) fn confirm(&mut self, chunks: &[ChunkInfo], now: Instant) {
         for info in chunks {
-            if self.chunks.contains_key(&info.chunk) {
+            if self.chunks.contains_key(&info.chunk) && granted(info).is_whole() {
                 self.add_chunk(info, now);
             }
         }
@@ -57,19 +59,21 @@ impl Listed {
         // A copy, because a capability is a slice of the whole answer, and would keep that in memory.
         let Ok(info) = ChunkInfo::decode(&encoded[..]) else { return };
         self.chunk_bytes += encoded.len();
-        if let Some((old, _)) = self.chunks.insert(info.chunk, (info, Some(now + CHUNK_TRUST))) {
-            self.chunk_bytes -= old.encoded_len();
+        let known = self.chunks.entry(info.chunk).or_default();
+        if granted(&info).is_whole() {
+            self.chunk_bytes -= known.drain(..).map(|(old, _)| old.encoded_len()).sum::<usize>();
         }
+        known.push((info, Some(now + CHUNK_TRUST)));
     }
 
     /// Records that a chunk could not be read, so that the next layout with it comes from the leader.
     pub(super) fn distrust(&mut self, chunk: u64) {
-        self.chunks.entry(chunk).and_modify(|(_, until)| *until = None);
+        self.chunks.get_mut(&chunk).into_iter().flatten().for_each(|(_, until)| *until = None);
     }
 
     /// Returns the length up to which a chunk is known to be committed.
     pub(super) fn chunk_length(&self, chunk: u64) -> Option<u64> {
-        self.chunks.get(&chunk).map(|(info, _)| info.length)
+        self.chunks.get(&chunk)?.last().map(|(info, _)| info.length)
     }
 
     fn details(&self, attr: &Attr) -> Option<&InodeDetails> {
@@ -93,12 +97,21 @@ impl Listed {
     pub(super) fn layout(&self, attr: &Attr, now: Instant) -> Option<Layout> {
         let extents = &self.details(attr).filter(|details| !details.extents.is_empty())?.extents;
         let chunks = extents.iter().map(|extent| {
-            let (info, until) = self.chunks.get(&extent.chunk)?;
+            let covers_file = |info: &ChunkInfo| {
+                let mut in_chunk = extents.iter().filter(|it| it.chunk == info.chunk);
+                in_chunk.all(|it| granted(info).cover(it.chunk_offset..it.chunk_offset + it.length))
+            };
+            let (info, until) =
+                self.chunks.get(&extent.chunk)?.iter().rfind(|(info, _)| covers_file(info))?;
             (now < (*until)?).then(|| info.clone())
         });
         let chunks = chunks.collect::<Option<_>>()?;
         Some(Layout { attr: Some(*attr), extents: extents.clone(), chunks, end: true })
     }
+}
+
+fn granted(info: &ChunkInfo) -> Ranges<'_> {
+    crate::read::granted(info.replicas.iter().chain(&info.computed_by))
 }
 
 #[cfg(test)]
@@ -133,6 +146,33 @@ mod tests {
         }
         listed.learn(vec![InodeDetails { inode: 7, version: 3, ..InodeDetails::default() }], Vec::new(), now);
         assert_eq!(listed.layout(&attr, now), None, "no extents do not mean that the file is all hole");
+    }
+
+    #[test]
+    fn a_file_gets_the_capability_of_its_own_page() {
+        use cairn_proto::capability::{Grant, Keyring, Rights};
+        let (now, mut listed) = (Instant::now(), Listed::default());
+        let covering = |inode: u64| {
+            let grant = Grant { chunk: 1, rights: Rights::READ, session: 0 };
+            let capability =
+                Keyring::derived("c", b"s", 0).mint_for_ranges(grant, vec![inode..inode + 1, 8..9], 0);
+            vec![ChunkInfo {
+                replicas: vec![cairn_proto::fs::ReplicaInfo { capability, ..Default::default() }],
+                ..chunk(1)
+            }]
+        };
+        for (inode, covered) in [(1, 1), (2, 2), (3, 5)] {
+            let extents = vec![Extent { chunk: 1, chunk_offset: inode, length: 1, file_offset: 0 }];
+            listed.learn(
+                vec![InodeDetails { inode, extents, ..InodeDetails::default() }],
+                covering(covered),
+                now,
+            );
+        }
+        listed.confirm(&covering(6), now);
+        let chunks =
+            [1, 2, 3].map(|inode| Some(listed.layout(&Attr { inode, ..Attr::default() }, now)?.chunks));
+        assert_eq!(chunks, [Some(covering(1)), Some(covering(2)), None]);
     }
 
     #[test]

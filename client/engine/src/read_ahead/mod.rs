@@ -17,9 +17,9 @@ use crate::Cluster;
 use crate::client::Client;
 use crate::credentials::root;
 use crate::messages::{by_number, extract};
-use crate::read::ChunkSpan;
+use crate::read::{ChunkSpan, granted};
 use listed::Listed;
-use neighbours::{Fetch, Neighbours};
+use neighbours::{Fetch, Neighbours, Readable};
 
 /// What a client knows from listings, and the bytes that it has read ahead.
 #[derive(Default)]
@@ -110,9 +110,11 @@ impl Client {
     ) -> Result<Bytes> {
         let fetches = {
             let state = &mut *self.known();
-            // A client with leases acts as root. Any other one fetches only what the leader has listed as readable.
-            let readable_end = state.listed.chunk_length(span.chunk).filter(|_| self.config.leases);
-            state.neighbours.plan(span, readable_end, Instant::now())
+            // Without leases or a capability for the whole chunk, only what the leader has listed as readable is fetched.
+            let granted = granted(replicas);
+            let readable_end =
+                state.listed.chunk_length(span.chunk).filter(|_| self.config.leases && granted.is_whole());
+            state.neighbours.plan(span, Readable { end: readable_end, granted }, Instant::now())
         };
         futures::future::join_all(fetches.iter().map(|fetch| self.complete(fetch, replicas))).await;
         if let Some(bytes) = fetches.first().and_then(|fetch| fetch.slice(span)) {

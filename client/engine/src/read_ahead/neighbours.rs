@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use cairn_proto::capability::Ranges;
 use cairn_proto::fs::Extent;
 use cairn_proto::limits::MAX_PAYLOAD;
 use tokio::sync::OnceCell;
@@ -40,6 +41,15 @@ const MAX_FETCHES: usize = 6;
 const MAX_EXAMINED: usize = 2048;
 /// Maximum number of bytes between two extents that one request fetches.
 const MAX_GAP_BYTES: u64 = 32 << 10;
+
+/// The bytes of a chunk that may be fetched.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Readable<'a> {
+    /// All bytes before this offset; without it, only listed ones.
+    pub(super) end: Option<u64>,
+    /// What the reader's capability allows. Files of other listings have other capabilities.
+    pub(super) granted: Ranges<'a>,
+}
 
 /// One request to a datanode.
 pub(super) struct Fetch {
@@ -98,14 +108,7 @@ impl Neighbours {
     }
 
     /// Returns the fetches that a read has to complete; the first has its bytes. If there are none, it reads by itself.
-    ///
-    /// With `readable_end`, all bytes of the chunk before it may be fetched; without, only listed ones.
-    pub(super) fn plan(
-        &mut self,
-        span: ChunkSpan,
-        readable_end: Option<u64>,
-        now: Instant,
-    ) -> Vec<Arc<Fetch>> {
+    pub(super) fn plan(&mut self, span: ChunkSpan, readable: Readable, now: Instant) -> Vec<Arc<Fetch>> {
         let (chunk, span_end) = (span.chunk, span.offset + span.length);
         let listed = self.unread.range((chunk, 0)..=(chunk, span.offset)).next_back();
         let Some((&(_, start), &end)) = listed.filter(|(_, end)| span_end <= **end) else {
@@ -121,7 +124,7 @@ impl Neighbours {
         }
         self.earn(span.length / MISS_DIVISOR);
         let Some(budget) = (self.credit / 2).checked_sub(end - span_end) else { return Vec::new() };
-        let ranges = self.choose(chunk, (span.offset, end), budget, readable_end);
+        let ranges = self.choose(chunk, (span.offset, end), budget, readable);
         let ahead = ranges.iter().map(|(from, until)| until - from).sum::<u64>() - span.length;
         if ahead == 0 {
             return Vec::new();
@@ -174,17 +177,18 @@ impl Neighbours {
 
     /// Returns the ranges to fetch, with at most `budget` bytes beside `own`, which is in the first. Listed extents after it
     /// come first, then those before it, then what follows in the chunk: probably the directory that is listed next.
-    fn choose(&self, chunk: u64, own: Range, budget: u64, readable_end: Option<u64>) -> Vec<Range> {
-        let max_gap = readable_end.map_or(0, |_| MAX_GAP_BYTES);
+    fn choose(&self, chunk: u64, own: Range, budget: u64, readable: Readable) -> Vec<Range> {
+        let max_gap = readable.end.map_or(0, |_| MAX_GAP_BYTES);
         let mut choice = Choice { ranges: vec![own], budget, max_gap };
         let missing = |(&(_, start), &end): (&(u64, u64), &u64)| {
-            self.find(chunk, (start, end)).is_none().then_some((start, end))
+            (readable.granted.cover(start..end) && self.find(chunk, (start, end)).is_none())
+                .then_some((start, end))
         };
         let after = self.unread.range((chunk, own.1)..=(chunk, u64::MAX));
         let last = choice.extend(after.take(MAX_EXAMINED).filter_map(&missing));
         let before = self.unread.range((chunk, 0)..(chunk, own.0)).rev();
         choice.extend(before.take(MAX_EXAMINED).filter(|(_, end)| **end <= own.0).filter_map(&missing));
-        if let Some((last, readable_end)) = last.zip(readable_end) {
+        if let Some((last, readable_end)) = last.zip(readable.end) {
             let (start, end) = choice.ranges[last];
             let next_kept = self.fetches.range((chunk, end)..=(chunk, u64::MAX)).next();
             let until = readable_end.min(next_kept.map_or(u64::MAX, |(&(_, start), _)| start));

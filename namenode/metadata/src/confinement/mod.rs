@@ -1,13 +1,15 @@
-//! Confinement of a caller to one directory (`docs/decisions/0042-confined-certificates.md`).
+//! Confinement of a caller to one directory, to what one user can reach, or both
+//! (`docs/decisions/0042-confined-certificates.md`).
 //!
 //! The directory is named by its path, and each request is judged by the state that it meets. A view tells whether its
 //! reader is confined. This file finds the position of an inode; [`way`] checks the steps of a path, and [`requests`]
 //! decides on each kind of request.
 
 mod requests;
+mod traversal;
 mod way;
 
-use cairn_proto::fs::FileKind;
+use cairn_proto::fs::{Cred, FileKind};
 use cairn_proto::snapshot::parts;
 use cairn_proto::store::Inode;
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
@@ -22,10 +24,13 @@ use crate::txn::batch::Batch;
 pub(crate) use requests::{admit_mutation, admit_query};
 pub(crate) use way::Way;
 
-/// The directory outside of which a caller has no rights.
+/// The part of the namespace outside of which a caller has no rights.
 #[derive(Debug, Clone)]
 pub struct Confinement {
+    /// Empty: the caller is not confined to a directory.
     subdir: String,
+    /// The user whose search permissions apply to inode numbers.
+    user: Option<Cred>,
     /// The session whose delegated directories count as inside, wherever they are.
     delegate: Option<u64>,
 }
@@ -51,9 +56,19 @@ impl Position<'_> {
 }
 
 impl Confinement {
-    /// Confines to the directory with this absolute path, which has no repeated or trailing slashes.
-    pub fn new(subdir: String) -> Confinement {
-        Confinement { subdir, delegate: None }
+    /// Confines to the directory with this absolute path, which has no repeated or trailing slashes, unless it is empty; and
+    /// to what `user` can reach. `None`: neither is given.
+    pub fn of(subdir: &str, user: Option<&Cred>) -> Option<Confinement> {
+        (!subdir.is_empty() || user.is_some()).then(|| Confinement {
+            subdir: subdir.into(),
+            user: user.cloned(),
+            delegate: None,
+        })
+    }
+
+    /// Refuses a request of a caller that is confined to a directory.
+    pub(crate) fn require_no_subdir(&self, event: &str) -> Result<(), Error> {
+        if self.subdir.is_empty() { Ok(()) } else { Err(self.refusal(event)) }
     }
 
     /// For delegated operations: their client has acknowledged them, and was not told if a directory above theirs was
@@ -62,7 +77,7 @@ impl Confinement {
         self.delegate = Some(session);
     }
 
-    pub(crate) fn refusal(&self, event: &str) -> Error {
+    fn refusal(&self, event: &str) -> Error {
         ErrorCode::PermissionDenied
             .because(format!("{event}: the certificate is confined to {}", self.subdir))
     }
@@ -123,6 +138,9 @@ impl Confinement {
 
     /// Returns the position of the inode with a number that a client knows, or has invented.
     fn of_number(&self, view: &dyn View, known: u64) -> ApplyResult<Position<'_>> {
+        if self.subdir.is_empty() {
+            return Ok(Position::Below);
+        }
         let stale = || ErrorCode::Stale.because(format!("inode {known}"));
         Ok(match parts(known) {
             None => match records::inode(view, known)?.ok_or_else(stale)? {
@@ -136,22 +154,37 @@ impl Confinement {
                 let seq = slots::seq_of(view, slot)?;
                 let snapshot = records::snapshot(view, seq)?.filter(|it| !it.deleting).ok_or_else(stale)?;
                 let is_own = self.has_directory(view, snapshot.directory)?;
-                Position::below_if(is_own && membership::has(view, seq, &snapshot, id)?)
+                Position::below_if(is_own && membership::has(view, (seq, &snapshot), id, &|_| true)?)
             }
         })
+    }
+
+    fn user_reaches(&self, view: &dyn View, known: u64) -> ApplyResult<bool> {
+        self.user.as_ref().map_or(Ok(true), |user| traversal::reaches(view, user, known))
+    }
+
+    fn require_traversal(&self, view: &dyn View, known: u64) -> ApplyResult<()> {
+        if self.user_reaches(view, known)? {
+            return Ok(());
+        }
+        let detail = format!("inode {known}: no search permission in a directory above it");
+        Err(ErrorCode::PermissionDenied.because(detail).into())
     }
 }
 
 /// Whether the reader may reach the inode with this number.
 pub(crate) fn allows(view: &dyn View, known: u64) -> ApplyResult<bool> {
-    view.confinement().map_or(Ok(true), |confinement| Ok(confinement.of_number(view, known)?.is_inside()))
+    view.confinement().map_or(Ok(true), |confinement| {
+        Ok(confinement.of_number(view, known)?.is_inside() && confinement.user_reaches(view, known)?)
+    })
 }
 
 /// Refuses the number of an inode that the reader may not reach.
 pub(crate) fn require(view: &dyn View, known: u64) -> ApplyResult<()> {
     match view.confinement() {
-        Some(confinement) if !allows(view, known)? => Err(confinement.outside()),
-        _ => Ok(()),
+        Some(confinement) if !confinement.of_number(view, known)?.is_inside() => Err(confinement.outside()),
+        Some(confinement) => confinement.require_traversal(view, known),
+        None => Ok(()),
     }
 }
 
@@ -164,7 +197,11 @@ pub(crate) fn is_under_quota_of(view: &dyn View, directory: u64) -> Result<bool,
 /// Records where a file is that loses its last name: a confined session may have it open. Sessions that begin later have
 /// not, or succeed one that exists now.
 pub(crate) fn note_last_name(batch: &Batch, directory: u64, child: &mut Inode) -> Result<(), StoreError> {
-    if batch.meta.confined_sessions == 0 || child.kind() == FileKind::Directory || child.nlink > 1 {
+    if child.kind() == FileKind::Directory || child.nlink > 1 {
+        return Ok(());
+    }
+    traversal::note_last_name(batch, directory, child)?;
+    if batch.meta.confined_sessions == 0 {
         return Ok(());
     }
     let mut at = directory;

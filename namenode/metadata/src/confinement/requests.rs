@@ -10,7 +10,7 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Answer, Cred, LockMode, SetLock, answer, mutation, query};
 
 use crate::confinement::{Confinement, Position, is_under_quota_of, require};
-use crate::error::{ApplyError, ApplyResult};
+use crate::error::ApplyResult;
 use crate::namespace::resolve::resolve_with_mirror;
 use crate::store::{StoreError, Table, View};
 use crate::{key, records};
@@ -65,7 +65,7 @@ pub(crate) fn admit_mutation(view: &dyn View, cred: &Cred, op: &mutation::Op) ->
             }
         }
         Op::SetSchedule(request) if request.at.is_some() => Ok(()),
-        Op::RestoreFromTrash(_) | Op::PurgeTrash(_) => Err(no_trash(confinement)),
+        Op::RestoreFromTrash(_) | Op::PurgeTrash(_) => no_trash(confinement),
         Op::SetSchedule(_)
         | Op::SetTrash(_)
         | Op::ChangeMirror(_)
@@ -73,7 +73,7 @@ pub(crate) fn admit_mutation(view: &dyn View, cred: &Cred, op: &mutation::Op) ->
         | Op::AcceptRestore(_)
         | Op::SetUserLimit(_)
         | Op::OpenSession(_)
-        | cairn_proto::leader_mutation!() => Err(whole_cluster(confinement)),
+        | cairn_proto::leader_mutation!() => whole_cluster(confinement),
     }
 }
 
@@ -105,13 +105,17 @@ pub(crate) fn admit_query(view: &dyn View, confinement: &Confinement, op: &query
         Op::OpenFile(request) => require(view, request.inode),
         Op::GetLock(request) => require(view, request.inode),
         Op::HashNames(request) => require(view, request.directory),
-        Op::Chunk(request) if has_chunk(view, confinement, request.chunk)? => Ok(()),
+        Op::Chunk(request)
+            if confinement.subdir.is_empty() || has_chunk(view, confinement, request.chunk)? =>
+        {
+            Ok(())
+        }
         // As for a purged chunk: a client that syncs a file asks for chunks that the file may have given up since.
         Op::Chunk(request) => {
             let detail = confinement.refusal(&format!("no file has bytes in chunk {}", request.chunk)).detail;
             Err(ErrorCode::ChunkNotFound.because(detail).into())
         }
-        Op::ListTrash(_) => Err(no_trash(confinement)),
+        Op::ListTrash(_) => no_trash(confinement),
         Op::Call(_)
         | Op::FsckChunks(_)
         | Op::FsckNode(_)
@@ -119,7 +123,7 @@ pub(crate) fn admit_query(view: &dyn View, confinement: &Confinement, op: &query
         | Op::ListEvents(_)
         | Op::ListSessions(_)
         | Op::ListTraffic(_)
-        | Op::ListUserLimits(_) => Err(whole_cluster(confinement)),
+        | Op::ListUserLimits(_) => whole_cluster(confinement),
     }
 }
 
@@ -127,6 +131,7 @@ impl Confinement {
     /// Removes the paths and clients outside from an answer about the cluster. Quotas above stay: they hold inside.
     pub fn hide_outside(&self, answered: &mut Answer) {
         match &mut answered.result {
+            _ if self.subdir.is_empty() => {}
             Some(answer::Result::Snapshots(list)) => {
                 list.snapshots.retain(|it| self.of_path(&it.path).is_inside())
             }
@@ -146,12 +151,12 @@ impl Confinement {
     }
 }
 
-fn whole_cluster(confinement: &Confinement) -> ApplyError {
-    confinement.refusal("this concerns the whole cluster").into()
+fn whole_cluster(confinement: &Confinement) -> ApplyResult<()> {
+    Ok(confinement.require_no_subdir("this concerns the whole cluster")?)
 }
 
-fn no_trash(confinement: &Confinement) -> ApplyError {
-    confinement.refusal("the trash is out of reach, and an administrator restores from it").into()
+fn no_trash(confinement: &Confinement) -> ApplyResult<()> {
+    Ok(confinement.require_no_subdir("the trash is out of reach, and an administrator restores from it")?)
 }
 
 /// Whether the session only gives up a lock of its own: on a file that was moved out, it would block others until its end.

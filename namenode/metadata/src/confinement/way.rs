@@ -62,6 +62,6 @@ impl<'a> Way<'a> {
             Position::Above(next) => Some(next),
             Position::Top | Position::Below => None,
         };
-        Ok(())
+        confinement.require_traversal(self.view, known)
     }
 }

@@ -25,6 +25,7 @@ pub(crate) fn add_entry(
     }
     child.inode.mirror = mirror::of(batch, &parent.inode)?.map_or(0, |mirror| mirror.id);
     child.inode.former_directories.clear();
+    child.inode.former_private_directories.clear();
     let dentry = Dentry { inode: child.id, kind: child.inode.kind };
     batch.set_record(Table::Dentry, &key::named(parent.id, name), &dentry);
     parent.inode.entries += 1;

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use cairn_proto::fs::{
     Command, ListSessions, OpenSession, Outcome, SessionInfo, SessionList, SessionOpened, answer, outcome,
 };
-use cairn_proto::limits::{LEVEL_0_2, MAX_CLIENT_NAME};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, MAX_CLIENT_NAME};
 use cairn_proto::store::Session;
 use cairn_proto::{Error, ErrorCode};
 
@@ -120,10 +120,13 @@ pub(crate) fn seen(batch: &Batch, command: &Command) -> Result<DedupResult, Stor
     if command.seq <= session.acked {
         return refuse(ErrorCode::Duplicate.because(format!("request {}", command.seq)));
     }
-    let confinement = (!session.subdir.is_empty()).then(|| Confinement::new(session.subdir));
-    if let Some(confinement) = confinement.as_ref().filter(|_| command.call != 0) {
-        // Outcomes are found by these numbers in all sessions.
-        return refuse(confinement.refusal("a call that other sessions may repeat is refused"));
+    let is_one_user = command.is_one_user && batch.meta.feature_level >= LEVEL_0_3;
+    let confinement = Confinement::of(&session.subdir, command.cred.as_ref().filter(|_| is_one_user));
+    // Outcomes are found by these numbers in all sessions.
+    if let Some(confinement) = confinement.as_ref().filter(|_| command.call != 0)
+        && let Err(error) = confinement.require_no_subdir("a call that other sessions may repeat is refused")
+    {
+        return refuse(error);
     }
     match batch.get(Table::Outcome, &key::two(command.session, command.seq))? {
         Some(bytes) => Ok(DedupResult::Settled(records::decode(Table::Outcome, &bytes)?)),

@@ -18,9 +18,15 @@ use crate::{key, records};
 /// Maximum number of names that are read for one inode, as the log may wait for it.
 const MAX_EXAMINED: usize = 65_536;
 
-/// Whether the inode was the snapshot's directory, or below it. False if that takes too long to prove.
-pub(crate) fn has(view: &dyn View, seq: u64, snapshot: &Snapshot, id: u64) -> ApplyResult<bool> {
-    let mut search = Search { past: SnapshotView::new(view, seq), snapshot, left: MAX_EXAMINED };
+/// Whether the inode was the snapshot's directory, or below it by way of directories that are `searchable`. False if that
+/// takes too long to prove.
+pub(crate) fn has(
+    view: &dyn View,
+    (seq, snapshot): (u64, &Snapshot),
+    id: u64,
+    searchable: &dyn Fn(&Inode) -> bool,
+) -> ApplyResult<bool> {
+    let mut search = Search { past: SnapshotView::new(view, seq), snapshot, searchable, left: MAX_EXAMINED };
     let inode =
         search.inode(id)?.ok_or_else(|| ErrorCode::Stale.because(format!("inode {id} in snapshot {seq}")))?;
     if search.is_below(id)? {
@@ -30,7 +36,10 @@ pub(crate) fn has(view: &dyn View, seq: u64, snapshot: &Snapshot, id: u64) -> Ap
     if inode.kind() != FileKind::Directory && inode.nlink > 1 {
         let present = records::inode(view, id)?.map(|file| file.parent);
         for directory in records::seconds(view, Table::HardLinkParent, id)?.into_iter().chain(present) {
-            if search.is_below(directory)? && search.has_name(directory, id)? {
+            if search.is_searchable(directory)?
+                && search.is_below(directory)?
+                && search.has_name(directory, id)?
+            {
                 return Ok(true);
             }
         }
@@ -41,6 +50,7 @@ pub(crate) fn has(view: &dyn View, seq: u64, snapshot: &Snapshot, id: u64) -> Ap
 struct Search<'a> {
     past: SnapshotView<'a>,
     snapshot: &'a Snapshot,
+    searchable: &'a dyn Fn(&Inode) -> bool,
     /// Number of names that may still be read.
     left: usize,
 }
@@ -48,6 +58,10 @@ struct Search<'a> {
 impl Search<'_> {
     fn inode(&self, id: u64) -> Result<Option<Inode>, StoreError> {
         if id < self.snapshot.next_inode { records::inode(&self.past, id) } else { Ok(None) }
+    }
+
+    fn is_searchable(&self, directory: u64) -> Result<bool, StoreError> {
+        Ok(self.inode(directory)?.is_some_and(|inode| (self.searchable)(&inode)))
     }
 
     /// Whether the directories that the records name lead from an inode to the snapshot's.
@@ -58,6 +72,9 @@ impl Search<'_> {
             let Some(inode) = self.inode(at)?.filter(|_| at != ROOT_INODE && seen.insert(at)) else {
                 return Ok(false);
             };
+            if !self.is_searchable(inode.parent)? {
+                return Ok(false);
+            }
             if inode.ctime_ns >= self.snapshot.time_ns {
                 doubtful.push((inode.parent, at));
             }

@@ -1,6 +1,7 @@
 //! Sessions and queries that are confined to `/teams/a`.
 
 mod seeded;
+mod traversal;
 
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::query::Op as Ask;
@@ -115,7 +116,7 @@ impl Teams {
     }
 
     fn ask(&self, op: Ask) -> Result<answer::Result, Error> {
-        let (query, confinement) = (Query { op: Some(op) }, Confinement::new(SUBDIR.into()));
+        let (query, confinement) = (Query { op: Some(op) }, Confinement::of(SUBDIR, None).unwrap());
         let TestCluster { session, cred, .. } = &self.cluster;
         let answered =
             self.cluster.view(|view| crate::answer_confined(view, *session, &confinement, cred, &query));

@@ -43,7 +43,11 @@ impl Model {
 
     fn read(&mut self, spans: &[ChunkSpan]) {
         for &span in spans {
-            let fetches = self.neighbours.plan(span, self.readable_end, Instant::now());
+            let fetches = self.neighbours.plan(
+                span,
+                Readable { end: self.readable_end, ..Readable::default() },
+                Instant::now(),
+            );
             let before = self.requests.len();
             match fetches.first() {
                 Some(own) => assert!(contains(own.span, span), "{span:?} is not in {:?}", own.span),

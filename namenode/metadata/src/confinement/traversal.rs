@@ -1,0 +1,97 @@
+//! Tells whether a path leads a user to an inode that it names by number. Numbers can be guessed, so without this check a
+//! private directory would not protect the files below it.
+
+use cairn_proto::ROOT_INODE;
+use cairn_proto::fs::{Cred, FileKind};
+use cairn_proto::limits::LEVEL_0_3;
+use cairn_proto::snapshot::parts;
+use cairn_proto::store::Inode;
+
+use crate::error::ApplyResult;
+use crate::namespace::permission::{SEARCH, permits};
+use crate::snapshot::{membership, slots};
+use crate::store::{StoreError, Table, View};
+use crate::txn::batch::Batch;
+use crate::{key, records};
+
+/// Whether the user may use this number. One that names nothing is left to the request, which has its own error for that.
+pub(super) fn reaches(view: &dyn View, user: &Cred, known: u64) -> ApplyResult<bool> {
+    match parts(known) {
+        None => Ok(reaches_present(view, user, known)?),
+        Some((0, directory)) => Ok(enters(view, user, directory)?),
+        Some((slot, id)) => {
+            let seq = slots::seq_of(view, slot)?;
+            let Some(snapshot) = records::snapshot(view, seq)?.filter(|it| !it.deleting) else {
+                return Ok(true);
+            };
+            Ok(enters(view, user, snapshot.directory)?
+                && membership::has(view, (seq, &snapshot), id, &|directory| may_search(user, directory))?)
+        }
+    }
+}
+
+fn reaches_present(view: &dyn View, user: &Cred, id: u64) -> Result<bool, StoreError> {
+    let Some(inode) = records::inode(view, id)?.filter(|_| id != ROOT_INODE) else { return Ok(true) };
+    if inode.kind() == FileKind::Directory {
+        return Ok(is_delegated_to_caller(view, &inode) || enters(view, user, inode.parent)?);
+    }
+    // The owner may have the file open, with acknowledged writes. A recorded open has passed this check.
+    let session = view.caller_session().filter(|session| *session != 0);
+    let open = session.map(|session| view.get(Table::OpenInode, &key::two(id, session))).transpose()?;
+    if inode.uid == user.uid || open.flatten().is_some() {
+        return Ok(true);
+    }
+    if inode.nlink == 0 {
+        for &former in &inode.former_private_directories {
+            if !records::inode(view, former)?.is_some_and(|directory| may_search(user, &directory)) {
+                return Ok(false);
+            }
+        }
+        return Ok(true);
+    }
+    if enters(view, user, inode.parent)? {
+        return Ok(true);
+    }
+    for directory in records::seconds(view, Table::HardLinkParent, id)? {
+        if enters(view, user, directory)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether the user may search a directory and all above it.
+fn enters(view: &dyn View, user: &Cred, mut id: u64) -> Result<bool, StoreError> {
+    while let Some(directory) = records::inode(view, id)?.filter(|directory| may_search(user, directory)) {
+        if id == ROOT_INODE || is_delegated_to_caller(view, &directory) {
+            return Ok(true);
+        }
+        id = directory.parent;
+    }
+    Ok(false)
+}
+
+/// Its client acknowledges operations there, and is not told of a change further up.
+fn is_delegated_to_caller(view: &dyn View, directory: &Inode) -> bool {
+    directory.delegated_to != 0 && view.caller_session() == Some(directory.delegated_to)
+}
+
+/// The owner could change the mode, and may have a working directory below.
+fn may_search(user: &Cred, directory: &Inode) -> bool {
+    directory.uid == user.uid || permits(user, directory, SEARCH)
+}
+
+/// Records the directories that have protected a file which loses its last name in directory `id`.
+pub(super) fn note_last_name(batch: &Batch, mut id: u64, file: &mut Inode) -> Result<(), StoreError> {
+    if batch.meta.feature_level < LEVEL_0_3 {
+        return Ok(());
+    }
+    loop {
+        let directory = records::inode(batch, id)?;
+        if directory.as_ref().is_none_or(|it| it.mode & 0o011 != 0o011 || !it.access_acl.is_empty()) {
+            file.former_private_directories.push(id);
+        }
+        let Some(directory) = directory.filter(|_| id != ROOT_INODE) else { return Ok(()) };
+        id = directory.parent;
+    }
+}

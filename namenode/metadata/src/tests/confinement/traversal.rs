@@ -1,0 +1,116 @@
+//! Inode numbers in the requests of a certificate for one user.
+
+use super::*;
+use crate::tests::{root, user};
+
+const BOB: u32 = 7;
+
+/// Returns a cluster in which only `/home` keeps others from root's `/home/d/f`, and that file's number.
+fn with_private_home() -> (TestCluster, u64) {
+    let mut cluster = TestCluster::new();
+    cluster.upgrade(FEATURE_LEVEL);
+    for (path, mode) in [("/home", 0o700), ("/home/d", 0o777), ("/tmp", 0o777)] {
+        cluster.mkdir(path).unwrap();
+        cluster.run(chmod(path, mode)).unwrap();
+    }
+    let file = cluster.create("/home/d/f").unwrap().inode;
+    cluster.run(chmod("/home/d/f", 0o666)).unwrap();
+    (cluster, file)
+}
+
+fn chmod(path: &str, mode: u32) -> Op {
+    Op::SetAttr(fs::SetAttr { at: at(path), mode: Some(mode), ..Default::default() })
+}
+
+fn run_as_bob(cluster: &mut TestCluster, op: Op) -> Result<outcome::Result, Error> {
+    (cluster.cred, cluster.seq) = (user(BOB), cluster.seq + 1);
+    let (session, seq, mutation) = (cluster.session, cluster.seq, Some(Mutation { op: Some(op) }));
+    let outcome =
+        cluster.submit_command(Command { session, seq, mutation, is_one_user: true, ..Default::default() });
+    cluster.cred = root();
+    opened(outcome)
+}
+
+#[track_caller]
+fn bob_reaches(cluster: &TestCluster, inode: u64) -> bool {
+    let query = Query { op: Some(Ask::Stat(fs::Stat { at: Some(by_inode(inode)), follow: false })) };
+    let confinement = Confinement::of("", Some(&user(BOB))).unwrap();
+    let answered =
+        cluster.view(|view| crate::answer_confined(view, cluster.session, &confinement, &user(BOB), &query));
+    let Some(answer::Result::Error(error)) = answered.unwrap().result else { return true };
+    assert_eq!(error.code, ErrorCode::PermissionDenied as u32, "{error:?}");
+    false
+}
+
+#[test]
+fn a_number_needs_the_search_permissions_of_a_path() {
+    let (mut cluster, file) = with_private_home();
+    let [home, directory] = ["/home", "/home/d"].map(|path| cluster.stat(path).unwrap().inode);
+    let copy = fs::CreateFile { at: at("/tmp/copy"), uid: BOB, gid: BOB, ..Default::default() };
+    let target = Some(fs::clone_range::Target::Create(copy));
+    let changes = [
+        Op::CloneRange(fs::CloneRange { source: file, target, ..Default::default() }),
+        Op::SetAttr(fs::SetAttr { at: Some(by_inode(file)), size: Some(1), ..Default::default() }),
+        lock(file, fs::LockMode::Exclusive),
+        Op::Open(fs::OpenInode { inode: file }),
+        Op::Link(fs::Link { from: Some(by_inode(file)), at: at("/tmp/link") }),
+        Op::Unlink(fs::Unlink { at: below(directory, "f") }),
+    ];
+    assert_eq!([home, directory, file].map(|inode| bob_reaches(&cluster, inode)), [true, false, false]);
+    for op in changes.clone() {
+        assert_eq!(run_as_bob(&mut cluster, op).unwrap_err().code, ErrorCode::PermissionDenied);
+    }
+    cluster.run(chmod("/home", 0o711)).unwrap();
+    assert!(bob_reaches(&cluster, directory) && bob_reaches(&cluster, file));
+    for op in changes {
+        run_as_bob(&mut cluster, op).unwrap();
+    }
+}
+
+#[test]
+fn another_name_a_recorded_open_and_ownership_keep_a_file_in_reach() {
+    let (mut cluster, file) = with_private_home();
+    cluster.run(link("/home/d/f", "/tmp/f")).unwrap();
+    run_as_bob(&mut cluster, Op::Open(fs::OpenInode { inode: file })).unwrap();
+    cluster.run(unlink("/tmp/f")).unwrap();
+    assert!(bob_reaches(&cluster, file));
+    cluster.run(Op::Close(fs::CloseInodes { inodes: vec![file] })).unwrap();
+    assert!(!bob_reaches(&cluster, file));
+    cluster
+        .run(Op::SetAttr(fs::SetAttr { at: at("/home/d/f"), uid: Some(BOB), ..Default::default() }))
+        .unwrap();
+    assert!(bob_reaches(&cluster, file));
+}
+
+#[test]
+fn a_removed_file_is_as_private_as_its_last_name_was() {
+    for (mode, is_reached) in [(0o700, false), (0o711, true)] {
+        let (mut cluster, file) = with_private_home();
+        cluster.run(chmod("/home", mode)).unwrap();
+        let rmdir = |path| Op::Rmdir(fs::Rmdir { at: at(path) });
+        for op in [unlink("/home/d/f"), rmdir("/home/d"), rmdir("/home")] {
+            cluster.run(op).unwrap();
+            assert_eq!(bob_reaches(&cluster, file), is_reached);
+        }
+    }
+}
+
+#[test]
+fn a_snapshot_has_the_permissions_of_its_time_below_those_of_the_present() {
+    let (mut cluster, _) = with_private_home();
+    for op in
+        [snapshot("/", "closed"), snapshot("/home/d", "inner"), chmod("/home", 0o711), snapshot("/", "open")]
+    {
+        cluster.run(op).unwrap();
+    }
+    let paths = [
+        "/.snapshot/closed/home/d/f",
+        "/.snapshot/open/home/d/f",
+        "/home/d/.snapshot/inner/f",
+        "/home/d/.snapshot",
+    ];
+    let numbers = paths.map(|path| cluster.stat(path).unwrap().inode);
+    assert_eq!(numbers.map(|inode| bob_reaches(&cluster, inode)), [false, true, true, true]);
+    cluster.run(chmod("/home", 0o700)).unwrap();
+    assert_eq!(numbers.map(|inode| bob_reaches(&cluster, inode)), [false, true, false, false]);
+}

@@ -1,0 +1,95 @@
+//! What a user gets with requests that the commands never send.
+
+use cairn_engine::Config;
+use cairn_host::Env;
+use cairn_host::tls::Tls;
+use cairn_proto::ROOT_INODE;
+use cairn_proto::fs::{self as messages, Cred, Extent, NodeRef};
+use cairn_proto::path::by_inode;
+
+use super::{ErrorCode, addresses, request, request_from, response, run_as, user};
+use crate::support::Cluster;
+
+fn at(path: &'static str) -> NodeRef {
+    NodeRef { inode: ROOT_INODE, path: path.into() }
+}
+
+/// Writes `/t/home/secret`, and `/t/public`, whose two extents have a private byte between them. Returns the first's inode.
+async fn write_neighbours(root: &cairn_engine::Cluster) -> u64 {
+    let cred = Cred::default();
+    let new = |path| messages::CreateFile { at: Some(at(path)), mode: 0o644, ..Default::default() };
+    let secret =
+        root.put_small(&cred, new("/t/home/secret"), "ab!cd".into(), None, true).await.unwrap().inode;
+    let all = root.layout(&cred, by_inode(secret), false, 0, 5).await.unwrap().extents[0];
+    let part =
+        |file_offset, from| Extent { file_offset, chunk_offset: all.chunk_offset + from, length: 2, ..all };
+    let target = Some(messages::file_commit::Target::Create(new("/t/public")));
+    let files =
+        vec![messages::FileCommit { target, extents: vec![part(0, 0), part(2, 3)], ..Default::default() }];
+    root.mutate(&cred, messages::mutation::Op::Commit(messages::CommitExtents { files })).await.unwrap();
+    secret
+}
+
+#[test]
+fn neither_a_shared_chunk_nor_an_inode_number_leads_to_a_private_file() {
+    crate::isolation::become_cluster_root();
+    let cluster = super::secure();
+    cluster.ok(&["mkdir", "-p", "/t/home"]);
+    cluster.ok(&["chmod", "777", "/t"]);
+    cluster.ok(&["chmod", "700", "/t/home"]);
+    let (runtime, cred) = (tokio::runtime::Runtime::new().unwrap(), Cred::default());
+    let connect = |name, options: &str| {
+        let certificate = user(&cluster, name, &Vec::from_iter(options.split(' ')));
+        let machine = Env::secured(Some(Tls::load(&certificate).unwrap()));
+        let config = Config { namenodes: addresses(&cluster).0, machine, ..Config::default() };
+        (certificate, runtime.block_on(cairn_engine::Cluster::connect(config)).unwrap())
+    };
+    let secret = runtime.block_on(write_neighbours(&connect("writer", "--uid 0 --gid 0").1));
+    let anna = connect("anna", "--uid 1000 --gid 1000");
+    let by_number = runtime.block_on(anna.1.layout(&cred, by_inode(secret), false, 0, 5));
+    assert_eq!(by_number.unwrap_err().code, ErrorCode::PermissionDenied);
+    let open = messages::mutation::Op::Open(messages::OpenInode { inode: secret });
+    assert_eq!(runtime.block_on(anna.1.mutate(&cred, open)).unwrap_err().code, ErrorCode::PermissionDenied);
+
+    let tenant = connect("tenant", "--uid 0 --gid 0 --subdir /t");
+    for is_on in [true, false] {
+        for ((certificate, client), is_root) in [(&anna, false), (&tenant, true)] {
+            assert_eq!(run_as(&cluster, Some(certificate), &["cat", "/t/public"]).stdout, b"abcd");
+            let layout = runtime.block_on(client.layout(&cred, at("/t/public"), false, 0, 4)).unwrap();
+            let by_id = runtime.block_on(client.chunk(layout.chunks[0].chunk)).unwrap();
+            let reads = |chunk, length| {
+                may_read(&cluster, certificate, chunk, layout.extents[0].chunk_offset, length)
+            };
+            assert!(reads(&layout.chunks[0], 2));
+            assert_eq!([reads(&layout.chunks[0], 3), reads(&by_id, 3)], [!is_on, !is_on && is_root]);
+        }
+        let advice = String::from_utf8(cluster.run(&["doctor"]).stdout).unwrap();
+        assert_eq!(advice.contains("range_capabilities"), !is_on, "{advice}");
+        cluster.ok(&["config", "set", "range_capabilities", "off"]);
+    }
+}
+
+fn may_read(
+    cluster: &Cluster,
+    certificate: &std::path::Path,
+    chunk: &messages::ChunkInfo,
+    offset: u64,
+    length: u64,
+) -> bool {
+    let messages::ReplicaInfo { address, capability, .. } = chunk.replicas[0].clone();
+    let read = cairn_engine::data::Read { chunk: chunk.chunk, offset, length, capability, stripe: None };
+    let status = cluster.status().unwrap();
+    match request_from(
+        &address,
+        certificate,
+        status["cluster_id"].as_str().unwrap(),
+        request::Kind::Read(read),
+    ) {
+        response::Kind::Data(_) => true,
+        response::Kind::Failure(failure) => {
+            assert_eq!(failure.error.unwrap().code, ErrorCode::InvalidCapability as u32);
+            false
+        }
+        other => panic!("{other:?}"),
+    }
+}
