@@ -199,7 +199,7 @@ fn each_certificate_may_make_exactly_the_documented_calls() {
 }
 
 #[test]
-fn answers_hide_secrets_from_a_proxy_and_paths_from_an_observer() {
+fn answers_hide_secrets_from_a_proxy_and_paths_from_users_and_observers() {
     become_cluster_root();
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--secure"]);
     cluster.ok(&["mkdir", "-p", "/.s3/keys", "/merger plans"]);
@@ -227,5 +227,5 @@ fn answers_hide_secrets_from_a_proxy_and_paths_from_an_observer() {
         });
         (status || events, listed[0].contains(key["secret_access_key"].as_str().unwrap()))
     });
-    assert_eq!(seen, [(false, false), (true, false), (true, false), (true, true), (true, true)]);
+    assert_eq!(seen, [(false, false), (false, false), (true, false), (true, true), (true, true)]);
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cairn_host::trace::{self as requests, RequestId};
-use cairn_proto::capability::Rights;
+use cairn_proto::capability::{Ranges, Rights};
 use cairn_proto::checksum::piece_crcs;
 use cairn_proto::coding::signed_id;
 use cairn_proto::data::{
@@ -190,11 +190,16 @@ fn stat(shared: &ServerState, request: &StatReplicaRequest) -> Result<StatReplic
         return Err(replica.check_range(0, 0).err().unwrap_or_else(|| ErrorCode::Unverified.into()));
     }
     let seal = replica.seal_record();
+    // The digest would confirm a guess of the bytes outside the ranges.
+    let shows_digest = Ranges::of(&request.capability).is_whole();
     Ok(StatReplicaReply {
         chunk: request.chunk,
         length: replica.length(),
         sealed: seal.is_some(),
-        blake3: seal.map(|seal| Bytes::copy_from_slice(&seal.blake3)).unwrap_or_default(),
+        blake3: seal
+            .filter(|_| shows_digest)
+            .map(|seal| Bytes::copy_from_slice(&seal.blake3))
+            .unwrap_or_default(),
         path: replica.dir().data_path(request.chunk).display().to_string(),
         synced: replica.synced(),
     })

@@ -5,9 +5,9 @@ use cairn_host::tls::right::Right;
 use cairn_proto::credentials::is_secret;
 use cairn_proto::fs::{Answer, Event, EventKind, answer};
 
-/// Hides the gateways' secrets in lists of attributes, and paths from a caller that may only observe.
+/// Hides the gateways' secrets in lists of attributes, and paths from a caller that may not use all files.
 pub fn apply(caller: &PeerIdentity, answer: &mut Answer) {
-    let (hides_secrets, hides_paths) = (!caller.has(Right::Gateway), !caller.has(Right::Files));
+    let (hides_secrets, hides_paths) = (!caller.has(Right::Gateway), !caller.has(Right::Proxy));
     match &mut answer.result {
         Some(answer::Result::Names(list)) if hides_secrets => list.names.retain(|name| !is_secret(name)),
         Some(answer::Result::ListingWithXattr(list)) if hides_secrets => {

@@ -47,7 +47,7 @@ impl Readable {
             Ok(session != 0 && records::chunk(view, chunk)?.is_some_and(|record| record.session == session))
         };
         Ok(match &answer.result {
-            Some(answer::Result::Layout(_) | answer::Result::Listing(_)) => {
+            Some(answer::Result::Layout(_) | answer::Result::Listing(_) | answer::Result::FileCheck(_)) => {
                 if gets_ranges()? {
                     Readable::Extents
                 } else {
@@ -59,6 +59,7 @@ impl Readable {
             {
                 Readable::Chunks
             }
+            Some(answer::Result::Chunk(_)) if gets_ranges()? => Readable::Extents,
             _ => Readable::Nothing,
         })
     }
@@ -126,11 +127,17 @@ impl Capabilities {
             Some(answer::Result::Listing(Listing { chunks, details, .. })) => {
                 (&mut chunks[..], has_ranges.then(|| by_chunk(details.iter().flat_map(|file| &file.extents))))
             }
-            Some(answer::Result::Chunk(chunk)) => (std::slice::from_mut(chunk), None),
+            Some(answer::Result::Chunk(chunk)) => {
+                (std::slice::from_mut(chunk), has_ranges.then(ChunkRanges::new))
+            }
+            Some(answer::Result::FileCheck(check)) if has_ranges => return hide_digests(&mut check.chunks),
             _ => return,
         };
         let rights =
             if readable == Readable::Nothing { Rights::STAT } else { Rights::READ.and(Rights::STAT) };
+        if has_ranges {
+            hide_digests(chunks);
+        }
         self.sign(chunks, rights, session, ranges);
     }
 
@@ -167,6 +174,11 @@ impl Capabilities {
             replicas.for_each(|replica| replica.capability = token.clone());
         }
     }
+}
+
+/// A digest would confirm a guess of the bytes outside the ranges. Clients only need to know that there is one.
+fn hide_digests(chunks: &mut [ChunkInfo]) {
+    chunks.iter_mut().for_each(|chunk| chunk.blake3 = vec![0; chunk.blake3.len()].into());
 }
 
 type ChunkRanges = BTreeMap<u64, Vec<Range<u64>>>;

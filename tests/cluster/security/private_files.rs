@@ -44,7 +44,11 @@ fn neither_a_shared_chunk_nor_an_inode_number_leads_to_a_private_file() {
         let config = Config { namenodes: addresses(&cluster).0, machine, ..Config::default() };
         (certificate, runtime.block_on(cairn_engine::Cluster::connect(config)).unwrap())
     };
-    let secret = runtime.block_on(write_neighbours(&connect("writer", "--uid 0 --gid 0").1));
+    let writer = connect("writer", "--uid 0 --gid 0").1;
+    let secret = runtime.block_on(write_neighbours(&writer));
+    runtime.block_on(writer.close()).unwrap();
+    let (digest, chunks) = (blake3::hash(b"ab!cd").to_string(), ["chunks", "--json", "/t/public"]);
+    cluster.wait_for("the seal", |_| cluster.ok(&chunks).contains(&digest));
     let anna = connect("anna", "--uid 1000 --gid 1000");
     let by_number = runtime.block_on(anna.1.layout(&cred, by_inode(secret), false, 0, 5));
     assert_eq!(by_number.unwrap_err().code, ErrorCode::PermissionDenied);
@@ -55,6 +59,8 @@ fn neither_a_shared_chunk_nor_an_inode_number_leads_to_a_private_file() {
     for is_on in [true, false] {
         for ((certificate, client), is_root) in [(&anna, false), (&tenant, true)] {
             assert_eq!(run_as(&cluster, Some(certificate), &["cat", "/t/public"]).stdout, b"abcd");
+            let shown = String::from_utf8(run_as(&cluster, Some(certificate), &chunks).stdout).unwrap();
+            assert_eq!(shown.contains(&digest), !is_on, "{shown}");
             let layout = runtime.block_on(client.layout(&cred, at("/t/public"), false, 0, 4)).unwrap();
             let by_id = runtime.block_on(client.chunk(layout.chunks[0].chunk)).unwrap();
             let reads = |chunk, length| {

@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use cairn_proto::ErrorCode;
-use cairn_proto::fs::{Answer, Cred, LockMode, SetLock, answer, mutation, query};
+use cairn_proto::fs::{Answer, Cred, LockMode, SetLock, TreeUsage, answer, mutation, query};
 
-use crate::confinement::{Confinement, Position, is_under_quota_of, require};
+use crate::confinement::{Confinement, Position, is_under_quota_of, require, traversal};
 use crate::error::ApplyResult;
 use crate::namespace::resolve::resolve_with_mirror;
 use crate::store::{StoreError, Table, View};
@@ -128,6 +128,21 @@ pub(crate) fn admit_query(view: &dyn View, confinement: &Confinement, op: &query
 }
 
 impl Confinement {
+    /// Removes the paths of quotas that the user cannot reach. Their limits stay: it may be writing an own file there.
+    pub(crate) fn hide_private_paths(
+        &self,
+        view: &dyn View,
+        limits: &mut [TreeUsage],
+    ) -> Result<(), StoreError> {
+        let Some(user) = &self.user else { return Ok(()) };
+        for limit in limits {
+            if !traversal::reaches_present(view, user, limit.inode)? {
+                limit.path = "(hidden)".into();
+            }
+        }
+        Ok(())
+    }
+
     /// Removes the paths and clients outside from an answer about the cluster. Quotas above stay: they hold inside.
     pub fn hide_outside(&self, answered: &mut Answer) {
         match &mut answered.result {

@@ -30,7 +30,7 @@ pub(super) fn reaches(view: &dyn View, user: &Cred, known: u64) -> ApplyResult<b
     }
 }
 
-fn reaches_present(view: &dyn View, user: &Cred, id: u64) -> Result<bool, StoreError> {
+pub(super) fn reaches_present(view: &dyn View, user: &Cred, id: u64) -> Result<bool, StoreError> {
     let Some(inode) = records::inode(view, id)?.filter(|_| id != ROOT_INODE) else { return Ok(true) };
     if inode.kind() == FileKind::Directory {
         return Ok(is_delegated_to_caller(view, &inode) || enters(view, user, inode.parent)?);

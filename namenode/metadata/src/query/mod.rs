@@ -50,6 +50,9 @@ pub fn answer_confined(
     }
     let mut answered = answer_session(&view, cred, query)?;
     confinement.hide_outside(&mut answered);
+    if let Some(answer::Result::Fs(stats)) = &mut answered.result {
+        confinement.hide_private_paths(&view, &mut stats.limits)?;
+    }
     Ok(answered)
 }
 

@@ -31,13 +31,17 @@ fn run_as_bob(cluster: &mut TestCluster, op: Op) -> Result<outcome::Result, Erro
     opened(outcome)
 }
 
-#[track_caller]
-fn bob_reaches(cluster: &TestCluster, inode: u64) -> bool {
-    let query = Query { op: Some(Ask::Stat(fs::Stat { at: Some(by_inode(inode)), follow: false })) };
-    let confinement = Confinement::of("", Some(&user(BOB))).unwrap();
+fn ask_as_bob(cluster: &TestCluster, op: Ask) -> answer::Result {
+    let (query, confinement) = (Query { op: Some(op) }, Confinement::of("", Some(&user(BOB))).unwrap());
     let answered =
         cluster.view(|view| crate::answer_confined(view, cluster.session, &confinement, &user(BOB), &query));
-    let Some(answer::Result::Error(error)) = answered.unwrap().result else { return true };
+    answered.unwrap().result.unwrap()
+}
+
+#[track_caller]
+fn bob_reaches(cluster: &TestCluster, inode: u64) -> bool {
+    let stat = Ask::Stat(fs::Stat { at: Some(by_inode(inode)), follow: false });
+    let answer::Result::Error(error) = ask_as_bob(cluster, stat) else { return true };
     assert_eq!(error.code, ErrorCode::PermissionDenied as u32, "{error:?}");
     false
 }
@@ -113,4 +117,14 @@ fn a_snapshot_has_the_permissions_of_its_time_below_those_of_the_present() {
     assert_eq!(numbers.map(|inode| bob_reaches(&cluster, inode)), [false, true, true, true]);
     cluster.run(chmod("/home", 0o700)).unwrap();
     assert_eq!(numbers.map(|inode| bob_reaches(&cluster, inode)), [false, true, false, false]);
+}
+
+#[test]
+fn a_quota_below_a_private_directory_has_no_path() {
+    let (mut cluster, _) = with_private_home();
+    cluster.run(quota("/home")).unwrap();
+    cluster.run(quota("/home/d")).unwrap();
+    let inode = cluster.stat("/home/d").unwrap().inode;
+    let answer::Result::Fs(stats) = ask_as_bob(&cluster, Ask::StatFs(fs::StatFs { inode })) else { panic!() };
+    assert_eq!(Vec::from_iter(stats.limits.into_iter().map(|limit| limit.path)), ["(hidden)", "/home"]);
 }
