@@ -10,6 +10,7 @@ use cairn_cli::output::{self, Table};
 use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_cli::timeouts::retention_ns;
+use cairn_engine::ErrorCode;
 use cairn_engine::filesystem::if_exists;
 use cairn_engine::fs::{FileKind, RestoreFromTrash, TrashItem};
 use cairn_transfer::pattern::matches_path;
@@ -188,9 +189,12 @@ fn kept(ms: i64) -> String {
 
 /// Returns the items given by number, or by path, which means the newest from there.
 async fn find(client: &Client, wanted: &[String]) -> Result<Vec<TrashItem>> {
-    // Root may name the items of all users.
-    let all = client.cred().uid == 0;
-    let items = client.cluster().trash(client.cred(), all).await?.items;
+    // Root may name the items of all users, unless its certificate is that of another user.
+    let list = |all| client.cluster().trash(client.cred(), all);
+    let items = match list(client.cred().uid == 0).await {
+        Err(error) if error.code == ErrorCode::NotPermitted => list(false).await?.items,
+        listed => listed?.items,
+    };
     let mut found = Vec::with_capacity(wanted.len());
     for name in wanted {
         let path = ClusterPath::new(name.as_bytes());

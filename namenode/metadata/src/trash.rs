@@ -13,7 +13,7 @@ use cairn_proto::fs::{
     Cred, FileKind, FreeTrash, ListTrash, Mkdir, MoveToTrash, NodeRef, RestoreFromTrash, SetTrash, TrashItem,
     TrashList, TrashPurged, answer, outcome,
 };
-use cairn_proto::limits::{FILE_DISCARDS, LEVEL_0_2};
+use cairn_proto::limits::{FILE_DISCARDS, LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::store::Trash;
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
@@ -233,7 +233,8 @@ fn is_in_place(view: &dyn View, item: u64, record: &Trash) -> Result<bool, Store
 pub(crate) fn purge_own(batch: &mut Batch, cred: &Cred, item: u64) -> ApplyResult<outcome::Result> {
     let record = own(batch, cred, item)?;
     let mut left = MAX_REMOVED;
-    purge(batch, item, record, &mut left).map(outcome::Result::TrashPurged)
+    let user = Some(cred).filter(|cred| cred.uid != 0 && batch.meta.feature_level >= LEVEL_0_3);
+    purge(batch, item, record, user, &mut left).map(outcome::Result::TrashPurged)
 }
 
 /// Removes a part of the items that are due. One that is gone, or is not due after all, is left alone: an earlier
@@ -247,7 +248,7 @@ pub(crate) fn purge_due(batch: &mut Batch, items: &[u64], for_space: bool) -> Ap
         if left == 0 {
             done.end = false;
         } else if is_in_place(batch, item, &record)? {
-            let part = purge(batch, item, record, &mut left)?;
+            let part = purge(batch, item, record, None, &mut left)?;
             done = TrashPurged { names: done.names + part.names, end: part.end };
         } else {
             batch.remove(Table::Trash, &key::one(item));
@@ -272,11 +273,18 @@ pub(crate) fn free(batch: &mut Batch, request: &FreeTrash) -> ApplyResult<outcom
     purge_due(batch, &request.items, request.for_space)
 }
 
-/// Removes at most `left` names and snapshots of an item, and subtracts them.
-fn purge(batch: &mut Batch, item: u64, record: Trash, left: &mut usize) -> ApplyResult<TrashPurged> {
+/// Removes at most `left` names and snapshots of an item, and subtracts them. `user`: who empties an own item early.
+fn purge(
+    batch: &mut Batch,
+    item: u64,
+    record: Trash,
+    user: Option<&Cred>,
+    left: &mut usize,
+) -> ApplyResult<TrashPurged> {
     let record = Trash { deleting: true, ..record };
     batch.set_record(Table::Trash, &key::one(item), &record);
-    let step = Step::take(batch, Rule::Purge(record.remover.as_ref()), item, b"", *left)?;
+    let rule = user.map_or(Rule::Purge(record.remover.as_ref()), Rule::PurgeOwn);
+    let step = Step::take(batch, rule, item, b"", *left)?;
     *left = step.left;
     let is_refused = !step.done.kept.is_empty();
     if is_refused {

@@ -12,7 +12,7 @@ use crate::error::{ApplyError, ApplyResult};
 use crate::key;
 use crate::namespace::entry::remove_entry;
 use crate::namespace::link;
-use crate::namespace::permission::{READ, SEARCH, STICKY, WRITE, require, require_remove};
+use crate::namespace::permission::{READ, SEARCH, STICKY, WRITE, permits, require, require_remove};
 use crate::records::{self, InodeRef};
 use crate::sessions::delegation;
 use crate::snapshot::{self, index, mirror};
@@ -36,6 +36,8 @@ pub(crate) enum Rule<'a> {
     /// Removes an item of the trash: with a user, up to the first entry that this one may not remove; else all of it, and
     /// the snapshots in it.
     Purge(Option<&'a Cred>),
+    /// As `Purge(None)`, but fails at another user's directory that this one may not empty.
+    PurgeOwn(&'a Cred),
 }
 
 /// A directory on the way down.
@@ -101,6 +103,7 @@ impl<'a> Step<'a> {
         match self.rule {
             Rule::Remove(cred) | Rule::Check(cred) => Some(cred),
             Rule::Purge(cred) => cred,
+            Rule::PurgeOwn(_) => None,
         }
     }
 
@@ -160,6 +163,16 @@ impl<'a> Step<'a> {
                 index::refuse_to_move(batch, id, &dir_usage::tree(batch, id)?.name)?;
             }
         }
+        if let Rule::PurgeOwn(cred) = self.rule
+            && cred.uid != inode.uid
+        {
+            let may_empty = permits(cred, &inode, READ | WRITE | SEARCH) && inode.mode & STICKY == 0;
+            if (inode.entries > 0 && !may_empty) || dir_usage::tree(batch, id)?.snapshot != 0 {
+                let cause =
+                    "it contains another user's protected directory; let it expire, or have root empty it";
+                return Err(ErrorCode::PermissionDenied.because(cause).into());
+            }
+        }
         self.way.push(Level { id, is_sticky: inode.mode & STICKY != 0, last: Vec::new() });
         Ok(())
     }
@@ -183,7 +196,7 @@ impl<'a> Step<'a> {
 
     /// Removes the lowest directory of the way, whose entries were dealt with.
     fn leave(&mut self, batch: &mut Batch, id: u64) -> ApplyResult<()> {
-        if let Rule::Purge(None) = self.rule {
+        if let Rule::Purge(None) | Rule::PurgeOwn(_) = self.rule {
             // Its snapshots expire with it: no user looks for them in the trash.
             self.left -= snapshot::remove_all_of(batch, id, self.left)?;
             if self.left == 0 {

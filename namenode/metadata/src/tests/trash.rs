@@ -277,3 +277,22 @@ fn a_move_of_a_file_refuses_a_directory_from_its_feature_level_on() {
     cluster.run(discard("d/f")).unwrap();
     assert_eq!(cluster.trash(false).unwrap().items.len(), 2);
 }
+
+#[test]
+fn a_user_cannot_purge_what_another_one_protects() {
+    let mut cluster = TestCluster::keeping();
+    cluster.upgrade(cairn_proto::limits::FEATURE_LEVEL);
+    for (path, uid) in [("/theirs", 7), ("/theirs/d", 8), ("/own", 7), ("/own/d", 7)] {
+        cluster.mkdir(path).unwrap();
+        cluster.create(&format!("{path}/f")).unwrap();
+        let mode = Some(if path.ends_with("/d") { 0o500 } else { 0o700 });
+        let give = cairn_proto::fs::SetAttr { at: at(path), uid: Some(uid), mode, ..Default::default() };
+        cluster.run(Op::SetAttr(give)).unwrap();
+    }
+    cluster.cred = user(7);
+    let [theirs, own] = ["/theirs", "/own"].map(|path| cluster.discard(path).unwrap().item);
+    assert!(cluster.purge(own, false).unwrap().end);
+    assert_eq!(cluster.purge(theirs, false).unwrap_err().code, ErrorCode::PermissionDenied);
+    assert_eq!(cluster.restore(theirs, None, false).unwrap(), "/theirs");
+    cluster.assert_sound();
+}
