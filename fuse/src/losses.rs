@@ -304,19 +304,14 @@ impl MountState {
         result
     }
 
-    /// Tells the holders of exclusive locks that pages of the file were not stored.
-    pub(crate) fn note_refusal(&self, inode: u64) {
-        for opened in self.handles_for_pages(inode) {
-            self.locks.note_refusal(inode, &crate::proc::Lineage::of(opened.opened_by));
-        }
-    }
-
     /// Records that changed pages of a mapping were refused: the kernel takes them to be written, and will drop them.
     pub(crate) fn lose_pages(&self, handle: &FileHandle, error: &Error) {
         let inode = handle.file.inode();
         // The kernel writes back through any of them.
         let handles = self.handles_for_pages(inode);
-        self.note_refusal(inode);
+        for opened in &handles {
+            self.locks.note_refusal(inode, &crate::proc::Lineage::of(opened.opened_by));
+        }
         if handle.file.loss().is_none() {
             let path = self.last_paths.of(inode, &self.options.mount_point);
             tracing::error!(inode, ?path, %error, "stores into a mapping are lost: its pages were refused; write the file again");

@@ -473,13 +473,12 @@ fn a_page_without_room_never_reads_as_its_older_bytes() {
         let mapping = Mapping::new(&file, libc::PROT_WRITE);
         mapping.store(b'N');
         if name == "unlocked" {
-            lock.unlock().unwrap();
-            open(&mounts.first.join("full/unlocked")).try_lock().expect_err("the page is not stored");
+            assert_eq!(lock.unlock().unwrap_err().raw_os_error(), Some(libc::EDQUOT));
         }
         drop(mapping);
         rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
         let mut byte = [0];
-        assert!(file.read_at(&mut byte, 0).is_ok() && byte == *b"N", "{name}");
+        assert!(file.read_at(&mut byte, 0).is_err() || byte == *b"N", "{name}");
     }
 }
 

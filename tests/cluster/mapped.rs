@@ -11,7 +11,7 @@ use nix::fcntl::{Flock, FlockArg};
 
 use crate::mounting::{mounted, unmount};
 use crate::support::{Cluster, text};
-use crate::two_mounts::{TwoMounts, open, wait_until};
+use crate::two_mounts::{TwoMounts, open};
 
 const MIB: usize = 1 << 20;
 
@@ -133,33 +133,27 @@ fn written_over_quota() -> Option<(Cluster, PathBuf, File)> {
     let path = mount.join("team/sparse");
     let file = open(&path);
     Mapping::of_cached(&file, MIB).write(0, &[7; 100]);
-    nix::unistd::close(File::open(&path).unwrap()).expect("a reader is not concerned");
+    // The kernel gives its error to this close, and none to that of the writer.
+    drop(File::open(&path).unwrap());
     Some((cluster, mount, file))
 }
 
 #[test]
-fn pages_over_a_quota_hold_their_lock_and_the_mount_until_they_are_stored() {
+fn the_unmount_reports_why_writes_through_a_mapping_are_lost_also_after_a_restart() {
     let Some((cluster, mount, file)) = written_over_quota() else { return };
     drop(file);
-    let (lock, next) = (open(&mount.join("lock")), open(&mount.join("lock")));
-    let mut mapping = Mapping::of_cached(&open(&mount.join("team/other")), MIB);
+    let (lock, mut mapping) =
+        (open(&mount.join("lock")), Mapping::of_cached(&open(&mount.join("team/other")), MIB));
     lock.lock().unwrap();
     mapping.write(MIB / 2, &[7; 100]);
     drop(mapping);
-    lock.unlock().unwrap();
-    for _ in 0..2 {
-        run("flock", &["-w", "30", text(&mount.join("unrelated")), "true"]);
-    }
-    assert!(cluster.fails(&["mount", "--restart", text(&mount)]).contains("quota exceeded"));
-    assert!(cluster.fails(&["umount", text(&mount)]).contains("quota exceeded"));
-    next.try_lock().expect_err("another mount would lack the page");
+    assert_eq!(lock.unlock().unwrap_err().raw_os_error(), Some(libc::EDQUOT), "`munmap` reports nothing");
+    drop(lock);
+    cluster.ok(&["mount", "--restart", text(&mount)]);
     assert_eq!(cluster.ok(&["cat", "/team/sparse"]).find('\u{7}'), None);
-    fs::remove_file(mount.join("team/filler")).unwrap();
-    next.lock().unwrap();
-    assert_eq!(cluster.ok(&["cat", "/team/other"]).find('\u{7}'), Some(MIB / 2));
-    wait_until("the page without a sync", || cluster.ok(&["cat", "/team/sparse"]).starts_with('\u{7}'));
-    drop((lock, next));
-    unmount(&cluster, &mount);
+    let unmounted = cluster.run(&["umount", text(&mount)]);
+    let printed = String::from_utf8_lossy(&unmounted.stderr);
+    assert!(!unmounted.status.success() && printed.contains("quota exceeded"), "{printed}");
     drop(cluster);
     fs::remove_dir(&mount).expect("the mount point is free again");
 }
@@ -169,12 +163,11 @@ fn the_writer_of_a_mapping_goes_on_after_a_quota_has_failed_its_sync() {
     let Some((cluster, mount, file)) = written_over_quota() else { return };
     // SQLite takes such locks on its shared memory, and never syncs that.
     drop(Flock::lock(file.try_clone().unwrap(), FlockArg::LockShared).expect("a lock"));
-    file.sync_all().expect_err("the bytes are not stored");
+    file.sync_all().expect_err("the bytes are lost");
     cluster.ok(&["quota", "set", "/team", "--bytes", "8G"]);
     Mapping::of(&file, MIB).write(MIB / 2, &[9; 100]);
     file.sync_all().unwrap();
     assert_eq!(cluster.ok(&["cat", "/team/sparse"]).find('\u{9}'), Some(MIB / 2));
-    assert!(cluster.ok(&["cat", "/team/sparse"]).starts_with('\u{7}'));
     drop(file);
     unmount(&cluster, &mount);
     drop(cluster);
@@ -284,24 +277,21 @@ fn own_changes_of_a_mapped_file_drop_no_page() {
 }
 
 #[test]
-fn pages_over_a_quota_fail_their_writers_until_the_file_is_emptied_or_removed() {
+fn refused_pages_that_no_sync_reports_are_a_loss_of_the_file() {
     let Some((cluster, mount, file)) = written_over_quota() else { return };
     assert_eq!(nix::unistd::close(file), Err(nix::errno::Errno::EDQUOT));
-    let path = mount.join("team/unlocked");
+    let (lock, path) = (open(&mount.join("lock")), mount.join("team/unlocked"));
     let file = open(&path);
+    lock.lock().unwrap();
     Mapping::of_cached(&file, MIB).write(0, &[7; 100]);
-    for refused in [file.sync_all(), file.sync_all(), file.write_all_at(b"x", 0)] {
-        assert_eq!(refused.unwrap_err().raw_os_error(), Some(libc::EDQUOT));
+    assert_eq!(lock.unlock().unwrap_err().raw_os_error(), Some(libc::EDQUOT));
+    assert!((0..3).all(|_| file.sync_all().is_err()), "no sync ends it");
+    for refused in [File::open(&path).map(drop), fs::rename(&path, mount.join("team/done"))] {
+        assert_eq!(refused.unwrap_err().raw_os_error(), Some(libc::EIO));
     }
-    assert_eq!(fs::read(&path).unwrap()[..100], [7; 100]);
-    file.set_len(0).and_then(|()| file.sync_all()).unwrap();
-    drop(file);
-    fs::remove_file(mount.join("team/sparse")).unwrap();
-    wait_until("the end of the pages", || {
-        cluster.run(&["mount", "--restart", text(&mount)]).status.success()
-    });
-    unmount(&cluster, &mount);
-    assert_eq!(cluster.ok(&["cat", "/team/unlocked"]), "");
+    drop((lock, file));
+    assert!(cluster.fails(&["umount", text(&mount)]).contains("quota exceeded"));
+    assert!(cluster.logs().contains("team/unlocked"));
     drop(cluster);
     fs::remove_dir(&mount).expect("the mount point is free again");
 }

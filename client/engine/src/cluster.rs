@@ -100,39 +100,19 @@ impl Cluster {
         committed.into_iter().map(|(_, committed)| committed).chain([changed]).collect()
     }
 
-    /// Returns whether files that other clients can see, open or closed, have uncommitted writes. Pages that wait for a quota do
-    /// not count: they must not hold up the users of other directories.
+    /// Returns whether files that other clients can see, open or closed, have uncommitted writes.
     pub fn has_shared_writes(&self) -> bool {
-        self.client
-            .open_files
-            .dirty()
-            .iter()
-            .any(|file| file.is_dirty() && !file.is_over_quota() && !self.is_own(file.number()))
+        self.client.open_files.dirty().iter().any(|file| file.is_dirty() && !self.is_own(file.number()))
     }
 
     /// Commits these writes. Fails only if some are left for a later commit, not if they are lost.
     pub async fn commit_shared_writes(&self) -> Result<()> {
-        let shared = self
-            .client
-            .open_files
-            .dirty()
-            .into_iter()
-            .filter(|file| !file.is_over_quota() && !self.is_own(file.number()));
+        let shared = self.client.open_files.dirty().into_iter().filter(|file| !self.is_own(file.number()));
         let commits = shared.map(|file| async move {
             let committed = Arc::clone(&file).commit().await;
             if file.is_dirty() { committed } else { Ok(()) }
         });
         futures::future::join_all(Vec::from_iter(commits)).await.into_iter().collect()
-    }
-
-    /// Returns whether pages of a file, open or closed, wait for room below a quota.
-    pub fn is_over_quota(&self, inode: u64) -> bool {
-        self.client.open_files.find(inode).is_some_and(|file| file.is_over_quota())
-    }
-
-    /// As [`Cluster::is_over_quota`], for any file.
-    pub fn has_pages_over_quota(&self) -> bool {
-        self.client.open_files.dirty().iter().any(|file| file.is_over_quota())
     }
 
     /// Returns whether a truncation waits for the bytes that an open file gets next. [`Cluster::write_back`] would commit half

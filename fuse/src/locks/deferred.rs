@@ -1,12 +1,9 @@
 //! Releases that wait until there is room for the bytes that were written under their locks.
 
-use std::collections::BTreeSet;
-
 use cairn_proto::fs::{LockMode, LockRange};
 use cairn_proto::lock;
 
 use super::{LockOwner, Locks};
-use crate::proc::Lineage;
 
 /// What keeps the locks of one owner in the cluster after it has given them up.
 #[derive(Debug, Default)]
@@ -15,8 +12,6 @@ pub(super) struct Deferred {
     pub(super) requests: Vec<LockRange>,
     /// Tells whether a request was added during a commit, which then may lack its bytes.
     pub(super) stamp: u64,
-    /// Files whose pages may have been changed under the locks, and wait for a quota.
-    pub(super) awaited: BTreeSet<u64>,
     /// The release after a close has failed.
     pub(super) is_stalled: bool,
 }
@@ -71,19 +66,6 @@ impl Locks {
         let all = self.held();
         let held = all.get(&owner).filter(|held| held.deferred.stamp == stamp)?;
         Some((*held.deferred.requests.first()?, held.session, *held.handles.first()?))
-    }
-
-    /// Adds files whose pages the owner's releases wait for. Returns whether `waits` is still true of any.
-    pub(crate) fn await_files(&self, owner: LockOwner, more: &[u64], waits: impl Fn(u64) -> bool) -> bool {
-        let known = self.held().get(&owner).map(|held| held.deferred.awaited.clone()).unwrap_or_default();
-        let left: Vec<u64> = known.iter().chain(more).copied().filter(|inode| waits(*inode)).collect();
-        self.held().entry(owner).and_modify(|held| held.deferred.awaited.extend(&left));
-        !left.is_empty()
-    }
-
-    /// As [`Locks::take_refusals`], but they stay.
-    pub(crate) fn refusals(&self, owner: LockOwner) -> BTreeSet<(u64, Lineage)> {
-        self.held().get(&owner).map(|held| held.refusals.clone()).unwrap_or_default()
     }
 
     /// Keeps non-blocking requests from waiting for a release that has failed.

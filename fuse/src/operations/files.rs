@@ -376,9 +376,6 @@ impl MountState {
         }
         self.outdate_aliases(handle.file.inode());
         written?;
-        if write.from_cache && self.cluster.is_over_quota(handle.file.inode()) {
-            self.note_refusal(handle.file.inode());
-        }
         // No old byte is left, as in a PID file.
         if write.offset == 0 && end >= handle.file.attr().size && handle.end_rewrite_of(caller.pid) {
             // The file reports a failure at its next flush.
@@ -392,7 +389,7 @@ impl MountState {
             && !self.page_sessions.defer_commit(handle.file.inode())
         {
             self.commit_if_writing_through(handle).await?;
-            self.leave_file(&handle.file).await?;
+            handle.file.leave().await?;
         }
         Ok(length)
     }
@@ -493,19 +490,9 @@ impl MountState {
     /// Commits written data when a descriptor is being closed, and returns a write-back error to `close`.
     pub(crate) async fn flush(&self, handle: &FileHandle) -> Result<()> {
         let file = &handle.file;
-        let flushed = if handle.writable {
-            file.close().await.and(handle.check_usable())
-        } else {
-            self.leave_file(file).await
-        };
+        let flushed =
+            if handle.writable { file.close().await.and(handle.check_usable()) } else { file.leave().await };
         flushed.map(drop).inspect_err(|_| self.kernel_cache.mark_pages_invalid(file.inode()))
-    }
-
-    /// As [`File::leave`]. Only writers are told of pages that wait for a quota.
-    async fn leave_file(&self, file: &File) -> Result<()> {
-        file.leave()
-            .await
-            .or_else(|error| self.cluster.is_over_quota(file.inode()).then_some(()).ok_or(error))
     }
 
     /// As [`MountState::flush`], for a `close` by any thread.
@@ -551,7 +538,7 @@ impl MountState {
         }
         // Mappings may have written after the last close.
         handle.file.end_rewrite();
-        if let Err(error) = self.leave_file(&handle.file).await {
+        if let Err(error) = handle.file.leave().await {
             self.kernel_cache.mark_pages_invalid(inode);
             tracing::error!(
                 inode,

@@ -162,12 +162,9 @@ impl MountState {
     }
 
     /// Commits all writes. Those that a quota rejects are lost with or without a successor, and are reported to their writers.
-    /// Only pages of mappings wait for room.
     async fn commit_or_lose(&self) -> Result<()> {
         match self.cluster.write_back().await {
-            Err(error) if error.code == ErrorCode::QuotaExceeded && !self.cluster.has_pages_over_quota() => {
-                Ok(())
-            }
+            Err(error) if error.code == ErrorCode::QuotaExceeded => Ok(()),
             committed => committed,
         }
     }

@@ -183,7 +183,6 @@ impl Ending {
             let awaited = match error.code {
                 _ if cluster.is_flushed() => return Err(error),
                 ErrorCode::NoSpace => "space",
-                ErrorCode::QuotaExceeded => "room below a quota",
                 _ if self.is_shutdown() => "the cluster",
                 _ => return Err(error),
             };

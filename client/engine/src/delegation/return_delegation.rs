@@ -140,10 +140,6 @@ impl Namespace {
             for (inode, committed) in commit_each(dirty).await {
                 match committed {
                     Ok(()) => {}
-                    // The pages are committed later. Whoever makes room for them may need the directory.
-                    Err(error)
-                        if error.code == ErrorCode::QuotaExceeded
-                            && self.open_files.find(inode).is_some_and(|file| file.is_over_quota()) => {}
                     Err(error) if !error.code.is_final() || error.code == ErrorCode::NoSpace => {
                         tracing::debug!(
                             inode,

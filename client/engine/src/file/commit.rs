@@ -9,7 +9,6 @@ use futures::future::BoxFuture;
 
 use super::descriptor::Descriptor;
 use super::inode::State;
-use super::mapped::UncommittedPages;
 use super::{File, Inode};
 use crate::client::Client;
 use crate::delegation::{CommitPath, QueuedCommit, ReservedCommit};
@@ -176,7 +175,6 @@ impl Inode {
         match outcome {
             Ok(attr) => {
                 state.overlay.end_commit(commit.number, true);
-                state.pages.bytes = state.pages.bytes.min(state.overlay.bytes());
                 if state.overlay.is_empty() {
                     state.rewrite.settle(&commit.queued.file);
                 }
@@ -187,16 +185,6 @@ impl Inode {
                 state.entry.lock().merge(&attr, Source::Commit(&commit.queued.file.extents));
                 state.update_dirty_since();
                 Ok(())
-            }
-            Err(error)
-                if error.code == ErrorCode::QuotaExceeded
-                    && state.pages.bytes > 0
-                    && !commit.queued.truncates =>
-            {
-                state.overlay.end_rejected_commit(commit.number);
-                state.pages.are_over_quota = true;
-                state.update_dirty_since();
-                Err(error)
             }
             Err(error) => {
                 // A commit that can never succeed must not be retried for ever.
@@ -237,13 +225,7 @@ impl Inode {
         }
         let inode = Arc::clone(self);
         let cred = cred.clone();
-        // Emptying the file has to remain a way out. First, or a successor could replay the pages after the truncation.
-        let drops_pages =
-            ask.size == Some(0) && (cred.uid == 0 || cred == self.state().cred) && self.is_over_quota();
-        if drops_pages {
-            self.discard();
-        }
-        let changed = owned(async move {
+        owned(async move {
             let namespace = &inode.client.namespace;
             let (_in_order, outcome) = loop {
                 inode.commit_all().await?;
@@ -265,12 +247,8 @@ impl Inode {
                 inode.note_resized(&attr);
             }
             Ok(inode.attr())
-        });
-        changed.await.inspect_err(|error| {
-            if drops_pages {
-                self.state().fail(error.clone());
-            }
         })
+        .await
     }
 }
 
@@ -299,7 +277,6 @@ impl State {
             expected_size: self.expected_size,
             reserved_quota: self.reserved_quota(),
             is_admitted: !self.is_ordered(),
-            bounds_overdraft: self.pages.are_over_quota,
             ..Default::default()
         }
     }
@@ -309,7 +286,6 @@ impl State {
         if self.overlay.is_empty() {
             self.dirty_since = None;
             self.mtime_ns = None;
-            self.pages = UncommittedPages::default();
         } else if self.dirty_since.is_some() {
             self.dirty_since = Some(tokio::time::Instant::now());
         }

@@ -24,8 +24,6 @@ pub(crate) struct Descriptor {
     pub(super) names: ErrSeqCursor,
     /// See [`File::in_session`](super::File::in_session).
     pub(super) sessions_lost: Option<u64>,
-    /// Its writes are pages that a quota has rejected.
-    pub(super) is_over_quota: bool,
     /// See [`File::written_by`](super::File::written_by).
     pub(super) author: Author,
 }
@@ -42,7 +40,6 @@ impl Descriptor {
             rejected: ErrSeqCursor::sample(&state.losses),
             since_open: ErrSeqCursor::sample(&state.losses),
             sessions_lost: None,
-            is_over_quota: false,
             author: Author::Library,
             names,
         }

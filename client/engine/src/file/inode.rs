@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use super::claim::Claim;
 use super::durable::ChunkEnds;
-use super::mapped::UncommittedPages;
 use super::overlay::Overlay;
 use super::rewrite::Rewrite;
 use super::tail::Tail;
@@ -52,7 +51,6 @@ pub(super) struct State {
     /// The granted space for the bytes of the overlay that are not sent yet.
     pub(super) promise: Promise,
     pub(super) claim: Claim,
-    pub(super) pages: UncommittedPages,
     pub(super) write_back: Arc<WriteBack>,
     /// Spans of the overlay that the client has counted.
     counted: usize,
@@ -260,7 +258,6 @@ impl State {
             overlay: Overlay::default(),
             promise: Promise::default(),
             claim: Claim::default(),
-            pages: UncommittedPages::default(),
             write_back,
             counted: 0,
             layout,

@@ -2,14 +2,13 @@
 //! could fail. So they are kept, and the program's next access to a hole fails instead, as on a local disk.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_proto::limits::{LEVEL_0_3, MAX_OVERDRAFT};
 use cairn_proto::{Error, ErrorCode, Result};
 
+use super::File;
 use super::admit::Admission;
-use super::{File, Inode};
 use crate::backoff::Backoff;
 use crate::reservation::stats_at;
 use crate::write::Promise;
@@ -21,46 +20,10 @@ const PAGE_BYTES: u64 = 4096;
 /// The divisor of the room below a quota up to which holes are read ahead for mappings.
 const READ_AHEAD_SHARE: u64 = 8;
 
-/// The pages among the uncommitted writes of a file.
-#[derive(Default)]
-pub(super) struct UncommittedPages {
-    /// Overwritten ones count, because they still occupy the disks and the replay log.
-    pub(super) bytes: u64,
-    /// A quota has rejected some. They stay until a commit succeeds, or the file is emptied or deleted.
-    pub(super) are_over_quota: bool,
-}
-
-impl Inode {
-    /// Returns whether pages wait for room below a quota.
-    pub(crate) fn is_over_quota(&self) -> bool {
-        self.state().pages.are_over_quota
-    }
-
-    /// Fails while they do: further bytes would wait behind them.
-    pub(super) async fn commit_pages_over_quota(self: &Arc<Inode>) -> Result<()> {
-        if self.is_over_quota() { Arc::clone(self).commit().await } else { Ok(()) }
-    }
-
-    /// Fails unless so many more bytes may wait for a quota. They must leave the replay log to the writers that have room.
-    async fn check_buffer_over_quota(&self, bytes: u64) -> Result<()> {
-        let files = self.client.open_files.dirty().into_iter().filter(|file| file.is_over_quota());
-        let waiting: u64 = files.map(|file| file.state().pages.bytes).sum();
-        let is_log_crowded = waiting > 0 && self.client.channel.log().is_some_and(|log| log.is_crowded());
-        if waiting < self.client.config.uncommitted_bytes && !is_log_crowded {
-            return Ok(());
-        }
-        let needed = self.state().pages.bytes + bytes;
-        self.check_room(0, |_| needed).await
-    }
-}
-
 /// Returns whether pages can be stored later. While space is being freed, its lack shows as a timeout.
 pub(super) fn may_pass(error: &Error) -> bool {
     !error.code.is_final()
-        || matches!(
-            error.code,
-            ErrorCode::NoSpace | ErrorCode::QuotaExceeded | ErrorCode::DiskFull | ErrorCode::ChainBroken
-        )
+        || matches!(error.code, ErrorCode::NoSpace | ErrorCode::DiskFull | ErrorCode::ChainBroken)
 }
 
 impl File {
@@ -81,33 +44,13 @@ impl File {
         files.insert(self.inode());
     }
 
-    /// Buffers pages that were refused with `cause`. This waits for room in the buffer as long as the file has a name.
-    pub(super) async fn write_owed(
-        &self,
-        at: u64,
-        piece: Bytes,
-        completes: u64,
-        cause: ErrorCode,
-    ) -> Result<()> {
+    /// Buffers pages without a grant. This waits for room in the buffer as long as the file has a name.
+    pub(super) async fn write_owed(&self, at: u64, piece: Bytes, completes: u64) -> Result<()> {
         self.note_overdrawing();
-        if cause == ErrorCode::QuotaExceeded && !self.inode.is_over_quota() {
-            tracing::warn!(
-                inode = self.inode(),
-                "mapped pages wait: quota exceeded; raise it, or remove files"
-            );
-        }
-        let mut file = self.clone();
-        file.descriptor.is_over_quota = cause == ErrorCode::QuotaExceeded;
         let (inode, mut backoff) = (&self.inode, Backoff::new());
         loop {
             let owed = (Admission::default(), Some(Promise::default()));
-            let buffered = async {
-                if file.descriptor.is_over_quota {
-                    inode.check_buffer_over_quota(piece.len() as u64).await?;
-                }
-                file.write_buffered(at, piece.clone(), owed, completes).await
-            };
-            let Err(error) = buffered.await else {
+            let Err(error) = self.write_buffered(at, piece.clone(), owed, completes).await else {
                 return Ok(());
             };
             if !may_pass(&error) {

@@ -342,12 +342,6 @@ impl Overlay {
         });
     }
 
-    /// Ends a commit that is known not to be applied. Its spans stay for another attempt.
-    pub(crate) fn end_rejected_commit(&mut self, number: u64) {
-        self.named.retain(|(commit, _), _| *commit != number);
-        self.end_commit(number, false);
-    }
-
     /// Returns `[start, end)` as a reader sees it, without gaps.
     pub(crate) fn view(&self, start: u64, end: u64) -> Vec<Segment> {
         let mut view = Vec::new();

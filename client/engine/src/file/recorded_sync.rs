@@ -29,7 +29,6 @@ impl State {
             // A commit that depends on a lock or a size may be rejected.
             && self.lock_owner == 0
             && self.expected_size.is_none()
-            && !self.pages.are_over_quota
             && self.unconfirmed.is_none()
             && !self.rewrite.is_end_due()
             && self.unsynced.is_empty()

@@ -60,9 +60,9 @@ impl File {
             let completes = if data.is_empty() { request } else { 0 };
             match self.write_piece(at, piece.clone(), completes).await {
                 // The program has stored these pages, and may never see an error. Like bytes that have
-                // lost their grant, they use the reserve, or wait for room and for the datanodes.
+                // lost their grant, they use the reserve, or wait for space and for the datanodes.
                 Err(error) if may_pass(&error) && self.descriptor.writes_pages() => {
-                    Box::pin(self.write_owed(at, piece, completes, error.code)).await?
+                    Box::pin(self.write_owed(at, piece, completes)).await?
                 }
                 written => written?,
             }
@@ -146,10 +146,6 @@ impl File {
         let is_newly_dirty = state.note_written(self);
         state.log_change(at, false, logged);
         state.promise.merge(promise);
-        if self.descriptor.writes_pages() {
-            state.pages.bytes += length;
-            state.pages.are_over_quota |= self.descriptor.is_over_quota;
-        }
         let replaced = state.overlay.write(at, piece);
         let is_threshold_reached = state.overlay.buffered() >= FLUSH_THRESHOLD;
         let jobs = if is_threshold_reached { inode.start_appends(&mut state) } else { Vec::new() };

@@ -155,11 +155,6 @@ impl ReplayLog {
         self.state.lock().arena.used() >= OPERATION_SEGMENTS
     }
 
-    /// Returns whether half of the room for writes is in use.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.state.lock().arena.used() >= COMMIT_SEGMENTS
-    }
-
     /// Copies the bytes of a write. `None`: there is no room until files are committed.
     pub(crate) fn stage(self: &Arc<Self>, data: &[u8]) -> Option<StagedWrite> {
         let mut state = self.state.lock();

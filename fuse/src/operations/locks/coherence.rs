@@ -24,7 +24,7 @@ use crate::proc::Lineage;
 /// Sets the errors apart that end when there is room.
 fn lack_of_room(result: Result<()>) -> Result<Option<Error>> {
     match result {
-        Err(error) if matches!(error.code, ErrorCode::NoSpace | ErrorCode::QuotaExceeded) => Ok(Some(error)),
+        Err(error) if error.code == ErrorCode::NoSpace => Ok(Some(error)),
         other => other.map(|()| None),
     }
 }
@@ -63,45 +63,14 @@ impl MountState {
         let commit =
             async { if is_starved { Err(no_space()) } else { self.cluster.commit_shared_writes().await } };
         let (own, others) = tokio::join!(flush, commit);
-        let pages =
-            self.check_pages_stored(request.owner, [thread].into(), written.clone().unwrap_or_default());
-        let lack = own.and(lack_of_room(others.and(pages)))?;
+        let lack = own.and(lack_of_room(others))?;
         // The lock may be held through a descriptor that only reads, or through one of another file.
         written?.into_iter().find_map(|inode| self.lost_writes_of(inode)).map_or(Ok(lack), Err)
     }
 
-    /// Fails while a quota has no room for pages that `threads` may have changed under the owner's locks, such as those of `inodes`.
-    fn check_pages_stored(
-        &self,
-        owner: LockOwner,
-        threads: BTreeSet<u32>,
-        mut inodes: Vec<u64>,
-    ) -> Result<()> {
-        let is_related =
-            |opener: &Lineage| threads.iter().any(|&thread| opener.may_be_related(&Lineage::of(thread)));
-        inodes.extend(
-            self.locks
-                .refusals(owner)
-                .iter()
-                .filter(|(_, opener)| is_related(opener))
-                .map(|(inode, _)| inode),
-        );
-        if self.awaits_quota(owner, &inodes) {
-            return Err(
-                ErrorCode::QuotaExceeded.because("pages that were changed under the lock wait for room")
-            );
-        }
-        Ok(())
-    }
-
-    pub(super) fn awaits_quota(&self, owner: LockOwner, more: &[u64]) -> bool {
-        self.locks.await_files(owner, more, |inode| self.cluster.is_over_quota(inode))
-    }
-
     /// Sends the unlocks and downgrades whose bytes have found room.
     pub(crate) async fn release_deferred(&self) {
-        let mut owners = self.locks.deferring();
-        owners.retain(|(owner, _)| !self.awaits_quota(*owner, &[]));
+        let owners = self.locks.deferring();
         if owners.is_empty() || self.cluster.commit_shared_writes().await.is_err() {
             return;
         }
@@ -139,9 +108,8 @@ impl MountState {
         if self.locks.exclusive_within(owner, &whole_file(LockMode::Unlocked)).is_empty() {
             return Ok(());
         }
-        let written = self.write_pages_back(self.locks.threads_of(owner), owner.inode, Vec::new()).await?;
-        self.cluster.commit_shared_writes().await?;
-        self.check_pages_stored(owner, self.locks.threads_of(owner), written)
+        self.write_pages_back(self.locks.threads_of(owner), owner.inode, Vec::new()).await?;
+        self.cluster.commit_shared_writes().await
     }
 
     /// Has the kernel write back the files that the processes of `threads` map, and at least `ranges` of the `locked` one. A

@@ -109,11 +109,7 @@ impl MountState {
             LockMode::Shared => (flush.await?, Ok(())),
             LockMode::Unlocked => match flush.await {
                 // The lock stays while a later commit could put bytes over those of the next holder. Lost bytes cannot.
-                Err(error)
-                    if is_in_doubt(&error)
-                        || self.cluster.has_shared_writes()
-                        || self.awaits_quota(request.owner, &[]) =>
-                {
+                Err(error) if is_in_doubt(&error) || self.cluster.has_shared_writes() => {
                     return Err(error);
                 }
                 flushed => (

@@ -515,33 +515,3 @@ async fn mapped_pages_outlast_the_wait_for_a_grant() {
     while file.flush().await.is_err() {}
     assert!(seen_by_others(&group, file.inode()).await == [1; 4096]);
 }
-
-#[tokio::test]
-async fn mapped_pages_that_a_quota_rejects_wait_for_room_and_hold_further_ones_back() {
-    for is_quota_first in [true, false] {
-        let (group, _datanodes) = small_cluster().await;
-        group.upgrade(LEVEL_0_2);
-        let cluster =
-            connect(&group, Config { delegate: false, uncommitted_bytes: 8192, ..delegating() }).await;
-        let file = make_in(&cluster, mkdir(&cluster).await, "f").await;
-        if is_quota_first {
-            set_quota(&cluster, 10).await;
-        }
-        let pages = file.in_session(0);
-        for at in [0, 4096] {
-            pages.write_at(at, vec![1; 4096].into()).await.unwrap();
-            set_quota(&cluster, 10).await;
-            assert_eq!(file.flush().await.unwrap_err().code, ErrorCode::QuotaExceeded);
-        }
-        assert_eq!(file.write_at(0, "x".into()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
-        assert!(file.read_at(0, 9000).await.unwrap()[..] == [1; 8192] && !cluster.has_shared_writes());
-        let mut further = std::pin::pin!(pages.write_at(8192, vec![1; 4096].into()));
-        if is_quota_first {
-            tokio::time::timeout(Duration::from_millis(300), &mut further).await.expect_err("no room");
-        }
-        set_quota(&cluster, 3 * 4096).await;
-        further.await.unwrap();
-        file.flush().await.unwrap();
-        assert!(seen_by_others(&group, file.inode()).await == [1; 3 * 4096]);
-    }
-}
