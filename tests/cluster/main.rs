@@ -63,6 +63,7 @@ mod released;
 mod renewal;
 mod repair;
 mod request_counts;
+mod retained_pages;
 mod rights;
 mod rolling;
 mod s3;

@@ -58,6 +58,7 @@ pub use cairn_proto::{Cause, Error, ErrorCode, Result, control, data, fs};
 pub use cluster::{Cluster, NamespaceSync};
 pub use compare::{Change, Comparison, Difference, TreeEntry, TreeState};
 pub use config::Config;
+pub use file::content_mark::ContentMark;
 pub use file::{Author, File, Writer};
 pub use filesystem::{FileSystem, OpenOptions};
 pub use handle::Handle;

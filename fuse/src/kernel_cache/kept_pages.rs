@@ -2,12 +2,14 @@
 //!
 //! The kernel drops even a page that a direct read is filling, and the mapping then lacks those bytes. It does so whenever it
 //! applies another mtime, also one that stems from its own writes. So it gets the mtime that it has, with no time to live. `stat`
-//! then has to ask, and takes the true one from a reply that the kernel is made to ignore.
+//! then has to ask, and takes the true one from a reply that the kernel is made to ignore. The same saves the pages of other
+//! large files for a while ([`super::retention`]).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::mappings::is_mapped_by;
+use super::retention::Retention;
 use crate::credentials::Caller;
 use crate::device::Node;
 use crate::device::reply::{Entry, Stat};
@@ -18,7 +20,61 @@ use crate::succession::entries::PagesEntry;
 /// Number of reads of a changed file after which its mappings are looked for.
 const READS_PER_SEARCH: u64 = 64;
 
+/// An own change that does not pass through the pages, until it is dropped.
+pub(crate) struct Bypass<'a>(&'a MountState, u64);
+
+impl Drop for Bypass<'_> {
+    fn drop(&mut self) {
+        // An open may have come meanwhile.
+        self.0.kernel_cache.retention(self.1, Retention::outdate);
+    }
+}
+
 impl MountState {
+    pub(crate) fn begin_bypass(&self, inode: u64) -> Bypass<'_> {
+        self.page_sessions.note_bypass(inode);
+        self.kernel_cache.retention(inode, Retention::outdate);
+        Bypass(self, inode)
+    }
+
+    /// Whether the kernel has one set of pages of a file, without bytes that are lost.
+    pub(super) fn has_sound_pages(&self, inode: u64) -> bool {
+        self.aliases.all(inode).count() == 1
+            && self.cluster.loss_of(inode).is_none()
+            && self.cluster.opened(inode).is_none_or(|open| open.loss_since_open().is_none())
+    }
+
+    /// Whether the pages have all own changes, and are worth keeping.
+    pub(crate) fn retains_pages(&self, inode: u64) -> bool {
+        let sessions_lost = self.cluster.sessions_lost();
+        self.kernel_cache.retention(inode, |retention| retention.is_active(sessions_lost))
+            && self.has_sound_pages(inode)
+    }
+
+    /// Records the release of a handle. The next open finds out whether another client has changed the file.
+    pub(crate) fn retain_after_release(&self, handle: &FileHandle) {
+        let attr = handle.file.attr();
+        let size = (!self.has_changed_pages(attr.inode)).then_some(attr.size);
+        match self.has_sound_pages(attr.inode) {
+            true => self.kernel_cache.retention(attr.inode, |retention| retention.close(size)),
+            false => self.kernel_cache.retention(attr.inode, Retention::outdate),
+        }
+    }
+
+    /// Whether the mtime of a reply is withheld for the sake of retained pages. Takes that from their credit.
+    fn withholds_mtime(&self, inode: u64, stat: &Stat) -> bool {
+        if !self.retains_pages(inode)
+            || self.kernel_cache.mtime_ns(inode).is_none_or(|own| own == stat.mtime_ns)
+        {
+            return false;
+        }
+        let is_open = self.cluster.opened(inode).is_some();
+        self.kernel_cache.retention(inode, |retention| {
+            retention.spend();
+            is_open || retention.is_closed_at(stat.size)
+        })
+    }
+
     /// Whether the file can be changed through a mapping, and all own changes have passed through its pages.
     pub(crate) fn keeps_pages(&self, inode: u64) -> bool {
         self.page_sessions.have_all_changes(inode) && self.aliases.all(inode).count() == 1
@@ -49,7 +105,8 @@ impl MountState {
                     return Entry { attr_ttl: Duration::ZERO, ..entry };
                 }
             }
-            let mtime_ns = self.kernel_cache.show(inode, &entry.stat, self.keeps_pages(inode));
+            let keeps = self.keeps_pages(inode) || self.withholds_mtime(inode, &entry.stat);
+            let mtime_ns = self.kernel_cache.show(inode, &entry.stat, keeps);
             if mtime_ns != entry.stat.mtime_ns {
                 (entry.stat.mtime_ns, entry.attr_ttl) = (mtime_ns, Duration::ZERO);
             }
@@ -81,6 +138,9 @@ impl MountState {
                             && Box::pin(self.give_rights(node, caller.pid)).await
                 }
             };
+        let keeps = keeps
+            || ((by_handle || self.kernel_cache.can_ignore(inode, &stat))
+                && self.withholds_mtime(inode, &stat));
         match self.kernel_cache.show(inode, &stat, keeps) {
             mtime_ns if mtime_ns == stat.mtime_ns => (stat, ttl),
             mtime_ns if by_handle => (Stat { mtime_ns, ..stat }, Duration::ZERO),

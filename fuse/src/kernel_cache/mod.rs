@@ -17,5 +17,6 @@ pub(crate) mod page_sync;
 pub(crate) mod pages;
 mod read_targets;
 pub(crate) mod removed;
+pub(crate) mod retention;
 pub(crate) mod ttl;
 pub(crate) mod versions;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use cairn_engine::File;
+use cairn_engine::{ContentMark, File};
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -154,7 +154,7 @@ impl MountState {
         open.is_some_and(|open| self.kernel_cache.has_older_pages(inode, open.foreign_version()))
     }
 
-    /// Makes the kernel drop its pages of a file, and gives it the size that this client knows.
+    /// Makes the kernel drop the pages of a file that may have changed, and gives it the size that this client knows.
     pub(crate) async fn refresh_pages(&self, file: &File) -> Result<()> {
         self.refresh_pages_in(self.refreshes.begin(file.inode()).await, file).await
     }
@@ -164,11 +164,17 @@ impl MountState {
         self.pending_reads.until_prompt(file.inode()).await;
         self.await_short_reads(file.inode()).await;
         let attr = file.attr();
+        // After the attributes, so that it has all changes up to their version.
+        let content = self.cluster.content_mark(file);
+        let before = self.kernel_cache.retention(attr.inode, |retention| *retention);
+        // Changed pages of a mapping have to be written back.
+        let may_retain = !self.page_sessions.has(attr.inode) && self.has_sound_pages(attr.inode);
+        let first = if may_retain { before.first_changed(content).min(attr.size) } else { 0 };
         let announced = Arc::new(self.file_ends.announce(attr.inode, attr.size));
         self.kernel_cache.may_have_size(attr.inode, attr.size);
         self.invalidate_attributes(attr.inode, 0);
         // First, because a larger size would show the zeros after the old end in its last page.
-        self.invalidate_pages(attr.inode, ALL).await?;
+        self.invalidate_pages(attr.inode, first..ALL.end).await?;
         // Whatever size was sent before: the kernel may have ignored it.
         if attr.size > 0 && !self.is_open_with_loss(attr.inode) {
             let (last, file, announced) = (attr.size - 1, file.clone(), Arc::downgrade(&announced));
@@ -181,6 +187,14 @@ impl MountState {
             };
             self.notify_pages(attr.inode, raise).await?;
         }
+        self.kernel_cache.retention(attr.inode, |retention| {
+            // The kernel's last page is that of the size that it has got.
+            retention.restart(
+                &before,
+                content.map(|content| ContentMark { size: content.size.min(attr.size), ..content }),
+            );
+            retention.earn(first);
+        });
         self.kernel_cache.refreshed(&attr);
         if announced.unless_cancelled(|| file.attr().size) < Some(attr.size) {
             self.kernel_cache.forget_least_size(attr.inode);

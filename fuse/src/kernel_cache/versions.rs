@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use cairn_proto::fs::Attr;
 use parking_lot::Mutex;
 
+use super::retention::Retention;
 use crate::device::Node;
 use crate::device::reply::Stat;
 
@@ -66,6 +67,7 @@ struct CachedVersions {
     least_size: u64,
     most_size: u64,
     shown: Option<Shown>,
+    retention: Retention,
     /// Whether the inode had an access control list, and the version at which that was so.
     acl: Option<(u64, bool)>,
 }
@@ -139,6 +141,7 @@ impl KernelCache {
         record.most_size = record.most_size.max(attr.size);
         record.attributes = known;
         record.latest = attr.version;
+        record.retention.note_sent(attr.size);
         // A delayed reply must not hide a list that was set since.
         if record.acl.is_none_or(|(version, _)| version <= attr.version) {
             record.acl = Some((attr.version, attr.acl));
@@ -193,6 +196,11 @@ impl KernelCache {
         recorded.or(generations.idle_pages.remove(&inode)) == Some(version)
     }
 
+    /// Reads or changes what decides whether the pages outlast a change.
+    pub(crate) fn retention<T>(&self, inode: u64, work: impl FnOnce(&mut Retention) -> T) -> T {
+        work(&mut self.generations.lock().entry(inode).retention)
+    }
+
     /// Records that the kernel has evicted nodes, with their pages.
     pub(crate) fn forget(&self, nodes: &[(Node, u64)]) {
         let Generations { young, old, idle_pages, .. } = &mut *self.generations.lock();
@@ -200,6 +208,7 @@ impl KernelCache {
             idle_pages.remove(&inode);
             if let Some(record) = young.get_mut(&inode).or_else(|| old.get_mut(&inode)) {
                 record.is_forgotten = true;
+                record.retention.outdate();
             }
         }
     }
@@ -284,6 +293,7 @@ impl KernelCache {
         let mut generations = self.generations.lock();
         let record = generations.entry(inode);
         (record.pages, record.attributes) = (None, CachedAttrs::Ambiguous);
+        record.retention.outdate();
         generations.idle_pages.remove(&inode);
     }
 }

@@ -19,6 +19,7 @@ use crate::handles::FileHandle;
 use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::pages::ALL;
 use crate::mount_state::{MountState, child};
+use crate::options::Atime;
 use crate::sparse::is_all_hole;
 use crate::succession::entries::{FILE, FileEntry};
 use crate::succession::ledger::Recorded;
@@ -175,13 +176,17 @@ impl MountState {
         let is_mapped = (self.keeps_pages(inode)
             || (self.page_sessions.may_be_only_mapped(inode) && self.aliases.all(inode).count() == 1))
             && !self.must_drop_pages(inode).await;
-        if is_mapped && sets_atime && wanted.readable {
+        let is_retained = self.retains_pages(inode)
+            && !self.has_changed_pages(inode)
+            && !(sets_atime && self.options.atime == Atime::Always);
+        if (is_mapped || is_retained) && sets_atime && wanted.readable {
             self.record_read(&attr);
         }
         // Uncommitted writes have no version yet, and may have bypassed the pages.
         let is_settled = file.dirty_bytes() == 0 && file.attr().version == attr.version;
-        let current =
-            (self.kernel_cache.keep_pages(inode, attr.version) && is_settled && !sets_atime) || is_mapped;
+        let current = (self.kernel_cache.keep_pages(inode, attr.version) && is_settled && !sets_atime)
+            || is_mapped
+            || is_retained;
         Ok(self.opened(caller, file, flags, current))
     }
 
@@ -269,6 +274,10 @@ impl MountState {
     fn opened(&self, caller: Caller, file: Handle, flags: i32, pages_are_current: bool) -> Opened {
         let wanted = OpenFlags::from(flags);
         let (inode, request) = (file.inode(), Request::current());
+        if !pages_are_current {
+            let content = self.cluster.content_mark(&file);
+            self.kernel_cache.retention(inode, |retention| retention.restart(&retention.clone(), content));
+        }
         let entry = FileEntry {
             inode,
             flags,
@@ -345,9 +354,9 @@ impl MountState {
         if write.from_cache {
             self.page_sessions.note_mapped(handle.file.inode());
             self.direct_reads.note_write_back();
-        } else if handle.uncached || write.is_direct() || write.is_append() {
-            self.page_sessions.note_bypass(handle.file.inode());
         }
+        let bypasses = !write.from_cache && (handle.uncached || write.is_direct() || write.is_append());
+        let _bypass = bypasses.then(|| self.begin_bypass(handle.file.inode()));
         let is_positioned = !handle.uncached && !write.from_cache && !write.is_append();
         if is_positioned
             && write.offset > handle.file.attr().size
@@ -375,6 +384,11 @@ impl MountState {
             Err(_) => {}
         }
         self.outdate_aliases(handle.file.inode());
+        let size = handle.file.attr().size;
+        self.kernel_cache.retention(handle.file.inode(), |retention| match written {
+            Ok(()) => retention.earn(size),
+            Err(_) => retention.outdate(),
+        });
         written?;
         // No old byte is left, as in a PID file.
         if write.offset == 0 && end >= handle.file.attr().size && handle.end_rewrite_of(caller.pid) {
@@ -547,6 +561,7 @@ impl MountState {
             );
         }
         self.unlock_closed(&handle, number).await;
+        self.retain_after_release(&handle);
         drop(handle);
         self.file_ends.release(inode, || self.cluster.opened(inode).is_some());
         // It may have been removed while it was open.

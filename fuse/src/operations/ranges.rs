@@ -66,14 +66,12 @@ impl MountState {
         }
         if wanted == (FallocateMode::Room { grow: true }) {
             // After an error, the kernel does not know how far the file has grown.
-            file.take_quota_for(offset, end)
-                .await
-                .inspect_err(|_| self.page_sessions.note_bypass(file.inode()))?;
+            file.take_quota_for(offset, end).await.inspect_err(|_| drop(self.begin_bypass(file.inode())))?;
         }
         let attr = match wanted {
             FallocateMode::Room { grow } => file.allocate(grow.then_some(end)).await?,
             FallocateMode::Zeros { grow } => {
-                self.page_sessions.note_bypass(file.inode());
+                let _bypass = self.begin_bypass(file.inode());
                 let cleared =
                     file.written_by(Author::Thread(caller.pid)).clear_range(offset, length, grow).await;
                 handle.record_rewriter();
@@ -109,7 +107,7 @@ impl MountState {
         }
         self.strip_for(caller, &to.file).await?;
         let length = length.min(u64::from(u32::MAX));
-        self.page_sessions.note_bypass(to.file.inode());
+        let _bypass = self.begin_bypass(to.file.inode());
         let end = to_offset.saturating_add(length.min(from.file.attr().size.saturating_sub(offset)));
         let _growth = self.file_ends.begin_growth(to.file.inode());
         let target = to.file.written_by(Author::Thread(caller.pid));

@@ -9,6 +9,7 @@ mod append;
 mod claim;
 mod close;
 mod commit;
+pub(crate) mod content_mark;
 mod descriptor;
 mod durable;
 mod inode;
