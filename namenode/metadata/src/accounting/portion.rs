@@ -1,11 +1,11 @@
 //! Portions: room below a quota that is set aside for what a session acknowledges in its delegated directories.
 //!
-//! A portion is recorded with each limit that holds where it is used, and counts there against everybody else. It does not
-//! shrink while it is used. The session replaces it by a delegated operation, behind all that it has acknowledged, so
+//! A portion is recorded with each limit that holds where it is used, and counts there against everybody else. Only a user's
+//! shrinks while it is used. The session replaces it by a delegated operation, behind all that it has acknowledged, so
 //! the usage is exact at that point.
 
 use cairn_proto::fs::{ChangePortion, Cred, Portion, outcome};
-use cairn_proto::limits::LEVEL_0_2;
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::store::{DirUsage, HeldPortion, PortionPlaces, Portions};
 use cairn_proto::{DelegationConflict, ErrorCode};
 
@@ -18,6 +18,8 @@ use crate::{confinement, key, records};
 /// Maximum size of a portion, in names and in bytes.
 const MAX_NAMES: u64 = 16 << 10;
 const MAX_BYTES: u64 = 1 << 30;
+/// Maximum number of names that users' delegated operations add beyond a limit: the full queues of eight clients.
+pub(crate) const MAX_NAME_OVERDRAFT: u64 = if cfg!(test) { 4 } else { 64 << 10 };
 /// A portion has one of so many parts of the room that is left, so that others seldom have to recall it.
 const PARTS: u64 = 4;
 /// Maximum number of portions of one session, and of one limit.
@@ -48,11 +50,16 @@ pub(crate) fn change(
     session: u64,
     request: &ChangePortion,
 ) -> ApplyResult<outcome::Result> {
-    if batch.meta.feature_level < LEVEL_0_2 || cred.uid != 0 {
+    let is_entitled = cred.uid == 0
+        || (batch.meta.feature_level >= LEVEL_0_3
+            && (!request.renew || batch.session(session)?.delegated_quotas.contains(&request.quota)));
+    if batch.meta.feature_level < LEVEL_0_2 || !is_entitled {
         // Other users could hold up the writers of directories in which they may change nothing.
-        return Err(ErrorCode::NotPermitted
-            .because("only root has portions, from feature level 10 on")
-            .into());
+        let reason = match batch.meta.feature_level >= LEVEL_0_3 {
+            true => "the session has no delegation below this quota",
+            false => "only root has portions, from feature level 10 on",
+        };
+        return Err(ErrorCode::NotPermitted.because(reason).into());
     }
     if let Some(client_assigned) = &mut batch.client_assigned {
         client_assigned.covered.clear();
@@ -119,6 +126,25 @@ pub(crate) fn release(batch: &mut Batch, session: u64, places: &PortionPlaces) -
         }
     }
     Ok(())
+}
+
+/// Takes names and bytes from what the caller holds of a directory's limits under the number `quota`. Returns whether that
+/// was enough.
+pub(crate) fn draw(
+    batch: &mut Batch,
+    directory: u64,
+    quota: u64,
+    (names, bytes): (u64, u64),
+) -> Result<bool, StoreError> {
+    let own = (batch.caller_session, quota);
+    let mut all = of(batch, directory)?;
+    let Some(held) = all.iter_mut().find(|held| (Some(held.session), held.quota) == own) else {
+        return Ok(false);
+    };
+    let is_enough = names <= held.names && bytes <= held.bytes;
+    (held.names, held.bytes) = (held.names.saturating_sub(names), held.bytes.saturating_sub(bytes));
+    store(batch, directory, all);
+    Ok(is_enough)
 }
 
 /// Returns whether the limits of a directory have set room aside for what the session does below `quota`.

@@ -31,7 +31,7 @@ pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetQuota) -> ApplyRe
     let before = (tree.max_inodes.unwrap_or(u64::MAX), tree.max_bytes.unwrap_or(u64::MAX));
     tree.max_inodes = if request.clear_names { None } else { request.max_names.or(tree.max_inodes) };
     tree.max_bytes = if request.clear_bytes { None } else { request.max_bytes.or(tree.max_bytes) };
-    tree.overdraft = 0;
+    (tree.overdraft, tree.name_overdraft) = (0, 0);
     dir_usage::set_tree(batch, found.id, &tree);
     if limits::is_limited(&tree) {
         // A lower limit has to hold for what was handed out under the higher one.

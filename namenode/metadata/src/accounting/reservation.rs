@@ -51,13 +51,5 @@ pub(crate) fn is_reservation(held: &HeldPortion) -> bool {
 /// Takes bytes from what the limit of `directory` has reserved for the caller below `quota`. False: that was too
 /// little. It is used up then, too: a commit must not wait for the recall of a reservation whose return waits for it.
 pub(crate) fn draw(batch: &mut Batch, directory: u64, quota: u64, bytes: u64) -> Result<bool, StoreError> {
-    let own = (batch.caller_session, DelegationConflict::reservation_key(quota));
-    let mut all = portion::of(batch, directory)?;
-    let Some(held) = all.iter_mut().find(|held| (Some(held.session), held.quota) == own) else {
-        return Ok(false);
-    };
-    let is_enough = bytes <= held.bytes;
-    held.bytes = held.bytes.saturating_sub(bytes);
-    portion::store(batch, directory, all);
-    Ok(is_enough)
+    portion::draw(batch, directory, DelegationConflict::reservation_key(quota), (0, bytes))
 }

@@ -20,6 +20,7 @@ use crate::records::{self, InodeRef};
 use crate::sessions::delegation;
 use crate::snapshot::coverage;
 use crate::txn::batch::Batch;
+use crate::txn::client_assigned::ClientAssigned;
 use crate::txn::usage_deltas::UsageDelta;
 
 /// How the limits apply to a command.
@@ -167,11 +168,37 @@ fn enforce(
     tree.overdraft = tree.overdraft.saturating_add(admitted).min(limits::excess(tree));
     let is_admitted = admitted > 0 && Some(tree.overdraft) <= terms.max_overdraft;
     match batch.client_assigned.as_ref().filter(|client_assigned| !client_assigned.held) {
-        Some(client_assigned) => note_acknowledged(batch, id, client_assigned.quota, change)?,
+        Some(&ClientAssigned { quota, is_user, .. }) => {
+            if is_user && !terms.is_unlimited {
+                bound_acknowledged(batch, (id, tree), quota, change, admitted)?;
+            }
+            note_acknowledged(batch, id, quota, change)?
+        }
         None if terms.is_unlimited || is_reserved || is_admitted => {}
         None => limits::check(batch, id, tree, change)?,
     }
     Ok(admitted > 0 && tree.overdraft > 0)
+}
+
+/// Takes what a user's client has acknowledged from its portion of `quota`. A limit that came after the delegation has no such
+/// portion, and is overdrawn within bounds. `admitted`: the bytes that the overdraft has already.
+fn bound_acknowledged(
+    batch: &mut Batch,
+    (id, tree): (u64, &mut DirUsage),
+    quota: u64,
+    change: UsageDelta,
+    admitted: u64,
+) -> ApplyResult<()> {
+    let (names, bytes) = (change.names.max(0) as u64, (change.bytes - change.inherited).max(0) as u64);
+    if (names, bytes) == (0, 0) || portion::draw(batch, id, quota, (names, bytes))? {
+        return Ok(());
+    }
+    let excess_names = tree.inodes.saturating_sub(tree.max_inodes.unwrap_or(u64::MAX));
+    tree.name_overdraft = tree.name_overdraft.saturating_add(names).min(excess_names);
+    tree.overdraft = tree.overdraft.saturating_add(bytes.saturating_sub(admitted)).min(limits::excess(tree));
+    let is_beyond = (names > 0 && tree.name_overdraft > portion::MAX_NAME_OVERDRAFT)
+        || (bytes > 0 && tree.overdraft > MAX_OVERDRAFT);
+    if is_beyond { limits::check(batch, id, tree, change) } else { Ok(()) }
 }
 
 /// Accepts a change of a directory with limits that its client has acknowledged. If the portion of `quota` does not count

@@ -10,7 +10,7 @@ use cairn_proto::fs::{
     FileCommit, FileKind, Link, Mkdir, Mknod, NodeRef, RemoveXattr, ReturnDelegations, Rmdir, SetAttr,
     SetXattr, Symlink, Unlink, file_commit, outcome,
 };
-use cairn_proto::limits::{COMMIT_RECORDS, LEVEL_0_2, MAX_DELEGATED_OPS};
+use cairn_proto::limits::{COMMIT_RECORDS, LEVEL_0_2, LEVEL_0_3, MAX_DELEGATED_OPS};
 use prost::Message;
 
 use crate::accounting::portion;
@@ -37,8 +37,13 @@ pub(crate) fn series(
     }
     let record = batch.session(session)?;
     let has_private_files = delegation::has_private_files(batch.meta.feature_level, &record);
-    batch.client_assigned =
-        Some(ClientAssigned { reserved: record.reserved, has_private_files, ..ClientAssigned::default() });
+    let uid = if batch.meta.feature_level >= LEVEL_0_3 { cred.uid } else { 0 };
+    batch.client_assigned = Some(ClientAssigned {
+        reserved: record.reserved,
+        has_private_files,
+        is_user: uid != 0,
+        ..ClientAssigned::default()
+    });
     if let Some(confinement) = &mut batch.confinement {
         confinement.include_delegations_of(session);
     }
@@ -53,7 +58,7 @@ pub(crate) fn series(
     }
     let client_assigned = batch.client_assigned.take().unwrap_or_default();
     let mut record = batch.session(session)?;
-    record.reserved = client_assigned.reserved;
+    (record.reserved, record.delegated_uid) = (client_assigned.reserved, uid);
     if batch.meta.feature_level >= COMMIT_RECORDS {
         record.applied_ops = record.applied_ops.max(request.last);
     }
@@ -67,22 +72,29 @@ pub(crate) fn recover(batch: &mut Batch, request: &ExpireSession) -> ApplyResult
     let Some(record) = records::session(batch, session)?.filter(|_| !request.commits.is_empty()) else {
         return Ok(());
     };
+    // The groups do not matter for a user's own files.
+    let cred = Cred { uid: record.delegated_uid, ..Cred::default() };
     let mut ops = BTreeMap::new();
     for commit in request.commits.iter().filter(|commit| commit.number > record.applied_ops) {
         // A datanode's disk is not trusted to have what the client has written.
         if let Ok(op) = DelegatedOp::decode(&commit.operation[..])
-            && is_in_delegated_directory(batch, session, &op)?
+            && is_in_delegated_directory(batch, &cred, session, &op)?
         {
             ops.insert(commit.number, op);
         }
     }
     let ops = ApplyDelegatedOps { ops: ops.into_values().collect(), last: 0 };
-    series(batch, &Cred::default(), session, &ops).map(drop)
+    series(batch, &cred, session, &ops).map(drop)
 }
 
-/// Whether the operation only commits files in directories that the session has to itself. It is applied with the rights
-/// of root, which the client need not have.
-fn is_in_delegated_directory(batch: &Batch, session: u64, delegated_op: &DelegatedOp) -> ApplyResult<bool> {
+/// Whether the operation only commits files in directories that the session has to itself. A user can move others' files there,
+/// but has no delegation of them.
+fn is_in_delegated_directory(
+    batch: &Batch,
+    cred: &Cred,
+    session: u64,
+    delegated_op: &DelegatedOp,
+) -> ApplyResult<bool> {
     let Some(Op::Commit(request)) = delegated_op.mutation.as_ref().and_then(|mutation| mutation.op.as_ref())
     else {
         return Ok(false);
@@ -91,7 +103,7 @@ fn is_in_delegated_directory(batch: &Batch, session: u64, delegated_op: &Delegat
         let Some(file_commit::Target::Inode(id)) = file.target else { return Ok(false) };
         let Some(inode) = records::inode(batch, id)? else { return Ok(false) };
         let parent = records::inode(batch, inode.parent)?;
-        if parent.is_none_or(|parent| parent.delegated_to != session) {
+        if parent.is_none_or(|parent| parent.delegated_to != session) || ![0, inode.uid].contains(&cred.uid) {
             return Ok(false);
         }
     }

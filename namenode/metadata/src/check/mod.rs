@@ -274,8 +274,10 @@ fn check_usage(
         if limits::is_limited(&recorded) {
             limited.insert(key::one(id).to_vec());
         }
-        let DirUsage { max_inodes, max_bytes, snapshot, last_snapshot, overdraft, .. } = recorded;
-        let counted = DirUsage { max_inodes, max_bytes, snapshot, last_snapshot, overdraft, ..tree };
+        let DirUsage { max_inodes, max_bytes, snapshot, last_snapshot, overdraft, name_overdraft, .. } =
+            recorded;
+        let counted =
+            DirUsage { max_inodes, max_bytes, snapshot, last_snapshot, overdraft, name_overdraft, ..tree };
         if counted != recorded {
             problems.push(format!("directory {id} is {counted:?} but its record says {recorded:?}"));
         }

@@ -39,7 +39,11 @@ fn set_size(batch: &mut Batch, cred: &Cred, found: &mut InodeRef, size: u64) -> 
         FileKind::Directory => return Err(ErrorCode::IsDirectory.into()),
         _ => return Err(ErrorCode::Invalid.because("not a regular file").into()),
     }
-    require(cred, &found.inode, WRITE, "no write permission")?;
+    // A delegated truncation waits for its bytes, so a later `chmod` may be applied first.
+    let is_delegated = batch.client_assigned.as_ref().is_some_and(|series| series.is_user);
+    if !is_delegated || cred.uid != found.inode.uid {
+        require(cred, &found.inode, WRITE, "no write permission")?;
+    }
     tail::check(batch, &found.inode)?;
     if size > MAX_FILE_SIZE {
         return Err(ErrorCode::FileTooBig.because(format!("{size} bytes")).into());

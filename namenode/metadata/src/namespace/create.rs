@@ -146,7 +146,7 @@ pub(crate) fn mkdir(
     if !request.delegate {
         return Ok(outcome::Result::Attr(made));
     }
-    delegation::grant(batch, session, made.inode, request.delegate_shared && cred.uid == 0)
+    delegation::grant(batch, cred, session, made.inode, request.delegate_shared)
 }
 
 /// Returns the policy of a new file: the request's, else the directory's, else the cluster's default.

@@ -39,7 +39,7 @@ pub(super) fn of(
             && permits(cred, &inode, READ)
             && (has_room || inode.extents.iter().all(|extent| chunks.contains_key(&extent.chunk)));
         let [access_acl, default_acl] = List::ALL.map(|list| list.of(&inode).unwrap_or_default());
-        // Only a client that acts as root has the leases to use lists.
+        // The mount of one user seldom needs lists: the kernel asks for none of that user's own inodes.
         let list_bytes = if cred.uid == 0 { MAX_LIST_BYTES } else { 0 };
         let no_xattrs = access_acl.len().max(default_acl.len()) <= list_bytes && !with_xattrs.contains(&id);
         let [access_acl, default_acl] =

@@ -16,6 +16,7 @@ use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 use crate::accounting::{dir_usage, limits};
 use crate::data::tail;
 use crate::error::ApplyResult;
+use crate::namespace::permission::{READ, SEARCH, SETGID, SETUID, permits};
 use crate::sessions::delegation;
 use crate::snapshot::mirror;
 use crate::store::{StoreError, Table, View};
@@ -29,8 +30,7 @@ pub(crate) fn delegate(
     session: u64,
     request: &DelegateTree,
 ) -> ApplyResult<outcome::Result> {
-    if cred.uid != 0 {
-        // Others could keep everybody from directories in which they may change nothing.
+    if cred.uid != 0 && batch.meta.feature_level < LEVEL_0_3 {
         return Err(ErrorCode::NotPermitted.because("only root has existing directories delegated").into());
     }
     if batch.meta.feature_level < DELEGATED_TREES {
@@ -40,6 +40,11 @@ pub(crate) fn delegate(
     let top = common_ancestor(batch, &request.inodes)?;
     // A file inside may be counted in a directory outside, where it has another name.
     confinement::require(batch, top)?;
+    if !is_at_disposal(cred, &batch.inode(top)?) {
+        // Its owner alone may keep others from a directory.
+        let reason = "the directory is not delegated: the user does not own it, or may not list it";
+        return Err(ErrorCode::NotPermitted.because(reason).into());
+    }
     // Earlier namenodes test the size first, and a group has to store the same outcome.
     if top == ROOT_INODE || (!shared && dir_usage::tree(batch, top)?.inodes > MAX_DELEGATED_TREE) {
         return Err(refused("the tree is too large").into());
@@ -52,7 +57,7 @@ pub(crate) fn delegate(
     let wanted = if batch.meta.feature_level >= LEVEL_0_3 { request.max_names } else { 0 };
     let terms =
         Terms { session, shared, quota, max_names: wanted.clamp(MAX_DELEGATED_TREE, MAX_REMOVED_TREE) };
-    let (Content { directories, files }, is_partial) = match content(batch, &terms, top)? {
+    let (Content { directories, files }, is_partial) = match content(batch, cred, &terms, top)? {
         Ok(content) => (content, false),
         Err(_) if shared && request.or_partial && is_one_directory(batch, top, &request.inodes)? => {
             let inode = batch.inode(top)?;
@@ -61,6 +66,7 @@ pub(crate) fn delegate(
         }
         Err(reason) => return Err(refused(reason).into()),
     };
+    delegation::note_user(batch, cred, session, quota)?;
     for (id, mut inode) in directories {
         (inode.delegated_to, inode.delegated_quota) = (session, quota);
         batch.set_inode(id, &inode);
@@ -74,6 +80,16 @@ pub(crate) fn delegate(
     Ok(outcome::Result::DelegatedTree(
         DelegatedTree { is_partial, ..delegation::describe(batch, top)? }.into(),
     ))
+}
+
+/// Whether a user's client may decide about an inode. It has to list a directory, and its commits of a file must neither be
+/// refused nor change the mode.
+fn is_at_disposal(cred: &Cred, inode: &Inode) -> bool {
+    let is_usable = match inode.kind() {
+        FileKind::Directory => permits(cred, inode, READ | SEARCH),
+        _ => inode.mode & (SETUID | SETGID) == 0,
+    };
+    cred.uid == 0 || (cred.uid == inode.uid && is_usable)
 }
 
 /// Whether the inodes are this directory, and files in it.
@@ -158,7 +174,12 @@ fn check_directory(batch: &Batch, terms: &Terms, inode: &Inode) -> ApplyResult<(
 }
 
 /// Returns the content of a tree, or the reason why its top can only be delegated without that.
-fn content(batch: &Batch, terms: &Terms, top: u64) -> ApplyResult<Result<Content, &'static str>> {
+fn content(
+    batch: &Batch,
+    cred: &Cred,
+    terms: &Terms,
+    top: u64,
+) -> ApplyResult<Result<Content, &'static str>> {
     if dir_usage::tree(batch, top)?.inodes > terms.max_names {
         return Ok(Err("the tree is too large"));
     }
@@ -173,7 +194,9 @@ fn content(batch: &Batch, terms: &Terms, top: u64) -> ApplyResult<Result<Content
         check_directory(batch, terms, inode)?;
         for child in children(batch, id)? {
             let inode = batch.inode(child.inode)?;
-            if child.kind() == FileKind::Directory {
+            if !is_at_disposal(cred, &inode) {
+                return Ok(Err("an inode in it has another owner or a set-id bit, or cannot be listed"));
+            } else if child.kind() == FileKind::Directory {
                 directories.push((child.inode, inode));
             } else if tail::of(&inode).is_some() {
                 return Ok(Err("a file in it has a tail"));

@@ -17,8 +17,8 @@
 //! A delegation ends with its session and needs no cleanup: the record names a session that does not exist
 //! any more, and session numbers are never reused.
 
-use cairn_proto::fs::{DelegatedTree, FileCommit, InodesReserved, Outcome, ReserveInodes, outcome};
-use cairn_proto::limits::{LEVEL_0_2, MAX_RESERVED_INODES};
+use cairn_proto::fs::{Cred, DelegatedTree, FileCommit, InodesReserved, Outcome, ReserveInodes, outcome};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, MAX_RESERVED_INODES};
 use cairn_proto::store::{Inode, InodeRange, Session};
 use cairn_proto::{DelegationConflict, ErrorCode};
 
@@ -32,6 +32,8 @@ use crate::{key, records};
 
 /// Maximum number of ranges of inode numbers that a session may hold at once.
 const MAX_RANGES: usize = 4;
+/// Maximum number of quotas of which a user's session may take portions.
+const MAX_QUOTAS: usize = 64;
 /// Feature level from which on all delegations have the same rules.
 pub(crate) const UNIFORM_DELEGATIONS: u32 = 10;
 
@@ -76,8 +78,14 @@ pub(crate) fn must_wait(outcome: &Outcome) -> bool {
 
 /// Delegates a new directory to the session that created it. If a set-group-id bit, an access control list or a quota
 /// affects what is created in it, its client has to know their rules: `shared`.
-pub(crate) fn grant(batch: &mut Batch, session: u64, id: u64, shared: bool) -> ApplyResult<outcome::Result> {
-    let shared = shared && batch.meta.feature_level >= LEVEL_0_2;
+pub(crate) fn grant(
+    batch: &mut Batch,
+    cred: &Cred,
+    session: u64,
+    id: u64,
+    shared: bool,
+) -> ApplyResult<outcome::Result> {
+    let shared = shared && batch.meta.feature_level >= if cred.uid == 0 { LEVEL_0_2 } else { LEVEL_0_3 };
     let mut inode = batch.inode(id)?;
     let quota = match &batch.client_assigned {
         Some(client_assigned) => client_assigned.quota,
@@ -86,11 +94,28 @@ pub(crate) fn grant(batch: &mut Batch, session: u64, id: u64, shared: bool) -> A
     if shared || (is_plain(&inode) && quota == 0) {
         (inode.delegated_to, inode.delegated_quota) = (session, quota);
         batch.set_inode(id, &inode);
+        note_user(batch, cred, session, quota)?;
     }
     Ok(match shared && batch.client_assigned.is_none() {
         true => outcome::Result::DelegatedTree(describe(batch, id)?.into()),
         false => outcome::Result::Attr(records::attr(id, &inode)),
     })
+}
+
+/// Records that a session gets a delegation below this quota with the rights of a user other than root.
+pub(super) fn note_user(batch: &mut Batch, cred: &Cred, session: u64, quota: u64) -> ApplyResult<()> {
+    if cred.uid == 0 || batch.client_assigned.is_some() || batch.meta.feature_level < LEVEL_0_3 {
+        return Ok(());
+    }
+    let mut record = batch.session(session)?;
+    record.delegated_uid = cred.uid;
+    if quota != 0 {
+        record.delegated_quotas.retain(|&other| other != quota);
+        record.delegated_quotas.insert(0, quota);
+        record.delegated_quotas.truncate(MAX_QUOTAS);
+    }
+    batch.set_record(Table::Session, &key::one(session), &record);
+    Ok(())
 }
 
 /// Returns what a client has to know of a directory that is delegated to it.

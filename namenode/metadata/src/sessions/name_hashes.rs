@@ -16,8 +16,10 @@ const MAX_PAGE: usize = if cfg!(test) { 4 } else { 16 << 10 };
 
 /// Returns one page.
 pub(crate) fn page(view: &dyn View, cred: &Cred, request: &HashNames) -> ApplyResult<answer::Result> {
-    if cred.uid != 0 {
-        return Err(ErrorCode::NotPermitted.because("only root gets the hashes of names").into());
+    if cred.uid != 0 && inode::load(view, request.directory)?.inode.uid != cred.uid {
+        return Err(ErrorCode::NotPermitted
+            .because("only root and the owner get the hashes of names")
+            .into());
     }
     let HashNames { directory, from, before } = request;
     for name in [from, before].into_iter().filter(|name| !name.is_empty()) {

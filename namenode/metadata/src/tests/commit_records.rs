@@ -82,6 +82,19 @@ fn only_commits_of_files_that_the_session_had_to_itself_count() {
     dir.cluster.assert_sound();
 }
 
+#[test]
+fn those_of_a_user_change_only_its_own_files() {
+    let (mut dir, foreign, chunk) = cluster();
+    dir.cluster.upgrade(cairn_proto::limits::LEVEL_0_3);
+    let own = dir.create("own");
+    let chown = cairn_proto::fs::SetAttr { at: inode(own), uid: Some(7), ..Default::default() };
+    dir.cluster.run(Op::SetAttr(chown)).unwrap();
+    dir.cluster.cred = user(7);
+    dir.send_up_to(0, Vec::new());
+    expire(&mut dir.cluster, vec![record(1, commit(own, chunk, 0)), record(2, commit(foreign, chunk, 10))]);
+    assert_eq!(["d/own", "d/f"].map(|path| dir.cluster.stat(path).unwrap().size), [10, 0]);
+}
+
 fn recording(cluster: &TestCluster) -> BTreeMap<u64, u64> {
     cluster.view(|view| recording_sessions(view).unwrap())
 }

@@ -15,6 +15,8 @@ pub(crate) struct ClientAssigned {
     pub reserved: Vec<InodeRange>,
     /// Files that lose their last name are deleted at once (`sessions::delegation::has_private_files`).
     pub has_private_files: bool,
+    /// The client has the rights of one user, and is not trusted to stay within its portions.
+    pub is_user: bool,
     /// Whether the current operation is subject to quotas all the same.
     pub held: bool,
     /// The quota whose portion the client has used for the current operation; 0: none.

@@ -6,6 +6,8 @@ use cairn_proto::path::name_hash;
 
 use super::*;
 
+mod users;
+
 fn set_quota(cluster: &mut TestCluster, path: &str, names: u64, bytes: u64) -> Result<u64, Error> {
     let quota =
         SetQuota { at: at(path), max_names: Some(names), max_bytes: Some(bytes), ..SetQuota::default() };
