@@ -79,10 +79,13 @@ struct Clients {
 async fn connect(setup: &Setup, random: &mut Random) -> Result<Clients> {
     let env = |id| Env { network: setup.net.of(id), clock: Arc::new(SimulatedClock::default()), tls: None };
     let other = Cluster::connect(config("other", &setup.namenodes, env(setup.other))).await?;
-    let request = fs::Mkdir { at: Some(at(TOP)), mode: 0o755, parents: true, ..Default::default() };
+    let request = fs::Mkdir { at: Some(at(TOP)), mode: 0o1777, parents: true, ..Default::default() };
     let top = other.mkdir(&root(), request).await?.inode;
     // No client of the plan has the number 0.
     let holder = DelegationWorkload::open((0, random.below(2)), &setup.namenodes, env(setup.holder)).await?;
+    if random.chance(50) {
+        holder.cluster().assume_user(crate::client::ordinary_user());
+    }
     Ok(Clients { holder: holder.below(TOP, top), other, top })
 }
 

@@ -49,9 +49,12 @@ pub(super) fn client_config(
 ) -> Result<cairn_engine::Config> {
     let mut config = client::settings("mount", connection, None)?;
     let tls = config.machine.tls.clone();
-    config.delegate = options.delegates() && acts_for_all(tls.as_ref(), options)?;
+    config.delegate = options.delegates();
+    if config.delegate {
+        check_certificate(tls.as_ref(), options)?;
+    }
     config.delegate_existing = options.delegate_existing;
-    config.leases = options.default_permissions && !is_one_user(tls.as_ref());
+    config.leases = options.default_permissions;
     config.short_circuit = options.short_circuit;
     // A user's certificate is not valid for servers, so a mount serves its metrics on loopback only.
     if let Some((address, _)) = &other_options.http
@@ -258,8 +261,8 @@ async fn hand_over(
     }
 }
 
-/// Whether the mount's certificate may act for all users. If not, `allow_other` is rejected.
-fn acts_for_all(tls: Option<&Tls>, options: &MountOptions) -> Result<bool> {
+/// Rejects a certificate that cannot mount, and `allow_other` with one that may not act for all users.
+fn check_certificate(tls: Option<&Tls>, options: &MountOptions) -> Result<()> {
     match tls.map(Tls::own) {
         Some(CertificateIdentity { name, kind: Kind::User(user) }) if !user.is_super() => {
             if user.right() == Right::Observe {
@@ -275,16 +278,11 @@ fn acts_for_all(tls: Option<&Tls>, options: &MountOptions) -> Result<bool> {
                      `cairn ca token client`; with an offline authority, `cairn ca user --right proxy`)"
                 )));
             }
-            Ok(false)
+            Ok(())
         }
         Some(CertificateIdentity { kind: Kind::Node(_), .. }) => {
             bail!(Usage("a mount needs a user's certificate, not a node's".into()))
         }
-        _ => Ok(true),
+        _ => Ok(()),
     }
-}
-
-/// Whether the certificate lets the mount act for one user only, whose permissions the namenode checks.
-fn is_one_user(tls: Option<&Tls>) -> bool {
-    matches!(tls.map(Tls::own), Some(CertificateIdentity { kind: Kind::User(user), .. }) if !user.is_super())
 }

@@ -9,6 +9,7 @@ mod inode_leases;
 mod namenodes;
 mod open_files_reporter;
 mod replay;
+mod sole_user;
 mod stream_task;
 #[cfg(test)]
 mod tests;
@@ -75,6 +76,8 @@ struct ChannelState {
     open_files: OpenFilesReporter,
     leases: InodeLeases,
     features: Features,
+    /// Replaces the credentials of all calls.
+    assumed_user: OnceLock<fs::Cred>,
     traffic: Traffic,
     write_back: Arc<WriteBack>,
     lost: AtomicU64,
@@ -179,6 +182,7 @@ impl Channel {
             open_files: OpenFilesReporter::default(),
             leases: InodeLeases::default(),
             features: Features::default(),
+            assumed_user: OnceLock::new(),
             write_back: Arc::default(),
             lost: AtomicU64::new(0),
             on_expired: OnceLock::new(),

@@ -339,6 +339,9 @@ impl StreamTask {
                 flight.named = session.clone();
                 call.lease = may_lease && flight.pending.wants_lease();
             }
+            if let Some(user) = self.shared.assumed_user.get() {
+                call.cred = Some(user.clone());
+            }
         }
         if session.is_some() {
             self.last_named = Some(now);

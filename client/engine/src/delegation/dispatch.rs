@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use cairn_proto::acl::is_list;
 use cairn_proto::fs::{RenameMode, answer, mutation, outcome, query};
-use cairn_proto::limits::{LEVEL_0_2, XATTR_OPS};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, XATTR_OPS};
 use cairn_proto::pace::Urgency;
 use cairn_proto::{ErrorCode, Result, fs, safe_mode};
 use tokio::time::Instant;
 
 use super::effects::{Effects, LocalUpdate, Scope, effects, number, place};
 use super::local_namespace::{Lists, LocalError, Place};
+use super::user_rights::{UserRights, set_owner};
 use super::{Delegations, Namespace};
 use crate::inode_table::Source;
 use crate::session::Session;
@@ -47,9 +48,12 @@ impl Namespace {
     async fn mutate_with(
         self: &Arc<Namespace>,
         cred: &fs::Cred,
-        op: mutation::Op,
+        mut op: mutation::Op,
         on_return: OnReturn,
     ) -> Result<outcome::Result> {
+        if let Some(user) = self.channel.sole_user() {
+            set_owner(&user, &mut op);
+        }
         if let mutation::Op::UpdateAtimes(reads) = &op {
             self.channel.inodes().note_reads(reads);
         }
@@ -81,7 +85,9 @@ impl Namespace {
                 return Ok(done);
             }
             self.prepare(op, effects, on_return).await?;
-            let delegates = matches!(effects.update, LocalUpdate::Made(_)) && cred.uid == 0;
+            let delegates = matches!(effects.update, LocalUpdate::Made(_))
+                && cred.uid == 0
+                && self.may_hold_delegations().await;
             let shared = delegates && self.channel.supports_now(LEVEL_0_2).await;
             let session = self.channel.session_in_time().await?;
             let changing = self.delegations.changing.read().await;
@@ -106,6 +112,11 @@ impl Namespace {
                 _ => done,
             });
         }
+    }
+
+    /// Returns whether the namenodes know the rules for the delegations of a client with these rights.
+    pub(super) async fn may_hold_delegations(&self) -> bool {
+        self.channel.sole_user().is_none() || self.channel.supports_now(LEVEL_0_3).await
     }
 
     /// Answers a query: locally about delegated directories, else from the namenode.
@@ -145,7 +156,7 @@ impl Namespace {
         self.channel.leased(at)
     }
 
-    /// Tries to apply a mutation locally. Only root's: for others, permissions would have to be checked.
+    /// Tries to apply a mutation locally. Only with root's credentials, which stand for all rights of this client.
     async fn try_local(
         self: &Arc<Namespace>,
         cred: &fs::Cred,
@@ -238,7 +249,9 @@ impl Namespace {
         };
         let Some(target) = at else { return Ok(None) };
         delegations.wait_while_returning(&[target.inode]).await?;
-        if cred.uid == 0 && !self.channel.fenced() {
+        let may_answer =
+            |user| UserRights { user: &user, tree: &delegations.lock().tree }.may_answer(op, target);
+        if cred.uid == 0 && !self.channel.fenced() && self.channel.sole_user().is_none_or(may_answer) {
             match self.answer_locally(op) {
                 Ok(found) => return Ok(Some(found)),
                 Err(LocalError::Rejected(error)) => return Err(error),
@@ -372,7 +385,9 @@ impl Delegations {
         }
         match op {
             // Names and content stay the same, or are updated afterwards.
-            Op::SetAttr(fs::SetAttr { size: Some(_), .. }) => return Vec::new(),
+            Op::SetAttr(fs::SetAttr { size: Some(_), mode: None, uid: None, gid: None, .. }) => {
+                return Vec::new();
+            }
             Op::Create(ask) if !ask.exclusive => {
                 if let Some((directory, name)) = place(&ask.at)
                     && state.tree.child(directory, &name).is_ok_and(|child| !state.tree.is_returning(child))

@@ -83,7 +83,7 @@ impl Namespace {
             )
         };
         let Some(around) = around else { return };
-        if !self.channel.supports_now(DELEGATED_TREES).await {
+        if !self.channel.supports_now(DELEGATED_TREES).await || !self.may_hold_delegations().await {
             return self.delegations.lock().history.record_rejection(Instant::now());
         }
         let shared = self.channel.supports_now(LEVEL_0_2).await;
@@ -140,8 +140,12 @@ impl Namespace {
             (state.tree.missing_range(place), state.trees)
         };
         let Some(ask) = ask else { return Ok(()) };
-        let found = self.channel.query(&root(), query::Op::HashNames(ask.clone())).await?;
-        let range = extract!(found, answer::Result::NameHashes, "hashing names")?;
+        let found = self.channel.query(&root(), query::Op::HashNames(ask.clone())).await;
+        if !self.delegations.lock().tree.is_partial(place.0) {
+            // The directory was returned, and may have another owner by now.
+            return Ok(());
+        }
+        let range = extract!(found?, answer::Result::NameHashes, "hashing names")?;
         if !range.before.is_empty() && range.before <= ask.from {
             return malformed("hashing names");
         }
@@ -226,7 +230,7 @@ impl Delegations {
     }
 
     fn adopt(&self, tree: ExistingTree, began: Instant) -> bool {
-        let now = self.seconds();
+        let (now, _checking) = (self.seconds(), self.checking.lock());
         let mut state = self.lock();
         let is_recalled = |directory: &ExistingDirectory| {
             state.recalled_early.get(&directory.attr.inode).is_some_and(|at| *at >= began)

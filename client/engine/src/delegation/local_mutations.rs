@@ -9,6 +9,7 @@ use cairn_proto::{Result, fs};
 use super::effects::{number, place};
 use super::local_namespace::LocalError::{self, NoNumbers, NotLocal};
 use super::local_namespace::{LocalNamespace, Place, SETGID};
+use super::user_rights::UserRights;
 use super::{Delegations, Namespace};
 
 /// Result of an attempt to apply a mutation locally.
@@ -17,6 +18,13 @@ type LocalResult = Result<outcome::Result, LocalError>;
 impl Namespace {
     /// Applies a mutation in delegated directories, and queues it for the namenode.
     pub(super) fn apply_locally(&self, op: &mutation::Op) -> LocalResult {
+        let Some(user) = &self.channel.sole_user() else { return self.apply_permitted(op) };
+        let _checking = self.delegations.checking.lock();
+        let op = UserRights { user, tree: &self.delegations.lock().tree }.local_form(op);
+        self.apply_permitted(&op.ok_or(NotLocal)?)
+    }
+
+    fn apply_permitted(&self, op: &mutation::Op) -> LocalResult {
         use mutation::Op;
         let delegations = &self.delegations;
         let (now, shared) = (self.clock.now_ns(), self.channel.supports(LEVEL_0_2));

@@ -31,6 +31,7 @@ mod revocation;
 mod scenario_tests;
 #[cfg(test)]
 mod tests;
+mod user_rights;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -77,6 +78,8 @@ pub(crate) struct Delegations {
     returned: Notify,
     /// Read-locked by each change that the namenode makes, write-locked while an existing directory is fetched.
     changing: RwLock<()>,
+    /// Held from the check of a user's rights to the end of the local operation, and locked before `state`.
+    checking: Mutex<()>,
     /// Losses that were reported to the client as a whole.
     cursor: ErrSeqCursor,
 }
@@ -194,6 +197,7 @@ impl Delegations {
             done: Notify::new(),
             returned: Notify::new(),
             changing: RwLock::default(),
+            checking: Mutex::default(),
             cursor: ErrSeqCursor::default(),
         }
     }

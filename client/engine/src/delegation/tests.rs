@@ -18,6 +18,7 @@ mod local_namespace;
 mod pair;
 mod shared;
 mod steps;
+mod users;
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]

@@ -63,6 +63,7 @@ impl File {
         let inode = &self.inode;
         let channel = &inode.client.channel;
         let is_local = self.cred.uid == 0
+            && (inode.attr().mode & 0o200 != 0 || channel.sole_user().is_none())
             && inode.can_wait()
             // A quota could reject the bytes after the truncation is applied.
             && !inode.client.namespace.delegations.is_below_quota(inode.number())

@@ -88,6 +88,11 @@ pub fn root() -> fs::Cred {
     fs::Cred { uid: 0, gid: 0, groups: Vec::new() }
 }
 
+/// Returns the user of clients that may not act for all.
+pub fn ordinary_user() -> fs::Cred {
+    fs::Cred { uid: 1000, gid: 1000, groups: Vec::new() }
+}
+
 /// Returns a reference to a path from the root.
 pub fn at(path: &str) -> fs::NodeRef {
     fs::NodeRef { inode: ROOT_INODE, path: Bytes::copy_from_slice(path.as_bytes()) }

@@ -91,6 +91,7 @@ async fn run_program(
     program: &Program,
     connections: &mut Vec<Connection>,
 ) -> Result<(), End> {
+    let user = Random::new(setup.seed, name).chance(40).then(crate::client::ordinary_user);
     for (index, options) in program.mounts.iter().enumerate() {
         let mut config = config(&format!("{name}-{index}"), &setup.namenodes, setup.env.clone());
         config.delegate = options != "nodelegate";
@@ -100,8 +101,20 @@ async fn run_program(
         // Only sessions have leases.
         cluster.open_session().await?;
     }
-    let request = fs::Mkdir { at: Some(at(name)), mode: 0o755, ..Default::default() };
+    let fs::Cred { uid, gid, .. } = user.clone().unwrap_or_default();
+    // With `parents`, root gets no delegation that the user would go on with.
+    let request = fs::Mkdir {
+        at: Some(at(name)),
+        mode: 0o755,
+        uid,
+        gid,
+        parents: user.is_some(),
+        ..Default::default()
+    };
     let top = connections[0].cluster.mkdir(&root(), request).await?.inode;
+    if let Some(user) = user {
+        connections.iter().for_each(|connection| connection.cluster.assume_user(user.clone()));
+    }
     let (mut model, mut last_mount) = (Model::new(), 0);
     connections.iter_mut().for_each(|connection| _ = connection.inodes.insert(model.nodes["."].serial, top));
     for step in program.steps.iter().take_while(|_| !setup.history.stopping()) {

@@ -25,7 +25,7 @@ pub(crate) use inherit::Lists;
 use partial::OldNames;
 use xattrs::Xattrs;
 
-const SETUID: u32 = 0o4000;
+pub(super) const SETUID: u32 = 0o4000;
 pub(super) const SETGID: u32 = 0o2000;
 
 /// A directory and a name in it.
