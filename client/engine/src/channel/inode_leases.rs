@@ -112,6 +112,13 @@ impl InodeLeases {
         cache.attr(inode).map(Ok)
     }
 
+    /// Returns whether a lease covers a lookup of this name, and so the permission to search its directory.
+    pub(super) fn has_name(&self, at: &NodeRef) -> bool {
+        let cache = self.lock();
+        cache.trusted_until.is_some_and(|until| Instant::now() < until)
+            && cache.names.get(&at.inode).is_some_and(|names| names.contains_key(&at.path))
+    }
+
     /// Lends attributes, and their name in `parent`, if they are leased for as long as the loan lasts.
     pub(super) fn lend(&self, attr: &Attr, parent: Option<u64>) -> bool {
         let (mut cache, now) = (self.lock(), Instant::now());

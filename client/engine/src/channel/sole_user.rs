@@ -1,9 +1,11 @@
 //! The one user as whom the leader executes all calls of a client, whichever credentials they name.
 
 use cairn_host::tls::peer::Kind;
-use cairn_proto::fs::Cred;
+use cairn_proto::Result;
+use cairn_proto::fs::{Cred, NodeRef, Stat, query};
 
 use super::Channel;
+use crate::credentials::root;
 
 impl Channel {
     /// Returns that user; `None`: the client may act for all.
@@ -14,6 +16,15 @@ impl Channel {
             }
             _ => self.shared.assumed_user.get().cloned(),
         }
+    }
+
+    /// Fails if there is such a user, and it may not look up this name.
+    pub(crate) async fn check_lookup(&self, at: &NodeRef) -> Result<()> {
+        if self.sole_user().is_none() || self.shared.leases.has_name(at) {
+            return Ok(());
+        }
+        let ask = query::Op::Stat(Stat { at: Some(at.clone()), follow: false });
+        Box::pin(self.query(&root(), ask)).await.map(drop)
     }
 }
 

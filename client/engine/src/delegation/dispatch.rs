@@ -248,6 +248,10 @@ impl Namespace {
             _ => return Ok(None),
         };
         let Some(target) = at else { return Ok(None) };
+        if place(at).is_some_and(|place| delegations.lock().tree.root_at(&place).is_some()) {
+            // The permissions of the directory above a delegation change without a recall.
+            self.channel.check_lookup(target).await?;
+        }
         delegations.wait_while_returning(&[target.inode]).await?;
         let may_answer =
             |user| UserRights { user: &user, tree: &delegations.lock().tree }.may_answer(op, target);

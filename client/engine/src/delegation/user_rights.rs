@@ -111,7 +111,7 @@ impl UserRights<'_> {
         if at.path.is_empty() {
             return self.own(at.inode, wanted).is_some();
         }
-        // The directory above a delegation is not known here, and the caller's kernel checks it.
+        // The directory above a delegation is not known here: the caller has the leader check it.
         wanted == 0 && (!self.tree.is_directory(at.inode) || self.own(at.inode, SEARCH).is_some())
     }
 }
