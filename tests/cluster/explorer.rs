@@ -42,6 +42,22 @@ fn generated_programs_behave_as_on_a_local_disk() {
 }
 
 #[test]
+fn programs_behave_the_same_with_the_certificate_of_one_user() {
+    if !can_mount() {
+        return;
+    }
+    let mut explorer = Explorer::on_cluster(Settings { as_user: true, ..settings() }).expect("a cluster");
+    replay(
+        &mut explorer,
+        "mounts defaults delegate_existing; a mkdir d; a share d 3; quota 0; a mkdir d/e; a put d/e/f 9x1; a chmod d/e/f 4
+         b put d/e/g 9x2; b put d/e/h 9x3; b put d/e/f 8x4; crash b 3; b rename d/e/g d/e/h; settle",
+    );
+    for seed in SEEDS..SEEDS + 2 {
+        replay(&mut explorer, &generate(seed, &idiom_names()).to_string());
+    }
+}
+
+#[test]
 fn programs_that_have_shown_faults_behave_as_on_a_local_disk() {
     let Some(mut explorer) = explorer() else { return };
     // A change of a removed file must not end the delegation of its directory unnoticed.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Error, Result};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -12,6 +13,7 @@ use std::time::{Duration, Instant};
 use cairn_host::keeper::Keeper;
 
 use crate::finding::Finding;
+use crate::process::FIRST_TEAM;
 use crate::program::Mount;
 use crate::site::Site;
 use crate::sys;
@@ -21,6 +23,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of crashes of one mount. A keeper gives up after a few more in a short time.
 const MAX_CRASHES: usize = 6;
+/// The name in an ordinary user's certificate, and the number of teams whose groups it has.
+const USER: &str = "explorer";
+const TEAMS: u32 = 8;
 /// What each process of a mount logs when it serves, and what one logs after a crash.
 const READY: &str = "mount ready";
 const RESUMED: &str = "mount resumed after a crash: nothing is lost";
@@ -51,12 +56,14 @@ pub struct Settings {
     pub timeout_s: u64,
     /// A directory that gets the logs of the last program.
     pub logs: Option<PathBuf>,
+    /// The cluster uses TLS, and the mounts have the certificate of an ordinary user.
+    pub as_user: bool,
 }
 
 impl Settings {
     /// Returns the usual settings for a `cairn` program.
     pub fn new(program: impl Into<PathBuf>) -> Settings {
-        Settings { program: program.into(), lease_s: 4, timeout_s: 15, logs: None }
+        Settings { program: program.into(), lease_s: 4, timeout_s: 15, logs: None, as_user: false }
     }
 }
 
@@ -209,7 +216,11 @@ impl Cluster {
             "--no-s3",
         ]);
         up.args(["--session-lease", &cluster.settings.lease_s.to_string(), "--dead-after", "120"]);
+        up.args(cluster.settings.as_user.then_some("--secure"));
         succeed(up.env_remove("CAIRN_CONFIG").arg("--dir").arg(cluster.directory.join("cluster")))?;
+        if cluster.settings.as_user {
+            cluster.issue_certificate()?;
+        }
         let mut mount = cluster.command(&["mount", "-o", "delegate_existing"]);
         let refusal = succeed(mount.arg(cluster.directory.join("missing"))).err();
         cluster.knows_delegate_existing =
@@ -217,6 +228,21 @@ impl Cluster {
         cluster.knows_restart =
             String::from_utf8_lossy(&cluster.output(&["mount", "--help"])?).contains("--restart");
         Ok(cluster)
+    }
+
+    /// Returns the user and the group of the certificate: those of this process, except that root is replaced.
+    fn user(&self) -> Result<(u32, u32)> {
+        let own = self.directory.metadata()?;
+        Ok((if own.uid() == 0 { 1000 } else { own.uid() }, own.gid()))
+    }
+
+    fn issue_certificate(&self) -> Result<()> {
+        let (uid, gid) = self.user()?;
+        let teams: Vec<String> = (0..TEAMS).map(|team| (FIRST_TEAM + team).to_string()).collect();
+        let mut issue =
+            self.command(&["ca", "user", USER, "--uid", &uid.to_string(), "--gid", &gid.to_string()]);
+        succeed(issue.args(["--groups", &teams.join(","), "--ca"]).arg(self.directory.join("cluster/ca")))
+            .map(drop)
     }
 
     pub fn command(&self, args: &[&str]) -> Command {
@@ -234,7 +260,10 @@ impl Cluster {
         fs::create_dir_all(&point)?;
         let timeout = format!("timeout={}", self.settings.timeout_s);
         let is_known = |option: &&str| self.knows_delegate_existing || !option.ends_with("delegate_existing");
-        let options: Vec<&str> = [&*timeout].into_iter().chain(options.split(',').filter(is_known)).collect();
+        let mut options: Vec<&str> =
+            [&*timeout].into_iter().chain(options.split(',').filter(is_known)).collect();
+        let certificate = format!("noallow_other,tls={}/cluster/ca/users/{USER}", self.directory.display());
+        options.extend(self.settings.as_user.then_some(&*certificate));
         let (program, directory) = (self.settings.program.clone(), self.directory.clone());
         let (options, target, output) = (options.join(","), point.clone(), File::create(&log)?);
         let (kept, group) = (self.knows_restart.then_some("--kept"), self.janitor.id() as i32);
@@ -304,6 +333,10 @@ impl Site for Cluster {
             self.mounts.push(self.spawn_mount(Mount(index), options)?);
         }
         succeed(&mut self.command(&["mkdir", "-p", &format!("/{top}")]))?;
+        if self.settings.as_user {
+            let (uid, gid) = self.user()?;
+            self.output(&["chown", &format!("{uid}:{gid}"), "/", &format!("/{top}")])?;
+        }
         for mount in &mut self.mounts {
             let field = format!(" {} ", mount.point.display());
             let is_mounted = || fs::read_to_string("/proc/self/mounts").is_ok_and(|all| all.contains(&field));

@@ -15,6 +15,7 @@ Usage: cairn-explorer (--cairn PROGRAM | --local | --print) [OPTIONS]
   --local            Run on a local directory, where any finding is a false alarm
   --print            Only print the programs
   --doors            Use the library, the commands, WebHDFS and S3 beside the mounts; needs root
+  --as-user          Use TLS, and mount with the certificate of an ordinary user
   --copies ROUNDS    Sync a tree so many times while it changes, and kill copiers
   --seeds FROM..TO   The seeds, or one seed (from 0 on)
   --seconds N        Start no program after this time (60)
@@ -86,6 +87,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<(Arguments, Settings
             "--seconds" => arguments.seconds = Some(value()?.parse()?),
             "--replay" => arguments.replay = Some(value()?),
             "--doors" => arguments.has_doors = true,
+            "--as-user" => settings.as_user = true,
             "--copies" => arguments.copies = Some(value()?.parse()?),
             "--only" => arguments.idioms = parse_idioms(&value()?)?,
             "--without" => {
@@ -105,6 +107,9 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<(Arguments, Settings
     }
     if arguments.has_doors && (arguments.options.is_some() || arguments.idioms != idiom_names()) {
         return Err("--doors has no idioms and no options of mounts".into());
+    }
+    if settings.as_user && (arguments.has_doors || arguments.copies.is_some()) {
+        return Err("--as-user works with neither --doors nor --copies".into());
     }
     let has_programs = arguments.has_doors
         || arguments.replay.is_some()

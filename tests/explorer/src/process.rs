@@ -13,6 +13,9 @@ use crate::call::{Access, Base, Call, Data, Fd, Lock, Path, Reading, Writing};
 use crate::sys::{self, Aio, Locking, Mapping, TRANSFER_BYTES};
 use crate::tree::Attributes;
 
+/// The group that [`Call::Share`] gives to team 0.
+pub const FIRST_TEAM: u32 = 5000;
+
 /// Length of a mapping for reading: more than any file has, as databases map.
 const MAPPED_BYTES: usize = 16 << 20;
 
@@ -222,7 +225,7 @@ fn flags(access: &Access) -> i32 {
 }
 
 fn share(directory: &std::path::Path, team: u8) -> Result<()> {
-    match std::os::unix::fs::chown(directory, None, Some(5000 + u32::from(team))) {
+    match std::os::unix::fs::chown(directory, None, Some(FIRST_TEAM + u32::from(team))) {
         // Only root may.
         Err(error) if matches!(error.raw_os_error(), Some(libc::EPERM | libc::EINVAL)) => {}
         changed => changed?,
