@@ -18,7 +18,7 @@ use crate::paths;
 pub const PREFIX: &str = "/.reserved/.inodes/";
 
 /// Returns the ordinary path that a path stands for.
-pub async fn resolve(gateway: &Gateway, path: &str) -> Result<String> {
+pub async fn resolve(gateway: &Gateway, cred: &Cred, path: &str) -> Result<String> {
     let Some(rest) = path.strip_prefix(PREFIX) else { return Ok(path.to_owned()) };
     let (number, below) = rest.split_once('/').unwrap_or((rest, ""));
     // Java's numbers have a sign.
@@ -31,6 +31,10 @@ pub async fn resolve(gateway: &Gateway, path: &str) -> Result<String> {
     };
     let missing = || Exception::file_not_found(format!("File for given inode path does not exist: {path}"));
     let found = found.filter(|found| !paths::is_hidden(found.as_bytes())).ok_or_else(missing)?;
+    // Later errors quote the path, and the text of this one has names from it.
+    if let Err(error) = gateway.cluster.stat(cred, paths::node(&found)?, false).await {
+        return Err(Exception::at(path, error.code.into()));
+    }
     Ok(match below {
         "" => found,
         ".." => paths::parent(&found).to_owned(),

@@ -64,25 +64,29 @@ async fn perform(gateway: &Gateway, mut caller: Caller, call: &Call, method: Met
     if !call.request.windows(PREFIX.len()).any(|bytes| bytes == PREFIX.as_bytes()) {
         return method(hdfs, call.request.clone()).await;
     }
-    let resolved = with_ordinary_paths(gateway, call).await?;
+    let resolved = with_ordinary_paths(hdfs, call).await?;
     let response = method(hdfs, resolved.clone()).await;
     // Readers use numbers so as not to get a file that has taken the name meanwhile.
-    if is_question && with_ordinary_paths(gateway, call).await? != resolved {
+    if is_question && with_ordinary_paths(hdfs, call).await? != resolved {
         return Err(Exception::retriable("the file was renamed during the call; retry"));
     }
     response
 }
 
 /// A request has its path in field 1, and a rename its second one in field 2. A field that is appended replaces the earlier one.
-async fn with_ordinary_paths(gateway: &Gateway, Call { method, request, .. }: &Call) -> Result<Bytes> {
+async fn with_ordinary_paths(
+    Hdfs { gateway, caller, .. }: Hdfs<'_>,
+    Call { method, request, .. }: &Call,
+) -> Result<Bytes> {
     let paths = match decode(request.clone()) {
         _ if matches!(method.as_str(), "rename" | "rename2") => {
             let RenameRequest { src, dst } = decode(request.clone())?;
-            let (src, dst) = (resolve(gateway, &src).await?, resolve(gateway, &dst).await?);
+            let (src, dst) =
+                (resolve(gateway, &caller.cred, &src).await?, resolve(gateway, &caller.cred, &dst).await?);
             RenameRequest { src, dst }.encode_to_vec()
         }
         Ok(PathRequest { path }) if path.starts_with(PREFIX) && !UNRESOLVED.contains(&method.as_str()) => {
-            PathRequest { path: resolve(gateway, &path).await? }.encode_to_vec()
+            PathRequest { path: resolve(gateway, &caller.cred, &path).await? }.encode_to_vec()
         }
         _ => Vec::new(),
     };

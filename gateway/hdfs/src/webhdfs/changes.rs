@@ -26,7 +26,8 @@ pub async fn apply(hdfs: Hdfs<'_>, request: &WebRequest) -> Result<Response<Body
             true
         }
         ("PUT", "RENAME") => {
-            let destination = inode_paths::resolve(hdfs.gateway, &query.path("destination")?).await?;
+            let destination =
+                inode_paths::resolve(hdfs.gateway, &hdfs.caller.cred, &query.path("destination")?).await?;
             if let Some(options) = query.text("renameoptions") {
                 let has = |option| options.split(',').any(|given| given.trim().eq_ignore_ascii_case(option));
                 hdfs.rename2(path, &destination, has("OVERWRITE"), has("TO_TRASH")).await?;

@@ -157,7 +157,7 @@ impl WebServer {
         if let Some(permit) = head.extensions.get() {
             self.gateway.users.watch(&caller, permit);
         }
-        request.path = inode_paths::resolve(&self.gateway, &request.path).await?;
+        request.path = inode_paths::resolve(&self.gateway, &caller.cred, &request.path).await?;
         Box::pin(self.operate(&request, body, caller)).await
     }
 

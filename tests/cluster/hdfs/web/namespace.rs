@@ -211,6 +211,8 @@ fn a_number_leads_to_its_file_with_the_permissions_of_the_path() {
     for path in [&file, &format!("{directory}/g")] {
         assert_eq!(other.ask("GET", path, "OPEN").exception().1, "AccessControlException");
     }
+    let refusal = String::from_utf8(other.ask("GET", &format!("{file}/a:b"), "GETFILESTATUS").body).unwrap();
+    assert!(refusal.contains("AccessControlException") && !refusal.contains("/d/e"), "{refusal}");
     anna.ok("DELETE", &file, "DELETE");
     for path in [&file, "/.reserved/.inodes/x", "/.reserved/.inodes/-1", "/.reserved/.inodes/0"] {
         assert_eq!(anna.ask("GET", path, "OPEN").exception().1, "FileNotFoundException", "{path}");
