@@ -18,7 +18,7 @@ use crate::{Cluster, File};
 /// nothing.
 pub struct Handle {
     file: File,
-    _hold: Hold,
+    hold: Hold,
 }
 
 impl Deref for Handle {
@@ -51,6 +51,13 @@ impl Cluster {
         Ok(handle)
     }
 
+    /// Prepares a handle for writes. With the certificate of one user, only a recorded open keeps another user's file in reach
+    /// if it is moved to a private directory before they are committed.
+    pub async fn keep_writable(&self, handle: &Handle) -> Result<()> {
+        let is_foreign = self.client.channel.sole_user().is_some_and(|user| user.uid != handle.attr().uid);
+        if is_foreign { Box::pin(handle.hold.record(self)).await } else { Ok(()) }
+    }
+
     /// Creates a file as [`Cluster::create`] does, and opens it in the same step, as [`Cluster::open_handle`] does. Also
     /// returns whether it existed.
     pub async fn create_handle(&self, cred: &fs::Cred, ask: fs::CreateFile) -> Result<(Handle, bool)> {
@@ -74,7 +81,7 @@ impl Cluster {
     fn handle(&self, hold: Hold, attr: fs::Attr) -> Handle {
         let file = self.open(&root(), attr);
         hold.publish(&file);
-        Handle { file, _hold: hold }
+        Handle { file, hold }
     }
 
     /// Returns a file, if it has a [`Handle`].

@@ -126,7 +126,7 @@ impl Registrations {
                 }
                 match register(cluster, inode, &mut registered).await {
                     Ok(_) => kept += 1,
-                    Err(error) if error.code == ErrorCode::Stale => {
+                    Err(error) if matches!(error.code, ErrorCode::Stale | ErrorCode::PermissionDenied) => {
                         if std::mem::take(&mut *registered).by_query {
                             // If this fails, the next message to the leader reports it.
                             let _ = cluster.close_files(&[inode]).await;
@@ -234,6 +234,16 @@ impl Hold {
             return Ok(None);
         }
         register(cluster, self.inode, &mut registered).await
+    }
+
+    /// Has the open recorded in the log, unless it is.
+    pub(crate) async fn record(&self, cluster: &Cluster) -> Result<()> {
+        let (mut registered, era) = (self.registered.lock().await, cluster.sessions_lost());
+        if !registered.may_be_counted(era) || registered.in_doubt {
+            cluster.mutate(&root(), mutation::Op::Open(OpenInode { inode: self.inode })).await?;
+            registered.add(era);
+        }
+        Ok(())
     }
 
     /// Counts the open by a create that began when `era` sessions had been lost.

@@ -163,6 +163,9 @@ impl MountState {
         let attr = file.attr();
         self.check_path(caller, file_node, Some(&attr)).await?;
         self.require(caller, inode, access_of(flags)).await?;
+        if wanted.writable {
+            self.cluster.keep_writable(&file).await?;
+        }
         file.confirm(asked);
         match wanted.truncate {
             true => self.truncate_to_zero(caller, &file, unprivileged).await?,

@@ -197,7 +197,14 @@ impl Inheritance {
             cluster.inherit_loss_of_closed_file(loss.clone());
         }
         let open = |(key, file): (Key, FileEntry)| async move {
-            match cluster.open_handle(file.inode).await {
+            let opened = async {
+                let handle = cluster.open_handle(file.inode).await?;
+                if file.flags & libc::O_ACCMODE != libc::O_RDONLY {
+                    cluster.keep_writable(&handle).await?;
+                }
+                Ok::<_, Error>(handle)
+            };
+            match opened.await {
                 Ok(handle) => Ok(Some((key[1], handle))),
                 Err(error)
                     if matches!(

@@ -99,3 +99,26 @@ fn may_read(
         other => panic!("{other:?}"),
     }
 }
+
+#[test]
+fn writes_to_an_open_file_are_stored_after_its_directory_has_become_private() {
+    use cairn_engine::filesystem::{FileSystem, OpenOptions, User};
+    crate::isolation::become_cluster_root();
+    let cluster = super::secure();
+    for command in ["mkdir /d", "touch /d/f", "chmod 666 /d/f"] {
+        cluster.ok(&Vec::from_iter(command.split(' ')));
+    }
+    let tls = Tls::load(&user(&cluster, "anna", &["--uid", "7000", "--gid", "7000"])).unwrap();
+    let (namenodes, machine) = (addresses(&cluster).0, Env::secured(Some(tls)));
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let files = FileSystem::connect(Config { namenodes, machine, ..Config::default() }, &User::current())
+            .await
+            .unwrap();
+        let mut file = OpenOptions::new().write(true).open(&files, "/d/f").await.unwrap();
+        file.write_at(0, "a".into()).await.unwrap();
+        cluster.ok(&["chmod", "700", "/d"]);
+        file.write_at(1, "b".into()).await.unwrap();
+        file.sync_all().await.unwrap();
+    });
+    assert_eq!(cluster.ok(&["cat", "/d/f"]), "ab");
+}

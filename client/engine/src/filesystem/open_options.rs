@@ -84,6 +84,9 @@ impl OpenOptions {
             true => self.create_handle(files, &at, wanted).await?,
             false => (self.open_handle(files, &at, wanted).await?, true),
         };
+        if self.writes() {
+            files.cluster.keep_writable(&handle).await?;
+        }
         let mut file = File::new(files, handle, *self);
         file.follow_dropped().await;
         if self.truncate && existed {

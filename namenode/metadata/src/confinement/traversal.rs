@@ -9,6 +9,7 @@ use cairn_proto::store::Inode;
 
 use crate::error::ApplyResult;
 use crate::namespace::permission::{SEARCH, permits};
+use crate::snapshot::view::SnapshotView;
 use crate::snapshot::{membership, slots};
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -24,8 +25,19 @@ pub(super) fn reaches(view: &dyn View, user: &Cred, known: u64) -> ApplyResult<b
             let Some(snapshot) = records::snapshot(view, seq)?.filter(|it| !it.deleting) else {
                 return Ok(true);
             };
-            Ok(enters(view, user, snapshot.directory)?
-                && membership::has(view, (seq, &snapshot), id, &|directory| may_search(user, directory))?)
+            if !enters(view, user, snapshot.directory)? {
+                return Ok(false);
+            }
+            if let Some(file) = records::inode(&SnapshotView::new(view, seq), id)?
+                && file.kind() != FileKind::Directory
+            {
+                // Of its other names, such a record tells nothing.
+                let has_unknown_names = file.nlink > 1 && file.link_directories.is_empty();
+                if file.uid == user.uid || (has_unknown_names && enters(view, user, file.parent)?) {
+                    return Ok(true);
+                }
+            }
+            membership::has(view, (seq, &snapshot), id, &|directory| may_search(user, directory))
         }
     }
 }
@@ -42,12 +54,7 @@ pub(super) fn reaches_present(view: &dyn View, user: &Cred, id: u64) -> Result<b
         return Ok(true);
     }
     if inode.nlink == 0 {
-        for &former in &inode.former_private_directories {
-            if !records::inode(view, former)?.is_some_and(|directory| may_search(user, &directory)) {
-                return Ok(false);
-            }
-        }
-        return Ok(true);
+        return Ok(inode.former_private_directories.iter().all(|directory| may_search(user, directory)));
     }
     if enters(view, user, inode.parent)? {
         return Ok(true);
@@ -87,11 +94,15 @@ pub(super) fn note_last_name(batch: &Batch, mut id: u64, file: &mut Inode) -> Re
         return Ok(());
     }
     loop {
-        let directory = records::inode(batch, id)?;
-        if directory.as_ref().is_none_or(|it| it.mode & 0o011 != 0o011 || !it.access_acl.is_empty()) {
-            file.former_private_directories.push(id);
+        let Inode { uid, gid, mode, access_acl, parent, .. } = records::inode(batch, id)?.unwrap_or_default();
+        let is_private = mode & 0o011 != 0o011 || !access_acl.is_empty();
+        let rights = Inode { uid, gid, mode, access_acl, ..Inode::default() };
+        if is_private && !file.former_private_directories.contains(&rights) {
+            file.former_private_directories.push(rights);
         }
-        let Some(directory) = directory.filter(|_| id != ROOT_INODE) else { return Ok(()) };
-        id = directory.parent;
+        if id == ROOT_INODE || parent == 0 {
+            return Ok(());
+        }
+        id = parent;
     }
 }

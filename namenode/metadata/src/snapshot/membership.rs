@@ -32,10 +32,12 @@ pub(crate) fn has(
     if search.is_below(id)? {
         return Ok(true);
     }
-    // The record of a file with several names has one of their directories. Only the present knows the others.
+    // The record of a file with several names has one of their directories. Below feature level 11, only the present knows the
+    // others.
     if inode.kind() != FileKind::Directory && inode.nlink > 1 {
         let present = records::inode(view, id)?.map(|file| file.parent);
-        for directory in records::seconds(view, Table::HardLinkParent, id)?.into_iter().chain(present) {
+        let linked = records::seconds(view, Table::HardLinkParent, id)?;
+        for directory in inode.link_directories.into_iter().chain(linked).chain(present) {
             if search.is_searchable(directory)?
                 && search.is_below(directory)?
                 && search.has_name(directory, id)?

@@ -88,7 +88,7 @@ fn another_name_a_recorded_open_and_ownership_keep_a_file_in_reach() {
 
 #[test]
 fn a_removed_file_is_as_private_as_its_last_name_was() {
-    for (mode, is_reached) in [(0o700, false), (0o711, true)] {
+    for (mode, is_reached) in [(0o700, false), (0o711, true), (0o701, true)] {
         let (mut cluster, file) = with_private_home();
         cluster.run(chmod("/home", mode)).unwrap();
         let rmdir = |path| Op::Rmdir(fs::Rmdir { at: at(path) });
@@ -127,4 +127,13 @@ fn a_quota_below_a_private_directory_has_no_path() {
     let inode = cluster.stat("/home/d").unwrap().inode;
     let answer::Result::Fs(stats) = ask_as_bob(&cluster, Ask::StatFs(fs::StatFs { inode })) else { panic!() };
     assert_eq!(Vec::from_iter(stats.limits.into_iter().map(|limit| limit.path)), ["(hidden)", "/home"]);
+}
+
+#[test]
+fn a_snapshot_keeps_a_file_in_reach_by_a_name_that_is_gone() {
+    let (mut cluster, _) = with_private_home();
+    for op in [link("/home/d/f", "/tmp/f"), snapshot("/tmp", "s"), unlink("/tmp/f")] {
+        cluster.run(op).unwrap();
+    }
+    assert!(bob_reaches(&cluster, cluster.stat("/tmp/.snapshot/s/f").unwrap().inode));
 }
