@@ -188,6 +188,16 @@ pub(crate) fn require(view: &dyn View, known: u64) -> ApplyResult<()> {
     }
 }
 
+/// Does work whose numbers all come from the steps of a checked path, without walking from each to the root again.
+pub(crate) fn along_path<T>(batch: &mut Batch, work: impl FnOnce(&mut Batch) -> T) -> T {
+    let user = batch.confinement.as_mut().and_then(|confinement| confinement.user.take());
+    let done = work(batch);
+    if let Some(confinement) = &mut batch.confinement {
+        confinement.user = user;
+    }
+    done
+}
+
 /// Whether a quota of this directory holds anywhere that the reader may write.
 pub(crate) fn is_under_quota_of(view: &dyn View, directory: u64) -> Result<bool, StoreError> {
     let Some(confinement) = view.confinement() else { return Ok(true) };

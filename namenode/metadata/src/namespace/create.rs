@@ -172,7 +172,25 @@ pub(crate) fn directory(mode: u32) -> Inode {
 fn create_all(batch: &mut Batch, cred: &Cred, request: &Mkdir, creator: &Creator) -> ApplyResult<Attr> {
     let at = node_ref(&request.at)?;
     let parts = path::components(&at.path)?;
-    let mut here = resolve_on_way(batch, cred, &Some(path::by_inode(at.inode)))?;
+    let start = resolve_on_way(batch, cred, &Some(path::by_inode(at.inode)))?;
+    let end = confinement::along_path(batch, |batch| {
+        create_below(batch, (cred, creator), start, parts, request.mode)
+    })?;
+    confinement::require(batch, end.id)?;
+    if end.inode.kind() != FileKind::Directory {
+        return Err(ErrorCode::Exists.because(path::shown(&at.path)).into());
+    }
+    Ok(records::attr(end.id, &end.inode))
+}
+
+/// Follows the names from `here`, and creates the missing ones as directories.
+fn create_below(
+    batch: &mut Batch,
+    (cred, creator): (&Cred, &Creator),
+    mut here: InodeRef,
+    parts: Vec<&[u8]>,
+    mode: u32,
+) -> ApplyResult<InodeRef> {
     for part in parts {
         let step = Some(NodeRef { inode: here.id, path: part.to_vec().into() });
         // A confined caller must not meet the delegation of a directory outside, which would be recalled.
@@ -182,15 +200,11 @@ fn create_all(batch: &mut Batch, cred: &Cred, request: &Mkdir, creator: &Creator
         };
         if is_free {
             let place = resolve_place(batch, cred, &step)?;
-            make(batch, cred, place, directory(request.mode), creator)?;
+            make(batch, cred, place, directory(mode), creator)?;
         }
         here = resolve_on_way(batch, cred, &step)?;
     }
-    confinement::require(batch, here.id)?;
-    if here.inode.kind() != FileKind::Directory {
-        return Err(ErrorCode::Exists.because(path::shown(&at.path)).into());
-    }
-    Ok(records::attr(here.id, &here.inode))
+    Ok(here)
 }
 
 pub(crate) fn mknod(batch: &mut Batch, cred: &Cred, request: &Mknod) -> ApplyResult<outcome::Result> {

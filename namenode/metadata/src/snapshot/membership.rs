@@ -36,11 +36,13 @@ pub(crate) fn has(
     // others.
     if inode.kind() != FileKind::Directory && inode.nlink > 1 {
         let present = records::inode(view, id)?.map(|file| file.parent);
+        let is_recorded =
+            |directory| inode.ctime_ns < snapshot.time_ns && inode.link_directories.contains(&directory);
         let linked = records::seconds(view, Table::HardLinkParent, id)?;
-        for directory in inode.link_directories.into_iter().chain(linked).chain(present) {
+        for directory in inode.link_directories.iter().copied().chain(linked).chain(present) {
             if search.is_searchable(directory)?
                 && search.is_below(directory)?
-                && search.has_name(directory, id)?
+                && (is_recorded(directory) || search.has_name(directory, id)?)
             {
                 return Ok(true);
             }
