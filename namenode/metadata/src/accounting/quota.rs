@@ -10,6 +10,7 @@ use cairn_proto::fs::{
 use crate::accounting::{dir_usage, limits, portion};
 use crate::error::ApplyResult;
 use crate::namespace::inode;
+use crate::namespace::permission;
 use crate::namespace::resolve::resolve_with_mirror;
 use crate::store::{Table, View};
 use crate::txn::batch::Batch;
@@ -79,6 +80,9 @@ pub(crate) fn usage(view: &dyn View, cred: &Cred, request: &GetUsage) -> ApplyRe
     };
     if found.inode.kind() != FileKind::Directory {
         return Err(ErrorCode::NotDirectory.into());
+    }
+    if view.confinement().is_some() && cred.uid != found.inode.uid {
+        permission::require(cred, &found.inode, permission::SEARCH, "no search permission in the directory")?;
     }
     // A directory that was removed while a client holds it has no record.
     let tree = records::tree(view, found.id)?.ok_or(ErrorCode::Stale)?;
