@@ -22,7 +22,7 @@ external:
   # One of the following three says how pods get in.
   # A Secret whose key `token` is from `cairn ca token client --user NAME --uid 0 --gid 0 --right gateway --for 366d --uses 100000`.
   tokenSecret: ""
-  # A Secret with ca.pem, cert.pem and key.pem from `cairn ca user NAME --uid 0 --gid 0 --proxy`.
+  # A Secret with ca.pem, cert.pem and key.pem from `cairn ca user NAME --uid 0 --gid 0 --right gateway`.
   tlsSecret: ""
   # The cluster has no TLS.
   insecure: false
