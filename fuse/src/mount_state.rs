@@ -22,7 +22,6 @@ use crate::handles::{DirectoryHandle, FileHandle, Handles};
 use crate::interrupts::Interrupts;
 use crate::kernel_cache::aliases::Aliases;
 use crate::kernel_cache::dentries::{Dentries, Name};
-use crate::kernel_cache::direct_reads::DirectReads;
 use crate::kernel_cache::file_ends::FileEnds;
 use crate::kernel_cache::kernel_inode::OwnCalls;
 use crate::kernel_cache::page_sessions::PageSessions;
@@ -64,7 +63,6 @@ pub(crate) struct MountState {
     pub aliases: Aliases,
     pub page_sessions: PageSessions,
     pub pending_reads: Arc<PendingReads>,
-    pub direct_reads: Arc<DirectReads>,
     pub refreshes: Refreshes,
     pub file_ends: Arc<FileEnds>,
     pub own_calls: OwnCalls,
@@ -135,7 +133,6 @@ impl MountState {
             aliases: Aliases::new(ledger.clone()),
             page_sessions: PageSessions::default(),
             pending_reads: Arc::default(),
-            direct_reads: Arc::default(),
             refreshes: Refreshes::default(),
             file_ends: Arc::default(),
             own_calls: OwnCalls::default(),

@@ -102,42 +102,6 @@ pub(crate) async fn descriptor_of(thread: u32) -> Option<u32> {
     u32::from_str_radix(state.split(' ').nth(1)?.strip_prefix("0x")?, 16).ok()
 }
 
-/// The arguments of a call of the `read` family.
-pub(crate) struct ReadCall {
-    pub descriptor: u32,
-    /// Of the bytes, or of the list of buffers.
-    pub address: u64,
-    pub count: u64,
-    pub is_vectored: bool,
-    /// `None`: the descriptor's position.
-    pub offset: Option<u64>,
-}
-
-/// Returns the read that a thread is known to wait in. Blocks, but briefly: the caller of an asynchronous read may never sleep.
-pub(crate) fn read_call_of(thread: u32) -> Option<ReadCall> {
-    const LOOKS: u64 = 10;
-    let look = |number| {
-        std::thread::sleep(Duration::from_millis(number));
-        proc::read(thread, "syscall")
-    };
-    let state = (0..LOOKS).map_while(look).find(|state| !state.starts_with("running"))?;
-    let argument = |index| u64::from_str_radix(state.split(' ').nth(index)?.strip_prefix("0x")?, 16).ok();
-    let (is_vectored, offset) = match number_in(&state)? {
-        libc::SYS_read => (false, None),
-        libc::SYS_readv => (true, None),
-        libc::SYS_pread64 => (false, argument(4)),
-        libc::SYS_preadv | libc::SYS_preadv2 => (true, argument(4).filter(|offset| *offset != u64::MAX)),
-        _ => return None,
-    };
-    Some(ReadCall {
-        descriptor: argument(1)? as u32,
-        address: argument(2)?,
-        count: argument(3)?,
-        is_vectored,
-        offset,
-    })
-}
-
 /// What a thread is doing that need not be waiting for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::ptr;
@@ -315,65 +315,4 @@ fn a_mount_without_a_keeper_ends_if_it_is_killed_during_a_write_back() {
     mounts.wait_for("the end of the mount", || {
         fs::read_dir(&*mounts.second).unwrap_err().raw_os_error() == Some(libc::ENOTCONN)
     });
-}
-
-#[test]
-fn a_direct_read_into_a_mapping_never_succeeds_without_its_bytes() {
-    if !nix::unistd::geteuid().is_root() {
-        return eprintln!("skipped: needs root");
-    }
-    let Some(mounts) = TwoMounts::up_with("30", "noshortcircuit") else { return };
-    let datanodes = ["dn1", "dn2", "dn3"].map(|name| mounts.cluster.pid(name) as libc::pid_t);
-    // SAFETY: the cluster's processes live until it is dropped.
-    let send = |signal| datanodes.map(|pid| unsafe { libc::kill(pid, signal) });
-    let direct = |name: &str| {
-        File::options().read(true).custom_flags(libc::O_DIRECT).open(mounts.second.join(name)).unwrap()
-    };
-    for (event, expected) in
-        [("written back", Ok(4096)), ("dropped", Err(libc::EINTR)), ("touched again", Err(libc::EINTR))]
-    {
-        fs::write(mounts.first.join(event), vec![7; 2 * MIB]).unwrap();
-        let (name, file) = (format!("{event}.mapped"), open(&mounts.second.join(format!("{event}.mapped"))));
-        let (mapping, dropper, source) = (Mapping::of_cached(&file, 4096), direct(&name), direct(event));
-        // Gets the grant for the write-back.
-        file.write_all_at(&[1; 4096], 0).unwrap();
-        let (address, descriptor) = (mapping.start as usize, source.as_raw_fd());
-        // SAFETY: the mapping and the descriptor outlive the calls.
-        let read = move || {
-            nix::errno::Errno::result(unsafe { libc::pread(descriptor, address as _, 4096, MIB as i64) })
-        };
-        // SAFETY: the mapping has this byte.
-        let first_byte = || unsafe { mapping.start.read_volatile() };
-        send(libc::SIGSTOP);
-        let reader = std::thread::Builder::new().name("direct".into()).spawn(read).unwrap();
-        let waits = |task: fs::DirEntry| {
-            fs::read_to_string(task.path().join("wchan"))
-                .is_ok_and(|place| place.contains("request_wait") || place.contains("fuse"))
-        };
-        mounts.wait_for("the read", || fs::read_dir("/proc/self/task").unwrap().flatten().any(waits));
-        // SAFETY: no memory is passed.
-        assert_eq!(
-            unsafe {
-                libc::sync_file_range(
-                    file.as_raw_fd(),
-                    0,
-                    0,
-                    libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER,
-                )
-            },
-            0
-        );
-        if event != "written back" {
-            drop(crate::kernel_caches::Mapping::new(&dropper, libc::PROT_READ));
-        }
-        if event == "touched again" {
-            assert_eq!(first_byte(), 1);
-        }
-        send(libc::SIGCONT);
-        let result = reader.join().unwrap();
-        assert_eq!(result.map_err(|errno| errno as i32), expected, "{event}");
-        assert_eq!((result.or_else(|_| read()), first_byte()), (Ok(4096), 7), "{event}");
-        rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::ZERO_RANGE, 0, 4096).unwrap();
-        assert_eq!(read(), Err(nix::errno::Errno::EIO));
-    }
 }

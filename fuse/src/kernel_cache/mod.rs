@@ -7,7 +7,6 @@
 
 pub(crate) mod aliases;
 pub(crate) mod dentries;
-pub(crate) mod direct_reads;
 pub(crate) mod file_ends;
 mod kept_pages;
 pub(crate) mod kernel_inode;
@@ -15,7 +14,6 @@ pub(crate) mod mappings;
 pub(crate) mod page_sessions;
 pub(crate) mod page_sync;
 pub(crate) mod pages;
-mod read_targets;
 pub(crate) mod removed;
 pub(crate) mod retention;
 pub(crate) mod ttl;

@@ -224,14 +224,10 @@ impl MountState {
         let notified = loop {
             self.pending_reads.until_prompt(inode).await;
             let (device, mut nodes, notify) = (self.device.clone(), self.aliases.all(inode), notify.clone());
-            let dropping = match self.page_sessions.has(inode) {
-                true => Some(self.direct_reads.begin_drop(inode).await),
-                false => None,
-            };
             let notifying = Arc::clone(&self.activity.notifying).read_owned().await;
             let (reads, lowered) = (Arc::clone(&self.pending_reads), self.lowered_size(inode));
             let all = move || {
-                let _under_way = (notifying, dropping);
+                let _notifying = notifying;
                 // As in `await_short_reads`, but in the thread that notifies.
                 if lowered.is_some_and(|size| reads.has_short(inode, size)) {
                     return Err(io::ErrorKind::WouldBlock.into());

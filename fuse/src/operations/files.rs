@@ -356,7 +356,6 @@ impl MountState {
         };
         if write.from_cache {
             self.page_sessions.note_mapped(handle.file.inode());
-            self.direct_reads.note_write_back();
         }
         let bypasses = !write.from_cache && (handle.uncached || write.is_direct() || write.is_append());
         let _bypass = bypasses.then(|| self.begin_bypass(handle.file.inode()));

@@ -133,14 +133,7 @@ fn begin(
     let read = match operation {
         Operation::Read { offset, size, is_direct, .. } => {
             let end = if is_direct { 0 } else { offset.saturating_add(size.into()) };
-            let inode = header.node.inode();
-            if !is_direct && mount.page_sessions.has(inode) {
-                mount.direct_reads.note_missed(header.number(), inode, offset..end);
-            }
-            Some((
-                mount.pending_reads.begin(inode, end),
-                is_direct.then(|| mount.direct_reads.begin(header.number())),
-            ))
+            Some(mount.pending_reads.begin(header.node.inode(), end))
         }
         _ => None,
     };

@@ -180,7 +180,7 @@ pub(super) async fn execute(
 
 async fn reply(
     mount: &Arc<MountState>,
-    header @ Header { unique, node, caller, .. }: Header,
+    Header { unique, node, caller, .. }: Header,
     operation: Operation,
     signal: Option<&Signal>,
 ) -> Result<Reply, Failure> {
@@ -266,10 +266,7 @@ async fn reply(
                 true => mount.read(&handle, offset, size as usize).await?,
                 false => mount.read_pages(node, caller.pid, &handle, offset, size as usize).await?,
             };
-            match is_direct {
-                true => mount.check_direct_read(&header, offset..offset + data.len() as u64).await?,
-                false => handle.admit_pages(caller.pid, offset, &data).await?,
-            }
+            handle.admit_pages(caller.pid, offset, &data).await?;
             Reply::Data(data)
         }
         Write { handle, write, data } => {
