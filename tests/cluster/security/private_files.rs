@@ -101,7 +101,7 @@ fn may_read(
 }
 
 #[test]
-fn writes_to_an_open_file_are_stored_after_its_directory_has_become_private() {
+fn writes_to_an_open_file_are_stored_after_it_has_become_private() {
     use cairn_engine::filesystem::{FileSystem, OpenOptions, User};
     crate::isolation::become_cluster_root();
     let cluster = super::secure();
@@ -116,7 +116,7 @@ fn writes_to_an_open_file_are_stored_after_its_directory_has_become_private() {
             .unwrap();
         let mut file = OpenOptions::new().write(true).open(&files, "/d/f").await.unwrap();
         file.write_at(0, "a".into()).await.unwrap();
-        cluster.ok(&["chmod", "700", "/d"]);
+        cluster.ok(&["chmod", "700", "/d", "/d/f"]);
         file.write_at(1, "b".into()).await.unwrap();
         file.sync_all().await.unwrap();
     });

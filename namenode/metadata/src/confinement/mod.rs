@@ -16,6 +16,7 @@ use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 
 use crate::accounting::dir_usage;
 use crate::error::{ApplyError, ApplyResult};
+use crate::namespace::permission::{WRITE, permits};
 use crate::records;
 use crate::snapshot::{membership, slots};
 use crate::store::{StoreError, Table, View};
@@ -186,6 +187,12 @@ pub(crate) fn require(view: &dyn View, known: u64) -> ApplyResult<()> {
         Some(confinement) => confinement.require_traversal(view, known),
         None => Ok(()),
     }
+}
+
+/// Whether the reader is one user who may write this file, and can lose that permission to the file's owner.
+pub(crate) fn is_guest_writer(view: &dyn View, file: &Inode) -> bool {
+    let user = view.confinement().and_then(|confinement| confinement.user.as_ref());
+    user.is_some_and(|user| ![0, file.uid].contains(&user.uid) && permits(user, file, WRITE))
 }
 
 /// Does work whose numbers all come from the steps of a checked path, without walking from each to the root again.

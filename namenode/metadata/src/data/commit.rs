@@ -169,7 +169,8 @@ fn committed_content_of(batch: &Batch, cred: &Cred, id: u64, wanted: u32) -> App
     let inode = batch.inode(id)?;
     delegation::check_file(batch, &inode)?;
     mirror::check_writable(batch, &inode)?;
-    require_content(cred, id, &inode, wanted)?;
+    let is_granted = wanted == WRITE && crate::namespace::open::is_open_for_writing(batch, id)?;
+    require_content(cred, id, &inode, if is_granted { 0 } else { wanted })?;
     Ok(inode)
 }
 

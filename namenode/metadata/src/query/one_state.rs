@@ -219,6 +219,10 @@ fn layout(view: &dyn View, cred: &Cred, request: &GetLayout) -> ApplyResult<answ
 fn open_file(view: &dyn View, cred: &Cred, request: &OpenFile) -> ApplyResult<answer::Result> {
     let at = Some(NodeRef { inode: request.inode, ..NodeRef::default() });
     let InodeRef { id, inode } = resolve(view, cred, &at, false)?;
+    if crate::confinement::is_guest_writer(view, &inode) {
+        // Clients of all versions then have the open recorded, which keeps their permission to commit.
+        return Err(ErrorCode::NotSupported.because("this open has to be recorded in the log").into());
+    }
     let may_read = cred.uid == inode.uid || require(cred, &inode, READ, "no read permission").is_ok();
     if inode.kind() != FileKind::File || !may_read {
         let attr = Some(records::attr(id, &inode));
