@@ -27,7 +27,7 @@ pub struct Steward {
     /// Name of this pod
     #[arg(long)]
     name: String,
-    /// The tokens go into the Secrets PREFIX-namenode, PREFIX-datanode and PREFIX-client
+    /// The tokens go into the Secrets PREFIX-namenode, PREFIX-datanode, PREFIX-client and PREFIX-admin
     #[arg(long, value_name = "PREFIX")]
     secrets: String,
     /// The StatefulSets of datanodes and namenodes, in the order in which they are restarted
