@@ -82,7 +82,9 @@ pub struct Keep {
 /// Lists the trash.
 pub async fn list(client: Client, args: List) -> Result<()> {
     let list = client.cluster().trash(client.cred(), args.all).await?;
-    let goes = |item: &TrashItem| (list.keep_ns > 0).then(|| item.time_ns.saturating_add(list.keep_ns));
+    let goes = |item: &TrashItem| {
+        (list.keep_ns > 0 && !item.is_kept).then(|| item.time_ns.saturating_add(list.keep_ns))
+    };
     if args.json {
         let value = |item: &TrashItem| {
             let path = ClusterPath::new(&item.path);
@@ -115,7 +117,14 @@ pub async fn list(client: Client, args: List) -> Result<()> {
             format!("{}{slash}", output::path(&ClusterPath::new(&item.path))),
         ]);
     }
-    output::print(table.render(0))
+    output::print(table.render(0))?;
+    for item in list.items.iter().filter(|item| item.is_kept) {
+        client.report.note(format!(
+            "item {} does not expire: it contains another user's protected directory; restore it, or have root empty it",
+            item.item
+        ));
+    }
+    Ok(())
 }
 
 /// Restores items.

@@ -97,7 +97,8 @@ pub(crate) fn add_item(
     record: Trash,
 ) -> ApplyResult<(u64, Trash)> {
     let path = path_of(batch, from)?.into();
-    let record = Trash { path, uid: owner.uid, time_ns: batch.now, kind: moved.inode.kind, ..record };
+    let user = Some(owner.clone()).filter(|user| user.uid != 0 && batch.meta.feature_level >= LEVEL_0_3);
+    let record = Trash { path, uid: owner.uid, user, time_ns: batch.now, kind: moved.inode.kind, ..record };
     let top = directory(batch, ROOT_INODE, TRASH_DIR_NAME, (0, 0), 0o755)?;
     let own = directory(batch, top, owner.uid.to_string().as_bytes(), (owner.uid, owner.gid), 0o700)?;
     let user = record.remover.as_ref().unwrap_or(owner);
@@ -168,7 +169,7 @@ pub(crate) fn restore(
     request: &RestoreFromTrash,
 ) -> ApplyResult<outcome::Result> {
     let record = own(batch, cred, request.item)?;
-    if record.deleting {
+    if record.deleting && !record.is_kept {
         return Err(ErrorCode::NotFound.because("a part of it is gone for good already").into());
     }
     let wanted = record.path.rsplit(|&byte| byte == b'/').next().unwrap_or_default();
@@ -248,7 +249,10 @@ pub(crate) fn purge_due(batch: &mut Batch, items: &[u64], for_space: bool) -> Ap
         if left == 0 {
             done.end = false;
         } else if is_in_place(batch, item, &record)? {
-            let part = purge(batch, item, record, None, &mut left)?;
+            let part = match record.uid != 0 && batch.meta.feature_level >= LEVEL_0_3 {
+                true => expire(batch, item, record, &mut left)?,
+                false => purge(batch, item, record, None, &mut left)?,
+            };
             done = TrashPurged { names: done.names + part.names, end: part.end };
         } else {
             batch.remove(Table::Trash, &key::one(item));
@@ -288,10 +292,24 @@ fn purge(
     *left = step.left;
     let is_refused = !step.done.kept.is_empty();
     if is_refused {
-        // The tree has changed since it was checked. The rest is an item like any other of root.
-        batch.set_record(Table::Trash, &key::one(item), &Trash { remover: None, ..record.clone() });
+        // The tree has changed since it was checked. The rest is an item of root.
+        let is_kept = batch.meta.feature_level >= LEVEL_0_3;
+        batch.set_record(Table::Trash, &key::one(item), &Trash { remover: None, is_kept, ..record.clone() });
     }
     Ok(TrashPurged { names: step.names, end: step.done.end && !is_refused })
+}
+
+/// As [`purge`], for a user's item that is due. A rename has brought it here, which needs no right to what is below.
+fn expire(batch: &mut Batch, item: u64, record: Trash, left: &mut usize) -> ApplyResult<TrashPurged> {
+    let of_older_item = Cred { uid: record.uid, gid: batch.inode(item)?.gid, groups: Vec::new() };
+    let user = record.user.clone().unwrap_or(of_older_item);
+    let step = Step::take(batch, Rule::Expire(&user), item, &record.cursor, *left)?;
+    *left = step.left;
+    if self::record(batch, item)?.is_some() {
+        let rest = Trash { deleting: true, cursor: step.done.cursor, is_kept: step.done.end, ..record };
+        batch.set_record(Table::Trash, &key::one(item), &rest);
+    }
+    Ok(TrashPurged { names: step.names, end: step.done.end })
 }
 
 /// Returns a page of the trash.
@@ -330,5 +348,6 @@ fn shown(view: &dyn View, item: u64, record: &Trash) -> Result<TrashItem, StoreE
         kind: record.kind,
         names: tree.inodes,
         bytes: tree.bytes,
+        is_kept: record.is_kept,
     })
 }

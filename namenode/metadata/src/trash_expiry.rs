@@ -26,7 +26,11 @@ const MAX_READ: usize = 16 << 10;
 /// Whether the leader may purge an item. `for_space`: the disks are full.
 pub(crate) fn is_due(meta: &Meta, record: &Trash, now_ns: i64, for_space: bool) -> bool {
     let has_expired = meta.trash_keep_ns > 0 && now_ns.saturating_sub(record.time_ns) >= meta.trash_keep_ns;
-    has_expired || record.remover.is_some() || (for_space && record.expendable)
+    !record.is_kept && (has_expired || record.remover.is_some() || (for_space && record.expendable))
+}
+
+fn is_expendable(record: &Trash) -> bool {
+    record.expendable && !record.is_kept
 }
 
 /// Returns the next expired item with a number above `after`, if there is one. Numbers only grow and time
@@ -40,7 +44,7 @@ fn expired(view: &dyn View, now_ns: i64, after: u64) -> Result<Vec<u64>, StoreEr
     visit(view, after, |item, record| {
         let is_due = is_due(&meta, record, now_ns, false);
         items.extend(is_due.then_some(item));
-        is_due && items.len() < MAX_ITEMS
+        (is_due || record.is_kept) && items.len() < MAX_ITEMS
     })?;
     Ok(items)
 }
@@ -80,6 +84,8 @@ pub(crate) fn leftovers(view: &dyn View, now_ns: i64) -> Result<Option<EntryRef>
 pub struct Search {
     /// No item up to this number is a removed tree.
     removed: u64,
+    /// All items up to this number are kept.
+    kept: u64,
     /// No item up to this number is expendable.
     expendable: u64,
     /// A large item that is being purged for its space, and its bytes before the last step.
@@ -99,11 +105,11 @@ impl Search {
     ) -> Result<Option<FreeTrash>, StoreError> {
         let mut items = find(view, &mut self.removed, |record| record.remover.is_some())?.unwrap_or_default();
         items.retain(|item| *item > after);
-        if items.is_empty() {
-            items = expired(view, now_ns, after)?;
+        if items.is_empty() && find(view, &mut self.kept, |record| !record.is_kept)?.is_some() {
+            items = expired(view, now_ns, after.max(self.kept))?;
         }
         let for_space = items.is_empty() && self.wanted_bytes > 0;
-        if for_space && let Some(found) = find(view, &mut self.expendable, |record| record.expendable)? {
+        if for_space && let Some(found) = find(view, &mut self.expendable, is_expendable)? {
             items = self.take(view, found.into_iter().filter(|item| *item > after))?;
         }
         let leftovers = items.is_empty() && after == 0 && leftovers(view, now_ns)?.is_some();
@@ -142,7 +148,7 @@ impl Search {
 
     /// Returns the bytes in the trash if full disks can purge none of them, and else 0.
     pub fn lasting_bytes(&mut self, view: &dyn View) -> Result<u64, StoreError> {
-        match find(view, &mut self.expendable, |record| record.expendable)? {
+        match find(view, &mut self.expendable, is_expendable)? {
             Some(items) if items.is_empty() => crate::trash::bytes(view),
             _ => Ok(0),
         }

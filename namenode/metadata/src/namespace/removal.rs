@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use cairn_proto::fs::{Cred, FileKind, KeptEntry, TreeRemoved};
 use cairn_proto::limits::LEVEL_0_2;
-use cairn_proto::store::Dentry;
+use cairn_proto::store::{Dentry, Inode};
 use cairn_proto::{ErrorCode, path};
 
 use crate::accounting::{dir_usage, usage};
@@ -38,6 +38,8 @@ pub(crate) enum Rule<'a> {
     Purge(Option<&'a Cred>),
     /// As `Purge(None)`, but fails at another user's directory that this one may not empty.
     PurgeOwn(&'a Cred),
+    /// As `Purge(None)`, but leaves such directories, and those above them.
+    Expire(&'a Cred),
 }
 
 /// A directory on the way down.
@@ -103,8 +105,12 @@ impl<'a> Step<'a> {
         match self.rule {
             Rule::Remove(cred) | Rule::Check(cred) => Some(cred),
             Rule::Purge(cred) => cred,
-            Rule::PurgeOwn(_) => None,
+            Rule::PurgeOwn(_) | Rule::Expire(_) => None,
         }
+    }
+
+    fn count_name(&mut self) {
+        (self.names, self.left) = (self.names + 1, self.left.saturating_sub(1));
     }
 
     /// Returns the path of the last entry, from the top.
@@ -163,15 +169,17 @@ impl<'a> Step<'a> {
                 index::refuse_to_move(batch, id, &dir_usage::tree(batch, id)?.name)?;
             }
         }
-        if let Rule::PurgeOwn(cred) = self.rule
-            && cred.uid != inode.uid
-        {
-            let may_empty = permits(cred, &inode, READ | WRITE | SEARCH) && inode.mode & STICKY == 0;
-            if (inode.entries > 0 && !may_empty) || dir_usage::tree(batch, id)?.snapshot != 0 {
+        match self.rule {
+            Rule::PurgeOwn(cred) if is_protected(batch, cred, id, &inode)? => {
                 let cause =
-                    "it contains another user's protected directory; let it expire, or have root empty it";
+                    "it contains another user's protected directory; restore it, or have root empty it";
                 return Err(ErrorCode::PermissionDenied.because(cause).into());
             }
+            Rule::Expire(cred) if is_protected(batch, cred, id, &inode)? => {
+                self.count_name();
+                return Ok(());
+            }
+            _ => {}
         }
         self.way.push(Level { id, is_sticky: inode.mode & STICKY != 0, last: Vec::new() });
         Ok(())
@@ -190,13 +198,13 @@ impl<'a> Step<'a> {
                 link::drop_link(batch, file)?;
             }
         }
-        (self.names, self.left) = (self.names + 1, self.left - 1);
+        self.count_name();
         Ok(())
     }
 
     /// Removes the lowest directory of the way, whose entries were dealt with.
     fn leave(&mut self, batch: &mut Batch, id: u64) -> ApplyResult<()> {
-        if let Rule::Purge(None) | Rule::PurgeOwn(_) = self.rule {
+        if let Rule::Purge(None) | Rule::PurgeOwn(_) | Rule::Expire(_) = self.rule {
             // Its snapshots expire with it: no user looks for them in the trash.
             self.left -= snapshot::remove_all_of(batch, id, self.left)?;
             if self.left == 0 {
@@ -212,6 +220,7 @@ impl<'a> Step<'a> {
         }
         match self.rule {
             Rule::Check(_) => {}
+            Rule::Expire(_) if inode.entries > 0 => {}
             _ if inode.entries > 0 => {
                 return Err(ErrorCode::NotEmpty
                     .because(path::shown(&dir_usage::tree(batch, id)?.name))
@@ -219,9 +228,16 @@ impl<'a> Step<'a> {
             }
             _ => remove_directory(batch, id)?,
         }
-        (self.names, self.left) = (self.names + 1, self.left - 1);
+        self.count_name();
         Ok(())
     }
+}
+
+/// Whether a directory is another user's, and has entries or snapshots that this one may not remove.
+fn is_protected(view: &dyn View, cred: &Cred, id: u64, directory: &Inode) -> Result<bool, StoreError> {
+    let may_empty = permits(cred, directory, READ | WRITE | SEARCH) && directory.mode & STICKY == 0;
+    Ok(cred.uid != directory.uid
+        && ((directory.entries > 0 && !may_empty) || dir_usage::tree(view, id)?.snapshot != 0))
 }
 
 /// Removes an empty directory by its number, unless it has snapshots.
