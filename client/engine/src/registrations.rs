@@ -44,6 +44,8 @@ struct Registration {
     era: u64,
     /// A close was sent and not answered, so the namenode may count no opens.
     in_doubt: bool,
+    /// One of the opens was for writing. The user may have lacked that permission at the others.
+    is_writable: bool,
 }
 
 impl Registration {
@@ -61,13 +63,13 @@ impl Registration {
     fn add(&mut self, era: u64) {
         self.enter(era);
         self.opens += 1;
-        self.in_doubt = false;
+        self.is_writable &= !std::mem::take(&mut self.in_doubt);
     }
 
     /// Drops the opens of sessions that were lost before `era`.
     fn enter(&mut self, era: u64) {
         if self.era != era {
-            (self.era, self.opens, self.in_doubt) = (era, 0, false);
+            (self.era, self.opens, self.in_doubt, self.is_writable) = (era, 0, false, false);
         }
     }
 }
@@ -236,12 +238,15 @@ impl Hold {
         register(cluster, self.inode, &mut registered).await
     }
 
-    /// Has the open recorded in the log, unless it is.
+    /// Has an open for writing recorded in the log, unless one is.
     pub(crate) async fn record(&self, cluster: &Cluster) -> Result<()> {
-        let (mut registered, era) = (self.registered.lock().await, cluster.sessions_lost());
-        if !registered.may_be_counted(era) || registered.in_doubt {
-            cluster.mutate(&root(), mutation::Op::Open(OpenInode { inode: self.inode })).await?;
-            registered.add(era);
+        let mut registered = self.registered.lock().await;
+        if !registered.is_writable
+            || !registered.may_be_counted(cluster.sessions_lost())
+            || registered.in_doubt
+        {
+            record(cluster, self.inode, &mut registered).await?;
+            registered.is_writable = true;
         }
         Ok(())
     }
@@ -280,6 +285,11 @@ async fn register(cluster: &Cluster, inode: u64, registered: &mut Registration) 
         }
         return Ok(Some(layout));
     }
+    record(cluster, inode, registered).await
+}
+
+async fn record(cluster: &Cluster, inode: u64, registered: &mut Registration) -> Result<Option<Layout>> {
+    let era = cluster.sessions_lost();
     let outcome = cluster.mutate(&root(), mutation::Op::Open(OpenInode { inode })).await?;
     registered.add(era);
     Ok(match outcome {

@@ -114,11 +114,13 @@ fn writes_to_an_open_file_are_stored_after_it_has_become_private() {
         let files = FileSystem::connect(Config { namenodes, machine, ..Config::default() }, &User::current())
             .await
             .unwrap();
-        let mut file = OpenOptions::new().write(true).open(&files, "/d/f").await.unwrap();
+        let mut file = OpenOptions::new().read(true).write(true).open(&files, "/d/f").await.unwrap();
         file.write_at(0, "a".into()).await.unwrap();
         cluster.ok(&["chmod", "700", "/d", "/d/f"]);
-        file.write_at(1, "b".into()).await.unwrap();
+        file.write_at(1, "bc".into()).await.unwrap();
         file.sync_all().await.unwrap();
+        file.set_len(2).await.unwrap();
+        assert_eq!(file.read_at(0, 3).await.unwrap(), "ab");
     });
     assert_eq!(cluster.ok(&["cat", "/d/f"]), "ab");
 }

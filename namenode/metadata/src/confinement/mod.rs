@@ -16,7 +16,7 @@ use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 
 use crate::accounting::dir_usage;
 use crate::error::{ApplyError, ApplyResult};
-use crate::namespace::permission::{WRITE, permits};
+use crate::namespace::permission::{READ, WRITE, permits};
 use crate::records;
 use crate::snapshot::{membership, slots};
 use crate::store::{StoreError, Table, View};
@@ -31,7 +31,7 @@ pub struct Confinement {
     /// Empty: the caller is not confined to a directory.
     subdir: String,
     /// The user whose search permissions apply to inode numbers.
-    user: Option<Cred>,
+    pub(crate) user: Option<Cred>,
     /// The session whose delegated directories count as inside, wherever they are.
     delegate: Option<u64>,
 }
@@ -189,10 +189,11 @@ pub(crate) fn require(view: &dyn View, known: u64) -> ApplyResult<()> {
     }
 }
 
-/// Whether the reader is one user who may write this file, and can lose that permission to the file's owner.
-pub(crate) fn is_guest_writer(view: &dyn View, file: &Inode) -> bool {
+/// Returns the permissions of one user who may write this file, and can lose them to the file's owner; 0 for other readers.
+pub(crate) fn guest_rights(view: &dyn View, file: &Inode) -> u32 {
     let user = view.confinement().and_then(|confinement| confinement.user.as_ref());
-    user.is_some_and(|user| ![0, file.uid].contains(&user.uid) && permits(user, file, WRITE))
+    let guest = user.filter(|user| ![0, file.uid].contains(&user.uid) && permits(user, file, WRITE));
+    guest.map_or(0, |user| if permits(user, file, READ) { READ | WRITE } else { WRITE })
 }
 
 /// Does work whose numbers all come from the steps of a checked path, without walking from each to the root again.

@@ -28,12 +28,17 @@ pub(super) fn reaches(view: &dyn View, user: &Cred, known: u64) -> ApplyResult<b
             if !enters(view, user, snapshot.directory)? {
                 return Ok(false);
             }
-            if let Some(file) = records::inode(&SnapshotView::new(view, seq), id)?
+            let past = SnapshotView::new(view, seq);
+            if let Some(file) = records::inode(&past, id)?
                 && file.kind() != FileKind::Directory
             {
                 // Of its other names, such a record tells nothing.
                 let has_unknown_names = file.nlink > 1 && file.link_directories.is_empty();
-                if file.uid == user.uid || (has_unknown_names && enters(view, user, file.parent)?) {
+                if file.uid == user.uid
+                    || (has_unknown_names
+                        && enters(view, user, file.parent)?
+                        && enters(&past, user, file.parent)?)
+                {
                     return Ok(true);
                 }
             }
@@ -49,8 +54,8 @@ pub(super) fn reaches_present(view: &dyn View, user: &Cred, id: u64) -> Result<b
     }
     // The owner may have the file open, with acknowledged writes. A recorded open has passed this check.
     let session = view.caller_session().filter(|session| *session != 0);
-    let open = session.map(|session| view.get(Table::OpenInode, &key::two(id, session))).transpose()?;
-    if inode.uid == user.uid || open.flatten().is_some() {
+    let open = || session.map_or(Ok(None), |session| view.get(Table::OpenInode, &key::two(id, session)));
+    if inode.uid == user.uid || open()?.is_some() {
         return Ok(true);
     }
     if inode.nlink == 0 {

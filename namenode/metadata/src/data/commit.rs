@@ -169,8 +169,7 @@ fn committed_content_of(batch: &Batch, cred: &Cred, id: u64, wanted: u32) -> App
     let inode = batch.inode(id)?;
     delegation::check_file(batch, &inode)?;
     mirror::check_writable(batch, &inode)?;
-    let is_granted = wanted == WRITE && crate::namespace::open::is_open_for_writing(batch, id)?;
-    require_content(cred, id, &inode, if is_granted { 0 } else { wanted })?;
+    require_content(cred, id, &inode, wanted & !crate::namespace::open::rights_of_open(batch, id)?)?;
     Ok(inode)
 }
 

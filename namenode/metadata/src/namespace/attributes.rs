@@ -11,6 +11,7 @@ use crate::data::extents;
 use crate::data::policy::{self, Policy};
 use crate::data::tail;
 use crate::error::ApplyResult;
+use crate::namespace::open::rights_of_open;
 use crate::namespace::permission::{SETGID, SETUID, WRITE, in_group, require, require_owner};
 use crate::namespace::resolve::resolve;
 use crate::records::{self, InodeRef};
@@ -19,7 +20,8 @@ use crate::txn::batch::Batch;
 pub(crate) fn set_attr(batch: &mut Batch, cred: &Cred, request: &SetAttr) -> ApplyResult<outcome::Result> {
     let mut found = resolve(batch, cred, &request.at, request.follow)?;
     if let Some(size) = request.size {
-        set_size(batch, cred, &mut found, size)?;
+        let is_by_number = request.at.as_ref().is_some_and(|at| at.path.is_empty());
+        set_size(batch, cred, &mut found, size, is_by_number)?;
     }
     if request.uid.is_some() || request.gid.is_some() {
         set_owner(cred, &mut found, request.uid, request.gid)?;
@@ -33,7 +35,13 @@ pub(crate) fn set_attr(batch: &mut Batch, cred: &Cred, request: &SetAttr) -> App
     Ok(outcome::Result::Attr(records::attr(found.id, &found.inode)))
 }
 
-fn set_size(batch: &mut Batch, cred: &Cred, found: &mut InodeRef, size: u64) -> ApplyResult<()> {
+fn set_size(
+    batch: &mut Batch,
+    cred: &Cred,
+    found: &mut InodeRef,
+    size: u64,
+    is_by_number: bool,
+) -> ApplyResult<()> {
     match found.inode.kind() {
         FileKind::File => {}
         FileKind::Directory => return Err(ErrorCode::IsDirectory.into()),
@@ -41,7 +49,13 @@ fn set_size(batch: &mut Batch, cred: &Cred, found: &mut InodeRef, size: u64) -> 
     }
     // A delegated truncation waits for its bytes, so a later `chmod` may be applied first.
     let is_delegated = batch.client_assigned.as_ref().is_some_and(|series| series.is_user);
-    if !is_delegated || cred.uid != found.inode.uid {
+    // `ftruncate` needs only a writable descriptor, and the client of one user cannot send it as root.
+    let is_by_descriptor = is_by_number && batch.confinement.as_ref().is_some_and(|it| it.user.is_some());
+    let is_granted = match cred.uid == found.inode.uid {
+        true => is_delegated || is_by_descriptor,
+        false => is_by_descriptor && rights_of_open(batch, found.id)? & WRITE != 0,
+    };
+    if !is_granted {
         require(cred, &found.inode, WRITE, "no write permission")?;
     }
     tail::check(batch, &found.inode)?;

@@ -21,9 +21,6 @@ use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{confinement, key};
 
-/// The value of a recorded open whose user could write another one's file at that time.
-const MAY_WRITE: u8 = 1;
-
 /// Number in place of a session for files that the leader keeps open.
 pub(crate) const LEADER: u64 = 0;
 
@@ -37,15 +34,16 @@ pub(crate) fn open(batch: &mut Batch, session: u64, id: u64) -> ApplyResult<outc
     tail::check(batch, &inode)?;
     let count = opens(batch, id, session)? + 1;
     batch.set(Table::OpenInode, &key::two(id, session), count.to_be_bytes().to_vec());
-    let may_write = confinement::is_guest_writer(batch, &inode) || is_open_for_writing(batch, id)?;
-    batch.set(Table::SessionInode, &key::two(session, id), Vec::from_iter(may_write.then_some(MAY_WRITE)));
+    let rights = (confinement::guest_rights(batch, &inode) | rights_of_open(batch, id)?) as u8;
+    batch.set(Table::SessionInode, &key::two(session, id), Vec::from_iter((rights != 0).then_some(rights)));
     Ok(outcome::Result::Attr(records::attr(id, &inode)))
 }
 
-/// Whether the caller has opened a file while it could write it. Its client acknowledges writes until it closes it.
-pub(crate) fn is_open_for_writing(view: &dyn View, id: u64) -> Result<bool, StoreError> {
-    let Some(session) = view.confinement().and(view.caller_session()) else { return Ok(false) };
-    Ok(view.get(Table::SessionInode, &key::two(session, id))?.is_some_and(|value| *value == [MAY_WRITE]))
+/// Returns the permissions that the caller had when it opened another user's writable file. They last until it closes that.
+pub(crate) fn rights_of_open(view: &dyn View, id: u64) -> Result<u32, StoreError> {
+    let Some(session) = view.confinement().and(view.caller_session()) else { return Ok(0) };
+    let value = view.get(Table::SessionInode, &key::two(session, id))?;
+    Ok(value.and_then(|value| value.first().copied()).map_or(0, u32::from))
 }
 
 /// Closes files. Closing one that is not open is no error: the session may have expired in between.

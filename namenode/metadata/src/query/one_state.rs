@@ -195,8 +195,11 @@ fn layout(view: &dyn View, cred: &Cred, request: &GetLayout) -> ApplyResult<answ
         FileKind::Directory => return Err(ErrorCode::IsDirectory.into()),
         _ => return Err(ErrorCode::Invalid.because("not a regular file").into()),
     }
-    if cred.uid != inode.uid {
-        require(cred, &inode, READ, "no read permission")?;
+    if cred.uid != inode.uid
+        && let Err(error) = require(cred, &inode, READ, "no read permission")
+        && crate::namespace::open::rights_of_open(view, id)? & READ == 0
+    {
+        return Err(error.into());
     }
     let limit =
         if request.limit == 0 { MAX_LAYOUT_PAGE } else { request.limit.min(MAX_LAYOUT_PAGE) } as usize;
@@ -219,7 +222,7 @@ fn layout(view: &dyn View, cred: &Cred, request: &GetLayout) -> ApplyResult<answ
 fn open_file(view: &dyn View, cred: &Cred, request: &OpenFile) -> ApplyResult<answer::Result> {
     let at = Some(NodeRef { inode: request.inode, ..NodeRef::default() });
     let InodeRef { id, inode } = resolve(view, cred, &at, false)?;
-    if crate::confinement::is_guest_writer(view, &inode) {
+    if crate::confinement::guest_rights(view, &inode) != 0 {
         // Clients of all versions then have the open recorded, which keeps their permission to commit.
         return Err(ErrorCode::NotSupported.because("this open has to be recorded in the log").into());
     }
