@@ -1,6 +1,6 @@
 //! Tasks that run in the background for as long as a mount exists.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -46,6 +46,7 @@ pub(crate) async fn age_dentries(mount: Weak<MountState>) {
 /// leases, one message brings the leader's invalidations, and only the files that they name are asked for.
 pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool) {
     let mut refreshing: HashMap<u64, JoinHandle<()>> = HashMap::new();
+    let mut without_holes = BTreeSet::new();
     loop {
         tokio::time::sleep(if has_leases { FOLLOW_INTERVAL.0 } else { FOLLOW_INTERVAL.1 }).await;
         let Some(mount) = mount.upgrade() else { return };
@@ -54,6 +55,7 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
         let mut inodes: Vec<u64> = handles.map(|handle| handle.file.inode()).collect();
         inodes.sort_unstable();
         inodes.dedup();
+        without_holes.retain(|inode| mount.page_sessions.has(*inode));
         inodes.retain(|inode| !is_inside(*inode) && !refreshing.contains_key(inode));
         for inode in inodes {
             let Some(open) = mount.cluster.opened(inode) else { continue };
@@ -61,6 +63,13 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
                 && let Err(error) = mount.refresh(&open).await
             {
                 tracing::debug!(inode, %error, "cannot check an open file for changes");
+            }
+            if !(mount.page_sessions.has(inode) && open.has_refused_holes().await) {
+                without_holes.remove(&inode);
+            } else if without_holes.insert(inode) {
+                let mount = mount.clone();
+                refreshing.insert(inode, tokio::spawn(async move { mount.drop_holes(inode).await }));
+                continue;
             }
             if mount.has_changed_pages(inode) {
                 // In a task of its own: it may wait for a datanode.

@@ -78,6 +78,8 @@ pub const MAX_REMOVAL_CURSOR: usize = 1 << 20;
 pub const MAX_MIRRORS: usize = 256;
 /// Maximum overdraft of a quota by callers who could not raise it. The leader cannot verify that bytes were admitted.
 pub const MAX_OVERDRAFT: u64 = 4 << 30;
+/// Overdraft from which on mappings get no holes. The rest is for the pages that they have changed by then.
+pub const MAX_OVERDRAFT_FOR_HOLES: u64 = MAX_OVERDRAFT / 2;
 
 /// Maximum number of users with a limit of their requests or bytes.
 pub const MAX_USER_LIMITS: usize = 4096;

@@ -462,10 +462,11 @@ fn write_asynchronously(file: &File, offset: i64) -> i64 {
 
 #[test]
 fn a_page_without_room_never_reads_as_its_older_bytes() {
-    let Some(mounts) = TwoMounts::up_with("20", "nodelegate") else { return };
-    crate::overdraft::exhaust(&mounts.cluster, "/full", &["evicted", "unlocked"]);
+    let Some((cluster, mount)) = crate::overdraft::unsupported("/full", &["evicted", "unlocked"]) else {
+        return;
+    };
     for name in ["evicted", "unlocked"] {
-        let path = mounts.second.join("full").join(name);
+        let path = mount.join("full").join(name);
         let (file, lock) = (open(&path), File::open(&path).unwrap());
         file.set_len(PAGE as u64).and_then(|()| lock.lock()).unwrap();
         assert_eq!(Mapping::new(&file, libc::PROT_READ).byte(0), None, "a store would have no room");
@@ -480,6 +481,8 @@ fn a_page_without_room_never_reads_as_its_older_bytes() {
         let mut byte = [0];
         assert!(file.read_at(&mut byte, 0).is_err() || byte == *b"N", "{name}");
     }
+    drop(cluster);
+    fs::remove_dir(&mount).expect("the mount point is free again");
 }
 
 #[test]

@@ -128,9 +128,8 @@ fn assert_same(one: &Path, other: &Path) {
 
 /// Returns a cluster, its mount, and a sparse file in it whose mapping was written without room in a quota.
 fn written_over_quota() -> Option<(Cluster, PathBuf, File)> {
-    let (cluster, mount) = mounted()?;
-    crate::overdraft::exhaust(&cluster, "/team", &["sparse", "other", "unlocked"]);
-    let path = mount.join("team/sparse");
+    let (cluster, mount) = crate::overdraft::unsupported("/full", &["sparse", "other", "unlocked"])?;
+    let path = mount.join("full/sparse");
     let file = open(&path);
     Mapping::of_cached(&file, MIB).write(0, &[7; 100]);
     // The kernel gives its error to this close, and none to that of the writer.
@@ -143,14 +142,14 @@ fn the_unmount_reports_why_writes_through_a_mapping_are_lost_also_after_a_restar
     let Some((cluster, mount, file)) = written_over_quota() else { return };
     drop(file);
     let (lock, mut mapping) =
-        (open(&mount.join("lock")), Mapping::of_cached(&open(&mount.join("team/other")), MIB));
+        (open(&mount.join("lock")), Mapping::of_cached(&open(&mount.join("full/other")), MIB));
     lock.lock().unwrap();
     mapping.write(MIB / 2, &[7; 100]);
     drop(mapping);
     assert_eq!(lock.unlock().unwrap_err().raw_os_error(), Some(libc::EDQUOT), "`munmap` reports nothing");
     drop(lock);
     cluster.ok(&["mount", "--restart", text(&mount)]);
-    assert_eq!(cluster.ok(&["cat", "/team/sparse"]).find('\u{7}'), None);
+    assert_eq!(cluster.ok(&["cat", "/full/sparse"]).find('\u{7}'), None);
     let unmounted = cluster.run(&["umount", text(&mount)]);
     let printed = String::from_utf8_lossy(&unmounted.stderr);
     assert!(!unmounted.status.success() && printed.contains("quota exceeded"), "{printed}");
@@ -164,10 +163,10 @@ fn the_writer_of_a_mapping_goes_on_after_a_quota_has_failed_its_sync() {
     // SQLite takes such locks on its shared memory, and never syncs that.
     drop(Flock::lock(file.try_clone().unwrap(), FlockArg::LockShared).expect("a lock"));
     file.sync_all().expect_err("the bytes are lost");
-    cluster.ok(&["quota", "set", "/team", "--bytes", "8G"]);
+    cluster.ok(&["quota", "set", "/full", "--bytes", "8G"]);
     Mapping::of(&file, MIB).write(MIB / 2, &[9; 100]);
     file.sync_all().unwrap();
-    assert_eq!(cluster.ok(&["cat", "/team/sparse"]).find('\u{9}'), Some(MIB / 2));
+    assert_eq!(cluster.ok(&["cat", "/full/sparse"]).find('\u{9}'), Some(MIB / 2));
     drop(file);
     unmount(&cluster, &mount);
     drop(cluster);
@@ -280,18 +279,18 @@ fn own_changes_of_a_mapped_file_drop_no_page() {
 fn refused_pages_that_no_sync_reports_are_a_loss_of_the_file() {
     let Some((cluster, mount, file)) = written_over_quota() else { return };
     assert_eq!(nix::unistd::close(file), Err(nix::errno::Errno::EDQUOT));
-    let (lock, path) = (open(&mount.join("lock")), mount.join("team/unlocked"));
+    let (lock, path) = (open(&mount.join("lock")), mount.join("full/unlocked"));
     let file = open(&path);
     lock.lock().unwrap();
     Mapping::of_cached(&file, MIB).write(0, &[7; 100]);
     assert_eq!(lock.unlock().unwrap_err().raw_os_error(), Some(libc::EDQUOT));
     assert!((0..3).all(|_| file.sync_all().is_err()), "no sync ends it");
-    for refused in [File::open(&path).map(drop), fs::rename(&path, mount.join("team/done"))] {
+    for refused in [File::open(&path).map(drop), fs::rename(&path, mount.join("full/done"))] {
         assert_eq!(refused.unwrap_err().raw_os_error(), Some(libc::EIO));
     }
     drop((lock, file));
     assert!(cluster.fails(&["umount", text(&mount)]).contains("quota exceeded"));
-    assert!(cluster.logs().contains("team/unlocked"));
+    assert!(cluster.logs().contains("full/unlocked"));
     drop(cluster);
     fs::remove_dir(&mount).expect("the mount point is free again");
 }

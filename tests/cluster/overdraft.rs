@@ -1,18 +1,34 @@
-//! A quota that refuses even the pages of mappings.
+//! Mappings below a quota that has no room.
+
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 
 use cairn_host::tls::Tls;
 use cairn_proto::{ROOT_INODE, fs};
 use serde_json::Value;
 
+use crate::kernel_caches::Mapping;
 use crate::support::{Cluster, over_tls};
+use crate::two_mounts::{TwoMounts, open, wait_until};
 
 const BLOCK: u64 = 512 << 10;
 const MAX_OVERDRAFT: u64 = 4 << 30;
 
-/// Creates a directory with these empty files, and with a quota whose overdraft is used up. It accepts no further files.
-pub fn exhaust(cluster: &Cluster, directory: &str, names: &[&str]) {
+/// Returns a mounted cluster of feature level 10, which has no overdrafts, with these empty files below a full quota.
+pub fn unsupported(directory: &str, names: &[&str]) -> Option<(Cluster, PathBuf)> {
+    let (cluster, mount) = crate::released::can_open().then(|| crate::released::start("c4d9b22"))?;
+    limit(&cluster, directory, names, 1);
+    Some((cluster, mount))
+}
+
+fn limit(cluster: &Cluster, directory: &str, names: &[&str], bytes: u64) {
     cluster.ok(&["mkdir", directory]);
-    cluster.ok(&["quota", "set", directory, "--bytes", &BLOCK.to_string()]);
+    names.iter().for_each(|name| _ = cluster.ok(&["touch", &format!("{directory}/{name}")]));
+    cluster.ok(&["quota", "set", directory, "--bytes", &bytes.to_string()]);
+}
+
+/// Uses up the overdraft of a quota of one block.
+fn exhaust(cluster: &Cluster, directory: &str) {
     let status: Value = serde_json::from_str(&cluster.cluster_verb(&["status", "--json"])).unwrap();
     let namenode = status["nodes"].as_array().into_iter().flatten().filter(|node| node["name"] == "nn1");
     let namenodes = namenode.filter_map(|node| node["address"].as_str().map(String::from)).collect();
@@ -22,9 +38,6 @@ pub fn exhaust(cluster: &Cluster, directory: &str, names: &[&str]) {
     let new = |name: &str| fs::CreateFile { at: Some(at(name)), mode: 0o666, ..Default::default() };
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let (client, root) = (cairn_engine::Cluster::connect(config).await.unwrap(), fs::Cred::default());
-        for name in names {
-            client.create(&root, new(name)).await.unwrap();
-        }
         let filler = client
             .put_small(&root, new("filler"), vec![0; BLOCK as usize].into(), None, false)
             .await
@@ -47,4 +60,30 @@ pub fn exhaust(cluster: &Cluster, directory: &str, names: &[&str]) {
         );
         client.close().await.unwrap();
     });
+}
+
+#[test]
+fn stores_are_kept_after_others_have_used_up_the_overdraft_and_further_holes_are_refused() {
+    let Some(mounts) = TwoMounts::up("30") else { return };
+    let names = ["changed", "idle", "closed"];
+    limit(&mounts.cluster, "/full", &names, BLOCK);
+    let path = |name: &str| mounts.second.join("full").join(name);
+    let [changed, idle, closed] = names.map(|name| {
+        let file = open(&path(name));
+        file.set_len(4096).and_then(|()| file.read_exact_at(&mut [0], 0)).unwrap();
+        file
+    });
+    drop(closed);
+    let map = |file: &std::fs::File| Mapping::new(file, libc::PROT_READ | libc::PROT_WRITE);
+    let mapping = map(&changed);
+    drop(changed);
+    mapping.store(b'N');
+    exhaust(&mounts.cluster, "/full");
+    drop(mapping);
+    assert!(mounts.cluster.ok(&["cat", "/full/changed"]).starts_with('N'));
+    wait_until("the hole is dropped", || map(&idle).byte(0).is_none());
+    assert_eq!(std::fs::read(path("closed")).unwrap(), [0; 4096], "no mapping can change it");
+    assert_eq!(map(&open(&path("closed"))).byte(0), None);
+    mounts.cluster.ok(&["quota", "set", "/full", "--bytes", "8G"]);
+    wait_until("the hole has room", || map(&idle).byte(0) == Some(0));
 }

@@ -30,7 +30,7 @@ fn sha256(root: &Path, files: &[&str]) -> BTreeMap<String, String> {
 }
 
 /// Returns whether this user can read all files of a stored cluster.
-fn can_open() -> bool {
+pub fn can_open() -> bool {
     let is_root = nix::unistd::geteuid().is_root();
     if !is_root {
         eprintln!("skipped: the stored clusters belong to root");
@@ -38,12 +38,20 @@ fn can_open() -> bool {
     is_root && can_mount()
 }
 
-/// Starts the stored cluster of a release, and compares its files with the manifest. Returns it with its mount point.
-fn open(release: &str) -> (Cluster, PathBuf) {
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released").join(release);
+fn fixture(release: &str, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released").join(release).join(name)
+}
+
+/// Starts the stored cluster of a release. Returns it with its mount point.
+pub fn start(release: &str) -> (Cluster, PathBuf) {
     let point = tempfile::tempdir().unwrap().keep();
-    let cluster = Cluster::unpacked(&released.join("cluster.tar.gz"), &["--mount", text(&point)]);
-    let manifest = fs::read_to_string(released.join("manifest.txt")).unwrap();
+    (Cluster::unpacked(&fixture(release, "cluster.tar.gz"), &["--mount", text(&point)]), point)
+}
+
+/// As [`start`], and compares its files with the manifest.
+fn open(release: &str) -> (Cluster, PathBuf) {
+    let (cluster, point) = start(release);
+    let manifest = fs::read_to_string(fixture(release, "manifest.txt")).unwrap();
     let entries: Vec<Vec<&str>> =
         manifest.lines().filter(|line| line.contains('|')).map(|line| line.split('|').collect()).collect();
     let files: Vec<&str> =

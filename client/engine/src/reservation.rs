@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_proto::limits::{LEVEL_0_3, MAX_CLOSED_INODES};
+use cairn_proto::limits::{LEVEL_0_3, MAX_CLOSED_INODES, MAX_OVERDRAFT_FOR_HOLES};
 use cairn_proto::{Result, fs};
 use parking_lot::Mutex;
 use tokio::sync::RwLock;
@@ -48,6 +48,8 @@ struct State {
     used: Option<Instant>,
     paused_until: Option<Instant>,
     is_returning: bool,
+    /// By the latest report, this quota or one above it is too far overdrawn for holes in mappings.
+    refuses_holes: bool,
 }
 
 impl Reservation {
@@ -65,6 +67,10 @@ impl Reservation {
             (state.left, state.used) = (state.left - bytes, Some(Instant::now()));
         }
         has_room
+    }
+
+    pub(crate) fn refuses_holes(&self) -> bool {
+        self.state.lock().refuses_holes
     }
 
     /// Leaves no bytes until the next renewal.
@@ -113,6 +119,7 @@ impl Reservation {
         };
         let mut state = self.state.lock();
         (state.left, state.used) = (reserved.bytes, reserved.is_held.then(Instant::now));
+        state.refuses_holes &= reserved.bytes == 0;
         Ok(())
     }
 
@@ -209,7 +216,11 @@ impl Reservations {
         let (mut recent, now) = (self.recent.lock(), Instant::now());
         let reservation = match answer {
             Ok(Ok(stats)) => {
-                stats.limits.iter().find(|tree| tree.max_bytes.is_some()).map(|tree| self.of(tree.inode))
+                let refuses_holes = stats.limits.iter().any(|tree| tree.overdraft >= MAX_OVERDRAFT_FOR_HOLES);
+                let nearest = stats.limits.iter().find(|tree| tree.max_bytes.is_some());
+                nearest
+                    .map(|tree| self.of(tree.inode))
+                    .inspect(|held| held.state.lock().refuses_holes = refuses_holes)
             }
             // The commit meets the same error, and reports it.
             Ok(Err(_)) => last.and_then(|last| last.reservation),

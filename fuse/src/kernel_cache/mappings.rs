@@ -4,14 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
-use cairn_proto::Result;
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
-use crate::handles::FileHandle;
-
-/// Number of zeros at the end of a page from which on it is checked for a hole.
-const ZEROS_OF_HOLE: usize = 64;
 /// `PF_KTHREAD` among the flags in `/proc/PID/stat`.
 const KERNEL_THREAD: u64 = 0x20_0000;
 /// Time after which a search is given up: the process may hold its mappings locked while it waits for this mount.
@@ -41,24 +36,6 @@ pub(crate) async fn mapped_by(threads: BTreeSet<u32>) -> Option<Vec<Mapping>> {
 pub(crate) async fn is_mapped_by(threads: BTreeSet<u32>, inode: u64) -> Option<bool> {
     let mappings = tokio::time::timeout(SEARCH_TIMEOUT, mapped_by(threads)).await.ok()??;
     Some(mappings.iter().any(|mapping| mapping.inode == inode))
-}
-
-impl FileHandle {
-    /// Refuses holes to a mapping whose stores a quota would reject. Its program gets `SIGBUS` now; later it could not be told.
-    pub(crate) async fn admit_pages(&self, thread: u32, offset: u64, data: &[u8]) -> Result<()> {
-        let page_bytes = rustix::param::page_size();
-        if self.can_change_pages()
-            && data
-                .chunks(page_bytes)
-                .any(|page| page.iter().rev().take(ZEROS_OF_HOLE).all(|byte| *byte == 0))
-            && Box::pin(self.file.has_holes_below_quota()).await
-            && Box::pin(is_mapped_by([thread].into(), self.file.inode())).await == Some(true)
-        {
-            Box::pin(self.file.admit_mapped_holes(offset, data.len() as u64, data.len() > page_bytes))
-                .await?;
-        }
-        Ok(())
-    }
 }
 
 /// A process that has ended has none: the kernel has written its pages back.

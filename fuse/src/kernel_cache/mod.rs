@@ -8,6 +8,7 @@
 pub(crate) mod aliases;
 pub(crate) mod dentries;
 pub(crate) mod file_ends;
+mod holes;
 mod kept_pages;
 pub(crate) mod kernel_inode;
 pub(crate) mod mappings;

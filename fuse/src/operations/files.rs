@@ -171,6 +171,7 @@ impl MountState {
             true => self.truncate_to_zero(caller, &file, unprivileged).await?,
             false => self.refresh_at_open(&file, &attr, wanted).await?,
         }
+        let may_keep = !(wanted.readable && wanted.writable) || Box::pin(Self::may_keep_holes(&file)).await;
         self.end_loss(inode, ended);
         // The mount does not see reads from the kernel's page cache, so a read that updates the access time
         // must not find pages there.
@@ -190,7 +191,7 @@ impl MountState {
         let current = (self.kernel_cache.keep_pages(inode, attr.version) && is_settled && !sets_atime)
             || is_mapped
             || is_retained;
-        Ok(self.opened(caller, file, flags, current))
+        Ok(self.opened(caller, file, flags, current && may_keep))
     }
 
     /// An open returns no attributes to the kernel, which would go on with its old size.

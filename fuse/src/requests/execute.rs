@@ -266,7 +266,9 @@ async fn reply(
                 true => mount.read(&handle, offset, size as usize).await?,
                 false => mount.read_pages(node, caller.pid, &handle, offset, size as usize).await?,
             };
-            handle.admit_pages(caller.pid, offset, &data).await?;
+            if !is_direct {
+                mount.admit_pages(&handle, caller.pid, offset, &data).await?;
+            }
             Reply::Data(data)
         }
         Write { handle, write, data } => {

@@ -138,9 +138,7 @@ impl File {
     ) -> Result<()> {
         let File { inode, cred, descriptor, .. } = self.clone();
         owned(async move {
-            // The mount may be root's, and nothing but the leader's bound limits what a user stores into a mapping.
-            let bounds_overdraft = descriptor.writes_pages() && !admission.is_claimed;
-            let (is_admitted, _admission) = (admission.is_claimed || bounds_overdraft, admission);
+            let (is_admitted, _admission) = (admission.is_claimed || descriptor.writes_pages(), admission);
             let (_places, mut extents) = inode.store(Some(at), piece).await?;
             let committed = inode.commit_all().await;
             // First, so that one loss fails one write.
@@ -155,7 +153,7 @@ impl File {
                 state.note_offset(&descriptor, at);
                 let mut file = state.commit_of(inode.number(), extents.clone());
                 state.rewrite.flag(&mut file, || false);
-                fs::FileCommit { mtime_ns: Some(now), is_admitted, bounds_overdraft, ..file }
+                fs::FileCommit { mtime_ns: Some(now), is_admitted, ..file }
             };
             let (attr, _) = Request::scope(completes, inode.client.commit_file(&cred, file, now)).await?;
             let state = inode.state();

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use cairn_proto::limits::{LEVEL_0_3, MAX_OVERDRAFT};
+use cairn_proto::limits::{LEVEL_0_3, MAX_OVERDRAFT_FOR_HOLES};
 use cairn_proto::{Error, ErrorCode, Result};
 
 use super::File;
@@ -77,7 +77,7 @@ impl File {
         if !overdrawing.lock().contains(&inode.number) {
             return Ok(());
         }
-        let holes = self.unclaimed_holes(offset, length).await?;
+        let holes = self.unclaimed_holes(offset, length, PAGE_BYTES).await?;
         let bytes: u64 =
             holes.iter().map(|hole| hole.end - hole.start).filter(|bytes| *bytes >= PAGE_BYTES).sum();
         if bytes > 0 {
@@ -97,12 +97,12 @@ impl File {
     /// gets only a part of that room, so that it leaves most to the pages that the program touches.
     pub async fn admit_mapped_holes(&self, offset: u64, length: u64, is_read_ahead: bool) -> Result<()> {
         let (inode, channel) = (&self.inode, &self.inode.client.channel);
-        let holes = self.unclaimed_holes(offset, length).await?;
+        let holes = self.unclaimed_holes(offset, length, PAGE_BYTES).await?;
         let Some(reservation) = inode.current_reservation().await.filter(|_| !holes.is_empty()) else {
             return Ok(());
         };
         let limits = stats_at(channel, reservation.quota).await?.limits;
-        let overdraft = if channel.supports(LEVEL_0_3) { MAX_OVERDRAFT } else { 0 };
+        let overdraft = if channel.supports(LEVEL_0_3) { MAX_OVERDRAFT_FOR_HOLES } else { 0 };
         let rooms = limits
             .iter()
             .filter_map(|tree| Some(tree.max_bytes?.saturating_add(overdraft).saturating_sub(tree.bytes)));
@@ -120,12 +120,31 @@ impl File {
         Ok(())
     }
 
-    async fn unclaimed_holes(&self, offset: u64, length: u64) -> Result<Vec<Range<u64>>> {
+    /// Returns whether the file has holes that no cache may hold while it can be mapped, because a quota is too far overdrawn.
+    /// A file that is not known to be below a quota costs no query, and all files of one quota share theirs.
+    pub async fn has_refused_holes(&self) -> bool {
+        let (client, attr) = (&self.inode.client, self.attr());
+        let last = self.inode.state().quota.clone().filter(|_| attr.allocated < attr.size);
+        let Some(reservation) = last.as_ref().and_then(|last| last.reservation.clone()) else { return false };
+        Box::pin(client.reservations.report(&client.channel, reservation.quota, last)).await;
+        reservation.refuses_holes()
+    }
+
+    /// Fails if this range has such holes.
+    pub async fn check_overdraft(&self, offset: u64, length: u64) -> Result<()> {
+        if self.has_refused_holes().await && !self.unclaimed_holes(offset, length, 1).await?.is_empty() {
+            let cause = "the quota is overdrawn, and a mapping could fill these holes; free space, or close the file's writers";
+            return Err(ErrorCode::QuotaExceeded.because(cause));
+        }
+        Ok(())
+    }
+
+    async fn unclaimed_holes(&self, offset: u64, length: u64, shortest: u64) -> Result<Vec<Range<u64>>> {
         let size = self.attr().size;
         let mut holes = Box::pin(self.holes_in(offset..offset.saturating_add(length).min(size))).await?;
         let state = self.inode.state();
         holes.retain(|hole| {
-            (hole.end - hole.start >= PAGE_BYTES || hole.end == size)
+            (hole.end - hole.start >= shortest || hole.end == size)
                 && state.claim.below_quota.overlap(hole.clone()) == 0
                 && !state.overlay.overlaps(hole.start, hole.end)
         });

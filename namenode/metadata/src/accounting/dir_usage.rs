@@ -34,6 +34,7 @@ pub(crate) fn describe(view: &dyn View, id: u64, tree: &DirUsage) -> Result<Tree
         bytes: tree.bytes,
         max_names: tree.max_inodes,
         max_bytes: tree.max_bytes,
+        overdraft: tree.overdraft,
     })
 }
 

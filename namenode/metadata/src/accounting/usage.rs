@@ -100,7 +100,7 @@ pub(crate) fn apply_deltas(batch: &mut Batch) -> ApplyResult<()> {
 /// As [`apply_deltas`], for a commit. Returns whether admitted bytes have exceeded a limit.
 pub(crate) fn apply_commit_deltas(batch: &mut Batch, cred: &Cred, commit: &FileCommit) -> ApplyResult<bool> {
     let is_admitted = commit.is_admitted && batch.meta.feature_level >= LEVEL_0_3;
-    let is_unbounded = cred.uid == 0 && batch.confinement.is_none() && !commit.bounds_overdraft;
+    let is_unbounded = cred.uid == 0 && batch.confinement.is_none();
     let most = if is_unbounded { u64::MAX } else { MAX_OVERDRAFT };
     let (reserved_quota, max_overdraft) = (commit.reserved_quota, is_admitted.then_some(most));
     apply(batch, Terms { is_unlimited: false, reserved_quota, max_overdraft })

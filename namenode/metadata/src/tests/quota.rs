@@ -370,7 +370,6 @@ fn admitted_bytes_exceed_a_quota_only_up_to_the_maximum_overdraft() {
     }
     refused(cluster.commit_file(admitted(end..end + 1)));
     cluster.cred.uid = 0;
-    refused(cluster.commit_file(FileCommit { bounds_overdraft: true, ..admitted(end..end + 1) }));
     cluster.commit_file(admitted(end..end + 1)).unwrap();
     refused(cluster.rename("outside", "q/moved", RenameMode::Replace));
     cluster.assert_sound();

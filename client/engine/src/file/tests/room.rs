@@ -459,7 +459,9 @@ async fn mapped_pages_overdraw_a_quota_and_the_next_hole_fails() {
 #[tokio::test]
 async fn a_mapping_gets_only_the_holes_whose_stores_the_leader_would_accept() {
     const PAGE: u64 = 4096;
-    for (level, room) in [(LEVEL_0_2, 4 * PAGE), (LEVEL_0_3, 4 * PAGE + cairn_proto::limits::MAX_OVERDRAFT)] {
+    for (level, room) in
+        [(LEVEL_0_2, 4 * PAGE), (LEVEL_0_3, 4 * PAGE + cairn_proto::limits::MAX_OVERDRAFT_FOR_HOLES)]
+    {
         let (_group, _datanodes, cluster, file) = without_quota(level).await;
         set_quota(&cluster, 4 * PAGE).await;
         file.truncate(2 * room).await.unwrap();
