@@ -244,6 +244,8 @@ fn locks_over_pages_without_space_block_no_call_and_are_released_when_there_is_s
     drop(closed);
     let is_held = |file: &File| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock));
     assert!(next.iter().all(is_held));
+    let refused = small.cluster.fails(&["put", text(&filler), "/other"]);
+    assert!(refused.contains("no space"), "{refused}");
     fs::remove_file(small.point.join("filler")).unwrap();
     wait_until("the releases", || next.each_ref().map(is_held) == [false, false, true, false]);
     assert!(small.cluster.run(&["cat", "/mapped"]).stdout == content);

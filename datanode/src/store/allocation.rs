@@ -100,7 +100,10 @@ impl Allocation {
         if needed.saturating_sub(self.bytes) > room(claim) {
             return Err(ErrorCode::DiskFull.because(dir.path().display().to_string()));
         }
-        let share = share(room(Claim::Grant), dir.allocated.bytes.load(Ordering::Relaxed));
+        let share = match claim {
+            Claim::Owed => room(claim),
+            _ => share(room(Claim::Grant), dir.allocated.bytes.load(Ordering::Relaxed)),
+        };
         let more = needed.max(wanted.min(share)).saturating_sub(self.bytes);
         if more > 0 && !dir.preallocate(file, offset + self.bytes, more)? {
             self.unbacked += more;

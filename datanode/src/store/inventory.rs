@@ -50,8 +50,14 @@ impl Store {
             // spare.
             let for_clients = space.available.saturating_sub(space.kept);
             let for_clients = for_clients.min(self.usage.room().saturating_sub(datanode_reserve(limit)));
+            let has_less_room = self.usage.room() < space.available;
             space.available = space.available.min(self.usage.room());
-            space.kept = space.available.saturating_sub(for_clients);
+            space.kept = match for_clients {
+                // The whole reserve, of which the leader computes what owed bytes may use.
+                0 if has_less_room => space.available.max(datanode_reserve(limit)),
+                0 => space.available.max(space.kept),
+                _ => space.available - for_clients,
+            };
         }
         space.disks = devices.len() as u32;
         space.replicas = self.replica_count();

@@ -51,6 +51,14 @@ fn granted_space_is_kept_from_other_writers_until_it_is_released() {
 }
 
 #[test]
+fn owed_bytes_get_what_is_left_of_the_reserve() {
+    let nodes = [Node::start(1), Node::start_with(2, settings(), Some(MIB))];
+    let (_owed, granted) =
+        open(&nodes, 1, GrantRequest { is_owed: true, wanted: MIB, ..needing(1) }).unwrap();
+    assert_eq!(granted, MIB - MIB / 8 / 4);
+}
+
+#[test]
 fn grants_end_one_append_after_the_leader_places_no_more_chunks() {
     let nodes = [Node::start(1), Node::start_with(2, settings(), Some(16 * MIB))];
     let placed = 14 - cairn_proto::ladder::FULL_BELOW / MIB + 1;

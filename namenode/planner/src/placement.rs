@@ -21,6 +21,8 @@ use super::{Node, Nodes};
 ///
 /// A chunk that starts with one replica may be lost with one machine; a chain that fails again costs a retry.
 const AT_LEAST: usize = 2;
+/// Room without which a datanode may refuse a chunk for owed bytes: its checksums are allocated first.
+const LEAST_OWED_ROOM: u64 = 256 << 10;
 
 /// Requirements of a new chunk.
 #[derive(Debug, Clone)]
@@ -51,7 +53,7 @@ pub struct PlacementRequest<'a> {
 /// which clients wait and retry, if it would have fewer than its minimum, or if suspect datanodes have the space.
 pub fn choose(nodes: &Nodes, request: &PlacementRequest<'_>) -> Result<Vec<u32>, ErrorCode> {
     let has_room = |node: &Node| match request.is_owed {
-        true => node.available > node.kept / 4,
+        true => node.available > node.kept / 4 + LEAST_OWED_ROOM,
         false => node.for_writers() >= FULL_BELOW,
     };
     // A datanode without a working disk has failed, and is not full.

@@ -130,7 +130,7 @@ impl SpaceReclaim {
         self.is_wanted |= count < request.replicas && nodes.values().any(is_full);
         match chosen {
             Ok(chosen) => {
-                self.due = None;
+                self.due.take_if(|_| !request.is_owed);
                 Ok(chosen)
             }
             Err(ErrorCode::NoSpace) if self.will_have_space(replicas, passes, request, stats, now_ms) => {

@@ -352,14 +352,14 @@ impl Supervisor {
         let context = Arc::clone(&self.lane.context);
         let (replication, member) = (self.lane.replication, self.lane.state().member.clone());
         let (ends, lane, pace) = (self.ends_in.clone(), Arc::clone(&self.lane), Arc::clone(&self.pace));
-        let needed = match &*lane.state() {
-            state if self.is_owed => state.waiting_bytes(usize::MAX),
+        let (needed, wanted) = match &*lane.state() {
+            // Whatever is left: each refusal would leave a chunk, whose deletion tells other writers to wait for space.
+            state if self.is_owed => (1, state.waiting_bytes(usize::MAX)),
             state => {
                 let write = state.waiters.front().map_or(1, |waiter| waiter.bytes);
-                state.waiting_bytes(COUNTED_PIECES).max(write).min(MAX_PAYLOAD as u64)
+                (state.waiting_bytes(COUNTED_PIECES).max(write).min(MAX_PAYLOAD as u64), lane.grants.ahead())
             }
         };
-        let wanted = if self.is_owed { needed } else { lane.grants.ahead() };
         let grant = GrantRequest { needed, wanted, releases: false, is_owed: self.is_owed };
         async move {
             let (chain, connection) = context.open_chain(replication, member, (&lane.grants, grant)).await?;
