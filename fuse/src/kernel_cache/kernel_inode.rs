@@ -5,9 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_host::mountinfo::mounts;
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::RwLock;
 use rustix::fs::{AtFlags, Mode, OFlags, Statx, StatxFlags};
@@ -95,10 +97,18 @@ impl MountState {
         }
         let by_mount_point = move |mount: &MountState| {
             let flags = OFlags::PATH | OFlags::CLOEXEC;
-            let root =
-                KernelInode(rustix::fs::open(&mount.options.mount_point, flags, Mode::empty()).ok()?.into());
-            root.cached()
-                .filter(|it| format!("{}:{}", it.stx_dev_major, it.stx_dev_minor) == mount.device_number)?;
+            let root_at = |point: &Path| {
+                let root = KernelInode(rustix::fs::open(point, flags, Mode::empty()).ok()?.into());
+                let Statx { stx_dev_major, stx_dev_minor, .. } = root.cached()?;
+                (format!("{stx_dev_major}:{stx_dev_minor}") == mount.device_number).then_some(root)
+            };
+            // The mount may have been moved, or be left only as a bind mount.
+            let root = root_at(&mount.options.mount_point).or_else(|| {
+                mounts()
+                    .iter()
+                    .filter(|it| it.device == mount.device_number)
+                    .find_map(|it| root_at(&it.mount_point))
+            })?;
             if let Some(file) = open_by_handle(&root.0, node, mount.generation) {
                 mount.invalidate_attributes(node.inode(), 0);
                 return Some(KernelInode(file.into()));
