@@ -103,7 +103,7 @@ install-deny:
 # Installs what `verify-all` needs, on Debian 12.
 install-test-tools: install-lints install-deny
     just apt acl attr chromium curl debootstrap default-jdk-headless e2fsprogs fio fuse3 iproute2 libacl1-dev postgresql \
-        faketime krb5-admin-server krb5-kdc krb5-user python3-venv rclone rsync sqlite3 stress-ng systemd-container
+        faketime krb5-admin-server krb5-kdc krb5-user npm procps python3-venv rclone rsync sqlite3 stress-ng systemd-container
     cargo install --locked cargo-semver-checks fsx pjdfstest
 
 # Installs what `release` needs, except Helm, on Debian or Ubuntu.
