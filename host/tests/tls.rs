@@ -216,6 +216,71 @@ fn one_thread_reads_while_another_writes_and_each_side_can_end_first() {
     running.into_iter().for_each(|thread| thread.join().unwrap());
 }
 
+/// Returns both ends of a connection after their handshake, the client's first.
+fn established() -> [(Session, TcpStream); 2] {
+    let node = Authority::new().node();
+    let (ours, theirs, address) = pair();
+    let ends =
+        [(Session::connect(&node, &address).unwrap(), ours), (Session::accept(&node).unwrap(), theirs)];
+    std::thread::scope(|scope| {
+        for (session, tcp) in &ends {
+            scope.spawn(move || session.handshake(tcp, TIMEOUT).unwrap());
+        }
+    });
+    ends
+}
+
+#[test]
+fn the_head_and_the_payload_of_a_small_frame_share_a_record() {
+    let [(session, ours), (_, mut theirs)] = established();
+    session.write(&ours, &mut [IoSlice::new(&[1; 20]), IoSlice::new(&[2; 4096])], TIMEOUT).unwrap();
+    theirs.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut header = [0; 5];
+    theirs.read_exact(&mut header).unwrap();
+    assert!(u16::from_be_bytes([header[3], header[4]]) > 20 + 4096);
+}
+
+#[test]
+fn a_large_frame_passes_a_full_socket_intact_and_in_four_portions() {
+    let [(sender, ours), (receiver, theirs)] = established();
+    socket2::SockRef::from(&ours).set_send_buffer_size(64 << 10).unwrap();
+    socket2::SockRef::from(&theirs).set_recv_buffer_size(128 << 10).unwrap();
+    let frame: Vec<u8> = (0..(1 << 20) + 100).map(|at| (at % 251) as u8).collect();
+    let mut parts = [IoSlice::new(&frame[..100]), IoSlice::new(&frame[100..])];
+    let (mut left, mut received) = (&mut parts[..], vec![0; frame.len()]);
+    let (mut filled, mut portions, mut was_full) = (0, 0, false);
+    while filled < frame.len() {
+        match sender.write_some(&ours, left) {
+            Ok(0) => filled += read(&receiver, &theirs, &mut received[filled..]).unwrap(),
+            Ok(taken) => {
+                IoSlice::advance_slices(&mut left, taken);
+                portions += 1;
+            }
+            Err(error) => {
+                assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
+                was_full = true;
+                filled += receiver.read(&theirs, &mut received[filled..]).unwrap_or(0);
+            }
+        }
+    }
+    assert!(was_full && received == frame);
+    assert_eq!(portions, 4);
+}
+
+#[test]
+fn a_write_to_a_peer_that_does_not_read_fails_by_the_timeout_of_the_socket_or_by_its_own() {
+    let [(session, ours), _silent] = established();
+    ours.set_write_timeout(Some(TICK)).unwrap();
+    let payload = vec![0; 1 << 20];
+    let failure = |limit| loop {
+        if let Err(error) = session.write(&ours, &mut [IoSlice::new(&payload)], limit) {
+            break error.kind();
+        }
+    };
+    assert_eq!(failure(TIMEOUT), std::io::ErrorKind::WouldBlock);
+    assert_eq!(failure(Duration::ZERO), std::io::ErrorKind::TimedOut);
+}
+
 #[tokio::test]
 async fn a_tls_network_identifies_its_peers() {
     let authority = Authority::new();

@@ -1,13 +1,15 @@
 //! TLS on a blocking socket that one thread reads and others write.
 //!
 //! The library's connection is behind a lock that is never held while a thread waits for the network.
-//! A reader holds the incoming buffer, a writer the outgoing one.
+//! Records stay where the library has encrypted them until the socket takes them, so a full socket costs no copy.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
 use rustls::{ClientConnection, Connection, ServerConnection};
 use socket2::SockRef;
 
@@ -20,6 +22,8 @@ use super::revalidate::PeerRevalidator;
 
 /// Size of the incoming buffer until a read has filled it. Most connections receive only small requests.
 const FIRST_READ_BYTES: usize = 16 << 10;
+/// Maximum size of the last portion of a write. Without the excess, the head of a large frame would cost a system call.
+const LAST_PORTION_BYTES: usize = BULK_BYTES + (16 << 10);
 
 /// The TLS state of one connection. The socket is passed with every call.
 #[derive(Debug)]
@@ -28,8 +32,8 @@ pub struct Session {
     /// Only for a connection that was accepted.
     revalidator: Option<Mutex<PeerRevalidator>>,
     incoming: Mutex<Incoming>,
-    /// Encrypted bytes that are not written yet. After a partial write, they must be sent before any others.
-    outgoing: Mutex<Vec<u8>>,
+    /// Held for a whole write, so that the portions of two threads do not mix.
+    writing: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -60,7 +64,7 @@ impl Session {
             connection: Mutex::new(connection),
             revalidator: revalidator.map(Mutex::new),
             incoming: Mutex::default(),
-            outgoing: Mutex::default(),
+            writing: Mutex::default(),
         }
     }
 
@@ -131,51 +135,47 @@ impl Session {
     /// Writes all of `parts`, within `limit`.
     pub fn write(&self, tcp: &TcpStream, parts: &mut [IoSlice<'_>], limit: Duration) -> io::Result<()> {
         let deadline = Instant::now() + limit;
-        let mut outgoing = self.outgoing.lock();
+        let _writing = self.writing.lock();
         let mut left = parts;
         IoSlice::advance_slices(&mut left, 0);
-        while !left.is_empty() || !outgoing.is_empty() {
-            let taken = self.encrypt(tcp, left, &mut outgoing)?;
+        self.flush(tcp, deadline)?;
+        while !left.is_empty() {
+            let taken = self.encrypt(left)?;
             IoSlice::advance_slices(&mut left, taken);
-            send(tcp, &mut outgoing, deadline)?;
+            self.flush(tcp, deadline)?;
         }
         Ok(())
     }
 
     /// For a socket that does not block: sends what earlier calls have taken, then takes some of `parts` and returns how
     /// many bytes. So all is sent once a call without bytes has succeeded.
-    pub fn write_some(&self, mut tcp: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        let mut outgoing = self.outgoing.lock();
-        while !outgoing.is_empty() {
-            match tcp.write(&outgoing)? {
-                0 => return Err(ErrorKind::WriteZero.into()),
-                sent => drop(outgoing.drain(..sent)),
-            }
-        }
-        self.encrypt(tcp, parts, &mut outgoing)
+    pub fn write_some(&self, tcp: &TcpStream, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let _writing = self.writing.lock();
+        while !self.send_some(tcp)? {}
+        self.encrypt(parts)
     }
 
-    /// Encrypts the start of `parts`, and returns its length. Only what the socket does not take at once is copied to `outgoing`.
-    fn encrypt(&self, tcp: &TcpStream, parts: &[IoSlice<'_>], outgoing: &mut Vec<u8>) -> io::Result<usize> {
-        let (mut connection, mut taken) = (self.connection(), 0);
+    /// Encrypts the start of `parts`, and returns its length. The parts share records.
+    fn encrypt(&self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let mut room = match parts.iter().map(|part| part.len()).sum::<usize>() {
+            0 => return Ok(0),
+            total @ 1..=LAST_PORTION_BYTES => total,
+            _ => BULK_BYTES,
+        };
+        let mut portion = Vec::with_capacity(parts.len());
         for part in parts {
-            let part = &part[..part.len().min(BULK_BYTES - taken)];
-            connection.writer().write_all(part)?;
-            taken += part.len();
+            let length = part.len().min(room);
+            portion.push(IoSlice::new(&part[..length]));
+            room -= length;
         }
-        if outgoing.is_empty()
-            && connection.wants_write()
-            && let Err(error) = connection.write_tls(&mut WithoutWaiting(tcp))
-            && error.kind() != ErrorKind::WouldBlock
-        {
-            return Err(error);
+        match self.connection().writer().write_vectored(&portion)? {
+            0 => Err(ErrorKind::WriteZero.into()),
+            taken => Ok(taken),
         }
-        take_encrypted(&mut connection, outgoing).map(|()| taken)
     }
 
-    /// Frees the buffers that are empty, before the connection is idle.
+    /// Frees the incoming buffer if it is empty, before the connection is idle.
     pub fn shrink(&self) {
-        self.outgoing.lock().shrink_to_fit();
         let mut incoming = self.incoming.lock();
         if incoming.start == incoming.end {
             *incoming = Incoming::default();
@@ -188,21 +188,40 @@ impl Session {
         self.flush_soon(tcp);
     }
 
+    /// Sends pending records without waiting, and returns whether none is left. Fails with `WouldBlock` if the socket is full.
+    fn send_some(&self, tcp: &TcpStream) -> io::Result<bool> {
+        let mut connection = self.connection();
+        if connection.wants_write() && connection.write_tls(&mut WithoutWaiting(tcp))? == 0 {
+            return Err(ErrorKind::WriteZero.into());
+        }
+        Ok(!connection.wants_write())
+    }
+
+    /// Sends all pending records. Like a blocking write, it fails if the socket takes nothing within its write timeout.
     fn flush(&self, tcp: &TcpStream, deadline: Instant) -> io::Result<()> {
-        let mut outgoing = self.outgoing.lock();
-        take_encrypted(&mut self.connection(), &mut outgoing)?;
-        send(tcp, &mut outgoing, deadline)
+        let mut has_timed_out = false;
+        loop {
+            // Also after a timeout: `poll` reports only much room, and a slow peer may have made a little.
+            match self.send_some(tcp) {
+                Ok(true) => return Ok(()),
+                Err(error) if has_timed_out || !is_wait(&error) => return Err(error),
+                Ok(false) | Err(_) => {}
+            }
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(ErrorKind::TimedOut.into());
+            }
+            let limit = tcp.write_timeout()?.unwrap_or(left).try_into().ok();
+            let mut watched = [PollFd::new(tcp, PollFlags::OUT)];
+            has_timed_out = retry_on_intr(|| poll(&mut watched, limit.as_ref()))? == 0;
+        }
     }
 
     /// Writes the library's pending data, unless another thread is writing, which also sends that data.
     fn flush_soon(&self, tcp: &TcpStream) {
-        let Some(mut outgoing) = self.outgoing.try_lock() else { return };
-        let taken = take_encrypted(&mut self.connection(), &mut outgoing);
-        // After an error or a partial write, the next read or write handles the rest.
-        if taken.is_ok()
-            && let Ok(sent) = WithoutWaiting(tcp).write(&outgoing)
-        {
-            outgoing.drain(..sent);
+        if let Some(_writing) = self.writing.try_lock() {
+            // After an error or a partial write, the next read or write handles the rest.
+            let _ = self.send_some(tcp);
         }
     }
 }
@@ -264,34 +283,6 @@ impl Write for WithoutWaiting<'_> {
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }
-}
-
-fn take_encrypted(connection: &mut Connection, outgoing: &mut Vec<u8>) -> io::Result<()> {
-    while connection.wants_write() {
-        connection.write_tls(outgoing)?;
-    }
-    Ok(())
-}
-
-/// Writes all of `bytes` and empties the buffer; after an error, the bytes that were not written are left.
-fn send(mut tcp: &TcpStream, bytes: &mut Vec<u8>, deadline: Instant) -> io::Result<()> {
-    let mut sent = 0;
-    let result = loop {
-        if sent == bytes.len() {
-            break Ok(());
-        }
-        match tcp.write(&bytes[sent..]) {
-            Ok(0) => break Err(ErrorKind::WriteZero.into()),
-            Ok(written) => sent += written,
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => break Err(error),
-        }
-        if sent < bytes.len() && Instant::now() > deadline {
-            break Err(ErrorKind::TimedOut.into());
-        }
-    };
-    bytes.drain(..sent);
-    result
 }
 
 fn is_wait(error: &io::Error) -> bool {
