@@ -185,6 +185,11 @@ impl DiskFile for WatchedFile {
         self.file.start_writeback(offset, length);
     }
 
+    fn start_read_ahead(&self, offset: u64, length: u64) {
+        let _guard = self.detector.begin("fadvise");
+        self.file.start_read_ahead(offset, length);
+    }
+
     fn as_file(&self) -> Option<&File> {
         self.file.as_file()
     }

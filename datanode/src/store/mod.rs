@@ -29,6 +29,7 @@ mod open_shared;
 mod pending_reports;
 mod prewritten;
 mod read;
+mod read_ahead;
 mod read_only;
 mod rebuild;
 mod recover;

@@ -15,6 +15,7 @@ use cairn_proto::limits::{BLOCK_SIZE, MAX_PAYLOAD};
 use cairn_proto::{Error, ErrorCode, Result};
 
 use super::format::{HEADER, RECORD, Record, SEAL};
+use super::read_ahead::ReadAhead;
 use super::replica::{Replica, Sealed, SealedFiles, State};
 
 const BLOCK: u64 = BLOCK_SIZE as u64;
@@ -91,6 +92,7 @@ impl Replica {
         // A seal may cut bytes that the first view covers; the second view then knows the new length.
         for _ in 0..2 {
             let handle = self.read_handle(offset, length)?;
+            handle.read_ahead(offset..offset + length as u64);
             match handle.read(offset, length, scratch) {
                 Ok(range) => return Ok(range),
                 Err(found) => failure = Some(found),
@@ -159,7 +161,11 @@ impl Replica {
                 _ => ErrorCode::Corrupt.because(format!("chunk {}: {error}", self.chunk())),
             })
         };
-        Ok(SealedFiles { data: open(dir.data_path(self.chunk()))?, sums: open(dir.sums_path(self.chunk()))? })
+        Ok(SealedFiles {
+            data: open(dir.data_path(self.chunk()))?,
+            sums: open(dir.sums_path(self.chunk()))?,
+            read_ahead: ReadAhead::default(),
+        })
     }
 
     /// Returns the stored CRCs of a sealed chunk's blocks; `None` where the record itself is damaged.
@@ -201,6 +207,15 @@ impl Replica {
 }
 
 impl ReadHandle {
+    /// Keeps the disk ahead of a stream. An open chunk was written lately, so it is likely to be cached.
+    fn read_ahead(&self, read: Range<u64>) {
+        if let ReadHandle::Sealed { files, length, .. } = self
+            && let Some(ahead) = files.read_ahead.note(read, *length)
+        {
+            files.data.start_read_ahead(ahead.start, ahead.end - ahead.start);
+        }
+    }
+
     fn read(&self, offset: u64, length: usize, scratch: &mut ReadBuffers) -> Result<Range<usize>, ReadError> {
         let (file, chunk_length) = match self {
             ReadHandle::Open { data, length, .. } => (&**data, *length),

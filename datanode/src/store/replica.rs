@@ -21,6 +21,7 @@ use super::format::{HEADER, RECORD, Record, Seal};
 use super::incoming::write_behind;
 use super::journal;
 use super::open_log::OpenLog;
+use super::read_ahead::ReadAhead;
 
 /// Number of bytes allocated at a time for a writer without a grant. Page by page, appends on ext4 are ten times slower.
 const ALLOCATED_AHEAD: u64 = 4 << 20;
@@ -86,6 +87,7 @@ impl Sealed {
 pub(super) struct SealedFiles {
     pub data: Handle,
     pub sums: Handle,
+    pub read_ahead: ReadAhead,
 }
 
 /// A replica of a chunk on this datanode.

@@ -150,6 +150,9 @@ pub trait DiskFile: Debug + Send + Sync {
     /// A `length` of 0 reaches to the end of the file.
     fn start_writeback(&self, offset: u64, length: u64);
 
+    /// Hint to start reading a range into the cache. Does not wait for the bytes.
+    fn start_read_ahead(&self, _offset: u64, _length: u64) {}
+
     /// Returns the operating system's file, if there is one.
     fn as_file(&self) -> Option<&File>;
 

@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
+use std::num::NonZero;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
@@ -12,6 +13,9 @@ use rustix::fs::{Advice, FallocateFlags, StatVfs, fadvise, fallocate, statvfs};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::{Access, Disk, DiskFile, DiskLock, FileType, Handle, Space};
+
+/// Length of one advice to read ahead. Linux ignores what exceeds both `max_sectors_kb` and `read_ahead_kb` of the device.
+const ADVICE_BYTES: u64 = 512 << 10;
 
 /// The machine's own file systems.
 #[derive(Debug, Clone, Copy, Default)]
@@ -158,6 +162,14 @@ impl DiskFile for File {
                 length as i64,
                 libc::SYNC_FILE_RANGE_WRITE,
             );
+        }
+    }
+
+    fn start_read_ahead(&self, offset: u64, length: u64) {
+        for done in (0..length).step_by(ADVICE_BYTES as usize) {
+            // A read follows, and reports any error.
+            let _ =
+                fadvise(self, offset + done, NonZero::new(ADVICE_BYTES.min(length - done)), Advice::WillNeed);
         }
     }
 
