@@ -24,6 +24,8 @@ What each number is, in the order of measuring; seconds, or milliseconds where t
   handover_ms   a small file written and closed on one mount, then opened and read on the other; median of 60, to and fro
   stale         reads of handover_ms that did not return what was just written; a count over all rounds, not a median
   remove        READER removes the tree
+  logs          both mounts in turn append a line to a log of their own in one directory, 300 times; then fsync
+  fill          both mounts in turn create a file of 4 KiB in that directory, 100 times
 """
 import argparse, contextlib, json, os, random, shutil, statistics, subprocess, sys, time
 from collections.abc import Callable, Iterable, Iterator
@@ -33,6 +35,7 @@ from fsbench import MIB, Cpu, drop, log  # noqa: E402
 
 DIRS, FILES_PER_DIR = 200, 10
 REOPENS, HANDOVERS = 50, 60
+LOG_LINES, SHARED_FILES = 300, 100
 ABSENT_WORD = "zzyzxzzyzx"
 
 
@@ -146,6 +149,35 @@ def hand_to_and_fro(there: str, here: str, stale: list[int]) -> Iterator[float]:
             stale.append(turn)
 
 
+def append_to_logs(directories: list[str]) -> None:
+    with contextlib.ExitStack() as stack:
+        paths = [f"{directory}/log{mount}" for mount, directory in enumerate(directories)]
+        files = [stack.enter_context(open(path, "ab", buffering=0)) for path in paths]
+        for line in range(LOG_LINES):
+            for file in files:
+                file.write(b"%99d\n" % line)
+        for file in files:
+            os.fsync(file.fileno())
+
+
+def fill(directories: list[str]) -> None:
+    content = random.Random(2).randbytes(4096)
+    for number in range(SHARED_FILES):
+        for mount, directory in enumerate(directories):
+            with open(f"{directory}/f{mount}-{number}", "xb") as file:
+                file.write(content)
+
+
+def share(figures: Round, directories: list[str]) -> None:
+    """Makes one directory and writes to it through its paths below both mounts."""
+    os.mkdir(directories[0])
+    try:
+        figures.seconds("logs", lambda: append_to_logs(directories))
+        figures.seconds("fill", lambda: fill(directories))
+    finally:
+        shutil.rmtree(directories[0], ignore_errors=True)
+
+
 def use(figures: Round, there: str, here: str) -> None:
     """Makes the tree as `there` and uses it as `here`: its paths below the two mounts."""
     figures.seconds("make", lambda: make(there))
@@ -173,6 +205,7 @@ def one_round(writer: str, reader: str, daemons: set[str]) -> Round:
     figures, name = Round(daemons), f"twomounts.{os.getpid()}"
     try:
         use(figures, f"{writer}/{name}", f"{reader}/{name}")
+        share(figures, [f"{writer}/{name}.shared", f"{reader}/{name}.shared"])
     except Exception as error:  # noqa: BLE001 - a failed workload is a finding, not a crash
         figures.errors["twomounts"] = f"{type(error).__name__}: {error}"
         log("ERROR", figures.errors["twomounts"])
