@@ -120,7 +120,7 @@ pub async fn list(client: Client, args: List) -> Result<()> {
     output::print(table.render(0))?;
     for item in list.items.iter().filter(|item| item.is_kept) {
         client.report.note(format!(
-            "item {} does not expire: it contains another user's protected directory; restore it, or have root empty it",
+            "item {} does not expire: it contains another user's protected files; restore it, or have root empty it",
             item.item
         ));
     }
@@ -146,6 +146,10 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
         let aim = to.clone().unwrap_or_else(|| was.clone());
         let request = RestoreFromTrash { item: item.item, to: to.map(|to| to.node()), parents: args.parents };
         match client.cluster().restore(client.cred(), request).await {
+            Ok(restored) if restored.is_kept => client.report.note(format!(
+                "{} is back in part: all but other users' protected files had expired",
+                ClusterPath::new(&restored.path)
+            )),
             Ok(restored) => client.report.note(format!("{} is back", ClusterPath::new(&restored.path))),
             Err(error) => {
                 let way_out = match error.code {

@@ -36,9 +36,9 @@ pub(crate) enum Rule<'a> {
     /// Removes an item of the trash: with a user, up to the first entry that this one may not remove; else all of it, and
     /// the snapshots in it.
     Purge(Option<&'a Cred>),
-    /// As `Purge(None)`, but fails at another user's directory that this one may not empty.
+    /// As `Purge(None)`, but fails at what another user's directory protects from this one.
     PurgeOwn(&'a Cred),
-    /// As `Purge(None)`, but leaves such directories, and those above them.
+    /// As `Purge(None)`, but leaves that, and the directories above it.
     Expire(&'a Cred),
 }
 
@@ -169,19 +169,22 @@ impl<'a> Step<'a> {
                 index::refuse_to_move(batch, id, &dir_usage::tree(batch, id)?.name)?;
             }
         }
-        match self.rule {
-            Rule::PurgeOwn(cred) if is_protected(batch, cred, id, &inode)? => {
-                let cause =
-                    "it contains another user's protected directory; restore it, or have root empty it";
-                return Err(ErrorCode::PermissionDenied.because(cause).into());
-            }
-            Rule::Expire(cred) if is_protected(batch, cred, id, &inode)? => {
-                self.count_name();
-                return Ok(());
-            }
-            _ => {}
+        if let Rule::PurgeOwn(cred) | Rule::Expire(cred) = self.rule
+            && is_protected(batch, cred, id, &inode)?
+        {
+            return self.keep_protected();
         }
         self.way.push(Level { id, is_sticky: inode.mode & STICKY != 0, last: Vec::new() });
+        Ok(())
+    }
+
+    /// Passes over the last entry, which another user protects, or fails.
+    fn keep_protected(&mut self) -> ApplyResult<()> {
+        if let Rule::PurgeOwn(_) = self.rule {
+            let cause = "it contains another user's protected files; have root empty it";
+            return Err(ErrorCode::PermissionDenied.because(cause).into());
+        }
+        self.count_name();
         Ok(())
     }
 
@@ -193,6 +196,12 @@ impl<'a> Step<'a> {
             let mut parent = InodeRef { id: level.id, inode: batch.inode(level.id)? };
             let mut file = InodeRef { id, inode: batch.inode(id)? };
             self.cred().map_or(Ok(()), |cred| require_remove(cred, &parent.inode, &file.inode))?;
+            if let Rule::PurgeOwn(cred) | Rule::Expire(cred) = self.rule
+                && level.is_sticky
+                && ![parent.inode.uid, file.inode.uid].contains(&cred.uid)
+            {
+                return self.keep_protected();
+            }
             if removes {
                 remove_entry(batch, &mut parent, &level.last, &mut file)?;
                 link::drop_link(batch, file)?;
@@ -204,6 +213,10 @@ impl<'a> Step<'a> {
 
     /// Removes the lowest directory of the way, whose entries were dealt with.
     fn leave(&mut self, batch: &mut Batch, id: u64) -> ApplyResult<()> {
+        if matches!(self.rule, Rule::Expire(_)) && batch.inode(id)?.entries > 0 {
+            self.way.pop();
+            return self.keep_protected();
+        }
         if let Rule::Purge(None) | Rule::PurgeOwn(_) | Rule::Expire(_) = self.rule {
             // Its snapshots expire with it: no user looks for them in the trash.
             self.left -= snapshot::remove_all_of(batch, id, self.left)?;
@@ -220,7 +233,6 @@ impl<'a> Step<'a> {
         }
         match self.rule {
             Rule::Check(_) => {}
-            Rule::Expire(_) if inode.entries > 0 => {}
             _ if inode.entries > 0 => {
                 return Err(ErrorCode::NotEmpty
                     .because(path::shown(&dir_usage::tree(batch, id)?.name))
@@ -235,7 +247,7 @@ impl<'a> Step<'a> {
 
 /// Whether a directory is another user's, and has entries or snapshots that this one may not remove.
 fn is_protected(view: &dyn View, cred: &Cred, id: u64, directory: &Inode) -> Result<bool, StoreError> {
-    let may_empty = permits(cred, directory, READ | WRITE | SEARCH) && directory.mode & STICKY == 0;
+    let may_empty = permits(cred, directory, READ | WRITE | SEARCH);
     Ok(cred.uid != directory.uid
         && ((directory.entries > 0 && !may_empty) || dir_usage::tree(view, id)?.snapshot != 0))
 }

@@ -274,13 +274,16 @@ fn expiry_keeps_what_another_user_protects_and_goes_on_with_later_items() {
     cluster.fill("t", MAX_REMOVED);
     cluster.fill("later", 1);
     cluster.cred = root();
-    for (path, mode) in [("t/0 private", 0o700), ("t/z private", 0o700), ("t/team", 0o770)] {
+    for (path, mode) in
+        [("t/0 private", 0o700), ("t/z private", 0o700), ("t/team", 0o770), ("t/sticky", 0o1777)]
+    {
         cluster.fill(path, 1);
         let give =
             cairn_proto::fs::SetAttr { at: at(path), gid: Some(50), mode: Some(mode), ..Default::default() };
         cluster.run(Op::SetAttr(give)).unwrap();
     }
     cluster.cred = cairn_proto::fs::Cred { groups: vec![50], ..user(7) };
+    cluster.create("t/sticky/own").unwrap();
     let item = cluster.discard("t").unwrap().item;
     cluster.time_ns += 2 * KEEP;
     cluster.free(0);
@@ -288,7 +291,7 @@ fn expiry_keeps_what_another_user_protects_and_goes_on_with_later_items() {
     cluster.time_ns += 2 * KEEP;
     cluster.free(0);
     let items = cluster.trash(false).unwrap().items;
-    assert_eq!(Vec::from_iter(items.iter().map(|it| (it.item, it.names, it.is_kept))), [(item, 5, true)]);
+    assert_eq!(Vec::from_iter(items.iter().map(|it| (it.item, it.names, it.is_kept))), [(item, 7, true)]);
     cluster.restore(item, None, false).unwrap();
     cluster.cred = root();
     assert!(cluster.stat("t/0 private/0").is_ok() && cluster.stat("t/z private/0").is_ok());
