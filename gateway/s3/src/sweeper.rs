@@ -46,7 +46,7 @@ async fn sweep(gateway: &Gateway, expiry: Duration) -> Result<()> {
         }
         let path = join(UPLOADS, &name);
         let removed = match attr.kind() {
-            FileKind::Directory => gateway.root.remove_dir_all(&path).await,
+            FileKind::Directory => multipart::remove_directory(&gateway.root, &path, &attr).await,
             _ => gateway.root.remove_file(&path).await,
         };
         match if_exists(removed) {

@@ -161,12 +161,16 @@ fn uploads_that_nobody_goes_on_with_are_removed() {
     old.part(&s3, 1, b"x");
     recent.part(&s3, 1, b"x");
     cluster.ok(&["touch", "--date", "@1000000000", &format!("/.s3/uploads/{}", old.id)]);
+    // As a user may have moved it here. It is looked at first.
+    cluster.ok(&["mkdir", "-p", "/.s3/uploads/0/private"]);
+    cluster.ok(&["touch", "--date", "@1000000000", "/.s3/uploads/0/private/f", "/.s3/uploads/0"]);
     // A gateway looks for them when it starts, and regularly.
     cluster.kill(&s3.name);
     cluster.start(&s3.name);
     let left = || Some(cluster.ok(&["ls", "/.s3/uploads"]).into());
-    let expected = format!("{}\n", recent.id);
+    let expected = format!("0\n{}\n", recent.id);
     wait_for("one upload", Duration::from_secs(60), left, |left| *left == *expected, || cluster.logs());
     assert_eq!(old.complete(&s3).error(), (404, "NoSuchUpload".into()));
     recent.complete(&s3).ok();
+    cluster.ok(&["cat", "/.s3/uploads/0/private/f"]);
 }

@@ -262,10 +262,28 @@ pub async fn end(gateway: &Gateway, upload: &Upload) -> cairn_proto::Result<bool
     if unless_missing(gateway.cluster.transact(gateway.root.cred(), expected, ops).await)?.is_none() {
         return Ok(false);
     }
-    if let Err(error) = upload.uploader(gateway).remove_dir_all(&upload.directory).await {
+    if let Err(error) = remove_directory(&upload.uploader(gateway), &upload.directory, &upload.attr).await {
         tracing::debug!(%error, upload.directory, "parts of an aborted upload not removed; removing them later");
     }
     Ok(true)
+}
+
+/// Removes the directory of an upload with its parts. Any user can move a writable directory among the uploads, so this
+/// removes only what that permission covers: nothing in a subdirectory, and nothing in a sticky one.
+pub async fn remove_directory(files: &FileSystem, path: &str, attr: &Attr) -> cairn_proto::Result<()> {
+    const STICKY: u32 = 0o1000;
+    const REMOVALS_AT_ONCE: usize = 64;
+    if attr.mode & STICKY == 0 {
+        let remove = |entry: Entry| async move {
+            // By number: the path may lead elsewhere by now.
+            let at = cairn_proto::fs::NodeRef { inode: attr.inode, path: entry.name.into() };
+            cairn_engine::filesystem::if_exists(files.remove_file(at).await).map(drop)
+        };
+        wire::entries(files, path, String::new(), ATTRIBUTE)
+            .try_for_each_concurrent(REMOVALS_AT_ONCE, remove)
+            .await?;
+    }
+    files.remove_dir(path).await
 }
 
 #[cfg(test)]
