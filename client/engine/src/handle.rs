@@ -51,10 +51,15 @@ impl Cluster {
         Ok(handle)
     }
 
+    /// Returns the user for whom the cluster takes all calls of this client, if its certificate is that of one user.
+    pub fn sole_uid(&self) -> Option<u32> {
+        self.client.channel.sole_user().map(|user| user.uid)
+    }
+
     /// Prepares a handle for writes. With the certificate of one user, only a recorded open keeps another user's file in reach
     /// if it is moved to a private directory before they are committed.
     pub async fn keep_writable(&self, handle: &Handle) -> Result<()> {
-        let is_foreign = self.client.channel.sole_user().is_some_and(|user| user.uid != handle.attr().uid);
+        let is_foreign = self.sole_uid().is_some_and(|uid| uid != handle.attr().uid);
         if is_foreign { Box::pin(handle.hold.record(self)).await } else { Ok(()) }
     }
 

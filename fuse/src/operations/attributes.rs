@@ -46,6 +46,7 @@ impl Change {
             mtime_ns: exact(self.mtime),
             atime_now: matches!(self.atime, Some(Time::Now)),
             mtime_now: matches!(self.mtime, Some(Time::Now)),
+            by_descriptor: false,
         }
     }
 }
@@ -323,11 +324,20 @@ impl MountState {
         if mask & libc::W_OK != 0 && is_inside(inode) {
             return Err(ErrorCode::ReadOnly.because("a snapshot"));
         }
-        if self.options.default_permissions {
+        let wanted = (mask & 0o7) as u32;
+        if self.options.default_permissions && !self.may_lack(caller, inode, wanted) {
             return Ok(());
         }
-        let wanted = (mask & 0o7) as u32;
         self.cluster.access(&self.cred(caller), node(inode), false, wanted).await.map(drop)
+    }
+
+    /// Whether the kernel has checked another user than the certificate's, such as root, who may lack these permissions on an
+    /// open file.
+    fn may_lack(&self, caller: Caller, inode: u64, wanted: u32) -> bool {
+        let Some(uid) = self.cluster.sole_uid().filter(|uid| *uid != caller.uid) else { return false };
+        let is_public = |mode: u32| wanted == libc::R_OK as u32 && mode & 0o044 == 0o044;
+        let attr = self.cluster.opened(inode).map(|open| open.attr());
+        attr.is_some_and(|attr| attr.uid != uid && !is_public(attr.mode))
     }
 }
 

@@ -8,7 +8,7 @@ use cairn_proto::fs::{self as messages, Cred, Extent, NodeRef};
 use cairn_proto::path::by_inode;
 
 use super::{ErrorCode, addresses, request, request_from, response, run_as, user};
-use crate::support::Cluster;
+use crate::support::{Cluster, text};
 
 fn at(path: &'static str) -> NodeRef {
     NodeRef { inode: ROOT_INODE, path: path.into() }
@@ -122,5 +122,34 @@ fn writes_to_an_open_file_are_stored_after_it_has_become_private() {
         file.set_len(2).await.unwrap();
         assert_eq!(file.read_at(0, 3).await.unwrap(), "ab");
     });
+    assert_eq!(cluster.ok(&["cat", "/d/f"]), "ab");
+}
+
+#[test]
+fn only_the_open_descriptors_of_a_users_mount_outlast_a_chmod_also_after_a_restart() {
+    use std::os::unix::fs::FileExt;
+    if !crate::mounting::can_mount() || !nix::unistd::geteuid().is_root() {
+        return;
+    }
+    let cluster = super::secure();
+    cluster.ok(&["mkdir", "/d"]);
+    cluster.ok(&["touch", "/d/f", "/own"]);
+    cluster.ok(&["chmod", "666", "/d/f"]);
+    cluster.ok(&["chmod", "444", "/own"]);
+    cluster.ok(&["chown", "1001", "/own"]);
+    let user = user(&cluster, "anna", &["--uid", "1001", "--gid", "1001"]);
+    let works = |args: &[&str]| cluster.command(args).env("CAIRN_TLS", &user).status().unwrap().success();
+    assert!(!works(&["truncate", "-s", "1", "/own"]));
+    let point = crate::two_mounts::MountPoint::new();
+    assert!(works(&["mount", "--daemon", "-o", "noallow_other", text(&point)]));
+    let file = crate::two_mounts::open(&point.join("d/f"));
+    cluster.ok(&["chmod", "600", "/d/f"]);
+    std::fs::File::open(point.join("d/f")).expect_err("a new descriptor");
+    cluster.ok(&["chmod", "700", "/d"]);
+    file.write_all_at(b"a", 0).unwrap();
+    assert!(works(&["mount", "--restart", text(&point)]));
+    file.write_all_at(b"bc", 1).and_then(|()| file.set_len(2)).and_then(|()| file.sync_all()).unwrap();
+    drop(file);
+    assert!(works(&["umount", text(&point)]));
     assert_eq!(cluster.ok(&["cat", "/d/f"]), "ab");
 }

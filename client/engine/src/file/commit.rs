@@ -58,7 +58,12 @@ impl File {
             return Ok(self.attr());
         }
         self.inode.state().is_half_rewritten |= size == 0;
-        let ask = fs::SetAttr { at: Some(self.inode.node()), size: Some(size), ..Default::default() };
+        let ask = fs::SetAttr {
+            at: Some(self.inode.node()),
+            size: Some(size),
+            by_descriptor: true,
+            ..Default::default()
+        };
         self.inode.set_attr(&self.cred, ask).await
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn reaches_present(view: &dyn View, user: &Cred, id: u64) -> Result<b
     }
     // The owner may have the file open, with acknowledged writes. A recorded open has passed this check.
     let session = view.caller_session().filter(|session| *session != 0);
-    let open = || session.map_or(Ok(None), |session| view.get(Table::OpenInode, &key::two(id, session)));
+    let open = || session.map_or(Ok(None), |session| view.get(Table::SessionInode, &key::two(session, id)));
     if inode.uid == user.uid || open()?.is_some() {
         return Ok(true);
     }

@@ -20,8 +20,7 @@ use crate::txn::batch::Batch;
 pub(crate) fn set_attr(batch: &mut Batch, cred: &Cred, request: &SetAttr) -> ApplyResult<outcome::Result> {
     let mut found = resolve(batch, cred, &request.at, request.follow)?;
     if let Some(size) = request.size {
-        let is_by_number = request.at.as_ref().is_some_and(|at| at.path.is_empty());
-        set_size(batch, cred, &mut found, size, is_by_number)?;
+        set_size(batch, cred, &mut found, size, request.by_descriptor)?;
     }
     if request.uid.is_some() || request.gid.is_some() {
         set_owner(cred, &mut found, request.uid, request.gid)?;
@@ -40,7 +39,7 @@ fn set_size(
     cred: &Cred,
     found: &mut InodeRef,
     size: u64,
-    is_by_number: bool,
+    by_descriptor: bool,
 ) -> ApplyResult<()> {
     match found.inode.kind() {
         FileKind::File => {}
@@ -50,7 +49,7 @@ fn set_size(
     // A delegated truncation waits for its bytes, so a later `chmod` may be applied first.
     let is_delegated = batch.client_assigned.as_ref().is_some_and(|series| series.is_user);
     // `ftruncate` needs only a writable descriptor, and the client of one user cannot send it as root.
-    let is_by_descriptor = is_by_number && batch.confinement.as_ref().is_some_and(|it| it.user.is_some());
+    let is_by_descriptor = by_descriptor && batch.confinement.as_ref().is_some_and(|it| it.user.is_some());
     let is_granted = match cred.uid == found.inode.uid {
         true => is_delegated || is_by_descriptor,
         false => is_by_descriptor && rights_of_open(batch, found.id)? & WRITE != 0,

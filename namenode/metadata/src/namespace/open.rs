@@ -46,6 +46,17 @@ pub(crate) fn rights_of_open(view: &dyn View, id: u64) -> Result<u32, StoreError
     Ok(value.and_then(|value| value.first().copied()).map_or(0, u32::from))
 }
 
+/// Gives these permissions to a successor, which opens the files again. They keep no file from being deleted.
+pub(crate) fn pass_rights(batch: &mut Batch, from: u64, to: u64) -> ApplyResult<()> {
+    for id in records::seconds(batch, Table::SessionInode, from)? {
+        let rights = batch.get(Table::SessionInode, &key::two(from, id))?.map(|rights| rights.to_vec());
+        if let Some(rights) = rights.filter(|rights| !rights.is_empty()) {
+            batch.set(Table::SessionInode, &key::two(to, id), rights);
+        }
+    }
+    Ok(())
+}
+
 /// Closes files. Closing one that is not open is no error: the session may have expired in between.
 pub(crate) fn close(batch: &mut Batch, session: u64, ids: &[u64]) -> ApplyResult<outcome::Result> {
     if ids.len() > MAX_CLOSED_INODES {

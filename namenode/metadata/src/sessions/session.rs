@@ -47,7 +47,7 @@ pub(crate) fn begin(batch: &mut Batch, request: &OpenSession) -> ApplyResult<out
     Ok(outcome::Result::Session(SessionOpened { session: id }))
 }
 
-/// Gives the locks of a session that is about to end to its successor, if both exist.
+/// Gives the locks and the permissions of a session that is about to end to its successor, if both exist.
 pub(crate) fn pass_locks(batch: &mut Batch, from: u64, to: u64) -> ApplyResult<()> {
     if to == 0 || to == from || batch.meta.feature_level < LEVEL_0_2 {
         return Ok(());
@@ -56,6 +56,7 @@ pub(crate) fn pass_locks(batch: &mut Batch, from: u64, to: u64) -> ApplyResult<(
         return Ok(());
     };
     lock::pass_all(batch, from, to)?;
+    open::pass_rights(batch, from, to)?;
     new.inherited.extend(old.inherited.into_iter().chain([from]));
     new.inherited.drain(..new.inherited.len().saturating_sub(MAX_INHERITED));
     batch.set_record(Table::Session, &key::one(to), &new);
