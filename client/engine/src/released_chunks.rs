@@ -1,14 +1,16 @@
 //! Chunks of which this client may still commit bytes.
 //!
-//! A chunk without a live byte may hold bytes that its writer is about to commit, so namenodes keep it for a
-//! grace period. If the writer reports the chunk as released, they free the space at once. All bytes that may
+//! A chunk without a live byte may hold bytes that its writer is about to commit, so namenodes keep it while the
+//! writer reports that, and for a grace period. If it reports the chunk as released, they free the space at once. All bytes that may
 //! still be committed have a [`ChunkHold`] on their chunk; once the last hold is dropped and the chain has
 //! ended, there can never be another.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 /// Maximum number of chunks reported in one message.
 const MAX_REPORTED: usize = 1024;
@@ -25,6 +27,8 @@ struct State {
     /// Released, but not reported to the leader yet.
     unreported: VecDeque<u64>,
     reported: VecDeque<u64>,
+    /// Time of the last report of the chunks with holds.
+    holds_reported: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -71,12 +75,22 @@ impl ReleasedChunks {
         reported
     }
 
+    /// Returns the ended chunks that have holds, unless they were reported within `interval`.
+    pub(crate) fn report_uncommitted(&self, interval: Duration) -> Vec<u64> {
+        let mut state = self.state();
+        if state.holds_reported.is_some_and(|at| at.elapsed() < interval) {
+            return Vec::new();
+        }
+        state.holds_reported = Some(Instant::now());
+        state.chunks.iter().filter(|(_, at)| at.ended).map(|(chunk, _)| *chunk).collect()
+    }
+
     /// Queues all chunks for another report: a new leader knows none, and the last message may be lost.
     pub(crate) fn report_again(&self) {
         let mut state = self.state();
         let mut all = std::mem::take(&mut state.reported);
         all.append(&mut state.unreported);
-        state.unreported = all;
+        (state.unreported, state.holds_reported) = (all, None);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

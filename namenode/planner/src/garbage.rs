@@ -71,6 +71,36 @@ impl ReleasedChunks {
     }
 }
 
+/// Chunks with bytes that their writer has yet to commit. It may wait for space or for datanodes without limit.
+#[derive(Debug, Default)]
+pub struct UncommittedChunks {
+    /// By chunk and session, the time until which the last report counts.
+    until_ms: BTreeMap<(u64, u64), u64>,
+    next_sweep_ms: u64,
+}
+
+impl UncommittedChunks {
+    /// Records a report that counts for `for_ms`.
+    pub fn renew(&mut self, session: u64, chunks: &[u64], now_ms: u64, for_ms: u64) {
+        let until_ms = now_ms.saturating_add(for_ms);
+        if now_ms >= self.next_sweep_ms {
+            self.until_ms.retain(|_, until_ms| *until_ms > now_ms);
+            self.next_sweep_ms = until_ms;
+        }
+        for key in chunks.iter().map(|chunk| (*chunk, session)) {
+            if self.until_ms.len() < MAX_RELEASED || self.until_ms.contains_key(&key) {
+                self.until_ms.insert(key, until_ms);
+            }
+        }
+    }
+
+    /// Whether the session that wrote the chunk reports it. While the table is full, any session may have done so.
+    pub fn contains(&self, id: u64, chunk: &Chunk, now_ms: u64) -> bool {
+        (self.until_ms.len() >= MAX_RELEASED && now_ms < self.next_sweep_ms)
+            || self.until_ms.get(&(id, chunk.session)).is_some_and(|until_ms| now_ms < *until_ms)
+    }
+}
+
 /// Since when a leader can use its clocks to measure how long a writer has had to commit: since its term
 /// began, since the wall clock was last set, and since the leader was last unavailable. While it was stopped,
 /// or had no majority, no writer could commit.

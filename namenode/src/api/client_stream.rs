@@ -197,6 +197,9 @@ async fn handle_batch(
     };
     if !expired && batch.session != 0 {
         context.record_open_files(&member.open_files, batch.session, batch.open_files.as_ref())?;
+        if !batch.uncommitted.is_empty() {
+            member.replication.keep_uncommitted(batch.session, &batch.uncommitted);
+        }
         if !batch.released.is_empty() {
             member.replication.released(batch.session, &batch.released);
         }

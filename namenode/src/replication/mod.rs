@@ -200,6 +200,13 @@ impl ReplicationManager {
         self.0.wake.notify_one();
     }
 
+    /// Notes that a session has yet to commit bytes of these chunks.
+    pub fn keep_uncommitted(&self, session: u64, chunks: &[u64]) {
+        // A session is heard within its lease, which is no longer than the grace period; not each message has the list.
+        let for_ms = (self.0.settings.garbage_grace.as_millis() as u64).saturating_mul(2);
+        self.0.with(None, |leader, now_ms| leader.purges.uncommitted.renew(session, chunks, now_ms, for_ms));
+    }
+
     /// Notes that a session will commit no more bytes of these chunks: without live ones they are garbage.
     pub fn released(&self, session: u64, chunks: &[u64]) {
         self.0.with(None, |leader, _| {

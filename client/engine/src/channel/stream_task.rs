@@ -347,6 +347,9 @@ impl StreamTask {
             self.last_named = Some(now);
         }
         let released = session.as_ref().map_or_else(Vec::new, |_| self.shared.releases.report());
+        let uncommitted = session.as_ref().map_or_else(Vec::new, |session| {
+            self.shared.releases.report_uncommitted(session.renewal_interval() / 2)
+        });
         let (invalidated, held_until) = self.shared.leases.invalidated();
         self.acknowledge_at =
             held_until.filter(|_| self.owes_acknowledgement || self.acknowledge_at.is_some());
@@ -357,6 +360,7 @@ impl StreamTask {
             session: session.map_or(0, |session| session.id()),
             calls,
             released,
+            uncommitted,
             open_files,
             invalidated,
             client: String::new(),
