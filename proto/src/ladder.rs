@@ -134,6 +134,12 @@ pub fn max_chunk_bytes(reserve: u64) -> u64 {
     if reserve == 0 { MAX_CHUNK_SIZE } else { (reserve / 8 * 7 / MIB * MIB).clamp(MIB, MAX_CHUNK_SIZE) }
 }
 
+/// Returns the part of a `reserve` that acknowledged bytes leave, for seals and for the compaction of one chunk.
+pub fn kept_from_owed(reserve: u64, chunk_size: u64) -> u64 {
+    let longest = chunk_size.min(max_chunk_bytes(reserve)).min(reserve / 8 * 7);
+    (longest + longest / 32).max(reserve / 4)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -254,6 +254,27 @@ fn locks_over_pages_without_space_block_no_call_and_are_released_when_there_is_s
     small.down();
 }
 
+#[test]
+fn pages_that_wait_for_space_outlast_the_grace_of_garbage_and_scattered_removals_make_room() {
+    let args = ["--datanodes", "1", "--capacity", "48M", "--session-lease", "10", "--garbage-grace", "10"];
+    let Some(small) = Small::up(&args) else { return };
+    let (mapped, content) = (small.create("mapped"), vec![7; 16 * MIB]);
+    let mut mapping = Mapping::of_cached(&mapped, content.len());
+    let filler = |number: usize| small.point.join(number.to_string());
+    let count = (0..).take_while(|number| fs::write(filler(*number), vec![1; MIB / 4]).is_ok()).count();
+    File::open(&small.point).unwrap().sync_all().unwrap();
+    mapping.write(0, &content);
+    drop(mapping);
+    mapped.sync_all().expect_err("only a part fits the reserve");
+    // The grace is 30 s while writers wait for space.
+    std::thread::sleep(std::time::Duration::from_secs(35));
+    (0..count).step_by(2).for_each(|number| fs::remove_file(filler(number)).unwrap());
+    wait_until("the pages are stored", || mapped.sync_all().is_ok());
+    assert!(small.cluster.run(&["cat", "/mapped"]).stdout == content);
+    drop(mapped);
+    small.down();
+}
+
 /// In a delegated directory no `close` waits for the datanodes, and the writer is faster than their reports.
 #[test]
 fn a_writer_that_fills_the_disks_loses_no_closed_file() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use cairn_host::disk::DiskFile;
-use cairn_proto::ladder::{FULL_BELOW, Ladder, datanode_reserve};
+use cairn_proto::ladder::{FULL_BELOW, Ladder, datanode_reserve, kept_from_owed};
 use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
@@ -24,8 +24,8 @@ pub(super) enum Claim {
     Grant,
     /// New bytes of a client that asks for no grants: none of it.
     Client,
-    /// Bytes that a client has acknowledged: all but what seals and small compactions need.
-    Owed,
+    /// Bytes that a client has acknowledged: all but what seals and a compaction need.
+    Owed { chunk_size: u64 },
     /// A copy: all. The leader orders one into the reserve only if it frees space.
     Copy,
 }
@@ -37,7 +37,9 @@ impl Claim {
         match self {
             Claim::Grant if decides_placement => ladder.room().saturating_sub(UNGRANTED_BYTES),
             Claim::Grant | Claim::Client => ladder.room(),
-            Claim::Owed => ladder.available().saturating_sub(ladder.reserve() / 4),
+            Claim::Owed { chunk_size } => {
+                ladder.available().saturating_sub(kept_from_owed(ladder.reserve(), chunk_size))
+            }
             Claim::Copy => ladder.available(),
         }
     }
@@ -101,7 +103,7 @@ impl Allocation {
             return Err(ErrorCode::DiskFull.because(dir.path().display().to_string()));
         }
         let share = match claim {
-            Claim::Owed => room(claim),
+            Claim::Owed { .. } => room(claim),
             _ => share(room(Claim::Grant), dir.allocated.bytes.load(Ordering::Relaxed)),
         };
         let more = needed.max(wanted.min(share)).saturating_sub(self.bytes);

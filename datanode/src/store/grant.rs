@@ -52,7 +52,8 @@ impl Appender {
         let max_length =
             dir.ladders().map(|ladder| max_chunk_bytes(ladder.reserve())).fold(MAX_CHUNK_SIZE, u64::min);
         let ahead = |end: u64| end.min(max_length).saturating_sub(length);
-        let claim = if request.is_owed { Claim::Owed } else { Claim::Grant };
+        let claim =
+            if request.is_owed { Claim::Owed { chunk_size: request.chunk_size } } else { Claim::Grant };
         // Without the replica's lock: readers must not wait for the disk.
         if !self.lacks_log_room
             && let Err(error) =

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{AdminState, Liveness};
 pub use cairn_proto::ladder::FULL_BELOW;
+use cairn_proto::ladder::kept_from_owed;
 use cairn_proto::limits::MIN_REPLICAS_DATANODES;
 
 use super::random::Random;
@@ -53,7 +54,7 @@ pub struct PlacementRequest<'a> {
 /// which clients wait and retry, if it would have fewer than its minimum, or if suspect datanodes have the space.
 pub fn choose(nodes: &Nodes, request: &PlacementRequest<'_>) -> Result<Vec<u32>, ErrorCode> {
     let has_room = |node: &Node| match request.is_owed {
-        true => node.available > node.kept / 4 + LEAST_OWED_ROOM,
+        true => node.available > kept_from_owed(node.kept, request.room) + LEAST_OWED_ROOM,
         false => node.for_writers() >= FULL_BELOW,
     };
     // A datanode without a working disk has failed, and is not full.

@@ -223,7 +223,7 @@ impl Chain {
             .collect();
         let (chunk, node, capability) = (self.chunk, head.node, head.capability.clone());
         let [needed, wanted] = [grant.needed, grant.wanted].map(|length| length.min(self.capacity));
-        let grant = GrantRequest { needed, wanted, ..grant };
+        let grant = GrantRequest { needed, wanted, chunk_size: self.capacity, ..grant };
         let open = OpenChain { chunk, length: 0, links, node, capability, grant: Some(grant) };
         let exchange = async {
             connection.writer.send(request::Kind::Open(open)).await.map_err(blame_head)?;

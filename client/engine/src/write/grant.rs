@@ -107,7 +107,7 @@ impl ChainGrant {
 
     fn begin(&mut self, needed: u64, wanted: u64, releases: bool) {
         let [needed, wanted] = [needed, wanted].map(|more| (self.end + more).min(self.limit));
-        self.request = Some(GrantRequest { needed, wanted, releases, is_owed: false });
+        self.request = Some(GrantRequest { needed, wanted, releases, ..GrantRequest::default() });
         (self.is_sent, self.requests) = (false, self.requests + 1);
     }
 

@@ -360,7 +360,7 @@ impl Supervisor {
                 (state.waiting_bytes(COUNTED_PIECES).max(write).min(MAX_PAYLOAD as u64), lane.grants.ahead())
             }
         };
-        let grant = GrantRequest { needed, wanted, releases: false, is_owed: self.is_owed };
+        let grant = GrantRequest { needed, wanted, is_owed: self.is_owed, ..GrantRequest::default() };
         async move {
             let (chain, connection) = context.open_chain(replication, member, (&lane.grants, grant)).await?;
             let running = Arc::clone(&chain);
