@@ -181,7 +181,8 @@ pub fn attr(id: u64, inode: &Inode) -> Attr {
         coding: inode.coding,
         version: inode.version,
         acl: !inode.access_acl.is_empty() || !inode.default_acl.is_empty(),
-        delegated: inode.delegated_to != 0,
+        // Clients of version 0.2.0 take an inode with this flag for a directory.
+        delegated: inode.delegated_to != 0 && inode.kind() == FileKind::Directory,
         block_size: inode.block_size,
         overwrites: inode.overwrites,
         has_tail: inode.tail.is_some_and(|tail| tail.chunk != 0),

@@ -28,7 +28,7 @@ use crate::messages::{by_number, extract, malformed};
 use crate::session::Session;
 
 /// Time to wait for this client's other changes to end. If they take longer, it asks again after the next one.
-const EXCLUSIVE_TIMEOUT: Duration = Duration::from_millis(20);
+pub(super) const EXCLUSIVE_TIMEOUT: Duration = Duration::from_millis(20);
 /// Number of directories that are listed at the same time.
 const CONCURRENT_LISTINGS: usize = 32;
 
@@ -90,7 +90,10 @@ impl Namespace {
         let exclusive = timeout(EXCLUSIVE_TIMEOUT, self.delegations.changing.write());
         let Ok(_exclusive) = exclusive.await else { return };
         let began = Instant::now();
-        match self.fetch_tree(fs::DelegateTree { inodes: around, shared, or_partial, max_names }).await {
+        match self
+            .fetch_tree(fs::DelegateTree { inodes: around, shared, or_partial, max_names, only_file: false })
+            .await
+        {
             Ok(tree) => self.adopt_tree(tree, began).await,
             Err(error) => {
                 tracing::debug!(%error, "existing directory not delegated");

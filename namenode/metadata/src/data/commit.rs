@@ -167,7 +167,7 @@ fn committed_content_of(batch: &Batch, cred: &Cred, id: u64, wanted: u32) -> App
     }
     confinement::require(batch, id)?;
     let inode = batch.inode(id)?;
-    delegation::check_file(batch, &inode)?;
+    delegation::check_file(batch, id, &inode)?;
     mirror::check_writable(batch, &inode)?;
     require_content(cred, id, &inode, wanted & !crate::namespace::open::rights_of_open(batch, id)?)?;
     Ok(inode)

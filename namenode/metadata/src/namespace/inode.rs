@@ -12,7 +12,7 @@ use crate::store::View;
 pub(crate) fn load(view: &dyn View, id: u64) -> ApplyResult<InodeRef> {
     let found = load_child(view, id)?;
     if found.inode.kind() != FileKind::Directory {
-        delegation::check_file(view, &found.inode)?;
+        delegation::check_file(view, id, &found.inode)?;
     }
     Ok(found)
 }

@@ -30,7 +30,7 @@ pub(crate) fn open(batch: &mut Batch, session: u64, id: u64) -> ApplyResult<outc
         return Ok(outcome::Result::Attr(lookup::attr(&lookup::start(batch, id)?)));
     }
     let inode = batch.inode(id)?;
-    delegation::check_file(batch, &inode)?;
+    delegation::check_file(batch, id, &inode)?;
     tail::check(batch, &inode)?;
     let count = opens(batch, id, session)? + 1;
     batch.set(Table::OpenInode, &key::two(id, session), count.to_be_bytes().to_vec());

@@ -29,7 +29,7 @@ pub fn answer(view: &dyn View, cred: &Cred, query: &Query) -> Result<Answer, Sto
 }
 
 /// Like [`answer()`], but a directory that is delegated to another session than `session` (0: a client
-/// without one) is refused with `Delegated`, and so is a file with a tail, except in a listing.
+/// without one) is refused with `Delegated`, and so is such a file or one with a tail, except in a listing.
 pub fn answer_to(view: &dyn View, session: u64, cred: &Cred, query: &Query) -> Result<Answer, StoreError> {
     answer_session(&SessionView { view, session, confinement: None }, cred, query)
 }

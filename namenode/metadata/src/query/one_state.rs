@@ -21,7 +21,7 @@ use crate::namespace::resolve::resolve;
 use crate::namespace::xattr;
 use crate::query::{details, with_xattr};
 use crate::records::{self, InodeRef};
-use crate::sessions::{lock, repeated_call, session};
+use crate::sessions::{delegation, lock, repeated_call, session};
 use crate::snapshot::lookup::LookupScope;
 use crate::snapshot::{lookup, mirror};
 use crate::store::{StoreError, Table, View};
@@ -178,7 +178,13 @@ fn list(
             }
         };
         let shown = lookup::visible(view, InodeRef { id: dentry.inode, inode })?;
-        entries.push(DirectoryEntry { name: name.into(), attr: Some(lookup::attr(&shown)) });
+        let mut attr = lookup::attr(&shown);
+        // A listing recalls no file, or one dead writer would block the directory. With this flag, it is not leased, and a
+        // client of any version that needs the size asks for it.
+        if let Some(caller) = view.caller_session().filter(|_| attr.kind() == FileKind::File) {
+            attr.has_tail |= delegation::is_held_by_other(view, caller, &shown.found.inode)?;
+        }
+        entries.push(DirectoryEntry { name: name.into(), attr: Some(attr) });
         if request.details && shown.scope == LookupScope::Present && view.snapshot().is_none() {
             detailed.push(shown.found);
         }

@@ -17,7 +17,7 @@ use crate::accounting::{dir_usage, limits};
 use crate::data::tail;
 use crate::error::ApplyResult;
 use crate::namespace::permission::{READ, SEARCH, SETGID, SETUID, permits};
-use crate::sessions::delegation;
+use crate::sessions::{delegated_file, delegation};
 use crate::snapshot::mirror;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -35,6 +35,9 @@ pub(crate) fn delegate(
     }
     if batch.meta.feature_level < DELEGATED_TREES {
         return Err(refused("a namenode does not support it").into());
+    }
+    if request.only_file && batch.meta.feature_level >= LEVEL_0_3 {
+        return delegated_file::delegate(batch, cred, session, &request.inodes);
     }
     let shared = request.shared && batch.meta.feature_level >= LEVEL_0_2;
     let top = common_ancestor(batch, &request.inodes)?;
@@ -84,7 +87,7 @@ pub(crate) fn delegate(
 
 /// Whether a user's client may decide about an inode. It has to list a directory, and its commits of a file must neither be
 /// refused nor change the mode.
-fn is_at_disposal(cred: &Cred, inode: &Inode) -> bool {
+pub(super) fn is_at_disposal(cred: &Cred, inode: &Inode) -> bool {
     let is_usable = match inode.kind() {
         FileKind::Directory => permits(cred, inode, READ | SEARCH),
         _ => inode.mode & (SETUID | SETGID) == 0,
@@ -164,7 +167,7 @@ fn check_directory(batch: &Batch, terms: &Terms, inode: &Inode) -> ApplyResult<(
     if mirror::of(batch, inode)?.is_some() {
         return Err(refused("a mirror is in it").into());
     }
-    if owner != 0 && owner != terms.session && records::session(batch, owner)?.is_some() {
+    if delegation::is_held_by_other(batch, terms.session, inode)? {
         return Err(refused("another client has a part of it").into());
     }
     if owner == terms.session && inode.delegated_quota != terms.quota {
@@ -198,6 +201,8 @@ fn content(
                 return Ok(Err("an inode in it has another owner or a set-id bit, or cannot be listed"));
             } else if child.kind() == FileKind::Directory {
                 directories.push((child.inode, inode));
+            } else if delegation::is_held_by_other(batch, terms.session, &inode)? {
+                return Ok(Err("another client has a file in it"));
             } else if tail::of(&inode).is_some() {
                 return Ok(Err("a file in it has a tail"));
             } else if inode.nlink == 1 && (terms.shared || inode.access_acl.is_empty()) {

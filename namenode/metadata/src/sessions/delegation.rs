@@ -6,7 +6,7 @@
 //! without a round trip. It sends what it did as delegated operations, which `apply::delegated_ops` applies
 //! in order, with the numbers, times and owners that the client has already returned to applications. A
 //! directory created in a delegated one is delegated as well. An existing directory is delegated on request
-//! ([`super::delegated_tree`]).
+//! ([`super::delegated_tree`]), and so is a single file ([`super::delegated_file`]).
 //!
 //! Other clients may have files of a delegated directory open, or know their numbers. So access to a file by its number
 //! meets the delegation, too ([`check_file`]), and a file that the session removes is left to the leader, which knows
@@ -17,7 +17,9 @@
 //! A delegation ends with its session and needs no cleanup: the record names a session that does not exist
 //! any more, and session numbers are never reused.
 
-use cairn_proto::fs::{Cred, DelegatedTree, FileCommit, InodesReserved, Outcome, ReserveInodes, outcome};
+use cairn_proto::fs::{
+    Cred, DelegatedTree, FileCommit, FileKind, InodesReserved, Outcome, ReserveInodes, outcome,
+};
 use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, MAX_RESERVED_INODES};
 use cairn_proto::store::{Inode, InodeRange, Session};
 use cairn_proto::{DelegationConflict, ErrorCode};
@@ -43,7 +45,7 @@ pub(crate) fn has_private_files(feature_level: u32, session: &Session) -> bool {
     feature_level < UNIFORM_DELEGATIONS && !session.has_trees
 }
 
-/// Refuses access to a directory that is delegated to another session.
+/// Refuses access to an inode that is delegated to another session.
 pub(crate) fn check(view: &dyn View, id: u64, inode: &Inode) -> ApplyResult<()> {
     let session = inode.delegated_to;
     if session == 0 || view.caller_session().is_none_or(|caller| caller == session) {
@@ -55,8 +57,15 @@ pub(crate) fn check(view: &dyn View, id: u64, inode: &Inode) -> ApplyResult<()> 
     }
 }
 
-/// Refuses access by number to a file in such a directory.
-pub(crate) fn check_file(view: &dyn View, file: &Inode) -> ApplyResult<()> {
+/// Refuses access by number to a file that is delegated to another session, by itself or with its directory.
+pub(crate) fn check_file(view: &dyn View, id: u64, file: &Inode) -> ApplyResult<()> {
+    if file.kind() == FileKind::File {
+        check(view, id, file)?;
+        // Another session may have the directory without its entries. The return of the file must not depend on that one.
+        if file.delegated_to != 0 && view.caller_session() == Some(file.delegated_to) {
+            return Ok(());
+        }
+    }
     if view.caller_session().is_none() || file.parent == 0 {
         return Ok(());
     }
@@ -69,6 +78,12 @@ pub(crate) fn check_file(view: &dyn View, file: &Inode) -> ApplyResult<()> {
         return Ok(());
     }
     checked
+}
+
+/// Whether an inode itself is delegated to a live session other than this one.
+pub(crate) fn is_held_by_other(view: &dyn View, session: u64, inode: &Inode) -> Result<bool, StoreError> {
+    let owner = inode.delegated_to;
+    Ok(owner != 0 && owner != session && records::session(view, owner)?.is_some())
 }
 
 /// Whether a command met a delegation, and has to be retried.

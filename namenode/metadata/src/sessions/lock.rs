@@ -54,7 +54,7 @@ pub(crate) fn set(batch: &mut Batch, session: u64, request: &SetLock) -> ApplyRe
         return Err(ErrorCode::ReadOnly.because("files in a snapshot cannot be locked").into());
     }
     let inode = batch.inode(request.inode)?;
-    delegation::check_file(batch, &inode)?;
+    delegation::check_file(batch, request.inode, &inode)?;
     tail::check(batch, &inode)?;
     if inode.kind() != FileKind::File {
         return Err(ErrorCode::Invalid

@@ -201,7 +201,13 @@ fn a_file_is_inside_while_one_of_its_names_is() {
     teams.cluster.run(lock(file, fs::LockMode::Exclusive)).unwrap();
     // Its directory outside is not reached through it.
     assert_refused(teams.ask(Ask::Usage(fs::GetUsage { at: below(file, "..") })));
-    let tree = fs::DelegateTree { inodes: vec![file], shared: true, or_partial: true, max_names: 0 };
+    let tree = fs::DelegateTree {
+        inodes: vec![file],
+        shared: true,
+        or_partial: true,
+        max_names: 0,
+        only_file: false,
+    };
     assert_refused(teams.cluster.run(Op::DelegateTree(tree)));
     let stats = teams.ask(Ask::StatFs(fs::StatFs { inode: file }));
     assert!(matches!(stats, Ok(answer::Result::Fs(stats)) if stats.limits.is_empty()));

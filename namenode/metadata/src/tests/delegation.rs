@@ -13,6 +13,7 @@ use super::acl::list_of;
 use super::*;
 use crate::sessions::delegation::UNIFORM_DELEGATIONS;
 
+mod files;
 mod shared;
 
 /// A cluster with a directory `d` that is delegated to its session, and reserved inode numbers.

@@ -203,6 +203,7 @@ impl Pair {
             shared: true,
             or_partial: false,
             max_names: 0,
+            only_file: false,
         })) {
             outcome::Result::DelegatedTree(tree) => {
                 let mut listed: Vec<ExistingDirectory> = Vec::new();

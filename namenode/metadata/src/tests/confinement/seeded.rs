@@ -155,6 +155,7 @@ impl Run {
                 shared: true,
                 or_partial: flag,
                 max_names: 0,
+                only_file: false,
             }),
             25 => Op::UpdateAtimes(fs::UpdateAtimes {
                 files: vec![fs::AtimeUpdate { inode, atime_ns: i64::MAX, version: 0 }],

@@ -263,7 +263,13 @@ fn a_larger_tree_is_delegated_on_request_from_its_feature_level_on() {
     cluster.upgrade(cairn_proto::limits::LEVEL_0_2);
     let (directory, _) = large_directory(&mut cluster);
     let ask = |max_names| {
-        Op::DelegateTree(DelegateTree { inodes: vec![directory], shared: true, or_partial: false, max_names })
+        Op::DelegateTree(DelegateTree {
+            inodes: vec![directory],
+            shared: true,
+            or_partial: false,
+            max_names,
+            only_file: false,
+        })
     };
     assert_eq!(cluster.run(ask(u64::MAX)).unwrap_err().code, ErrorCode::NotSupported);
     cluster.upgrade(FEATURE_LEVEL);
@@ -278,7 +284,13 @@ fn a_large_directory_is_delegated_without_a_look_at_its_entries() {
     cluster.upgrade(FEATURE_LEVEL);
     let (directory, inner) = large_directory(&mut cluster);
     let ask = |inodes: &[u64], or_partial| {
-        Op::DelegateTree(DelegateTree { inodes: inodes.into(), shared: true, or_partial, max_names: 0 })
+        Op::DelegateTree(DelegateTree {
+            inodes: inodes.into(),
+            shared: true,
+            or_partial,
+            max_names: 0,
+            only_file: false,
+        })
     };
     for refused in [ask(&[directory], false), ask(&[directory, inner], true)] {
         assert_eq!(cluster.run(refused).unwrap_err().code, ErrorCode::NotSupported);

@@ -16,6 +16,7 @@ fn request(cluster: &mut TestCluster, directory: u64) -> Result<outcome::Result,
         shared: true,
         or_partial: true,
         max_names: 0,
+        only_file: false,
     }))
 }
 
