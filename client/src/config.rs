@@ -53,7 +53,7 @@ pub struct Config {
     /// For root's requests only.
     pub delegate: bool,
     /// Whether the client, with `delegate`, also requests the delegation of existing directories that it changes
-    /// repeatedly.
+    /// repeatedly, and of files that it keeps appending to. Those appends are buffered like other writes.
     pub delegate_existing: bool,
     /// Whether the client keeps names and attributes for as long as the leader does not invalidate them.
     /// For root's requests only.

@@ -51,7 +51,7 @@ impl MetricsSource for HttpStatus {
         );
         page.gauge(
             "cairn_client_delegated_inodes",
-            "Inodes in directories delegated to this mount",
+            "Inodes delegated to this mount",
             done.delegated_inodes as f64,
         );
         page.gauge(

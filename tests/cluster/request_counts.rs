@@ -1,4 +1,4 @@
-//! The requests that direct I/O costs.
+//! The requests that direct I/O and appends cost.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -50,5 +50,40 @@ fn direct_writes_and_reads_take_few_requests_and_hide_no_bytes() {
             writer.write_all_at(&[byte; PIECE], 0).unwrap();
             assert!(fs::read(mount.join(name)).unwrap() == [byte; PIECE], "{name}: write {byte}");
         }
+    }
+}
+
+#[test]
+fn appends_to_own_logs_in_one_directory_take_few_log_entries_and_hide_no_bytes() {
+    const LINES: usize = 300;
+    let Some(mounts) = TwoMounts::up_with("60", "noatime") else { return };
+    let count = || total(&mounts.cluster, &["cairn_raft_commit_duration_seconds_count"]);
+    let open = |path| File::options().append(true).create(true).open(path).unwrap();
+    let (first, second): (&Path, &Path) = (&mounts.first, &mounts.second);
+    let mut logs =
+        [first.join("listed"), first.join("rotated"), second.join("cut"), second.join("shared")].map(open);
+    let (before, mut lines) = (count(), String::new());
+    for line in (0..LINES).map(|number| format!("{number}\n")) {
+        logs.iter_mut().for_each(|log| log.write_all(line.as_bytes()).unwrap());
+        lines += &line;
+    }
+    let entries = count() - before;
+    assert!(entries < LINES, "{entries} log entries for four logs");
+
+    // The writers have neither synced nor closed their files.
+    assert!(fs::read_dir(second).unwrap().count() >= logs.len());
+    for mount in [first, second] {
+        assert_eq!(fs::metadata(mount.join("listed")).unwrap().len(), lines.len() as u64);
+    }
+    fs::rename(second.join("rotated"), second.join("old")).unwrap();
+    File::create(first.join("cut")).unwrap();
+    open(first.join("shared")).write_all(b"other\n").unwrap();
+    logs.iter_mut().for_each(|log| log.write_all(b"last\n").unwrap());
+    for (path, start) in [
+        (second.join("old"), lines.clone()),
+        (first.join("cut"), String::new()),
+        (first.join("shared"), lines + "other\n"),
+    ] {
+        assert_eq!(fs::read_to_string(path).unwrap(), start + "last\n");
     }
 }

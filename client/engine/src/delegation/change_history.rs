@@ -124,8 +124,9 @@ impl ChangeHistory {
         (self.tree, self.rejected_until) = (None, Some(now + REJECTION_DELAY));
     }
 
-    fn is_contended(&self, directory: u64, now: Instant) -> bool {
-        self.contended.get(&directory).is_some_and(|contention| now < contention.until)
+    /// Returns whether another client needed a directory or a file a moment ago.
+    pub fn is_contended(&self, inode: u64, now: Instant) -> bool {
+        self.contended.get(&inode).is_some_and(|contention| now < contention.until)
     }
 
     pub fn record_delegation(&mut self, directory: u64, parent: u64) {

@@ -101,7 +101,12 @@ impl Namespace {
             if let mutation::Op::Mkdir(ask) = &mut sent {
                 (ask.delegate, ask.delegate_shared) = (ask.delegate || delegates, shared);
             }
-            let done = self.channel.mutate_in(&session, cred, sent).await?;
+            // After a timeout, it may be applied all the same, and move the end of a file.
+            let done = self
+                .channel
+                .mutate_in(&session, cred, sent)
+                .await
+                .inspect_err(|_| self.start_file_returns(&effects.inodes))?;
             self.apply_update(&session, &effects.update, &done).await;
             drop(changing);
             self.record_change(cred, op, effects).await;
@@ -305,6 +310,11 @@ impl Namespace {
             delegations.note_partial_returns(&directories);
             self.start_return(&directories, false);
             delegations.await_return(&directories, on_return).await?;
+        }
+        let files = delegations.files_to_return(op, effects);
+        if !files.is_empty() {
+            self.start_file_returns(&files);
+            delegations.await_return(&files, on_return).await?;
         }
         // No change overtakes earlier ones, wherever it is made: it may tell a reader that they are done.
         if effects.scope != Scope::Bookkeeping {

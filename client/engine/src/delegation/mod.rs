@@ -5,7 +5,8 @@
 //! [`local_namespace`] holds the content of delegated directories. Every local operation is applied there at once
 //! and joins the [`op_queue`] of delegated operations, which sends it to the namenode. [`return_delegation`] gives
 //! other clients access: when a delegation is recalled, when a directory is not used, or when an operation needs
-//! it. Below a quota, an operation is local if one of the [`portions`] covers it.
+//! it. Below a quota, an operation is local if one of the [`portions`] covers it. [`single_files`] are delegated without
+//! their directory, only for appends.
 //!
 //! A delegated operation is on no disk until the namenode has acknowledged it: `fsync` waits for that, and so
 //! does any other client that accesses the directory. If this client dies before, and has no successor, the latest delegated
@@ -29,6 +30,7 @@ mod return_delegation;
 mod revocation;
 #[cfg(test)]
 mod scenario_tests;
+mod single_files;
 #[cfg(test)]
 mod tests;
 mod user_rights;
@@ -57,6 +59,7 @@ use portions::Portions;
 use reserved_commit::ClosedFile;
 pub(crate) use reserved_commit::{CommitPath, QueuedCommit, ReservedCommit};
 use revocation::Acknowledged;
+use single_files::SingleFile;
 
 /// Approximate number of inodes kept in memory; above it, delegations are returned after a shorter idle time.
 const MAX_INODES: usize = 256 << 10;
@@ -76,7 +79,7 @@ pub(crate) struct Delegations {
     done: Notify,
     /// Notified when delegations have been returned.
     returned: Notify,
-    /// Read-locked by each change that the namenode makes, write-locked while an existing directory is fetched.
+    /// Read-locked by each change that the namenode makes, write-locked while an existing directory or a file is requested.
     changing: RwLock<()>,
     /// Held from the check of a user's rights to the end of the local operation, and locked before `state`.
     checking: Mutex<()>,
@@ -89,6 +92,8 @@ struct State {
     /// Session that holds the delegations.
     session: Option<Arc<Session>>,
     tree: LocalNamespace,
+    /// Files that are delegated by themselves. One may be in `tree` as well; each delegation ends on its own.
+    files: BTreeMap<u64, SingleFile>,
     numbers: InodeAllocator,
     portions: Portions,
     queue: VecDeque<QueuedOp>,
@@ -120,7 +125,7 @@ struct State {
     pending_inodes: HashMap<u64, u64>,
     /// Directories that were recalled before this client knew of their delegation.
     recalled_early: BTreeMap<u64, Instant>,
-    /// Changes that the namenode had to make, and the number of existing directories delegated for that.
+    /// Changes that the namenode had to make, and the number of existing directories and files delegated for that.
     history: ChangeHistory,
     trees: u64,
     /// Number of returns that were queued, plus those that have ended.
@@ -248,10 +253,10 @@ impl Delegations {
         self.enabled
     }
 
-    /// Returns the number of local inodes, of delegated operations that are not done, and of all so far.
+    /// Returns the number of delegated inodes, of delegated operations that are not done, and of all so far.
     pub(crate) fn counts(&self) -> (u64, u64, u64) {
         let state = self.lock();
-        (state.tree.len() as u64, state.submitted - state.completed, state.submitted)
+        ((state.tree.len() + state.files.len()) as u64, state.submitted - state.completed, state.submitted)
     }
 
     /// Returns the seconds since the client was started.

@@ -22,7 +22,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 impl State {
     /// Returns whether the delegation of any of these inodes is being returned.
     pub(super) fn is_returning_any(&self, inodes: &[u64]) -> bool {
-        inodes.iter().any(|&inode| self.tree.is_returning(inode))
+        inodes.iter().any(|&inode| {
+            self.tree.is_returning(inode) || self.files.get(&inode).is_some_and(|file| file.is_returning)
+        })
     }
 }
 
@@ -40,8 +42,11 @@ impl Delegations {
             // The answer with the first delegation may have been lost.
             state.session = session;
         }
-        let unknown: Vec<u64> =
-            directories.iter().copied().filter(|&inode| !state.tree.is_directory(inode)).collect();
+        let unknown: Vec<u64> = directories
+            .iter()
+            .copied()
+            .filter(|&inode| !state.tree.is_directory(inode) && !state.files.contains_key(&inode))
+            .collect();
         if state.trees > 0 {
             // Another client needs them, and would wait again if they were delegated again soon.
             let needed = state.tree.with_parents(directories);
@@ -68,7 +73,7 @@ impl Namespace {
                 state.return_recalled_portion(quota, Instant::now());
                 false
             }
-            None => !state.tree.is_returning(recalled),
+            None => !state.is_returning_any(&[recalled]),
         });
         self.delegations.wake_sender(&mut state);
         drop(state);
@@ -79,13 +84,14 @@ impl Namespace {
         tokio::spawn(async move {
             let unknown = namespace.delegations.remember_recalled(namespace.channel.live_session(), &wanted);
             namespace.start_return(&wanted, true);
+            namespace.start_file_returns(&wanted);
             if !unknown.is_empty() {
                 namespace.send_return(&unknown).await;
             }
         });
     }
 
-    /// Starts to return all delegations.
+    /// Starts to return all directories.
     pub(super) fn return_all(self: &Arc<Namespace>) {
         let all = self.delegations.lock().tree.inodes();
         self.start_return(&all, false);
@@ -133,7 +139,7 @@ impl Namespace {
     /// Commits the writes to these files. They may have been acknowledged, so other clients must see them: a
     /// commit is retried until it succeeds or fails for good, or the session ends. That includes bytes that wait
     /// for disk space.
-    async fn commit_for_others(&self, mut files: Vec<u64>) {
+    pub(super) async fn commit_for_others(&self, mut files: Vec<u64>) {
         loop {
             let known = files.drain(..).filter_map(|file| self.open_files.find(file));
             let dirty = known.filter(|file| file.is_dirty()).collect();
@@ -164,6 +170,12 @@ impl Namespace {
         }
     }
 
+    /// Queues a return, and waits for its outcome.
+    pub(super) async fn try_return(&self, inodes: &[u64]) -> Result<()> {
+        let op = fs::mutation::Op::ReturnDelegations(fs::ReturnDelegations { directories: inodes.to_vec() });
+        self.delegations.perform((vec![delegated(self.clock.now_ns(), 0, op)], None)).await.map(drop)
+    }
+
     /// Sends the return to the namenode, with retries until it succeeds or the session ends.
     pub(super) async fn send_return(&self, directories: &[u64]) {
         for some in directories.chunks(MAX_DELEGATED_OPS) {
@@ -171,10 +183,8 @@ impl Namespace {
                 if !self.delegations.has_session() {
                     return;
                 }
-                let op =
-                    fs::mutation::Op::ReturnDelegations(fs::ReturnDelegations { directories: some.to_vec() });
-                match self.delegations.perform((vec![delegated(self.clock.now_ns(), 0, op)], None)).await {
-                    Ok(_) => break,
+                match self.try_return(some).await {
+                    Ok(()) => break,
                     // The operation stays in the queue; a second one is harmless.
                     Err(error) => tracing::debug!(%error, "returning delegations failed; retrying"),
                 }
@@ -209,12 +219,13 @@ impl Delegations {
     }
 }
 
-/// Returns the delegations of unused directories for as long as the client exists.
+/// Returns the delegations of unused directories and files for as long as the client exists.
 pub(super) async fn tidy(namespace: Weak<Namespace>) {
     loop {
         tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
         let Some(namespace) = namespace.upgrade() else { return };
         namespace.delegations.return_unused_portions();
+        namespace.start_file_returns(&namespace.delegations.idle_files());
         let idle = namespace.delegations.idle();
         let directories = idle.len();
         if let Err(error) = namespace.return_delegations(idle).await {

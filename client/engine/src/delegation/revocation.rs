@@ -27,7 +27,9 @@ impl State {
     pub(super) fn revoke(&mut self, files: &[Arc<Inode>], error: &Error) {
         let is_over = self.session.as_ref().is_some_and(|session| session.expired());
         let is_ahead = |inode| is_over && self.pending_inodes.contains_key(&inode);
-        let dropped = files.iter().filter(|file| file.revoke(error, is_ahead(file.number())));
+        let dropped = files.iter().filter(|file| {
+            file.revoke(error, is_ahead(file.number()), self.files.contains_key(&file.number()))
+        });
         let dropped: HashSet<u64> = dropped.map(|file| file.number()).collect();
         if self.write_back.losses.are_kept() {
             self.record_losses(Vec::from_iter(dropped), error);

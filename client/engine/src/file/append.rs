@@ -62,7 +62,15 @@ impl File {
             return Ok(offset);
         }
         self.inode.client.channel.traffic().admit_write(self.user, data.len()).await;
-        let is_local = (1..=self.inode.client.max_piece()).contains(&data.len()) && self.inode.can_wait();
+        let (began, fits) = (Instant::now(), (1..=self.inode.client.max_piece()).contains(&data.len()));
+        // Boxed, or the future of every append would have room for it.
+        if fits
+            && self.earns_delegation()
+            && let Err(error) = Box::pin(self.inode.client.namespace.request_file(self.attr())).await
+        {
+            tracing::debug!(inode = self.inode(), %error, "file not delegated");
+        }
+        let is_local = fits && self.knows_end();
         let mut admission = self.admit(None, data.len() as u64, is_local).await?;
         if let Some(promise) = admission.promise.take()
             && let Some(offset) = self.append_here(&data, promise, request).await?
@@ -101,9 +109,28 @@ impl File {
             let (attr, offset) = Request::scope(request, commit).await?;
             inode.learn(&attr, Source::Change);
             inode.state().claim.note_written(end..end + length);
+            inode.state().append_run.record(offset..offset + length, began..Instant::now());
             Ok(offset)
         })
         .await
+    }
+
+    /// Returns whether a delegation of the file alone is of use: no lock, size or other user's rights can fail the commit.
+    fn is_plain_writer(&self) -> bool {
+        self.cred.uid == 0 && !self.inode.state().is_ordered() && self.inode.client.lanes.full().is_none()
+    }
+
+    fn earns_delegation(&self) -> bool {
+        let end = self.attr().size;
+        let is_earned = self.inode.state().append_run.earns_delegation(end);
+        is_earned && self.is_plain_writer()
+    }
+
+    /// Returns whether no other client can append, and the commit can wait.
+    fn knows_end(&self) -> bool {
+        self.inode.can_wait()
+            || (self.inode.client.namespace.delegations.defers_appends(self.inode())
+                && self.is_plain_writer())
     }
 
     /// Appends locally if no other client can append: then this client knows where the file ends.
@@ -111,14 +138,14 @@ impl File {
         let (client, length) = (&self.inode.client, data.len() as u64);
         // The close or the sync that follows needs the room in the portion.
         let uncommitted = self.inode.state().overlay.bytes() + length;
-        if !self.inode.can_wait() || !client.namespace.delegations.has_room(self.inode(), uncommitted) {
+        if !self.knows_end() || !client.namespace.delegations.has_room(self.inode(), uncommitted) {
             return Ok(None);
         }
         let logged = client.stage(data, request).await?;
         client.reserve_bytes(length).await?;
         let mut offset = None;
         // The bytes are buffered before a return of the delegation starts, which then commits them.
-        client.namespace.delegations.if_not_returning(self.inode(), || {
+        client.namespace.delegations.if_only_appender(self.inode(), || {
             let mut state = self.inode.state();
             if state.sent_appends > 0 || self.descriptor.has_quota_error(&state) {
                 return;

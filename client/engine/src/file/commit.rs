@@ -7,6 +7,7 @@ use cairn_proto::limits::MAX_COMMIT_EXTENTS;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 
+use super::append_run::AppendRun;
 use super::descriptor::Descriptor;
 use super::inode::State;
 use super::{File, Inode};
@@ -40,6 +41,7 @@ impl File {
             inode.end_empty_tail().await;
             let mut state = inode.state();
             state.own_lanes = None;
+            state.append_run = AppendRun::default();
             let earlier = descriptor.check_and_advance(&mut state);
             flushed?;
             earlier.map_or(Ok(state.shown()), Err)

@@ -6,6 +6,7 @@
 
 mod admit;
 mod append;
+mod append_run;
 mod claim;
 mod close;
 mod commit;

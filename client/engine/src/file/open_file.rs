@@ -31,12 +31,12 @@ impl Inode {
     }
 
     /// Drops the writes that could not be committed under the file's delegation with `error`, and refuses further ones
-    /// through the descriptors that are open. `is_ahead`: a delegated operation on the file is lost, too. Returns whether
-    /// writes were dropped.
-    pub(crate) fn revoke(&self, error: &Error, is_ahead: bool) -> bool {
+    /// through the descriptors that are open. `is_ahead`: a delegated operation on the file is lost, too. `is_single`: the
+    /// file is delegated by itself. Returns whether writes were dropped.
+    pub(crate) fn revoke(&self, error: &Error, is_ahead: bool, is_single: bool) -> bool {
         let state = self.state();
         let mut record = state.entry.lock();
-        let is_dirty = record.authority().is_local() && !state.overlay.is_empty();
+        let is_dirty = (is_single || record.authority().is_local()) && !state.overlay.is_empty();
         if is_ahead {
             // A local truncation has counted a version that the namenode may never reach.
             record.change(|attr| attr.version = 0);

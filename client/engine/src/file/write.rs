@@ -234,7 +234,11 @@ impl Inode {
     ) {
         // The writes of a mount, and those to a delegated file, outlast any outage and wait for space. Only the calls that
         // wait for them fail.
-        let lasting = self.state().entry.is_local() || self.client.channel.write_back().losses.are_kept();
+        let is_delegated = {
+            let state = self.state();
+            state.entry.is_local() || state.has_own_appends
+        };
+        let lasting = is_delegated || self.client.channel.write_back().losses.are_kept();
         let timeout = if lasting { NO_TIMEOUT } else { self.client.config.operation_timeout };
         let deadline = Instant::now() + timeout;
         for (PendingAppend { id, data, ranges, promise }, lane) in jobs {

@@ -61,6 +61,8 @@ pub const ALL: &[Scenario] = scenarios![
     mounts::programs_get_no_other_bytes_without_room,
     mounts::pages_outlast_the_empty_session_of_a_successor,
     mounts::pages_under_a_lock_outlast_an_outage,
+    mounts::appends_to_a_delegated_file_are_stored_once,
+    mounts::appends_of_an_expired_session_overwrite_nothing,
     leaders::a_leader_answers_no_read_after_its_lease,
     leaders::late_answers_do_not_extend_a_lease,
     leaders::a_leader_keeps_its_lease_over_slow_links,

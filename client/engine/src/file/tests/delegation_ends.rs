@@ -5,6 +5,7 @@ use cairn_proto::limits::DELEGATED_TREES;
 use super::*;
 
 mod order;
+mod single_files;
 
 /// A client that has directories delegated, and another one.
 struct Clients {

@@ -4,6 +4,7 @@
 //! runs out. Then programs get errors, never other bytes. Unlike in other scenarios, the seed chooses all calls and faults.
 
 mod calls;
+mod delegated_files;
 mod kernel;
 mod owner;
 mod page_cache;
@@ -20,6 +21,9 @@ use cairn_engine::fs;
 use futures::future::try_join_all;
 use tokio::sync::oneshot::Receiver;
 
+pub use self::delegated_files::{
+    appends_of_an_expired_session_overwrite_nothing, appends_to_a_delegated_file_are_stored_once,
+};
 use self::kernel::{Linux, Sys};
 use self::owner::Owner;
 use self::process::Process;
