@@ -94,6 +94,8 @@ struct State {
     tree: LocalNamespace,
     /// Files that are delegated by themselves. One may be in `tree` as well; each delegation ends on its own.
     files: BTreeMap<u64, SingleFile>,
+    /// The last file that was requested and is not among them, with the time of the request.
+    requested_file: Option<(u64, Instant)>,
     numbers: InodeAllocator,
     portions: Portions,
     queue: VecDeque<QueuedOp>,

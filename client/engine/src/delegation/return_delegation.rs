@@ -73,7 +73,7 @@ impl Namespace {
                 state.return_recalled_portion(quota, Instant::now());
                 false
             }
-            None => !state.is_returning_any(&[recalled]),
+            None => !state.is_returning_any(&[recalled]) && !self.postpone_recall(&mut state, recalled),
         });
         self.delegations.wake_sender(&mut state);
         drop(state);

@@ -21,13 +21,36 @@ use crate::messages::extract;
 
 /// Time without an append after which a file is returned. Short, since a client that dies blocks the files that it has.
 const IDLE_TIME: Duration = Duration::from_secs(5);
+/// Time for which a new delegation outlasts recalls, as long as its appends follow each other within the pause. A reader that
+/// follows the file would otherwise recall it before it has saved a commit.
+const HOLD_TIME: Duration = Duration::from_millis(250);
+const HOLD_PAUSE: Duration = Duration::from_millis(30);
 
 /// The delegation of one file.
 pub(super) struct SingleFile {
     /// Keeps the size while the file is closed: the next open may bring older attributes.
     _entry: Arc<Entry>,
+    granted: Instant,
     last_used: Instant,
+    has_postponed_recall: bool,
     pub(super) is_returning: bool,
+}
+
+impl SingleFile {
+    fn new(entry: Arc<Entry>, now: Instant) -> SingleFile {
+        SingleFile {
+            _entry: entry,
+            granted: now,
+            last_used: now,
+            has_postponed_recall: false,
+            is_returning: false,
+        }
+    }
+
+    /// Returns the time before which a recall has to wait.
+    fn held_until(&self) -> Instant {
+        (self.granted + HOLD_TIME).min(self.last_used + HOLD_PAUSE)
+    }
 }
 
 impl State {
@@ -108,6 +131,7 @@ impl Namespace {
         let returns = delegations.lock().returns;
         // The request must not overtake a return.
         delegations.wait_until_applied().await?;
+        delegations.lock().requested_file = Some((inode, Instant::now()));
         let ask = fs::DelegateTree { inodes: vec![inode], only_file: true, ..Default::default() };
         let done = self.channel.mutate_in(&session, &root(), mutation::Op::DelegateTree(ask)).await?;
         let attr = extract!(done, outcome::Result::Attr, "a request for a delegation")?;
@@ -116,18 +140,39 @@ impl Namespace {
             if session.expired() || state.session.as_ref().is_some_and(|own| own.id() != session.id()) {
                 return Ok(());
             }
-            state.session = Some(session);
+            (state.session, state.requested_file) = (Some(session), None);
             if state.returns == returns && state.recalled_early.get(&inode).is_none_or(|at| *at < began) {
                 let entry = self.channel.inodes().entry(&attr);
-                state
-                    .files
-                    .insert(inode, SingleFile { _entry: entry, last_used: began, is_returning: false });
+                state.files.insert(inode, SingleFile::new(entry, Instant::now()));
                 state.trees += 1;
                 return Ok(());
             }
         }
         // One attempt, so that an outage does not hold up the append for ever. The return stays in the queue.
         self.try_return(&[inode]).await
+    }
+
+    /// Returns whether a recall is for a file within its [`HOLD_TIME`], and is handled later.
+    pub(super) fn postpone_recall(self: &Arc<Namespace>, state: &mut State, inode: u64) -> bool {
+        let Some(file) = state.files.get_mut(&inode) else {
+            // It may have overtaken the outcome of the request. The leader repeats it.
+            return state.requested_file.is_some_and(|(file, at)| file == inode && at.elapsed() < HOLD_TIME);
+        };
+        let until = file.held_until();
+        if !file.has_postponed_recall && Instant::now() < until {
+            file.has_postponed_recall = true;
+            let namespace = Arc::clone(self);
+            // A waiting mutation repeats its recall only after a growing pause.
+            tokio::spawn(async move {
+                tokio::time::sleep_until(until).await;
+                let mut state = namespace.delegations.lock();
+                let Some(file) = state.files.get_mut(&inode) else { return };
+                file.has_postponed_recall = false;
+                drop(state);
+                namespace.recalled(vec![inode]);
+            });
+        }
+        file.has_postponed_recall
     }
 
     /// Starts to return those of these inodes that are delegated by themselves.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::calls::Fd;
-use super::kernel::Sys;
+use super::kernel::{Sys, sleep};
 use super::process::Process;
 use super::{EXPIRY_MS, World, must};
 use crate::client::{at, root};
@@ -22,7 +22,14 @@ pub async fn appends_to_a_delegated_file_are_stored_once(stage: &Stage) -> Outco
     for (round, path) in ["log0", "log1", "log2", "log3"].into_iter().enumerate() {
         let (writer, other) = (world.mounts[0].clone(), world.mounts[1].clone());
         let fd = begin_log(&writer, &observer, path).await?;
-        let own = writer.linux.spawn(async move |_| append(&fd, FIRST..60).await.map(|()| fd));
+        let own = writer.linux.spawn(async move |_| {
+            // Slowly, so that recalls and crashes come between appends.
+            for byte in FIRST..60 {
+                fd.append(&[byte]).await?;
+                sleep(10).await;
+            }
+            Sys::Ok(fd)
+        });
         let delay_ms = world.random.below(60);
         let intrude = async {
             pause(delay_ms).await;

@@ -68,8 +68,11 @@ async fn a_recalled_file_is_kept_until_its_appends_have_space() {
     let (test, file) = with_buffered_appends().await;
     test.group.fill(true);
     set_fault(&test.datanodes, FaultMode::ClosesAt(0));
+    test.cluster.client().recalled(vec![file.inode()]);
+    while test.cluster.client().namespace.delegations.defers_appends(file.inode()) {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
     for _ in 0..3 {
-        test.cluster.client().recalled(vec![file.inode()]);
         assert_eq!(file.flush().await.unwrap_err().code, ErrorCode::NoSpace);
     }
     assert!(test.group.take_series().is_empty(), "returned without its bytes");
