@@ -147,7 +147,7 @@ impl File {
         // The bytes are buffered before a return of the delegation starts, which then commits them.
         client.namespace.delegations.if_only_appender(self.inode(), || {
             let mut state = self.inode.state();
-            if state.sent_appends > 0 || self.descriptor.has_quota_error(&state) {
+            if state.sent_appends > 0 || self.descriptor.has_append_error(&state) {
                 return;
             }
             let end = state.shown().size;

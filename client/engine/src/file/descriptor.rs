@@ -85,6 +85,12 @@ impl Descriptor {
         })
     }
 
+    /// Returns whether the next append has to report a loss. The file may have been delegated again since.
+    pub(super) fn has_append_error(&self, state: &State) -> bool {
+        self.has_quota_error(state)
+            || (self.since_open.is_revoked(&state.losses) && self.rejected.check(&state.losses).is_some())
+    }
+
     /// Returns whether a quota has rejected bytes, and neither a flush nor a write has reported that.
     pub(super) fn has_quota_error(&self, state: &State) -> bool {
         self.check(state).is_some_and(|error| error.code == ErrorCode::QuotaExceeded)
