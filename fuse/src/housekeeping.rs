@@ -64,7 +64,7 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
             {
                 tracing::debug!(inode, %error, "cannot check an open file for changes");
             }
-            if !(mount.page_sessions.has(inode) && open.has_refused_holes().await) {
+            if !mount.has_refused_holes(&open).await {
                 without_holes.remove(&inode);
             } else if without_holes.insert(inode) {
                 let mount = mount.clone();

@@ -65,25 +65,23 @@ fn exhaust(cluster: &Cluster, directory: &str) {
 #[test]
 fn stores_are_kept_after_others_have_used_up_the_overdraft_and_further_holes_are_refused() {
     let Some(mounts) = TwoMounts::up("30") else { return };
-    let names = ["changed", "idle", "closed"];
+    let names = ["changed", "read", "mapped"];
     limit(&mounts.cluster, "/full", &names, BLOCK);
-    let path = |name: &str| mounts.second.join("full").join(name);
-    let [changed, idle, closed] = names.map(|name| {
-        let file = open(&path(name));
-        file.set_len(4096).and_then(|()| file.read_exact_at(&mut [0], 0)).unwrap();
-        file
-    });
-    drop(closed);
+    let files = names.map(|name| open(&mounts.second.join("full").join(name)));
+    files.iter().for_each(|file| file.set_len(8192).unwrap());
+    let [changed, read, mapped] = &files;
+    let reads_hole = |file: &std::fs::File| file.read_exact_at(&mut [0], 4096).is_ok();
+    assert!(reads_hole(changed));
     let map = |file: &std::fs::File| Mapping::new(file, libc::PROT_READ | libc::PROT_WRITE);
-    let mapping = map(&changed);
-    drop(changed);
-    mapping.store(b'N');
+    let mapping = map(changed);
+    assert_eq!(mapping.byte(0), Some(0));
     exhaust(&mounts.cluster, "/full");
+    mapping.store(b'N');
     drop(mapping);
+    changed.sync_all().unwrap();
     assert!(mounts.cluster.ok(&["cat", "/full/changed"]).starts_with('N'));
-    wait_until("the hole is dropped", || map(&idle).byte(0).is_none());
-    assert_eq!(std::fs::read(path("closed")).unwrap(), [0; 4096], "no mapping can change it");
-    assert_eq!(map(&open(&path("closed"))).byte(0), None);
+    wait_until("the cached hole is dropped", || !reads_hole(changed));
+    assert_eq!((reads_hole(read), map(mapped).byte(0)), (true, None));
     mounts.cluster.ok(&["quota", "set", "/full", "--bytes", "8G"]);
-    wait_until("the hole has room", || map(&idle).byte(0) == Some(0));
+    wait_until("the hole has room", || map(mapped).byte(0) == Some(0));
 }

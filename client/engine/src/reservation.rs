@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_proto::limits::{LEVEL_0_3, MAX_CLOSED_INODES, MAX_OVERDRAFT_FOR_HOLES};
+use cairn_proto::limits::{LEVEL_0_3, MAX_CLOSED_INODES, MAX_OVERDRAFT, MAX_OVERDRAFT_FOR_HOLES};
 use cairn_proto::{Result, fs};
 use parking_lot::Mutex;
 use tokio::sync::RwLock;
@@ -29,6 +29,8 @@ const REPORT_TTL: Duration = Duration::from_secs(1);
 /// Time for which a write waits for the first report on a file, and for a later one.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(10);
 const LATER_TIMEOUT: Duration = Duration::from_millis(200);
+/// Bytes of pages that a client stores beyond [`MAX_OVERDRAFT_FOR_HOLES`] before it refuses holes to all readers.
+const MAX_LATE_PAGE_BYTES: u64 = 256 << 20;
 
 /// The reservation below one quota.
 pub(crate) struct Reservation {
@@ -48,8 +50,19 @@ struct State {
     used: Option<Instant>,
     paused_until: Option<Instant>,
     is_returning: bool,
-    /// By the latest report, this quota or one above it is too far overdrawn for holes in mappings.
-    refuses_holes: bool,
+    /// By the latest report, the largest overdraft of this quota and those above it.
+    overdraft: u64,
+    /// Bytes of pages that were stored while mappings get no holes. Their programs have read the holes before they mapped them.
+    late_page_bytes: u64,
+}
+
+impl State {
+    fn set_overdraft(&mut self, overdraft: u64) {
+        self.overdraft = overdraft;
+        if overdraft < MAX_OVERDRAFT_FOR_HOLES {
+            self.late_page_bytes = 0;
+        }
+    }
 }
 
 impl Reservation {
@@ -69,8 +82,21 @@ impl Reservation {
         has_room
     }
 
-    pub(crate) fn refuses_holes(&self) -> bool {
-        self.state.lock().refuses_holes
+    /// Returns whether the holes of a file must not be cached. That fails plain reads, too, so for a file without a known mapping it
+    /// is the last resort. `is_bounded`: the leader rejects this client's bytes beyond [`MAX_OVERDRAFT`].
+    pub(crate) fn refuses_holes(&self, is_mapped: bool, is_bounded: bool) -> bool {
+        let State { overdraft, late_page_bytes, .. } = *self.state.lock();
+        (is_mapped && overdraft >= MAX_OVERDRAFT_FOR_HOLES)
+            || late_page_bytes >= MAX_LATE_PAGE_BYTES
+            || (is_bounded && overdraft >= MAX_OVERDRAFT / 4 * 3)
+    }
+
+    /// Counts pages that are stored without room.
+    pub(crate) fn note_overdrawing_pages(&self, bytes: u64) {
+        let mut state = self.state.lock();
+        if state.overdraft >= MAX_OVERDRAFT_FOR_HOLES {
+            state.late_page_bytes += bytes;
+        }
     }
 
     /// Leaves no bytes until the next renewal.
@@ -119,7 +145,9 @@ impl Reservation {
         };
         let mut state = self.state.lock();
         (state.left, state.used) = (reserved.bytes, reserved.is_held.then(Instant::now));
-        state.refuses_holes &= reserved.bytes == 0;
+        if reserved.bytes > 0 {
+            state.set_overdraft(0);
+        }
         Ok(())
     }
 
@@ -216,11 +244,11 @@ impl Reservations {
         let (mut recent, now) = (self.recent.lock(), Instant::now());
         let reservation = match answer {
             Ok(Ok(stats)) => {
-                let refuses_holes = stats.limits.iter().any(|tree| tree.overdraft >= MAX_OVERDRAFT_FOR_HOLES);
+                let overdraft = stats.limits.iter().map(|tree| tree.overdraft).max().unwrap_or(0);
                 let nearest = stats.limits.iter().find(|tree| tree.max_bytes.is_some());
                 nearest
                     .map(|tree| self.of(tree.inode))
-                    .inspect(|held| held.state.lock().refuses_holes = refuses_holes)
+                    .inspect(|held| held.state.lock().set_overdraft(overdraft))
             }
             // The commit meets the same error, and reports it.
             Ok(Err(_)) => last.and_then(|last| last.reservation),
@@ -261,7 +289,9 @@ impl Reservations {
             if used.is_some_and(|at| at.elapsed() >= IDLE) {
                 reservation.start_return(client);
             }
-            used.is_some() || Arc::strong_count(reservation) > 1
+            used.is_some()
+                || Arc::strong_count(reservation) > 1
+                || reservation.state.lock().late_page_bytes > 0
         });
     }
 }
@@ -270,4 +300,24 @@ impl Reservations {
 pub(crate) async fn stats_at(channel: &Channel, inode: u64) -> Result<fs::FsStats> {
     let answer = channel.query(&root(), fs::query::Op::StatFs(fs::StatFs { inode })).await?;
     extract!(answer, fs::answer::Result::Fs, "statfs")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_without_a_known_mapping_is_the_last_to_get_no_holes() {
+        let held = Reservations::default().of(1);
+        let refused = |overdraft, pages| {
+            held.state.lock().set_overdraft(overdraft);
+            held.note_overdrawing_pages(pages);
+            [(true, false), (false, true), (false, false)]
+                .map(|(is_mapped, is_bounded)| held.refuses_holes(is_mapped, is_bounded))
+        };
+        assert_eq!(refused(MAX_OVERDRAFT_FOR_HOLES, 1), [true, false, false]);
+        assert_eq!(refused(MAX_OVERDRAFT - 1, 1), [true, true, false]);
+        assert_eq!(refused(MAX_OVERDRAFT_FOR_HOLES, MAX_LATE_PAGE_BYTES), [true; 3]);
+        assert_eq!(refused(1, MAX_LATE_PAGE_BYTES), [false; 3]);
+    }
 }

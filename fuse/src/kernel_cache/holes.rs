@@ -30,7 +30,8 @@ impl MountState {
         {
             return Ok(());
         }
-        Box::pin(file.check_overdraft(offset, data.len() as u64)).await?;
+        Box::pin(file.check_overdraft(offset, data.len() as u64, self.page_sessions.is_mapped(file.inode())))
+            .await?;
         if handle.can_change_pages()
             && data
                 .chunks(page_bytes)
@@ -44,7 +45,13 @@ impl MountState {
 
     /// Whether the kernel may keep its pages of a file that is being opened for reading and writing.
     pub(crate) async fn may_keep_holes(file: &File) -> bool {
-        !(file.has_holes_below_quota().await && file.has_refused_holes().await)
+        !(file.has_holes_below_quota().await && file.has_refused_holes(false).await)
+    }
+
+    /// Whether an open file has holes that the kernel must not cache.
+    pub(crate) async fn has_refused_holes(&self, file: &File) -> bool {
+        self.page_sessions.has(file.inode())
+            && file.has_refused_holes(self.page_sessions.is_mapped(file.inode())).await
     }
 
     /// Takes back the holes that the kernel got before the quota was overdrawn. Changed pages are stored.

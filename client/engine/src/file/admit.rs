@@ -90,6 +90,7 @@ impl File {
             if !is_reserved {
                 if self.descriptor.writes_pages() {
                     self.note_overdrawing();
+                    reservation.note_overdrawing_pages(growth);
                 }
                 return Ok(admission);
             }

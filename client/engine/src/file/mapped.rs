@@ -2,6 +2,7 @@
 //! could fail. So they are kept, and the program's next access to a hole fails instead, as on a local disk.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_proto::limits::{LEVEL_0_3, MAX_OVERDRAFT_FOR_HOLES};
@@ -9,6 +10,7 @@ use cairn_proto::{Error, ErrorCode, Result};
 
 use super::File;
 use super::admit::Admission;
+use crate::Cluster;
 use crate::backoff::Backoff;
 use crate::reservation::stats_at;
 use crate::write::Promise;
@@ -18,7 +20,7 @@ const MAX_OVERDRAWING: usize = 4096;
 /// Shorter holes need no room: programs allocate a page by writing one byte of it.
 const PAGE_BYTES: u64 = 4096;
 /// The divisor of the room below a quota up to which holes are read ahead for mappings.
-const READ_AHEAD_SHARE: u64 = 8;
+const READ_AHEAD_SHARE: u64 = 4;
 
 /// Returns whether pages can be stored later. While space is being freed, its lack shows as a timeout.
 pub(super) fn may_pass(error: &Error) -> bool {
@@ -96,6 +98,9 @@ impl File {
     /// Fails unless the leader would accept stores into all holes that mappings have got, with those of this range. A read-ahead
     /// gets only a part of that room, so that it leaves most to the pages that the program touches.
     pub async fn admit_mapped_holes(&self, offset: u64, length: u64, is_read_ahead: bool) -> Result<()> {
+        if !self.has_bounded_overdraft() {
+            return self.check_overdraft(offset, length, true).await;
+        }
         let (inode, channel) = (&self.inode, &self.inode.client.channel);
         let holes = self.unclaimed_holes(offset, length, PAGE_BYTES).await?;
         let Some(reservation) = inode.current_reservation().await.filter(|_| !holes.is_empty()) else {
@@ -122,17 +127,27 @@ impl File {
 
     /// Returns whether the file has holes that no cache may hold while it can be mapped, because a quota is too far overdrawn.
     /// A file that is not known to be below a quota costs no query, and all files of one quota share theirs.
-    pub async fn has_refused_holes(&self) -> bool {
+    pub async fn has_refused_holes(&self, is_mapped: bool) -> bool {
         let (client, attr) = (&self.inode.client, self.attr());
         let last = self.inode.state().quota.clone().filter(|_| attr.allocated < attr.size);
         let Some(reservation) = last.as_ref().and_then(|last| last.reservation.clone()) else { return false };
         Box::pin(client.reservations.report(&client.channel, reservation.quota, last)).await;
-        reservation.refuses_holes()
+        reservation.refuses_holes(is_mapped, self.has_bounded_overdraft())
+    }
+
+    /// Returns whether the leader can reject pages of this client.
+    fn has_bounded_overdraft(&self) -> bool {
+        let client = &self.inode.client;
+        !client.channel.supports(LEVEL_0_3)
+            || client.channel.sole_user().is_some()
+            || Cluster { client: Arc::clone(client) }.subdir().is_some()
     }
 
     /// Fails if this range has such holes.
-    pub async fn check_overdraft(&self, offset: u64, length: u64) -> Result<()> {
-        if self.has_refused_holes().await && !self.unclaimed_holes(offset, length, 1).await?.is_empty() {
+    pub async fn check_overdraft(&self, offset: u64, length: u64, is_mapped: bool) -> Result<()> {
+        if self.has_refused_holes(is_mapped).await
+            && !self.unclaimed_holes(offset, length, 1).await?.is_empty()
+        {
             let cause = "the quota is overdrawn, and a mapping could fill these holes; free space, or close the file's writers";
             return Err(ErrorCode::QuotaExceeded.because(cause));
         }

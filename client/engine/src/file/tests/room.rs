@@ -465,6 +465,10 @@ async fn a_mapping_gets_only_the_holes_whose_stores_the_leader_would_accept() {
         let (_group, _datanodes, cluster, file) = without_quota(level).await;
         set_quota(&cluster, 4 * PAGE).await;
         file.truncate(2 * room).await.unwrap();
+        if level == LEVEL_0_3 {
+            file.admit_mapped_holes(0, 2 * room, true).await.expect("no page of root is rejected");
+            cluster.assume_user(fs::Cred::default());
+        }
         file.admit_mapped_holes(0, room / 2, true).await.expect_err("a read-ahead");
         for _ in 0..2 {
             file.admit_mapped_holes(0, room, false).await.unwrap();
