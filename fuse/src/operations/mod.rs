@@ -8,6 +8,7 @@ pub(crate) mod files;
 pub(crate) mod handles;
 pub(crate) mod locks;
 pub(crate) mod lookup;
+pub(crate) mod opens;
 pub(crate) mod ranges;
 pub(crate) mod rewrites;
 pub(crate) mod space;

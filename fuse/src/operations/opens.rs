@@ -1,0 +1,396 @@
+//! Opening and creating files.
+
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Instant;
+
+use cairn_engine::write_back::{Call, Request};
+use cairn_engine::{File, Handle};
+use cairn_proto::fs::{Attr, CreateFile};
+use cairn_proto::snapshot::is_inside;
+use cairn_proto::{ErrorCode, Result};
+
+use crate::credentials::Caller;
+use crate::device::Node;
+use crate::device::reply::{DIRECT_IO, Entry, KEEP_CACHE, Opened, PARALLEL_DIRECT_WRITES};
+use crate::device::request::NewMode;
+use crate::handles::FileHandle;
+use crate::kernel_cache::dentries::Name;
+use crate::mount_state::{MountState, child};
+use crate::options::Atime;
+use crate::sparse::is_all_hole;
+use crate::succession::entries::{FILE, FileEntry};
+use crate::succession::ledger::Recorded;
+
+/// Maximum number of attempts to create a file whose name is taken at each create and free at each lookup.
+const MAX_CREATE_ATTEMPTS: usize = 8;
+
+/// The flags given to `open`, decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct OpenFlags {
+    readable: bool,
+    writable: bool,
+    append: bool,
+    direct: bool,
+    truncate: bool,
+    exclusive: bool,
+    /// `O_NOATIME`: reads do not update the access time.
+    no_atime: bool,
+}
+
+impl From<i32> for OpenFlags {
+    fn from(flags: i32) -> OpenFlags {
+        let writable = flags & libc::O_ACCMODE != libc::O_RDONLY;
+        OpenFlags {
+            readable: flags & libc::O_ACCMODE != libc::O_WRONLY,
+            writable,
+            append: writable && flags & libc::O_APPEND != 0,
+            direct: flags & libc::O_DIRECT != 0,
+            // Also for files opened read-only, as in local file systems; the kernel relies on it.
+            truncate: flags & libc::O_TRUNC != 0,
+            exclusive: flags & libc::O_EXCL != 0,
+            no_atime: flags & libc::O_NOATIME != 0,
+        }
+    }
+}
+
+impl OpenFlags {
+    /// Whether the kernel's page cache is bypassed.
+    ///
+    /// Appends bypass it because the kernel would cache them at the offset that it assumes.
+    fn uncached(self) -> bool {
+        self.direct || self.append
+    }
+
+    fn call(self) -> Call {
+        match self {
+            OpenFlags { truncate: true, .. } => Call::Reset,
+            OpenFlags { readable: false, append: false, .. } => Call::OpenToReset,
+            _ => Call::Open,
+        }
+    }
+
+    fn kernel_flags(self, pages_are_current: bool) -> u32 {
+        let mut flags = 0;
+        if self.uncached() {
+            flags |= DIRECT_IO;
+            if !self.append {
+                flags |= PARALLEL_DIRECT_WRITES;
+            }
+        }
+        if pages_are_current {
+            flags |= KEEP_CACHE;
+        }
+        // Never without a flush: each close by a process releases its locks on the file.
+        flags
+    }
+}
+
+/// Returns the access that an open with these flags requires.
+fn access_of(flags: i32) -> i32 {
+    /// The kernel's internal flag of an open for execution.
+    const FOR_EXEC: i32 = 0x20;
+    let access = match flags & libc::O_ACCMODE {
+        libc::O_RDONLY if flags & FOR_EXEC != 0 => libc::X_OK,
+        libc::O_RDONLY => libc::R_OK,
+        libc::O_WRONLY => libc::W_OK,
+        _ => libc::R_OK | libc::W_OK,
+    };
+    if flags & libc::O_TRUNC != 0 { access | libc::W_OK } else { access }
+}
+
+/// Creates a name that did not exist a moment ago. Fails with *stale* if it exists now, and the kernel
+/// retries. If another client creates and removes the name all the time, each retry would fail, so the name
+/// is looked up again before that.
+async fn create_or_find<T, M, L>(create: impl Fn() -> M, lookup: impl Fn() -> L) -> Result<T>
+where
+    M: Future<Output = Result<T>>,
+    L: Future<Output = Result<Attr>>,
+{
+    for _ in 0..MAX_CREATE_ATTEMPTS {
+        match create().await {
+            Err(error) if error.code == ErrorCode::Exists => {}
+            made => return made,
+        }
+        match lookup().await {
+            Err(error) if error.code == ErrorCode::NotFound => {}
+            found => {
+                found?;
+                break;
+            }
+        }
+    }
+    Err(ErrorCode::Stale.because("the name was given to something meanwhile"))
+}
+
+impl MountState {
+    /// Opens an existing file. The handle sees all data that any client closed or synced before.
+    pub(crate) async fn open(
+        &self,
+        caller: Caller,
+        file_node: Node,
+        flags: i32,
+        unprivileged: bool,
+    ) -> Result<Opened> {
+        let inode = file_node.inode();
+        let wanted = OpenFlags::from(flags);
+        if (wanted.writable || wanted.truncate) && is_inside(inode) {
+            return Err(ErrorCode::ReadOnly.because("a snapshot"));
+        }
+        let asked = Instant::now();
+        let file = self.cluster.open_handle(inode).await?;
+        // After the descriptor exists, which notices later losses itself.
+        let ended = self.check_loss(inode, wanted.call()).await?;
+        let attr = file.attr();
+        self.check_path(caller, file_node, Some(&attr)).await?;
+        self.require(caller, inode, access_of(flags)).await?;
+        if wanted.writable {
+            self.cluster.keep_writable(&file).await?;
+        }
+        file.confirm(asked);
+        match wanted.truncate {
+            true => self.truncate_to_zero(caller, &file, unprivileged).await?,
+            false => self.refresh_at_open(&file, &attr, wanted).await?,
+        }
+        let may_keep = !(wanted.readable && wanted.writable) || Box::pin(Self::may_keep_holes(&file)).await;
+        self.end_loss(inode, ended);
+        // The mount does not see reads from the kernel's page cache, so a read that updates the access time
+        // must not find pages there.
+        let sets_atime = !wanted.no_atime && self.read_updates_atime(&attr);
+        // To drop the changed pages of a mapping, the kernel would have each one committed by itself.
+        let is_mapped = (self.keeps_pages(inode)
+            || (self.page_sessions.may_be_only_mapped(inode) && self.aliases.all(inode).count() == 1))
+            && !self.must_drop_pages(inode).await;
+        let is_retained = self.retains_pages(inode)
+            && !self.has_changed_pages(inode)
+            && !(sets_atime && self.options.atime == Atime::Always);
+        if (is_mapped || is_retained) && sets_atime && wanted.readable {
+            self.record_read(&attr);
+        }
+        // Uncommitted writes have no version yet, and may have bypassed the pages.
+        let is_settled = file.dirty_bytes() == 0 && file.attr().version == attr.version;
+        let current = (self.kernel_cache.keep_pages(inode, attr.version) && is_settled && !sets_atime)
+            || is_mapped
+            || is_retained;
+        Ok(self.opened(caller, file, flags, current && may_keep))
+    }
+
+    /// An open returns no attributes to the kernel, which would go on with its old size.
+    async fn refresh_at_open(&self, open: &File, attr: &Attr, wanted: OpenFlags) -> Result<()> {
+        let Attr { inode, version, size, .. } = *attr;
+        let was_sent = self.kernel_cache.latest_is(inode, version);
+        let least_size = self.kernel_cache.least_size(inode);
+        let is_short = (!was_sent || least_size == 0) && size > least_size;
+        let is_old = match self.keeps_pages(inode) {
+            true => self.must_drop_pages(inode).await,
+            // The open itself drops only the pages of its own node.
+            false => is_short || (self.aliases.all(inode).count() > 1 && self.has_changed_pages(inode)),
+        };
+        if is_old {
+            return self.refresh_pages(open).await;
+        }
+        let is_current = if self.cluster.is_own(inode) {
+            was_sent
+        } else {
+            self.kernel_cache.attributes_are(inode, version)
+        };
+        if !is_current || (wanted.writable && is_all_hole(attr)) {
+            self.await_short_reads(inode).await;
+            self.invalidate_attributes(inode, version);
+        }
+        Ok(())
+    }
+
+    /// Creates a file and opens it, in one step.
+    ///
+    /// The kernel sends this when it has just found the name absent, and checks nothing afterwards. So
+    /// if the kernel checks permissions, a file that another client has created under the name meanwhile
+    /// is not opened here: *stale* makes the kernel look the name up again and open the result as if it
+    /// had existed before, following links with the caller's own rights. The kernel retries only once,
+    /// so a name that is free again is retried here. If the namenode checks permissions, an existing
+    /// file is opened, if the caller may open it.
+    pub(crate) async fn create(
+        &self,
+        caller: Caller,
+        name: Name<'_>,
+        mode: NewMode,
+        flags: i32,
+        unprivileged: bool,
+    ) -> Result<(Entry, Opened)> {
+        self.check_path(caller, name.0, None).await?;
+        let wanted = OpenFlags::from(flags);
+        let asked = Instant::now();
+        let at = child(name)?;
+        let request = CreateFile {
+            at: Some(at.clone()),
+            mode: mode.bits & 0o7777,
+            uid: caller.uid,
+            gid: caller.gid,
+            exclusive: wanted.exclusive || self.options.default_permissions,
+            replication: 0,
+            umask: mode.umask,
+            ..CreateFile::default()
+        };
+        let cred = self.cred(caller);
+        let create = || self.cluster.create_handle(&cred, request.clone());
+        let created = match wanted.exclusive {
+            true => create().await,
+            false => create_or_find(create, || self.cluster.stat(&cred, at.clone(), false)).await,
+        };
+        if created.as_ref().is_err_and(|error| error.code == ErrorCode::Stale) {
+            self.dentries.contest_name(name);
+        }
+        let (file, existed) = created?;
+        let inode = file.inode();
+        file.confirm(asked);
+        if existed {
+            let ended = self.check_loss(inode, wanted.call()).await?;
+            self.require(caller, inode, access_of(flags)).await?;
+            if wanted.truncate {
+                self.truncate_to_zero(caller, &file, unprivileged).await?;
+            }
+            self.end_loss(inode, ended);
+        }
+        let attr = file.attr();
+        let current = self.kernel_cache.keep_pages(inode, attr.version);
+        Ok((self.created_entry(caller, name, &attr), self.opened(caller, file, flags, current)))
+    }
+
+    fn opened(&self, caller: Caller, file: Handle, flags: i32, pages_are_current: bool) -> Opened {
+        let wanted = OpenFlags::from(flags);
+        let (inode, request) = (file.inode(), Request::current());
+        if !pages_are_current {
+            let content = self.cluster.content_mark(&file);
+            self.kernel_cache.retention(inode, |retention| retention.restart(&retention.clone(), content));
+        }
+        let entry = FileEntry {
+            inode,
+            flags,
+            request,
+            kernel_size: self.kernel_cache.least_size(inode),
+            ..FileEntry::default()
+        };
+        let handle = self.files.insert(|number| self.file_handle(number, file, entry, caller.pid));
+        Opened { handle, flags: wanted.kernel_flags(pages_are_current) }
+    }
+
+    /// Returns the handle with this number of a file that this process has opened.
+    pub(crate) fn file_handle(
+        &self,
+        number: u64,
+        file: Handle,
+        entry: FileEntry,
+        opened_by: u32,
+    ) -> FileHandle {
+        let wanted = OpenFlags::from(entry.flags);
+        file.read_ahead_eagerly();
+        if entry.has_lost_exclusive_lock {
+            self.fence.add(number);
+        }
+        let handle = FileHandle {
+            opened_at: file.attr().version,
+            opened_by,
+            file,
+            readable: wanted.readable,
+            writable: wanted.writable,
+            failed_end: AtomicU64::new(0),
+            locked_in: AtomicU64::new(0),
+            entry: Recorded::new(&self.ledger, [FILE, number, 0], entry),
+            was_closed: AtomicBool::new(false),
+            no_atime: wanted.no_atime,
+            uncached: wanted.uncached(),
+        };
+        if handle.can_change_pages() {
+            self.page_sessions.open(entry.inode, || self.cluster.sessions_lost());
+        }
+        handle
+    }
+
+    /// Truncates the file to zero bytes, after all earlier writes of this mount. Fails if there is no space to write as
+    /// much again: the program is about to do that, and the old content would be lost. A large file may always be
+    /// truncated, because that frees space.
+    async fn truncate_to_zero(&self, caller: Caller, open: &File, unprivileged: bool) -> Result<()> {
+        open.prepare_rewrite().await?;
+        self.before_truncation(open, 0);
+        open.truncate(0).await?;
+        self.kernel_cache.resized(open.inode(), |_| 0);
+        self.outdate_aliases(open.inode());
+        if unprivileged {
+            self.strip_privileges(caller, open).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+
+    use super::*;
+
+    #[test]
+    fn reading_keeps_current_pages() {
+        let wanted = OpenFlags::from(libc::O_RDONLY | libc::O_APPEND);
+        assert!(!wanted.writable && !wanted.append && !wanted.truncate);
+        assert_eq!(wanted.kernel_flags(true), KEEP_CACHE);
+        assert_eq!(OpenFlags::from(libc::O_RDWR).kernel_flags(false), 0);
+    }
+
+    #[test]
+    fn appends_go_around_the_page_cache_one_at_a_time() {
+        let flags = OpenFlags::from(libc::O_WRONLY | libc::O_APPEND).kernel_flags(false);
+        assert_eq!(flags, DIRECT_IO);
+        let flags = OpenFlags::from(libc::O_RDWR | libc::O_DIRECT).kernel_flags(false);
+        assert_eq!(flags, DIRECT_IO | PARALLEL_DIRECT_WRITES);
+    }
+
+    #[test]
+    fn an_open_needs_the_rights_it_gives() {
+        assert_eq!(access_of(libc::O_RDONLY), libc::R_OK);
+        assert_eq!(access_of(libc::O_WRONLY | libc::O_TRUNC), libc::W_OK);
+        assert_eq!(access_of(libc::O_RDONLY | libc::O_TRUNC), libc::R_OK | libc::W_OK);
+        assert_eq!(access_of(libc::O_RDWR), libc::R_OK | libc::W_OK);
+        assert_eq!(access_of(libc::O_RDONLY | 0x20), libc::X_OK);
+    }
+
+    #[test]
+    fn a_file_opened_for_reading_can_be_truncated() {
+        let wanted = OpenFlags::from(libc::O_RDONLY | libc::O_TRUNC);
+        assert!(wanted.truncate && !wanted.writable);
+    }
+
+    /// Runs [`create_or_find`] with a name that is taken and exists as the given answers say, in turn. Also
+    /// returns the number of creates.
+    async fn tried(taken: &[bool], there: &[bool]) -> (Result<()>, usize) {
+        let (creates, lookups) = (Cell::new(0), Cell::new(0));
+        let next = |count: &Cell<usize>| count.replace(count.get() + 1);
+        let create = || {
+            let exists = taken[next(&creates) % taken.len()];
+            ready(if exists { Err(ErrorCode::Exists.into()) } else { Ok(()) })
+        };
+        let lookup = || {
+            let found = there[next(&lookups) % there.len()];
+            ready(if found { Ok(Attr::default()) } else { Err(ErrorCode::NotFound.into()) })
+        };
+        let made = create_or_find(create, lookup).await;
+        (made, creates.get())
+    }
+
+    #[tokio::test]
+    async fn a_create_is_retried_while_its_name_is_free_again() {
+        assert_eq!(tried(&[false], &[true]).await, (Ok(()), 1));
+        assert_eq!(tried(&[true, true, false], &[false]).await, (Ok(()), 3));
+        let (found, creates) = tried(&[true], &[false, true]).await;
+        assert_eq!(
+            (found.unwrap_err().code, creates),
+            (ErrorCode::Stale, 2),
+            "the kernel opens what is there"
+        );
+        let (never, creates) = tried(&[true], &[false]).await;
+        assert_eq!(
+            (never.unwrap_err().code, creates),
+            (ErrorCode::Stale, MAX_CREATE_ATTEMPTS),
+            "not for ever"
+        );
+    }
+}
