@@ -12,6 +12,7 @@ use super::commit::owned;
 use super::durable::chunk_ends;
 use super::overlay::push_merged;
 use super::{File, Inode};
+use crate::channel::NO_TIMEOUT;
 use crate::client::Client;
 use crate::inode_table::Source;
 use crate::write::{Append, ChunkRange, Lane, Promise, lane_class};
@@ -30,7 +31,7 @@ enum Origin {
     /// They continue this file.
     File(u64),
     NewFile,
-    /// They were acknowledged, so they wait for no grant and may use the reserve of the disks.
+    /// They were acknowledged, so they need no grant, may use the reserve of the disks, and wait for space.
     Replay,
 }
 
@@ -268,14 +269,16 @@ impl Client {
         self.place_in(&lane, (!matches!(origin, Origin::Replay)).then(Promise::default), data).await
     }
 
-    /// As [`Client::place`]. Waits for the grants that `space` lacks; `None`: for none.
+    /// As [`Client::place`]. Waits for the grants that `space` lacks; `None`: the bytes are those of a replay.
     async fn place_in(
         &self,
         lane: &Lane,
         mut space: Option<Promise>,
         mut data: Bytes,
     ) -> Result<Vec<ChunkRange>> {
-        let deadline = Instant::now() + self.config.operation_timeout;
+        let is_lasting = space.is_none();
+        let patience = if is_lasting { NO_TIMEOUT } else { self.config.operation_timeout };
+        let deadline = Instant::now() + patience;
         let mut waiting = Vec::new();
         while !data.is_empty() {
             let piece = data.split_to(data.len().min(MAX_PAYLOAD));
@@ -285,20 +288,22 @@ impl Client {
                 Some(_) => self.promise(lane, length).await?,
                 None => None,
             };
-            self.reserve_bytes(length).await?;
+            // A replay bounds its memory itself, and must not fail for a full buffer.
+            let buffered = if is_lasting { 0 } else { length };
+            self.reserve_bytes(buffered).await?;
             let (done, places) = oneshot::channel();
             let dirty_limit = self.dirty_limit();
             let append = Append::new(piece, deadline, move |placed| {
-                dirty_limit.release(length);
+                dirty_limit.release(buffered);
                 let _ = done.send(placed);
             });
-            lane.append(append.promised(promise.unwrap_or_default()).synced(true));
+            lane.append(append.promised(promise.unwrap_or_default()).synced(true).lasting(is_lasting));
             waiting.push(places);
         }
         let mut all: Vec<ChunkRange> = Vec::new();
         for places in waiting {
             // The lane fails an append after its deadline; a lane that was paused may take longer.
-            match tokio::time::timeout(self.config.operation_timeout * 2, places).await {
+            match tokio::time::timeout(patience * 2, places).await {
                 Ok(Ok(places)) => all.extend(places?),
                 Ok(Err(_)) => return Err(ErrorCode::Unavailable.because("the lane was closed")),
                 Err(_) => return Err(ErrorCode::Timeout.because("appending to a chunk")),

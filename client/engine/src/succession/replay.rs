@@ -5,8 +5,10 @@
 //! successor continues one that is cut short.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cairn_proto::fs::{self, mutation::Op};
 use cairn_proto::limits::MAX_DELEGATED_OPS;
@@ -37,6 +39,8 @@ const COMMIT_EXTENTS: usize = 4096;
 const SERIES_BYTES: usize = 1 << 20;
 /// Maximum number of commits or queries in flight.
 const CALLS_AT_ONCE: usize = 256;
+/// Interval between two warnings that the disks are full.
+const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// A number above those of all delegated operations.
 const LAST_OPERATION: u64 = 1 << 62;
 
@@ -244,6 +248,7 @@ impl Replayer<'_> {
         tokio::select! {
             biased;
             stored = self.store(plan) => stored?,
+            never = self.warn_while_full() => match never {},
             // The lanes would wait for another session.
             _ = expired.changed() => return Err(ErrorCode::SessionExpired.because("before the replay")),
         }
@@ -251,17 +256,12 @@ impl Replayer<'_> {
         Ok(())
     }
 
-    async fn store(&self, Plan { operations, mut files, .. }: Plan) -> Result<()> {
+    async fn store(&self, Plan { operations, files, .. }: Plan) -> Result<()> {
         let appends: Vec<_> = bundles(&files).into_iter().map(|bundle| self.append(bundle)).collect();
         // The places hold their chunks until the commits are applied.
         let placed: Vec<_> = futures::stream::iter(appends).buffered(BUNDLES_AT_ONCE).try_collect().await?;
         let mut extents: BTreeMap<u64, Vec<fs::Extent>> = BTreeMap::new();
-        let mut needs_records = false;
         for (bundle, places) in &placed {
-            let Some(places) = places else {
-                needs_records |= self.give_up(bundle, &mut files);
-                continue;
-            };
             let mut at = 0;
             for (inode, offset, data) in &bundle.spans {
                 for (extent, _) in extents_in(places, at, *offset, data.len() as u64) {
@@ -289,23 +289,17 @@ impl Replayer<'_> {
             }
         }
         steps.sort_by_key(|(stamp, ..)| *stamp);
-        self.send_in_order(steps, needs_records).await?;
+        self.send_in_order(steps).await?;
         futures::stream::iter(shared).buffer_unordered(CALLS_AT_ONCE).try_collect().await
     }
 
-    /// Turns the files of a bundle that has no room into losses. Returns whether the datanodes' commit records are needed: they
-    /// may have synced writes of a delegated file. They would undo the replay of any such file, so all those are given up.
-    fn give_up(&self, bundle: &Bundle, files: &mut BTreeMap<u64, Content>) -> bool {
-        let inodes: BTreeSet<u64> = bundle.spans.iter().map(|(inode, ..)| *inode).collect();
-        let needs_records =
-            inodes.iter().filter_map(|inode| files.get(inode)).any(|file| file.last.is_delegated);
-        let error = ErrorCode::NoSpace.because("writes were lost with an earlier process of the mount");
-        for (inode, _) in files
-            .extract_if(.., |inode, file| inodes.contains(inode) || (needs_records && file.last.is_delegated))
-        {
-            self.lose(inode, error.clone());
+    async fn warn_while_full(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(WARNING_INTERVAL).await;
+            if let Some(error) = self.stand_in.client.lanes.full() {
+                tracing::warn!(%error, "mount not resumed: its writes are waiting for space; free some with `cairn rm`, or add disks");
+            }
         }
-        needs_records
     }
 
     fn lose(&self, inode: u64, error: Error) {
@@ -314,24 +308,18 @@ impl Replayer<'_> {
         self.successor.inherit_loss_of_closed_file(error);
     }
 
-    /// Puts a bundle on the datanodes' disks. It gets no places if they are full.
-    async fn append(&self, bundle: Bundle) -> Result<(Bundle, Option<Vec<ChunkRange>>)> {
+    /// Puts a bundle on the datanodes' disks. Waits while they are full.
+    async fn append(&self, bundle: Bundle) -> Result<(Bundle, Vec<ChunkRange>)> {
         let (mut bytes, mut at) = (vec![0; bundle.bytes], 0);
         for (.., data) in &bundle.spans {
             self.log.read(data.start, &mut bytes[at..at + data.len()]);
             at += data.len();
         }
-        match self.stand_in.client.place_durably(bundle.class, bytes.into()).await {
-            Err(error) if error.code == ErrorCode::NoSpace => Ok((bundle, None)),
-            places => Ok((bundle, Some(places?))),
-        }
+        let places = self.stand_in.client.place_durably(bundle.class, bytes.into()).await?;
+        Ok((bundle, places))
     }
 
-    async fn send_in_order(
-        &self,
-        steps: Vec<(u64, Vec<fs::DelegatedOp>, Option<Part>)>,
-        needs_records: bool,
-    ) -> Result<()> {
+    async fn send_in_order(&self, steps: Vec<(u64, Vec<fs::DelegatedOp>, Option<Part>)>) -> Result<()> {
         let mut steps = steps.into_iter().peekable();
         while steps.peek().is_some() {
             let (mut ops, mut parts, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -344,7 +332,7 @@ impl Replayer<'_> {
             }
             // The end of the session must apply the datanodes' commit records if this replay never ends, and otherwise must
             // not: they would undo later writes.
-            let last = if steps.peek().is_none() && !needs_records { LAST_OPERATION } else { 0 };
+            let last = if steps.peek().is_none() { LAST_OPERATION } else { 0 };
             self.send(Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last }), parts).await?;
         }
         Ok(())

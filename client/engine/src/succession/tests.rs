@@ -355,17 +355,23 @@ async fn the_result_of_a_range_counts_all_its_steps() {
 }
 
 #[tokio::test]
-async fn a_replay_on_full_disks_keeps_names_and_synced_bytes() {
+async fn a_replay_on_full_disks_waits_for_space() {
     let write = |data: &'static str| Step::Write(0, data.into());
     let steps = [Step::Sync, write("synced"), Step::Sync, write("latest"), Step::Rename("d/g".into())];
     let world = World::new(FEATURE_LEVEL, on_one_file(steps)).await;
     let log = ReplayLog::open(Memory::with(world.run(new_memory(), usize::MAX).await.unwrap()));
     world.group.fill(true);
     let cluster = world.connect().await.unwrap();
-    assert_eq!(cluster.succession(Vec::new()).replay(&log).await, Ok(Replay::Complete));
+    let succession = cluster.succession(Vec::new());
+    let mut replay = std::pin::pin!(succession.replay(&log));
+    tokio::time::timeout(std::time::Duration::from_secs(2), &mut replay)
+        .await
+        .expect_err("there is no space");
+    world.group.fill(false);
+    assert_eq!(replay.await, Ok(Replay::Complete));
     world.end_session();
-    assert_eq!(world.files().await["d/g"], b"synced");
-    assert_eq!(cluster.inodes_with_losses(), [open(&cluster, "d/g").await.unwrap().inode()]);
+    assert_eq!(world.files().await["d/g"], b"latest");
+    assert!(cluster.inodes_with_losses().is_empty());
 }
 
 #[tokio::test]
@@ -390,7 +396,7 @@ async fn writers_wait_for_commits_when_the_log_is_full() {
 
 #[tokio::test]
 async fn changes_that_cannot_be_replayed_become_losses() {
-    for fault in ["expiry", "full disks", "damage"] {
+    for fault in ["expiry", "damage"] {
         let steps = [
             Step::Write(0, "old".into()),
             Step::Recall,
@@ -401,15 +407,11 @@ async fn changes_that_cannot_be_replayed_become_losses() {
         let mut memory = world.run(new_memory(), usize::MAX).await.unwrap();
         match (fault, memory.windows(4).position(|bytes| bytes == b"MORE").unwrap()) {
             ("expiry", _) => world.end_session(),
-            ("full disks", _) => world.group.fill(true),
             (_, at) => memory[at] = b'S',
         }
         let cluster = world.connect().await.unwrap();
         let replay = cluster.succession(Vec::new()).replay(&ReplayLog::open(Memory::with(memory))).await;
-        match fault {
-            "full disks" => assert_eq!(replay, Ok(Replay::Complete), "other files are not concerned"),
-            _ => assert!(matches!(replay, Ok(Replay::Failed(_))), "{fault}: {replay:?}"),
-        }
+        assert!(matches!(replay, Ok(Replay::Failed(_))), "{fault}: {replay:?}");
         let loss = cluster.loss_of(open(&cluster, "d/f").await.unwrap().inode());
         assert_eq!(loss.map(|loss| loss.cause), Some(Cause::Crash), "{fault}");
         assert_eq!(world.files().await["d/f"], b"old", "{fault}");

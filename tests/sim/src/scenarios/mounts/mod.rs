@@ -75,7 +75,16 @@ pub async fn programs_get_no_other_bytes_without_room(stage: &Stage) -> Outcome 
         let quota = fs::SetQuota { at: Some(at(home)), max_bytes: Some(bytes), ..Default::default() };
         administrator.set_quota(&root(), quota).await?;
         let mount = world.next_victim().await;
-        world.replace_process(mount).await;
+        let mut replaced = std::pin::pin!(world.replace_process(mount));
+        // A replay waits for space, also beyond the grace period of its chunks.
+        tokio::select! {
+            biased;
+            () = &mut replaced => {}
+            () = pause(3 * crate::nodes::namenode::GRACE_MS) => {
+                stage.disks.iter().for_each(|(_, disk)| disk.limit("/data", 1 << 40));
+                replaced.await;
+            }
+        }
     }
     world.verify(programs).await
 }
