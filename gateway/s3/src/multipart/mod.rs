@@ -269,11 +269,11 @@ pub async fn end(gateway: &Gateway, upload: &Upload) -> cairn_proto::Result<bool
 }
 
 /// Removes the directory of an upload with its parts. Any user can move a writable directory among the uploads, so this
-/// removes only what that permission covers: nothing in a subdirectory, and nothing in a sticky one.
+/// removes nothing in a subdirectory, and nothing at all if others than the owner could have moved it.
 pub async fn remove_directory(files: &FileSystem, path: &str, attr: &Attr) -> cairn_proto::Result<()> {
-    const STICKY: u32 = 0o1000;
+    const WRITABLE_BY_OTHERS: u32 = 0o022;
     const REMOVALS_AT_ONCE: usize = 64;
-    if attr.mode & STICKY == 0 {
+    if attr.mode & WRITABLE_BY_OTHERS == 0 {
         let remove = |entry: Entry| async move {
             // By number: the path may lead elsewhere by now.
             let at = cairn_proto::fs::NodeRef { inode: attr.inode, path: entry.name.into() };
