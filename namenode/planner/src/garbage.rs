@@ -83,21 +83,35 @@ impl UncommittedChunks {
     /// Records a report that counts for `for_ms`.
     pub fn renew(&mut self, session: u64, chunks: &[u64], now_ms: u64, for_ms: u64) {
         let until_ms = now_ms.saturating_add(for_ms);
-        if now_ms >= self.next_sweep_ms {
-            self.until_ms.retain(|_, until_ms| *until_ms > now_ms);
-            self.next_sweep_ms = until_ms;
-        }
+        self.next_sweep_ms = self.next_sweep_ms.min(until_ms);
         for key in chunks.iter().map(|chunk| (*chunk, session)) {
-            if self.until_ms.len() < MAX_RELEASED || self.until_ms.contains_key(&key) {
+            if !self.is_full() || self.until_ms.contains_key(&key) {
                 self.until_ms.insert(key, until_ms);
             }
         }
     }
 
-    /// Whether the session that wrote the chunk reports it. While the table is full, any session may have done so.
-    pub fn contains(&self, id: u64, chunk: &Chunk, now_ms: u64) -> bool {
-        (self.until_ms.len() >= MAX_RELEASED && now_ms < self.next_sweep_ms)
-            || self.until_ms.get(&(id, chunk.session)).is_some_and(|until_ms| now_ms < *until_ms)
+    /// Removes a chunk that its session has released, or whose session has ended.
+    pub fn remove(&mut self, chunk: u64, session: u64) {
+        self.until_ms.remove(&(chunk, session));
+    }
+
+    /// Removes the reports that were not repeated.
+    pub fn expire(&mut self, now_ms: u64) {
+        if now_ms >= self.next_sweep_ms {
+            self.until_ms.retain(|_, until_ms| *until_ms > now_ms);
+            self.next_sweep_ms = self.until_ms.values().copied().min().unwrap_or(u64::MAX);
+        }
+    }
+
+    /// Whether the session that wrote the chunk reports it.
+    pub fn contains(&self, id: u64, chunk: &Chunk) -> bool {
+        self.until_ms.contains_key(&(id, chunk.session))
+    }
+
+    /// Whether reports may have found no room.
+    pub fn is_full(&self) -> bool {
+        self.until_ms.len() >= MAX_RELEASED
     }
 }
 

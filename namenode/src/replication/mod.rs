@@ -204,7 +204,8 @@ impl ReplicationManager {
     pub fn keep_uncommitted(&self, session: u64, chunks: &[u64]) {
         // A session is heard within its lease, which is no longer than the grace period; not each message has the list.
         let for_ms = (self.0.settings.garbage_grace.as_millis() as u64).saturating_mul(2);
-        self.0.with(None, |leader, now_ms| leader.purges.uncommitted.renew(session, chunks, now_ms, for_ms));
+        self.0
+            .with(None, |leader, now_ms| leader.replicas.uncommitted.renew(session, chunks, now_ms, for_ms));
     }
 
     /// Notes that a session will commit no more bytes of these chunks: without live ones they are garbage.
@@ -212,6 +213,7 @@ impl ReplicationManager {
         self.0.with(None, |leader, _| {
             for &chunk in chunks {
                 leader.purges.released.insert(chunk, session);
+                leader.replicas.uncommitted.remove(chunk, session);
                 leader.replicas.recheck(chunk);
             }
         });

@@ -1,9 +1,7 @@
 //! Purges of garbage: removes the records of chunks that no file uses, then their replicas.
 
 use cairn_metadata::records;
-use cairn_planner::garbage::{
-    self, ClockStability, FutureTimestamps, Grace, ReleasedChunks, UncommittedChunks,
-};
+use cairn_planner::garbage::{self, ClockStability, FutureTimestamps, Grace, ReleasedChunks};
 use cairn_planner::proof::BackupClaim;
 use cairn_planner::space::Scarcity;
 use cairn_proto::store::Chunk;
@@ -19,7 +17,6 @@ use super::space_reclaim::RECLAIM_TIMEOUT_MS;
 pub(super) struct Purges {
     pub clock_stability: ClockStability,
     pub released: ReleasedChunks,
-    pub uncommitted: UncommittedChunks,
     /// When a writer was last told to wait for space.
     pub writer_waited_ms: Option<u64>,
     pub pending_deletes: PendingDeletes,
@@ -32,7 +29,6 @@ impl Purges {
         Purges {
             clock_stability: ClockStability::new(now_ms),
             released: ReleasedChunks::default(),
-            uncommitted: UncommittedChunks::default(),
             writer_waited_ms: None,
             pending_deletes: PendingDeletes::default(),
             future_timestamps: FutureTimestamps::default(),
@@ -63,7 +59,7 @@ impl Purges {
                 Scarcity::on(&replicas.registry.nodes, &record.replicas)
             };
             grace = grace.of_released(scarcity);
-        } else if self.uncommitted.contains(id, record, now_ms) {
+        } else if replicas.uncommitted.contains(id, record) || replicas.uncommitted.is_full() {
             return;
         } else if self.writer_waited_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < RECLAIM_TIMEOUT_MS)
         {

@@ -159,8 +159,10 @@ pub(super) fn end(
     now_ms: u64,
     now_ns: i64,
 ) -> bool {
+    leader.replicas.uncommitted.expire(now_ms);
     for &(chunk, session) in &read.orphans {
         leader.purges.released.insert(chunk, session);
+        leader.replicas.uncommitted.remove(chunk, session);
     }
     for &(chunk, node) in &answered {
         leader.replicas.proposals.pending.remove(&(chunk, node));

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_planner::backoff::Backoff;
 use cairn_planner::chunk_health::{ChunkView, OtherPart};
+use cairn_planner::garbage::UncommittedChunks;
 use cairn_planner::lost_part::occupied;
 use cairn_planner::repair::InFlightCopies;
 use cairn_planner::scheduler::Scheduler;
@@ -55,6 +56,7 @@ pub(super) struct Replicas {
     pub rechecks: BTreeSet<u64>,
     /// Replicas that are verified before others are given up.
     pub keepers: Keepers,
+    pub uncommitted: UncommittedChunks,
     pub proposals: Proposals,
     pub orders: Orders,
     pub in_flight: InFlightCopies,
@@ -74,6 +76,7 @@ impl Replicas {
             restoring: BTreeSet::new(),
             rechecks: BTreeSet::new(),
             keepers: Keepers::default(),
+            uncommitted: UncommittedChunks::default(),
             proposals: Proposals::default(),
             orders: Orders::new(term),
             in_flight: InFlightCopies::default(),
@@ -95,6 +98,7 @@ impl Replicas {
     /// As [`Replicas::view`], also for an open chunk.
     pub fn view_of_any(&self, id: u64, record: &Chunk, read: &Records) -> ChunkView {
         let mut view = ChunkView::of_any(record, |node| self.is_bad(id, node));
+        view.live |= self.uncommitted.contains(id, record);
         view.topology = Some(self.registry.topology.clone());
         let Some(Stripe { index, chunks, .. }) = &record.stripe else { return view };
         let (mut all, mut earlier) = (Vec::new(), 0);

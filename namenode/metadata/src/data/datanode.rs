@@ -6,7 +6,7 @@ use cairn_proto::fs::{
     AdminState, ChunkState, DatanodeForgotten, DatanodeRegistered, Event, EventKind, ForgetDatanode,
     RegisterDatanode, SetDatanodeState, outcome,
 };
-use cairn_proto::limits::LEVEL_0_2;
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::store::{Chunk, Datanode, EventLog};
 use cairn_proto::{ErrorCode, datanode_name, fs};
 
@@ -96,7 +96,9 @@ pub(crate) fn forget(batch: &mut Batch, request: &ForgetDatanode) -> ApplyResult
     let hold = Hold::of(&batch.meta);
     for &id in &ids {
         let mut chunk = batch.chunk(id)?;
-        if let Some(detail) = objection(id, &chunk, hold.covers(id, &chunk, batch.now), request) {
+        let has_writer =
+            batch.meta.feature_level >= LEVEL_0_3 && records::session(batch, chunk.session)?.is_some();
+        if let Some(detail) = objection(id, &chunk, hold.covers(id, &chunk, batch.now), has_writer, request) {
             return Err(ErrorCode::NotPermitted.because(detail).into());
         }
         chunk.replicas.retain(|holder| *holder != node);
@@ -121,11 +123,23 @@ pub(crate) fn forget(batch: &mut Batch, request: &ForgetDatanode) -> ApplyResult
 }
 
 /// Returns why a chunk has to keep a dead datanode in its record, if it has to. `is_held`: for a backup.
-fn objection(id: u64, chunk: &Chunk, is_held: bool, request: &ForgetDatanode) -> Option<String> {
+fn objection(
+    id: u64,
+    chunk: &Chunk,
+    is_held: bool,
+    has_writer: bool,
+    request: &ForgetDatanode,
+) -> Option<String> {
     if chunk.state() == ChunkState::Open {
         return Some(format!("chunk {id} is still being written to it; try again in a minute"));
     }
     let is_gone = |node: &u32| *node == request.node || request.doubtful.binary_search(node).is_ok();
+    if has_writer && chunk.length > 0 && records::is_dead(chunk) && chunk.replicas.iter().all(is_gone) {
+        let session = chunk.session;
+        return Some(format!(
+            "session {session} may still commit bytes of chunk {id}, which has no other good replica; try again in some minutes, or end the session"
+        ));
+    }
     ((is_held || !records::is_dead(chunk)) && chunk.replicas.iter().all(is_gone)).then(|| match chunk.stripe {
         _ if is_held => format!("a backup of the metadata holds chunk {id}, which has no other good replica; try again when the hold has ended"),
         Some(_) => format!("chunk {id} is not restored from its stripe yet; `cairn status` shows the repair"),

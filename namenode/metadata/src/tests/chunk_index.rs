@@ -75,3 +75,16 @@ fn a_datanode_is_forgotten_in_steps() {
         (None, None)
     );
 }
+
+#[test]
+fn the_last_holder_of_bytes_that_may_still_be_committed_is_not_forgotten() {
+    let mut cluster = TestCluster::new();
+    cluster.upgrade(FEATURE_LEVEL);
+    let chunk = cluster.allocate();
+    cluster.run(Op::Seal(cairn_proto::fs::SealChunk { chunk, length: 7 })).unwrap();
+    let forget = Op::ForgetDatanode(ForgetDatanode { node: 1, doubtful: vec![1, 2, 3], uid: None });
+    assert!(cluster.leader(forget.clone()).unwrap_err().to_string().contains("may still commit"));
+    let end = cairn_proto::fs::ExpireSession { session: cluster.session, ..Default::default() };
+    cluster.leader(Op::ExpireSession(end)).unwrap();
+    cluster.leader(forget).unwrap();
+}
