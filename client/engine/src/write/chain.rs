@@ -387,6 +387,7 @@ impl Chain {
                 Step::Grant(asked) => writer.send(request::Kind::Grant(asked)).await.map_err(blame_head)?,
                 Step::Finished => return Ok(()),
                 Step::Wait => {
+                    let idle = self.state().idle_time(idle);
                     if timeout(idle, self.wake.notified()).await.is_err() {
                         let mut state = self.state();
                         if state.unacked.is_empty() && state.unsent.is_empty() && idle_since.elapsed() >= idle

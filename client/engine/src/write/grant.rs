@@ -66,6 +66,11 @@ impl ChainGrant {
         if self.is_retired { 0 } else { self.limit - self.end }
     }
 
+    /// Returns whether the datanodes have granted less than was wanted.
+    pub fn is_short(&self) -> bool {
+        self.short_until.is_some()
+    }
+
     pub fn is_retired(&self) -> bool {
         self.is_retired
     }

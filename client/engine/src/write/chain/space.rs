@@ -14,8 +14,17 @@ use crate::write::{ChunkAllocator, GrantPool};
 const RETURN_INTERVAL: Duration = Duration::from_millis(500);
 /// Time after which an empty chain that claims need is replaced. A datanode cannot be drained of an open chunk.
 const CLAIM_CHAIN_LIFE: Duration = Duration::from_secs(300);
+/// Time after which an idle chain on short disks ends. Removed bytes of an open chunk cannot be freed.
+const SHORT_IDLE_TIME: Duration = Duration::from_secs(5);
 
 impl State {
+    /// Returns the time without appends after which the chain ends.
+    pub(super) fn idle_time(&self, usual: Duration) -> Duration {
+        let is_short =
+            self.grant.as_ref().is_some_and(|grant| grant.is_short() && !grant.pool().is_of_claims);
+        if is_short && self.taken > 0 && !self.run.is_tail { usual.min(SHORT_IDLE_TIME) } else { usual }
+    }
+
     /// Has the chain end as soon as no promise needs its grant.
     pub(super) fn finish(&mut self) {
         self.grant.iter_mut().for_each(ChainGrant::retire);
