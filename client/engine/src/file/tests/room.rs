@@ -465,6 +465,7 @@ async fn a_mapping_gets_only_the_holes_whose_stores_the_leader_would_accept() {
         let (_group, _datanodes, cluster, file) = without_quota(level).await;
         set_quota(&cluster, 4 * PAGE).await;
         file.truncate(2 * room).await.unwrap();
+        assert!(file.has_holes_below_quota().await);
         if level == LEVEL_0_3 {
             file.admit_mapped_holes(0, 2 * room, true).await.expect("no page of root is rejected");
             cluster.assume_user(fs::Cred::default());
