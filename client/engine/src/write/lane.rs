@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cairn_proto::data::GrantRequest;
 use cairn_proto::error::RetryAction;
@@ -18,6 +17,7 @@ use tokio::time::{Instant, sleep_until};
 use super::chain::{Chain, ChainEnd, NO_NODE, OfferResult};
 use super::lane_context::LaneContext;
 use super::piece::Piece;
+use super::refusals::Refusals;
 use super::short_chain::{self, Pace};
 use super::spread::Member;
 use super::{Append, GrantPool, Promise};
@@ -26,8 +26,6 @@ use crate::metrics::Counters;
 
 /// Maximum number of ended chains of one lane that wait to be handled.
 const MAX_QUEUED_ENDS: usize = 16;
-/// Time for which datanodes may refuse all chains as full before that counts as "no space" without the leader's word.
-const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of waiting pieces that are counted for the next grant.
 const COUNTED_PIECES: usize = 256;
 
@@ -291,8 +289,7 @@ struct Supervisor {
     is_full: bool,
     /// The next chain is for pieces that have lost their grant.
     is_owed: bool,
-    /// Time since which datanodes refuse all chains as full.
-    refused_since: Option<Instant>,
+    refusals: Refusals,
     pace: Arc<Mutex<Pace>>,
 }
 
@@ -309,7 +306,7 @@ impl Supervisor {
             not_before: None,
             is_full: false,
             is_owed: false,
-            refused_since: None,
+            refusals: Refusals::default(),
             pace: Arc::default(),
         }
     }
@@ -388,7 +385,7 @@ impl Supervisor {
 
     fn opened(&mut self, chain: Arc<Chain>) {
         self.lane.context.note_full(None);
-        (self.is_full, self.refused_since) = (false, None);
+        (self.is_full, self.refusals) = (false, Refusals::default());
         let mut state = self.lane.state();
         if state.closed {
             return chain.abort();
@@ -403,10 +400,11 @@ impl Supervisor {
 
     fn not_opened(&mut self, mut error: Error) {
         let (Lane { context, grants, .. }, now) = (&*self.lane, Instant::now());
-        let last = self.not_before.replace(now + self.backoff.pause());
-        if error.code != ErrorCode::DiskFull || last.is_none_or(|last| last + REFUSAL_TIMEOUT < now) {
-            self.refused_since = None;
-        } else if *self.refused_since.get_or_insert(now) + REFUSAL_TIMEOUT <= now {
+        let pause = self.backoff.pause();
+        self.not_before = Some(now + pause);
+        if error.code != ErrorCode::DiskFull {
+            self.refusals = Refusals::default();
+        } else if self.refusals.record(now, pause) {
             error = ErrorCode::NoSpace.because(error.to_string());
         }
         self.is_full = error.code == ErrorCode::NoSpace;
@@ -427,7 +425,7 @@ impl Supervisor {
         }
         if self.is_full && !state.waiting.is_empty() {
             if !std::mem::replace(&mut self.is_owed, true) {
-                (self.not_before, self.refused_since) = (None, None);
+                (self.not_before, self.refusals) = (None, Refusals::default());
                 return context.include_full();
             }
             grants.note_starved();

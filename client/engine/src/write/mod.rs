@@ -18,6 +18,7 @@ mod own_lanes;
 mod piece;
 mod policies;
 mod record;
+mod refusals;
 mod replica_sync;
 mod short_chain;
 mod spread;
