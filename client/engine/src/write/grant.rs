@@ -137,7 +137,9 @@ impl ChainGrant {
             let end = answer.length.clamp(self.end, self.limit);
             self.pool.deposit(end - self.end);
             (self.end, self.active) = (end, Instant::now());
-            let is_short = end < request.wanted.min(self.limit) || self.unused() == 0;
+            // The last bytes of a chunk are so few that short disks grant them, too.
+            let stays_short = self.is_short() && end == self.limit;
+            let is_short = stays_short || end < request.wanted.min(self.limit) || self.unused() == 0;
             self.short_until = is_short.then(|| self.used + self.unused() / 2);
         }
         ends || request.is_some()
@@ -200,6 +202,12 @@ mod tests {
         let _promised = pool.promise(100).unwrap();
         assert!(grant.ask(50) && !grant.record(answer(400, 0)) && pool.promise(1).is_none());
         assert!(grant.record(answer(150, 1)) && pool.promise(51).is_none() && pool.promise(50).is_some());
+    }
+
+    #[test]
+    fn the_grant_of_the_rest_of_a_chunk_does_not_end_a_shortage() {
+        let (_pool, mut grant) = short();
+        assert!(grant.ask(900) && grant.record(answer(1000, 1)) && grant.is_short());
     }
 
     #[test]
