@@ -76,6 +76,8 @@ impl ReleasedChunks {
 pub struct UncommittedChunks {
     /// By chunk and session, the time until which the last report counts.
     until_ms: BTreeMap<(u64, u64), u64>,
+    /// By session, the same for reports that found no room.
+    unlisted_until_ms: BTreeMap<u64, u64>,
     next_sweep_ms: u64,
 }
 
@@ -85,8 +87,10 @@ impl UncommittedChunks {
         let until_ms = now_ms.saturating_add(for_ms);
         self.next_sweep_ms = self.next_sweep_ms.min(until_ms);
         for key in chunks.iter().map(|chunk| (*chunk, session)) {
-            if !self.is_full() || self.until_ms.contains_key(&key) {
+            if self.until_ms.len() < MAX_RELEASED || self.until_ms.contains_key(&key) {
                 self.until_ms.insert(key, until_ms);
+            } else {
+                self.unlisted_until_ms.insert(session, until_ms);
             }
         }
     }
@@ -100,7 +104,9 @@ impl UncommittedChunks {
     pub fn expire(&mut self, now_ms: u64) {
         if now_ms >= self.next_sweep_ms {
             self.until_ms.retain(|_, until_ms| *until_ms > now_ms);
-            self.next_sweep_ms = self.until_ms.values().copied().min().unwrap_or(u64::MAX);
+            self.unlisted_until_ms.retain(|_, until_ms| *until_ms > now_ms);
+            let times = self.until_ms.values().chain(self.unlisted_until_ms.values());
+            self.next_sweep_ms = times.copied().min().unwrap_or(u64::MAX);
         }
     }
 
@@ -109,9 +115,14 @@ impl UncommittedChunks {
         self.until_ms.contains_key(&(id, chunk.session))
     }
 
-    /// Whether reports may have found no room.
-    pub fn is_full(&self) -> bool {
-        self.until_ms.len() >= MAX_RELEASED
+    /// Whether the session that wrote the chunk reports it, or reports more than there is room for.
+    pub fn may_contain(&self, id: u64, chunk: &Chunk) -> bool {
+        self.contains(id, chunk) || self.unlisted_until_ms.contains_key(&chunk.session)
+    }
+
+    /// Whether any session reports the chunk.
+    pub fn is_reported(&self, id: u64) -> bool {
+        self.until_ms.range((id, 0)..=(id, u64::MAX)).next().is_some()
     }
 }
 
@@ -451,5 +462,15 @@ mod tests {
             [goes(20, false), goes(1, false), goes(0, true), goes(0, false)],
             [false, false, false, true]
         );
+    }
+
+    #[test]
+    fn too_many_reports_keep_only_the_garbage_of_their_session() {
+        let (mut uncommitted, last) = (UncommittedChunks::default(), MAX_RELEASED as u64);
+        let of = |session| Chunk { session, ..Chunk::default() };
+        uncommitted.renew(1, &Vec::from_iter(0..=last), 0, 10);
+        assert!(uncommitted.may_contain(last, &of(1)) && !uncommitted.may_contain(last, &of(2)));
+        uncommitted.expire(10);
+        assert!(!uncommitted.may_contain(last, &of(1)));
     }
 }

@@ -86,6 +86,12 @@ impl LeaderState {
         }
     }
 
+    /// Records that a session will commit no more bytes of a chunk.
+    pub fn release(&mut self, chunk: u64, session: u64) {
+        self.purges.released.insert(chunk, session);
+        self.replicas.uncommitted.remove(chunk, session);
+    }
+
     /// Returns the size of a full chunk in bytes.
     pub fn chunk_size(&self) -> u64 {
         if self.meta.chunk_size == 0 { CHUNK_SIZE } else { self.meta.chunk_size }

@@ -212,8 +212,7 @@ impl ReplicationManager {
     pub fn released(&self, session: u64, chunks: &[u64]) {
         self.0.with(None, |leader, _| {
             for &chunk in chunks {
-                leader.purges.released.insert(chunk, session);
-                leader.replicas.uncommitted.remove(chunk, session);
+                leader.release(chunk, session);
                 leader.replicas.recheck(chunk);
             }
         });

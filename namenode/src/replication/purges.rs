@@ -59,7 +59,7 @@ impl Purges {
                 Scarcity::on(&replicas.registry.nodes, &record.replicas)
             };
             grace = grace.of_released(scarcity);
-        } else if replicas.uncommitted.contains(id, record) || replicas.uncommitted.is_full() {
+        } else if replicas.uncommitted.may_contain(id, record) {
             return;
         } else if self.writer_waited_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < RECLAIM_TIMEOUT_MS)
         {

@@ -161,8 +161,7 @@ pub(super) fn end(
 ) -> bool {
     leader.replicas.uncommitted.expire(now_ms);
     for &(chunk, session) in &read.orphans {
-        leader.purges.released.insert(chunk, session);
-        leader.replicas.uncommitted.remove(chunk, session);
+        leader.release(chunk, session);
     }
     for &(chunk, node) in &answered {
         leader.replicas.proposals.pending.remove(&(chunk, node));

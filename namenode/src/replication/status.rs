@@ -52,6 +52,7 @@ pub(super) fn complete_answer(
         }
         Some(answer::Result::NodeCheck(check)) => {
             for replica in &mut check.replicas {
+                replica.dropping &= !leader.replicas.uncommitted.is_reported(replica.chunk);
                 replica.holders.retain(|node| !leader.replicas.is_bad(replica.chunk, *node));
                 for part in &mut replica.others {
                     part.holders.retain(|node| !leader.replicas.is_bad(part.chunk, *node));

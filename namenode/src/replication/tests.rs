@@ -303,6 +303,27 @@ async fn a_dead_node_is_made_up_for_and_its_return_leaves_no_surplus() {
 }
 
 #[tokio::test]
+async fn a_chunk_with_only_uncommitted_bytes_is_needed_and_repaired() {
+    let settings = Settings { garbage_grace: Duration::from_secs(600), ..settings() };
+    let (mut cluster, mut fakes) = TestLeader::with_settings(3, settings).await;
+    let chunk = cluster.write_open();
+    cluster.remove(chunk);
+    cluster.replication.keep_uncommitted(cluster.session, &[chunk]);
+    cluster.run(Op::Seal(SealChunk { chunk, length: LENGTH }));
+
+    let placed = |chunk| fs::PlacedReplica { chunk, dropping: true, ..Default::default() };
+    let check = fs::FsckNodeReply { replicas: vec![placed(chunk), placed(chunk + 1)], ..Default::default() };
+    let mut answer = fs::Answer { result: Some(fs::answer::Result::NodeCheck(check)) };
+    cluster.replication.complete_answer(&mut answer);
+    let Some(fs::answer::Result::NodeCheck(check)) = answer.result else { unreachable!() };
+    assert!(!check.replicas[0].dropping && check.replicas[1].dropping);
+
+    fakes.push(cluster.start(4).await.unwrap());
+    drop(fakes.remove(0));
+    cluster.until("repaired", |cluster| cluster.is_whole(chunk, &[2, 3, 4])).await;
+}
+
+#[tokio::test]
 async fn a_node_that_lost_its_disk_is_filled_again() {
     let (mut cluster, mut fakes) = TestLeader::with_nodes(3).await;
     let chunks: Vec<u64> = (0..10).map(|_| cluster.write()).collect();
