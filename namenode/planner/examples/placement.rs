@@ -110,6 +110,7 @@ fn cluster(count: u64, racks: u64, chunks: u64) -> Nodes {
             kept: 0,
             capacity,
             non_replica: 0,
+            best_disk: None,
             is_awaited: false,
         }
     };

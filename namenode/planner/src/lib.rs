@@ -35,7 +35,9 @@ mod model;
 
 use std::collections::BTreeMap;
 
+use cairn_proto::control::FileSystem;
 use cairn_proto::fs::{AdminState, Liveness};
+use cairn_proto::ladder::datanode_reserve;
 
 /// A datanode as planners see it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,8 +58,29 @@ pub struct Node {
     pub capacity: u64,
     /// Of the used bytes, those that are not of replicas: no work of the cluster frees them.
     pub non_replica: u64,
+    /// Of several disks, the one that gets the next chunk when all are nearly full.
+    pub best_disk: Option<BestDisk>,
     /// It is dead, but has so much data that repair still waits for its return ([`liveness::repair_wait_ms`]).
     pub is_awaited: bool,
+}
+
+/// The disk of a datanode that has the most room. A chunk has to fit on one disk, whatever their sum is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BestDisk {
+    /// Its reserve in bytes.
+    pub reserve: u64,
+    /// Its free bytes.
+    pub available: u64,
+}
+
+impl BestDisk {
+    /// Chooses as the datanode does; `None` if it has a single disk.
+    pub fn of(disks: &[FileSystem]) -> Option<BestDisk> {
+        let reserve = |disk: &FileSystem| datanode_reserve(disk.capacity);
+        let best =
+            disks.iter().max_by_key(|disk| (disk.available.saturating_sub(reserve(disk)), disk.available))?;
+        (disks.len() > 1).then(|| BestDisk { reserve: reserve(best), available: best.available })
+    }
 }
 
 impl Node {
@@ -101,6 +124,7 @@ impl Node {
             kept: 0,
             capacity: 1 << 41,
             non_replica: 0,
+            best_disk: None,
             is_awaited: false,
         }
     }

@@ -120,6 +120,7 @@ impl Cluster {
             kept: 0,
             capacity: 1 << 41,
             non_replica: 0,
+            best_disk: None,
             is_awaited: false,
         };
         self.nodes.insert(registered.node, node);

@@ -12,7 +12,7 @@ use cairn_proto::ErrorCode;
 use cairn_proto::fs::{AdminState, Liveness};
 pub use cairn_proto::ladder::FULL_BELOW;
 use cairn_proto::ladder::kept_from_owed;
-use cairn_proto::limits::MIN_REPLICAS_DATANODES;
+use cairn_proto::limits::{MAX_PAYLOAD, MIN_REPLICAS_DATANODES};
 
 use super::random::Random;
 use super::space::{placeable, usable};
@@ -22,8 +22,8 @@ use super::{Node, Nodes};
 ///
 /// A chunk that starts with one replica may be lost with one machine; a chain that fails again costs a retry.
 const AT_LEAST: usize = 2;
-/// Room without which a datanode may refuse a chunk for owed bytes: its checksums are allocated first.
-const LEAST_OWED_ROOM: u64 = 256 << 10;
+/// Room without which a datanode may refuse any chunk: its checksums are allocated first.
+const CHECKSUM_ROOM: u64 = 256 << 10;
 
 /// Requirements of a new chunk.
 #[derive(Debug, Clone)]
@@ -53,9 +53,13 @@ pub struct PlacementRequest<'a> {
 /// Errors: `NoSpace` if the chunk would lack a replica that a full datanode could have; `InsufficientDatanodes`, after
 /// which clients wait and retry, if it would have fewer than its minimum, or if suspect datanodes have the space.
 pub fn choose(nodes: &Nodes, request: &PlacementRequest<'_>) -> Result<Vec<u32>, ErrorCode> {
+    let takes_owed = |available, reserve| available > kept_from_owed(reserve, request.room) + CHECKSUM_ROOM;
     let has_room = |node: &Node| match request.is_owed {
-        true => node.available > kept_from_owed(node.kept, request.room) + LEAST_OWED_ROOM,
-        false => node.for_writers() >= FULL_BELOW,
+        true => {
+            takes_owed(node.available, node.kept)
+                && node.best_disk.is_none_or(|disk| takes_owed(disk.available, disk.reserve))
+        }
+        false => has_room_for_writers(node),
     };
     // A datanode without a working disk has failed, and is not full.
     let eligible =
@@ -84,6 +88,14 @@ pub fn choose(nodes: &Nodes, request: &PlacementRequest<'_>) -> Result<Vec<u32>,
         return Err(ErrorCode::InsufficientDatanodes);
     }
     Ok(selection.in_chain_order())
+}
+
+/// Whether a datanode would grant a new chunk its first append.
+pub fn has_room_for_writers(node: &Node) -> bool {
+    node.for_writers() >= FULL_BELOW
+        && node
+            .best_disk
+            .is_none_or(|disk| disk.available >= disk.reserve + MAX_PAYLOAD as u64 + CHECKSUM_ROOM)
 }
 
 /// Returns the fewest replicas that a new chunk may have.
@@ -315,6 +327,7 @@ mod tests {
             kept: 0,
             capacity: 20 * GIB,
             non_replica: 0,
+            best_disk: None,
             is_awaited: false,
         }
     }
@@ -425,6 +438,24 @@ mod tests {
         assert_eq!(count(&nodes, true), Ok(2), "acknowledged bytes take what there is");
         nodes.get_mut(&1).unwrap().capacity = 0;
         assert_eq!(count(&nodes, false), Ok(2), "its disks have failed");
+    }
+
+    #[test]
+    fn a_chunk_needs_its_room_on_one_disk() {
+        const MIB: u64 = 1 << 20;
+        let (none, mut nodes) = (BTreeSet::new(), cluster(&["a"]));
+        // Twelve disks, each with a reserve of 16 MiB.
+        let mut fits = |available| {
+            let disks = [cairn_proto::control::FileSystem { id: 0, capacity: 256 * MIB, available }; 12];
+            let node = nodes.get_mut(&1).unwrap();
+            (node.available, node.kept) = (12 * available, 12 * 16 * MIB);
+            node.best_disk = crate::BestDisk::of(&disks);
+            [false, true]
+                .map(|is_owed| choose(&nodes, &PlacementRequest { is_owed, ..request(0, &none) }).is_ok())
+        };
+        assert_eq!(fits(18 * MIB), [true, true]);
+        assert_eq!(fits(17 * MIB), [false, true]);
+        assert_eq!(fits(14 * MIB), [false, false]);
     }
 
     #[test]

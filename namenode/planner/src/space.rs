@@ -153,7 +153,12 @@ impl Reclaimable {
     pub fn without(&self, nodes: &Nodes) -> Nodes {
         let later = |(id, node): (&u32, &Node)| {
             let available = self.available(*id, node);
-            (*id, Node { available, ..node.clone() })
+            // The leader does not know which disk has the garbage.
+            let freed = available.saturating_sub(node.available);
+            let best_disk = node
+                .best_disk
+                .map(|disk| super::BestDisk { available: disk.available.saturating_add(freed), ..disk });
+            (*id, Node { available, best_disk, ..node.clone() })
         };
         nodes.iter().map(later).collect()
     }

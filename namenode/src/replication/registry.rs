@@ -301,6 +301,7 @@ impl DatanodeRegistry {
                 entry.space.unwrap_or(DiskSpace { capacity, available: capacity, ..DiskSpace::default() });
             node.available = space.available.saturating_sub(reserved.get(&id).copied().unwrap_or(0));
             (node.kept, node.capacity) = (space.kept, space.capacity);
+            node.best_disk = cairn_planner::BestDisk::of(&entry.file_systems);
             node.non_replica = space.capacity.saturating_sub(space.available).saturating_sub(space.used);
         }
         if is_rearranged || !changed.is_empty() {

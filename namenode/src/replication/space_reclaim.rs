@@ -177,7 +177,7 @@ impl SpaceReclaim {
 }
 
 fn is_full(node: &Node) -> bool {
-    node.takes_replicas() && node.for_writers() < placement::FULL_BELOW
+    node.takes_replicas() && !placement::has_room_for_writers(node)
 }
 
 fn is_deleting(replicas: &Replicas, node: u32) -> bool {

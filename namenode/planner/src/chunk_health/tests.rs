@@ -12,6 +12,7 @@ fn nodes(states: &[Liveness]) -> Nodes {
         kept: 0,
         capacity: 200 << 30,
         non_replica: 0,
+        best_disk: None,
         is_awaited: false,
     };
     (1..).zip(states.iter().map(|liveness| node(*liveness))).collect()

@@ -61,6 +61,7 @@ fn live_node() -> Node {
         kept: 0,
         capacity: 1 << 40,
         non_replica: 0,
+        best_disk: None,
         is_awaited: false,
     }
 }
