@@ -112,7 +112,7 @@ fn dispatch(batch: &mut Batch, command: &Command) -> ApplyResult<outcome::Result
         Op::OpenSession(request) => session::begin(batch, request),
         Op::ExpireSession(request) if session == 0 => {
             delegated_ops::recover(batch, request)?;
-            session::pass_locks(batch, request.session, request.successor)?;
+            session::pass_to_successor(batch, request.session, request.successor)?;
             session::end(batch, request.session)
         }
         Op::RegisterDatanode(request) if session == 0 => datanode::register(batch, request),

@@ -48,7 +48,7 @@ pub(crate) fn begin(batch: &mut Batch, request: &OpenSession) -> ApplyResult<out
 }
 
 /// Gives the locks and the permissions of a session that is about to end to its successor, if both exist.
-pub(crate) fn pass_locks(batch: &mut Batch, from: u64, to: u64) -> ApplyResult<()> {
+pub(crate) fn pass_to_successor(batch: &mut Batch, from: u64, to: u64) -> ApplyResult<()> {
     if to == 0 || to == from || batch.meta.feature_level < LEVEL_0_2 {
         return Ok(());
     }
