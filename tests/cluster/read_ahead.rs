@@ -36,6 +36,31 @@ pub fn total(cluster: &Cluster, names: &[&str]) -> usize {
 }
 
 #[test]
+fn a_new_file_needs_no_query_for_its_attributes_and_hides_no_change() {
+    const FILES: usize = 20;
+    let Some(mounts) = TwoMounts::up_with("60", "noatime") else { return };
+    let queries =
+        || total(&mounts.cluster, &["cairn_namenode_query_duration_seconds_count{operation=\"stat\""]);
+    let cost = |name: String, looks: bool| {
+        let before = queries();
+        let file = fs::File::create(mounts.first.join(&name)).unwrap();
+        assert!(!looks || file.metadata().unwrap().len() == 0);
+        let cost = queries() - before;
+        open(&mounts.second.join(&name)).set_len(7).unwrap();
+        assert_eq!(file.metadata().unwrap().len(), 7);
+        cost
+    };
+    // Medians, since leases can lapse on a slow machine.
+    let [without, with] = [false, true].map(|looks| {
+        let mut costs: Vec<usize> =
+            (0..FILES).map(|number| cost(format!("{looks}{number}"), looks)).collect();
+        costs.sort();
+        costs[FILES / 2]
+    });
+    assert!(with <= without, "{with} queries with fstat, {without} without");
+}
+
+#[test]
 fn a_listing_saves_the_requests_for_each_file_and_hides_no_change() {
     const FILES: usize = 200;
     let Some(mounts) = TwoMounts::up_with("60", "noshortcircuit,noatime") else { return };

@@ -27,7 +27,7 @@ use crate::api::reply_sender::send_replies;
 use crate::api::{rights, self_service, validate};
 use crate::leader::capabilities::Readable;
 use crate::leader::commit_barrier::{self, Return, Scope};
-use crate::leader::inode_leases::LeaseStream;
+use crate::leader::inode_leases::{InodeLeases, LeaseStream};
 use crate::leader::open_files::OpenFiles;
 use crate::leader::open_recalls;
 use crate::leader::recalls::Recalls;
@@ -272,7 +272,14 @@ async fn handle_batch(
                     Ok(command) => match check_reach(&member, confinement.as_ref(), &command) {
                         Ok(()) => {
                             let command = Command { is_one_user, ..command };
-                            change(&member, &node_state.recalls, (request, id), command, slot).await;
+                            change(
+                                &member,
+                                &node_state.recalls,
+                                CallHeader { request, id, lease },
+                                command,
+                                slot,
+                            )
+                            .await;
                         }
                         Err(error) => slot.reject(id, error),
                     },
@@ -317,11 +324,20 @@ fn no_rights() -> Cred {
     Cred { uid: u32::MAX, gid: u32::MAX, groups: Vec::new() }
 }
 
+/// What a call says beside its command.
+#[derive(Clone, Copy)]
+struct CallHeader {
+    request: RequestId,
+    id: u64,
+    /// The client wants a lease on the file that it creates.
+    lease: bool,
+}
+
 /// Proposes a command once the leader has done its part; its reply uses `slot`.
 async fn change(
     member: &Arc<Member>,
     recalls: &Arc<Recalls>,
-    (request, id): (RequestId, u64),
+    call @ CallHeader { id, .. }: CallHeader,
     mut command: Command,
     slot: ReplySlot,
 ) {
@@ -346,14 +362,14 @@ async fn change(
     let Some(mutation::Op::CreateSnapshot(snapshot)) =
         command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref())
     else {
-        return propose(member, recalls, (request, id), command, slot).await;
+        return propose(member, recalls, call, command, slot).await;
     };
     let scope = Scope::Tree(command.cred.clone().unwrap_or_else(no_rights), snapshot.at.clone());
     let (member, recalls) = (Arc::clone(member), Arc::clone(recalls));
     // A task of its own: the commits that the snapshot waits for may come on this stream.
     tokio::spawn(async move {
         match commit_barrier::pass(&member, &recalls, scope).await {
-            Ok(()) => propose(&member, &recalls, (request, id), command, slot).await,
+            Ok(()) => propose(&member, &recalls, call, command, slot).await,
             Err(error) => slot.reject(id, error),
         }
     });
@@ -411,7 +427,7 @@ fn check_level(member: &Member, command: &Command) -> Result<(), Error> {
 async fn propose(
     member: &Member,
     recalls: &Arc<Recalls>,
-    (request, id): (RequestId, u64),
+    CallHeader { request, id, lease }: CallHeader,
     mut command: Command,
     slot: ReplySlot,
 ) {
@@ -481,13 +497,17 @@ async fn propose(
             if let Some(chunk) = sealed {
                 replication.recheck_chunk(chunk);
             }
-            let result = reply::Result::Outcome(outcome);
+            let send = move |leases: &InodeLeases| {
+                let lease =
+                    lease.then(|| queries::lease_new_file(leases, &*store, number.0, &outcome)).flatten();
+                slot.send(id, reply::Result::Outcome(outcome), lease);
+            };
             if !leases.must_wait(number) {
-                return slot.send(id, result, None);
+                return send(&leases);
             }
             tokio::spawn(async move {
                 leases.until_known(number).await;
-                slot.send(id, result, None);
+                send(&leases);
             });
         }
         Err(error) => slot.reject(id, error),

@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_host::trace::{self, RequestId};
-use cairn_metadata::Confinement;
-use cairn_metadata::store::{StoreError, View};
+use cairn_metadata::store::{Store, StoreError, View};
+use cairn_metadata::{Confinement, records};
 use cairn_proto::control::reply;
-use cairn_proto::fs::{Answer, Attr, Cred, FileKind, Query, answer, query};
+use cairn_proto::fs::{Answer, Attr, Cred, FileKind, Outcome, Query, answer, outcome, query};
 use cairn_proto::{DelegationConflict, Error, ErrorCode};
 use tokio::time::Instant;
 
 use crate::api::redaction;
 use crate::api::reply_queue::ReplySlot;
 use crate::leader::capabilities::Readable;
+use crate::leader::inode_leases::InodeLeases;
 use crate::leader::recalls::{RECALL_TIMEOUT, Recalls};
 use crate::leader::users::MAX_LISTED;
 use crate::membership::member::Member;
@@ -178,6 +179,23 @@ fn finish(member: &Arc<Member>, pending: PendingQuery, answer: Answer, latest_ch
     let may_lease = pending.lease && pending.session != 0 && may_be_leased(&answer);
     let lease = may_lease.then(|| member.leases.grant(pending.session, latest_change, &inodes)).flatten();
     reply(member, pending, answer, lease);
+}
+
+/// Grants a lease on the file that a command has created, unless it has changed since. Most programs call `fstat` next.
+pub fn lease_new_file(
+    leases: &InodeLeases,
+    store: &dyn Store,
+    session: u64,
+    outcome: &Outcome,
+) -> Option<u64> {
+    let Some(outcome::Result::Created(created)) = &outcome.result else { return None };
+    let attr = created.attr.filter(|attr| !created.existed && attr.nlink > 0)?;
+    let (latest_change, mut current) = (leases.latest_change(), None);
+    let read = store.read(&mut |view| {
+        current = records::inode(view, attr.inode)?.map(|inode| records::attr(attr.inode, &inode));
+        Ok(())
+    });
+    (read.is_ok() && current == Some(attr)).then(|| leases.grant(session, latest_change, &[attr.inode]))?
 }
 
 fn reply(member: &Member, pending: PendingQuery, mut answer: Answer, lease: Option<u64>) {

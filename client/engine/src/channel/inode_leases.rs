@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::fs::{Attr, NodeRef, answer, query};
+use cairn_proto::fs::{Attr, Created, NodeRef, Outcome, Stat, answer, outcome, query};
 use cairn_proto::path::is_plain_name;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{Error, ErrorCode, path};
@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::inode_table::{Authority, Grant, InodeTable};
 use crate::loans::{LOAN_LAPSE, Loans};
+use crate::messages::by_number;
 
 /// Maximum number of names and attributes; beyond it, all are dropped. Each takes some 200 bytes.
 const MAX_ENTRIES: usize = 128 << 10;
@@ -179,6 +180,14 @@ impl InodeLeases {
         }
     }
 
+    /// As [`InodeLeases::learn`], from the outcome of a create.
+    pub(super) fn learn_new_file(&self, outcome: &Outcome, invalidation: u64) {
+        if let Some(outcome::Result::Created(Created { attr: Some(attr), .. })) = outcome.result {
+            let stat = query::Op::Stat(Stat { at: Some(by_number(attr.inode)), follow: false });
+            self.learn(&stat, &answer::Result::Attr(attr), invalidation);
+        }
+    }
+
     /// Drops what is known of these inodes; `number` is that of the last invalidation.
     pub(super) fn invalidate(&self, inodes: &[u64], number: u64) {
         let (mut cache, now) = (self.lock(), Instant::now());
@@ -236,7 +245,7 @@ impl InodeLeases {
 
 #[cfg(test)]
 mod tests {
-    use cairn_proto::fs::{AtimeUpdate, DirectoryEntry, ListDirectory, Listing, Stat, UpdateAtimes};
+    use cairn_proto::fs::{AtimeUpdate, DirectoryEntry, ListDirectory, Listing, UpdateAtimes};
 
     use super::*;
     use crate::fake::at;

@@ -116,8 +116,12 @@ enum Kind {
 impl Pending {
     /// Returns whether the client asks for a lease on the answer.
     fn wants_lease(&self) -> bool {
-        let Kind::Query(fs::Query { op: Some(op) }) = &self.kind else { return false };
-        self.cred.uid == 0 && inode_leases::wants_lease(op)
+        self.cred.uid == 0
+            && match &self.kind {
+                Kind::Query(fs::Query { op: Some(op) }) => inode_leases::wants_lease(op),
+                Kind::Write(_, fs::Mutation { op: Some(fs::mutation::Op::Create(create)) }) => create.open,
+                _ => false,
+            }
     }
 }
 

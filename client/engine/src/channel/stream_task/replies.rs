@@ -112,12 +112,13 @@ impl StreamTask {
             {
                 leases.renew(sent, Duration::from_millis(batch.trust_ms.into()));
             }
-            if let (Some(lease), Kind::Query(fs::Query { op: Some(op) })) =
-                (reply.lease, &flight.pending.kind)
-                && let Some(control::reply::Result::Answer(fs::Answer { result: Some(answer) })) =
-                    &reply.result
-            {
-                leases.learn(op, answer, lease);
+            let Some(lease) = reply.lease else { continue };
+            match (&flight.pending.kind, &reply.result) {
+                (Kind::Query(fs::Query { op: Some(op) }), Some(control::reply::Result::Answer(answer))) => {
+                    answer.result.iter().for_each(|answer| leases.learn(op, answer, lease));
+                }
+                (_, Some(control::reply::Result::Outcome(outcome))) => leases.learn_new_file(outcome, lease),
+                _ => {}
             }
         }
         if !batch.invalidated.is_empty() {
