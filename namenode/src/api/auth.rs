@@ -174,6 +174,11 @@ pub fn owner(caller: &PeerIdentity) -> String {
     }
 }
 
+/// Returns credentials without any rights, for a caller that sends none.
+pub fn no_rights() -> Cred {
+    Cred { uid: u32::MAX, gid: u32::MAX, groups: Vec::new() }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::{Arc, OnceLock};

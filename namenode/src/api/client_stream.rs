@@ -8,33 +8,27 @@ use std::sync::Arc;
 use cairn_host::clock::Clock;
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_host::trace::RequestId;
-use cairn_metadata::store::Store;
-use cairn_metadata::{Confinement, portion_recalls, records, require_level, user_limits};
-use cairn_proto::control::{Call, CallBatch, MutationCall, OpenFilesReport, ReplyBatch, call, reply};
-use cairn_proto::fs::{self, Command, Cred, Outcome, mutation, outcome};
-use cairn_proto::limits::{LEVEL_0_2, MAX_BATCH_CALLS, MAX_COUNTED_USERS};
-use cairn_proto::{DelegationConflict, Error, ErrorCode, safe_mode};
+use cairn_metadata::{Confinement, records, user_limits};
+use cairn_proto::control::{Call, CallBatch, MutationCall, OpenFilesReport, ReplyBatch, call};
+use cairn_proto::fs::{self, Command, Cred, mutation};
+use cairn_proto::limits::{MAX_BATCH_CALLS, MAX_COUNTED_USERS};
+use cairn_proto::{Error, ErrorCode};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
-use crate::api::audit::AuditEntry;
-use crate::api::auth;
-use crate::api::full_disk;
+use crate::api::auth::{self, no_rights};
+use crate::api::mutations::{CallHeader, change, check_reach};
 use crate::api::queries::{self, PendingQuery};
-use crate::api::reply_queue::{Disconnected, Outgoing, Replies, ReplySlot, reject_all, reserve_slot};
+use crate::api::reply_queue::{Disconnected, Outgoing, Replies, reject_all, reserve_slot};
 use crate::api::reply_sender::send_replies;
 use crate::api::{rights, self_service, validate};
 use crate::leader::capabilities::Readable;
-use crate::leader::commit_barrier::{self, Return, Scope};
-use crate::leader::inode_leases::{InodeLeases, LeaseStream};
+use crate::leader::inode_leases::LeaseStream;
 use crate::leader::open_files::OpenFiles;
-use crate::leader::open_recalls;
-use crate::leader::recalls::Recalls;
 use crate::leader::users::Meter;
 use crate::membership::member::Member;
 use crate::membership::node_state::NodeState;
-use crate::store::RedbStore;
 
 /// Maximum number of calls in progress on one stream.
 const CALLS_AHEAD: usize = 2 * MAX_BATCH_CALLS;
@@ -317,279 +311,4 @@ async fn handle_batch(
 
 fn opens_session(write: &MutationCall) -> bool {
     matches!(write.mutation, Some(fs::Mutation { op: Some(mutation::Op::OpenSession(_)) }))
-}
-
-/// Returns credentials without any rights, for a caller that sends none.
-fn no_rights() -> Cred {
-    Cred { uid: u32::MAX, gid: u32::MAX, groups: Vec::new() }
-}
-
-/// What a call says beside its command.
-#[derive(Clone, Copy)]
-struct CallHeader {
-    request: RequestId,
-    id: u64,
-    /// The client wants a lease on the file that it creates.
-    lease: bool,
-}
-
-/// Proposes a command once the leader has done its part; its reply uses `slot`.
-async fn change(
-    member: &Arc<Member>,
-    recalls: &Arc<Recalls>,
-    call @ CallHeader { id, .. }: CallHeader,
-    mut command: Command,
-    slot: ReplySlot,
-) {
-    let is_rejected = |op: &mutation::Op| {
-        member.replication.is_in_safe_mode() && safe_mode::is_rejected(op) && !is_for_revocation(op)
-    };
-    if command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).is_some_and(is_rejected) {
-        return slot.reject(id, safe_mode::error());
-    }
-    if let Err(error) = check_level(member, &command) {
-        return slot.reject(id, error);
-    }
-    if let Some(mutation::Op::Allocate(allocate)) =
-        command.mutation.as_mut().and_then(|mutation| mutation.op.as_mut())
-        && let Err(error) = choose_targets(member, allocate)
-    {
-        if allocate.is_owed && error.code == ErrorCode::NoSpace {
-            member.sessions.excuse(command.session);
-        }
-        return slot.reject(id, error);
-    }
-    let Some(mutation::Op::CreateSnapshot(snapshot)) =
-        command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref())
-    else {
-        return propose(member, recalls, call, command, slot).await;
-    };
-    let scope = Scope::Tree(command.cred.clone().unwrap_or_else(no_rights), snapshot.at.clone());
-    let (member, recalls) = (Arc::clone(member), Arc::clone(recalls));
-    // A task of its own: the commits that the snapshot waits for may come on this stream.
-    tokio::spawn(async move {
-        match commit_barrier::pass(&member, &recalls, scope).await {
-            Ok(()) => propose(&member, &recalls, call, command, slot).await,
-            Err(error) => slot.reject(id, error),
-        }
-    });
-}
-
-/// Whether a mutation only changes the table of users or removes an access key. An incident is a reason for safe mode.
-fn is_for_revocation(op: &mutation::Op) -> bool {
-    use cairn_proto::credentials::{USER_TABLE, access_key_id};
-    use mutation::Op;
-    match op {
-        Op::SetXattr(fs::SetXattr { name, .. }) | Op::RemoveXattr(fs::RemoveXattr { name, .. }) => {
-            name.starts_with(USER_TABLE)
-        }
-        Op::Unlink(request) => request.at.as_ref().and_then(access_key_id).is_some(),
-        Op::Transaction(all) => {
-            all.mutations.iter().all(|one| one.op.as_ref().is_some_and(is_for_revocation))
-        }
-        _ => false,
-    }
-}
-
-/// Refuses a snapshot outside of a caller's directory before its barrier would disturb the writers there.
-fn check_reach(member: &Member, confinement: Option<&Confinement>, command: &Command) -> Result<(), Error> {
-    let op = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
-    let (Some(confinement), Some(mutation::Op::CreateSnapshot(snapshot))) = (confinement, op) else {
-        return Ok(());
-    };
-    let stat =
-        fs::Query { op: Some(fs::query::Op::Stat(fs::Stat { at: snapshot.at.clone(), follow: true })) };
-    let cred = command.cred.clone().unwrap_or_else(no_rights);
-    let answer = member
-        .view(|view| cairn_metadata::answer_confined(view, command.session, confinement, &cred, &stat))?;
-    match answer.result {
-        Some(fs::answer::Result::Error(error)) if error.code == ErrorCode::PermissionDenied as u32 => {
-            Err(error.into())
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Keeps a confined session and a reservation out of the log while a namenode may not know them.
-fn check_level(member: &Member, command: &Command) -> Result<(), Error> {
-    match command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) {
-        Some(mutation::Op::OpenSession(open)) if !open.subdir.is_empty() => {
-            require_level(&member.view(records::meta)?.unwrap_or_default(), LEVEL_0_2)
-        }
-        Some(mutation::Op::ReserveQuota(_)) => {
-            require_level(&member.view(records::meta)?.unwrap_or_default(), cairn_proto::limits::LEVEL_0_3)
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Queues a command for the log, and replies with its outcome.
-async fn propose(
-    member: &Member,
-    recalls: &Arc<Recalls>,
-    CallHeader { request, id, lease }: CallHeader,
-    mut command: Command,
-    slot: ReplySlot,
-) {
-    let leases = member.leases.clone();
-    let number = (command.session, command.seq);
-    let op = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
-    let sealed = match op {
-        Some(mutation::Op::Seal(seal)) => Some(seal.chunk),
-        _ => None,
-    };
-    let audit = member.audit.then(|| AuditEntry::of(&command)).flatten();
-    let audit = audit.map(|entry| (entry, member.store.clone()));
-    let may_unlink = op.is_some_and(may_unlink).then(|| member.open_files.clone());
-    let ends = matches!(op, Some(mutation::Op::ApplyDelegatedOps(_) | mutation::Op::CloseSession(_)));
-    let (returned, portions) = match op {
-        Some(mutation::Op::ApplyDelegatedOps(series)) => {
-            (Return::of(command.session, series), open_recalls::portions_in(command.session, series))
-        }
-        Some(mutation::Op::ReserveQuota(request)) => {
-            let key = DelegationConflict::reservation_key(request.quota);
-            (None, vec![DelegationConflict::with_portion(command.session, key)])
-        }
-        _ => (None, Vec::new()),
-    };
-    let returned = returned.map(|returned| (returned, member.commit_barrier.clone()));
-    let (replication, store) = (member.replication.clone(), member.store.clone());
-    let changes_setting = matches!(op, Some(mutation::Op::ChangeSetting(_)));
-    let limits_user = matches!(op, Some(mutation::Op::SetUserLimit(_))).then(|| member.users.clone());
-    let allocating = matches!(op, Some(mutation::Op::Allocate(_))).then_some(command.session);
-    full_disk::withhold(member, recalls, &mut command);
-    let (recalls, sessions) = (Arc::clone(recalls), member.sessions.clone());
-    let on_outcome = move |result: Result<Outcome, Error>| match result {
-        Ok(mut outcome) => {
-            full_disk::explain(&mut outcome);
-            if let Some(session) = allocating {
-                replication.capabilities().sign_outcome(&mut outcome, session);
-            }
-            if let Some(outcome::Result::DelegatedOps(_) | outcome::Result::Portion(_)) = &outcome.result {
-                portions.into_iter().for_each(|portion| sessions.answered(portion));
-            }
-            if conflict_in(&outcome).is_none() {
-                log_change(audit, &outcome);
-            }
-            if let Some(met) = conflict_in(&outcome).or_else(|| conflict_in_series(&outcome)) {
-                for conflict in all_conflicts(&store, met) {
-                    recalls.resolve(conflict, &sessions, &replication);
-                }
-            }
-            if ends {
-                recalls.changed();
-            }
-            if let (Some((returned, barrier)), Some(outcome::Result::DelegatedOps(_))) =
-                (returned, &outcome.result)
-            {
-                sessions.returned(returned.session, &returned.directories);
-                barrier.applied(returned);
-            }
-            if changes_setting {
-                replication.settings_changed();
-            }
-            if let Some(users) = limits_user {
-                users.limits_changed();
-            }
-            if let Some(open_files) = may_unlink {
-                open_files.unlinked();
-            }
-            if let Some(chunk) = sealed {
-                replication.recheck_chunk(chunk);
-            }
-            let send = move |leases: &InodeLeases| {
-                let lease =
-                    lease.then(|| queries::lease_new_file(leases, &*store, number.0, &outcome)).flatten();
-                slot.send(id, reply::Result::Outcome(outcome), lease);
-            };
-            if !leases.must_wait(number) {
-                return send(&leases);
-            }
-            tokio::spawn(async move {
-                leases.until_known(number).await;
-                send(&leases);
-            });
-        }
-        Err(error) => slot.reject(id, error),
-    };
-    member.proposer.submit(request, command, Box::new(on_outcome)).await;
-}
-
-/// Logs a change that has its outcome. A store that fails stops the namenode at the next request.
-fn log_change(audit: Option<(AuditEntry, Arc<RedbStore>)>, outcome: &Outcome) {
-    let Some((entry, store)) = audit else { return };
-    let _ = store.read(&mut |view| {
-        entry.log(view, outcome);
-        Ok(())
-    });
-}
-
-/// Whether a mutation usually removes the last name of a file. The leader finds the files that others remove, too.
-fn may_unlink(op: &mutation::Op) -> bool {
-    use mutation::Op;
-    match op {
-        Op::ApplyDelegatedOps(series) => {
-            series.ops.iter().filter_map(|op| op.mutation.as_ref()?.op.as_ref()).any(may_unlink)
-        }
-        _ => matches!(
-            op,
-            Op::Unlink(_) | Op::Rename(_) | Op::PurgeTrash(_) | Op::RemoveTree(_) | Op::Transaction(_)
-        ),
-    }
-}
-
-fn choose_targets(member: &Member, request: &mut fs::AllocateChunk) -> Result<(), Error> {
-    request.targets.clear();
-    request.targets = match member.replication.choose_targets(request, member.default_replication()?) {
-        Err(error)
-            if error.code == ErrorCode::NoSpace
-                && member.view(|view| member.open_files.is_deleting(view))? =>
-        {
-            return Err(
-                ErrorCode::Unavailable.because("space is being freed: removed files are being deleted")
-            );
-        }
-        chosen => chosen?,
-    };
-    Ok(())
-}
-
-fn conflict_in(outcome: &Outcome) -> Option<DelegationConflict> {
-    match &outcome.result {
-        Some(outcome::Result::Error(error)) => error.delegation,
-        _ => None,
-    }
-}
-
-/// Returns all that a change waits for: a conflict with a portion stands for all portions of its limit. A store that fails
-/// stops the namenode at the next request.
-fn all_conflicts(store: &RedbStore, met: DelegationConflict) -> Vec<DelegationConflict> {
-    let Some(limit) = DelegationConflict::recalled_portion(met.directory) else { return vec![met] };
-    let mut all = Vec::new();
-    let _ = store.read(&mut |view| {
-        all = portion_recalls(view, limit)?;
-        Ok(())
-    });
-    all
-}
-
-/// Returns the portion of a quota that a commit among delegated operations has met. Its client sends it again.
-fn conflict_in_series(outcome: &Outcome) -> Option<DelegationConflict> {
-    let Some(outcome::Result::DelegatedOps(done)) = &outcome.result else { return None };
-    done.outcomes.iter().filter_map(conflict_in).find(|conflict| conflict.tail_chunk == 0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_removal_among_delegated_operations_wakes_the_deletion_of_files() {
-        let series = |op| {
-            let op = fs::DelegatedOp { mutation: Some(fs::Mutation { op: Some(op) }), ..Default::default() };
-            mutation::Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops: vec![op], last: 1 })
-        };
-        assert!(may_unlink(&series(mutation::Op::Unlink(fs::Unlink::default()))));
-        assert!(!may_unlink(&series(mutation::Op::Commit(fs::CommitExtents::default()))));
-    }
 }

@@ -7,6 +7,7 @@ pub mod connection_limit;
 mod full_disk;
 mod held_replies;
 mod leaving;
+mod mutations;
 pub mod narrowed;
 pub mod queries;
 pub mod redaction;
