@@ -9,7 +9,9 @@ Needs root, /dev/fuse, /dev/net/tun, iproute2 and a C compiler; bench/README.md 
 
 import argparse
 import contextlib
+import itertools
 import json
+import math
 import os
 import shlex
 import shutil
@@ -98,6 +100,7 @@ def arguments() -> argparse.Namespace:
     add("--ms", type=distances, default="0,0.2,1,10", help="round trips to add; 0 is loopback (%(default)s)")
     add("--rows", type=names, default=",".join(ROWS), help="(%(default)s)")
     add("--seconds", type=float, default=5, help="a row stops early after this time; some get up to three times as much (5)")
+    add("--min-seconds", type=float, default=0, help="a row gets more rounds until it has been measured for so long (0)")
     add("--mib", type=positive, default=256, help="size of large files (%(default)s)")
     add("--overwrites", type=positive, default=200_000, help="(%(default)s)")
     add("--files", type=positive, default=2000, help="(%(default)s)")
@@ -159,6 +162,7 @@ class Comparison:
         self.args = args
         self.results = Results([name for name, _ in args.cairn], args.peers)
         self.routes: dict[System, list[Route]] = {}
+        self.measured_s: dict[tuple[Route, str], float] = {}
 
     def fail(self, what: str, error: BaseException) -> None:
         self.results.errors.append(f"{what}: {error}")
@@ -203,37 +207,50 @@ class Comparison:
         self.results.notes.append(f"{time.strftime('%F %T')}; cores busy before the first row: {(busy_s() - cpu_s) / 2:.2f}")
         log(self.results.notes[-1])
         systems = list(self.routes)
-        for number in range(self.args.rounds):
+        for number in itertools.count():
+            due = {route: self.due_rows(route, number) for routes in self.routes.values() for route in routes}
+            if not any(due.values()):
+                return
             # What a system still does after its turn falls on another one in each round.
             for system in systems if number % 2 == 0 else reversed(systems):
-                for route in self.routes[system]:
+                for route in filter(due.get, self.routes[system]):
                     what, start = f"round {number + 1}, {system.name}, {route.distance_ms:g} ms", time.monotonic()
                     try:
-                        self.take_turn(what, system, route, f"{number}-{route.distance_ms:g}")
+                        self.take_turn(what, system, route, f"{number}-{route.distance_ms:g}", due[route])
                     except FAILURES as error:
+                        self.measured_s.update({(route, row): math.inf for row in ROWS})
                         self.fail(what, error)
                     self.results.save(self.args.json)
                     log(f"{what}: {time.monotonic() - start:.1f} s")
 
-    def take_turn(self, what: str, system: System, route: Route, name: str) -> None:
+    def due_rows(self, route: Route, round_number: int) -> list[str]:
+        if round_number < self.args.rounds:
+            return list(self.args.rows)
+        return [row for row in ROWS if self.measured_s.get((route, row), math.inf) < self.args.min_seconds]
+
+    def take_turn(self, what: str, system: System, route: Route, name: str, rows: list[str]) -> None:
         args = self.args
         if not args.keep_caches:
             os.sync()
             Path("/proc/sys/vm/drop_caches").write_text("3")
         with system.mounted(route.client) as root:
-            turn = Turn(root, name, args.sizes, route)
+            turn = Turn(system, root, name, args.sizes, route)
             self.results.samples.append(Sample(system.name, route.distance_ms, route.round_trip_ms(), turn.figures))
-            for row in (row for row in ROWS if row in args.rows):
+            for row in (row for row in ROWS if row in rows):
+                earlier = len(turn.figures)
                 try:
                     with watchdog(root, 60 + 20 * args.seconds + args.files * route.distance_ms / 100):
                         ROWS[row](turn)
                 except FAILURES as error:
                     self.fail(f"{what}, {row}", error)
+                # A row without a result is not repeated.
+                seconds = sum(figure.seconds or 0 for figure in turn.figures[earlier:]) or math.inf
+                self.measured_s[route, row] = self.measured_s.get((route, row), 0) + seconds
                 system.check_mount()
             output = system.base / "script.json"
-            if "fsbench" in args.rows:
+            if "fsbench" in rows:
                 turn.figures += script_figures("fsbench", output, root, "--runs", "1", *args.fsbench)
-            if "twomounts" in args.rows:
+            if "twomounts" in rows:
                 with system.mounted(route.client, "mnt2") as second:
                     turn.figures += script_figures("twomounts", output, root, second, "--rounds", "1")
 

@@ -10,12 +10,13 @@ import re
 import subprocess
 import uuid
 from abc import ABC, abstractmethod
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
 from network import SERVER, BenchError, Host, Word, kill, run, server_host, wait_for
 
+USER = 1000
 QUOTA_BYTES = 1 << 40
 QUOTA_INODES = 100_000_000
 
@@ -37,6 +38,8 @@ class System(ABC):
     def __init__(self, stack: ExitStack, name: str, base: Path) -> None:
         self.name, self.base = name, base
         self.mount_point = base / "mnt"
+        # What makes a mount act as one user, if the system has such mounts.
+        self.user_options: list[Word] = []
         base.mkdir()
         self.host = server_host(stack)
 
@@ -65,10 +68,10 @@ class System(ABC):
             raise BenchError("the mount is gone: a row took too long; choose smaller sizes")
 
     @contextlib.contextmanager
-    def mounted(self, client: Host, name: str = "mnt") -> Iterator[Path]:
+    def mounted(self, client: Host, name: str = "mnt", options: Sequence[Word] = ()) -> Iterator[Path]:
         """A new mount, which has nothing in its caches."""
         point, before = self.directory(name), client.processes()
-        client.spawn(self.base / "mount.log", *self.mount_command(client, point))
+        client.spawn(self.base / "mount.log", *self.mount_command(client, point), *options)
         try:
             # Where nothing is mounted, the local disk answers, and its figures would pass for the system's.
             wait_for(f"a mount of {self.name}", lambda: is_mounted(point), pause_s=0.02, timeout_s=60)
@@ -108,6 +111,8 @@ class Cairn(System):
         if self.has_tls:
             run(*self._bare, "ca", "init", self.base / "ca")
             self.cairn += self._certificate("user", "client", "--uid", 0, "--gid", 0, "--proxy")
+            _, certificate = self._certificate("user", "user", "--uid", USER, "--gid", USER)
+            self.user_options = ["-o", f"noallow_other,tls={certificate}"]
         for number, address in enumerate(self.NAMENODES.split(",")):
             options: list[Word] = ["--listen", address, "--peers", self.NAMENODES, "--replication", replicas]
             self.spawn(f"nn{number}", *self._node_command("namenode", f"nn{number}", SERVER), *options)

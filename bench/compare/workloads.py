@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from network import BenchError, Route, run
-from systems import System
+from systems import USER, System
 from tables import Figure
 
 MIB = 1 << 20
@@ -54,6 +54,7 @@ class Count:
 class Turn:
     """One system at one distance in one round, on a new mount."""
 
+    system: System
     root: Path
     name: str
     sizes: Sizes
@@ -398,6 +399,55 @@ def create(turn: Turn) -> None:
         sync_directory(directory)
 
 
+def remove(turn: Turn) -> None:
+    """rm -rf of a directory in which another mount has created up to --loader-files files"""
+    name = f"{turn.name}-remove"
+    with turn.system.mounted(turn.system.host, "mnt2") as other:
+        (other / name).mkdir()
+        files = create_small(other / name, range(turn.sizes.loader_files), turn.deadline())
+    with turn.rate("`rm -rf` of another mount's directory", "files") as count:
+        run("rm", "-rf", turn.root / name, timeout_s=3600)
+        sync_directory(turn.root)
+        count.done = files
+
+
+def logs(turn: Turn) -> None:
+    """two mounts in turn append lines of 100 bytes to logs of their own in one directory, and fsync at the end"""
+    directory = turn.new_directory("logs")
+    with (
+        turn.system.mounted(turn.route.client, "mnt2") as other,
+        (directory / "first").open("ab", buffering=0) as first,
+        (other / directory.name / "second").open("ab", buffering=0) as second,
+        turn.rate("two mounts append to their own logs", "lines") as count,
+    ):
+        for number, file in until(turn.deadline(), enumerate(itertools.cycle((first, second)))):
+            file.write(content(number, 100))
+            count.done += 1
+        os.fsync(first.fileno())
+        os.fsync(second.fileno())
+
+
+def one_user(turn: Turn) -> None:
+    """create --files files of 4 KiB on a mount with one user's certificate, and read them on another; only with TLS"""
+    if not (options := turn.system.user_options):
+        return
+    home = turn.new_directory("user")
+    os.chown(home, USER, USER)
+    with turn.system.mounted(turn.route.client, "mnt2", options) as root:
+        directory = root / home.name / "files"
+        directory.mkdir()
+        with turn.rate("one user's certificate: create files of 4 KiB", "files") as count:
+            count.done = create_small(directory, range(turn.sizes.files), turn.deadline())
+            sync_directory(directory)
+        if directory.stat().st_uid != USER:
+            raise BenchError(f"{root} does not act as user {USER}")
+    with (
+        turn.system.mounted(turn.route.client, "mnt2", options) as root,
+        turn.rate("one user's certificate: read them in order", "files") as count,
+    ):
+        count.done = read_small(walk(root / home.name), turn.deadline())
+
+
 def untar(turn: Turn) -> None:
     """tar unpacks --files files into a new directory"""
     unpack(turn, "untar", turn.new_directory("untar"))
@@ -442,6 +492,9 @@ ROWS: dict[str, Callable[[Turn], None]] = {
     "direct": direct,
     "fsync": fsync,
     "create": create,
+    "user": one_user,
+    "remove": remove,
+    "logs": logs,
     "untar": untar,
     "shared": shared,
     "write": write,
