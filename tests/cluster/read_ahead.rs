@@ -61,6 +61,23 @@ fn a_new_file_needs_no_query_for_its_attributes_and_hides_no_change() {
 }
 
 #[test]
+fn the_delegation_of_a_tree_reads_no_symbolic_link_ahead() {
+    let Some(mounts) = TwoMounts::up_with("60", "noatime") else { return };
+    let (made, changed) = (mounts.first.join("d"), mounts.second.join("d"));
+    fs::create_dir(&made).unwrap();
+    for name in (0..100).map(|number| number.to_string()) {
+        std::os::unix::fs::symlink(format!("to-{name}"), made.join(name)).unwrap();
+    }
+    (0..50).for_each(|number| fs::remove_file(changed.join(number.to_string())).unwrap());
+    let read =
+        || total(&mounts.cluster, &["cairn_namenode_query_duration_seconds_count{operation=\"read_link\""]);
+    assert_eq!(read(), 0);
+    fs::rename(changed.join("99"), changed.join("moved")).unwrap();
+    assert_eq!(fs::read_link(changed.join("moved")).unwrap(), Path::new("to-99"));
+    assert!(read() > 0);
+}
+
+#[test]
 fn a_listing_saves_the_requests_for_each_file_and_hides_no_change() {
     const FILES: usize = 200;
     let Some(mounts) = TwoMounts::up_with("60", "noshortcircuit,noatime") else { return };

@@ -126,7 +126,7 @@ impl Namespace {
                 listings.buffered(CONCURRENT_LISTINGS).try_collect().await?;
             let children = fetched.iter().flat_map(|directory| &directory.entries);
             level = children
-                .filter_map(|(entry, _)| entry.attr)
+                .filter_map(|entry| entry.attr)
                 .filter(|attr| {
                     attr.kind() == FileKind::Directory && !self.delegations.knows_content(attr.inode)
                 })
@@ -177,9 +177,9 @@ impl Namespace {
                 self.fetch_list(attr.inode, DEFAULT)
             )?;
         }
-        let mut entries: Vec<(DirectoryEntry, Bytes)> = Vec::new();
+        let mut entries: Vec<DirectoryEntry> = Vec::new();
         loop {
-            let after = entries.last().map(|(entry, _)| entry.name.clone()).unwrap_or_default();
+            let after = entries.last().map(|entry| entry.name.clone()).unwrap_or_default();
             let ask = fs::ListDirectory {
                 at: Some(by_number(attr.inode)),
                 after,
@@ -189,15 +189,7 @@ impl Namespace {
             let page = self.channel.query(&root(), query::Op::List(ask)).await?;
             let page = extract!(page, answer::Result::Listing, "list")?;
             let is_end = page.end || page.entries.is_empty();
-            for entry in page.entries {
-                let mut target = Bytes::new();
-                if let Some(link) = entry.attr.filter(|attr| attr.kind() == FileKind::Symlink) {
-                    let ask = query::Op::ReadLink(fs::ReadLink { at: Some(by_number(link.inode)) });
-                    target =
-                        extract!(self.channel.query(&root(), ask).await?, answer::Result::Bytes, "readlink")?;
-                }
-                entries.push((entry, target));
-            }
+            entries.extend(page.entries);
             if is_end {
                 return Ok(ExistingDirectory { attr, lists, entries });
             }

@@ -23,7 +23,7 @@ impl Namespace {
             }
             query::Op::ReadLink(ask) => {
                 let inode = delegations.find(&ask.at)?.inode;
-                answer::Result::Bytes(delegations.lock().tree.target(inode)?)
+                answer::Result::Bytes(delegations.lock().tree.target(inode)?.ok_or(NotLocal)?)
             }
             query::Op::List(ask) => answer::Result::Listing(self.list_locally(ask)?),
             query::Op::GetXattr(ask) => {

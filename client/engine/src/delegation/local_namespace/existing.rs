@@ -11,8 +11,7 @@ use super::{Directory, Lists, LocalNamespace, Node, OldNames, Place};
 pub(crate) struct ExistingDirectory {
     pub(crate) attr: Attr,
     pub(crate) lists: Lists,
-    /// Each with its target, if it is a symbolic link.
-    pub(crate) entries: Vec<(DirectoryEntry, Bytes)>,
+    pub(crate) entries: Vec<DirectoryEntry>,
 }
 
 /// What holds for a whole delegated tree.
@@ -35,7 +34,7 @@ impl LocalNamespace {
         now: u64,
     ) -> bool {
         let children = directories.iter().flat_map(|directory| &directory.entries);
-        let inodes = children.filter_map(|(entry, _)| entry.attr).map(|attr| attr.inode);
+        let inodes = children.filter_map(|entry| entry.attr).map(|attr| attr.inode);
         let top = directories.first().map(|directory| directory.attr.inode);
         if inodes.chain(top).any(|inode| self.is_returning(inode) || self.is_partial(inode))
             || top.is_none_or(|top| self.is_directory(top))
@@ -48,26 +47,26 @@ impl LocalNamespace {
             let parent = attr.inode;
             let old_names = terms.is_partial.then(OldNames::default);
             let mut directory = Directory { last_used: now, old_names, ..Directory::default() };
-            for (DirectoryEntry { name, attr }, target) in entries {
+            for DirectoryEntry { name, attr } in entries {
                 let Some(attr) = attr else { continue };
                 directory.entries.insert(name.clone(), attr.inode);
                 self.roots.remove(&(parent, name));
-                self.existing(attr, parent, target).parent = parent;
+                self.existing(attr, parent).parent = parent;
             }
             // Each directory but the first was added with its entry.
-            self.existing(attr, outer, Bytes::new()).directory = Some(directory);
+            self.existing(attr, outer).directory = Some(directory);
             self.set_inherited(parent, terms.quota, lists);
         }
         true
     }
 
     /// Returns the node of an existing inode, which is added unless it is local already.
-    fn existing(&mut self, attr: Attr, parent: u64, target: Bytes) -> &mut Node {
+    fn existing(&mut self, attr: Attr, parent: u64) -> &mut Node {
         self.nodes.entry(attr.inode).or_insert_with(|| {
             let entry = self.inodes.delegate(&attr);
             entry.lock().change(|attr| attr.delegated = attr.kind() == FileKind::Directory);
-            // Only the namenode knows the extended attributes.
-            Node { xattrs: Some(Box::new(Xattrs::unknown())), ..Node::new(entry, parent, target) }
+            // Only the namenode knows the extended attributes, and the target of a symbolic link.
+            Node { xattrs: Some(Box::new(Xattrs::unknown())), ..Node::new(entry, parent, Bytes::new()) }
         })
     }
 }

@@ -191,13 +191,13 @@ impl LocalNamespace {
         found.ok_or_else(|| ErrorCode::NotFound.because(path::shown(name)))
     }
 
-    /// Returns the target of a symbolic link.
-    pub(crate) fn target(&self, inode: u64) -> Result<Bytes> {
+    /// Returns the target of a symbolic link; `None`: the link is older than the delegation.
+    pub(crate) fn target(&self, inode: u64) -> Result<Option<Bytes>> {
         let node = self.nodes.get(&inode).ok_or(ErrorCode::Stale)?;
         if node.attr().kind() != FileKind::Symlink {
             return Err(ErrorCode::Invalid.because("not a symbolic link"));
         }
-        Ok(node.target.clone())
+        Ok(Some(node.target.clone()).filter(|target| !target.is_empty()))
     }
 
     /// Returns one page of a directory.

@@ -213,19 +213,9 @@ impl Pair {
                     let entries = self.list(attr.inode).entries;
                     let children = entries.iter().filter_map(|entry| entry.attr);
                     rest.extend(children.filter(|attr| attr.kind() == FileKind::Directory));
-                    let target = |attr: fs::Attr| match attr.kind() {
-                        FileKind::Symlink => Bytes::from_static(b"elsewhere"),
-                        _ => Bytes::new(),
-                    };
-                    let entries =
-                        entries.into_iter().map(|entry| (entry.clone(), target(entry.attr.unwrap())));
                     let [access, default] =
                         [ACCESS, DEFAULT].map(|name| self.xattr(attr.inode, name).unwrap_or_default());
-                    listed.push(ExistingDirectory {
-                        attr,
-                        lists: Lists { access, default },
-                        entries: entries.collect(),
-                    });
+                    listed.push(ExistingDirectory { attr, lists: Lists { access, default }, entries });
                 }
                 self.tree = LocalNamespace::default();
                 assert!(self.tree.add_existing((tree.parent, tree.name), listed, Terms::default(), 0));
