@@ -46,7 +46,7 @@ pub(super) struct ChangeHistory {
     /// The directory that was delegated last, while the changes go on next to it.
     tree: Option<Tree>,
     rejected_until: Option<Instant>,
-    /// Number of removals in a row since the last delegation or recall.
+    /// Number of removals without a pause since the last delegation or recall.
     removals: u64,
     /// Time of the last of them.
     removed_at: Option<Instant>,
@@ -100,8 +100,9 @@ impl ChangeHistory {
     fn count_removal(&mut self, change: &Change, now: Instant) {
         let before = self.max_names();
         let follows = self.removed_at.is_some_and(|last| now.duration_since(last) <= MAX_PAUSE);
-        self.removals = if change.removes && follows { self.removals + 1 } else { 0 };
-        self.removed_at = change.removes.then_some(now);
+        // Other programs may make other changes meanwhile.
+        self.removals = if follows { self.removals + u64::from(change.removes) } else { 0 };
+        self.removed_at = change.removes.then_some(now).or(self.removed_at);
         if self.max_names() > before {
             // The last request may have been rejected for its size.
             self.rejected_until = None;
@@ -249,7 +250,9 @@ mod tests {
             }
         }
         assert_eq!(requests, [(3, 8192), (259, 16_384), (515, 32_768), (1027, 65_536)]);
-        history.record(&name_in(11), now);
+        history.record(&name_in(12), now);
+        assert_eq!(history.max_names(), 65_536);
+        history.record(&name_in(12), now + MAX_PAUSE * 2);
         assert_eq!(history.max_names(), 8192);
     }
 }
