@@ -337,7 +337,7 @@ impl MountState {
         let Some(uid) = self.cluster.sole_uid().filter(|uid| *uid != caller.uid) else { return false };
         let is_public = |mode: u32| wanted == libc::R_OK as u32 && mode & 0o044 == 0o044;
         let attr = self.cluster.opened(inode).map(|open| open.attr());
-        attr.is_some_and(|attr| attr.uid != uid && !is_public(attr.mode))
+        attr.is_some_and(|attr| attr.uid != uid && (attr.acl || !is_public(attr.mode)))
     }
 }
 

@@ -153,3 +153,30 @@ fn only_the_open_descriptors_of_a_users_mount_outlast_a_chmod_also_after_a_resta
     assert!(works(&["umount", text(&point)]));
     assert_eq!(cluster.ok(&["cat", "/d/f"]), "ab");
 }
+
+#[test]
+fn an_acl_denies_new_descriptors_of_an_open_file_on_a_users_mount() {
+    use crate::two_mounts::{MountPoint, open};
+    if !crate::mounting::can_mount()
+        || !nix::unistd::geteuid().is_root()
+        || !crate::prerequisites::is_installed("setfacl")
+    {
+        return;
+    }
+    let cluster = super::secure();
+    cluster.ok(&["touch", "/f"]);
+    cluster.ok(&["chmod", "666", "/f"]);
+    let user = user(&cluster, "anna", &["--uid", "1001", "--gid", "1001"]);
+    let (of_root, of_user) = (MountPoint::new(), MountPoint::new());
+    cluster.ok(&["mount", "--daemon", text(&of_root)]);
+    let mut mount = cluster.command(&["mount", "--daemon", "-o", "noallow_other", text(&of_user)]);
+    assert!(mount.env("CAIRN_TLS", &user).status().unwrap().success());
+    let file = open(&of_user.join("f"));
+    let denied =
+        std::process::Command::new("setfacl").args(["-m", "u:1001:-"]).arg(of_root.join("f")).status();
+    assert!(denied.unwrap().success());
+    std::fs::File::open(of_user.join("f")).expect_err("a new descriptor");
+    drop(file);
+    cluster.ok(&["umount", text(&of_user)]);
+    cluster.ok(&["umount", text(&of_root)]);
+}
