@@ -1,9 +1,10 @@
 //! Tasks that run in the background for as long as a mount exists.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cairn_engine::File;
 use cairn_proto::snapshot::is_inside;
 use tokio::task::JoinHandle;
 
@@ -16,6 +17,8 @@ const ATIME_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two checks of the open files for changes: under leases, and without, where each is a query.
 const FOLLOW_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
+/// Time after which the other open files no longer wait for the check of one: a dead client may have its directory.
+const PROMPT_CHECK: Duration = Duration::from_millis(250);
 /// Interval between two updates of the ledger.
 const LEDGER_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -59,10 +62,17 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
         inodes.retain(|inode| !is_inside(*inode) && !refreshing.contains_key(inode));
         for inode in inodes {
             let Some(open) = mount.cluster.opened(inode) else { continue };
-            if !mount.cluster.is_own(inode)
-                && let Err(error) = mount.refresh(&open).await
-            {
-                tracing::debug!(inode, %error, "cannot check an open file for changes");
+            if !mount.cluster.is_own(inode) {
+                let mut check = Box::pin(check_for_changes(mount.clone(), open.clone()));
+                if tokio::time::timeout(PROMPT_CHECK, &mut check).await.is_err() {
+                    let mount = mount.clone();
+                    let rest = async move {
+                        check.await;
+                        mount.refresh_changed_pages(inode).await;
+                    };
+                    refreshing.insert(inode, tokio::spawn(rest));
+                    continue;
+                }
             }
             if !mount.has_refused_holes(&open).await {
                 without_holes.remove(&inode);
@@ -78,6 +88,12 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
                     .insert(inode, tokio::spawn(async move { mount.refresh_changed_pages(inode).await }));
             }
         }
+    }
+}
+
+async fn check_for_changes(mount: Arc<MountState>, open: File) {
+    if let Err(error) = mount.cluster.learn_committed(&open).await {
+        tracing::debug!(inode = open.inode(), %error, "cannot check an open file for changes");
     }
 }
 

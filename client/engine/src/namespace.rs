@@ -19,10 +19,19 @@ impl Cluster {
     /// Returns the attributes of a file; `follow` resolves a final symlink.
     pub async fn stat(&self, cred: &fs::Cred, at: fs::NodeRef, follow: bool) -> Result<fs::Attr> {
         extract!(
-            self.query(cred, Ask::Stat(fs::Stat { at: Some(at), follow })).await?,
+            self.query(cred, Ask::Stat(fs::Stat { at: Some(at), follow, skips_buffered: false })).await?,
             Answered::Attr,
             "stat"
         )
+    }
+
+    /// Has an open file learn all that other clients have closed, synced or unlocked. Unlike [`Cluster::stat`], this recalls no
+    /// file that is delegated by itself, and so does not wait for a writer that has died.
+    pub async fn learn_committed(&self, file: &crate::File) -> Result<()> {
+        let at = Some(crate::messages::by_number(file.inode()));
+        let ask = Ask::Stat(fs::Stat { at, follow: false, skips_buffered: true });
+        file.learn(&extract!(self.query(&root(), ask).await?, Answered::Attr, "stat")?);
+        Ok(())
     }
 
     /// Returns a file's attributes if `cred` may do all of `mask` (4 read, 2 write, 1 execute or search).

@@ -48,4 +48,5 @@ pub use namespace::resolve::path_of;
 pub use query::{answer, answer_confined, answer_to, stats};
 pub use records::meta;
 pub use sessions::commit_records;
+pub use sessions::delegation::is_held_by_other;
 pub use snapshot::{kept_refs, purge as snapshot_purge};

@@ -196,6 +196,11 @@ pub trait View {
         None
     }
 
+    /// Whether the reader does without what another session has buffered for a file that is delegated by itself.
+    fn skips_buffered(&self) -> bool {
+        false
+    }
+
     /// Returns the directory that the reader is confined to.
     fn confinement(&self) -> Option<&crate::Confinement> {
         None

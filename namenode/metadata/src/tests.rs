@@ -177,7 +177,11 @@ impl TestCluster {
     }
 
     fn stat(&self, path: &str) -> Result<Attr, Error> {
-        match self.query(query::Op::Stat(cairn_proto::fs::Stat { at: at(path), follow: false }))? {
+        match self.query(query::Op::Stat(cairn_proto::fs::Stat {
+            at: at(path),
+            follow: false,
+            skips_buffered: false,
+        }))? {
             answer::Result::Attr(attr) => Ok(attr),
             other => panic!("{other:?}"),
         }

@@ -98,8 +98,13 @@ pub fn check_reach(
     let (Some(confinement), Some(mutation::Op::CreateSnapshot(snapshot))) = (confinement, op) else {
         return Ok(());
     };
-    let stat =
-        fs::Query { op: Some(fs::query::Op::Stat(fs::Stat { at: snapshot.at.clone(), follow: true })) };
+    let stat = fs::Query {
+        op: Some(fs::query::Op::Stat(fs::Stat {
+            at: snapshot.at.clone(),
+            follow: true,
+            skips_buffered: false,
+        })),
+    };
     let cred = command.cred.clone().unwrap_or_else(no_rights);
     let answer = member
         .view(|view| cairn_metadata::answer_confined(view, command.session, confinement, &cred, &stat))?;

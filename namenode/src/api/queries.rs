@@ -146,6 +146,14 @@ fn answer_one(
         )?,
         (None, _) => cairn_metadata::answer_to(view, pending.session, &pending.cred, &pending.query)?,
     };
+    if let (Some(query::Op::Stat(stat)), Some(answer::Result::Attr(attr))) =
+        (&pending.query.op, &answer.result)
+        && stat.skips_buffered
+        && let Some(inode) = records::inode(view, attr.inode)?
+    {
+        // A lease would also answer the calls that need the buffered bytes.
+        pending.lease &= !cairn_metadata::is_held_by_other(view, pending.session, &inode)?;
+    }
     pending.readable =
         Readable::of(view, &answer, (pending.session, pending.cred.uid), pending.confinement.is_some())?;
     let done = !matches!(answer.result, Some(answer::Result::Error(_)));

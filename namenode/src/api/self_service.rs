@@ -48,7 +48,9 @@ fn creates_own_key(cred: &Cred, request: &Transaction) -> bool {
 }
 
 fn owns(member: &Member, cred: &Cred, at: &NodeRef) -> bool {
-    let stat = Query { op: Some(query::Op::Stat(Stat { at: Some(at.clone()), follow: false })) };
+    let stat = Query {
+        op: Some(query::Op::Stat(Stat { at: Some(at.clone()), follow: false, skips_buffered: false })),
+    };
     let found = member.view(|view| cairn_metadata::answer(view, cred, &stat)).map(|found| found.result);
     matches!(found, Ok(Some(answer::Result::Attr(attr))) if attr.uid == cred.uid)
 }

@@ -192,7 +192,7 @@ impl Client {
     }
 
     pub fn exists(&self, name: &str) -> bool {
-        let stat = Stat { at: Some(at(name)), follow: false };
+        let stat = Stat { at: Some(at(name)), follow: false, skips_buffered: false };
         matches!(self.query(query::Op::Stat(stat)).result, Some(answer::Result::Attr(_)))
     }
 

@@ -183,7 +183,11 @@ impl InodeLeases {
     /// As [`InodeLeases::learn`], from the outcome of a create.
     pub(super) fn learn_new_file(&self, outcome: &Outcome, invalidation: u64) {
         if let Some(outcome::Result::Created(Created { attr: Some(attr), .. })) = outcome.result {
-            let stat = query::Op::Stat(Stat { at: Some(by_number(attr.inode)), follow: false });
+            let stat = query::Op::Stat(Stat {
+                at: Some(by_number(attr.inode)),
+                follow: false,
+                skips_buffered: false,
+            });
             self.learn(&stat, &answer::Result::Attr(attr), invalidation);
         }
     }
@@ -253,7 +257,7 @@ mod tests {
     const TRUST: Duration = Duration::from_millis(400);
 
     fn stat(inode: u64, name: &str) -> query::Op {
-        query::Op::Stat(Stat { at: Some(at(inode, name)), follow: false })
+        query::Op::Stat(Stat { at: Some(at(inode, name)), follow: false, skips_buffered: false })
     }
 
     fn attr(inode: u64) -> answer::Result {

@@ -23,7 +23,7 @@ impl Channel {
         if self.sole_user().is_none() || self.shared.leases.has_name(at) {
             return Ok(());
         }
-        let ask = query::Op::Stat(Stat { at: Some(at.clone()), follow: false });
+        let ask = query::Op::Stat(Stat { at: Some(at.clone()), follow: false, skips_buffered: false });
         Box::pin(self.query(&root(), ask)).await.map(drop)
     }
 }

@@ -151,7 +151,7 @@ impl Namespace {
 
     /// Answers a query about inodes that this client has a lease on, and that are not delegated.
     fn leased(&self, cred: &fs::Cred, op: &query::Op) -> Option<Result<fs::Attr>> {
-        let query::Op::Stat(fs::Stat { at: named @ Some(at), follow: false }) = op else { return None };
+        let query::Op::Stat(fs::Stat { at: named @ Some(at), follow: false, .. }) = op else { return None };
         if cred.uid != 0
             || !self.leases
             || (self.delegations.has(at.inode) && !self.delegations.is_old_name(named))

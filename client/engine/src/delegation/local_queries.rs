@@ -13,7 +13,8 @@ impl Namespace {
     pub(super) fn answer_locally(&self, op: &query::Op) -> Result<answer::Result, LocalError> {
         let delegations = &self.delegations;
         Ok(match op {
-            query::Op::Stat(fs::Stat { at, follow }) | query::Op::Access(fs::Access { at, follow, .. }) => {
+            query::Op::Stat(fs::Stat { at, follow, .. })
+            | query::Op::Access(fs::Access { at, follow, .. }) => {
                 let attr = delegations.find(at)?;
                 // The target of a symlink may be anywhere.
                 if *follow && attr.kind() == FileKind::Symlink {

@@ -81,7 +81,8 @@ impl Namespace {
 
     /// Fetches the time of change that the namenode gave a delegated inode, so that programs see it at once.
     pub(super) async fn update_ctime(&self, inode: u64) {
-        let ask = query::Op::Stat(fs::Stat { at: Some(by_number(inode)), follow: false });
+        let ask =
+            query::Op::Stat(fs::Stat { at: Some(by_number(inode)), follow: false, skips_buffered: false });
         if let Ok(answer::Result::Attr(attr)) = self.channel.query(&root(), ask).await {
             // The inode may be deleted, or its delegation returned, by now.
             _ = self.delegations.lock().tree.set_attr(inode, &fs::SetAttr::default(), attr.ctime_ns);

@@ -90,7 +90,11 @@ fn program(random: &mut StdRng) -> (Program, Files) {
 async fn name(cluster: &Cluster, path: &str) -> Result<fs::NodeRef> {
     let Some((directory, name)) = path.split_once('/') else { return Ok(at(ROOT_INODE, path)) };
     // A query by name would wait for the delegated operations.
-    let stat = fs::query::Op::Stat(fs::Stat { at: Some(at(ROOT_INODE, directory)), follow: false });
+    let stat = fs::query::Op::Stat(fs::Stat {
+        at: Some(at(ROOT_INODE, directory)),
+        follow: false,
+        skips_buffered: false,
+    });
     let fs::answer::Result::Attr(attr) = cluster.client.channel.query(&root(), stat).await? else {
         panic!("no attributes")
     };

@@ -88,7 +88,8 @@ impl Client {
 
     /// Returns the attributes of what is at a place. If the path is refused, so is the create, which says why.
     async fn find(&self, at: &fs::NodeRef) -> Result<Option<fs::Attr>> {
-        let stat = fs::query::Op::Stat(fs::Stat { at: Some(at.clone()), follow: true });
+        let stat =
+            fs::query::Op::Stat(fs::Stat { at: Some(at.clone()), follow: true, skips_buffered: false });
         match self.namespace.query(&root(), stat).await {
             Ok(fs::answer::Result::Attr(attr)) => Ok(Some(attr)),
             Ok(_) => Err(ErrorCode::Malformed.because("a stat was answered with something else")),

@@ -31,7 +31,7 @@ pub fn answer(view: &dyn View, cred: &Cred, query: &Query) -> Result<Answer, Sto
 /// Like [`answer()`], but a directory that is delegated to another session than `session` (0: a client
 /// without one) is refused with `Delegated`, and so is such a file or one with a tail, except in a listing.
 pub fn answer_to(view: &dyn View, session: u64, cred: &Cred, query: &Query) -> Result<Answer, StoreError> {
-    answer_session(&SessionView { view, session, confinement: None }, cred, query)
+    answer_session(&SessionView { view, session, query, confinement: None }, cred, query)
 }
 
 /// Like [`answer_to()`], for a caller that is confined to a directory.
@@ -42,7 +42,7 @@ pub fn answer_confined(
     cred: &Cred,
     query: &Query,
 ) -> Result<Answer, StoreError> {
-    let view = SessionView { view, session, confinement: Some(confinement) };
+    let view = SessionView { view, session, query, confinement: Some(confinement) };
     if let Some(op) = &query.op
         && let Err(error) = split_error(confinement::admit_query(&view, confinement, op))?
     {
@@ -98,6 +98,7 @@ fn hide_ended_delegations(view: &dyn View, answered: &mut Answer) -> Result<(), 
 struct SessionView<'a> {
     view: &'a dyn View,
     session: u64,
+    query: &'a Query,
     confinement: Option<&'a Confinement>,
 }
 
@@ -112,6 +113,10 @@ impl View for SessionView<'_> {
 
     fn caller_session(&self) -> Option<u64> {
         Some(self.session)
+    }
+
+    fn skips_buffered(&self) -> bool {
+        matches!(&self.query.op, Some(cairn_proto::fs::query::Op::Stat(stat)) if stat.skips_buffered)
     }
 
     fn confinement(&self) -> Option<&Confinement> {

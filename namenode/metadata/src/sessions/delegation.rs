@@ -48,7 +48,8 @@ pub(crate) fn has_private_files(feature_level: u32, session: &Session) -> bool {
 /// Refuses access to an inode that is delegated to another session.
 pub(crate) fn check(view: &dyn View, id: u64, inode: &Inode) -> ApplyResult<()> {
     let session = inode.delegated_to;
-    if session == 0 || view.caller_session().is_none_or(|caller| caller == session) {
+    let is_skipped = view.skips_buffered() && inode.kind() == FileKind::File;
+    if session == 0 || is_skipped || view.caller_session().is_none_or(|caller| caller == session) {
         return Ok(());
     }
     match records::session(view, session)? {
@@ -81,7 +82,7 @@ pub(crate) fn check_file(view: &dyn View, id: u64, file: &Inode) -> ApplyResult<
 }
 
 /// Whether an inode itself is delegated to a live session other than this one.
-pub(crate) fn is_held_by_other(view: &dyn View, session: u64, inode: &Inode) -> Result<bool, StoreError> {
+pub fn is_held_by_other(view: &dyn View, session: u64, inode: &Inode) -> Result<bool, StoreError> {
     let owner = inode.delegated_to;
     Ok(owner != 0 && owner != session && records::session(view, owner)?.is_some())
 }

@@ -127,7 +127,7 @@ impl Teams {
     }
 
     fn reach(&self, at: Option<NodeRef>) -> Result<answer::Result, Error> {
-        self.ask(Ask::Stat(fs::Stat { at, follow: true }))
+        self.ask(Ask::Stat(fs::Stat { at, follow: true, skips_buffered: false }))
     }
 
     fn reach_number(&self, inode: u64) -> Result<answer::Result, Error> {

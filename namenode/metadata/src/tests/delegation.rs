@@ -100,7 +100,7 @@ fn delegate(cluster: &mut TestCluster, path: &str) -> Result<Attr, Error> {
 }
 
 fn stat(path: &str) -> query::Op {
-    query::Op::Stat(cairn_proto::fs::Stat { at: at(path), follow: false })
+    query::Op::Stat(cairn_proto::fs::Stat { at: at(path), follow: false, skips_buffered: false })
 }
 
 fn list(path: &str) -> query::Op {
@@ -375,7 +375,8 @@ fn a_new_directory_has_the_rules_of_an_existing_one_once_all_namenodes_have_them
         dir.cluster.upgrade(level);
         let held =
             DelegationConflict { directory: dir.directory, session: dir.cluster.session, tail_chunk: 0 };
-        let by_number = query::Op::Stat(cairn_proto::fs::Stat { at: inode(file), follow: false });
+        let by_number =
+            query::Op::Stat(cairn_proto::fs::Stat { at: inode(file), follow: false, skips_buffered: false });
         let refusal = is_uniform.then(|| held.error());
         assert_eq!(dir.stranger(by_number.clone()).err(), refusal, "level {level}");
         let other = dir.cluster.begin();
@@ -402,7 +403,8 @@ fn the_existing_directory_around_changes_is_delegated_with_its_content() {
     let mut dir =
         DelegatedDir { directory: cluster.stat("a/b").unwrap().inode, cluster, next: 0, time_ns: 5_000 };
     let held = DelegationConflict { directory: dir.directory, session: dir.cluster.session, tail_chunk: 0 };
-    let by_number = query::Op::Stat(cairn_proto::fs::Stat { at: inode(file), follow: false });
+    let by_number =
+        query::Op::Stat(cairn_proto::fs::Stat { at: inode(file), follow: false, skips_buffered: false });
     assert_eq!(dir.stranger(by_number), Err(held.error()), "others may know its number");
     let other = dir.cluster.begin();
     let opened_there = dir.cluster.submit(other, 1, 0, Op::Open(OpenInode { inode: file }));

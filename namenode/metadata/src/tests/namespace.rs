@@ -111,7 +111,7 @@ fn symbolic_links_lead_on_and_loops_end() {
     cluster.run(link("abs", "/a/./b")).unwrap();
     cluster.run(link("loop", "loop")).unwrap();
     let follow = |cluster: &TestCluster, path: &str| {
-        cluster.query(query::Op::Stat(Stat { at: at(path), follow: true }))
+        cluster.query(query::Op::Stat(Stat { at: at(path), follow: true, skips_buffered: false }))
     };
     match follow(&cluster, "abs/up").unwrap() {
         answer::Result::Attr(attr) => assert_eq!(attr.inode, file.inode),

@@ -132,7 +132,7 @@ fn a_snapshot_has_what_was_there_whatever_happens() {
     assert_eq!(Attr { inode: before.inode, ..cut }, before);
     // By inode number, as a mount does.
     let by_number = Some(NodeRef { inode: info.inode, path: b"sub/cut".to_vec().into() });
-    let stat = cairn_proto::fs::Stat { at: by_number, follow: false };
+    let stat = cairn_proto::fs::Stat { at: by_number, follow: false, skips_buffered: false };
     let answer::Result::Attr(found) = cluster.query(query::Op::Stat(stat)).unwrap() else { panic!() };
     assert_eq!(found, cut);
 }

@@ -441,7 +441,7 @@ impl State {
         let files = copy.tree.values().filter(|found| found.attr.kind() == FileKind::File);
         let Some(found) = files.into_iter().nth(file) else { return };
         let inode = found.attr.inode;
-        let stat = cairn_proto::fs::Stat { at: here(inode), follow: false };
+        let stat = cairn_proto::fs::Stat { at: here(inode), follow: false, skips_buffered: false };
         let Ok(answer::Result::Attr(now)) = cluster.query(query::Op::Stat(stat)) else { return };
         let truncate = SetAttr { at: here(inode), size: Some(0), ..SetAttr::default() };
         cluster.run(Op::SetAttr(truncate)).unwrap();

@@ -75,7 +75,8 @@ impl Log {
 
     /// Returns the size that a client gets, or the chunk that it waits for.
     fn size(&self) -> Result<u64, u64> {
-        let query = Query { op: Some(query::Op::Stat(Stat { at: at("d/f"), follow: false })) };
+        let query =
+            Query { op: Some(query::Op::Stat(Stat { at: at("d/f"), follow: false, skips_buffered: false })) };
         let mut result = None;
         let mut read = |view: &dyn crate::store::View| {
             result = crate::answer_to(view, self.cluster.session, &root(), &query)?.result;

@@ -103,8 +103,8 @@ impl Home {
         for &inode in &self.inodes {
             let own = || Some(at(inode, ""));
             for op in [
-                query::Op::Stat(fs::Stat { at: own(), follow: false }),
-                query::Op::Stat(fs::Stat { at: Some(at(inode, "n0")), follow: false }),
+                query::Op::Stat(fs::Stat { at: own(), follow: false, skips_buffered: false }),
+                query::Op::Stat(fs::Stat { at: Some(at(inode, "n0")), follow: false, skips_buffered: false }),
                 query::Op::List(fs::ListDirectory { at: own(), ..Default::default() }),
                 query::Op::GetXattr(fs::GetXattr { at: own(), name: "user.a".into() }),
             ] {

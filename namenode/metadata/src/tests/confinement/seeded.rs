@@ -176,7 +176,7 @@ impl Run {
         let access = fs::Access { at: at.clone(), follow, mask: 4 };
         let range = Some(fs::LockRange { mode: fs::LockMode::Shared.into(), ..Default::default() });
         match self.random.random_range(0..17) {
-            0 => Ask::Stat(fs::Stat { at, follow }),
+            0 => Ask::Stat(fs::Stat { at, follow, skips_buffered: false }),
             1 => Ask::Access(access),
             2 => Ask::AccessWithXattr(fs::AccessWithXattr { access: Some(access), name }),
             3 => Ask::ReadLink(fs::ReadLink { at }),

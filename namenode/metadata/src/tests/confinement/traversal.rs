@@ -40,7 +40,7 @@ fn ask_as_bob(cluster: &TestCluster, op: Ask) -> answer::Result {
 
 #[track_caller]
 fn bob_reaches(cluster: &TestCluster, inode: u64) -> bool {
-    let stat = Ask::Stat(fs::Stat { at: Some(by_inode(inode)), follow: false });
+    let stat = Ask::Stat(fs::Stat { at: Some(by_inode(inode)), follow: false, skips_buffered: false });
     let answer::Result::Error(error) = ask_as_bob(cluster, stat) else { return true };
     assert_eq!(error.code, ErrorCode::PermissionDenied as u32, "{error:?}");
     false

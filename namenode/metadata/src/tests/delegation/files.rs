@@ -52,6 +52,9 @@ fn others_use_the_directory_and_wait_for_the_file_until_its_session_ends() {
     assert_eq!(cluster.commit(file, Vec::new()).unwrap_err().code, ErrorCode::Delegated);
     let conflict = DelegationConflict { directory: file, session: owner, tail_chunk: 0 };
     assert_eq!(answer_to(&cluster, 0, stat("d/f")), answer::Result::Error(conflict.into()));
+    let committed =
+        query::Op::Stat(cairn_proto::fs::Stat { at: inode(file), follow: false, skips_buffered: true });
+    assert!(matches!(answer_to(&cluster, 0, committed), answer::Result::Attr(_)));
     assert!(
         listed(&cluster, 0).has_tail && !listed(&cluster, 0).delegated && !listed(&cluster, owner).has_tail
     );

@@ -57,7 +57,7 @@ fn others_see_a_round_only_when_it_is_published() {
     assert!(!is_inside(top.inode) && is_inside(cluster.stat("/up/m/d").unwrap().inode));
     assert_eq!(cluster.list_at(at("/up"), b"", 0).unwrap().entries[0].attr, Some(top));
     assert_eq!(cluster.names_in("/up/m"), ["d"]);
-    let stat = |at| match cluster.query(query::Op::Stat(Stat { at, follow: false }))? {
+    let stat = |at| match cluster.query(query::Op::Stat(Stat { at, follow: false, skips_buffered: false }))? {
         answer::Result::Attr(attr) => Ok(attr),
         other => panic!("{other:?}"),
     };

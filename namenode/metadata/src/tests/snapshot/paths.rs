@@ -10,7 +10,8 @@ fn the_way_up_leads_out_of_the_past() {
     let file = cluster.create("/d/e/f").unwrap().inode;
     let seq = cluster.snapshot("/d", "s").unwrap().seq;
     let above = |inode| {
-        let request = Stat { at: Some(NodeRef { inode, path: "..".into() }), follow: false };
+        let request =
+            Stat { at: Some(NodeRef { inode, path: "..".into() }), follow: false, skips_buffered: false };
         match cluster.query(query::Op::Stat(request)) {
             Ok(answer::Result::Attr(attr)) => Ok(attr.inode),
             Ok(other) => panic!("{other:?}"),
@@ -64,7 +65,7 @@ fn links_lead_into_snapshots_and_stay_in_them() {
     cluster.removed("d/f").unwrap();
     cluster.run(link("yesterday", "d/.snapshot/s")).unwrap();
     let follow = |path: &str| {
-        let request = cairn_proto::fs::Stat { at: at(path), follow: true };
+        let request = cairn_proto::fs::Stat { at: at(path), follow: true, skips_buffered: false };
         match cluster.query(query::Op::Stat(request)).unwrap() {
             answer::Result::Attr(attr) => attr.inode,
             other => panic!("{other:?}"),
@@ -85,7 +86,9 @@ fn numbers_that_somebody_made_up_lead_nowhere() {
     let d = cluster.stat("d").unwrap().inode;
     let stat = |cluster: &TestCluster, inode: u64| {
         let at = Some(NodeRef { inode, path: Default::default() });
-        cluster.query(query::Op::Stat(cairn_proto::fs::Stat { at, follow: false })).map(drop)
+        cluster
+            .query(query::Op::Stat(cairn_proto::fs::Stat { at, follow: false, skips_buffered: false }))
+            .map(drop)
     };
     stat(&cluster, number(1, d)).unwrap();
     for made_up in [number(2, d), number(1, 99), number(0, 99), number(0, ROOT_INODE), u64::MAX] {

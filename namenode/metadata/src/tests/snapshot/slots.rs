@@ -18,7 +18,10 @@ impl TestCluster {
 
     fn size_of(&self, inode: u64) -> Result<u64, ErrorCode> {
         let at = Some(NodeRef { inode, ..NodeRef::default() });
-        match self.query(query::Op::Stat(Stat { at, follow: false })).map_err(|error| error.code)? {
+        match self
+            .query(query::Op::Stat(Stat { at, follow: false, skips_buffered: false }))
+            .map_err(|error| error.code)?
+        {
             answer::Result::Attr(attr) => Ok(attr.size),
             other => panic!("{other:?}"),
         }

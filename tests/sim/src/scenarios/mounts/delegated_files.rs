@@ -74,14 +74,34 @@ pub async fn appends_of_an_expired_session_overwrite_nothing(stage: &Stage) -> O
     Ok(())
 }
 
+pub async fn an_idle_reader_recalls_no_file(stage: &Stage) -> Outcome {
+    let (writer, reader) = tokio::join!(Process::mount(stage, "a"), Process::mount(stage, "b"));
+    let observer = Actor::new(stage).await?;
+    let log = must(&writer, async |linux| linux.open("log", APPEND | libc::O_CREAT).await).await?;
+    let _idle = must(&reader, async |linux| linux.open("log", libc::O_RDONLY).await).await?;
+    let locked = must(&reader, async |linux| linux.open("lock", libc::O_RDWR | libc::O_CREAT).await).await?;
+    let _log = must(&writer, async move |_| append(&log, 0..FIRST).await.map(|()| log)).await?;
+    pause(1200).await;
+    must(&reader, async move |_| locked.lock(libc::F_WRLCK).await).await?;
+    require_delegated(&observer, "log").await?;
+    let found = read(&reader, "log").await?;
+    ensure!(found.iter().copied().eq(0..FIRST), "the log has {found:?}");
+    Ok(())
+}
+
 /// Creates a log with the bytes up to [`FIRST`], and checks that it is delegated.
 async fn begin_log(mount: &Process, observer: &Actor, path: &'static str) -> Outcome<Fd> {
     let fd = must(mount, async move |linux| linux.open(path, APPEND | libc::O_CREAT).await).await?;
     let fd = must(mount, async move |_| append(&fd, 0..FIRST).await.map(|()| fd)).await?;
+    require_delegated(observer, path).await?;
+    Ok(fd)
+}
+
+async fn require_delegated(observer: &Actor, path: &str) -> Outcome {
     let listing = observer.list(&root(), at(""), Bytes::new(), 0).await?;
     let listed = listing.entries.iter().find(|entry| entry.name == path).and_then(|entry| entry.attr);
     ensure!(listed.is_some_and(|attr| attr.has_tail), "{path} is not delegated");
-    Ok(fd)
+    Ok(())
 }
 
 /// Appends each byte by itself.

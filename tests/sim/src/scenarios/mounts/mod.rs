@@ -22,7 +22,8 @@ use futures::future::try_join_all;
 use tokio::sync::oneshot::Receiver;
 
 pub use self::delegated_files::{
-    appends_of_an_expired_session_overwrite_nothing, appends_to_a_delegated_file_are_stored_once,
+    an_idle_reader_recalls_no_file, appends_of_an_expired_session_overwrite_nothing,
+    appends_to_a_delegated_file_are_stored_once,
 };
 use self::kernel::{Linux, Sys};
 use self::owner::Owner;
