@@ -141,17 +141,23 @@ impl MountState {
         // For cached files, the kernel requests a sync by itself.
         if handle.uncached && !write.from_cache && (self.options.sync || write.is_sync()) {
             self.sync(handle).await?;
-        } else if write.is_direct() && !self.may_defer_commit(&handle.file) {
-            self.commit(handle).await?;
+        } else if write.is_direct() {
+            self.complete_direct_write(handle).await?;
         }
         Ok(())
     }
 
-    /// Whether a direct write that is buffered may stay so: the return of the delegation commits it before others see the file.
-    fn may_defer_commit(&self, file: &File) -> bool {
-        self.cluster.is_own(file.inode())
-            && !self.activity.writes_through.load(Ordering::Acquire)
-            && file.check_losses().is_ok()
+    /// Commits a direct write, unless the return of a delegation does so before others see the file.
+    async fn complete_direct_write(&self, handle: &FileHandle) -> Result<()> {
+        let file = &handle.file;
+        if self.activity.writes_through.load(Ordering::Acquire) || file.check_losses().is_err() {
+            return self.commit(handle).await;
+        }
+        if self.cluster.is_own(file.inode()) {
+            return Ok(());
+        }
+        let completed = Box::pin(file.complete_direct_write()).await;
+        completed.inspect_err(|_| self.kernel_cache.mark_pages_invalid(file.inode()))
     }
 
     /// Returns the file for a write-back, bound to the session of the kernel's pages.

@@ -1,7 +1,7 @@
-//! Files that are delegated without their directory, for a client that keeps appending to them. Only with
+//! Files that are delegated without their directory, for a client that keeps appending or writing directly to them. Only with
 //! [`crate::Config::delegate_existing`].
 //!
-//! Such a delegation has one use: the client knows where the file ends, so an append becomes a buffered write at that offset.
+//! The client knows where the file ends, so an append becomes a buffered write at that offset, and a direct write stays buffered.
 //! The file is no part of the local namespace. Its names and attributes stay the leader's, and a close commits it.
 
 use std::sync::Arc;
@@ -61,14 +61,14 @@ impl State {
 }
 
 impl Delegations {
-    /// As [`Delegations::defers`], for appends to a file that is delegated by itself.
-    pub(crate) fn defers_appends(&self, inode: u64) -> bool {
+    /// As [`Delegations::defers`], for a file that is delegated by itself.
+    pub(crate) fn defers_file(&self, inode: u64) -> bool {
         let state = self.enabled.then(|| self.lock());
         state.is_some_and(|state| state.holds_file(inode) && !state.is_fenced() && !state.is_stalled())
     }
 
     /// As [`Delegations::if_not_returning`], also for a file that is delegated by itself.
-    pub(crate) fn if_only_appender(&self, inode: u64, work: impl FnOnce()) {
+    pub(crate) fn if_only_writer(&self, inode: u64, work: impl FnOnce()) {
         let mut state = self.lock();
         if state.holds_file(inode) {
             state.files.entry(inode).and_modify(|file| file.last_used = Instant::now());

@@ -64,12 +64,8 @@ impl File {
         }
         self.inode.client.channel.traffic().admit_write(self.user, data.len()).await;
         let (began, fits) = (Instant::now(), (1..=self.inode.client.max_piece()).contains(&data.len()));
-        // Boxed, or the future of every append would have room for it.
-        if fits
-            && self.earns_delegation()
-            && let Err(error) = Box::pin(self.inode.client.namespace.request_file(self.attr())).await
-        {
-            tracing::debug!(inode = self.inode(), %error, "file not delegated");
+        if fits {
+            self.request_delegation_if_earned(self.attr().size).await;
         }
         let is_local = fits && self.knows_end();
         let mut admission = self.admit(None, data.len() as u64, is_local).await?;
@@ -110,28 +106,33 @@ impl File {
             let (attr, offset) = Request::scope(request, commit).await?;
             inode.learn(&attr, Source::Change);
             inode.state().claim.note_written(end..end + length);
-            inode.state().append_run.record(offset..offset + length, began..Instant::now());
+            inode.state().write_run.record(offset..offset + length, began..Instant::now());
             Ok(offset)
         })
         .await
     }
 
     /// Returns whether a delegation of the file alone is of use: no lock, size or other user's rights can fail the commit.
-    fn is_plain_writer(&self) -> bool {
+    pub(super) fn is_plain_writer(&self) -> bool {
         self.cred.uid == 0 && !self.inode.state().is_ordered() && self.inode.client.lanes.full().is_none()
     }
 
-    fn earns_delegation(&self) -> bool {
-        let end = self.attr().size;
-        let is_earned = self.inode.state().append_run.earns_delegation(end);
-        is_earned && self.is_plain_writer()
+    /// Has the file delegated if its [run of writes](super::write_run), which goes on at `position`, is long enough.
+    pub(super) async fn request_delegation_if_earned(&self, position: u64) {
+        let is_earned = self.inode.state().write_run.earns_delegation(position);
+        // Boxed, or the future of every write would have room for it.
+        if is_earned
+            && self.is_plain_writer()
+            && let Err(error) = Box::pin(self.inode.client.namespace.request_file(self.attr())).await
+        {
+            tracing::debug!(inode = self.inode(), %error, "file not delegated");
+        }
     }
 
     /// Returns whether no other client can append, and the commit can wait.
     fn knows_end(&self) -> bool {
         self.inode.can_wait()
-            || (self.inode.client.namespace.delegations.defers_appends(self.inode())
-                && self.is_plain_writer())
+            || (self.inode.client.namespace.delegations.defers_file(self.inode()) && self.is_plain_writer())
     }
 
     /// Appends locally if no other client can append: then this client knows where the file ends.
@@ -146,7 +147,7 @@ impl File {
         client.reserve_bytes(length).await?;
         let mut offset = None;
         // The bytes are buffered before a return of the delegation starts, which then commits them.
-        client.namespace.delegations.if_only_appender(self.inode(), || {
+        client.namespace.delegations.if_only_writer(self.inode(), || {
             let mut state = self.inode.state();
             if state.sent_appends > 0 || self.descriptor.has_append_error(&state) {
                 return;

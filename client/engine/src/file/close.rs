@@ -11,11 +11,11 @@ use cairn_proto::limits::{DELEGATED_TREES, MAX_COMMIT_EXTENTS};
 use cairn_proto::{ErrorCode, Result, fs};
 use tokio::time::Instant;
 
-use super::append_run::AppendRun;
 use super::commit::StartedCommit;
 use super::descriptor::Descriptor;
 use super::inode::State;
 use super::logged::Logged;
+use super::write_run::WriteRun;
 use super::{File, Inode};
 use crate::client::Client;
 use crate::delegation::{QueuedCommit, ReservedCommit};
@@ -34,7 +34,7 @@ impl File {
             if inode.reserve_place(Some(&self.descriptor)) { Ok(()) } else { inode.commit_now().await };
         let mut state = inode.state();
         state.own_lanes = None;
-        state.append_run = AppendRun::default();
+        state.write_run = WriteRun::default();
         let lost = self.descriptor.check(&state).cloned();
         if lost.is_some() {
             // The program gets the error now, and again until it syncs.

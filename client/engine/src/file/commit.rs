@@ -7,9 +7,9 @@ use cairn_proto::limits::MAX_COMMIT_EXTENTS;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 
-use super::append_run::AppendRun;
 use super::descriptor::Descriptor;
 use super::inode::State;
+use super::write_run::WriteRun;
 use super::{File, Inode};
 use crate::client::Client;
 use crate::delegation::{CommitPath, QueuedCommit, ReservedCommit};
@@ -41,7 +41,7 @@ impl File {
             inode.end_empty_tail().await;
             let mut state = inode.state();
             state.own_lanes = None;
-            state.append_run = AppendRun::default();
+            state.write_run = WriteRun::default();
             let earlier = descriptor.check_and_advance(&mut state);
             flushed?;
             earlier.map_or(Ok(state.shown()), Err)

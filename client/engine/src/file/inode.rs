@@ -10,12 +10,12 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use super::append_run::AppendRun;
 use super::claim::Claim;
 use super::durable::ChunkEnds;
 use super::overlay::Overlay;
 use super::rewrite::Rewrite;
 use super::tail::Tail;
+use super::write_run::WriteRun;
 use crate::client::Client;
 use crate::inode_table::{Entry, Source};
 use crate::read::{LayoutCache, WINDOW};
@@ -81,7 +81,7 @@ pub(super) struct State {
     pub(super) has_own_appends: bool,
     /// Number of appends under way whose offset the namenode chooses.
     pub(super) sent_appends: usize,
-    pub(super) append_run: AppendRun,
+    pub(super) write_run: WriteRun,
     /// Number of the last place that the file has reserved among the delegated operations.
     pub(super) last_place: u64,
     /// Number of the last commit that the datanodes do not have on record.
@@ -277,7 +277,7 @@ impl State {
             is_half_rewritten: false,
             has_own_appends: false,
             sent_appends: 0,
-            append_run: AppendRun::default(),
+            write_run: WriteRun::default(),
             last_place: 0,
             last_unrecorded: 0,
             dirty_since: None,

@@ -6,12 +6,12 @@
 
 mod admit;
 mod append;
-mod append_run;
 mod claim;
 mod close;
 mod commit;
 pub(crate) mod content_mark;
 mod descriptor;
+mod direct;
 mod durable;
 mod inode;
 mod logged;
@@ -33,6 +33,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod write;
+mod write_run;
 
 use std::sync::Arc;
 use std::time::Instant;

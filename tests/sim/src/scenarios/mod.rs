@@ -62,6 +62,7 @@ pub const ALL: &[Scenario] = scenarios![
     mounts::pages_outlast_the_empty_session_of_a_successor,
     mounts::pages_under_a_lock_outlast_an_outage,
     mounts::an_idle_reader_recalls_no_file,
+    mounts::direct_writes_to_a_delegated_file_reach_the_next_open,
     mounts::appends_to_a_delegated_file_are_stored_once,
     mounts::appends_of_an_expired_session_overwrite_nothing,
     leaders::a_leader_answers_no_read_after_its_lease,

@@ -89,6 +89,33 @@ pub async fn an_idle_reader_recalls_no_file(stage: &Stage) -> Outcome {
     Ok(())
 }
 
+pub async fn direct_writes_to_a_delegated_file_reach_the_next_open(stage: &Stage) -> Outcome {
+    let (mut world, observer) = (World::new(stage).await?, Actor::new(stage).await?);
+    for (path, crashes) in [("kept", false), ("crashed", true)] {
+        let fd =
+            must(&world.mounts[0], async move |linux| linux.open(path, libc::O_RDWR | libc::O_CREAT).await)
+                .await?;
+        let fd = must(&world.mounts[0], async move |_| {
+            for byte in (0..FIRST).rev() {
+                fd.write_direct(byte.into(), &[byte]).await?;
+            }
+            Ok(fd)
+        })
+        .await?;
+        require_delegated(&observer, path).await?;
+        if crashes {
+            world.replace_process(0).await;
+        }
+        let found = read(&world.mounts[1], path).await?;
+        ensure!(found.iter().copied().eq(0..FIRST), "{path} has {found:?}");
+        let fd = must(&world.mounts[0], async move |_| fd.write_direct(0, &[99]).await.map(|()| fd)).await?;
+        let found = read(&world.mounts[1], path).await?;
+        ensure!(found.first() == Some(&99), "after its return, {path} has {found:?}");
+        must(&world.mounts[0], async move |_| fd.close().await).await?;
+    }
+    Ok(())
+}
+
 /// Creates a log with the bytes up to [`FIRST`], and checks that it is delegated.
 async fn begin_log(mount: &Process, observer: &Actor, path: &'static str) -> Outcome<Fd> {
     let fd = must(mount, async move |linux| linux.open(path, APPEND | libc::O_CREAT).await).await?;

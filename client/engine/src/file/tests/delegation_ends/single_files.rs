@@ -69,7 +69,7 @@ async fn a_recalled_file_is_kept_until_its_appends_have_space() {
     test.group.fill(true);
     set_fault(&test.datanodes, FaultMode::ClosesAt(0));
     test.cluster.client().recalled(vec![file.inode()]);
-    while test.cluster.client().namespace.delegations.defers_appends(file.inode()) {
+    while test.cluster.client().namespace.delegations.defers_file(file.inode()) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     for _ in 0..3 {
