@@ -78,6 +78,27 @@ fn the_delegation_of_a_tree_reads_no_symbolic_link_ahead() {
 }
 
 #[test]
+fn a_closed_file_stays_cached_until_its_content_changes() {
+    let Some(mounts) = TwoMounts::up_with("60", "noshortcircuit") else { return };
+    let (written, read, mut data) = (mounts.first.join("f"), mounts.second.join("f"), vec![7; 4 << 20]);
+    fs::write(&written, &data).unwrap();
+    assert!(fs::read(&read).unwrap() == data);
+    let fetched = || total(&mounts.cluster, &["cairn_datanode_read_bytes_total"]);
+    let before = fetched();
+    setxattr(&written, "user.colour", b"red", XattrFlags::empty()).unwrap();
+    fs::hard_link(&written, mounts.first.join("link")).unwrap();
+    assert!(fs::read(&read).unwrap() == data);
+    assert!(fetched() - before < data.len() / 2);
+
+    let (file, mtime) = (open(&written), fs::metadata(&written).unwrap().modified().unwrap());
+    data[0] = 8;
+    file.write_all_at(&data[..1], 0).unwrap();
+    file.set_modified(mtime).unwrap();
+    drop(file);
+    assert!(fs::read(&read).unwrap() == data);
+}
+
+#[test]
 fn a_listing_saves_the_requests_for_each_file_and_hides_no_change() {
     const FILES: usize = 200;
     let Some(mounts) = TwoMounts::up_with("60", "noshortcircuit,noatime") else { return };

@@ -8,6 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_engine::File;
+
 use super::mappings::is_mapped_by;
 use super::retention::Retention;
 use crate::credentials::Caller;
@@ -49,6 +51,15 @@ impl MountState {
         let sessions_lost = self.cluster.sessions_lost();
         self.kernel_cache.retention(inode, |retention| retention.is_active(sessions_lost))
             && self.has_sound_pages(inode)
+    }
+
+    /// Whether the pages of a file that is being opened are of its present content.
+    pub(crate) fn has_unchanged_pages(&self, file: &File, sets_atime: bool) -> bool {
+        let Some(content) = self.cluster.content_mark(file).filter(|_| file.dirty_bytes() == 0) else {
+            return false;
+        };
+        self.kernel_cache.retention(file.inode(), |retention| retention.is_unchanged(content, sets_atime))
+            && self.has_sound_pages(file.inode())
     }
 
     /// Records the release of a handle. The next open finds out whether another client has changed the file.

@@ -47,6 +47,12 @@ impl Retention {
         self.credit > 0 && self.base.is_some_and(|base| base.sessions_lost == sessions_lost)
     }
 
+    /// Whether the pages are of this content, whatever has become of the file's names and attributes. Where the next read
+    /// `sets_atime`, a small file is fetched again, so that the mount sees that read.
+    pub(crate) fn is_unchanged(&self, content: ContentMark, sets_atime: bool) -> bool {
+        self.base == Some(content) && (content.size >= MIN_BYTES || !sets_atime)
+    }
+
     /// Counts a request that the old mtime has caused.
     pub(super) fn spend(&mut self) {
         self.credit = self.credit.saturating_sub(1);

@@ -160,8 +160,9 @@ impl MountState {
         let is_mapped = (self.keeps_pages(inode)
             || (self.page_sessions.may_be_only_mapped(inode) && self.aliases.all(inode).count() == 1))
             && !self.must_drop_pages(inode).await;
-        let is_retained = self.retains_pages(inode)
-            && !self.has_changed_pages(inode)
+        let is_retained = ((self.retains_pages(inode) && !self.has_changed_pages(inode))
+            // The client does not count the overwrites of a delegated file.
+            || (!self.cluster.is_own(inode) && self.has_unchanged_pages(&file, sets_atime)))
             && !(sets_atime && self.options.atime == Atime::Always);
         if (is_mapped || is_retained) && sets_atime && wanted.readable {
             self.record_read(&attr);
