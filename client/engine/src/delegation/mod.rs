@@ -62,7 +62,7 @@ use revocation::Acknowledged;
 use single_files::SingleFile;
 
 /// Approximate number of inodes kept in memory; above it, delegations are returned after a shorter idle time.
-const MAX_INODES: usize = 256 << 10;
+const MAX_INODES: usize = 128 << 10;
 /// Maximum number of recalled directories whose delegation may still arrive here.
 const MAX_RECALLED: usize = 4096;
 
