@@ -117,7 +117,7 @@ fn compaction_line(compaction: &fs::CompactionInfo) -> String {
         (true, _) => "running",
     };
     if compaction.candidates > 0 {
-        line += &format!(", {} in view", counted(compaction.candidates, "chunk"));
+        line += &format!(", {}", counted(compaction.candidates, "candidate chunk"));
     }
     if compaction.chunks_emptied > 0 {
         let (emptied, copied) = (compaction.chunks_emptied, output::size(compaction.bytes_copied));

@@ -104,7 +104,7 @@ pub async fn list(client: Client, args: List) -> Result<()> {
         return Ok(());
     }
     let mut names = Names::load(&client).await;
-    let mut table = Table::new(&[">Item", "Removed", "Goes", "User", ">Names", ">Bytes", "Path"]);
+    let mut table = Table::new(&[">Item", "Removed", "Expires", "User", ">Names", ">Bytes", "Path"]);
     for item in &list.items {
         let slash = if item.kind() == FileKind::Directory { "/" } else { "" };
         table.row(vec![
@@ -227,7 +227,7 @@ async fn find(client: &Client, wanted: &[String]) -> Result<Vec<TrashItem>> {
         };
         let matching: Vec<TrashItem> = items.iter().rev().filter(fits).cloned().collect();
         if matching.is_empty() {
-            client.report.failed(format!("{name}: not in the trash; `cairn trash ls` lists what is"));
+            client.report.failed(format!("{name}: not in the trash (`cairn trash ls`); files that were deleted through a mount or S3 need a snapshot (`cairn snapshot ls`)"));
         }
         found.extend(matching);
     }

@@ -194,7 +194,9 @@ fn is_freeing(replicas: &Replicas, deleted_ms: &BTreeMap<u32, u64>, node: u32, n
 /// Describes the data that could be deleted to free space.
 fn reclaimable_data(stats: &FsStats) -> String {
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-    match (stats.trash_bytes, stats.kept_bytes) {
+    // A few bytes would read as the cause.
+    let notable = |bytes: u64| if bytes < 1 << 20 { 0 } else { bytes };
+    match (notable(stats.trash_bytes), notable(stats.kept_bytes)) {
         (0, 0) => String::new(),
         (trash, 0) => format!("the trash holds {} MiB", mib(trash)),
         (0, kept) => format!("snapshots alone keep {} MiB", mib(kept)),

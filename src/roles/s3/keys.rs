@@ -161,7 +161,7 @@ async fn numbers(client: &Client, own: &User, name: Option<&str>) -> Result<(u32
                 Some(user) if user.uid == own.uid && own.uid != 0 => (own.uid, own.gid),
                 Some(user) => (user.uid, user.gid),
                 None => bail!(
-                    "neither the cluster nor this machine knows a user {name}: `cairn user set` names one"
+                    "neither the cluster nor this machine knows a user {name}; add the user with `cairn user set NAME --uid UID --gid GID`"
                 ),
             }
         }

@@ -74,13 +74,18 @@ fn answer_snapshot_dir(
     match op {
         Op::Stat(_) => Ok(answer::Result::Attr(attr(dir))),
         Op::Access(request) => {
-            require(cred, &dir.found.inode, request.mask & 0o7, "not for this user")?;
+            require(
+                cred,
+                &dir.found.inode,
+                request.mask & 0o7,
+                "the mode or ACL does not allow this access",
+            )?;
             Ok(answer::Result::Attr(attr(dir)))
         }
         Op::List(request) => Ok(answer::Result::Listing(list_snapshot_dir(view, cred, dir, request)?)),
         Op::AccessWithXattr(request) => {
             let mask = request.access.as_ref().map_or(0, |access| access.mask);
-            require(cred, &dir.found.inode, mask & 0o7, "not for this user")?;
+            require(cred, &dir.found.inode, mask & 0o7, "the mode or ACL does not allow this access")?;
             Ok(answer::Result::AttrWithXattr(AttrWithXattr { attr: Some(attr(dir)), value: None }))
         }
         Op::ListWithXattr(ListWithXattr { list: Some(request), .. }) => {

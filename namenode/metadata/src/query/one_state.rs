@@ -46,7 +46,7 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
         }
         Op::Access(request) => {
             let found = resolve(view, cred, &request.at, request.follow)?;
-            require(cred, &found.inode, request.mask & 0o7, "not for this user")?;
+            require(cred, &found.inode, request.mask & 0o7, "the mode or ACL does not allow this access")?;
             let has_snapshots = found.inode.kind() == FileKind::Directory
                 && view.snapshot().is_none()
                 && records::tree(view, found.id)?.is_some_and(|tree| tree.snapshot != 0);

@@ -24,7 +24,7 @@ pub(super) fn access(view: &dyn View, cred: &Cred, request: &AccessWithXattr) ->
     xattr::check_name(&request.name)?;
     let access = request.access.as_ref().ok_or_else(|| missing("access"))?;
     let found = resolve(view, cred, &access.at, access.follow)?;
-    require(cred, &found.inode, access.mask & 0o7, "not for this user")?;
+    require(cred, &found.inode, access.mask & 0o7, "the mode or ACL does not allow this access")?;
     let value = readable_value(view, cred, &found, &request.name)?.map(Into::into);
     let attr = Some(records::attr(found.id, &found.inode));
     Ok(answer::Result::AttrWithXattr(AttrWithXattr { attr, value }))
