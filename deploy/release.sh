@@ -34,7 +34,7 @@ tree=$stage/$name dist=$stage/dist
 mkdir "$tree" "$tree/completions" "$dist"
 
 install -D -s "$program" "$tree/bin/cairn"
-cp -r ./*.md LICENSE docs deploy "$tree"
+cp -r --parents ./*.md LICENSE docs deploy bench/README.md "$tree"
 "$program" man "$tree/man"
 for shell in bash zsh fish; do
     "$program" completions "$shell" > "$tree/completions/cairn.$shell"
