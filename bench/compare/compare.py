@@ -9,7 +9,6 @@ Needs root, /dev/fuse, /dev/net/tun, iproute2 and a C compiler; bench/README.md 
 
 import argparse
 import contextlib
-import itertools
 import json
 import math
 import os
@@ -100,7 +99,7 @@ def arguments() -> argparse.Namespace:
     add("--ms", type=distances, default="0,0.2,1,10", help="round trips to add; 0 is loopback (%(default)s)")
     add("--rows", type=names, default=",".join(ROWS), help="(%(default)s)")
     add("--seconds", type=float, default=5, help="a row stops early after this time; some get up to three times as much (5)")
-    add("--min-seconds", type=float, default=0, help="a row gets more rounds until it has been measured for so long (0)")
+    add("--min-seconds", type=float, default=0, help="a row that takes less in all its rounds gets up to twice as many (0)")
     add("--mib", type=positive, default=256, help="size of large files (%(default)s)")
     add("--overwrites", type=positive, default=200_000, help="(%(default)s)")
     add("--files", type=positive, default=2000, help="(%(default)s)")
@@ -207,7 +206,8 @@ class Comparison:
         self.results.notes.append(f"{time.strftime('%F %T')}; cores busy before the first row: {(busy_s() - cpu_s) / 2:.2f}")
         log(self.results.notes[-1])
         systems = list(self.routes)
-        for number in itertools.count():
+        # Some rows take many times longer to prepare than to measure.
+        for number in range(2 * self.args.rounds):
             due = {route: self.due_rows(route, number) for routes in self.routes.values() for route in routes}
             if not any(due.values()):
                 return
