@@ -139,12 +139,13 @@ fn begin(
     };
     let executed = {
         let signal = signal.clone();
-        async move {
+        // Boxed at once: it has several KiB, which each scope around it would copy.
+        Box::pin(async move {
             request.result = execute(&request.mount, header, operation, signal.as_deref()).await;
             drop(request);
             // Only now has the kernel got the reply.
             drop(read);
-        }
+        })
     };
     let user = header.caller.user().unwrap_or_else(|| rustix::process::geteuid().as_raw());
     serve(runtime, cairn_engine::for_user(user, Request::scope(header.number(), executed)), || {
