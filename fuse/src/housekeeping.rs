@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cairn_engine::File;
 use cairn_proto::snapshot::is_inside;
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::kernel_cache::dentries::TICK;
@@ -49,7 +50,7 @@ pub(crate) async fn age_dentries(mount: Weak<MountState>) {
 /// leases, one message brings the leader's invalidations, and only the files that they name are asked for.
 pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool) {
     let mut refreshing: HashMap<u64, JoinHandle<()>> = HashMap::new();
-    let mut without_holes = BTreeSet::new();
+    let without_holes = Arc::new(Mutex::new(BTreeSet::new()));
     loop {
         tokio::time::sleep(if has_leases { FOLLOW_INTERVAL.0 } else { FOLLOW_INTERVAL.1 }).await;
         let Some(mount) = mount.upgrade() else { return };
@@ -58,43 +59,53 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
         let mut inodes: Vec<u64> = handles.map(|handle| handle.file.inode()).collect();
         inodes.sort_unstable();
         inodes.dedup();
-        without_holes.retain(|inode| mount.page_sessions.has(*inode));
+        without_holes.lock().retain(|inode| mount.page_sessions.has(*inode));
         inodes.retain(|inode| !is_inside(*inode) && !refreshing.contains_key(inode));
         for inode in inodes {
             let Some(open) = mount.cluster.opened(inode) else { continue };
-            if !mount.cluster.is_own(inode) {
-                let mut check = Box::pin(check_for_changes(mount.clone(), open.clone()));
-                if tokio::time::timeout(PROMPT_CHECK, &mut check).await.is_err() {
-                    let mount = mount.clone();
-                    let rest = async move {
-                        check.await;
-                        mount.refresh_changed_pages(inode).await;
-                    };
-                    refreshing.insert(inode, tokio::spawn(rest));
-                    continue;
+            let mut check = Box::pin(check_open_file(mount.clone(), open, without_holes.clone()));
+            let checked = match tokio::time::timeout(PROMPT_CHECK, &mut check).await {
+                Ok(None) => continue,
+                checked => checked.ok(),
+            };
+            // In a task of its own: it may wait for a datanode.
+            let mount = mount.clone();
+            let refresh = async move {
+                match if let Some(outdated) = checked { outdated } else { check.await } {
+                    Some(Outdated::Holes) => mount.drop_holes(inode).await,
+                    Some(Outdated::Pages) => mount.refresh_changed_pages(inode).await,
+                    None => {}
                 }
-            }
-            if !mount.has_refused_holes(&open).await {
-                without_holes.remove(&inode);
-            } else if without_holes.insert(inode) {
-                let mount = mount.clone();
-                refreshing.insert(inode, tokio::spawn(async move { mount.drop_holes(inode).await }));
-                continue;
-            }
-            if mount.has_changed_pages(inode) {
-                // In a task of its own: it may wait for a datanode.
-                let mount = mount.clone();
-                refreshing
-                    .insert(inode, tokio::spawn(async move { mount.refresh_changed_pages(inode).await }));
-            }
+            };
+            refreshing.insert(inode, tokio::spawn(refresh));
         }
     }
 }
 
-async fn check_for_changes(mount: Arc<MountState>, open: File) {
-    if let Err(error) = mount.cluster.learn_committed(&open).await {
-        tracing::debug!(inode = open.inode(), %error, "cannot check an open file for changes");
+/// What the kernel must not keep of an open file.
+enum Outdated {
+    Holes,
+    Pages,
+}
+
+/// `without_holes`: the files whose holes were dropped since their quota is overdrawn.
+async fn check_open_file(
+    mount: Arc<MountState>,
+    open: File,
+    without_holes: Arc<Mutex<BTreeSet<u64>>>,
+) -> Option<Outdated> {
+    let inode = open.inode();
+    if !mount.cluster.is_own(inode)
+        && let Err(error) = mount.cluster.learn_committed(&open).await
+    {
+        tracing::debug!(inode, %error, "cannot check an open file for changes");
     }
+    if !mount.has_refused_holes(&open).await {
+        without_holes.lock().remove(&inode);
+    } else if without_holes.lock().insert(inode) {
+        return Some(Outdated::Holes);
+    }
+    mount.has_changed_pages(inode).then_some(Outdated::Pages)
 }
 
 /// Reports access times.
