@@ -7,6 +7,7 @@ use clap::{Command, Error};
 pub const ELSEWHERE: &[(&str, &str)] = &[
     ("appendToFile", "cairn append LOCAL PATH"),
     ("balancer", "cairn balance"),
+    ("bucket", "cairn mkdir /BUCKET: a bucket is a directory"),
     ("copyFromLocal", "cairn put LOCAL PATH"),
     ("copyToLocal", "cairn get PATH LOCAL"),
     ("count", "cairn quota get PATH"),
@@ -26,6 +27,7 @@ pub const ELSEWHERE: &[(&str, &str)] = &[
     ("load", "cairn metadata restore FILE"),
     ("lsr", "cairn ls -lR PATH"),
     ("log", "cairn events"),
+    ("mb", "cairn mkdir /BUCKET: a bucket is a directory"),
     ("moveFromLocal", "cairn put LOCAL PATH && rm LOCAL"),
     ("restore", "cairn trash restore ITEM, cairn snapshot restore or cairn metadata restore"),
     ("rmdir", "cairn dfs -rmdir DIR"),
@@ -111,6 +113,7 @@ mod tests {
     fn a_wrong_command_line_gets_useful_advice() {
         assert!(printed(&["cairn", "getmerge", "/a"]).contains("cairn cat 'DIR/*' > FILE"));
         assert!(!printed(&["cairn", "getmerge", "/a"]).contains("similar"));
+        assert!(printed(&["cairn", "s3", "mb", "a"]).contains("cairn mkdir /BUCKET"));
         assert!(printed(&["cairn", "lss"]).contains("'ls'"));
         for words in [&["cairn", "ls", "-Q"][..], &["cairn", "rm", "--nosuch", "/a"], &["cairn", "ln", "-v"]]
         {
