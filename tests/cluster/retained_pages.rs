@@ -41,13 +41,16 @@ fn own_writes_and_the_appends_of_others_leave_the_other_pages() {
     }
     let after_writes = fetched(&mounts);
     assert!(after_writes < 2 * SIZE, "{after_writes} bytes fetched");
-    let _reader = File::open(&other).unwrap();
-    for _ in 0..8 {
-        append(&own, &mut content);
-        assert!(fs::read(&other).unwrap() == content);
+    for stays_open in [true, false] {
+        let (before, _reader) = (fetched(&mounts), stays_open.then(|| File::open(&other).unwrap()));
+        for _ in 0..8 {
+            append(&own, &mut content);
+            assert_eq!(fs::metadata(&other).unwrap().len(), content.len() as u64);
+            assert!(fs::read(&other).unwrap() == content);
+        }
+        let after_appends = fetched(&mounts) - before;
+        assert!(after_appends < 3 * SIZE, "{after_appends} bytes fetched; stays open: {stays_open}");
     }
-    let after_appends = fetched(&mounts) - after_writes;
-    assert!(after_appends < 3 * SIZE, "{after_appends} bytes fetched");
 }
 
 #[test]

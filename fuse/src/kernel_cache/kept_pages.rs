@@ -72,6 +72,13 @@ impl MountState {
         }
     }
 
+    /// Whether others have only appended to a closed file, whose pages the kernel keeps with its old size until the next open.
+    fn withholds_size(&self, inode: u64) -> bool {
+        self.kernel_cache.retention(inode, |retention| retention.is_appended())
+            && self.cluster.opened(inode).is_none()
+            && self.has_sound_pages(inode)
+    }
+
     /// Whether the mtime of a reply is withheld for the sake of retained pages. Takes that from their credit.
     fn withholds_mtime(&self, inode: u64, stat: &Stat) -> bool {
         if !self.retains_pages(inode)
@@ -107,7 +114,8 @@ impl MountState {
     pub(crate) fn entry_keeping_pages(&self, mut entry: Entry) -> Entry {
         if entry.stat.mode & libc::S_IFMT == libc::S_IFREG {
             let inode = entry.node.inode();
-            if self.has_changed_pages(inode) || self.file_ends.is_growing(inode) {
+            let withholds_size = self.withholds_size(inode);
+            if withholds_size || self.has_changed_pages(inode) || self.file_ends.is_growing(inode) {
                 // So that the kernel ignores the size.
                 self.invalidate_attributes(inode, 0);
                 self.kernel_cache.forget_least_size(inode);
@@ -116,7 +124,7 @@ impl MountState {
                     return Entry { attr_ttl: Duration::ZERO, ..entry };
                 }
             }
-            let keeps = self.keeps_pages(inode) || self.withholds_mtime(inode, &entry.stat);
+            let keeps = withholds_size || self.keeps_pages(inode) || self.withholds_mtime(inode, &entry.stat);
             let mtime_ns = self.kernel_cache.show(inode, &entry.stat, keeps);
             if mtime_ns != entry.stat.mtime_ns {
                 (entry.stat.mtime_ns, entry.attr_ttl) = (mtime_ns, Duration::ZERO);
@@ -137,6 +145,11 @@ impl MountState {
         if self.file_ends.is_growing(inode) && (by_handle || self.kernel_cache.can_ignore(inode, &stat)) {
             // The reply to that change brings the size.
             self.invalidate_attributes(inode, 0);
+            return (stat, Duration::ZERO);
+        }
+        if self.withholds_size(inode) && self.kernel_cache.can_ignore(inode, &stat) {
+            self.invalidate_attributes(inode, 0);
+            self.kernel_cache.forget_least_size(inode);
             return (stat, Duration::ZERO);
         }
         let keeps = self.keeps_pages(inode)

@@ -24,6 +24,8 @@ pub(crate) struct Retention {
     credit: u32,
     /// The size at the last close, while the kernel has been sent no other.
     closed_size: Option<u64>,
+    /// Others have appended to the file since that close. The kernel may still have that size.
+    is_appended: bool,
 }
 
 impl Retention {
@@ -35,6 +37,7 @@ impl Retention {
     /// Records that the pages from before `content` are dropped, by a call that began in the state `before`.
     pub(crate) fn restart(&mut self, before: &Retention, content: Option<ContentMark>) {
         (self.base, self.credit) = (content.filter(|_| self.outdated == before.outdated), 0);
+        self.is_appended = false;
     }
 
     /// Records that pages of a file of this size have outlasted a change.
@@ -68,11 +71,22 @@ impl Retention {
 
     /// Records a close; `None`: the kernel's size or pages may be outdated.
     pub(crate) fn close(&mut self, size: Option<u64>) {
-        self.closed_size = size;
+        (self.closed_size, self.is_appended) = (size, false);
     }
 
-    pub(super) fn note_sent(&mut self, size: u64) {
-        self.closed_size.take_if(|closed| *closed != size);
+    /// Records attributes with this size and this number of overwrites.
+    pub(super) fn note_sent(&mut self, size: u64, overwrites: u64) {
+        let content = self.base.map(|base| ContentMark { size, overwrites, ..base });
+        self.is_appended =
+            self.closed_size.is_some_and(|closed| closed < size) && self.first_changed(content) > 0;
+        if !self.is_appended {
+            self.closed_size.take_if(|closed| *closed != size);
+        }
+    }
+
+    /// Whether the size of a closed file is withheld: the kernel would drop all pages for it. The next open has to raise it.
+    pub(crate) fn is_appended(&self) -> bool {
+        self.is_appended
     }
 
     /// Whether the kernel has this size of a file that is not open.
@@ -105,6 +119,17 @@ mod tests {
         ] {
             assert_eq!(retention().first_changed(Some(other)), 0);
         }
+    }
+
+    #[test]
+    fn the_size_of_a_closed_file_is_withheld_only_while_all_changes_are_appends() {
+        let mut retention = retention();
+        retention.close(Some(BASE.size));
+        let sent = [(0, 0), (1, 0), (2, 0), (2, 1), (3, 0)].map(|(growth, overwrites)| {
+            retention.note_sent(BASE.size + growth, BASE.overwrites + overwrites);
+            retention.is_appended()
+        });
+        assert_eq!(sent, [false, true, true, false, false]);
     }
 
     #[test]

@@ -141,7 +141,7 @@ impl KernelCache {
         record.most_size = record.most_size.max(attr.size);
         record.attributes = known;
         record.latest = attr.version;
-        record.retention.note_sent(attr.size);
+        record.retention.note_sent(attr.size, attr.overwrites);
         // A delayed reply must not hide a list that was set since.
         if record.acl.is_none_or(|(version, _)| version <= attr.version) {
             record.acl = Some((attr.version, attr.acl));

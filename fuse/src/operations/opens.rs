@@ -180,7 +180,9 @@ impl MountState {
         let Attr { inode, version, size, .. } = *attr;
         let was_sent = self.kernel_cache.latest_is(inode, version);
         let least_size = self.kernel_cache.least_size(inode);
-        let is_short = (!was_sent || least_size == 0) && size > least_size;
+        let is_short = ((!was_sent || least_size == 0) && size > least_size)
+            || (self.kernel_cache.retention(inode, |retention| retention.is_appended())
+                && self.has_changed_pages(inode));
         let is_old = match self.keeps_pages(inode) {
             true => self.must_drop_pages(inode).await,
             // The open itself drops only the pages of its own node.
