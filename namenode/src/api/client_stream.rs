@@ -46,6 +46,7 @@ pub async fn serve(
         owner: auth::owner(&caller),
         caller,
         reports_open_files: false,
+        reports_uncommitted: false,
         reported: None,
         leases: None,
         description: String::new(),
@@ -91,6 +92,8 @@ struct CallerContext {
     owner: String,
     /// The client reports its open files; one of an earlier version does not.
     reports_open_files: bool,
+    /// The same for the chunks that it has yet to commit.
+    reports_uncommitted: bool,
     /// Session that has reported its open files on this stream, and the leader's era at that time.
     reported: Option<(u64, u64)>,
     /// The stream as one that gets invalidations of leases.
@@ -158,6 +161,7 @@ async fn handle_batch(
 ) -> Result<bool, Disconnected> {
     // Also if the batch is refused: the next one may not be.
     context.reports_open_files |= batch.open_files.is_some();
+    context.reports_uncommitted |= batch.reports_uncommitted;
     if context.meter.is_none() && !batch.client.is_empty() {
         context.description = std::mem::take(&mut batch.client);
     }
@@ -191,6 +195,10 @@ async fn handle_batch(
     };
     if !expired && batch.session != 0 {
         context.record_open_files(&member.open_files, batch.session, batch.open_files.as_ref())?;
+        // Reports of open files and of released chunks came with the same version.
+        if context.reports_open_files && !context.reports_uncommitted {
+            member.replication.keep_unreleased(batch.session);
+        }
         if !batch.uncommitted.is_empty() {
             member.replication.keep_uncommitted(batch.session, &batch.uncommitted);
         }

@@ -88,7 +88,8 @@ impl LeaderState {
 
     /// Records that a session will commit no more bytes of a chunk.
     pub fn release(&mut self, chunk: u64, session: u64) {
-        self.purges.released.insert(chunk, session);
+        let is_recorded = self.purges.released.insert(chunk, session);
+        self.purges.old_writers.note_release(chunk, session, is_recorded);
         self.replicas.uncommitted.remove(chunk, session);
     }
 

@@ -198,7 +198,8 @@ impl StreamTask {
         (self.owes_acknowledgement, self.acknowledge_at) = (false, None);
         let (outgoing, batches) = mpsc::channel(MAX_QUEUED_BATCHES);
         // Queue the first message now: a namenode may wait for it before it accepts the stream.
-        let first = CallBatch { client: self.shared.config.name.clone(), ..self.batch() };
+        let first =
+            CallBatch { client: self.shared.config.name.clone(), reports_uncommitted: true, ..self.batch() };
         if outgoing.try_send(first).is_err() {
             return Err(ErrorCode::Unavailable.because("the client stream ended at once"));
         }
@@ -361,6 +362,7 @@ impl StreamTask {
             calls,
             released,
             uncommitted,
+            reports_uncommitted: false,
             open_files,
             invalidated,
             client: String::new(),
