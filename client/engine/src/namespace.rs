@@ -25,7 +25,7 @@ impl Cluster {
         )
     }
 
-    /// Has an open file learn all that other clients have closed, synced or unlocked. Unlike [`Cluster::stat`], this recalls no
+    /// Has an open file learn all that other clients have closed or synced. Unlike [`Cluster::stat`], this recalls no
     /// file that is delegated by itself, and so does not wait for a writer that has died.
     pub async fn learn_committed(&self, file: &crate::File) -> Result<()> {
         let at = Some(crate::messages::by_number(file.inode()));

@@ -170,7 +170,8 @@ impl MountState {
     /// Brings the open files up to date beside the one that was just locked. Under leases, only changed files take a message.
     pub(super) async fn refresh_others(&self, locked: u64) -> Result<()> {
         let refresh = |file: File| async move {
-            match Box::pin(self.cluster.learn_committed(&file)).await {
+            // This recalls a delegated file: its writer may have held a shared lock, or none.
+            match Box::pin(self.refresh(&file)).await {
                 Err(error) if !error.code.is_final() => return Err(error),
                 _ => self.refresh_changed_pages(file.inode()).await,
             }

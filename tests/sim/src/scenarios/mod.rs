@@ -61,7 +61,7 @@ pub const ALL: &[Scenario] = scenarios![
     mounts::programs_get_no_other_bytes_without_room,
     mounts::pages_outlast_the_empty_session_of_a_successor,
     mounts::pages_under_a_lock_outlast_an_outage,
-    mounts::an_idle_reader_recalls_no_file,
+    mounts::an_idle_reader_recalls_a_file_only_at_a_lock,
     mounts::direct_writes_to_a_delegated_file_reach_the_next_open,
     mounts::appends_to_a_delegated_file_are_stored_once,
     mounts::appends_of_an_expired_session_overwrite_nothing,

@@ -74,17 +74,17 @@ pub async fn appends_of_an_expired_session_overwrite_nothing(stage: &Stage) -> O
     Ok(())
 }
 
-pub async fn an_idle_reader_recalls_no_file(stage: &Stage) -> Outcome {
+pub async fn an_idle_reader_recalls_a_file_only_at_a_lock(stage: &Stage) -> Outcome {
     let (writer, reader) = tokio::join!(Process::mount(stage, "a"), Process::mount(stage, "b"));
     let observer = Actor::new(stage).await?;
     let log = must(&writer, async |linux| linux.open("log", APPEND | libc::O_CREAT).await).await?;
-    let _idle = must(&reader, async |linux| linux.open("log", libc::O_RDONLY).await).await?;
+    let idle = must(&reader, async |linux| linux.open("log", libc::O_RDONLY).await).await?;
     let locked = must(&reader, async |linux| linux.open("lock", libc::O_RDWR | libc::O_CREAT).await).await?;
     let _log = must(&writer, async move |_| append(&log, 0..FIRST).await.map(|()| log)).await?;
     pause(1200).await;
-    must(&reader, async move |_| locked.lock(libc::F_WRLCK).await).await?;
     require_delegated(&observer, "log").await?;
-    let found = read(&reader, "log").await?;
+    // A mapping asks for no attributes.
+    let found = must(&reader, async move |_| locked.lock(libc::F_WRLCK).await.and(idle.load().await)).await?;
     ensure!(found.iter().copied().eq(0..FIRST), "the log has {found:?}");
     Ok(())
 }

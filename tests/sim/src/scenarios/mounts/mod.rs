@@ -22,7 +22,7 @@ use futures::future::try_join_all;
 use tokio::sync::oneshot::Receiver;
 
 pub use self::delegated_files::{
-    an_idle_reader_recalls_no_file, appends_of_an_expired_session_overwrite_nothing,
+    an_idle_reader_recalls_a_file_only_at_a_lock, appends_of_an_expired_session_overwrite_nothing,
     appends_to_a_delegated_file_are_stored_once, direct_writes_to_a_delegated_file_reach_the_next_open,
 };
 use self::kernel::{Linux, Sys};
