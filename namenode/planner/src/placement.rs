@@ -78,7 +78,7 @@ pub fn choose(nodes: &Nodes, request: &PlacementRequest<'_>) -> Result<Vec<u32>,
     }
     let mut random = Random::new(request.seed);
     let mut selection = Selection::default();
-    for tier in 0..=NEARLY_FULL {
+    for tier in 0..=AVOIDED_AND_FILLING {
         let candidates =
             open.iter().filter(|(id, node)| rank(*id, node, request) == Some(tier)).copied().collect();
         selection.fill(candidates, request.replicas, request.host, &mut random);
@@ -104,14 +104,19 @@ fn minimum(nodes: &Nodes, request: &PlacementRequest<'_>) -> usize {
     if members < MIN_REPLICAS_DATANODES { 1 } else { request.min_replicas.min(request.replicas).max(1) }
 }
 
-/// Highest rank that `rank` returns.
+/// The highest ranks that `rank` returns.
 const NEARLY_FULL: u8 = 2;
+const AVOIDED_AND_FILLING: u8 = 3;
+/// Number of chunks for which a live datanode needs room to be left out of a chain. Otherwise later writes could take the room
+/// for the missing replica before repair does.
+const CHUNKS_TO_CATCH_UP: u64 = 3;
 
 /// Returns 0 for preferred datanodes, more for those used only if there are too few, and `None` for those
-/// that the client just failed on.
+/// that the client just failed on and that can get their replica later.
 fn rank(id: u32, node: &Node, request: &PlacementRequest<'_>) -> Option<u8> {
     if request.avoid.contains(&id) {
-        None
+        let is_filling = node.for_writers() < request.room.saturating_mul(CHUNKS_TO_CATCH_UP);
+        (is_filling && node.liveness == Liveness::Live && !request.is_owed).then_some(AVOIDED_AND_FILLING)
     } else if node.for_writers() < request.room {
         Some(NEARLY_FULL)
     } else {
@@ -514,6 +519,17 @@ mod tests {
         }
         let alone = cluster(&["a"]);
         assert_eq!(choose(&alone, &request(0, &one)).unwrap(), [1], "one avoided node is better than none");
+    }
+
+    #[test]
+    fn an_avoided_node_that_may_have_no_room_for_repair_costs_no_replica() {
+        let (one, mut nodes) = (BTreeSet::from([1]), cluster(&["a"; 4]));
+        nodes.get_mut(&1).unwrap().available = 100 << 20;
+        assert!(!choose(&nodes, &request(0, &one)).unwrap().contains(&1), "the others suffice");
+        nodes.remove(&4);
+        let count =
+            |is_owed| choose(&nodes, &PlacementRequest { is_owed, ..request(0, &one) }).unwrap().len();
+        assert_eq!((count(false), count(true)), (3, 2), "acknowledged bytes take a chain that works");
     }
 
     #[test]
