@@ -8,6 +8,7 @@ use cairn_engine::File;
 use cairn_proto::snapshot::is_inside;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout_at};
 
 use crate::kernel_cache::dentries::TICK;
 use crate::mount_state::MountState;
@@ -18,7 +19,7 @@ const ATIME_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two checks of the open files for changes: under leases, and without, where each is a query.
 const FOLLOW_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
-/// Time after which the other open files no longer wait for the check of one: a dead client may have its directory.
+/// Time after which the checks of a round no longer wait for each other: a dead client may have the directory of many files.
 const PROMPT_CHECK: Duration = Duration::from_millis(250);
 /// Interval between two updates of the ledger.
 const LEDGER_INTERVAL: Duration = Duration::from_millis(250);
@@ -61,10 +62,11 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
         inodes.dedup();
         without_holes.lock().retain(|inode| mount.page_sessions.has(*inode));
         inodes.retain(|inode| !is_inside(*inode) && !refreshing.contains_key(inode));
+        let deadline = Instant::now() + PROMPT_CHECK;
         for inode in inodes {
             let Some(open) = mount.cluster.opened(inode) else { continue };
             let mut check = Box::pin(check_open_file(mount.clone(), open, without_holes.clone()));
-            let checked = match tokio::time::timeout(PROMPT_CHECK, &mut check).await {
+            let checked = match timeout_at(deadline, &mut check).await {
                 Ok(None) => continue,
                 checked => checked.ok(),
             };
