@@ -7,6 +7,7 @@ use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 
 use crate::sd_notify::{self, Stored};
 
-/// A program that was started so often within this time is given up.
+/// A program that was started so often within this time is given up. A process that was killed while it served does not count.
 const START_LIMIT: (usize, Duration) = (8, Duration::from_secs(10));
 /// Delay before a program is started again that ended before it was ready.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -145,6 +146,12 @@ impl Shared {
             };
             if state.status.is_empty() {
                 state.status = format!("the process ended early: {how}");
+            }
+            let is_killed = |status: &Option<ExitStatus>| {
+                status.is_none_or(|status| status.signal() == Some(Signal::KILL.as_raw()))
+            };
+            if state.is_ready && ended.as_ref().is_ok_and(is_killed) {
+                starts.pop_back();
             }
             let is_left = !state.stored.is_empty() && !state.is_stopping;
             if !is_left || starts.len() >= START_LIMIT.0 {
@@ -319,6 +326,25 @@ mod tests {
         }
         assert_eq!(keeper.wait(None), Some(false));
         assert_eq!(content(&keeper.take_stored()["a"]), "2\n2\n");
+    }
+
+    #[test]
+    fn only_a_program_that_fails_by_itself_is_given_up() {
+        let file = tempfile::tempfile().unwrap();
+        let script = "export $CAIRN_PASSED_FILES; echo >> /dev/fd/$a; exec sleep 600";
+        let keeper = shell(script, [("a".into(), file.try_clone().unwrap())].into());
+        let end = |start, signal| {
+            while content(&file).len() < start {
+                if keeper.wait(Some(Duration::from_millis(5))).is_some() {
+                    return false;
+                }
+            }
+            keeper.0.state.lock().is_ready = true;
+            keeper.signal(signal);
+            true
+        };
+        assert!((1..=20).all(|start| end(start, libc::SIGKILL)));
+        assert!((21..=1000).any(|start| !end(start, libc::SIGUSR1)));
     }
 
     #[test]

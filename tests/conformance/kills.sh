@@ -54,7 +54,6 @@ for program in postgres sqlite npm; do
     jobs="$jobs $!"
 done
 for _ in $(seq "$kills"); do
-    # The keeper gives up after eight starts in ten seconds.
     sleep "$(shuf -i 1500-3000 -n 1)e-3"
     pkill -KILL --parent "$keeper" || fail "the mount has no process"
 done

@@ -37,7 +37,7 @@ fn programs_notice_none_of_several_kills() {
     thread::scope(|scope| {
         let workers = [0, 1].map(|index| scope.spawn(move || work(index)));
         let killed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            // The keeper gives up after more starts in a short time.
+            // The keeper gives up if more processes in a short time end before they are ready.
             for _ in 0..6 {
                 let before = rounds[0].load(Ordering::Acquire);
                 wait_until("another round", || {
