@@ -53,13 +53,11 @@ impl Grace {
 pub struct ReleasedChunks(BTreeMap<u64, u64>);
 
 impl ReleasedChunks {
-    /// Records that `session` will not commit any more bytes of `chunk`. False: there is no room for that.
-    pub fn insert(&mut self, chunk: u64, session: u64) -> bool {
-        let has_room = self.0.len() < MAX_RELEASED;
-        if has_room {
+    /// Records that `session` will not commit any more bytes of `chunk`.
+    pub fn insert(&mut self, chunk: u64, session: u64) {
+        if self.0.len() < MAX_RELEASED {
             self.0.insert(chunk, session);
         }
-        has_room
     }
 
     /// Whether the session that wrote the chunk has released it.

@@ -16,7 +16,6 @@ pub mod inventory_walk;
 pub mod liveness;
 pub mod lost_part;
 pub mod misplacement;
-pub mod old_writers;
 pub mod placement;
 pub mod proof;
 pub mod random;

@@ -22,7 +22,7 @@ use crate::api::mutations::{CallHeader, change, check_reach};
 use crate::api::queries::{self, PendingQuery};
 use crate::api::reply_queue::{Disconnected, Outgoing, Replies, reject_all, reserve_slot};
 use crate::api::reply_sender::send_replies;
-use crate::api::{rights, self_service, validate};
+use crate::api::{old_clients, rights, self_service, validate};
 use crate::leader::capabilities::Readable;
 use crate::leader::inode_leases::LeaseStream;
 use crate::leader::open_files::OpenFiles;
@@ -195,10 +195,6 @@ async fn handle_batch(
     };
     if !expired && batch.session != 0 {
         context.record_open_files(&member.open_files, batch.session, batch.open_files.as_ref())?;
-        // Reports of open files and of released chunks came with the same version.
-        if context.reports_open_files && !context.reports_uncommitted {
-            member.replication.keep_unreleased(batch.session);
-        }
         if !batch.uncommitted.is_empty() {
             member.replication.keep_uncommitted(batch.session, &batch.uncommitted);
         }
@@ -270,21 +266,20 @@ async fn handle_batch(
                     Some(mutation::Op::SetQuota(change)) => change.uid = uid,
                     _ => {}
                 }
-                match validate::command(batch.session, &context.owner, cred, write) {
-                    Ok(command) => match check_reach(&member, confinement.as_ref(), &command) {
-                        Ok(()) => {
-                            let command = Command { is_one_user, ..command };
-                            change(
-                                &member,
-                                &node_state.recalls,
-                                CallHeader { request, id, lease },
-                                command,
-                                slot,
-                            )
-                            .await;
+                let recalls = &node_state.recalls;
+                let checked =
+                    validate::command(batch.session, &context.owner, cred, write).and_then(|mut command| {
+                        check_reach(&member, confinement.as_ref(), &command)?;
+                        let op = command.mutation.as_mut().and_then(|mutation| mutation.op.as_mut());
+                        if let Some(op) = op.filter(|_| !context.reports_uncommitted) {
+                            old_clients::withhold_delegations(&member, recalls, batch.session, op)?;
                         }
-                        Err(error) => slot.reject(id, error),
-                    },
+                        Ok(Command { is_one_user, ..command })
+                    });
+                match checked {
+                    Ok(command) => {
+                        change(&member, recalls, CallHeader { request, id, lease }, command, slot).await
+                    }
                     Err(error) => slot.reject(id, error),
                 }
             }

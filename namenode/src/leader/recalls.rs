@@ -70,9 +70,14 @@ impl Recalls {
     /// Recalls a directory from the session that has it; `sessions` follow how long that takes.
     pub fn send(&self, conflict: DelegationConflict, sessions: &Sessions) {
         sessions.recalled(conflict, Instant::now());
-        if let Some(stream) = self.lock().get(&conflict.session) {
+        self.request(conflict.session, conflict.directory);
+    }
+
+    /// Recalls a directory that nobody waits for, so the session may take any time to return it.
+    pub fn request(&self, session: u64, directory: u64) {
+        if let Some(stream) = self.lock().get(&session) {
             // If the queue is full, or the session has no stream now, the recall is repeated later.
-            let _ = stream.recalls.try_send(conflict.directory);
+            let _ = stream.recalls.try_send(directory);
         }
     }
 

@@ -88,8 +88,7 @@ impl LeaderState {
 
     /// Records that a session will commit no more bytes of a chunk.
     pub fn release(&mut self, chunk: u64, session: u64) {
-        let is_recorded = self.purges.released.insert(chunk, session);
-        self.purges.old_writers.note_release(chunk, session, is_recorded);
+        self.purges.released.insert(chunk, session);
         self.replicas.uncommitted.remove(chunk, session);
     }
 

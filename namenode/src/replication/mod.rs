@@ -202,17 +202,10 @@ impl ReplicationManager {
 
     /// Notes that a session has yet to commit bytes of these chunks.
     pub fn keep_uncommitted(&self, session: u64, chunks: &[u64]) {
-        let for_ms = self.0.settings.report_ms();
+        // A session is heard within its lease, which is no longer than the grace period; not each message has the list.
+        let for_ms = (self.0.settings.garbage_grace.as_millis() as u64).saturating_mul(2);
         self.0
             .with(None, |leader, now_ms| leader.replicas.uncommitted.renew(session, chunks, now_ms, for_ms));
-    }
-
-    /// Notes a message of a session that reports only its released chunks.
-    pub fn keep_unreleased(&self, session: u64) {
-        let for_ms = self.0.settings.report_ms();
-        self.0.with(None, |leader, now_ms| {
-            leader.purges.old_writers.renew(session, now_ms.saturating_add(for_ms))
-        });
     }
 
     /// Notes that a session will commit no more bytes of these chunks: without live ones they are garbage.

@@ -2,7 +2,6 @@
 
 use cairn_metadata::records;
 use cairn_planner::garbage::{self, ClockStability, FutureTimestamps, Grace, ReleasedChunks};
-use cairn_planner::old_writers::OldWriters;
 use cairn_planner::proof::BackupClaim;
 use cairn_planner::space::Scarcity;
 use cairn_proto::store::Chunk;
@@ -18,7 +17,6 @@ use super::space_reclaim::RECLAIM_TIMEOUT_MS;
 pub(super) struct Purges {
     pub clock_stability: ClockStability,
     pub released: ReleasedChunks,
-    pub old_writers: OldWriters,
     /// When a writer was last told to wait for space.
     pub writer_waited_ms: Option<u64>,
     pub pending_deletes: PendingDeletes,
@@ -31,7 +29,6 @@ impl Purges {
         Purges {
             clock_stability: ClockStability::new(now_ms),
             released: ReleasedChunks::default(),
-            old_writers: OldWriters::default(),
             writer_waited_ms: None,
             pending_deletes: PendingDeletes::default(),
             future_timestamps: FutureTimestamps::default(),
@@ -62,14 +59,11 @@ impl Purges {
                 Scarcity::on(&replicas.registry.nodes, &record.replicas)
             };
             grace = grace.of_released(scarcity);
-        } else if records::is_dead(record) && self.old_writers.may_commit(id, record) {
-            // As if it had been reported, so that it is repaired, too.
-            return replicas.uncommitted.renew(record.session, &[id], now_ms, replicas.settings.report_ms());
         } else if replicas.uncommitted.may_contain(id, record) {
             return;
         } else if self.writer_waited_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < RECLAIM_TIMEOUT_MS)
         {
-            // It cannot commit the bytes that it has appended, and the first release reports no chunks at all.
+            // It cannot commit the bytes that it has appended, and before version 0.3.0 does not report them.
             grace.grace_ns = grace_ns.max(2 * RECLAIM_TIMEOUT_MS as i64 * 1_000_000);
         }
         let is_held = replicas.settings.hold.covers(id, record, now_ns);

@@ -160,7 +160,6 @@ pub(super) fn end(
     now_ns: i64,
 ) -> bool {
     leader.replicas.uncommitted.expire(now_ms);
-    leader.purges.old_writers.expire(now_ms);
     for &(chunk, session) in &read.orphans {
         leader.release(chunk, session);
     }

@@ -104,12 +104,6 @@ const REPAIR_RATE: &str = "repair_bytes_per_second";
 const COMPACTION_RATE: &str = "compaction_bytes_per_second";
 
 impl Settings {
-    /// Returns the time for which a session's report of its chunks counts. It is heard within its lease, which is no longer than
-    /// the grace period; not each message has a report.
-    pub(super) fn report_ms(&self) -> u64 {
-        (self.garbage_grace.as_millis() as u64).saturating_mul(2)
-    }
-
     /// Returns the settings with those that the cluster has instead.
     pub(super) fn under(&self, meta: &Meta) -> Settings {
         let value = |name| settings::value(meta, name);

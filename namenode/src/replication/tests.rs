@@ -324,20 +324,6 @@ async fn a_chunk_with_only_uncommitted_bytes_is_needed_and_repaired() {
 }
 
 #[tokio::test]
-async fn a_chunk_of_an_old_writer_is_purged_only_after_its_release() {
-    let (mut cluster, _fakes) = TestLeader::with_nodes(3).await;
-    let (waiting, released) = (cluster.write(), cluster.write());
-    cluster.replication.0.with(None, |leader, _| leader.purges.old_writers.renew(cluster.session, u64::MAX));
-    cluster.remove(waiting);
-    cluster.remove(released);
-    cluster.replication.released(cluster.session, &[released]);
-    cluster.until("purged", |cluster| cluster.chunk(released).is_none()).await;
-    assert!(cluster.chunk(waiting).is_some(), "it has been garbage for longer");
-    cluster.replication.released(cluster.session, &[waiting]);
-    cluster.until("purged", |cluster| cluster.chunk(waiting).is_none()).await;
-}
-
-#[tokio::test]
 async fn a_node_that_lost_its_disk_is_filled_again() {
     let (mut cluster, mut fakes) = TestLeader::with_nodes(3).await;
     let chunks: Vec<u64> = (0..10).map(|_| cluster.write()).collect();

@@ -3,6 +3,7 @@
 mod catch_up;
 mod full_disk;
 mod group;
+mod old_clients;
 mod single;
 
 use std::net::TcpListener;
@@ -102,12 +103,14 @@ pub struct Client {
     pub addresses: Vec<String>,
     pub session: u64,
     seq: u64,
+    /// It acts as a client before version 0.3.0.
+    pub is_old: bool,
 }
 
 impl Client {
     pub fn new(configs: &[Config]) -> Client {
         let addresses = configs.iter().map(|config| config.advertise.clone()).collect();
-        Client { runtime: runtime(), addresses, session: 0, seq: 0 }
+        Client { runtime: runtime(), addresses, session: 0, seq: 0, is_old: false }
     }
 
     async fn exchange(address: &str, batch: CallBatch) -> Option<ReplyBatch> {
@@ -132,7 +135,12 @@ impl Client {
     /// Sends one call to one namenode; `None` if it does not answer.
     pub fn call_one(&self, address: &str, kind: call::Kind) -> Option<Reply> {
         let calls = vec![Call { id: 1, cred: Some(Cred::default()), kind: Some(kind), ..Call::default() }];
-        let batch = CallBatch { session: self.session, calls, ..CallBatch::default() };
+        let batch = CallBatch {
+            session: self.session,
+            calls,
+            reports_uncommitted: !self.is_old,
+            ..CallBatch::default()
+        };
         let reply =
             async { tokio::time::timeout(Duration::from_secs(5), Self::exchange(address, batch)).await };
         self.runtime.block_on(reply).ok().flatten()?.replies.pop()
