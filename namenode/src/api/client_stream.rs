@@ -22,9 +22,10 @@ use crate::api::mutations::{CallHeader, change, check_reach};
 use crate::api::queries::{self, PendingQuery};
 use crate::api::reply_queue::{Disconnected, Outgoing, Replies, reject_all, reserve_slot};
 use crate::api::reply_sender::send_replies;
-use crate::api::{old_clients, rights, self_service, validate};
+use crate::api::{rights, self_service, validate};
 use crate::leader::capabilities::Readable;
 use crate::leader::inode_leases::LeaseStream;
+use crate::leader::old_clients;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::users::Meter;
 use crate::membership::member::Member;
@@ -47,6 +48,7 @@ pub async fn serve(
         caller,
         reports_open_files: false,
         reports_uncommitted: false,
+        undelegated_in: None,
         reported: None,
         leases: None,
         description: String::new(),
@@ -94,6 +96,8 @@ struct CallerContext {
     reports_open_files: bool,
     /// The same for the chunks that it has yet to commit.
     reports_uncommitted: bool,
+    /// For an old client, the leader's era in which it has opened its session or had its delegations recalled.
+    undelegated_in: Option<u64>,
     /// Session that has reported its open files on this stream, and the leader's era at that time.
     reported: Option<(u64, u64)>,
     /// The stream as one that gets invalidations of leases.
@@ -195,6 +199,12 @@ async fn handle_batch(
     };
     if !expired && batch.session != 0 {
         context.record_open_files(&member.open_files, batch.session, batch.open_files.as_ref())?;
+        if !context.reports_uncommitted {
+            let era = Some(member.open_files.era());
+            if std::mem::replace(&mut context.undelegated_in, era) != era {
+                old_clients::recall_delegations(&member, &node_state.recalls, batch.session);
+            }
+        }
         if !batch.uncommitted.is_empty() {
             member.replication.keep_uncommitted(batch.session, &batch.uncommitted);
         }
@@ -259,6 +269,9 @@ async fn handle_batch(
                 }
                 let op = write.mutation.as_mut().and_then(|mutation| mutation.op.as_mut());
                 match op {
+                    Some(mutation::Op::OpenSession(_)) if batch.session == 0 => {
+                        context.undelegated_in = Some(member.open_files.era());
+                    }
                     Some(mutation::Op::ChangeSetting(change)) => change.uid = uid,
                     Some(mutation::Op::SetUserLimit(change)) => change.uid = uid,
                     Some(mutation::Op::SetSchedule(change)) => change.uid = uid,
@@ -272,7 +285,7 @@ async fn handle_batch(
                         check_reach(&member, confinement.as_ref(), &command)?;
                         let op = command.mutation.as_mut().and_then(|mutation| mutation.op.as_mut());
                         if let Some(op) = op.filter(|_| !context.reports_uncommitted) {
-                            old_clients::withhold_delegations(&member, recalls, batch.session, op)?;
+                            old_clients::withhold_delegation(op)?;
                         }
                         Ok(Command { is_one_user, ..command })
                     });

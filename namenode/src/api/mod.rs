@@ -9,7 +9,6 @@ mod held_replies;
 mod leaving;
 mod mutations;
 pub mod narrowed;
-mod old_clients;
 pub mod queries;
 pub mod redaction;
 pub mod reply_queue;

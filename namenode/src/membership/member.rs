@@ -31,6 +31,7 @@ use crate::fatal::FatalSignal;
 use crate::identity::{Identity, Phase};
 use crate::leader::commit_barrier::CommitBarrier;
 use crate::leader::inode_leases::InodeLeases;
+use crate::leader::old_clients::OldDelegations;
 use crate::leader::open_files::OpenFiles;
 use crate::leader::sessions::{self, Sessions};
 use crate::leader::users::Users;
@@ -76,6 +77,8 @@ pub struct Member {
     pub users: Users,
     /// Holds snapshots and backups until the namespace has all that was synced before them.
     pub commit_barrier: CommitBarrier,
+    /// Old clients whose delegations are being recalled.
+    pub old_delegations: OldDelegations,
     /// Whether clients' changes are logged with their users.
     pub audit: bool,
     /// Counters of this namenode.
@@ -228,6 +231,7 @@ impl Member {
             leases,
             users: Users::new(Duration::from_millis(config.session_lease_ms)),
             commit_barrier: CommitBarrier::default(),
+            old_delegations: OldDelegations::default(),
             audit: config.audit,
             counters,
             alarm,

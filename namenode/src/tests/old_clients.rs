@@ -1,6 +1,8 @@
 //! Clients before version 0.3.0 and delegations.
 
-use cairn_proto::fs::{ApplyDelegatedOps, CreateFile, DelegateTree, DelegatedOp, ReserveInodes};
+use std::collections::BTreeSet;
+
+use cairn_proto::fs::DelegateTree;
 
 use super::*;
 
@@ -37,38 +39,31 @@ fn an_old_client_gets_no_delegation() {
 }
 
 #[test]
-fn a_delegation_from_before_the_upgrade_is_recalled_when_it_is_used() {
+fn delegations_from_before_the_upgrade_are_recalled_when_the_client_connects() {
     let dir = tempfile::tempdir().unwrap();
     let configs = configs(dir.path(), 1);
     let _node = Node::start(configs[0].clone());
-    let mut client = Client::new(&configs);
+    let (mut client, mut other) = (Client::new(&configs), Client::new(&configs));
     client.open_session();
-    let (directory, _) = mkdir_delegated(&mut client, "a");
-    let inode = match client.change(mutation::Op::ReserveInodes(ReserveInodes { count: 1 })).result {
-        Some(outcome::Result::Reserved(reserved)) => reserved.first,
-        other => panic!("{other:?}"),
-    };
-    let at = Some(NodeRef { inode: directory, path: "file".into() });
-    let create = mutation::Op::Create(CreateFile { at, mode: 0o644, exclusive: true, ..Default::default() });
-    let ops = vec![DelegatedOp { time_ns: 1, inode, mutation: Some(Mutation { op: Some(create) }) }];
-    let series = mutation::Op::ApplyDelegatedOps(ApplyDelegatedOps { ops, last: 1 });
-    let write = MutationCall { seq: 9, acked: 0, mutation: Some(Mutation { op: Some(series) }), call: 0 };
-    let kind = Some(call::Kind::Mutation(write));
-    let call = Call { id: 1, cred: Some(Cred::default()), kind, ..Call::default() };
-    let batch = |calls| CallBatch { session: client.session, calls, ..CallBatch::default() };
-    let batches = futures::stream::iter([batch(Vec::new()), batch(vec![call])]);
+    other.open_session();
+    let (first, _) = mkdir_delegated(&mut client, "first");
+    assert!(mkdir_delegated(&mut other, "other").1);
+    // More directories than one step of the search reads.
+    let deep = Mkdir { at: Some(at(&"d/".repeat(600))), mode: 0o755, parents: true, ..Mkdir::default() };
+    assert_eq!(error_of(&client.change(mutation::Op::Mkdir(deep))), None);
+    let (last, _) = mkdir_delegated(&mut client, "last");
 
     let recalled = async {
         let mut namenode = peer_client::namenode(&Env::default().network, &client.addresses[0]).unwrap();
+        let batches = futures::stream::iter([CallBatch { session: client.session, ..CallBatch::default() }]);
         let stream = futures::StreamExt::chain(batches, futures::stream::pending());
         let mut replies = namenode.client_stream(stream).await.unwrap().into_inner();
-        loop {
-            let recalled = replies.message().await.unwrap().unwrap().recalled;
-            if !recalled.is_empty() {
-                return recalled;
-            }
+        let mut recalled = BTreeSet::new();
+        while recalled.len() < 2 {
+            recalled.extend(replies.message().await.unwrap().unwrap().recalled);
         }
+        recalled
     };
-    assert_eq!(client.block_on(async { tokio::time::timeout(TIMEOUT, recalled).await }), Ok(vec![directory]));
-    assert_eq!(client.status().sessions, 1);
+    let recalled = client.block_on(async { tokio::time::timeout(TIMEOUT, recalled).await });
+    assert_eq!(recalled, Ok(BTreeSet::from([first, last])));
 }
