@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use cairn_engine::{Handle, NamespaceSync};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::directory_passes::SharedStream;
+use crate::kernel_cache::versions::PageDrop;
 use crate::succession::entries::{DirectoryEntry, FileEntry};
 use crate::succession::ledger::Recorded;
 
@@ -22,6 +23,8 @@ pub(crate) struct FileHandle {
     pub opened_at: u64,
     /// The thread that has opened it; 0: unknown.
     pub opened_by: u32,
+    /// The drop of the pages that its open has asked for, until that is confirmed.
+    pub page_drop: Mutex<Option<PageDrop>>,
     /// Opened for reading, so that it can be mapped.
     pub readable: bool,
     /// Opened for writing.

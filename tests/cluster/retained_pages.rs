@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Barrier;
+use std::thread;
 
 use rustix::fs::{FallocateFlags, fallocate};
 
@@ -91,5 +93,31 @@ fn retained_pages_hide_no_change() {
             "{round}"
         );
         assert!(paths.iter().all(|path| fs::read(path).unwrap() == content), "{round}");
+    }
+}
+
+#[test]
+fn programs_that_open_a_changed_file_at_once_all_read_the_change() {
+    let Some(mounts) = TwoMounts::up_with("60", "noatime") else { return };
+    let (read, written, mut content) = (mounts.first.join("f"), mounts.second.join("f"), Vec::new());
+    // The kernel drops the last of many pages long after the reply to the first open.
+    write_at(&written, &mut content, 0, &vec![0; 4 * SIZE]);
+    let last = content.len() - 1;
+    for round in 1..=12 {
+        assert!(fs::read(&read).unwrap() == content);
+        let modified = fs::metadata(&written).unwrap().modified().unwrap();
+        write_at(&written, &mut content, last, &[round]);
+        File::open(&written).unwrap().set_modified(modified).unwrap();
+        let start = Barrier::new(4);
+        thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    let mut byte = [0];
+                    start.wait();
+                    File::open(&read).unwrap().read_exact_at(&mut byte, last as u64).unwrap();
+                    assert_eq!(byte, [round]);
+                });
+            }
+        });
     }
 }

@@ -167,8 +167,10 @@ impl MountState {
         // After the attributes, so that it has all changes up to their version.
         let content = self.cluster.content_mark(file);
         let before = self.kernel_cache.retention(attr.inode, |retention| *retention);
+        let pending_drop = self.kernel_cache.pending_drop(attr.inode);
         // Changed pages of a mapping have to be written back.
-        let may_retain = !self.page_sessions.has(attr.inode) && self.has_sound_pages(attr.inode);
+        let may_retain =
+            pending_drop.is_none() && !self.page_sessions.has(attr.inode) && self.has_sound_pages(attr.inode);
         let first = if may_retain { before.first_changed(content).min(attr.size) } else { 0 };
         let announced = Arc::new(self.file_ends.announce(attr.inode, attr.size));
         self.kernel_cache.may_have_size(attr.inode, attr.size);
@@ -196,16 +198,19 @@ impl MountState {
             retention.earn(first);
         });
         self.kernel_cache.refreshed(&attr);
+        if let Some(drop) = pending_drop {
+            self.kernel_cache.confirm_drop(attr.inode, drop);
+        }
         if announced.unless_cancelled(|| file.attr().size) < Some(attr.size) {
             self.kernel_cache.forget_least_size(attr.inode);
         }
         Ok(())
     }
 
-    /// Refreshes the pages of a file, if it is open and has changed elsewhere.
+    /// Refreshes the pages of a file, if it is open and has changed elsewhere, or an open may still be dropping them.
     pub(crate) async fn refresh_changed_pages(&self, inode: u64) {
         let refresh = self.refreshes.begin(inode).await;
-        if self.must_drop_pages(inode).await
+        if (self.must_drop_pages(inode).await || self.kernel_cache.pending_drop(inode).is_some())
             && let Some(open) = self.cluster.opened(inode)
             && let Err(error) = self.refresh_pages_in(refresh, &open).await
         {

@@ -6,8 +6,10 @@
 //! outlasts its record, until the kernel forgets the inode: reading them again costs far more than any attributes.
 
 use std::collections::HashMap;
+use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
+use cairn_engine::ContentMark;
 use cairn_proto::fs::Attr;
 use parking_lot::Mutex;
 
@@ -52,6 +54,11 @@ impl From<&Stat> for Shown {
     }
 }
 
+/// An open that has the kernel drop the pages. The kernel does so after the reply, and other opens can return meanwhile. So the
+/// old pages are gone only when a request comes through the new descriptor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PageDrop(NonZeroU64);
+
 #[derive(Clone, Copy, Default)]
 struct CachedVersions {
     attributes: CachedAttrs,
@@ -61,6 +68,8 @@ struct CachedVersions {
     invalidated_at: u64,
     /// The version of the pages; `None` if they are not known to be valid.
     pages: Option<u64>,
+    /// Until this drop or a later one is confirmed, the kernel may have older ones.
+    pending_drop: Option<PageDrop>,
     /// The kernel has evicted the inode since its last open. A hint only: the message may be late.
     is_forgotten: bool,
     /// The bounds of the kernel's size.
@@ -80,6 +89,8 @@ struct Generations {
     idle_pages: HashMap<u64, u64>,
     /// When records were last evicted.
     evicted_at: Option<Instant>,
+    /// Number of [`PageDrop`]s so far.
+    drops: u64,
 }
 
 impl Generations {
@@ -89,9 +100,9 @@ impl Generations {
                 self.evicted_at = Some(Instant::now());
             }
             let evicted = std::mem::replace(&mut self.old, std::mem::take(&mut self.young));
-            let idle = evicted
-                .into_iter()
-                .filter(|(inode, record)| !record.is_forgotten && !self.old.contains_key(inode));
+            let idle = evicted.into_iter().filter(|(inode, record)| {
+                !record.is_forgotten && record.pending_drop.is_none() && !self.old.contains_key(inode)
+            });
             let room = MAX_IDLE_FILES - self.idle_pages.len();
             self.idle_pages
                 .extend(idle.filter_map(|(inode, record)| Some((inode, record.pages?))).take(room));
@@ -185,15 +196,36 @@ impl KernelCache {
         record.invalidated_at = record.invalidated_at.max(version);
     }
 
-    /// Records an open at this version. Returns whether the kernel's pages, if any, are of this version too.
-    ///
-    /// The file did not change between two opens at one version, so pages read meanwhile are of that version.
-    pub(crate) fn keep_pages(&self, inode: u64, version: u64) -> bool {
+    /// Records an open at this version and content. `are_current` decides about the pages, given whether they are of this version:
+    /// the file did not change between two opens at one version. Returns `None` if the kernel may keep them.
+    pub(crate) fn open(
+        &self,
+        inode: u64,
+        (version, content): (u64, Option<ContentMark>),
+        are_current: impl FnOnce(bool) -> bool,
+    ) -> Option<PageDrop> {
         let mut generations = self.generations.lock();
+        let recorded = generations.entry(inode).pages.replace(version);
+        let are_current = are_current(recorded.or(generations.idle_pages.remove(&inode)) == Some(version));
+        let next = PageDrop(NonZeroU64::MIN.saturating_add(generations.drops));
+        generations.drops += 1;
         let record = generations.entry(inode);
         record.is_forgotten = false;
-        let recorded = record.pages.replace(version);
-        recorded.or(generations.idle_pages.remove(&inode)) == Some(version)
+        if !are_current {
+            record.pending_drop = Some(next);
+            record.retention.restart(&record.retention.clone(), content);
+        }
+        record.pending_drop
+    }
+
+    /// Returns the drop that is not confirmed yet.
+    pub(crate) fn pending_drop(&self, inode: u64) -> Option<PageDrop> {
+        self.generations.lock().entry(inode).pending_drop
+    }
+
+    /// Records that the kernel has dropped all pages since this drop was asked for.
+    pub(crate) fn confirm_drop(&self, inode: u64, done: PageDrop) {
+        self.generations.lock().entry(inode).pending_drop.take_if(|pending| *pending <= done);
     }
 
     /// Reads or changes what decides whether the pages outlast a change.
@@ -306,6 +338,23 @@ mod tests {
         Attr { inode, version, ..Attr::default() }
     }
 
+    /// Opens a file and reads from it. Returns whether the open has kept the pages.
+    fn keep_pages(kernel_cache: &KernelCache, inode: u64, version: u64) -> bool {
+        let drop = kernel_cache.open(inode, (version, None), |is_same| is_same);
+        drop.inspect(|drop| kernel_cache.confirm_drop(inode, *drop)).is_none()
+    }
+
+    #[test]
+    fn no_open_keeps_pages_that_an_earlier_one_may_still_be_dropping() {
+        let kernel_cache = KernelCache::default();
+        let open = |version| kernel_cache.open(5, (version, None), |is_same| is_same);
+        let (old, first) = (open(1).unwrap(), open(2).unwrap());
+        kernel_cache.confirm_drop(5, old);
+        assert_eq!(kernel_cache.open(5, (2, None), |_| true), Some(first));
+        kernel_cache.confirm_drop(5, open(2).unwrap());
+        assert_eq!(open(2), None);
+    }
+
     #[test]
     fn a_late_answer_does_not_hide_a_list() {
         let kernel_cache = KernelCache::default();
@@ -322,13 +371,13 @@ mod tests {
     #[test]
     fn pages_are_kept_from_one_open_to_the_next_of_the_same_version() {
         let kernel_cache = KernelCache::default();
-        assert!(!kernel_cache.keep_pages(5, 1));
-        assert!(kernel_cache.keep_pages(5, 1));
-        assert!(!kernel_cache.keep_pages(5, 2));
-        assert!(!kernel_cache.keep_pages(5, 1));
+        assert!(!keep_pages(&kernel_cache, 5, 1));
+        assert!(keep_pages(&kernel_cache, 5, 1));
+        assert!(!keep_pages(&kernel_cache, 5, 2));
+        assert!(!keep_pages(&kernel_cache, 5, 1));
         kernel_cache.mark_pages_invalid(5);
-        assert!(!kernel_cache.keep_pages(5, 1));
-        assert!(kernel_cache.keep_pages(5, 1));
+        assert!(!keep_pages(&kernel_cache, 5, 1));
+        assert!(keep_pages(&kernel_cache, 5, 1));
     }
 
     #[test]
@@ -352,12 +401,12 @@ mod tests {
     #[test]
     fn a_change_under_an_open_file_is_noticed_whatever_its_times_say() {
         let kernel_cache = KernelCache::default();
-        kernel_cache.keep_pages(5, 2);
+        keep_pages(&kernel_cache, 5, 2);
         assert!(!kernel_cache.has_older_pages(5, 2));
         assert!(!kernel_cache.has_older_pages(5, 1), "an answer that was long on its way");
         assert!(kernel_cache.has_older_pages(5, 3));
         kernel_cache.refreshed(&attr(5, 3));
-        assert!(!kernel_cache.has_older_pages(5, 3) && kernel_cache.keep_pages(5, 3));
+        assert!(!kernel_cache.has_older_pages(5, 3) && keep_pages(&kernel_cache, 5, 3));
         kernel_cache.mark_pages_invalid(5);
         assert!(kernel_cache.has_older_pages(5, 3), "what was written is lost");
     }
@@ -412,7 +461,7 @@ mod tests {
                 kernel_cache.record_sent(&attr(inode, 1));
             }
         };
-        (1..=6).for_each(|inode| assert!(!kernel_cache.keep_pages(inode, 9)));
+        (1..=6).for_each(|inode| assert!(!keep_pages(&kernel_cache, inode, 9)));
         look_at_others(1);
         kernel_cache.mark_pages_invalid(3);
         kernel_cache.forget(&[(Node(4), 1)]);
@@ -420,8 +469,8 @@ mod tests {
         kernel_cache.mark_pages_invalid(5);
         kernel_cache.forget(&[(Node(6), 1)]);
         assert_eq!(kernel_cache.generations.lock().idle_pages.len(), 2);
-        assert!(kernel_cache.keep_pages(1, 9) && !kernel_cache.keep_pages(2, 10));
-        assert!((3..=6).all(|inode| !kernel_cache.keep_pages(inode, 9)));
+        assert!(keep_pages(&kernel_cache, 1, 9) && !keep_pages(&kernel_cache, 2, 10));
+        assert!((3..=6).all(|inode| !keep_pages(&kernel_cache, inode, 9)));
         assert!(kernel_cache.generations.lock().idle_pages.is_empty());
     }
 }

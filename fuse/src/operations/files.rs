@@ -244,6 +244,10 @@ impl MountState {
         let inode = handle.file.inode();
         self.release_loss(&handle);
         self.files.remove(number);
+        if handle.page_drop.lock().is_some() && self.kernel_cache.pending_drop(inode).is_some() {
+            // Not even a flush has come, so the open was aborted before the kernel dropped the pages.
+            self.kernel_cache.mark_pages_invalid(inode);
+        }
         if handle.can_change_pages() {
             self.page_sessions.close(inode);
             if !self.page_sessions.has(inode) {

@@ -15,6 +15,7 @@ use crate::device::reply::{DIRECT_IO, Entry, KEEP_CACHE, Opened, PARALLEL_DIRECT
 use crate::device::request::NewMode;
 use crate::handles::FileHandle;
 use crate::kernel_cache::dentries::Name;
+use crate::kernel_cache::versions::PageDrop;
 use crate::mount_state::{MountState, child};
 use crate::options::Atime;
 use crate::sparse::is_all_hole;
@@ -169,10 +170,11 @@ impl MountState {
         }
         // Uncommitted writes have no version yet, and may have bypassed the pages.
         let is_settled = file.dirty_bytes() == 0 && file.attr().version == attr.version;
-        let current = (self.kernel_cache.keep_pages(inode, attr.version) && is_settled && !sets_atime)
-            || is_mapped
-            || is_retained;
-        Ok(self.opened(caller, file, flags, current && may_keep))
+        let are_current =
+            |is_same| ((is_same && is_settled && !sets_atime) || is_mapped || is_retained) && may_keep;
+        let drop =
+            self.kernel_cache.open(inode, (attr.version, self.cluster.content_mark(&file)), are_current);
+        Ok(self.opened(caller, file, flags, drop))
     }
 
     /// An open returns no attributes to the kernel, which would go on with its old size.
@@ -254,17 +256,19 @@ impl MountState {
             self.end_loss(inode, ended);
         }
         let attr = file.attr();
-        let current = self.kernel_cache.keep_pages(inode, attr.version);
-        Ok((self.created_entry(caller, name, &attr), self.opened(caller, file, flags, current)))
+        let drop =
+            self.kernel_cache
+                .open(inode, (attr.version, self.cluster.content_mark(&file)), |is_same| is_same);
+        if let Some(drop) = drop.filter(|_| !existed) {
+            // A new file has no pages.
+            self.kernel_cache.confirm_drop(inode, drop);
+        }
+        Ok((self.created_entry(caller, name, &attr), self.opened(caller, file, flags, drop)))
     }
 
-    fn opened(&self, caller: Caller, file: Handle, flags: i32, pages_are_current: bool) -> Opened {
+    fn opened(&self, caller: Caller, file: Handle, flags: i32, drop: Option<PageDrop>) -> Opened {
         let wanted = OpenFlags::from(flags);
         let (inode, request) = (file.inode(), Request::current());
-        if !pages_are_current {
-            let content = self.cluster.content_mark(&file);
-            self.kernel_cache.retention(inode, |retention| retention.restart(&retention.clone(), content));
-        }
         let entry = FileEntry {
             inode,
             flags,
@@ -272,8 +276,19 @@ impl MountState {
             kernel_size: self.kernel_cache.least_size(inode),
             ..FileEntry::default()
         };
-        let handle = self.files.insert(|number| self.file_handle(number, file, entry, caller.pid));
-        Opened { handle, flags: wanted.kernel_flags(pages_are_current) }
+        let handle = self.files.insert(|number| FileHandle {
+            page_drop: drop.into(),
+            ..self.file_handle(number, file, entry, caller.pid)
+        });
+        Opened { handle, flags: wanted.kernel_flags(drop.is_none()) }
+    }
+
+    /// Records a request through a descriptor, which shows that its open has returned.
+    pub(crate) fn confirm_open(&self, handle: &FileHandle) {
+        let drop = handle.page_drop.lock().take();
+        if let Some(drop) = drop {
+            self.kernel_cache.confirm_drop(handle.file.inode(), drop);
+        }
     }
 
     /// Returns the handle with this number of a file that this process has opened.
@@ -292,6 +307,7 @@ impl MountState {
         let handle = FileHandle {
             opened_at: file.attr().version,
             opened_by,
+            page_drop: None.into(),
             file,
             readable: wanted.readable,
             writable: wanted.writable,

@@ -188,7 +188,8 @@ async fn reply(
     let inode = node.inode();
     let missing =
         |handle| Failure::Errno(if mount.gone_files.get(handle).is_some() { libc::EIO } else { libc::EBADF });
-    let file = |handle| mount.files.get(handle).ok_or_else(|| missing(handle));
+    let find = |handle| mount.files.get(handle).ok_or_else(|| missing(handle));
+    let file = |handle| find(handle).inspect(|handle| mount.confirm_open(handle));
     let usable = |handle| -> Result<_, Failure> {
         let handle = file(handle)?;
         handle.check_usable()?;
@@ -272,7 +273,9 @@ async fn reply(
             Reply::Data(data)
         }
         Write { handle, write, data } => {
-            Reply::Size(mount.write(caller, &*file(handle)?, write, data).await?)
+            // The kernel writes pages back through any handle, also one whose open has not returned.
+            let handle = if write.from_cache { find(handle)? } else { file(handle)? };
+            Reply::Size(mount.write(caller, &handle, write, data).await?)
         }
         Flush { handle, owner } => {
             let closed = file(handle)?;

@@ -186,7 +186,9 @@ impl MountState {
         let is_shared = |&inode: &u64| {
             inode != locked
                 && !is_inside(inode)
-                && (!self.cluster.is_own(inode) || self.has_changed_pages(inode))
+                && (!self.cluster.is_own(inode)
+                    || self.has_changed_pages(inode)
+                    || self.kernel_cache.pending_drop(inode).is_some())
         };
         inodes.into_iter().filter(is_shared).filter_map(|inode| self.cluster.opened(inode)).collect()
     }

@@ -326,6 +326,7 @@ impl MountState {
                         if let Some(handle) = mount.files.get(request.handle) {
                             handle.locked_in.store(*session, Ordering::Release);
                             handle.file.learn_since(attr, asked);
+                            mount.confirm_open(&handle);
                         }
                         let inode = request.owner.inode;
                         if !mount.kernel_cache.attributes_are(inode, attr.version) {
