@@ -81,6 +81,13 @@ struct CachedVersions {
     acl: Option<(u64, bool)>,
 }
 
+impl CachedVersions {
+    /// Whether the version of the pages says all about them and the kernel's size, so that it can outlast the record.
+    fn is_certain(&self) -> bool {
+        !self.is_forgotten && self.pending_drop.is_none() && self.least_size == self.most_size
+    }
+}
+
 #[derive(Default)]
 struct Generations {
     young: HashMap<u64, CachedVersions>,
@@ -100,9 +107,9 @@ impl Generations {
                 self.evicted_at = Some(Instant::now());
             }
             let evicted = std::mem::replace(&mut self.old, std::mem::take(&mut self.young));
-            let idle = evicted.into_iter().filter(|(inode, record)| {
-                !record.is_forgotten && record.pending_drop.is_none() && !self.old.contains_key(inode)
-            });
+            let idle = evicted
+                .into_iter()
+                .filter(|(inode, record)| record.is_certain() && !self.old.contains_key(inode));
             let room = MAX_IDLE_FILES - self.idle_pages.len();
             self.idle_pages
                 .extend(idle.filter_map(|(inode, record)| Some((inode, record.pages?))).take(room));
@@ -140,6 +147,10 @@ impl KernelCache {
 
     fn record(generations: &mut Generations, attr: &Attr) {
         let before = generations.entry(attr.inode).attributes;
+        if generations.idle_pages.get(&attr.inode).is_some_and(|version| *version != attr.version) {
+            // The kernel may get another size.
+            generations.idle_pages.remove(&attr.inode);
+        }
         let known = match before {
             CachedAttrs::Unknown if generations.may_have_evicted() => CachedAttrs::Ambiguous,
             CachedAttrs::Unknown | CachedAttrs::Invalid => CachedAttrs::Only(attr.version),
@@ -260,6 +271,16 @@ impl KernelCache {
         record.most_size = record.most_size.max(attr.size);
     }
 
+    /// Records that the kernel still has the size of a file that has not changed since its record was evicted. Raising an
+    /// unknown size would drop the pages.
+    pub(crate) fn recall_size(&self, attr: &Attr) {
+        let mut generations = self.generations.lock();
+        if generations.idle_pages.get(&attr.inode) == Some(&attr.version) {
+            let record = generations.entry(attr.inode);
+            (record.least_size, record.most_size) = (attr.size, record.most_size.max(attr.size));
+        }
+    }
+
     /// Returns a size that the kernel's is not below.
     pub(crate) fn least_size(&self, inode: u64) -> u64 {
         self.generations.lock().entry(inode).least_size
@@ -353,6 +374,26 @@ mod tests {
         assert_eq!(kernel_cache.open(5, (2, None), |_| true), Some(first));
         kernel_cache.confirm_drop(5, open(2).unwrap());
         assert_eq!(open(2), None);
+    }
+
+    #[test]
+    fn the_size_of_an_unchanged_file_outlasts_its_record() {
+        let kernel_cache = KernelCache::default();
+        let file = |inode, version| Attr { size: 700, ..attr(inode, version) };
+        for inode in 1..=3 {
+            kernel_cache.record_sent(&file(inode, 9));
+            keep_pages(&kernel_cache, inode, 9);
+        }
+        kernel_cache.forget_least_size(3);
+        (10..10 + 2 * GENERATION_INODES as u64).for_each(|inode| kernel_cache.record_sent(&attr(inode, 1)));
+        // A delayed reply.
+        kernel_cache.record_sent(&attr(2, 8));
+        let sizes = [1, 2, 3].map(|inode| {
+            kernel_cache.record_sent(&file(inode, 9));
+            kernel_cache.recall_size(&file(inode, 9));
+            kernel_cache.least_size(inode)
+        });
+        assert_eq!(sizes, [700, 0, 0]);
     }
 
     #[test]

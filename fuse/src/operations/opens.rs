@@ -181,6 +181,7 @@ impl MountState {
     async fn refresh_at_open(&self, open: &File, attr: &Attr, wanted: OpenFlags) -> Result<()> {
         let Attr { inode, version, size, .. } = *attr;
         let was_sent = self.kernel_cache.latest_is(inode, version);
+        self.kernel_cache.recall_size(attr);
         let least_size = self.kernel_cache.least_size(inode);
         let is_short = ((!was_sent || least_size == 0) && size > least_size)
             || (self.kernel_cache.retention(inode, |retention| retention.is_appended())
