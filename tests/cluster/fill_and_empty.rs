@@ -44,6 +44,16 @@ fn start_datanode(cluster: &Cluster, index: usize) {
     });
 }
 
+/// Describes where the space is, to explain a round that is stuck.
+fn describe_space(cluster: &Cluster) -> String {
+    let status = cluster.wait_for("the status", |_| true);
+    let nodes = status["datanodes"].as_array().unwrap().iter();
+    let kib = |bytes: &Value| bytes.as_u64().unwrap_or(0) >> 10;
+    let free =
+        nodes.map(|node| (node["host"].as_str().unwrap(), (kib(&node["used"]), kib(&node["available"]))));
+    format!("KiB used and free: {:?}; {} in files", BTreeMap::from_iter(free), kib(&status["live_bytes"]))
+}
+
 /// Writes a file without a sync, and checks the close, too.
 fn save(path: &Path, content: &[u8]) -> std::io::Result<()> {
     let mut file = File::create(path)?;
@@ -151,8 +161,9 @@ fn a_cluster_that_is_filled_and_half_emptied_loses_nothing_and_never_gets_stuck(
             }
         }
         eprintln!(
-            "round {round}: {removed} bytes removed, {} written, {at_once} of them at once, victim {victim:?}",
-            bytes(&written)
+            "round {round}: {removed} bytes removed, {} written, {at_once} of them at once, victim {victim:?}; {}",
+            bytes(&written),
+            describe_space(cluster)
         );
         // Repair takes the space when a datanode dies.
         assert!(

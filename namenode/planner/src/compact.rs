@@ -24,7 +24,7 @@ pub use self::stripes::awaited_parts;
 use super::backoff::Backoff;
 use super::chunk_health::{ChunkView, evaluate};
 use super::placement::{Filter, Target, choose_for_compaction, choose_target, crowding};
-use super::space::Scarcity;
+use super::space::{Scarcity, indispensable_above, usable};
 use super::usage::Usage;
 use super::{Node, Nodes};
 
@@ -376,7 +376,11 @@ pub fn bytes_read(pieces: &[ChunkPiece]) -> u64 {
 }
 
 fn takers(nodes: &Nodes) -> impl Iterator<Item = &Node> {
-    nodes.values().filter(|node| node.takes_replicas() && node.liveness == Liveness::Live)
+    nodes.values().filter(|node| is_taker(node))
+}
+
+fn is_taker(node: &Node) -> bool {
+    node.takes_replicas() && node.liveness == Liveness::Live
 }
 
 /// Returns the length up to which a chunk can be compacted when the disks are full.
@@ -452,8 +456,8 @@ fn group(taken: &[Source<'_>], nodes: &Nodes, spares_dead: bool) -> Option<Group
 }
 
 /// Returns the datanode that should gather the next replica, when `holders` have or get one. Replicas are
-/// spread as usual, but a datanode with sources on its own disk is preferred if that crowds no rack or host
-/// more. `None` if no datanode qualifies.
+/// spread as usual. If that crowds no rack or host more, a datanode that has room for a replica of every further chunk
+/// comes first, and then one with sources on its own disk. `None` if no datanode qualifies.
 pub fn choose_gatherer(
     nodes: &Nodes,
     group: &Group,
@@ -470,8 +474,17 @@ pub fn choose_gatherer(
     let Target::Free(best) = choose(&can_afford).or_else(|| choose(may))? else {
         return Some(Target::Busy);
     };
-    let near = choose(&is_near).and_then(Target::free);
     let crowded = |node: u32| nodes.get(&node).map(|node| crowding(nodes, holders, node));
+    let least = indispensable_above(takers(nodes), group.needed).max(length);
+    let large = nodes
+        .iter()
+        .filter(|(_, node)| is_taker(node) && usable(node.available, node) > least)
+        .map(|(id, _)| *id)
+        .filter(|id| !holders.contains(id) && may(*id) && crowded(*id) <= crowded(best));
+    if let Some(large) = large.max_by_key(|id| is_free(*id)) {
+        return Some(if is_free(large) { Target::Free(large) } else { Target::Busy });
+    }
+    let near = choose(&is_near).and_then(Target::free);
     Some(Target::Free(near.filter(|near| crowded(*near) <= crowded(best)).unwrap_or(best)))
 }
 

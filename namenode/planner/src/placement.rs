@@ -15,7 +15,7 @@ use cairn_proto::ladder::kept_from_owed;
 use cairn_proto::limits::{MAX_PAYLOAD, MIN_REPLICAS_DATANODES};
 
 use super::random::Random;
-use super::space::{placeable, usable};
+use super::space::{indispensable_above, usable};
 use super::{Node, Nodes};
 
 /// Number of replicas for which even datanodes are used that the client just failed on.
@@ -270,13 +270,10 @@ impl<'a> Selection<'a> {
         draw(&self.least_crowded(candidates), random)
     }
 
-    /// Returns a datanode that has room for a replica of every further chunk, if all places that are left are needed for
-    /// such. Each chunk without it would take space that the others need to match that room.
+    /// Returns an [indispensable](indispensable_above) datanode, if all places that are left are needed for such.
     fn indispensable(&self, candidates: &[(u32, &'a Node)], wanted: usize) -> Option<u32> {
-        let room = |(_, node): &(u32, &Node)| usable(node.available, node);
-        let rooms = self.chosen.iter().chain(candidates).map(room).collect();
-        let for_files = placeable(rooms, wanted as u32) / wanted as u64;
-        let large = candidates.iter().filter(|candidate| room(candidate) > for_files);
+        let least = indispensable_above(self.chosen.iter().chain(candidates).map(|(_, node)| *node), wanted);
+        let large = candidates.iter().filter(|(_, node)| usable(node.available, node) > least);
         if self.chosen.is_empty() || self.chosen.len() + large.clone().count() < wanted {
             return None;
         }

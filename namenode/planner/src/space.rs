@@ -216,8 +216,15 @@ pub fn is_pressed(nodes: &Nodes, replicas: u32) -> bool {
     available_for_files(nodes, &Reclaimable::default(), replicas) < least
 }
 
+/// Returns the room above which one of these datanodes is *indispensable*: it can hold a replica of every further chunk.
+/// Each chunk without it would take space that the others need to match that room.
+pub(super) fn indispensable_above<'a>(nodes: impl Iterator<Item = &'a Node>, replicas: usize) -> u64 {
+    let rooms = nodes.map(|node| usable(node.available, node)).collect();
+    placeable(rooms, replicas as u32) / replicas.max(1) as u64
+}
+
 /// Returns how many bytes of these `rooms` chunks with so many replicas can fill.
-pub(super) fn placeable(mut rooms: Vec<u64>, replicas: u32) -> u64 {
+fn placeable(mut rooms: Vec<u64>, replicas: u32) -> u64 {
     rooms.sort_unstable();
     let replicas = (replicas.max(1) as usize).min(rooms.len());
     let mut sum: u128 = rooms.iter().map(|room| u128::from(*room)).sum();

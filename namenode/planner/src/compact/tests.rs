@@ -228,6 +228,21 @@ fn gatherers_are_near_the_bytes_unless_that_crowds_a_rack() {
     }
 }
 
+#[test]
+fn compaction_moves_no_bytes_from_a_large_disk_to_small_ones() {
+    let mut nodes = nodes(4);
+    nodes.values_mut().zip([10, 10, 12, 30]).for_each(|(node, gib)| node.available = gib << 30);
+    let group = Group { holders: vec![1, 2, 3, 4], needed: 3, ..Group::default() };
+    for seed in 0..50 {
+        let choose = |holders: &[u32], may: Filter<'_>, is_free: Filter<'_>| {
+            choose_gatherer(&nodes, &group, holders, 10, seed, (may, is_free)).unwrap()
+        };
+        assert_eq!(choose(&[1, 2], &|_| true, &|_| true), Target::Free(4));
+        assert_eq!(choose(&[1, 2], &|_| true, &|node| node != 4), Target::Busy);
+        assert_eq!(choose(&[1, 2], &|node| node != 4, &|_| true), Target::Free(3), "it has failed there");
+    }
+}
+
 /// Returns datanodes that have only their reserve left.
 fn full(count: u32, kept: u64) -> Nodes {
     nodes(count).into_iter().map(|(id, node)| (id, Node { available: kept, kept, ..node })).collect()
