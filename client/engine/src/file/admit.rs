@@ -12,7 +12,6 @@ use cairn_proto::{ErrorCode, Result, fs};
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::{Instant, timeout};
 
-use super::claim::Claim;
 use super::commit::owned;
 use super::inode::State;
 use super::{File, Inode};
@@ -216,9 +215,7 @@ impl Inode {
     /// Notes that a descriptor is gone.
     pub(super) fn note_left(&self, descriptor: u64) {
         let mut state = self.state();
-        if state.claim.rewriter == Some(descriptor) {
-            state.claim = Claim::default();
-        }
+        state.claim.note_left(descriptor);
         if state.reservation().is_some() && state.entry.attr().nlink == 0 {
             *self.client.reservations.removed_file_closed.lock() = Some(Instant::now());
         }

@@ -3,6 +3,7 @@
 //! These writes are admitted like all others while there is room. One that would be refused falls back on the claim, and is
 //! committed before it returns.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use cairn_proto::fs;
@@ -23,8 +24,8 @@ pub(super) struct Claim {
     /// The ranges that still need disk space, and that space.
     pub unwritten: RangeSet,
     pub space: Promise,
-    /// The descriptor with which the claim of a rewrite ends. Any other lasts while the file is open.
-    pub rewriter: Option<u64>,
+    /// The descriptors with the last of which the claim of a rewrite ends. Any other lasts while the file is open.
+    pub rewriters: BTreeSet<u64>,
     /// The room of a rewrite that has no range yet, below the quotas and on the disks. The first new bytes get it, at any offset.
     pub spare_quota: u64,
     pub spare_space: u64,
@@ -43,7 +44,7 @@ impl Claim {
     fn needed_space(&self, more: u64) -> u64 {
         let (unwritten, all) =
             (self.unwritten.bytes() + self.spare_space.max(more), self.below_quota.bytes() + more);
-        let has_margin = all > 0 && self.rewriter.is_none();
+        let has_margin = all > 0 && self.rewriters.is_empty();
         unwritten + if has_margin { (all / 16).clamp(MARGIN.0, MARGIN.1) } else { 0 }
     }
 
@@ -53,9 +54,14 @@ impl Claim {
         holes.min(self.unwritten.bytes()).min(self.below_quota.bytes()) + self.spare_quota
     }
 
+    /// Returns its room below the quotas, used or not.
+    fn quota_bytes(&self) -> u64 {
+        self.below_quota.bytes() + self.spare_quota
+    }
+
     /// Returns whether it has nothing below a quota.
     pub fn is_empty(&self) -> bool {
-        self.below_quota.bytes() == 0 && self.spare_quota == 0
+        self.quota_bytes() == 0
     }
 
     /// Returns the bytes of a write that are in none of its ranges.
@@ -81,6 +87,43 @@ impl Claim {
 
     pub fn take_space(&mut self, write: Range<u64>) -> Option<Promise> {
         self.has_space_for(write.clone()).then(|| self.space.take(write.end - write.start))
+    }
+
+    /// Lets a descriptor share the rewrite that another one has begun. Returns the room that this had below the quotas.
+    pub fn join_rewrite(&mut self, descriptor: u64) -> Option<u64> {
+        self.rewriters.iter().find(|other| **other != descriptor)?;
+        self.rewriters.insert(descriptor);
+        Some(self.quota_bytes())
+    }
+
+    /// Makes the room that a rewrite has used spare again, with new disk `space` for it.
+    pub fn restart_rewrite(&mut self, space: Promise) {
+        self.spare_quota += std::mem::take(&mut self.below_quota).bytes();
+        self.spare_space += space.bytes();
+        self.space.merge(space);
+    }
+
+    /// Replaces the claim, and returns the earlier one. A rewrite in progress goes on within the new claim.
+    pub fn replace_by_rewrite(&mut self, mut new: Claim) -> Claim {
+        new.rewriters.extend(&self.rewriters);
+        if new.rewriters.len() > 1 && self.quota == new.quota {
+            new.spare_quota = new.spare_quota.max(self.quota_bytes());
+        }
+        std::mem::replace(self, new)
+    }
+
+    /// Undoes [`Claim::replace_by_rewrite`], for the descriptors that are left.
+    pub fn restore(&mut self, mut earlier: Claim) {
+        if !earlier.rewriters.is_empty() {
+            earlier.rewriters = std::mem::take(&mut self.rewriters);
+        }
+        *self = earlier;
+    }
+
+    pub fn note_left(&mut self, descriptor: u64) {
+        if self.rewriters.remove(&descriptor) && self.rewriters.is_empty() {
+            *self = Claim::default();
+        }
     }
 
     /// Gives spare room to bytes that have a range now.

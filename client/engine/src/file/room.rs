@@ -30,7 +30,9 @@ impl File {
     /// Claims the room to write the file again, a little longer, until this descriptor is left. For a caller that is about
     /// to empty it: the old content does not come back.
     pub async fn prepare_rewrite(&self) -> Result<()> {
-        self.claim_rewrite(Err).await
+        let claimed = self.claim_rewrite(Err).await;
+        // The descriptor of a failed `open` is never left.
+        claimed.inspect_err(|_| self.inode.state().claim.note_left(self.descriptor.number))
     }
 
     /// As [`File::prepare_rewrite`], but a full quota only makes the claim smaller. A database that cannot empty its journal
@@ -49,11 +51,23 @@ impl File {
     /// `on_refusal` returns the bytes to claim instead of those that a quota has no room for.
     async fn claim_rewrite(&self, on_refusal: fn(Error) -> Result<u64>) -> Result<()> {
         let (inode, attr) = (&self.inode, self.attr());
-        if !(1..=MAX_PROTECTED_BYTES).contains(&attr.size) || self.is_request_done() {
+        if attr.size > MAX_PROTECTED_BYTES || self.is_request_done() {
+            return Ok(());
+        }
+        // During another rewrite, the content is no measure of what will be written.
+        let running = inode.state().claim.join_rewrite(self.descriptor.number);
+        let quota = inode.reserved_quota();
+        if running >= Some(attr.allocated + QUOTA_MARGIN) && inode.state().claim.quota == quota {
+            let written = inode.state().claim.below_quota.bytes();
+            let space = inode.claim_space(written).await?;
+            inode.state().claim.restart_rewrite(space);
+            return Ok(());
+        }
+        if attr.size == 0 {
             return Ok(());
         }
         let mut claim = Claim {
-            rewriter: Some(self.descriptor.number),
+            rewriters: [self.descriptor.number].into(),
             spare_space: attr.allocated + DISK_MARGIN,
             ..Claim::default()
         };
@@ -67,12 +81,12 @@ impl File {
         claim.quota = inode.reserved_quota();
         let (quota, bytes) = (claim.quota, claim.spare_quota);
         // First, so that concurrent rewrites count each other.
-        let earlier = std::mem::replace(&mut inode.state().claim, claim);
+        let earlier = inode.state().claim.replace_by_rewrite(claim);
         if quota != 0
             && let Err(error) = inode.check_claims(quota, bytes).await
         {
             let claim = &mut inode.state().claim;
-            claim.spare_quota = on_refusal(error).inspect_err(|_| *claim = earlier)?;
+            claim.spare_quota = on_refusal(error).inspect_err(|_| claim.restore(earlier))?;
         }
         Ok(())
     }

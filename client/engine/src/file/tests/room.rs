@@ -355,6 +355,28 @@ async fn a_claim_outlasts_a_quota_that_others_fill() {
 }
 
 #[tokio::test]
+async fn overlapping_rewrites_have_their_room_until_the_last_one_ends() {
+    for (written, last) in [0, 10, 68_000, 70_000].into_iter().flat_map(|bytes| [(bytes, 0), (bytes, 1)]) {
+        let (group, _datanodes, cluster, file) = under_quota(100_000).await;
+        file.write_at(0, vec![1; 70_000].into()).await.unwrap();
+        let both = [file.reopened(), file.reopened()];
+        both[0].prepare_rewrite().await.unwrap();
+        both[0].truncate(0).await.unwrap();
+        make(&cluster, "d/other").await.write_at(0, vec![2; 100_000].into()).await.unwrap();
+        both[0].write_at(0, vec![3; written].into()).await.unwrap();
+        both[1].prepare_rewrite().await.unwrap();
+        both[1].truncate(0).await.unwrap();
+        both[1 - last].leave().await.unwrap();
+        let rewritten = both[last].write_at(0, vec![4; 70_000].into()).await;
+        rewritten.unwrap_or_else(|error| panic!("descriptor {last} after {written} bytes: {error}"));
+        assert_eq!(both[last].write_at(70_000, "x".into()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+        both[last].leave().await.unwrap();
+        assert!(seen_by_others(&group, file.inode()).await == [4; 70_000]);
+        assert!(!file.has_claim_for(0..1));
+    }
+}
+
+#[tokio::test]
 async fn a_removed_open_file_counts_for_the_next_write_of_its_client() {
     let (_group, _datanodes, cluster, file) = under_quota(100_000).await;
     let (removed, _) = cluster.create_handle(&root(), ask("d/removed")).await.unwrap();
