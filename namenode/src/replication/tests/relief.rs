@@ -82,6 +82,15 @@ async fn a_writer_waits_for_garbage_to_go_and_is_refused_once_there_is_none() {
 }
 
 #[tokio::test]
+async fn disks_that_are_all_reserve_are_full_and_failed_ones_are_awaited() {
+    let (cluster, fakes) = TestLeader::with_settings(3, patient()).await;
+    for (disks, expected) in [(1, ErrorCode::NoSpace), (0, ErrorCode::InsufficientDatanodes)] {
+        fakes.iter().for_each(|fake| *fake.space.lock() = DiskSpace { disks, ..DiskSpace::default() });
+        cluster.until("the refusal", |cluster| refusal(cluster) == Some(expected)).await;
+    }
+}
+
+#[tokio::test]
 async fn a_chunk_waits_for_all_its_replicas_while_room_for_them_is_being_made() {
     let (mut cluster, fakes) = TestLeader::with_settings(3, patient()).await;
     let replicas = |cluster: &TestLeader| {
