@@ -14,6 +14,22 @@ use crate::write::Promise;
 /// Least and most disk space beyond the claimed ranges: the kernel writes some pages of a mapping more than once.
 const MARGIN: (u64, u64) = (16 << 10, 1 << 20);
 
+/// Bytes by which the new content of a rewrite may be longer than the old, on the disks.
+pub(super) const DISK_MARGIN: u64 = 64 << 10;
+
+/// The overlapping rewrites of a file. Each may write as much as the longest content that one of them has replaced: what a later
+/// one finds in the file is no measure of that.
+#[derive(Default)]
+pub(super) struct Rewrites {
+    /// The descriptors that have emptied the file, or are about to.
+    pub descriptors: BTreeSet<u64>,
+    /// The bytes of that content, and the room for the new one below the quotas.
+    pub old_bytes: u64,
+    pub quota_room: u64,
+    /// Number of their truncations that have not ended.
+    pub truncations: usize,
+}
+
 /// The claim of one open file.
 #[derive(Default)]
 pub(super) struct Claim {
@@ -24,8 +40,9 @@ pub(super) struct Claim {
     /// The ranges that still need disk space, and that space.
     pub unwritten: RangeSet,
     pub space: Promise,
-    /// The descriptors with the last of which the claim of a rewrite ends. Any other lasts while the file is open.
-    pub rewriters: BTreeSet<u64>,
+    pub rewrites: Rewrites,
+    /// It has ranges from `fallocate`, and lasts while the file is open. Otherwise it ends with the last rewrite.
+    pub is_allocated: bool,
     /// The room of a rewrite that has no range yet, below the quotas and on the disks. The first new bytes get it, at any offset.
     pub spare_quota: u64,
     pub spare_space: u64,
@@ -44,7 +61,7 @@ impl Claim {
     fn needed_space(&self, more: u64) -> u64 {
         let (unwritten, all) =
             (self.unwritten.bytes() + self.spare_space.max(more), self.below_quota.bytes() + more);
-        let has_margin = all > 0 && self.rewriters.is_empty();
+        let has_margin = all > 0 && (self.is_allocated || self.rewrites.descriptors.is_empty());
         unwritten + if has_margin { (all / 16).clamp(MARGIN.0, MARGIN.1) } else { 0 }
     }
 
@@ -54,14 +71,9 @@ impl Claim {
         holes.min(self.unwritten.bytes()).min(self.below_quota.bytes()) + self.spare_quota
     }
 
-    /// Returns its room below the quotas, used or not.
-    fn quota_bytes(&self) -> u64 {
-        self.below_quota.bytes() + self.spare_quota
-    }
-
     /// Returns whether it has nothing below a quota.
     pub fn is_empty(&self) -> bool {
-        self.quota_bytes() == 0
+        self.below_quota.bytes() == 0 && self.spare_quota == 0
     }
 
     /// Returns the bytes of a write that are in none of its ranges.
@@ -72,6 +84,18 @@ impl Claim {
     /// Returns whether no quota may refuse this write.
     pub fn has_quota_for(&self, write: Range<u64>) -> bool {
         self.outside(&write) <= self.spare_quota
+    }
+
+    /// Returns whether all bytes of a write were written before. They need room again only if another client has removed them,
+    /// and other files may have claimed that room since.
+    pub fn is_overwrite(&self, write: Range<u64>) -> bool {
+        self.outside(&write) == 0 && self.unwritten.overlap(write) == 0
+    }
+
+    /// Returns the disk space for one rewrite that replaces so many bytes, and for what the others have yet to write.
+    pub fn space_for_rewrites(&self, old_bytes: u64) -> u64 {
+        let one = old_bytes.max(self.rewrites.old_bytes) + DISK_MARGIN;
+        (one + self.spare_space + self.unwritten.bytes()).min(one * self.rewrites.descriptors.len() as u64)
     }
 
     /// Returns whether this write may use the space. Outside a rewrite, a mere overwrite gets only the margin.
@@ -87,43 +111,6 @@ impl Claim {
 
     pub fn take_space(&mut self, write: Range<u64>) -> Option<Promise> {
         self.has_space_for(write.clone()).then(|| self.space.take(write.end - write.start))
-    }
-
-    /// Lets a descriptor share the rewrite that another one has begun. Returns the room that this had below the quotas.
-    pub fn join_rewrite(&mut self, descriptor: u64) -> Option<u64> {
-        self.rewriters.iter().find(|other| **other != descriptor)?;
-        self.rewriters.insert(descriptor);
-        Some(self.quota_bytes())
-    }
-
-    /// Makes the room that a rewrite has used spare again, with new disk `space` for it.
-    pub fn restart_rewrite(&mut self, space: Promise) {
-        self.spare_quota += std::mem::take(&mut self.below_quota).bytes();
-        self.spare_space += space.bytes();
-        self.space.merge(space);
-    }
-
-    /// Replaces the claim, and returns the earlier one. A rewrite in progress goes on within the new claim.
-    pub fn replace_by_rewrite(&mut self, mut new: Claim) -> Claim {
-        new.rewriters.extend(&self.rewriters);
-        if new.rewriters.len() > 1 && self.quota == new.quota {
-            new.spare_quota = new.spare_quota.max(self.quota_bytes());
-        }
-        std::mem::replace(self, new)
-    }
-
-    /// Undoes [`Claim::replace_by_rewrite`], for the descriptors that are left.
-    pub fn restore(&mut self, mut earlier: Claim) {
-        if !earlier.rewriters.is_empty() {
-            earlier.rewriters = std::mem::take(&mut self.rewriters);
-        }
-        *self = earlier;
-    }
-
-    pub fn note_left(&mut self, descriptor: u64) {
-        if self.rewriters.remove(&descriptor) && self.rewriters.is_empty() {
-            *self = Claim::default();
-        }
     }
 
     /// Gives spare room to bytes that have a range now.
@@ -153,6 +140,31 @@ impl Claim {
     }
 
     pub fn note_truncated(&mut self, size: u64) {
+        self.is_allocated &= size > 0;
         self.give_up(size..u64::MAX);
+    }
+
+    /// Notes that a truncation to zero has ended. It has also removed what other rewrites wrote meanwhile.
+    pub fn note_emptied(&mut self) {
+        let Some(left) = self.rewrites.truncations.checked_sub(1) else { return };
+        self.rewrites.truncations = left;
+        if !self.is_allocated {
+            (self.below_quota, self.spare_quota) = (RangeSet::default(), self.rewrites.quota_room);
+        }
+    }
+
+    /// Ends the rewrite of a descriptor, if it has one.
+    pub fn note_left(&mut self, descriptor: u64) {
+        if !self.rewrites.descriptors.remove(&descriptor) {
+            return;
+        }
+        if !self.rewrites.descriptors.is_empty() {
+            self.spare_space = self.spare_space.min(self.space_for_rewrites(0));
+            self.space.truncate(self.needed_space(0));
+        } else if self.is_allocated {
+            self.rewrites = Rewrites::default();
+        } else {
+            *self = Claim::default();
+        }
     }
 }

@@ -50,7 +50,7 @@ impl File {
             // Mapped pages there must not be refused either.
             let claim = &mut self.inode.state().claim;
             claim.below_quota.insert(range);
-            claim.rewriters.clear();
+            claim.is_allocated = true;
             return Ok(());
         }
         let (inode, client) = (&self.inode, &self.inode.client);
@@ -98,7 +98,7 @@ impl File {
         claim.space.merge(space);
         claim.spend(new);
         claim.is_within_rewrite = is_within_rewrite;
-        claim.rewriters.clear();
+        claim.is_allocated = true;
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use cairn_proto::ladder::datanode_reserve;
 use cairn_proto::protection::Protection;
 use cairn_proto::{Error, ErrorCode, Result, fs, path};
 
-use super::claim::Claim;
+use super::claim::DISK_MARGIN;
 use super::{File, Inode};
 use crate::Cluster;
 use crate::reservation::stats_at;
@@ -18,8 +18,7 @@ use crate::write_back::Request;
 
 /// Size up to which a file keeps its content if there is no room to replace it. Emptying a larger one frees space.
 const MAX_PROTECTED_BYTES: u64 = 8 << 20;
-/// Bytes by which the new content may be longer than the old: on the disks, and below a quota.
-const DISK_MARGIN: u64 = 64 << 10;
+/// Bytes by which the new content may be longer than the old, below a quota.
 const QUOTA_MARGIN: u64 = 4 << 10;
 /// Number of bytes that a claim asks for at once.
 const CLAIM_STEP: u64 = 16 << 20;
@@ -54,40 +53,30 @@ impl File {
         if attr.size > MAX_PROTECTED_BYTES || self.is_request_done() {
             return Ok(());
         }
-        // During another rewrite, the content is no measure of what will be written.
-        let running = inode.state().claim.join_rewrite(self.descriptor.number);
-        let quota = inode.reserved_quota();
-        if running >= Some(attr.allocated + QUOTA_MARGIN) && inode.state().claim.quota == quota {
-            let written = inode.state().claim.below_quota.bytes();
-            let space = inode.claim_space(written).await?;
-            inode.state().claim.restart_rewrite(space);
-            return Ok(());
-        }
-        if attr.size == 0 {
-            return Ok(());
-        }
-        let mut claim = Claim {
-            rewriters: [self.descriptor.number].into(),
-            spare_space: attr.allocated + DISK_MARGIN,
-            ..Claim::default()
+        let (missing, is_covered) = {
+            let claim = &mut inode.state().claim;
+            if attr.size == 0 && claim.rewrites.descriptors.is_empty() {
+                return Ok(());
+            }
+            // First, so that the claim outlasts the other rewrites.
+            claim.rewrites.descriptors.insert(self.descriptor.number);
+            let is_covered = claim.rewrites.quota_room > 0 && attr.allocated <= claim.rewrites.old_bytes;
+            (claim.space_for_rewrites(attr.allocated).saturating_sub(claim.space.bytes()), is_covered)
         };
-        claim.space = inode.claim_space(claim.missing_space(0)).await?;
+        let space = inode.claim_space(missing).await?;
         // The truncation frees the room of the old content below a quota at once, and on the disks much later.
         // Emptying a log has to remain a way out of a full quota.
-        let margin = AtomicU64::new(if attr.allocated < DISK_MARGIN { QUOTA_MARGIN } else { 0 });
+        let margin =
+            AtomicU64::new(if attr.allocated < DISK_MARGIN && !is_covered { QUOTA_MARGIN } else { 0 });
         let margin_below = |limit| margin.fetch_min(limit / 16, Ordering::Relaxed).min(limit / 16);
-        let checked = inode.check_room(claim.missing_space(0), margin_below).await;
-        claim.spare_quota = attr.allocated + checked.map(|()| margin.into_inner()).or_else(on_refusal)?;
-        claim.quota = inode.reserved_quota();
-        let (quota, bytes) = (claim.quota, claim.spare_quota);
-        // First, so that concurrent rewrites count each other.
-        let earlier = inode.state().claim.replace_by_rewrite(claim);
-        if quota != 0
-            && let Err(error) = inode.check_claims(quota, bytes).await
-        {
-            let claim = &mut inode.state().claim;
-            claim.spare_quota = on_refusal(error).inspect_err(|_| claim.restore(earlier))?;
-        }
+        let checked = inode.check_room(missing.saturating_sub(space.bytes()), margin_below).await;
+        let bytes = attr.allocated + checked.map(|()| margin.into_inner()).or_else(on_refusal)?;
+        let claimed = inode.claim_quota(bytes).await.or_else(on_refusal)?;
+        let claim = &mut inode.state().claim;
+        claim.spare_space = claim.space_for_rewrites(attr.allocated);
+        claim.space.merge(space);
+        claim.rewrites.old_bytes = claim.rewrites.old_bytes.max(attr.allocated);
+        claim.rewrites.truncations += usize::from(claimed > 0);
         Ok(())
     }
 
@@ -103,6 +92,26 @@ impl File {
 }
 
 impl Inode {
+    /// Gives the rewrites of this file room for at least so many bytes below its quotas. Returns that room.
+    async fn claim_quota(&self, bytes: u64) -> Result<u64> {
+        let quota = self.reserved_quota();
+        let (bytes, earlier) = {
+            let claim = &mut self.state().claim;
+            let earlier = (claim.quota, claim.spare_quota, claim.rewrites.quota_room);
+            let bytes = if claim.quota == quota { bytes.max(claim.rewrites.quota_room) } else { bytes };
+            // First, so that concurrent rewrites of other files count it.
+            (claim.quota, claim.spare_quota, claim.rewrites.quota_room) = (quota, bytes, bytes);
+            (bytes, earlier)
+        };
+        if quota != 0 {
+            self.check_claims(quota, bytes).await.inspect_err(|_| {
+                let claim = &mut self.state().claim;
+                (claim.quota, claim.spare_quota, claim.rewrites.quota_room) = earlier;
+            })?;
+        }
+        Ok(bytes)
+    }
+
     /// Fails unless this client's claims below a quota, with `bytes` for this file, are within its limit. Other writers may
     /// use the same room, so this bounds the overdraft. A single file may have any size.
     async fn check_claims(&self, quota: u64, bytes: u64) -> Result<()> {

@@ -15,6 +15,7 @@ use crate::{Cluster, Config, File};
 
 mod delegation_ends;
 mod memory;
+mod overlapping_rewrites;
 mod policies;
 mod recorded_sync;
 mod replicas;

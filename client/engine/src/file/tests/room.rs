@@ -6,7 +6,7 @@ use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use super::*;
 
 /// As [`one_file`], in a directory with a quota of so many bytes.
-async fn under_quota(bytes: u64) -> (Group, Vec<Datanode>, Cluster, File) {
+pub(super) async fn under_quota(bytes: u64) -> (Group, Vec<Datanode>, Cluster, File) {
     let made = without_quota(LEVEL_0_3).await;
     set_quota(&made.2, bytes).await;
     made
@@ -268,6 +268,7 @@ async fn a_rewrite_and_an_allocation_need_room() {
     file.prepare_rewrite().await.expect("a large file may be emptied at the limit");
     set_quota(&cluster, 89_999).await;
     file.prepare_rewrite().await.expect("and above it");
+    file.leave().await.unwrap();
     file.truncate(20_000).await.unwrap();
     set_quota(&cluster, 10_000).await;
     assert_eq!(file.prepare_rewrite().await.unwrap_err().code, ErrorCode::QuotaExceeded);
@@ -351,28 +352,6 @@ async fn a_claim_outlasts_a_quota_that_others_fill() {
         file.append(vec![3; 30_000].into()).await.unwrap();
         assert_eq!(file.write_at(70_000, "x".into()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
         assert!(seen_by_others(&group, file.inode()).await == [3; 70_000]);
-    }
-}
-
-#[tokio::test]
-async fn overlapping_rewrites_have_their_room_until_the_last_one_ends() {
-    for (written, last) in [0, 10, 68_000, 70_000].into_iter().flat_map(|bytes| [(bytes, 0), (bytes, 1)]) {
-        let (group, _datanodes, cluster, file) = under_quota(100_000).await;
-        file.write_at(0, vec![1; 70_000].into()).await.unwrap();
-        let both = [file.reopened(), file.reopened()];
-        both[0].prepare_rewrite().await.unwrap();
-        both[0].truncate(0).await.unwrap();
-        make(&cluster, "d/other").await.write_at(0, vec![2; 100_000].into()).await.unwrap();
-        both[0].write_at(0, vec![3; written].into()).await.unwrap();
-        both[1].prepare_rewrite().await.unwrap();
-        both[1].truncate(0).await.unwrap();
-        both[1 - last].leave().await.unwrap();
-        let rewritten = both[last].write_at(0, vec![4; 70_000].into()).await;
-        rewritten.unwrap_or_else(|error| panic!("descriptor {last} after {written} bytes: {error}"));
-        assert_eq!(both[last].write_at(70_000, "x".into()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
-        both[last].leave().await.unwrap();
-        assert!(seen_by_others(&group, file.inode()).await == [4; 70_000]);
-        assert!(!file.has_claim_for(0..1));
     }
 }
 
