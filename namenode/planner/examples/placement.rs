@@ -112,6 +112,7 @@ fn cluster(count: u64, racks: u64, chunks: u64) -> Nodes {
             non_replica: 0,
             best_disk: None,
             is_awaited: false,
+            has_disks: true,
         }
     };
     (1..=count).map(|id| (id as u32, node(id))).collect()

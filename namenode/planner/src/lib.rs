@@ -56,6 +56,8 @@ pub struct Node {
     pub kept: u64,
     /// Total bytes, used and free.
     pub capacity: u64,
+    /// A disk works, even if it is too small to have any capacity.
+    pub has_disks: bool,
     /// Of the used bytes, those that are not of replicas: no work of the cluster frees them.
     pub non_replica: u64,
     /// Of several disks, the one that gets the next chunk when all are nearly full.
@@ -126,6 +128,7 @@ impl Node {
             non_replica: 0,
             best_disk: None,
             is_awaited: false,
+            has_disks: true,
         }
     }
 

@@ -122,6 +122,7 @@ impl Cluster {
             non_replica: 0,
             best_disk: None,
             is_awaited: false,
+            has_disks: true,
         };
         self.nodes.insert(registered.node, node);
         self.disks.insert(registered.node, Disk { replicas: BTreeMap::new() });

@@ -63,7 +63,7 @@ pub fn choose(nodes: &Nodes, request: &PlacementRequest<'_>) -> Result<Vec<u32>,
     };
     // A datanode without a working disk has failed, and is not full.
     let eligible =
-        || nodes.iter().filter(|(_, node)| node.takes_replicas() && (node.capacity > 0 || has_room(node)));
+        || nodes.iter().filter(|(_, node)| node.takes_replicas() && (node.has_disks || has_room(node)));
     let open: Vec<(u32, &Node)> =
         eligible().filter(|(_, node)| has_room(node)).map(|(id, node)| (*id, node)).collect();
     let possible = request.replicas.min(eligible().count());
@@ -331,6 +331,7 @@ mod tests {
             non_replica: 0,
             best_disk: None,
             is_awaited: false,
+            has_disks: true,
         }
     }
 
@@ -439,6 +440,8 @@ mod tests {
         nodes.get_mut(&1).unwrap().available = 0;
         assert_eq!(count(&nodes, true), Ok(2), "acknowledged bytes take what there is");
         nodes.get_mut(&1).unwrap().capacity = 0;
+        assert_eq!(count(&nodes, false), Err(ErrorCode::NoSpace), "its disks are too small");
+        nodes.get_mut(&1).unwrap().has_disks = false;
         assert_eq!(count(&nodes, false), Ok(2), "its disks have failed");
     }
 

@@ -301,6 +301,8 @@ impl DatanodeRegistry {
                 entry.space.unwrap_or(DiskSpace { capacity, available: capacity, ..DiskSpace::default() });
             node.available = space.available.saturating_sub(reserved.get(&id).copied().unwrap_or(0));
             (node.kept, node.capacity) = (space.kept, space.capacity);
+            // Earlier versions do not count their disks.
+            node.has_disks = space.disks > 0 || space.capacity > 0;
             node.best_disk = cairn_planner::BestDisk::of(&entry.file_systems);
             node.non_replica = space.capacity.saturating_sub(space.available).saturating_sub(space.used);
         }

@@ -136,9 +136,11 @@ impl SpaceReclaim {
             Err(ErrorCode::NoSpace) if self.will_have_space(replicas, passes, request, stats, now_ms) => {
                 Err(in_progress())
             }
+            Err(ErrorCode::NoSpace) if nodes.values().any(|node| node.has_disks && node.capacity == 0) => {
+                let cause = "a datanode's disks are no larger than `reserve_bytes`, which it leaves free";
+                Err(ErrorCode::NoSpace.because(cause))
+            }
             Err(ErrorCode::NoSpace) => Err(ErrorCode::NoSpace.because(reclaimable_data(stats))),
-            Err(_) if has_only_tiny_disks(replicas) => Err(ErrorCode::NoSpace
-                .because("the datanodes' disks are no larger than `reserve_bytes`, which they leave free")),
             Err(code) if request.min_replicas > 1 => {
                 Err(code.because(format!("the setting min_replicas is {}", request.min_replicas)))
             }
@@ -180,12 +182,6 @@ impl SpaceReclaim {
 
 fn is_full(node: &Node) -> bool {
     node.takes_replicas() && !placement::has_room_for_writers(node)
-}
-
-/// Whether all datanodes have working disks without any capacity. Placement takes these for failed.
-fn has_only_tiny_disks(replicas: &Replicas) -> bool {
-    let mut spaces = replicas.registry.datanodes.values().map(|entry| entry.space).peekable();
-    spaces.peek().is_some() && spaces.all(|space| space.is_some_and(|it| it.capacity == 0 && it.disks > 0))
 }
 
 fn is_deleting(replicas: &Replicas, node: u32) -> bool {

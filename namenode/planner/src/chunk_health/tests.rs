@@ -14,6 +14,7 @@ fn nodes(states: &[Liveness]) -> Nodes {
         non_replica: 0,
         best_disk: None,
         is_awaited: false,
+        has_disks: true,
     };
     (1..).zip(states.iter().map(|liveness| node(*liveness))).collect()
 }

@@ -63,6 +63,7 @@ fn live_node() -> Node {
         non_replica: 0,
         best_disk: None,
         is_awaited: false,
+        has_disks: true,
     }
 }
 
