@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use crate::mounting::mounted;
+use crate::mounting::{mounted, unmount};
 use crate::prerequisites::is_installed;
 use crate::support::text;
 
@@ -57,6 +57,34 @@ fn users_may_do_what_modes_and_lists_let_them() {
         default_lists_are_inherited(&point);
         lists_are_copied(&point);
     }
+    drop(cluster);
+    fs::remove_dir(&point).expect("the mount point is free again");
+}
+
+#[test]
+fn a_restarted_mount_checks_a_renamed_file_against_its_new_list() {
+    if !nix::unistd::geteuid().is_root() || !is_installed("setfacl") {
+        eprintln!("skipped: only root can act as other users, and needs setfacl");
+        return;
+    }
+    let Some((cluster, point)) = mounted() else { return };
+    let other = cluster.scratch("other");
+    fs::create_dir(&other).unwrap();
+    cluster.ok(&["mount", "--daemon", text(&other)]);
+    for name in ["named", "listed"] {
+        let path = other.join(name);
+        fs::write(&path, "secret").unwrap();
+        ok("setfacl", &["-m", &format!("u:{ALICE}:r,u:{BOB}:r,o::-"), text(&path)]);
+        assert!(may(ALICE, ALICE, &point, &format!("cat $D/{name}")));
+        ok("setfacl", &["-x", &format!("u:{ALICE}"), text(&path)]);
+        fs::rename(&path, path.with_extension("new")).unwrap();
+    }
+    cluster.ok(&["mount", "--restart", text(&point)]);
+    for script in ["true < $D/named.new", "set -- $D/listed.*; true < $1"] {
+        assert!(!may(ALICE, ALICE, &point, script), "{script}");
+        assert!(may(BOB, BOB, &point, script), "{script}");
+    }
+    unmount(&cluster, &other);
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");
 }

@@ -83,11 +83,15 @@ impl MountState {
         let left =
             |ttl: Ttl| ttl.of(attr.inode, is_lent).saturating_sub(if is_lent { Duration::ZERO } else { age });
         let (entry_ttl, attr_ttl) = (left(self.entry_ttl), left(self.attr_ttl));
-        if (entry_ttl.is_zero() && attr_ttl.is_zero())
-            || self.kernel_cache.may_have_other_acl(attr)
-            || self.is_open_with_loss(attr.inode)
-        {
+        if (entry_ttl.is_zero() && attr_ttl.is_zero()) || self.is_open_with_loss(attr.inode) {
             return None;
+        }
+        if self.kernel_cache.may_have_other_acl(attr) {
+            // Left to a lookup, which can wait for the short reads of an open file.
+            if self.cluster.opened(attr.inode).is_some() {
+                return None;
+            }
+            self.invalidate_attributes(attr.inode, attr.version);
         }
         self.kernel_cache.record_sent_known(attr);
         let entry = self.record_entry(name, self.aliases.current(attr.inode), attr, 0, is_lent);

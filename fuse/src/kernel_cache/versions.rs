@@ -2,8 +2,8 @@
 //!
 //! Close-to-open: an open here must see the data that another client committed before its close returned,
 //! although the kernel would use its cached attributes and pages for a while. An inode without a record
-//! counts as stale, so records can be evicted safely and the memory is bounded. Only the version of the pages
-//! outlasts its record, until the kernel forgets the inode: reading them again costs far more than any attributes.
+//! counts as stale, so records can be evicted safely and the memory is bounded. Only one version outlasts a
+//! record, until the kernel forgets the inode, so that an unchanged file keeps its pages and its access control list.
 
 use std::collections::HashMap;
 use std::num::NonZeroU64;
@@ -21,6 +21,8 @@ use crate::device::reply::Stat;
 const GENERATION_INODES: usize = 32 << 10;
 /// Maximum number of files without a record whose pages stay valid. Their table then takes 34 to 68 MiB.
 const MAX_IDLE_FILES: usize = 1_800_000;
+/// Maximum number of other inodes without a record whose attributes stay valid, in 9 to 17 MiB.
+const MAX_IDLE_INODES: usize = 450_000;
 /// Time after which no reply to the kernel is still in flight.
 const IN_FLIGHT: Duration = Duration::from_secs(60);
 
@@ -84,7 +86,7 @@ struct CachedVersions {
 impl CachedVersions {
     /// Whether the version of the pages says all about them and the kernel's size, so that it can outlast the record.
     fn is_certain(&self) -> bool {
-        !self.is_forgotten && self.pending_drop.is_none() && self.least_size == self.most_size
+        self.pending_drop.is_none() && self.least_size == self.most_size
     }
 }
 
@@ -94,6 +96,10 @@ struct Generations {
     old: HashMap<u64, CachedVersions>,
     /// The versions of the pages in evicted records, until the next open.
     idle_pages: HashMap<u64, u64>,
+    /// The versions of the access control lists in the other evicted records.
+    idle_acls: HashMap<u64, u64>,
+    /// The kernel has inodes from an earlier process.
+    is_inherited: bool,
     /// When records were last evicted.
     evicted_at: Option<Instant>,
     /// Number of [`PageDrop`]s so far.
@@ -107,14 +113,24 @@ impl Generations {
                 self.evicted_at = Some(Instant::now());
             }
             let evicted = std::mem::replace(&mut self.old, std::mem::take(&mut self.young));
-            let idle = evicted
-                .into_iter()
-                .filter(|(inode, record)| record.is_certain() && !self.old.contains_key(inode));
-            let room = MAX_IDLE_FILES - self.idle_pages.len();
-            self.idle_pages
-                .extend(idle.filter_map(|(inode, record)| Some((inode, record.pages?))).take(room));
+            evicted.into_iter().for_each(|(inode, record)| self.keep_version(inode, &record));
         }
         self.young.entry(inode).or_insert_with(|| self.old.get(&inode).copied().unwrap_or_default())
+    }
+
+    fn keep_version(&mut self, inode: u64, evicted: &CachedVersions) {
+        if evicted.is_forgotten || self.old.contains_key(&inode) {
+            return;
+        }
+        match (evicted.pages, evicted.acl) {
+            (Some(version), _) if evicted.is_certain() && self.idle_pages.len() < MAX_IDLE_FILES => {
+                self.idle_pages.insert(inode, version);
+            }
+            (_, Some((version, _))) if self.idle_acls.len() < MAX_IDLE_INODES => {
+                self.idle_acls.insert(inode, version);
+            }
+            _ => {}
+        }
     }
 
     /// Whether an inode's record may have been evicted while a reply with older attributes is in flight.
@@ -179,8 +195,17 @@ impl KernelCache {
     /// Whether the kernel may have an access control list of an earlier version, or the lack of one. It keeps that when
     /// it gets attributes with a name that is new to it.
     pub(crate) fn may_have_other_acl(&self, attr: &Attr) -> bool {
-        let known = self.generations.lock().entry(attr.inode).acl;
-        known.is_some_and(|(version, had_one)| version < attr.version && (had_one || attr.acl))
+        let mut generations = self.generations.lock();
+        if let Some((version, had_one)) = generations.entry(attr.inode).acl {
+            return version < attr.version && (had_one || attr.acl);
+        }
+        let kept = [&generations.idle_pages, &generations.idle_acls].map(|idle| idle.get(&attr.inode));
+        (generations.is_inherited || generations.evicted_at.is_some()) && !kept.contains(&Some(&attr.version))
+    }
+
+    /// Records that an earlier process has served this mount.
+    pub(crate) fn note_inherited(&self) {
+        self.generations.lock().is_inherited = true;
     }
 
     /// Whether the kernel's attributes, if it still has any, can only be of this version.
@@ -246,9 +271,10 @@ impl KernelCache {
 
     /// Records that the kernel has evicted nodes, with their pages.
     pub(crate) fn forget(&self, nodes: &[(Node, u64)]) {
-        let Generations { young, old, idle_pages, .. } = &mut *self.generations.lock();
+        let Generations { young, old, idle_pages, idle_acls, .. } = &mut *self.generations.lock();
         for inode in nodes.iter().map(|(node, _)| node.inode()) {
             idle_pages.remove(&inode);
+            idle_acls.remove(&inode);
             if let Some(record) = young.get_mut(&inode).or_else(|| old.get_mut(&inode)) {
                 record.is_forgotten = true;
                 record.retention.outdate();
@@ -407,6 +433,17 @@ mod tests {
         assert!(!kernel_cache.has_no_acl(5));
         kernel_cache.record_sent(&attr(5, 4));
         assert!(kernel_cache.has_no_acl(5));
+    }
+
+    #[test]
+    fn without_a_record_only_an_unchanged_inode_keeps_its_list() {
+        let (first, successor) = (KernelCache::default(), KernelCache::default());
+        successor.note_inherited();
+        assert!(!first.may_have_other_acl(&attr(5, 1)), "the kernel has never had it");
+        assert!(successor.may_have_other_acl(&attr(5, 1)));
+        (1..4 * GENERATION_INODES as u64).for_each(|inode| first.record_sent(&attr(inode, 1)));
+        assert!(!first.may_have_other_acl(&attr(5, 1)));
+        assert!(first.may_have_other_acl(&attr(5, 2)));
     }
 
     #[test]

@@ -390,5 +390,6 @@ impl MountState {
         }
         self.files.all().iter().for_each(|handle| self.inherit_pages(handle));
         self.inherit_rewrites();
+        self.kernel_cache.note_inherited();
     }
 }
