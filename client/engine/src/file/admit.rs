@@ -74,9 +74,7 @@ impl File {
         let (growth, range, is_claimed) = {
             let state = inode.state();
             let at = offset.unwrap_or_else(|| state.shown().size);
-            let (claim, range) = (&state.claim, at..at + length);
-            let is_claimed = claim.has_quota_for(range.clone()) && !claim.is_overwrite(range.clone());
-            (state.growth(at, length), range, is_claimed)
+            (state.growth(at, length), at..at + length, state.claim.has_quota_for(at..at + length))
         };
         let is_mapped = self.writes_claimed_pages(range.clone());
         let mut admission = Admission { is_claimed: is_mapped, ..Admission::default() };

@@ -26,8 +26,6 @@ pub(super) struct Rewrites {
     /// The bytes of that content, and the room for the new one below the quotas.
     pub old_bytes: u64,
     pub quota_room: u64,
-    /// Number of their truncations that have not ended.
-    pub truncations: usize,
 }
 
 /// The claim of one open file.
@@ -71,25 +69,24 @@ impl Claim {
         holes.min(self.unwritten.bytes()).min(self.below_quota.bytes()) + self.spare_quota
     }
 
+    /// Returns the bytes that no quota may refuse. Written ones count: another client may remove them.
+    pub fn quota_bytes(&self) -> u64 {
+        self.below_quota.bytes() + self.spare_quota
+    }
+
     /// Returns whether it has nothing below a quota.
     pub fn is_empty(&self) -> bool {
-        self.below_quota.bytes() == 0 && self.spare_quota == 0
+        self.quota_bytes() == 0
     }
 
     /// Returns the bytes of a write that are in none of its ranges.
-    fn outside(&self, write: &Range<u64>) -> u64 {
+    pub fn outside(&self, write: &Range<u64>) -> u64 {
         write.end - write.start - self.below_quota.overlap(write.clone())
     }
 
     /// Returns whether no quota may refuse this write.
     pub fn has_quota_for(&self, write: Range<u64>) -> bool {
         self.outside(&write) <= self.spare_quota
-    }
-
-    /// Returns whether all bytes of a write were written before. They need room again only if another client has removed them,
-    /// and other files may have claimed that room since.
-    pub fn is_overwrite(&self, write: Range<u64>) -> bool {
-        self.outside(&write) == 0 && self.unwritten.overlap(write) == 0
     }
 
     /// Returns the disk space for one rewrite that replaces so many bytes, and for what the others have yet to write.
@@ -142,14 +139,13 @@ impl Claim {
     pub fn note_truncated(&mut self, size: u64) {
         self.is_allocated &= size > 0;
         self.give_up(size..u64::MAX);
+        self.renew_spare_quota();
     }
 
-    /// Notes that a truncation to zero has ended. It has also removed what other rewrites wrote meanwhile.
-    pub fn note_emptied(&mut self) {
-        let Some(left) = self.rewrites.truncations.checked_sub(1) else { return };
-        self.rewrites.truncations = left;
-        if !self.is_allocated {
-            (self.below_quota, self.spare_quota) = (RangeSet::default(), self.rewrites.quota_room);
+    /// Makes all room of the rewrites spare that is in no range.
+    pub fn renew_spare_quota(&mut self) {
+        if !self.rewrites.descriptors.is_empty() {
+            self.spare_quota = self.rewrites.quota_room.saturating_sub(self.below_quota.bytes());
         }
     }
 

@@ -56,14 +56,6 @@ impl File {
             return Ok(self.attr());
         }
         self.inode.state().claim.note_truncated(size);
-        let attr = self.set_size(size).await?;
-        if size == 0 {
-            self.inode.state().claim.note_emptied();
-        }
-        Ok(attr)
-    }
-
-    async fn set_size(&self, size: u64) -> Result<fs::Attr> {
         if size == 0 && self.truncate_here() {
             return Ok(self.attr());
         }

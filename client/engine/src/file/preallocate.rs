@@ -20,19 +20,19 @@ const STEP_BYTES: u64 = 1 << 30;
 pub(crate) struct Claims(tokio::sync::Mutex<BTreeSet<u64>>);
 
 impl Claims {
-    /// Adds a file, and returns the most that the claims of the others add to the usage below a quota.
+    /// Adds a file, and returns the bytes that the others claim below a quota.
     pub(super) async fn beside(&self, inode: &Inode, quota: u64) -> u64 {
-        let (mut claims, mut growth) = (self.0.lock().await, 0);
+        let (mut claims, mut bytes) = (self.0.lock().await, 0);
         claims.insert(inode.number);
         claims.retain(|&number| {
             let Some(file) = inode.client.open_files.find(number) else { return false };
             let state = file.state();
             if number != inode.number && state.claim.quota == quota {
-                growth += state.claim.growth(&state.shown());
+                bytes += state.claim.quota_bytes();
             }
             !state.claim.is_empty()
         });
-        growth
+        bytes
     }
 }
 
@@ -55,6 +55,13 @@ impl File {
         }
         let (inode, client) = (&self.inode, &self.inode.client);
         let quota = inode.current_reservation().await.map_or(0, |reservation| reservation.quota);
+        let grown = {
+            let claim = &inode.state().claim;
+            (!claim.has_quota_for(range.clone())).then(|| claim.below_quota.bytes() + claim.outside(&range))
+        };
+        if let Some(bytes) = grown.filter(|_| quota != 0) {
+            inode.check_claims(quota, bytes).await?;
+        }
         let mut claims = client.claims.0.lock().await;
         let (mut on_disks, mut below_quota, mut claimed) = (0, 0, 0);
         for hole in &holes {
@@ -65,7 +72,7 @@ impl File {
         let (new, missing, is_within_rewrite) = {
             let (claim, new) = (&mut inode.state().claim, below_quota);
             if claim.quota != quota {
-                claim.spare_quota = 0;
+                (claim.spare_quota, claim.rewrites.quota_room) = (0, 0);
             }
             let missing = claim.missing_space(on_disks);
             on_disks = on_disks.saturating_sub(claim.spare_space);

@@ -71,12 +71,11 @@ impl File {
         let margin_below = |limit| margin.fetch_min(limit / 16, Ordering::Relaxed).min(limit / 16);
         let checked = inode.check_room(missing.saturating_sub(space.bytes()), margin_below).await;
         let bytes = attr.allocated + checked.map(|()| margin.into_inner()).or_else(on_refusal)?;
-        let claimed = inode.claim_quota(bytes).await.or_else(on_refusal)?;
+        inode.claim_quota(bytes).await.or_else(on_refusal)?;
         let claim = &mut inode.state().claim;
         claim.spare_space = claim.space_for_rewrites(attr.allocated);
         claim.space.merge(space);
         claim.rewrites.old_bytes = claim.rewrites.old_bytes.max(attr.allocated);
-        claim.rewrites.truncations += usize::from(claimed > 0);
         Ok(())
     }
 
@@ -100,7 +99,8 @@ impl Inode {
             let earlier = (claim.quota, claim.spare_quota, claim.rewrites.quota_room);
             let bytes = if claim.quota == quota { bytes.max(claim.rewrites.quota_room) } else { bytes };
             // First, so that concurrent rewrites of other files count it.
-            (claim.quota, claim.spare_quota, claim.rewrites.quota_room) = (quota, bytes, bytes);
+            (claim.quota, claim.rewrites.quota_room) = (quota, bytes);
+            claim.renew_spare_quota();
             (bytes, earlier)
         };
         if quota != 0 {
@@ -114,7 +114,7 @@ impl Inode {
 
     /// Fails unless this client's claims below a quota, with `bytes` for this file, are within its limit. Other writers may
     /// use the same room, so this bounds the overdraft. A single file may have any size.
-    async fn check_claims(&self, quota: u64, bytes: u64) -> Result<()> {
+    pub(super) async fn check_claims(&self, quota: u64, bytes: u64) -> Result<()> {
         let (client, reservation) = (&self.client, self.client.reservations.of(quota));
         let others = client.claims.beside(self, quota).await;
         if others == 0 || others + bytes <= reservation.left(&client.channel) {
