@@ -1,6 +1,7 @@
 //! The files in `/proc` about the threads that send requests.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
 
 /// Whether `/proc` numbers threads as requests do. That of an outer PID namespace has other threads under these numbers.
@@ -20,6 +21,15 @@ fn has_one_id(status: &str) -> bool {
 /// Returns a file about a thread, if that is visible from here.
 pub(crate) fn read(thread: u32, name: &str) -> Option<String> {
     is_usable().then(|| fs::read_to_string(format!("/proc/{thread}/{name}")).ok())?
+}
+
+/// Returns a path that a thread has passed to its system call.
+pub(crate) fn read_path(thread: u32, address: u64) -> Option<Vec<u8>> {
+    let mut path = vec![0; libc::PATH_MAX as usize];
+    // The read is short at the end of a mapping.
+    let length = fs::File::open(format!("/proc/{thread}/mem")).ok()?.read_at(&mut path, address).ok()?;
+    path.truncate(path[..length].iter().position(|byte| *byte == 0)?);
+    Some(path)
 }
 
 /// A process and its ancestors. It ends with 0 if all are known.

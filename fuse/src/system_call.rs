@@ -78,6 +78,26 @@ pub(crate) async fn may_be_rename(thread: u32) -> bool {
     !is_other_call(&state_of(thread).await)
 }
 
+/// As [`may_be_rename`], but false if neither of the two paths ends with this name: they only lead through it.
+pub(crate) async fn may_be_rename_of(thread: u32, name: &[u8]) -> bool {
+    let state = state_of(thread).await;
+    let Some(addresses) = paths_of_rename(&state) else { return !is_other_call(&state) };
+    let paths = look(move || addresses.map(|address| proc::read_path(thread, address))).await;
+    let ends_with_name =
+        |path: &Vec<u8>| path.rsplit(|byte| *byte == b'/').find(|part| !part.is_empty()) == Some(name);
+    paths.is_none_or(|paths| paths.iter().any(|path| path.as_ref().is_none_or(ends_with_name)))
+}
+
+/// Returns the addresses of the paths, if the call is a rename.
+fn paths_of_rename(state: &str) -> Option<[u64; 2]> {
+    let [old, new] = match number_in(state).filter(|number| RENAMES.contains(number))? {
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_rename => [0, 1],
+        _ => [1, 3],
+    };
+    Some([argument_in(state, old)?, argument_in(state, new)?])
+}
+
 /// Whether the kernel is known to need attributes only to check the permissions of a thread.
 pub(crate) async fn is_access(thread: u32) -> bool {
     number_in(&state_of(thread).await).is_some_and(|number| ACCESSES.contains(&number))
@@ -99,7 +119,7 @@ pub(crate) async fn descriptor_of(thread: u32) -> Option<u32> {
     let state = state_of(thread).await;
     number_in(&state)
         .filter(|number| [libc::SYS_lseek, libc::SYS_flock, libc::SYS_fcntl].contains(number))?;
-    u32::from_str_radix(state.split(' ').nth(1)?.strip_prefix("0x")?, 16).ok()
+    argument_in(&state, 0)?.try_into().ok()
 }
 
 /// What a thread is doing that need not be waiting for a request.
@@ -115,18 +135,26 @@ pub(crate) enum Activity {
 
 /// Returns what a thread is doing.
 pub(crate) async fn activity(thread: u32) -> Activity {
+    let read = move || {
+        let state = proc::read(thread, "syscall").unwrap_or_default();
+        if has_ended(thread) { Activity::Other } else { activity_in(&state) }
+    };
+    look(read).await.unwrap_or(Activity::MayBeWriting)
+}
+
+/// Reads from `/proc` what may wait for this mount. `None` after a timeout.
+async fn look<T: Send + 'static>(read: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     // Looks that block must not use up the runtime's threads.
     static LOOKS: Semaphore = Semaphore::const_new(8);
     let look = async {
         let permit = LOOKS.acquire().await;
         let read = move || {
             let _permit = permit;
-            let state = proc::read(thread, "syscall").unwrap_or_default();
-            if has_ended(thread) { Activity::Other } else { activity_in(&state) }
+            read()
         };
         tokio::task::spawn_blocking(read).await.ok()
     };
-    tokio::time::timeout(LOOK_TIMEOUT, look).await.ok().flatten().unwrap_or(Activity::MayBeWriting)
+    tokio::time::timeout(LOOK_TIMEOUT, look).await.ok().flatten()
 }
 
 fn activity_in(state: &str) -> Activity {
@@ -154,8 +182,7 @@ pub(crate) fn is_of_other_process(thread: u32, other: u32) -> bool {
 /// Whether a thread is known to wait in an `msync` of fewer than `bytes`.
 pub(crate) async fn syncs_less_than(thread: u32, bytes: u64) -> bool {
     let state = state_of(thread).await;
-    let length = || u64::from_str_radix(state.split(' ').nth(2)?.strip_prefix("0x")?, 16).ok();
-    number_in(&state) == Some(libc::SYS_msync) && length().is_some_and(|length| length < bytes)
+    number_in(&state) == Some(libc::SYS_msync) && argument_in(&state, 1).is_some_and(|length| length < bytes)
 }
 
 /// Empty if the thread is not visible from here.
@@ -175,6 +202,10 @@ fn number_in(state: &str) -> Option<libc::c_long> {
     let is_program = !state.trim_end().ends_with(" 0x0");
     let is_known = is_program && cfg!(any(target_arch = "x86_64", target_arch = "aarch64"));
     state.split(' ').next()?.parse().ok().filter(|&number| is_known && number >= 0)
+}
+
+fn argument_in(state: &str, index: usize) -> Option<u64> {
+    u64::from_str_radix(state.split(' ').nth(index + 1)?.strip_prefix("0x")?, 16).ok()
 }
 
 fn is_other_call(state: &str) -> bool {

@@ -41,6 +41,32 @@ fn two_mounts_agree_on_who_was_first() {
     a_listing_has_each_permanent_name_once_while_others_change(&mounts);
 }
 
+#[test]
+fn a_rename_below_a_directory_that_the_other_mount_has_renamed_fails_no_call() {
+    // Other users' mounts may not see the calls of programs.
+    if !nix::unistd::geteuid().is_root() {
+        eprintln!("skipped: needs root");
+        return;
+    }
+    let Some(mounts) = TwoMounts::up(LEASE) else { return };
+    for round in 0..10 {
+        let [old, new] = ["old", "new"].map(|name| format!("{name}{round}"));
+        mounts.cluster.ok(&["mkdir", "-p", &format!("/{old}/x")]);
+        let held = fs::File::open(mounts.first.join(&old)).unwrap();
+        fs::rename(mounts.second.join(&old), mounts.second.join(&new)).unwrap();
+        let directory = &mounts.first.join(&new);
+        thread::scope(|scope| {
+            for below in ["1", "2", "3"].map(|name| directory.join(name)) {
+                scope.spawn(move || {
+                    fs::create_dir(&below).and_then(|()| fs::File::create(below.join("f"))).unwrap()
+                });
+            }
+            fs::rename(directory.join("x"), directory.join("y")).unwrap();
+        });
+        assert_eq!(&fs::read_link(format!("/proc/self/fd/{}", held.as_raw_fd())).unwrap(), directory);
+    }
+}
+
 fn each_name_is_made_once(mounts: &TwoMounts) {
     const NAMES: usize = 40;
     let made: Vec<AtomicUsize> = (0..NAMES).map(|_| AtomicUsize::new(0)).collect();

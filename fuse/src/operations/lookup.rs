@@ -10,7 +10,7 @@ use crate::device::Node;
 use crate::device::reply::Entry;
 use crate::kernel_cache::dentries::{Dentry, Name};
 use crate::mount_state::{MountState, child};
-use crate::system_call::may_be_rename;
+use crate::system_call::{may_be_rename, may_be_rename_of};
 
 /// Maximum number of directories above a file whose names are checked. Outdated names may form a circle.
 const MAX_DEPTH: usize = 64;
@@ -67,7 +67,12 @@ impl MountState {
         for old in self.dentries.of(node, may_be_renamed) {
             if is_directory || attr.nlink <= 1 || self.is_lost(&old).await? {
                 // After a long timeout, an alias also tells opens by the new name from those by the old one.
-                let is_needed = !self.entry_ttl.is_exact() || may_be_rename(caller.pid).await;
+                let is_needed = !self.entry_ttl.is_exact()
+                    || match is_directory {
+                        // The kernel has to move the subdirectories to an alias, and fails calls in them while it cannot.
+                        true => Box::pin(may_be_rename_of(caller.pid, name)).await,
+                        false => may_be_rename(caller.pid).await,
+                    };
                 return Ok(if is_needed { self.aliases.create(attr.inode) } else { node });
             }
         }
