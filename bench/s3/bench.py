@@ -137,6 +137,14 @@ def large_file(config: pathlib.Path) -> dict[str, float]:
     return large_rates(rates["write"], rates["read"])
 
 
+def repeat_large(run: Round, seconds: float) -> dict[str, float]:
+    """Repeats a workload with a large object until each of its lines has taken this long. Returns the mean rates."""
+    results = [run()]
+    while min(sum(LARGE_MIB / result[line] for result in results) for line in results[0]) < seconds:
+        results.append(run())
+    return {line: statistics.harmonic_mean([result[line] for result in results]) for line in results[0]}
+
+
 def compare(systems: dict[str, Round], rounds: int) -> None:
     """Lets the systems take turns, and prints their rates."""
     names = list(systems)
@@ -168,7 +176,7 @@ def main() -> None:
         metavar="CONFIG",
         help="also measure the client library on this cluster, with the program $CAIRN or cairn",
     )
-    parser.add_argument("--seconds", type=int, default=5, help="duration of each workload with small objects")
+    parser.add_argument("--seconds", type=int, default=5, help="of a line: in each round, or in all for large objects")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--only", choices=["small", "large"])
     args = parser.parse_args()
@@ -184,7 +192,8 @@ def main() -> None:
         content = os.urandom(LARGE_MIB << 20)
         systems: dict[str, Round] = {server.name: partial(large_object, server, content) for server in servers}
         systems |= {f"client library, {config}": partial(large_file, config) for config in args.library}
-        compare(systems, args.rounds)
+        seconds = args.seconds / args.rounds
+        compare({name: partial(repeat_large, run, seconds) for name, run in systems.items()}, args.rounds)
 
 
 if __name__ == "__main__":
