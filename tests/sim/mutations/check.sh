@@ -16,7 +16,8 @@ tree=$CARGO_TARGET_DIR/tree
 
 names=("$@")
 if [ ${#names[@]} -eq 0 ]; then
-    for patch in "$here"/*.patch; do names+=("$(basename "$patch" .patch)"); done
+    # By the file that they change, so that most steps rebuild one crate and not two.
+    mapfile -t names < <(cd "$here" && grep -m 1 '^+++' -- *.patch | sort -k 2 | sed 's/\.patch:.*//')
 fi
 
 mkdir -p "$CARGO_TARGET_DIR"
@@ -35,11 +36,22 @@ for crate in host metadata planner namenode datanode engine fuse sim; do
 done
 
 build() { (cd "$tree" && CARGO_INCREMENTAL=1 cargo build -q --release -p cairn-sim "${unoptimized[@]}"); }
-simulate() { "$CARGO_TARGET_DIR/release/cairn-sim" "${runs[@]}" --jobs "$jobs"; }
+simulate() { "$CARGO_TARGET_DIR/release/cairn-sim" "$@" --jobs "$jobs"; }
+
+# Runs the part of the gate that the manual names for a patch. That saves minutes if it still finds the bug.
+simulate_listed() {
+    local listed
+    listed=$(sed -n "s/^| .$1. |.*| \(.*\) |\$/\1/p" "$root/docs/decisions/0009-simulation.md" | tr -d '`')
+    if [ -n "${SEEDS:-}" ] || [ -z "$listed" ]; then return 0; fi
+    case $listed in
+        seed\ *) simulate --seeds 0..10 ;;
+        *) simulate --scenario "$listed" ;;
+    esac
+}
 
 # A run that fails anyway would seem to find every bug.
 build
-if ! simulate >&2; then
+if ! simulate "${runs[@]}" >&2; then
     echo "no patch is checked: the simulation fails without one" >&2
     exit 1
 fi
@@ -51,7 +63,7 @@ for name in "${names[@]}"; do
     git -C "$tree" reset -q --hard
     git -C "$tree" apply --recount "$here/$name.patch"
     build
-    output=$(simulate || true)
+    output=$(simulate_listed "$name" && simulate "${runs[@]}" || true)
     run=$(sed -n '/: FAILED/{s/: FAILED.*//; s/^scenario \(.*\)/`\1`/; p; q}' <<<"$output")
     bug=$(head -n 1 "$here/$name.patch")
     if [ -z "$run" ]; then
