@@ -60,7 +60,7 @@ soak SECONDS='7200':
 
 # Other people's test suites against a mounted cluster: `just conformance pjdfstest`, or `all`.
 conformance *SUITES='all':
-    cargo build --bin cairn
+    cargo build --release --bin cairn
     tests/conformance/run.sh {{SUITES}}
 
 # A whole cluster in one thread, once for each seed: `just sim 0..100000`.
@@ -102,9 +102,10 @@ install-deny:
 
 # Installs what `verify-all` needs, on Debian 12.
 install-test-tools: install-lints install-deny
-    just apt acl attr chromium curl debootstrap default-jdk-headless e2fsprogs fio fuse3 iproute2 libacl1-dev postgresql \
-        faketime krb5-admin-server krb5-kdc krb5-user npm procps python3-venv rclone rsync sqlite3 stress-ng systemd-container
-    cargo install --locked cargo-semver-checks fsx pjdfstest
+    just apt acl attr chromium curl debootstrap default-jdk-headless dpkg-dev e2fsprogs faketime fio fuse3 iproute2 \
+        krb5-admin-server krb5-kdc krb5-user libacl1-dev npm postgresql procps python3-venv rclone rsync sqlite3 stress-ng \
+        systemd-container xfsprogs
+    cargo install --locked cargo-deb cargo-semver-checks fsx pjdfstest
 
 # Installs what `release` needs, except Helm, on Debian or Ubuntu.
 install-release-tools:
