@@ -92,6 +92,8 @@ pub(crate) struct Locks {
     held: StdMutex<BTreeMap<LockOwner, OwnerLocks>>,
     queue: StdMutex<WaitQueue>,
     owner_mutexes: [Mutex<()>; MAX_CONCURRENT],
+    /// Held while a process joins an SQLite WAL index. It has the inode whose refusal was logged last.
+    pub wal_index: Mutex<Option<u64>>,
     ledger: Arc<Ledger>,
 }
 
@@ -102,6 +104,7 @@ impl Locks {
             held: StdMutex::default(),
             queue: StdMutex::default(),
             owner_mutexes: std::array::from_fn(|_| Mutex::default()),
+            wal_index: Mutex::default(),
             ledger,
         }
     }

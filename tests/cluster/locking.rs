@@ -83,6 +83,31 @@ fn locks_hold_across_mounts() {
     a_signal_gets_a_waiter_out(&mounts);
     two_processes_of_one_mount_exclude_each_other(&mounts);
     a_lock_is_gone_when_its_last_descriptor_is_closed(&mounts);
+    a_wal_index_is_used_through_one_mount_at_a_time(&mounts);
+}
+
+fn a_wal_index_is_used_through_one_mount_at_a_time(mounts: &TwoMounts) {
+    let lock = |file: &File, kind| fcntl(file, libc::F_OFD_SETLK, kind, 128, 1).map(drop);
+    let opened = |name: &str| [mounts.first.join(name), mounts.second.join(name)].map(|path| open(&path));
+    opened("db").iter().for_each(|file| lock(file, libc::F_RDLCK).unwrap());
+
+    let ([one, other], [neighbour, _]) = (opened("db-shm"), opened("db-shm"));
+    lock(&one, libc::F_WRLCK).unwrap();
+    lock(&one, libc::F_RDLCK).unwrap();
+    lock(&neighbour, libc::F_RDLCK).unwrap();
+    for file in [&one, &neighbour] {
+        assert_blocked(lock(&other, libc::F_RDLCK));
+        lock(file, libc::F_UNLCK).unwrap();
+    }
+    lock(&other, libc::F_RDLCK).unwrap();
+    for _ in 0..20 {
+        [&one, &other].into_iter().for_each(|file| lock(file, libc::F_UNLCK).unwrap());
+        let granted = thread::scope(|scope| {
+            let requests = [&one, &other].map(|file| scope.spawn(move || lock(file, libc::F_RDLCK).is_ok()));
+            requests.map(|request| request.join().unwrap())
+        });
+        assert_ne!(granted, [true, true]);
+    }
 }
 
 fn a_lock_is_gone_when_its_last_descriptor_is_closed(mounts: &TwoMounts) {

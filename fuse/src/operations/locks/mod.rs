@@ -20,6 +20,7 @@ use crate::mount_state::MountState;
 mod coherence;
 pub(crate) mod fence;
 mod waits;
+mod wal_index;
 
 /// Time for which a new request lets those go first that wait already.
 const FAIRNESS_DELAY: Duration = Duration::from_millis(300);
@@ -47,6 +48,10 @@ struct ConflictHistory {
 }
 
 impl LockRequest {
+    fn with_mode(self, mode: LockMode) -> LockRequest {
+        LockRequest { range: LockRange { mode: mode.into(), ..self.range }, ..self }
+    }
+
     fn to_proto(self) -> SetLock {
         let LockOwner { inode, kind, id: owner } = self.owner;
         SetLock { inode, kind: kind.into(), owner, range: Some(self.range), ..SetLock::default() }
@@ -132,6 +137,9 @@ impl MountState {
         let work = async {
             match wait {
                 true => self.lock_blocking(request, signal, &mut in_doubt).await,
+                false if self.joins_wal_index(&request) => {
+                    Box::pin(self.join_wal_index(request, signal, &mut in_doubt)).await
+                }
                 false => self.try_lock(request, signal, &mut in_doubt).await,
             }
         };
@@ -365,10 +373,7 @@ impl MountState {
                 mount.fail_handles(request.owner, "the reply to a lock request has no result");
                 return;
             }
-            let unlock = LockRequest {
-                range: LockRange { mode: LockMode::Unlocked.into(), ..request.range },
-                ..request
-            };
+            let unlock = request.with_mode(LockMode::Unlocked);
             // After the request itself, if that is still in flight, and until the result is certain.
             while let Ok(Err(error)) = mount.spawn_request(unlock).await {
                 if !is_in_doubt(&error) {
