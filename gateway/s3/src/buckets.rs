@@ -13,7 +13,7 @@ use s3s::path::check_bucket_name;
 use crate::call::Call;
 use crate::caller::owner;
 use crate::directories::{make, remove_empty_tree};
-use crate::error::{Result, bail, no_such_bucket, s3_error};
+use crate::error::{Error, Result, bail, no_such_bucket, s3_error};
 use crate::gateway::now_ns;
 use crate::key_path::{is_bucket_name, node};
 use crate::lookup::{Object, READ};
@@ -32,6 +32,10 @@ pub async fn create(call: &Call, input: CreateBucketInput) -> Result<CreateBucke
     let (name, config) = (&call.bucket, &call.gateway.config);
     // Directories may have more names, but not every client can use them as buckets.
     if !check_bucket_name(name) || name.contains("-.") || name.contains(".-") {
+        // rclone creates its bucket before each upload, and goes on only if it is told that the bucket exists.
+        if let Ok(bucket) = call.bucket(0).await {
+            return Err(exists(bucket.attr.uid == call.caller.cred.uid));
+        }
         bail!(InvalidBucketName, "A new bucket has 3 to 63 lower-case letters, digits, dots or hyphens.");
     }
     let configuration = input.create_bucket_configuration.as_ref();
@@ -46,20 +50,35 @@ pub async fn create(call: &Call, input: CreateBucketInput) -> Result<CreateBucke
         Err(error) if error.code == ErrorCode::Exists => {
             let own = call.bucket(0).await.ok().filter(|bucket| bucket.attr.uid == call.caller.cred.uid);
             let Some(Object { attr, record }) = own else {
-                bail!(BucketAlreadyExists, "The requested bucket name is not available.");
+                return Err(exists(false));
             };
             let differs = |canned: Canned| (attr.mode & 0o777, record.public) != (canned.mode(), public);
             if canned.is_some_and(differs) || config.region != FIRST_REGION {
-                bail!(BucketAlreadyOwnedByYou, "You own this bucket already; it was not changed.");
+                return Err(exists(true));
             }
         }
         Err(error) if error.code == ErrorCode::NotFound => {
             let path = &config.directory;
             bail!(InternalError, "The directory of the buckets is missing: an administrator creates {path}.");
         }
+        Err(error) if error.code == ErrorCode::PermissionDenied => {
+            let directory = &config.directory;
+            bail!(
+                AccessDenied,
+                "Creating a bucket requires write permission on {directory}; ask an administrator to create it with \
+                 `cairn mkdir` and `cairn chown`."
+            );
+        }
         created => created?,
     }
     Ok(CreateBucketOutput { location: Some(format!("/{name}")) })
+}
+
+fn exists(is_own: bool) -> Error {
+    match is_own {
+        true => s3_error!(BucketAlreadyOwnedByYou, "You own this bucket already; it was not changed."),
+        false => s3_error!(BucketAlreadyExists, "The requested bucket name is not available."),
+    }
 }
 
 /// Deletes a bucket without objects. Empty directories go with it: clients that delete all keys first may leave some.

@@ -56,7 +56,7 @@ fn content_that_is_not_what_was_announced_is_rejected() {
 
 #[test]
 fn keys_that_are_no_paths_are_rejected() {
-    let (_cluster, s3) = cluster();
+    let (cluster, s3) = cluster();
     for (key, code) in [
         ("a//b", "InvalidArgument"),
         ("a/../b", "InvalidArgument"),
@@ -70,6 +70,8 @@ fn keys_that_are_no_paths_are_rejected() {
     }
     assert_eq!(s3.get("/.s3/keys").error(), (400, "InvalidBucketName".into()));
     assert_eq!(s3.send("PUT", "/Data_2", &[], b"").error(), (400, "InvalidBucketName".into()));
+    cluster.ok(&["mkdir", "/Data_2"]);
+    assert_eq!(s3.send("PUT", "/Data_2", &[], b"").error(), (409, "BucketAlreadyOwnedByYou".into()));
     s3.put("/data", b"");
     let private = s3.send("PUT", "/data", &[("x-amz-acl", "private")], b"");
     assert_eq!(private.error(), (409, "BucketAlreadyOwnedByYou".into()));
