@@ -266,6 +266,8 @@ fn the_root_directory_belongs_to_the_user_of_init() {
     hosts.fails("root@h1", "cairn init", "the unit has failed");
     hosts.ok("root@h1", "rm /tmp/broken; cairn init");
     assert_eq!(owner("root@h1"), "0:0\n");
+    hosts.fails("root@h1", "cairn init --replication 1", "cairn config set default_replication 1");
+    hosts.ok("root@h1", "cairn init --replication 3");
 
     // As release 0.2.0 has left it.
     hosts.ok("root@h1", "cairn chown cairn:cairn / && cd /etc/cairn && mv cairn.machine.toml cairn.toml");

@@ -30,7 +30,7 @@ use cairn_cli::systemd;
 use cairn_host::tls::Tls;
 use cairn_host::tls::files::CERTIFICATE;
 use cairn_host::tls::right::Right;
-use cairn_proto::limits::MAX_REPLICATION;
+use cairn_proto::limits::{DEFAULT_REPLICATION, MAX_REPLICATION};
 use clap::{Args, value_parser};
 use nix::unistd::geteuid;
 
@@ -164,6 +164,14 @@ pub async fn found(connection: &Connection, args: Init, for_root: bool) -> Resul
     plan.setup.owned_by_root |= for_root && !plan.has_namenode_state();
     if plan.existing.is_none() && !plan.has_namenode_state() {
         plan.setup.min_replicas = Some(2);
+    }
+    if let Some(new) = args.replication
+        && plan.has_namenode_state()
+        && new != plan.setup.replication.unwrap_or(DEFAULT_REPLICATION)
+    {
+        bail!(Usage(format!(
+            "--replication applies only to a new cluster; leave it out, and run `cairn config set default_replication {new}`"
+        )));
     }
     plan.setup.replication = args.replication.or(plan.setup.replication);
     let cluster_id = if is_repeated { plan.own_cluster().await } else { None };
