@@ -157,7 +157,7 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
         add(HealthCode::PolicyUnmet, text);
     }
     if fs.capacity > 0 && fs.available < fs.capacity / 20 {
-        add(HealthCode::SpaceLow, space_low(&fs));
+        add(HealthCode::SpaceLow, space_low(&fs, &status.datanodes));
     } else if fs.capacity == 0 && status.datanodes.iter().any(|node| node.liveness() == Liveness::Live) {
         let text = "no datanode has space for files: each leaves `reserve_bytes` of its disks free";
         add(HealthCode::SpaceLow, text.into());
@@ -271,16 +271,28 @@ fn time_left(ms: u64) -> String {
     }
 }
 
-/// Describes how much space is left, and how much of it the trash and snapshots could release.
-fn space_low(fs: &fs::FsStats) -> String {
+/// Describes how much space is left, and what occupies the rest apart from files.
+fn space_low(fs: &fs::FsStats, datanodes: &[fs::DatanodeInfo]) -> String {
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     let left = mib(fs.available / u64::from(fs.default_replication.max(1)));
     let mut text = format!("less than 5% of the space is left, {left} MiB for files");
-    if fs.trash_bytes > 0 {
+    // A few bytes would read as the cause.
+    if fs.trash_bytes >= 1 << 20 {
         text += &format!("; the trash holds {} MiB (`cairn trash empty`)", mib(fs.trash_bytes));
     }
-    if fs.kept_bytes > 0 {
+    if fs.kept_bytes >= 1 << 20 {
         text += &format!("; snapshots alone keep {} MiB (`cairn snapshot`)", mib(fs.kept_bytes));
+    }
+    let foreign =
+        |node: &&fs::DatanodeInfo| node.capacity.saturating_sub(node.used).saturating_sub(node.available);
+    // A smaller share can be the overhead of the local file system.
+    let is_crowded =
+        |node: &&fs::DatanodeInfo| node.liveness() == Liveness::Live && foreign(node) > node.capacity / 4;
+    if let Some(node) = datanodes.iter().filter(is_crowded).max_by_key(foreign) {
+        let (foreign, number) = (mib(foreign(&node)), node.node);
+        text += &format!(
+            "; {foreign} MiB on the disks of datanode {number} are not its data (`du` on its machine)"
+        );
     }
     text
 }
@@ -419,13 +431,18 @@ mod tests {
         let mut status = cluster();
         let fs = status.fs.as_mut().unwrap();
         (fs.capacity, fs.available) = (900 << 30, 30 << 20);
+        (fs.trash_bytes, fs.kept_bytes) = (12, 12);
         assert_eq!(judge(&status).texts(), ["less than 5% of the space is left, 10 MiB for files"]);
         let fs = status.fs.as_mut().unwrap();
-        (fs.trash_bytes, fs.kept_bytes) = (5 << 20, 1);
+        (fs.trash_bytes, fs.kept_bytes) = (5 << 20, 1 << 20);
         let text = judge(&status).reasons[0].text.clone();
         assert!(
             text.contains("the trash holds 5 MiB") && text.contains("snapshots alone keep 1 MiB"),
             "{text}"
+        );
+        (status.datanodes[1].capacity, status.datanodes[1].used) = (96 << 20, 33 << 20);
+        assert!(
+            judge(&status).reasons[0].text.contains("63 MiB on the disks of datanode 2 are not its data")
         );
     }
 

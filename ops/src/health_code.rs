@@ -126,7 +126,7 @@ codes! {
     // Of the way to a cluster.
     /// The addresses of the namenodes are not configured.
     NamenodesNotConfigured => "NAMENODES_NOT_CONFIGURED",
-        "Write `namenodes` into section [client], or give --namenodes HOST:PORT,...";
+        "Start the local cluster, write `namenodes` into section [client], or give --namenodes HOST:PORT,...";
     /// A namenode cannot be reached from this machine.
     NamenodeSilent => "NAMENODE_SILENT",
         "Check that it runs there, that the address is right, and that no firewall is between.";
@@ -172,7 +172,7 @@ codes! {
         "Mount the disk, or take the directory out of `dirs`. Do not create the directory while the disk is missing.";
     /// A directory's disk has little room.
     DirectoryFull => "DIRECTORY_FULL",
-        "Free some space, or add a disk.";
+        "Free some space, or add a disk. For a datanode with small disks, lower `reserve_bytes` in section [datanode].";
     /// Directories of one datanode are on the same disk.
     DirectoriesShareDisk => "DIRECTORIES_SHARE_DISK",
         "Keep one directory a disk; check that every disk is mounted.";
@@ -212,6 +212,9 @@ codes! {
     /// The kernel limits how long a mount may take to answer, and so how long programs can wait for locks.
     FuseRequestTimeout => "FUSE_REQUEST_TIMEOUT",
         "Set fs.fuse.default_request_timeout and fs.fuse.max_request_timeout to 0 (`sysctl`), and mount again.";
+    /// The process of a mount has ended.
+    MountDead => "MOUNT_DEAD",
+        "Mount again, or run `cairn umount DIR`; then restart the programs that used it.";
 }
 
 #[cfg(test)]

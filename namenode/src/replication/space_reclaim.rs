@@ -136,11 +136,7 @@ impl SpaceReclaim {
             Err(ErrorCode::NoSpace) if self.will_have_space(replicas, passes, request, stats, now_ms) => {
                 Err(in_progress())
             }
-            Err(ErrorCode::NoSpace) if nodes.values().any(|node| node.has_disks && node.capacity == 0) => {
-                let cause = "a datanode's disks are no larger than `reserve_bytes`, which it leaves free";
-                Err(ErrorCode::NoSpace.because(cause))
-            }
-            Err(ErrorCode::NoSpace) => Err(ErrorCode::NoSpace.because(reclaimable_data(stats))),
+            Err(ErrorCode::NoSpace) => Err(ErrorCode::NoSpace.because(no_space_causes(nodes, stats))),
             Err(code) if request.min_replicas > 1 => {
                 Err(code.because(format!("the setting min_replicas is {}", request.min_replicas)))
             }
@@ -195,17 +191,35 @@ fn is_freeing(replicas: &Replicas, deleted_ms: &BTreeMap<u32, u64>, node: u32, n
         || deleted_ms.get(&node).is_some_and(|at_ms| now_ms.saturating_sub(*at_ms) < NEWS_MS)
 }
 
-/// Describes the data that could be deleted to free space.
-fn reclaimable_data(stats: &FsStats) -> String {
-    let mib = |bytes: u64| bytes.div_ceil(1 << 20);
-    // A few bytes would read as the cause.
-    let notable = |bytes: u64| if bytes < 1 << 20 { 0 } else { bytes };
-    match (notable(stats.trash_bytes), notable(stats.kept_bytes)) {
-        (0, 0) => String::new(),
-        (trash, 0) => format!("the trash holds {} MiB", mib(trash)),
-        (0, kept) => format!("snapshots alone keep {} MiB", mib(kept)),
-        (trash, kept) => {
-            format!("the trash holds {} MiB, snapshots alone keep {} MiB", mib(trash), mib(kept))
-        }
+/// Describes what occupies the space, apart from files.
+fn no_space_causes(nodes: &Nodes, stats: &FsStats) -> String {
+    let mut causes: Vec<String> =
+        [("the trash holds", stats.trash_bytes), ("snapshots alone keep", stats.kept_bytes)]
+            .into_iter()
+            // A few bytes would read as the cause.
+            .filter(|(_, bytes)| *bytes >= 1 << 20)
+            .map(|(holder, bytes)| format!("{holder} {} MiB", bytes.div_ceil(1 << 20)))
+            .collect();
+    if nodes.values().any(|node| node.takes_replicas() && node.has_disks && node.capacity == 0) {
+        causes.push("a datanode's disks are no larger than `reserve_bytes`, which it leaves free".into());
+    }
+    causes.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use cairn_proto::fs::Liveness;
+
+    use super::*;
+
+    #[test]
+    fn tiny_disks_are_one_cause_among_others_and_none_on_a_dead_datanode() {
+        let stats = FsStats { trash_bytes: 5 << 20, kept_bytes: 100, ..FsStats::default() };
+        let causes = |liveness| {
+            let tiny = Node { liveness, has_disks: true, capacity: 0, ..Node::default() };
+            no_space_causes(&Nodes::from([(1, tiny)]), &stats)
+        };
+        assert!(causes(Liveness::Live).starts_with("the trash holds 5 MiB, a datanode's disks"));
+        assert_eq!(causes(Liveness::Dead), "the trash holds 5 MiB");
     }
 }

@@ -177,6 +177,8 @@ fn check_disk(path: &Path, disk: &Disk, purpose: Purpose, findings: &mut Finding
     let total = output::size(disk.total);
     let took = match &disk.sync {
         Ok(took) => *took,
+        // The probe needs a block, too.
+        Err(_) if disk.available == 0 => Duration::ZERO,
         Err(why) => return findings.fail(role, HealthCode::SyncFails, format!("{path}: fsync fails: {why}")),
     };
     let wrong = findings.wrong();
@@ -185,7 +187,7 @@ fn check_disk(path: &Path, disk: &Disk, purpose: Purpose, findings: &mut Finding
     }
     if disk.available <= purpose.reserve {
         let reserve = output::size(purpose.reserve);
-        let text = format!("{path}: {free} of {total} free, and {reserve} are not to be used");
+        let text = format!("{path}: {free} of {total} free, and {reserve} are reserved");
         findings.fail(role, HealthCode::DirectoryFull, text);
     } else if disk.available - purpose.reserve < disk.total / 20 {
         findings.warn(role, HealthCode::DirectoryFull, format!("{path}: {free} of {total} free"));

@@ -27,7 +27,7 @@ use cairn_cli::client;
 use cairn_cli::config;
 use cairn_cli::connection::Connection;
 use cairn_cli::exit::Usage;
-use cairn_cli::output;
+use cairn_cli::{output, selection};
 use cairn_engine::Probe;
 use cairn_host::tls::right::Right;
 use cairn_ops::health_code::HealthCode;
@@ -134,12 +134,16 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
         let others = options.allow_other;
         machine::check_fuse(&machine::examine_fuse(), wants(Role::Mount), others, &mut findings);
     }
+    if args.role.is_empty() || wants(Role::Mount) {
+        machine::check_mounts(&mut findings);
+    }
     let wrong = section.as_ref().err().filter(|error| error.downcast_ref::<Usage>().is_some());
     if let Some(error) = wrong {
         findings.fail("namenodes", HealthCode::ConfigInvalid, format!("{error:#}"));
     } else if !args.local {
         if namenodes.is_empty() {
-            let text = "nothing says where the namenodes are";
+            let text = selection::why_none_runs(&config::ConfigDirs::from_environment())
+                .unwrap_or("no namenodes are configured".into());
             findings.fail("namenodes", HealthCode::NamenodesNotConfigured, text);
         } else {
             let tls = section.ok().and_then(|section| section.tls);

@@ -1,11 +1,12 @@
-//! Checks the machine's limits on open files, and FUSE.
+//! Checks the machine's limits on open files, FUSE, and its mounts.
 
 use std::env::split_paths;
 use std::fs;
 use std::io;
 use std::time::Duration;
 
-use cairn_cli::exit::io_text;
+use cairn_cli::exit::{self, io_text};
+use cairn_host::mountinfo::{self, MountRecord};
 use cairn_ops::health_code::HealthCode;
 use nix::sys::resource::{Resource, getrlimit};
 
@@ -106,6 +107,20 @@ pub fn check_fuse(fuse: &Fuse, wanted: bool, others: bool, findings: &mut Findin
     if others && !fuse.allow_other {
         let text = format!("allow_other is set, but {HELPER_SETTINGS} does not permit it");
         findings.add(level, "mount", HealthCode::FuseAllowOtherOff, text);
+    }
+}
+
+/// Reports the mounts whose process has ended.
+pub fn check_mounts(findings: &mut Findings) {
+    let mounts = mountinfo::mounts().into_iter().filter(MountRecord::is_ours).map(|mount| mount.mount_point);
+    // All at once, because each waits for a timeout while its cluster is down.
+    let probes = mounts.map(|point| std::thread::spawn(|| cairn_fuse::is_dead_soon(&point).then_some(point)));
+    for point in Vec::from_iter(probes).into_iter().filter_map(|probe| probe.join().ok()?) {
+        findings.warn(
+            "mount",
+            HealthCode::MountDead,
+            format!("{}: its process has ended", exit::name(point)),
+        );
     }
 }
 
