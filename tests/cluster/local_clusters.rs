@@ -102,6 +102,16 @@ fn a_removed_cluster_is_named_and_no_other_follows_it() {
 
     home.ok(&["cluster", "down"]);
     assert!(home.fails(&["ls", "/"]).contains("is stopped; `cairn cluster up` starts it"));
+    assert!(String::from_utf8_lossy(&home.run(&["doctor"]).stdout).contains("is stopped"));
+
+    assert!(!home.up(&[]).1.contains("WARNING"));
+    let listed: Value = serde_json::from_str(&home.ok(&["cluster", "status", "--json"]).0).expect("JSON");
+    assert!(listed["nodes"].as_array().unwrap().iter().all(|node| node["id"] == 1), "{listed}");
+    fs::create_dir_all(home.path(".config/cairn")).unwrap();
+    fs::write(home.path(".config/cairn/cairn.toml"), "[client]\nnamenodes = [\"127.0.0.1:1\"]\n").unwrap();
+    for (_, printed) in [home.up(&[]), home.ok(&["cluster", "use", text(&first)])] {
+        assert!(printed.contains("still use the configured cluster at 127.0.0.1:1;"), "{printed}");
+    }
 }
 
 #[test]

@@ -7,8 +7,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use cairn_cli::config::ConfigDirs;
+use cairn_cli::connection::Connection;
 use cairn_cli::exit;
 use cairn_cli::local_file::write_whole;
+use cairn_cli::quoting::shell_word;
 use cairn_cli::selection::{has_cluster, named_in, selected};
 
 use super::note;
@@ -19,6 +21,18 @@ pub fn set(dir: &Path, namenodes: &[String], tls: Option<&Path>) -> Result<()> {
     let tls = tls.map(|tls| format!("{}\n", tls.display())).unwrap_or_default();
     let text = format!("{}\n{}\n{tls}", dir.display(), namenodes.join(","));
     write_state(ConfigDirs::from_environment().current(), &text)
+}
+
+/// Warns if a configuration takes precedence over the selected cluster in `dir`, as on a machine of a production cluster.
+pub fn warn_if_overridden(dir: &Path, namenodes: &[String]) {
+    let Ok(used) = Connection::default().section().map(|section| section.namenodes) else { return };
+    if !used.iter().any(|address| namenodes.contains(address)) {
+        note(format_args!(
+            "WARNING: commands still use the configured cluster at {}; for this one, run `unset CAIRN_NAMENODES; export CAIRN_CONFIG={}`",
+            used.join(","),
+            shell_word(&dir.join(CLIENT_CONFIG).to_string_lossy())
+        ));
+    }
 }
 
 /// Selects the cluster in `dir`, running or not. Commands without a configuration stop using another one:

@@ -95,6 +95,7 @@ pub fn list(args: &List) -> Result<()> {
 pub fn select(args: &Use) -> Result<()> {
     let cluster = LocalCluster::open(&args.dir)?;
     current::select(cluster.dir())?;
+    current::warn_if_overridden(cluster.dir(), &cluster.layout.namenodes());
     if cluster.layout.nodes.iter().any(|node| cluster.alive(node)) {
         return cluster.make_current();
     }

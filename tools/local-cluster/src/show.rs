@@ -4,10 +4,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use cairn_cli::output::Table;
+use cairn_engine::fs::ClusterStatus;
 use serde_json::{Value, json};
 
 use super::local::{alive, log_path, processes};
-use super::ready;
 use super::spec::{CLIENT_CONFIG, ClusterSpec, Node, Role};
 
 /// Time limit for questions to a cluster that may not run.
@@ -22,15 +22,21 @@ fn state(dir: &Path, node: &Node) -> &'static str {
     }
 }
 
-/// Returns the address of the leader, if one answers in time.
-pub async fn leader(dir: &Path, layout: &ClusterSpec) -> Option<String> {
-    let namenodes = ready::status(dir, layout, STATUS_TIMEOUT).await?.namenodes;
-    namenodes.into_iter().find(|node| node.leader).map(|node| node.address)
+fn leader(status: &ClusterStatus) -> Option<&str> {
+    status.namenodes.iter().find(|node| node.leader).map(|node| node.address.as_str())
+}
+
+/// Returns the ID under which `cairn status` lists a node. A wiped node has joined again with a higher one.
+fn id(status: &ClusterStatus, node: &Node) -> Option<u64> {
+    let namenodes = status.namenodes.iter().map(|known| (&known.address, known.id));
+    let datanodes = status.datanodes.iter().map(|known| (&known.address, known.node.into()));
+    namenodes.chain(datanodes).filter(|(address, _)| **address == node.address).map(|(_, id)| id).max()
 }
 
 /// Renders the nodes as a table.
-pub fn table(dir: &Path, layout: &ClusterSpec, leader: Option<&str>) -> String {
-    let mut table = Table::new(&["name", "role", "address", "http", ">pid", "state", "log"]);
+pub fn table(dir: &Path, layout: &ClusterSpec, status: &ClusterStatus) -> String {
+    let leader = leader(status);
+    let mut table = Table::new(&["name", "role", "address", "http", ">pid", "state", ">id", "log"]);
     for node in &layout.nodes {
         let pid = processes(dir, node).last().map_or("-".into(), |process| process.pid.to_string());
         let leads = node.role == Role::Namenode && leader == Some(node.address.as_str());
@@ -42,6 +48,7 @@ pub fn table(dir: &Path, layout: &ClusterSpec, leader: Option<&str>) -> String {
             if node.http.is_empty() { "-".into() } else { node.http.clone() },
             pid,
             state(dir, node).into(),
+            id(status, node).map_or("-".into(), |id| id.to_string()),
             log_path(dir, &node.name).display().to_string(),
         ]);
     }
@@ -49,7 +56,8 @@ pub fn table(dir: &Path, layout: &ClusterSpec, leader: Option<&str>) -> String {
 }
 
 /// Returns the nodes as JSON.
-pub fn as_json(dir: &Path, layout: &ClusterSpec, leader: Option<&str>) -> Value {
+pub fn as_json(dir: &Path, layout: &ClusterSpec, status: &ClusterStatus) -> Value {
+    let leader = leader(status);
     let nodes: Vec<Value> = layout
         .nodes
         .iter()
@@ -57,7 +65,7 @@ pub fn as_json(dir: &Path, layout: &ClusterSpec, leader: Option<&str>) -> Value 
             let running = alive(dir, node);
             json!({
                 "name": node.name, "role": node.role.name(), "address": node.address, "http": Some(&node.http).filter(|http| !http.is_empty()), "rack": node.rack,
-                "state": state(dir, node), "running": running,
+                "state": state(dir, node), "running": running, "id": id(status, node),
                 "pid": processes(dir, node).last().map(|process| process.pid),
                 "keeper_pid": processes(dir, node).iter().rev().nth(1).map(|process| process.pid),
                 "leader": node.role == Role::Namenode && leader == Some(node.address.as_str()),

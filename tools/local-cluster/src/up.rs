@@ -22,7 +22,7 @@ use super::gateways::HDFS_PORTS;
 use super::local::LocalCluster;
 use super::place::InDir;
 use super::spec::{ClusterSize, Role};
-use super::{note, ready, show};
+use super::{current, note, ready, show};
 
 /// A new cluster.
 #[derive(Args)]
@@ -82,11 +82,22 @@ pub struct Up {
 pub async fn up(args: Up) -> Result<()> {
     let place = args.place.for_up();
     let dir = place.ok_or_else(|| Usage("no cluster directory: give --dir DIR (HOME is not set)".into()))?;
-    let is_new = !has_cluster(&dir);
-    let mut cluster = if !is_new {
+    start(&args, &dir).await.inspect_err(|_| {
+        // The node that fails is only the first to notice.
+        if statvfs(&dir).is_ok_and(|disk| disk.blocks_available() * disk.fragment_size() < 1 << 20) {
+            note(format_args!(
+                "the disk of {} is full; free space and try again, or run `cairn cluster down` and choose another disk with --dir",
+                dir.display()
+            ));
+        }
+    })
+}
+
+async fn start(args: &Up, dir: &Path) -> Result<()> {
+    let mut cluster = if has_cluster(dir) {
         note(format_args!("existing cluster in {}; starting its stopped nodes", dir.display()));
-        let mut cluster = LocalCluster::open(&dir)?;
-        same_shape(&args, &cluster.layout.shape)?;
+        let mut cluster = LocalCluster::open(dir)?;
+        same_shape(args, &cluster.layout.shape)?;
         if args.no_mount {
             cluster.remove_mount()?;
         }
@@ -101,7 +112,7 @@ pub async fn up(args: Up) -> Result<()> {
         }
         cluster
     } else {
-        let mut cluster = LocalCluster::create(&dir, shape(&args)?, args.mount.as_deref())?;
+        let mut cluster = LocalCluster::create(dir, shape(args)?, args.mount.as_deref())?;
         // HDFS's clients are not authenticated, so a gateway would undo what --secure is for.
         if !args.no_hdfs && !args.secure {
             cluster.add_hdfs_gateway(after_nodes(&cluster.layout.shape))?;
@@ -130,9 +141,10 @@ pub async fn up(args: Up) -> Result<()> {
     )?;
     let status = client.status().await?;
     warn_about_space(&status, cluster.dir());
-    let cluster_id = status.fs.unwrap_or_default().cluster_id;
+    let cluster_id = status.fs.as_ref().map_or("", |stats| &stats.cluster_id);
     output::print_line(format!("cluster {cluster_id} is up in {}", cluster.dir().display()))?;
-    output::print(show::table(cluster.dir(), &cluster.layout, None) + &hints(&cluster))?;
+    output::print(show::table(cluster.dir(), &cluster.layout, &status) + &hints(&cluster))?;
+    current::warn_if_overridden(cluster.dir(), &cluster.layout.namenodes());
     let _ = client.close().await;
     Ok(())
 }

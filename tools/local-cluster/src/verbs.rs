@@ -173,10 +173,10 @@ async fn status(args: Status) -> Result<()> {
     // Read without the lock, so that `status` does not wait for a start.
     let dir = args.place.existing()?.canonicalize()?;
     let layout = ClusterSpec::read(&dir)?;
-    let leader = show::leader(&dir, &layout).await;
+    let status = ready::status(&dir, &layout, show::STATUS_TIMEOUT).await.unwrap_or_default();
     if args.json {
-        return output::print_json(&show::as_json(&dir, &layout, leader.as_deref()));
+        return output::print_json(&show::as_json(&dir, &layout, &status));
     }
-    output::print(show::table(&dir, &layout, leader.as_deref()))?;
+    output::print(show::table(&dir, &layout, &status))?;
     layout.dashboard().map_or(Ok(()), |dashboard| output::print_line(format!("dashboard {dashboard}")))
 }
