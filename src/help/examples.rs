@@ -12,16 +12,24 @@ fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
     std::iter::from_fn(move || lines.next().zip(lines.next()))
 }
 
-/// Returns the comments and command lines for a top-level command.
+/// Returns the comments and command lines for a command, by the name of its manual page: `snapshot` or `snapshot-restore`.
 pub fn of(name: &str) -> Vec<(&'static str, &'static str)> {
-    all().filter(|(_, line)| line.split(' ').nth(1) == Some(name)).collect()
+    let is_its = |line: &str| {
+        let mut words = line.split(' ').skip(1);
+        match words.next().and_then(|command| name.strip_prefix(command)) {
+            Some("") => true,
+            Some(rest) => rest.strip_prefix('-').is_some_and(|subcommand| words.next() == Some(subcommand)),
+            None => false,
+        }
+    };
+    all().filter(|(_, line)| is_its(line)).collect()
 }
 
-/// Appends the examples to the help of their commands.
+/// Appends the examples to the help of their commands and subcommands.
 pub(super) fn add(program: Command) -> Command {
     let header = *program.get_styles().get_header();
-    program.mut_subcommands(|command| {
-        let examples = of(command.get_name());
+    let append = |command: Command, above: &str| {
+        let examples = of(&format!("{above}{}", command.get_name()));
         if examples.is_empty() {
             return command;
         }
@@ -31,6 +39,10 @@ pub(super) fn add(program: Command) -> Command {
             let _ = write!(text, "\n  {comment}\n  {line}\n");
         }
         command.after_help(text)
+    };
+    program.mut_subcommands(|command| {
+        let above = format!("{}-", command.get_name());
+        append(command, "").mut_subcommands(|subcommand| append(subcommand, &above))
     })
 }
 
@@ -48,8 +60,11 @@ mod tests {
             let words = line.split(' ').map(|word| word.trim_matches('\''));
             let parsed =
                 program.try_get_matches_from_mut(words).unwrap_or_else(|error| panic!("{line}: {error}"));
-            let command = program.find_subcommand_mut(parsed.subcommand_name().unwrap()).unwrap();
-            assert!(command.render_help().to_string().contains(line), "{line}");
+            let (mut command, mut parsed) = (&mut program, &parsed);
+            while let Some((name, below)) = parsed.subcommand() {
+                (command, parsed) = (command.find_subcommand_mut(name).unwrap(), below);
+                assert!(command.render_help().to_string().contains(line), "{line}");
+            }
         }
     }
 }
