@@ -112,7 +112,7 @@ fn conclude(reply: &BalanceReply, args: &Balance, took: Duration) -> Result<()> 
     if !reply.balanced {
         return Err(anyhow!(
             "no chunk of the fullest datanode can go to the emptiest without bringing its replicas closer together; add \
-             datanodes in other racks, or use a larger --threshold"
+             datanodes on other hosts or racks, or use a larger --threshold"
         ));
     }
     if !args.json {

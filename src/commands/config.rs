@@ -9,6 +9,8 @@ use cairn_engine::fs::SettingInfo;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use crate::manual::reference::{Section, sections};
+
 use super::List;
 
 /// Commands of `cairn config`.
@@ -81,8 +83,14 @@ pub async fn unset(client: Client, args: Get) -> Result<()> {
 async fn find(client: &Client, name: &str) -> Result<SettingInfo> {
     let found = client.cluster().settings().await?.into_iter().find(|setting| setting.name == name);
     let unknown = || {
+        let has_key = |section: &Section| section.keys.iter().any(|key| key.name == name);
+        let in_file = sections()
+            .into_iter()
+            .find(has_key)
+            .map(|section| format!(", but cairn.toml has that key in [{}]", section.name));
         Usage(format!(
-            "no setting {name:?}; `cairn config ls` lists them (those of a new version once its upgrade is finalized)"
+            "no setting {name:?}{}; `cairn config ls` lists the settings (those of a new version once its upgrade is finalized)",
+            in_file.unwrap_or_default()
         ))
     };
     Ok(found.ok_or_else(unknown)?)

@@ -81,5 +81,21 @@ pub async fn run(client: Client, args: Df) -> Result<()> {
             String::new(),
         ]);
     }
-    output::print(table.render(0))
+    output::print(table.render(0))?;
+    for path in &args.paths {
+        note_quota(&client, path).await;
+    }
+    Ok(())
+}
+
+/// Names the quota that leaves least at `path`. It is no row of the table, whose last one scripts read.
+async fn note_quota(client: &Client, path: &ClusterPath) {
+    // The table is right without the note, also for a user who may not read the directory.
+    let limits = client.cluster().usage(client.cred(), path.node()).await.unwrap_or_default().limits;
+    let left =
+        limits.iter().filter_map(|tree| Some((tree.max_bytes?.saturating_sub(tree.bytes), &tree.path)));
+    if let Some((left, directory)) = left.min() {
+        let (left, directory) = (output::size(left), ClusterPath::new(directory));
+        client.report.note(format!("{path}: the quota of {directory} leaves {left}; see `cairn quota get`"));
+    }
 }

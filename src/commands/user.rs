@@ -20,7 +20,7 @@ pub enum User {
     Ls(WithConnection<List>),
     /// Show a user's or machine's IDs, certificates, keys, tokens and rate limits
     Show(WithConnection<user_record::Show>),
-    /// Assign an ID to a user or group name; gateways apply it within 30 s
+    /// Add or change a user or group: assign IDs to its name; gateways apply them within 30 s
     Set(WithConnection<Set>),
     /// Lock users out: revoke their certificates, S3 access keys and Hadoop logins
     Revoke(WithConnection<Revoke>),
@@ -170,6 +170,9 @@ pub async fn set(client: Client, args: Set) -> Result<()> {
         client.report.note(format!(
             "the gateways refuse {name}: the name or user ID {uid} was revoked; add --readmit to change that"
         ));
+    }
+    if let Some((other, _)) = table.users.iter().find(|(_, other)| other.uid == uid) {
+        client.report.note(format!("{other} has user ID {uid}, too: both names own the same files"));
     }
     if let Some(old) = old.map(|old| old.uid).filter(|old| *old != uid) {
         warn_of_old_id(&client, name, "uid", old);

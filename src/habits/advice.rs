@@ -5,6 +5,7 @@ use clap::{Command, Error};
 
 /// Commands of other file systems, and what to use instead.
 pub const ELSEWHERE: &[(&str, &str)] = &[
+    ("add", "cairn user set NAME for a user, or cairn join or cairn cluster add for a node"),
     ("appendToFile", "cairn append LOCAL PATH"),
     ("balancer", "cairn balance"),
     ("bucket", "cairn mkdir /BUCKET: a bucket is a directory"),

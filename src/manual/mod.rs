@@ -4,7 +4,7 @@
 #[cfg(test)]
 mod limits;
 mod pages;
-mod reference;
+pub mod reference;
 
 use std::path::PathBuf;
 
