@@ -210,8 +210,13 @@ async fn find(client: &Client, wanted: &[String]) -> Result<Vec<TrashItem>> {
     };
     let mut found = Vec::with_capacity(wanted.len());
     for name in wanted {
-        let path = ClusterPath::new(name.as_bytes());
-        let is_meant = |item: &&TrashItem| match name.parse::<u64>() {
+        let number = name.parse::<u64>();
+        let path = if number.is_ok() {
+            ClusterPath::new(name.as_bytes())
+        } else {
+            ClusterPath::named(name.as_ref())?
+        };
+        let is_meant = |item: &&TrashItem| match number {
             Ok(number) => item.item == number,
             Err(_) => ClusterPath::new(&item.path).as_bytes() == path.as_bytes(),
         };

@@ -49,6 +49,7 @@ mod memory;
 mod metadata_backup;
 mod mirror;
 mod mount_command;
+mod mounted_paths;
 mod mounting;
 mod overdraft;
 mod permissions;

@@ -3,14 +3,18 @@
 mod diff;
 mod restore;
 
-use anyhow::{Result, anyhow};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+use anyhow::{Result, anyhow, bail};
 use cairn_cli::client::Client;
 use cairn_cli::connection::WithConnection;
-use cairn_cli::exit::Usage;
+use cairn_cli::exit::{self, Usage};
 use cairn_cli::output::{self, Table};
 use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::{ErrorCode, Metadata, fs};
+use cairn_proto::snapshot::SNAPSHOT_DIR_NAME;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -31,7 +35,9 @@ pub enum Snapshot {
     Rm(WithConnection<Remove>),
     /// Show the differences between a snapshot and the present, or between two snapshots
     Diff(WithConnection<Diff>),
-    /// Restore files and directories from a snapshot
+    /// Restore files and directories from a snapshot, overwriting their current content
+    ///
+    /// To be able to undo a restore, take another snapshot first. `cairn snapshot diff DIR NAME` lists what has changed.
     Restore(WithConnection<Restore>),
     /// Take snapshots of a directory at regular times, or list the schedules
     Schedule(WithConnection<SnapshotSchedule>),
@@ -141,13 +147,17 @@ pub async fn remove(client: Client, args: Remove) -> Result<()> {
 
 /// Returns the path under which a snapshot can be read.
 pub fn place(snapshot: &fs::SnapshotInfo) -> ClusterPath {
-    ClusterPath::new(&snapshot.path).join(cairn_proto::snapshot::SNAPSHOT_DIR_NAME).join(&snapshot.name)
+    ClusterPath::new(&snapshot.path).join(SNAPSHOT_DIR_NAME).join(&snapshot.name)
 }
 
 /// Returns the path and the attributes of the top directory of a snapshot.
 async fn top(client: &Client, directory: &ClusterPath, name: &str) -> Result<(ClusterPath, Metadata)> {
+    if let (Some(SNAPSHOT_DIR_NAME), Some(snapshot)) = (directory.parent().name(), directory.name()) {
+        let (above, snapshot) = (directory.parent().parent(), exit::name(OsStr::from_bytes(snapshot)));
+        bail!("{directory}: DIR and NAME are separate arguments; write `{above} {snapshot}`");
+    }
     check_name(name)?;
-    let path = directory.join(cairn_proto::snapshot::SNAPSHOT_DIR_NAME).join(name.as_bytes());
+    let path = directory.join(SNAPSHOT_DIR_NAME).join(name.as_bytes());
     let missing = || {
         path.fails(ErrorCode::NotFound.because(format!("snapshot {name}; `cairn snapshot ls {directory}`")))
     };

@@ -5,11 +5,12 @@
 use anyhow::Result;
 use cairn_cli::client::Client;
 use cairn_cli::path_error::PathError;
-use cairn_cli::paths::ClusterPath;
+use cairn_cli::paths::{ClusterPath, address};
 use cairn_engine::ErrorCode;
 use cairn_transfer::tree::real_path;
 use cairn_transfer::{Copier, Job, Mode, Options, Side};
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
 
 use super::top;
 
@@ -23,7 +24,7 @@ pub struct Restore {
     #[arg(value_name = "NAME")]
     name: String,
     /// Path to restore, relative to the directory [default: all of it]
-    #[arg(value_name = "PATH")]
+    #[arg(value_name = "PATH", value_parser = OsStringValueParser::new().try_map(|text| address::in_directory(&text)))]
     paths: Vec<ClusterPath>,
     /// Also delete files that are not in the snapshot
     #[arg(long)]
@@ -62,6 +63,9 @@ async fn job(client: &Client, tops: [&ClusterPath; 2], path: &ClusterPath) -> Re
         let why = "a symbolic link leads elsewhere than in the snapshot; restore the directory above it";
         return Err(now.fails(ErrorCode::Invalid.because(why)));
     }
-    let item = then.item(false, true).await?.ok_or_else(|| then.fails(ErrorCode::NotFound))?;
+    let missing = || {
+        then.fails(ErrorCode::NotFound.because(format!("paths in {} are written relative to it", tops[1])))
+    };
+    let item = then.item(false, true).await?.ok_or_else(missing)?;
     Ok(Job::new(then, item, now))
 }

@@ -8,7 +8,7 @@ use cairn_engine::version::Mixed;
 use cairn_engine::{Cause, Error, ErrorCode};
 
 use crate::exit::{io_text, is_like_hadoop, name};
-use crate::paths::ClusterPath;
+use crate::paths::{ClusterPath, mounted};
 
 /// A failure with the path it is about.
 #[derive(Debug)]
@@ -149,6 +149,14 @@ fn describe(path: &ClusterPath, error: &Error) -> String {
     }
     if !error.code.remedy().is_empty() {
         text.push_str(&format!(" ({})", error.code.remedy()));
+    }
+    if error.code == ErrorCode::NotFound
+        && let Some(point) = mounted::mount_point_of(path.as_os_str().as_ref())
+    {
+        let point = name(point);
+        text.push_str(&format!(
+            " ({point} is a local mount point; commands take paths from the cluster's root)"
+        ));
     }
     text
 }

@@ -4,6 +4,7 @@
 //! so `..` is left for the namenode to reject.
 
 pub mod address;
+pub(crate) mod mounted;
 mod remote;
 
 use std::ffi::OsStr;

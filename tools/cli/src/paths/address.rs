@@ -4,8 +4,8 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use super::ClusterPath;
 use super::remote::{self, Form};
+use super::{ClusterPath, mounted};
 use crate::addresses::{check_address, split_addresses};
 use crate::exit::{self, Usage};
 
@@ -104,6 +104,15 @@ fn empty() -> Usage {
 
 /// Parses an argument that must be in the command's cluster.
 pub(super) fn in_cluster(text: &OsStr) -> Result<ClusterPath, Usage> {
+    let path = in_directory(text)?;
+    if !text.as_bytes().starts_with(SCHEME) {
+        mounted::check_relative(text)?;
+    }
+    Ok(path)
+}
+
+/// Parses an argument that is relative to a directory of the cluster, which the result has as its root.
+pub fn in_directory(text: &OsStr) -> Result<ClusterPath, Usage> {
     if text.is_empty() {
         return Err(empty());
     }
