@@ -45,6 +45,10 @@ impl LastPaths {
         }
     }
 
+    pub(crate) fn name_of(&self, inode: u64) -> Option<Box<[u8]>> {
+        self.generations.lock().iter().find_map(|known| known.get(&inode)).map(|(_, name)| name.clone())
+    }
+
     /// Returns a path that begins with the mount point, or with `(inode N)` where a name is unknown.
     pub(crate) fn of(&self, mut inode: u64, mount_point: &Path) -> PathBuf {
         let (generations, mut names) = (self.generations.lock(), Vec::new());

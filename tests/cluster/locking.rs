@@ -100,6 +100,8 @@ fn a_wal_index_is_used_through_one_mount_at_a_time(mounts: &TwoMounts) {
         lock(file, libc::F_UNLCK).unwrap();
     }
     lock(&other, libc::F_RDLCK).unwrap();
+    mounts.cluster.ok(&["mount", "--restart", text(&mounts.first)]);
+    assert_blocked(lock(&one, libc::F_RDLCK));
     for _ in 0..20 {
         [&one, &other].into_iter().for_each(|file| lock(file, libc::F_UNLCK).unwrap());
         let granted = thread::scope(|scope| {

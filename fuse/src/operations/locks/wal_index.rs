@@ -4,7 +4,6 @@
 //! back over each other, which corrupts the database. Each process holds a shared lock on one byte of the index while it
 //! uses it, and retries if that lock is refused. So that lock is shared within a mount, and exclusive between mounts.
 
-use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
 use cairn_proto::Result;
@@ -18,13 +17,13 @@ use crate::mount_state::MountState;
 const IN_USE_BYTE: u64 = 128;
 
 impl MountState {
-    /// Whether a request adds a user to a WAL index. The first user downgrades an exclusive lock, and so is alone.
+    /// Whether a request may add a user to a WAL index. The first user downgrades an exclusive lock, and so is alone.
     pub(super) fn joins_wal_index(&self, request: &LockRequest) -> bool {
-        let path = || self.last_paths.of(request.owner.inode, &self.options.mount_point);
         let LockRange { start, end, .. } = request.range;
         (start, end, request.range.mode()) == (IN_USE_BYTE, IN_USE_BYTE, LockMode::Shared)
-            && path().as_os_str().as_bytes().ends_with(b"-shm")
-            && !self.locks.overlaps(request.owner, &request.range)
+            // The name is unknown if the mount has restarted since the open.
+            && self.last_paths.name_of(request.owner.inode).is_none_or(|name| name.ends_with(b"-shm"))
+            && self.locks.exclusive_within(request.owner, &request.range).is_empty()
     }
 
     /// As [`MountState::try_lock`], but a shared lock of another mount conflicts, too.
