@@ -3,7 +3,8 @@
 //! The kernel does not tell which process serves a mount, and umount(2) does not wait for a FUSE server. The
 //! socket is an abstract one, so it leaves no file behind. Its name has the device number of the file system,
 //! and a random part, so that no other process can take the name beforehand. The kernel gives the number to
-//! another mount once this one has ended, so the name has `ending` in its place from then on.
+//! another mount once this one has ended, so the name has `ending` in its place from then on. A process that waits for
+//! its cluster renames its socket late, so the name also has a generation, and the highest one serves the device.
 //!
 //! The protocol is lines of text. The reply to `commit` is `ok`, `failed CAUSE` if changes are still to be
 //! committed, or `lost CAUSE` if some never can be; that to `options` is `options LIST`. `restart PROGRAM`
@@ -11,6 +12,7 @@
 //! mount, the process sends `ended` or one of the latter two; the connection then lasts as long as the
 //! process. `shutdown`, `adopted` and `release` tell it of a [`Phase`] of the machine's shutdown.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
@@ -118,7 +120,10 @@ fn one_line(text: &str) -> String {
 }
 
 fn listen(device: &str) -> io::Result<UnixListener> {
-    let name = format!("{NAME}/{device}/{}", uuid::Uuid::new_v4().simple());
+    let table = std::fs::read(SOCKETS).unwrap_or_default();
+    let latest =
+        names_for(&String::from_utf8_lossy(&table), device).first().map_or(0, |name| generation(name));
+    let name = format!("{NAME}/{device}/{}.{}", uuid::Uuid::new_v4().simple(), latest.saturating_add(1));
     let listener = std::os::unix::net::UnixListener::bind_addr(&SocketAddr::from_abstract_name(name)?)?;
     listener.set_nonblocking(true)?;
     UnixListener::from_std(listener)
@@ -370,9 +375,16 @@ impl MountProcess {
     }
 }
 
-/// Returns the names of sockets for this device, from lines that end with `@NAME`.
+/// Returns the names of sockets for this device, the newest first, from lines that end with `@NAME`.
 fn names_for(table: &str, device: &str) -> Vec<String> {
-    names_from(table, &format!("{NAME}/{device}/"))
+    let mut names = names_from(table, &format!("{NAME}/{device}/"));
+    names.sort_by_key(|name| Reverse(generation(name)));
+    names
+}
+
+/// Versions before 0.3.0 have none in their names.
+fn generation(name: &str) -> u64 {
+    name.rsplit_once('.').and_then(|(_, number)| number.parse().ok()).unwrap_or(0)
 }
 
 fn names_from(table: &str, start: &str) -> Vec<String> {
@@ -394,5 +406,17 @@ mod tests {
         assert_eq!(names_for(table, "0:5"), ["cairn-mount/0:5/c"]);
         assert_eq!(names_for(table, "0:52"), ["cairn-mount/0:52/b"]);
         assert!(names_for(table, "0:2").is_empty());
+    }
+
+    #[tokio::test]
+    async fn the_latest_mount_with_a_device_number_answers_for_it() {
+        let device = format!("test:{}", uuid::Uuid::new_v4().simple());
+        let mut lingering = Vec::new();
+        for _ in 0..12 {
+            let listener = listen(&device).unwrap().into_std().unwrap();
+            let names = names_for(&String::from_utf8_lossy(&std::fs::read(SOCKETS).unwrap()), &device);
+            assert_eq!(listener.local_addr().unwrap().as_abstract_name(), Some(names[0].as_bytes()));
+            lingering.push(listener);
+        }
     }
 }
