@@ -31,7 +31,7 @@ fi
 
 # The crates that are rebuilt for each patch are built without optimization, their dependencies with it.
 unoptimized=(--config profile.release.lto=false --config profile.release.codegen-units=256)
-for crate in host metadata planner namenode datanode engine fuse sim; do
+for crate in host metadata authority planner namenode datanode engine fuse explorer sim; do
     unoptimized+=(--config "profile.release.package.cairn-$crate.opt-level=0")
 done
 
