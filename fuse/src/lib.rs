@@ -49,7 +49,9 @@ pub use attr_override::AttrOverride;
 pub use device::abandon::fail_requests;
 pub use device::kernel::Kernel;
 pub use mount::{MountHandle, mount};
-pub use mount_point::{Unmounting, is_dead_soon, real_path, unmount, unmount_as, users_may_allow_other};
+pub use mount_point::{
+    Unmounting, is_dead_soon, probe_dead, real_path, unmount, unmount_as, users_may_allow_other,
+};
 pub use options::{Atime, MountOptions};
 pub use polled::PolledMount;
 pub use request_timeout::max_request_duration;

@@ -164,10 +164,15 @@ pub fn unmount_as(path: impl AsRef<Path>, Unmounting { lazy, force }: Unmounting
 
 /// Whether the mount's process is gone. Does not wait for a living process whose cluster does not respond.
 pub fn is_dead_soon(path: &Path) -> bool {
+    probe_dead(path).recv_timeout(DEAD_CHECK_TIMEOUT).unwrap_or(false)
+}
+
+/// Finds out in another thread whether a mount is dead. No result arrives while the mount does not answer.
+pub fn probe_dead(path: &Path) -> mpsc::Receiver<bool> {
     let (sender, receiver) = mpsc::channel();
     let path = path.to_owned();
     thread::spawn(move || sender.send(is_dead(&path)));
-    receiver.recv_timeout(DEAD_CHECK_TIMEOUT).unwrap_or(false)
+    receiver
 }
 
 /// Whether the mount's process is gone. Attributes do not show that while the kernel has them cached.

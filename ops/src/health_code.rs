@@ -215,6 +215,9 @@ codes! {
     /// The process of a mount has ended.
     MountDead => "MOUNT_DEAD",
         "Mount again, or run `cairn umount DIR`; then restart the programs that used it.";
+    /// A mount does not answer.
+    MountSilent => "MOUNT_SILENT",
+        "Check that its cluster is reachable and its process is not stopped. A forced unmount can lose unsynced writes.";
 }
 
 #[cfg(test)]

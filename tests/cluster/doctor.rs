@@ -19,8 +19,8 @@ fn doctor(cluster: &Cluster, arguments: &[&str]) -> (i32, Value) {
 fn codes(found: &Value) -> Vec<&str> {
     let mut codes: Vec<&str> =
         found["findings"].as_array().unwrap().iter().filter_map(|one| one["code"].as_str()).collect();
-    // Other tests kill their mounts.
-    codes.retain(|code| *code != "MOUNT_DEAD");
+    // Other tests stop and kill their mounts.
+    codes.retain(|code| !code.starts_with("MOUNT_"));
     codes.sort_unstable();
     codes
 }

@@ -38,7 +38,7 @@ use futures::future::join_all;
 use self::disk::Purpose;
 use self::finding::Findings;
 
-/// Timeout of a namenode's answer, and of the leader's status.
+/// Timeout of a namenode's or a mount's answer, and of the leader's status.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of files that a datanode keeps open for a data directory, with some to spare.
 const FILES_OF_DIRECTORY: u64 = 1024;
@@ -135,7 +135,7 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
         machine::check_fuse(&machine::examine_fuse(), wants(Role::Mount), others, &mut findings);
     }
     if args.role.is_empty() || wants(Role::Mount) {
-        machine::check_mounts(&mut findings);
+        machine::check_mounts(ANSWER_TIMEOUT, &mut findings);
     }
     let wrong = section.as_ref().err().filter(|error| error.downcast_ref::<Usage>().is_some());
     if let Some(error) = wrong {

@@ -3,7 +3,7 @@
 use std::env::split_paths;
 use std::fs;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cairn_cli::exit::{self, io_text};
 use cairn_host::mountinfo::{self, MountRecord};
@@ -110,17 +110,22 @@ pub fn check_fuse(fuse: &Fuse, wanted: bool, others: bool, findings: &mut Findin
     }
 }
 
-/// Reports the mounts whose process has ended.
-pub fn check_mounts(findings: &mut Findings) {
-    let mounts = mountinfo::mounts().into_iter().filter(MountRecord::is_ours).map(|mount| mount.mount_point);
-    // All at once, because each waits for a timeout while its cluster is down.
-    let probes = mounts.map(|point| std::thread::spawn(|| cairn_fuse::is_dead_soon(&point).then_some(point)));
-    for point in Vec::from_iter(probes).into_iter().filter_map(|probe| probe.join().ok()?) {
-        findings.warn(
-            "mount",
-            HealthCode::MountDead,
-            format!("{}: its process has ended", exit::name(point)),
-        );
+/// Reports the mounts that are dead or do not answer.
+pub fn check_mounts(timeout: Duration, findings: &mut Findings) {
+    let deadline = Instant::now() + timeout;
+    let mounts = mountinfo::mounts().into_iter().filter(MountRecord::is_ours);
+    // All at once, because each of them waits while its cluster is down.
+    let probes = Vec::from_iter(
+        mounts.map(|it| (exit::name(&it.mount_point), cairn_fuse::probe_dead(&it.mount_point))),
+    );
+    for (point, is_dead) in probes {
+        match is_dead.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            Ok(false) => {}
+            Ok(true) => {
+                findings.warn("mount", HealthCode::MountDead, format!("{point}: its process has ended"))
+            }
+            Err(_) => findings.warn("mount", HealthCode::MountSilent, format!("{point}: does not answer")),
+        }
     }
 }
 
