@@ -64,8 +64,11 @@ fn main() -> ExitCode {
         return ExitCode::from(helper(arguments.collect()));
     }
     let program = help::program();
-    let matches =
-        program.clone().try_get_matches_from(habits::translated(std::env::args_os().collect(), &program));
+    let arguments = habits::translated(std::env::args_os().collect(), &program);
+    if habits::only_reads(&arguments) {
+        cairn_cli::paths::mounted::tolerate_relative();
+    }
+    let matches = program.clone().try_get_matches_from(arguments);
     let parsed = matches.and_then(|matches| Cli::from_arg_matches(&matches));
     let parsed = parsed.map_err(|error| commands::help_flag::checked(error, std::env::args_os(), &program));
     let cli = match parsed.unwrap_or_else(|error| habits::advised(error, &program).exit()) {

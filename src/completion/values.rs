@@ -10,7 +10,7 @@ use cairn_cli::addresses;
 use cairn_cli::client::{self, Client};
 use cairn_cli::config::ConfigDirs;
 use cairn_cli::connection::Connection;
-use cairn_cli::paths::ClusterPath;
+use cairn_cli::paths::{ClusterPath, mounted};
 use cairn_cli::selection;
 use cairn_engine::fs;
 use cairn_local_cluster::ClusterSpec;
@@ -189,6 +189,9 @@ async fn connect(connection: &Connection) -> Option<Client> {
 
 /// Returns the paths of the cluster that begin with `current`; those of directories end with a slash.
 async fn paths(connection: &Connection, current: &[u8]) -> Option<Vec<CompletionCandidate>> {
+    if !current.is_empty() {
+        mounted::check_relative(current).ok()?;
+    }
     let end = current.iter().rposition(|&byte| byte == b'/').map_or(0, |slash| slash + 1);
     let (directory, prefix) = current.split_at(end);
     let (files, mut found) = (connect(connection).await?.files, Vec::new());

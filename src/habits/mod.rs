@@ -2,6 +2,8 @@
 
 mod advice;
 mod arguments;
+mod reading;
 
 pub use advice::advised;
 pub use arguments::translated;
+pub use reading::only_reads;

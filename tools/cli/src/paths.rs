@@ -4,7 +4,7 @@
 //! so `..` is left for the namenode to reject.
 
 pub mod address;
-pub(crate) mod mounted;
+pub mod mounted;
 mod remote;
 
 use std::ffi::OsStr;

@@ -70,7 +70,10 @@ impl Address {
         let Some(rest) = bytes.strip_prefix(SCHEME) else {
             return Ok(Address::Local(require_plain(text, expected)?.into()));
         };
-        let path = |text: &[u8]| if text.is_empty() { Err(empty()) } else { Ok(ClusterPath::new(text)) };
+        let path = |text: &[u8]| match text {
+            [] => Err(empty()),
+            _ => mounted::check_relative(text).map(|()| ClusterPath::new(text)),
+        };
         let Some(Url { authority: Some(authority), path: rest, .. }) = Url::parse(text) else {
             return Ok(Address::Cluster { namenodes: Vec::new(), path: path(rest)? });
         };
@@ -106,7 +109,7 @@ fn empty() -> Usage {
 pub(super) fn in_cluster(text: &OsStr) -> Result<ClusterPath, Usage> {
     let path = in_directory(text)?;
     if !text.as_bytes().starts_with(SCHEME) {
-        mounted::check_relative(text)?;
+        mounted::check_relative(text.as_bytes())?;
     }
     Ok(path)
 }
