@@ -77,7 +77,10 @@ fn examples(page: &mut Roff, command: &Command) {
 }
 
 fn exit_status(page: &mut Roff, command: &Command) {
-    let codes: &[(&str, &str)] = match command.get_name() {
+    let codes: &[(&str, &str)] = match name_of(command).trim_start_matches("cairn-") {
+        "verify" => {
+            &[("0", "The trees are equal."), ("1", "They differ."), ("2", "Something could not be compared.")]
+        }
         "doctor" => &[("0", "Nothing is wrong."), ("1", "Warnings."), ("2", "Failures.")],
         "dfs" => &[
             ("0", "All was done."),
@@ -105,6 +108,9 @@ fn exit_status(page: &mut Roff, command: &Command) {
     };
     page.control("SH", ["EXIT STATUS"]);
     codes.iter().for_each(|(code, meaning)| entry(page, code, meaning));
+    if matches!(name_of(command).trim_start_matches("cairn-"), "put" | "get" | "cp" | "sync" | "mirror-run") {
+        entry(page, "24", "Nothing failed, but a source changed or vanished while it was read.");
+    }
 }
 
 fn environment(page: &mut Roff) {

@@ -3,6 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
 use crate::mounting::{mounted, unmount};
 use crate::support::text;
 
@@ -24,7 +27,9 @@ fn a_relative_path_inside_a_mount_does_not_hit_its_namesake_in_the_root() {
             &["rm", "-r", "--skip-trash", "./tmp"][..],
             &["rm", "-r", "tmp"],
             &["rm", "-r", "*"],
-            &["rm", "-r", "./other"],
+            &["rm", "-rf", "other"],
+            &["cp", "-r", "/tmp", "other"],
+            &["sync", "--delete", "tmp", "cairn:."],
             &["mv", "tmp", "/moved"],
             &["chmod", "-R", "0", "."],
             &["find", "tmp", "-delete"],
@@ -61,10 +66,13 @@ fn the_mistakes_of_a_first_hour_get_hints() {
     expect(&["snapshot", "restore", "/data/.snapshot/s", "sub"], "write `/data s`");
     expect(&["df", "/data/sub"], "the quota of /data leaves 10.0 MiB");
     expect(&["config", "set", "reserve_bytes", "0"], "[datanode]");
+    expect(&["metadata", "backup", text(&point.join("backup"))], "keep a copy elsewhere");
 
     let dead = format!("{}: its process has ended", text(&point));
     let is_reported = || String::from_utf8_lossy(&cluster.run(&["doctor"]).stdout).contains(&dead);
     assert!(!is_reported());
+    kill(Pid::from_raw(cluster.pid("mount") as i32), Signal::SIGSTOP).unwrap();
+    expect(&["doctor", "--local"], &format!("{}: does not answer", text(&point)));
     cluster.kill("mount");
     cluster.wait_for("a report of the dead mount", |_| is_reported());
 }

@@ -11,6 +11,7 @@ use cairn_cli::client::Client;
 use cairn_cli::connection::WithConnection;
 use cairn_cli::output;
 use cairn_cli::path_error::At;
+use cairn_cli::paths::mounted::mount_point_of;
 use cairn_cli::signals;
 use cairn_namenode::backup::restore::verify;
 use cairn_transfer::local::{self, Replacement, replaceable};
@@ -49,6 +50,10 @@ pub struct SnapshotMetadata {
 pub async fn snapshot(client: Client, SnapshotMetadata { file: path }: SnapshotMetadata) -> Result<()> {
     let path = local::named(path.as_os_str())?;
     let (target, _) = replaceable(&path).at(&path)?;
+    let directory = std::path::absolute(&target).ok().and_then(|target| target.parent()?.canonicalize().ok());
+    if directory.is_some_and(|directory| mount_point_of(&directory).is_some()) {
+        client.report.note("the file is on a CairnFS mount: a cluster cannot be restored from its own files; keep a copy elsewhere");
+    }
     signals::or_exit(async {
         let (replacement, file) = Replacement::begin(&target, "snapshot").at(&path)?;
         let bytes = write(&client, file, replacement.path()).await?;

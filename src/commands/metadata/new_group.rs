@@ -178,7 +178,8 @@ fn print(restored: &Restored, dir: &Path) -> Result<()> {
     writeln!(
         out,
         "next: give it to the user that runs namenodes (chown -R), unless you are that user, and start it; then the other \
-         namenodes with empty directories; then `cairn fsck /` and `cairn metadata accept`"
+         namenodes with empty directories; then `cairn fsck /` and `cairn metadata accept`\n\
+         warning: users, certificates and S3 keys that were revoked after that time are valid again; revoke them once more"
     )?;
     Ok(out.flush()?)
 }

@@ -102,7 +102,7 @@ async fn create(
     // Without an address, programs would send their data to Amazon. An older cluster refuses the key, and says why.
     if endpoint.is_empty() && client.cluster().supports_transactions().await {
         bail!(
-            "no key created: no S3 gateway runs that this machine can reach; start one, or give --endpoint URL"
+            "no key created: no S3 gateway runs that this machine can reach; start one (`cairn s3`, or `cairn cluster add s3`), or give --endpoint URL"
         );
     }
     let created = access_key::create(&client.files, uid, gid, issuer).await;

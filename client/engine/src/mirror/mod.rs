@@ -182,7 +182,8 @@ async fn identify(source: &End) -> Result<fs::MirrorSource> {
     let directory = cluster.stat(&cred, source.node(), true).await?.inode;
     let mirrors = cluster.status().await?.mirrors;
     if snapshot::is_inside(directory) || mirrors.iter().any(|mirror| mirror.directory == directory) {
-        return Err(ErrorCode::Invalid.because("it is in a snapshot or a mirror; name the directory itself"));
+        return Err(ErrorCode::Invalid
+            .because("it is in a snapshot or a mirror; name the live directory, or promote the mirror"));
     }
     let path = cluster.usage(&cred, by_number(directory)).await?.tree.unwrap_or_default().path;
     Ok(fs::MirrorSource { cluster_id: cluster.cluster_id(), directory, path })
