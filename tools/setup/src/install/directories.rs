@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
 use cairn_cli::exit::io_text;
+use cairn_cli::output::size;
 use cairn_cli::quoting::one_line;
 use cairn_datanode::store::examine_directory;
 
@@ -62,7 +63,7 @@ impl Survey {
                     self.clusters.extend((!cluster_id.is_empty()).then(|| (disk.clone(), cluster_id)));
                 }
                 Ok(None) if named.contains(disk) => {
-                    self.warnings.extend(sharing(disk, &all[..index]));
+                    self.warnings.extend(sharing(disk, &all[..index]).into_iter().chain(too_small(disk)));
                     self.new_disks.push(disk.clone());
                 }
                 Ok(None) => {
@@ -156,6 +157,16 @@ fn sharing(disk: &Path, before: &[PathBuf]) -> Option<String> {
     let mut others = std::iter::once(Path::new("/")).chain(before.iter().map(PathBuf::as_path));
     let other = others.find(|other| device(other) == device(disk))?;
     Some(format!("disk {} is on the same file system as {}", disk.display(), other.display()))
+}
+
+/// Returns a warning if a datanode with the default settings could store nothing on the disk.
+fn too_small(disk: &Path) -> Option<String> {
+    let free = cairn_host::disk::real().space(nearest_existing(disk)).ok()?.available;
+    let reserve = cairn_datanode::Config::default().reserve_bytes;
+    (free <= reserve).then(|| {
+        let (disk, free, reserve) = (disk.display(), size(free), size(reserve));
+        format!("disk {disk} has {free} free, and datanodes leave {reserve} unused by default; lower `reserve_bytes` in [datanode]")
+    })
 }
 
 #[cfg(test)]
