@@ -239,7 +239,13 @@ impl MountHandle {
 
     /// Returns the numbers of the file system, as `0:52`, until it has ended. Unlike the mount point, they stay with it.
     pub fn device_number(&self) -> Option<String> {
-        self.mount.upgrade().map(|mount| mount.device_number.clone()).filter(|number| !number.is_empty())
+        self.connected().map(|mount| mount.device_number.clone()).filter(|number| !number.is_empty())
+    }
+
+    /// Returns the mount until the kernel has ended it. Its last writes can take minutes longer, during which another mount
+    /// may get its path and its device number.
+    fn connected(&self) -> Option<Arc<MountState>> {
+        self.mount.upgrade().filter(|mount| !self.ended.is_set() && !mount.device.kernel.is_disconnected())
     }
 
     /// Returns the files that a keeper has to have, so that the mount outlives this process.
@@ -300,7 +306,7 @@ impl MountHandle {
     ///
     /// Blocks the thread: on a runtime, call it through `spawn_blocking`.
     pub fn unmount(&self) -> Result<()> {
-        if !self.ended.is_set() {
+        if self.connected().is_some() {
             mount_point::unmount(&self.mount_point, false)?;
         }
         self.ended.wait()
@@ -308,7 +314,7 @@ impl MountHandle {
 
     /// Detaches the mount from the directory tree at once. Open files are still served until they are closed.
     pub fn detach(&self) -> Result<()> {
-        if self.ended.is_set() {
+        if self.connected().is_none() {
             return Ok(());
         }
         mount_point::unmount(&self.mount_point, true)

@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use cairn_host::mountinfo::mounted_at;
 use cairn_mount::MountProcess;
+use nix::mount::{MntFlags, MsFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::{kill_server, mount, mounted_with, server_of};
 use crate::mapped::Mapping;
 use crate::mounting::{can_mount, unmount};
-use crate::support::{Cluster, Killed, text};
+use crate::support::{Cluster, Killed, keep_checking, text};
 use crate::two_mounts::wait_until;
 
 #[test]
@@ -66,6 +67,30 @@ fn a_mount_is_known_by_its_whole_path_and_stops_although_it_has_a_copy() {
     assert!(ended.success() && !log.contains("still in use"), "{log}");
     assert_eq!(mounted_with(&point), None);
     assert_eq!(cluster.ok(&["ls", "/copied"]).lines().count(), 50);
+}
+
+#[test]
+fn a_process_that_outlives_its_mount_leaves_the_next_one_in_place() {
+    if !can_mount() || !nix::unistd::geteuid().is_root() {
+        return eprintln!("skipped: needs root and /dev/fuse");
+    }
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1"]);
+    let (point, namenode) = (cluster.scratch("point"), Pid::from_raw(cluster.pid("nn1") as i32));
+    let mut mount = Killed(cluster.spawn(&["mount", "--mkdir", text(&point)]));
+    wait_until("the mount", || mounted_at(&point).is_some());
+    let mut file = File::create(point.join("file")).unwrap();
+    file.write_all(b"uncommitted").unwrap();
+    kill(namenode, Signal::SIGSTOP).unwrap();
+    umount2(&point, MntFlags::MNT_FORCE | MntFlags::MNT_DETACH).unwrap();
+    drop(file);
+
+    // It gets the device number that has just become free.
+    nix::mount::mount(Some("next"), &point, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
+    kill(Pid::from_raw(mount.0.id() as i32), Signal::SIGTERM).unwrap();
+    keep_checking(Duration::from_secs(2), || assert!(mounted_at(&point).is_some()));
+    kill(namenode, Signal::SIGCONT).unwrap();
+    mount.0.wait().unwrap();
+    umount2(&point, MntFlags::empty()).unwrap();
 }
 
 #[test]
