@@ -3,8 +3,8 @@
 //! The kernel does not tell which process serves a mount, and umount(2) does not wait for a FUSE server. The
 //! socket is an abstract one, so it leaves no file behind. Its name has the device number of the file system,
 //! and a random part, so that no other process can take the name beforehand. The kernel gives the number to
-//! another mount once this one has ended, so the name has `ending` in its place from then on. A process that waits for
-//! its cluster renames its socket late, so the name also has a generation, and the highest one serves the device.
+//! another mount once this one has ended, so the name has `ending` in its place from then on. A process that is stopped or
+//! slow renames its socket late, so the name also has a generation, and the highest one serves the device.
 //!
 //! The protocol is lines of text. The reply to `commit` is `ok`, `failed CAUSE` if changes are still to be
 //! committed, or `lost CAUSE` if some never can be; that to `options` is `options LIST`. `restart PROGRAM`

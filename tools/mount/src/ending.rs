@@ -24,7 +24,7 @@ use super::uncommitted::Uncommitted;
 /// Time without a request after which a mount without open files is not in use.
 const UNUSED_AFTER: Duration = Duration::from_secs(1);
 /// Time between two attempts to commit, and between two looks at what is left.
-const INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// Time for the commit after a second signal, and for the replay of a successor that is stopped.
 pub(super) const LAST_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for which a process that gets no answer from systemd waits for the announcement of a shutdown.

@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
 use super::control::{ControlSocket, Restart};
-use super::ending::{Ending, LAST_COMMIT_TIMEOUT, Phase};
+use super::ending::{Ending, INTERVAL, LAST_COMMIT_TIMEOUT, Phase};
 use super::options::{self, OtherOptions};
 use super::succession::Terms;
 use super::watchdog::Watchdog;
@@ -206,11 +206,21 @@ async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
             () = hand_over(&mounted, &terms, leave, restarts, &mut watchdog) => {}
         }
     };
-    let served = async {
-        let ended = ending.serve(&mounted, to_stop).await;
-        if let Ok(control) = &control {
-            control.release_device();
+    let release_device = || control.iter().for_each(ControlSocket::release_device);
+    // After a forced unmount, serving ends only when the open files are committed.
+    let release_early = async {
+        while mounted.device_number().is_some() {
+            sleep(INTERVAL).await;
         }
+        release_device();
+        std::future::pending().await
+    };
+    let served = async {
+        let ended = tokio::select! {
+            ended = ending.serve(&mounted, to_stop) => ended,
+            never = release_early => never,
+        };
+        release_device();
         (ended, ending.commit(&cluster).await.map_err(|error| anyhow!("{error}")))
     };
     let (ended, committed) = tokio::select! {
