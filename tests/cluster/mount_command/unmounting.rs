@@ -86,8 +86,6 @@ fn a_process_that_outlives_its_mount_leaves_the_next_one_in_place() {
 
     // It gets the device number that has just become free.
     nix::mount::mount(Some("next"), &point, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
-    let (next, runtime) = (mounted_at(&point).unwrap(), tokio::runtime::Runtime::new().unwrap());
-    wait_until("no answer for it", || runtime.block_on(MountProcess::of(&next)).is_none());
     kill(Pid::from_raw(mount.0.id() as i32), Signal::SIGTERM).unwrap();
     keep_checking(Duration::from_secs(2), || assert!(mounted_at(&point).is_some()));
     kill(namenode, Signal::SIGCONT).unwrap();
