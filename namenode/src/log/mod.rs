@@ -180,7 +180,7 @@ struct State {
     indexed: usize,
     /// Old segments that were read lately, each with the result of its scan.
     scans: VecDeque<(Arc<Segment>, Arc<Segment>)>,
-    /// The end of the last old segment whose scan has failed.
+    /// The end of the last old segment that could not be scanned or read.
     damaged_until: u64,
     vote: Option<Bytes>,
     purged: Option<Position>,
@@ -204,14 +204,20 @@ impl Shared {
         }
         let kept = state.first();
         drop(state);
-        let scanned = recover::scan_old(&segment, kept).inspect_err(|_| {
-            let mut state = self.lock();
-            state.damaged_until = state.damaged_until.max(segment.next());
-        })?;
+        let scanned = recover::scan_old(&segment, kept).inspect_err(|_| self.note_damage(&segment))?;
         let scans = &mut self.lock().scans;
         scans.truncate(SCANS - 1);
         scans.push_front((segment, scanned.clone()));
         Ok(scanned)
+    }
+
+    /// Records that an old segment cannot be read. That can also show after its scan, which stays cached for as long as
+    /// the leader tries to reach an absent member.
+    fn note_damage(&self, segment: &Segment) {
+        if segment.is_old() {
+            let mut state = self.lock();
+            state.damaged_until = state.damaged_until.max(segment.next());
+        }
     }
 
     fn count_step(&self) {
@@ -474,9 +480,9 @@ impl Log {
         drop(state);
         let mut bytes = 0;
         for segment in segments {
-            let segment = self.0.shared.readable(segment)?;
+            let readable = self.0.shared.readable(segment.clone())?;
             while index < end.min(recent_first) {
-                match segment.read(index)? {
+                match readable.read(index).inspect_err(|_| self.0.shared.note_damage(&segment))? {
                     Some(record) if within(&mut bytes, &record, max_bytes) => records.push(record),
                     Some(_) => return Ok(records),
                     None => break,

@@ -334,6 +334,19 @@ fn recovery_ignores_a_record_inside_of_a_payload() {
 }
 
 #[test]
+fn damage_after_the_scan_of_an_old_segment_is_recorded() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::open_with(dir.path(), OPTIONS, real(), 2).unwrap();
+    append(&log, 0..300, 1);
+    append(&log, 300..600, 2);
+    let end = log.segments()[1].0;
+    check(&log, 0..end, 1);
+    spoil(&segments(dir.path())[0], 2000);
+    assert!(log.read(0..end, usize::MAX).unwrap_err().to_string().contains("is damaged"));
+    assert_eq!(log.damaged_until(), end);
+}
+
+#[test]
 fn old_segments_are_scanned_only_when_they_are_read() {
     let dir = tempfile::tempdir().unwrap();
     let open = || Log::open_with(dir.path(), OPTIONS, real(), 2).unwrap();

@@ -41,7 +41,10 @@ impl Node {
     pub fn start(config: Config) -> Node {
         let (stop, stop_requested) = watch::channel(false);
         let runtime = runtime();
-        let handle = runtime.spawn(run(config.clone(), stop_requested));
+        // Most tests see only that a namenode is silent.
+        let running = run(config.clone(), stop_requested);
+        let handle =
+            runtime.spawn(async { running.await.inspect_err(|error| eprintln!("namenode ended: {error}")) });
         Node { config, stop, running: Some((runtime, handle)) }
     }
 
