@@ -173,7 +173,9 @@ fn a_small_write_without_space_fails_and_the_old_content_stays() {
     assert!(small.create("settings").set_len(0).is_err(), "a rewrite may follow");
     assert!(!shell(&small.point, "echo 'new content' > settings"), "there is no space");
     assert_eq!(fs::read(small.point.join("settings")).expect("a file"), b"old content\n");
-    small.create("rotated").set_len(0).expect("this frees space");
+    assert!(!shell(&small.point, "sort -o rotated rotated"), "it empties the file with ftruncate");
+    assert_eq!(fs::read(small.point.join("rotated")).expect("a file"), vec![7; 64 << 10]);
+    assert!(shell(&small.point, "truncate -s 0 rotated"), "this frees space");
     // Each write that succeeds is there, also for other clients.
     for number in 0..40 {
         let line = format!("head -c 200000 /dev/zero | tr '\\0' x >> log{number}");

@@ -36,15 +36,10 @@ impl File {
 
     /// As [`File::prepare_rewrite`], but a full quota only makes the claim smaller. A database that cannot empty its journal
     /// cannot be read either.
-    ///
-    /// Full disks fail it only for a file that is too small to free space: emptying a log has to remain a way out.
     pub async fn prepare_truncation(&self) -> Result<()> {
         let on_refusal =
             |error: Error| if error.code == ErrorCode::QuotaExceeded { Ok(0) } else { Err(error) };
-        match self.claim_rewrite(on_refusal).await {
-            Err(error) if error.code == ErrorCode::NoSpace && self.attr().allocated >= DISK_MARGIN => Ok(()),
-            claimed => claimed,
-        }
+        self.claim_rewrite(on_refusal).await
     }
 
     /// `on_refusal` returns the bytes to claim instead of those that a quota has no room for.
