@@ -288,7 +288,11 @@ fn space_low(fs: &fs::FsStats, datanodes: &[fs::DatanodeInfo]) -> String {
     // A smaller share can be the overhead of the local file system.
     let is_crowded =
         |node: &&fs::DatanodeInfo| node.liveness() == Liveness::Live && foreign(node) > node.capacity / 4;
-    if let Some(node) = datanodes.iter().filter(is_crowded).max_by_key(foreign) {
+    // The free bytes of a disk that takes no replicas do not count as available.
+    let reports_all_free = |node: &&fs::DatanodeInfo| {
+        node.draining.is_empty() && !node.disks.iter().any(|disk| disk.lacks_inodes)
+    };
+    if let Some(node) = datanodes.iter().filter(reports_all_free).filter(is_crowded).max_by_key(foreign) {
         let (foreign, number) = (mib(foreign(&node)), node.node);
         text += &format!(
             "; {foreign} MiB on the disks of datanode {number} are not its data (`du` on its machine)"
@@ -444,6 +448,8 @@ mod tests {
         assert!(
             judge(&status).reasons[0].text.contains("63 MiB on the disks of datanode 2 are not its data")
         );
+        status.datanodes[1].disks = vec![fs::DiskInfo { lacks_inodes: true, ..Default::default() }];
+        assert!(!judge(&status).texts().concat().contains("not its data"));
     }
 
     #[test]

@@ -190,9 +190,9 @@ pub fn divide_shared<'a>(nodes: &Nodes, file_systems: impl Fn(u32) -> &'a [FileS
     nodes.iter().map(divided).collect()
 }
 
-/// Whether files can have space on the datanode.
+/// Whether files can have space on the datanode. Placement goes on without one whose disks have all failed.
 fn has_space_for_files(node: &Node) -> bool {
-    node.liveness != Liveness::Dead && !node.is_leaving()
+    node.liveness != Liveness::Dead && !node.is_leaving() && node.has_disks
 }
 
 /// Returns how many of a datanode's `bytes` files can use: all but those reserved for compaction and those
@@ -318,6 +318,14 @@ mod tests {
             ),
             (0, 0)
         );
+    }
+
+    #[test]
+    fn a_datanode_without_disks_does_not_make_the_others_look_full() {
+        let mut all = nodes(&[(100 + FULL_BELOW, u64::MAX), (100 + FULL_BELOW, u64::MAX), (0, 0)]);
+        assert_eq!(available_for_files(&all, &Reclaimable::default(), 3), 0, "a full one does");
+        all.get_mut(&3).unwrap().has_disks = false;
+        assert_eq!(available_for_files(&all, &Reclaimable::default(), 3), 200);
     }
 
     #[test]
