@@ -50,7 +50,7 @@ pub use device::abandon::fail_requests;
 pub use device::kernel::Kernel;
 pub use mount::{MountHandle, mount};
 pub use mount_point::{
-    Unmounting, is_dead_soon, probe_dead, real_path, unmount, unmount_as, users_may_allow_other,
+    MountFault, Unmounting, is_dead_soon, probe_fault, real_path, unmount, unmount_as, users_may_allow_other,
 };
 pub use options::{Atime, MountOptions};
 pub use polled::PolledMount;

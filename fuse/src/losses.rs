@@ -21,6 +21,8 @@ use crate::system_call::is_access;
 
 /// The extended attribute that a user sets to accept the loss of a file, or, on the mount point, all losses.
 pub(crate) const ACCEPT_LOSS: &str = "user.cairn.accept_loss";
+/// The extended attribute that is `1` while the mount has a loss, and otherwise `0`. It is not stored.
+pub(crate) const HAS_LOSSES: &str = "system.cairn.has_losses";
 /// Time for which a refusal waits: the kernel reports the last close of a file after `close` has returned.
 const RELEASE_WAIT: Duration = Duration::from_millis(100);
 

@@ -164,14 +164,35 @@ pub fn unmount_as(path: impl AsRef<Path>, Unmounting { lazy, force }: Unmounting
 
 /// Whether the mount's process is gone. Does not wait for a living process whose cluster does not respond.
 pub fn is_dead_soon(path: &Path) -> bool {
-    probe_dead(path).recv_timeout(DEAD_CHECK_TIMEOUT).unwrap_or(false)
+    probe(path, is_dead).recv_timeout(DEAD_CHECK_TIMEOUT).unwrap_or(false)
 }
 
-/// Finds out in another thread whether a mount is dead. No result arrives while the mount does not answer.
-pub fn probe_dead(path: &Path) -> mpsc::Receiver<bool> {
+/// What is wrong with a mount.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MountFault {
+    /// Its process is gone.
+    Dead,
+    /// It has lost acknowledged changes, and refuses the affected files.
+    LostWrites,
+}
+
+/// Looks for a fault of a mount. No result arrives while the mount does not answer.
+pub fn probe_fault(path: &Path) -> mpsc::Receiver<Option<MountFault>> {
+    probe(path, |path| {
+        if is_dead(path) {
+            return Some(MountFault::Dead);
+        }
+        let mut value = [0];
+        rustix::fs::getxattr(path, crate::losses::HAS_LOSSES, &mut value).ok()?;
+        (value == *b"1").then_some(MountFault::LostWrites)
+    })
+}
+
+/// Examines a mount in another thread, because calls on it may hang.
+fn probe<T: Send + 'static>(path: &Path, examine: fn(&Path) -> T) -> mpsc::Receiver<T> {
     let (sender, receiver) = mpsc::channel();
     let path = path.to_owned();
-    thread::spawn(move || sender.send(is_dead(&path)));
+    thread::spawn(move || sender.send(examine(&path)));
     receiver
 }
 

@@ -164,6 +164,9 @@ codes! {
     /// An HDFS gateway opens a cluster with TLS to everybody.
     GatewayUnauthenticated => "GATEWAY_UNAUTHENTICATED",
         "Set `keytab` and `principal` in section [hdfs], or listen on 127.0.0.1.";
+    /// A gateway of this machine is not running.
+    GatewayDown => "GATEWAY_DOWN",
+        "Read its log, and start it: `systemctl start UNIT`, or `cairn cluster start NAME` in a local cluster.";
     /// A directory cannot be used.
     DirectoryUnusable => "DIRECTORY_UNUSABLE",
         "Check that its disk is mounted; then create it for the user that the service runs as (`chown cairn:cairn DIR`).";
@@ -215,6 +218,9 @@ codes! {
     /// The process of a mount has ended.
     MountDead => "MOUNT_DEAD",
         "Mount again, or run `cairn umount DIR`; then restart the programs that used it.";
+    /// A mount has lost acknowledged changes.
+    MountLostWrites => "MOUNT_LOST_WRITES",
+        "Read the mount's log, stop the programs that use the files, and run `setfattr -n user.cairn.accept_loss DIR`.";
     /// A mount does not answer.
     MountSilent => "MOUNT_SILENT",
         "Check that its cluster is reachable and its process is not stopped. A forced unmount can lose unsynced writes.";

@@ -72,7 +72,11 @@ fn a_file_that_has_lost_writes_with_its_session_fails_until_that_is_accepted() {
     assert_eio(File::open(&path));
     drop(held);
     assert_eio(File::open(&path));
+    let finding = format!("{}: has lost changes", mounts.second.display());
+    let doctor = || String::from_utf8(mounts.cluster.run(&["doctor", "--local"]).stdout).unwrap();
+    mounts.wait_for("a report of the loss", || doctor().contains(&finding));
     mounts.wait_for("the release of the file", || accept_loss(&path).is_ok());
+    assert!(!doctor().contains(&finding));
     assert_eq!(fs::read(&path).unwrap(), b"old");
 }
 

@@ -13,6 +13,7 @@ use cairn_proto::{ErrorCode, Result, path};
 use parking_lot::Mutex;
 
 use crate::credentials::{Caller, ROOT};
+use crate::losses::HAS_LOSSES;
 use crate::mount_state::{MountState, node};
 
 /// Not supported: a change of content must remove capabilities, and the mount does not see every change.
@@ -38,6 +39,9 @@ impl MountState {
         // Read by every `ls` and before every exec, or at every permission check: not worth a namenode call.
         if name == CAPABILITY || (name.starts_with(ACL_PREFIX) && self.kernel_cache.has_no_acl(inode)) {
             return Err(ErrorCode::NoAttribute.into());
+        }
+        if name == HAS_LOSSES {
+            return Ok(if self.cluster.has_losses() { "1" } else { "0" }.into());
         }
         if name == CONTENT_VERSION {
             let attr = self.cluster.stat(&ROOT, node(inode), false).await?;

@@ -91,7 +91,9 @@ writer_goes_on h1
 check_writer h1
 
 step 'a gateway on a privileged port'
-on h1 'printf "[s3]\nlisten = \"127.0.0.1:443\"\n" >> /etc/cairn/cairn.toml; timeout 60 systemctl start cairn-s3'
+on h1 'printf "[s3]\nlisten = \"127.0.0.1:443\"\n" >> /etc/cairn/cairn.toml; systemctl -q enable cairn-s3'
+refused h1 'cairn doctor --role s3' GATEWAY_DOWN
+on h1 'timeout 60 systemctl start cairn-s3; systemctl -q disable cairn-s3'
 
 step 'the removal of the package, and another installation'
 on h1 'systemctl -q enable cairn-namenode; systemd-run -q -u container unshare --mount sh -c "touch /run/copied; sleep infinity"'

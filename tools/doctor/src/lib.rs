@@ -11,6 +11,7 @@ mod cluster;
 mod disk;
 mod explain;
 mod finding;
+mod gateways;
 mod kerberos;
 mod machine;
 mod port;
@@ -136,6 +137,11 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
     }
     if args.role.is_empty() || wants(Role::Mount) {
         machine::check_mounts(ANSWER_TIMEOUT, &mut findings);
+    }
+    for (role, name) in [(Role::Hdfs, "hdfs"), (Role::S3, "s3")] {
+        if !args.local && (args.role.is_empty() || wants(role)) {
+            gateways::check_running(name, &namenodes, &mut findings);
+        }
     }
     let wrong = section.as_ref().err().filter(|error| error.downcast_ref::<Usage>().is_some());
     if let Some(error) = wrong {

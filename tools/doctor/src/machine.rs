@@ -6,6 +6,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use cairn_cli::exit::{self, io_text};
+use cairn_fuse::MountFault;
 use cairn_host::mountinfo::{self, MountRecord};
 use cairn_ops::health_code::HealthCode;
 use nix::sys::resource::{Resource, getrlimit};
@@ -110,22 +111,24 @@ pub fn check_fuse(fuse: &Fuse, wanted: bool, others: bool, findings: &mut Findin
     }
 }
 
-/// Reports the mounts that are dead or do not answer.
+/// Reports the mounts that are dead, have lost writes, or do not answer.
 pub fn check_mounts(timeout: Duration, findings: &mut Findings) {
     let deadline = Instant::now() + timeout;
     let mounts = mountinfo::mounts().into_iter().filter(MountRecord::is_ours);
     // All at once, because each of them waits while its cluster is down.
     let probes = Vec::from_iter(
-        mounts.map(|it| (exit::name(&it.mount_point), cairn_fuse::probe_dead(&it.mount_point))),
+        mounts.map(|it| (exit::name(&it.mount_point), cairn_fuse::probe_fault(&it.mount_point))),
     );
-    for (point, is_dead) in probes {
-        match is_dead.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
-            Ok(false) => {}
-            Ok(true) => {
-                findings.warn("mount", HealthCode::MountDead, format!("{point}: its process has ended"))
+    for (point, fault) in probes {
+        let (code, text) = match fault.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+            Ok(None) => continue,
+            Ok(Some(MountFault::Dead)) => (HealthCode::MountDead, "its process has ended"),
+            Ok(Some(MountFault::LostWrites)) => {
+                (HealthCode::MountLostWrites, "has lost changes that were not synced")
             }
-            Err(_) => findings.warn("mount", HealthCode::MountSilent, format!("{point}: does not answer")),
-        }
+            Err(_) => (HealthCode::MountSilent, "does not answer"),
+        };
+        findings.warn("mount", code, format!("{point}: {text}"));
     }
 }
 

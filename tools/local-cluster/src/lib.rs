@@ -25,6 +25,7 @@ mod wipe;
 
 pub use current::local_config;
 use current::select_instead;
+pub use list::stopped_nodes;
 use local::LocalCluster;
 use spec::ClusterSize;
 pub use spec::ClusterSpec;

@@ -103,6 +103,17 @@ pub fn select(args: &Use) -> Result<()> {
     Ok(())
 }
 
+/// Returns the names of the stopped nodes of a role, if these are the namenodes of a running local cluster.
+pub fn stopped_nodes(role: &str, namenodes: &[String]) -> Vec<String> {
+    let stopped_in = |dir: PathBuf| {
+        let nodes = ClusterSpec::read(&dir).ok()?.nodes;
+        let (running, stopped): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| alive(&dir, node));
+        running.iter().any(|node| namenodes.contains(&node.address)).then_some(stopped)
+    };
+    let stopped = selection::known(&ConfigDirs::from_environment()).into_iter().find_map(stopped_in);
+    stopped.into_iter().flatten().filter(|node| node.role.name() == role).map(|node| node.name).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
