@@ -2,13 +2,16 @@
 
 use std::fs;
 use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use nix::unistd::geteuid;
 use serde_json::Value;
 
 use crate::prerequisites::is_installed;
-use crate::support::text;
+use crate::support::{copy_program, text};
 
 /// A user whose home is empty. Its clusters are stopped at the end.
 struct Home(tempfile::TempDir);
@@ -112,6 +115,56 @@ fn a_removed_cluster_is_named_and_no_other_follows_it() {
     for (_, printed) in [home.up(&[]), home.ok(&["cluster", "use", text(&first)])] {
         assert!(printed.contains("still use the configured cluster at 127.0.0.1:1;"), "{printed}");
     }
+}
+
+#[test]
+fn doctor_reports_a_dead_gateway_of_its_own_cluster() {
+    let home = Home::new();
+    let reports = |args: &[&str]| {
+        String::from_utf8_lossy(&home.run(args).stdout).contains("s3-1 of the local cluster is not running")
+    };
+    home.up(&[]);
+    home.ok(&["cluster", "add", "s3"]);
+    assert!(!reports(&["doctor"]));
+    home.ok(&["cluster", "kill", "s3-1"]);
+    assert!(reports(&["doctor"]));
+    assert!(!reports(&["doctor", "--role", "mount"]));
+    home.up(&["--dir", text(&home.path("second"))]);
+    assert!(!reports(&["doctor"]));
+}
+
+#[test]
+fn an_inherited_home_does_not_make_a_user_the_administrator_of_keys() {
+    if !geteuid().is_root() {
+        return eprintln!("skipped: only root can act as another user");
+    }
+    let home = Home::new();
+    fs::set_permissions(home.path(""), fs::Permissions::from_mode(0o755)).unwrap();
+    copy_program(&home.path("cairn"));
+    home.up(&[]);
+    home.ok(&["cluster", "add", "s3"]);
+    let mut other = Command::new(home.path("cairn"));
+    other.uid(1234).gid(1234).env_clear().env("HOME", home.path(""));
+    let output = other.args(["s3", "key", "create", "--user", "root"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("other users need root"), "{output:?}");
+}
+
+#[test]
+fn a_node_whose_start_cannot_be_recorded_does_not_stay_behind() {
+    let home = Home::new();
+    let dir = home.path("cluster");
+    home.up(&["--dir", text(&dir)]);
+    home.ok(&["cluster", "kill", "dn1"]);
+    // The file cannot be replaced, as on a full disk.
+    fs::remove_file(dir.join("cairn.toml")).and_then(|()| fs::create_dir(dir.join("cairn.toml"))).unwrap();
+    assert!(home.fails(&["cluster", "start", "dn1"]).contains("cannot write"));
+    fs::remove_dir(dir.join("cairn.toml")).unwrap();
+    let command_lines = fs::read_dir("/proc")
+        .unwrap()
+        .flatten()
+        .filter_map(|it| fs::read_to_string(it.path().join("cmdline")).ok());
+    assert_eq!(command_lines.filter(|line| line.contains(text(&dir.join("dn1")))).count(), 0);
+    home.ok(&["cluster", "start", "dn1"]);
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use std::io::Write;
 use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
 use cairn_cli::client::{self, Client};
@@ -62,7 +64,9 @@ pub async fn run(before: &Connection, command: Key) -> Result<()> {
     let connection = connection.clone().merged(before);
     let config = client::settings("s3", &connection, None)?;
     // Whoever has started a local cluster administers it, root or not: its processes and files are this user's.
-    let local = local_config().and_then(|path| File::read(&path).ok());
+    // HOME alone does not show that: it can be inherited from another user.
+    let is_owned = |path: &PathBuf| path.metadata().is_ok_and(|file| file.uid() == User::current().uid);
+    let local = local_config().filter(is_owned).and_then(|path| File::read(&path).ok());
     let is_own =
         local.is_some_and(|file| file.client.namenodes == config.namenodes && file.client.tls.is_none());
     let holder = config.machine.tls.as_ref().map(|tls| tls.own());

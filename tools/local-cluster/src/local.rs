@@ -145,7 +145,8 @@ impl LocalCluster {
                 node.process = Some(identity);
             }
         }
-        self.save()?;
+        // No later command could find a process that is not recorded, as on a full disk.
+        self.save().or_else(|error| self.end(name, Signal::SIGKILL).and(Err(error)))?;
         Ok(true)
     }
 
