@@ -12,6 +12,7 @@ use cairn_cli::paths::ClusterPath;
 use cairn_cli::prompt::confirm;
 use cairn_engine::filesystem::{RemoveError, if_exists};
 use cairn_engine::{ErrorCode, Metadata};
+use cairn_gateway::access_keys;
 use cairn_transfer::pattern;
 use clap::Args;
 
@@ -44,6 +45,8 @@ pub struct Options {
     pub skip_trash: bool,
 }
 
+/// The directories without which the S3 gateways reject keys or multipart uploads.
+const S3_DIRECTORIES: [&[u8]; 3] = [b"/.s3", b"/.s3/keys", b"/.s3/uploads"];
 /// Least number of names that cannot be the same here and there by chance.
 const MANY: usize = 3;
 
@@ -118,12 +121,20 @@ pub async fn remove_one(client: &Client, args: &Options, path: &ClusterPath) -> 
         client.report.failed("/: cannot remove the root directory; name files or directories");
         return Ok(Fate::Kept);
     }
+    // They are the first thing that `du` shows when abandoned uploads have filled the cluster.
+    if S3_DIRECTORIES.contains(&path.as_bytes()) && !access_keys::list(&client.files).await?.is_empty() {
+        client.report.failed(format!(
+            "{path}: not removed: the users of S3 need it (`cairn s3 key ls`); to abort all incomplete uploads, remove '/.s3/uploads/*'"
+        ));
+        return Ok(Fate::Kept);
+    }
     if args.interactive && !confirm(question(client, path, &attr).await).await? {
         return Ok(Fate::Kept);
     }
-    let mut fate = Fate::Deleted;
+    let (mut fate, mut is_busy) = (Fate::Deleted, false);
     let kept = |RemoveError { path, error, .. }| {
         fate = Fate::Kept;
+        is_busy |= error.code == ErrorCode::Busy;
         client.report.failed(ClusterPath::from(&*path).fails(error));
     };
     let removed = match if args.skip_trash { Ok(false) } else { client.files.move_to_trash(path).await } {
@@ -131,6 +142,10 @@ pub async fn remove_one(client: &Client, args: &Options, path: &ClusterPath) -> 
         Ok(false) => client.files.remove_all(path, kept).await,
         Err(error) => Err(error),
     };
+    // The trash gives the same error, and changes nothing.
+    if is_busy {
+        client.report.note(format!("{path}: all that could be removed below it was deleted permanently"));
+    }
     // If another client has removed it meanwhile, that is no failure.
     Ok(client.report.ok(if_exists(removed).at(path)).map_or(Fate::Kept, |_| fate))
 }

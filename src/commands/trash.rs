@@ -98,9 +98,13 @@ pub async fn list(client: Client, args: List) -> Result<()> {
         let items: Vec<_> = list.items.iter().map(value).collect();
         return output::print_json(&json!({ "keep_seconds": list.keep_ns / (1000 * MS), "items": items }));
     }
+    if args.all {
+        note_unlisted(&client, &list.items).await;
+    }
     if list.items.is_empty() {
-        let state = if list.keep_ns == 0 { "off, and empty" } else { "empty" };
-        client.report.note(format!("the trash is {state}"));
+        let state = if list.keep_ns == 0 { "is off, and " } else { "" };
+        let whose = if args.all { "" } else { " of yours; root lists those of all users with --all" };
+        client.report.note(format!("the trash {state}has no items{whose}"));
         return Ok(());
     }
     let mut names = Names::load(&client).await;
@@ -125,6 +129,19 @@ pub async fn list(client: Client, args: List) -> Result<()> {
         ));
     }
     Ok(())
+}
+
+/// Reports the bytes in the trash's directory that belong to none of `items`, which are those of all users.
+async fn note_unlisted(client: &Client, items: &[TrashItem]) {
+    // It does not exist before the first removal.
+    let Ok(tree) = client.usage(&ClusterPath::new(b"/.trash")).await else { return };
+    let unlisted = tree.bytes.saturating_sub(items.iter().map(|item| item.bytes).sum());
+    if unlisted > 0 {
+        client.report.note(format!(
+            "{} in /.trash belong to no item: they are being deleted, or were written there and do not expire; see `cairn ls -R /.trash`",
+            output::size(unlisted)
+        ));
+    }
 }
 
 /// Restores items.
@@ -177,6 +194,9 @@ pub async fn empty(client: Client, args: Empty) -> Result<()> {
         // The item may have expired meanwhile.
         let purged = if_exists(client.cluster().purge_trash(client.cred(), item.item).await);
         client.report.ok(purged.at(&ClusterPath::new(&item.path)));
+    }
+    if args.all {
+        note_unlisted(&client, &client.cluster().trash(client.cred(), true).await?.items).await;
     }
     Ok(())
 }

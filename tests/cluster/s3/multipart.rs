@@ -152,6 +152,24 @@ fn wrong_lists_of_parts_are_rejected_and_aborted_uploads_are_gone() {
 }
 
 #[test]
+fn rm_frees_the_space_of_uploads_and_spares_the_keys() {
+    become_cluster_root();
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);
+    let s3 = S3::numbered(&cluster, 1);
+    s3.put("/data", b"");
+    let mut upload = Upload::begin(&s3, "/data/k");
+    upload.part(&s3, 1, b"x");
+    let keys = cluster.ok(&["s3", "key", "ls"]);
+    for path in ["/.s3", "/.s3/", "/.s3/*"] {
+        assert!(cluster.fails(&["rm", "-rf", "--skip-trash", path]).contains("'/.s3/uploads/*'"), "{path}");
+    }
+    cluster.ok(&["rm", "-r", "--skip-trash", "/.s3/uploads/*"]);
+    assert_eq!(upload.complete(&s3).error(), (404, "NoSuchUpload".into()));
+    assert_eq!(cluster.ok(&["s3", "key", "ls"]), keys);
+    Upload::begin(&s3, "/data/k").part(&s3, 1, b"x");
+}
+
+#[test]
 fn uploads_that_nobody_goes_on_with_are_removed() {
     become_cluster_root();
     let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "3"]);

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use crate::isolation::become_cluster_root;
 use crate::mounting::can_mount;
 use crate::support::{Cluster, text};
 
@@ -139,6 +140,22 @@ fn the_reserved_directories_are_left_alone_unless_they_are_named() {
     }
     ok("find /.s3 -type f -delete");
     assert_eq!(ok("ls /.s3/keys"), "");
+}
+
+#[test]
+fn files_that_were_written_into_the_trash_are_reported() {
+    become_cluster_root();
+    let cluster = Cluster::up(&[&SMALL[..], &["--trash", "1d"]].concat());
+    let notes = |line: &str| String::from_utf8(cluster.run(&words(line)).stderr).unwrap();
+    let local = cluster.scratch("f");
+    fs::write(&local, "stray").unwrap();
+    cluster.ok(&["put", text(&local), "/gone"]);
+    cluster.ok(&["rm", "/gone"]);
+    assert_eq!(notes("trash ls --all"), "");
+    cluster.ok(&["put", text(&local), "/.trash/0/stray"]);
+    for line in ["trash ls --all", "trash empty --all"] {
+        assert!(notes(line).contains(" 5 B in /.trash belong to no item"), "{line}");
+    }
 }
 
 #[test]
