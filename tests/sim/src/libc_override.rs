@@ -7,7 +7,7 @@
 //! The time of day is constant: HTTP servers put it into their responses, whose sizes would otherwise depend
 //! on the load of this machine. The cluster reads the time from its simulated clocks.
 //!
-//! On a [fiber](crate::nodes::fiber), `std::time::Instant` and `std::thread::sleep` follow the time of the run.
+//! On a [fiber], `std::time::Instant` and `std::thread::sleep` follow the time of the run.
 
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;

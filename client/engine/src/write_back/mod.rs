@@ -2,7 +2,7 @@
 //!
 //! Until a change is stored, the [`ReplayLog`] has it in memory that outlives the process, so that a successor can store it.
 //! If it can never be stored, it becomes a [`Loss`], and [`verdict`] says which calls fail from then on. Descriptors
-//! also report it once, as those of a local file system do ([`errseq`]).
+//! also report it once, as those of a local file system do (`errseq`).
 
 mod arena;
 pub(crate) mod errseq;

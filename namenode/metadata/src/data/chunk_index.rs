@@ -1,7 +1,7 @@
 //! What the state machine derives from the chunk records, so that the leader need not read them all: lists of the chunks
 //! that may need work, a digest of each datanode's replicas, and sums.
 //!
-//! Every change of a record passes through [`follow`]. A state that was made without the index gets it in steps, in the
+//! Every change of a record passes through `follow`. A state that was made without the index gets it in steps, in the
 //! order of chunk ids. `docs/decisions/0031-chunk-index.md` says why.
 
 use std::collections::BTreeMap;
