@@ -10,8 +10,8 @@ use super::random_trees::{described, pick, plant, seeds};
 use crate::prerequisites::is_installed;
 use crate::support::{Cluster, text};
 
-/// Where rsync replaces a directory that a pattern with a slash at its end matches, `cairn sync` keeps it and says this.
-const KEPT: &str = "an excluded directory has the name";
+/// Where rsync replaces an excluded directory by a file, or the reverse, `cairn sync` keeps it and says this.
+const KEPT: &str = "has the name; not replaced";
 
 fn pattern(random: &mut StdRng) -> String {
     let names =
@@ -66,7 +66,8 @@ fn random_trees_become_what_rsync_makes_of_them() {
         } else {
             refused += usize::from(!kept.is_empty());
             let mut rsync = Command::new("rsync");
-            rsync.arg("-a").args(&options).args(kept.iter().map(|path| format!("--exclude=/{path}")));
+            // The first matching pattern decides.
+            rsync.arg("-a").args(kept.iter().map(|path| format!("--exclude=/{path}"))).args(&options);
             let theirs = rsync.arg(here.join("from/")).arg(&expected).output().unwrap();
             assert_eq!(ours.status.success(), theirs.status.success() && kept.is_empty(), "{case}{theirs:?}");
         }
