@@ -275,6 +275,9 @@ async fn lock(cluster: &Cluster, cred: &Cred) -> Result<()> {
                 tokio::time::sleep(LOCK_RETRY_DELAY).await;
             }
             Err(error) if error.code == ErrorCode::Exists => return Ok(()),
+            Err(error) if error.code == ErrorCode::NotPermitted && cred.uid != 0 => {
+                return Err(error.code.because("only root can change users and groups"));
+            }
             result => return result,
         }
     }

@@ -70,7 +70,7 @@ pub struct Datanodes {
 
 /// Takes datanodes out of service.
 pub async fn decommission(client: Client, args: Decommission) -> Result<()> {
-    let nodes = find(&client, &args.nodes).await?;
+    let nodes = find(&client, &args.nodes, resolve).await?;
     let state = AdminState::Decommissioning.into();
     let request = control::SetDatanodeRequest { state, force: args.force, ..Default::default() };
     let nodes = set_all(&client, nodes, request).await;
@@ -85,20 +85,20 @@ pub async fn maintenance(client: Client, args: Maintenance) -> Result<()> {
     let maintenance_ms = u64::try_from(args.time.as_millis()).unwrap_or(u64::MAX);
     let state = AdminState::Maintenance.into();
     let request = control::SetDatanodeRequest { state, maintenance_ms, ..Default::default() };
-    set_all(&client, find(&client, &args.nodes).await?, request).await;
+    set_all(&client, find(&client, &args.nodes, resolve).await?, request).await;
     Ok(())
 }
 
 /// Returns datanodes to normal service.
 pub async fn recommission(client: Client, nodes: Datanodes) -> Result<()> {
     let request = control::SetDatanodeRequest { state: AdminState::Normal.into(), ..Default::default() };
-    set_all(&client, find(&client, &nodes).await?, request).await;
+    set_all(&client, find(&client, &nodes, resolve).await?, request).await;
     Ok(())
 }
 
 /// Removes dead datanodes from the records.
 pub async fn forget(client: Client, nodes: Datanodes) -> Result<()> {
-    let nodes = BTreeSet::from_iter(find(&client, &nodes).await?);
+    let nodes = BTreeSet::from_iter(find(&client, &nodes, resolve_strictly).await?);
     let several = nodes.len() > 1;
     for node in nodes {
         let (bar, mut replicas) = (indicatif::ProgressBar::new_spinner(), 0);
@@ -148,7 +148,11 @@ async fn set_all(client: &Client, nodes: Vec<u32>, request: control::SetDatanode
 }
 
 /// Returns the numbers of datanodes.
-async fn find(client: &Client, Datanodes { nodes: names }: &Datanodes) -> Result<Vec<u32>> {
+async fn find(
+    client: &Client,
+    Datanodes { nodes: names }: &Datanodes,
+    resolve: fn(&fs::ClusterStatus, &str) -> Result<u32, &'static str>,
+) -> Result<Vec<u32>> {
     let status = client.cluster().status().await?;
     let (mut found, mut wrong) = (Vec::new(), Vec::new());
     for name in names {
@@ -163,17 +167,25 @@ async fn find(client: &Client, Datanodes { nodes: names }: &Datanodes) -> Result
 
 /// Returns the number of the datanode `name`. Of several on one host or address, dead ones do not count.
 pub fn resolve(status: &fs::ClusterStatus, name: &str) -> Result<u32, &'static str> {
+    resolve_strictly(status, name).or_else(|why| {
+        let alive =
+            status.datanodes.iter().filter(|node| goes_by(node, name) && node.liveness() != Liveness::Dead);
+        if let [one] = Vec::from_iter(alive)[..] { Ok(one.node) } else { Err(why) }
+    })
+}
+
+fn goes_by(node: &fs::DatanodeInfo, name: &str) -> bool {
+    node.address == name || node.host == name
+}
+
+/// As [`resolve`], for a command that may mean a dead datanode rather than its replacement.
+fn resolve_strictly(status: &fs::ClusterStatus, name: &str) -> Result<u32, &'static str> {
     if let Some(node) = status.datanodes.iter().find(|node| name.parse() == Ok(node.node)) {
         return Ok(node.node);
     }
-    let goes_by = |node: &&fs::DatanodeInfo| node.address == name || node.host == name;
-    let found: Vec<&fs::DatanodeInfo> = status.datanodes.iter().filter(goes_by).collect();
-    let alive: Vec<u32> =
-        found.iter().filter(|node| node.liveness() != Liveness::Dead).map(|node| node.node).collect();
-    match (alive.as_slice(), found.as_slice()) {
-        ([one], _) => Ok(*one),
-        ([], [one]) => Ok(one.node),
-        ([], []) => Err("no such datanode (`cairn status` lists them)"),
+    match Vec::from_iter(status.datanodes.iter().filter(|node| goes_by(node, name)))[..] {
+        [one] => Ok(one.node),
+        [] => Err("no such datanode (`cairn status` lists them)"),
         _ => Err("several datanodes go by this name (give a number of `cairn status`)"),
     }
 }
@@ -234,5 +246,9 @@ mod tests {
             [1, 2, 2, 4, 5].map(Some)
         );
         assert_eq!([found("b"), found("d"), found("7")], [None; 3]);
+        assert_eq!(
+            ["a", "1", "c"].map(|name| resolve_strictly(&status, name).ok()),
+            [None, Some(1), Some(5)]
+        );
     }
 }

@@ -85,7 +85,7 @@ pub async fn set(client: Client, args: Set) -> Result<()> {
     }
     if status.fs.as_ref().is_some_and(|stats| stats.snapshots > 0) {
         client.report.note(
-            "if snapshots contain these files, their data keeps the stronger policy; set the policy again after removing them",
+            "if snapshots contain these files, their data keeps the stronger policy; set the policy again after removing those snapshots",
         );
     }
     Ok(())

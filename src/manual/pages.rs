@@ -49,7 +49,7 @@ fn page(command: &Command) -> Result<Vec<u8>> {
     let mut text = Vec::new();
     man.render_title(&mut text)?;
     man.render_name_section(&mut text)?;
-    man.render_synopsis_section(&mut text)?;
+    text.extend(synopsis(command).render().into_bytes());
     man.render_description_section(&mut text)?;
     man.render_options_section(&mut text)?;
     if command.has_subcommands() {
@@ -62,6 +62,16 @@ fn page(command: &Command) -> Result<Vec<u8>> {
     see_also(&mut rest, command);
     text.extend(rest.render().into_bytes());
     Ok(text)
+}
+
+/// Returns the usage of `--help`. The synopsis of `clap_mangen` omits the values of options.
+fn synopsis(command: &Command) -> Roff {
+    let mut section = Roff::new();
+    section.control("SH", ["SYNOPSIS"]);
+    for form in command.clone().render_usage().to_string().trim_start_matches("Usage:").lines() {
+        section.text([roman(form.trim())]).control("br", []);
+    }
+    section
 }
 
 fn entry(page: &mut Roff, term: &str, meaning: &str) {
@@ -186,6 +196,8 @@ mod tests {
                 assert!(page.contains(&format!(".SH {section}\n")), "{name} lacks {section}:\n{page}");
             }
         }
+        let restore = read("man1/cairn-metadata-restore.1");
+        assert!(restore.contains("\ncairn metadata restore [OPTIONS] \\-\\-dir <DIR> "), "{restore}");
         assert!(read("man5/cairn.toml.5").contains("scrub_period_hours"));
     }
 }

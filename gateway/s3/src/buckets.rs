@@ -33,8 +33,10 @@ pub async fn create(call: &Call, input: CreateBucketInput) -> Result<CreateBucke
     // Directories may have more names, but not every client can use them as buckets.
     if !check_bucket_name(name) || name.contains("-.") || name.contains(".-") {
         // rclone creates its bucket before each upload, and goes on only if it is told that the bucket exists.
-        if let Ok(bucket) = call.bucket(0).await {
-            return Err(exists(bucket.attr.uid == call.caller.cred.uid));
+        match call.bucket(0).await {
+            Ok(bucket) => return Err(exists(bucket.attr.uid == call.caller.cred.uid)),
+            Err(error) if error.code() != "NoSuchBucket" => return Err(error),
+            Err(_) => {}
         }
         bail!(InvalidBucketName, "A new bucket has 3 to 63 lower-case letters, digits, dots or hyphens.");
     }

@@ -258,7 +258,7 @@ fn check_free(
             None => continue,
         };
         return Err(refused(format!(
-            "{what}; if that machine is gone, run `cairn ca revoke {}`",
+            "{what}; if that machine is gone, run `cairn ca revoke {}`, and otherwise give this one its own --name and --address",
             machine(other)
         )));
     }

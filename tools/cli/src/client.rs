@@ -11,13 +11,14 @@ use cairn_engine::filesystem::{Access, Location};
 use cairn_engine::{Admin, Cluster, Error, ErrorCode, FileSystem, FileType, Metadata, User, fs};
 use cairn_host::Env;
 use cairn_host::tls::Tls;
+use cairn_proto::snapshot::SNAPSHOT_DIR_NAME;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 
 use crate::connection::Connection;
 use crate::exit::{FailureLog, Usage};
 use crate::path_error::{At, PathError};
-use crate::paths::ClusterPath;
+use crate::paths::{ClusterPath, mounted};
 use crate::version::Version;
 use crate::waiting;
 
@@ -172,8 +173,15 @@ impl Client {
         let PathError::Remote(path, Error { code, .. }) = &error else { return error };
         match code {
             ErrorCode::Exists if !forced => path.fails(code.because("use -f")),
+            // Probably a local path, which gets another hint.
+            ErrorCode::NotFound if mounted::mount_point_of(path.as_os_str().as_ref()).is_some() => error,
             ErrorCode::NotFound if matches!(self.stat_if_exists(&path.parent(), true).await, Ok(None)) => {
-                path.fails(code.because(format!("{} is missing: `cairn mkdir -p` makes it", path.parent())))
+                let next =
+                    match path.as_bytes().split(|&byte| byte == b'/').any(|name| name == SNAPSHOT_DIR_NAME) {
+                        true => "the snapshot may have been removed",
+                        false => "`cairn mkdir -p` makes it",
+                    };
+                path.fails(code.because(format!("{} is missing: {next}", path.parent())))
             }
             _ => error,
         }

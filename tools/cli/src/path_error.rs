@@ -153,10 +153,7 @@ fn describe(path: &ClusterPath, error: &Error) -> String {
     if error.code == ErrorCode::NotFound
         && let Some(point) = mounted::mount_point_of(path.as_os_str().as_ref())
     {
-        let point = name(point);
-        text.push_str(&format!(
-            " ({point} is a local mount point; commands take paths from the cluster's root)"
-        ));
+        text.push_str(&format!(" ({})", mounted::hint(point)));
     }
     text
 }

@@ -149,7 +149,9 @@ pub async fn run(client: Client, args: OkToStop) -> Result<()> {
     }
     if !risk.unavailable.is_empty() {
         let chunks = counted(risk.unavailable.len() as u64, "chunk");
-        bail!("not now: {chunks} would have no live replica; wait for the repair (`cairn status`)");
+        bail!(
+            "not now: {chunks} would have no live replica; stop fewer datanodes at a time, or wait for a repair in progress (`cairn status`)"
+        );
     }
     let last = match risk.last.len() as u64 {
         0 => String::new(),

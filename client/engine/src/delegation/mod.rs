@@ -160,7 +160,7 @@ impl State {
         } else if inodes > 0 {
             tracing::warn!(inodes, "session expired: its delegations are revoked");
         }
-        let lost = ErrorCode::SessionExpired.because("changes were lost with it");
+        let lost = ErrorCode::SessionExpired.because("changes in delegated directories are lost");
         self.revoke(&open_files.files.all(), &lost);
         self.lose_operations(self.acknowledged.len(), &lost);
         if delegated_ops > 0 {

@@ -33,6 +33,11 @@ pub fn mount_point_of(path: &Path) -> Option<&'static Path> {
     nearest.is_ours().then_some(&nearest.mount_point)
 }
 
+/// Returns the hint for a cluster path that begins with a local mount point.
+pub fn hint(point: &Path) -> String {
+    format!("{} is a local mount point; commands take paths from the cluster's root", exit::name(point))
+}
+
 /// Accepts relative paths from now on, with a warning. It is for commands that change nothing in the cluster.
 pub fn tolerate_relative() {
     IS_TOLERANT.store(true, Ordering::Relaxed);

@@ -165,7 +165,7 @@ fn too_small(disk: &Path) -> Option<String> {
     let reserve = cairn_datanode::Config::default().reserve_bytes;
     (free <= reserve).then(|| {
         let (disk, free, reserve) = (disk.display(), size(free), size(reserve));
-        format!("disk {disk} has {free} free, and datanodes leave {reserve} unused by default; lower `reserve_bytes` in [datanode]")
+        format!("disk {disk} has {free} free, and datanodes leave {reserve} unused by default; make sure that `reserve_bytes` in [datanode] is lower")
     })
 }
 

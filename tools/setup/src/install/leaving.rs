@@ -174,7 +174,7 @@ impl Machine {
                     SetDatanodeRequest { node, others: others.to_vec(), state, ..Default::default() };
                 let set = cluster.set_datanode(request).await;
                 set.map_err(|error| {
-                    anyhow!("nothing was changed: `cairn node decommission {node}` is refused: {error}")
+                    anyhow!("nothing was changed: `cairn node decommission {node}` is refused: {error}; once that command succeeds, repeat `cairn leave`")
                 })?;
             }
             drain(cluster, &nodes).await?;
