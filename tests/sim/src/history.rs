@@ -75,8 +75,6 @@ pub struct History {
     pub disk_full: AtomicBool,
     /// Fewer than two datanodes worked at some time, so clients may have lost bytes that they had not synced.
     pub lone_datanode: AtomicBool,
-    /// A client was cut off for so long that it may have stopped waiting for the bytes of its closed files.
-    pub long_outage: AtomicBool,
     /// Number of faults that may have cost bytes that were published and not synced.
     pub memory_losses: AtomicU64,
     /// Clients start no new operations.
@@ -115,9 +113,7 @@ impl History {
     /// Returns whether a client may have found no datanode for its bytes, or lost them with the datanodes. Then
     /// later changes go on without them.
     pub fn may_lack_datanodes(&self) -> bool {
-        [&self.disk_full, &self.lone_datanode, &self.long_outage]
-            .iter()
-            .any(|flag| flag.load(Ordering::Relaxed))
+        [&self.disk_full, &self.lone_datanode].iter().any(|flag| flag.load(Ordering::Relaxed))
     }
 
     /// Returns whether clients should stop.

@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,9 +29,6 @@ const OTHER: &str = "synced by the other client|";
 /// The contents of a file that is being rewritten when the outage begins.
 const OLD: &str = "old and longer content|";
 const NEW: &str = "new|";
-/// Length of an outage within which a client may give up waiting for the bytes of a closed file: its timeout, from a close
-/// just before. Its session outlasts that only while there is no leader.
-const LONG_OUTAGE: Duration = Duration::from_millis(5_500);
 
 /// Parameters of the two clients.
 pub struct Setup {
@@ -114,18 +110,11 @@ impl Clients {
 
         event!("outage {name} begins");
         setup.link_holder(Net::cut);
-        // In a task, because the run may end before the outage does.
-        let shared = Arc::clone(&setup.history);
-        let timer = tokio::spawn(async move {
-            tokio::time::sleep(LONG_OUTAGE).await;
-            shared.long_outage.store(true, Ordering::Relaxed);
-        });
         let snapshot = self.check_snapshot(history, name).await;
         event!("snapshot {name}: {:?}", snapshot.map_err(|error| error.code));
         let log_path = format!("{TOP}/{name}/log");
         let appended = append_synced(&self.other, &log_path, OTHER).await;
         setup.link_holder(Net::heal);
-        timer.abort();
         event!("outage {name} ends");
         let (is_log_synced, is_rewrite_synced) = (log.sync().await.is_ok(), rewritten.sync().await.is_ok());
         appended?;

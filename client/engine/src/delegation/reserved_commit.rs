@@ -247,6 +247,12 @@ impl Delegations {
 }
 
 impl ReservedCommit {
+    /// Returns whether its commit can still be applied: neither has its session ended, nor was the client closed.
+    pub(crate) fn is_awaited(&self) -> bool {
+        let state = self.delegations.lock();
+        !state.is_stopped && state.queue.binary_search_by_key(&self.number, |queued| queued.number).is_ok()
+    }
+
     /// Returns whether a commit of these extents may be acknowledged in this place: no quota can reject it.
     pub(crate) fn covers(&self, extents: &[fs::Extent]) -> bool {
         self.cover.is_none_or(|(_, bytes)| length_of(extents) <= bytes)

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use cairn_proto::limits::{DELEGATED_TREES, MAX_COMMIT_EXTENTS};
-use cairn_proto::{ErrorCode, Result, fs};
+use cairn_proto::{Error, ErrorCode, Result, fs};
 use tokio::time::Instant;
 
 use super::commit::StartedCommit;
@@ -142,11 +142,12 @@ impl Inode {
     /// Stores the bytes of the closes that have reserved these places, and submits their commits. All bytes were sent.
     pub(crate) async fn fill_places(self: Arc<Inode>, places: Vec<ReservedCommit>) {
         let until = self.state().overlay.next_job();
-        let mut stored = self.wait_for_appends(until).await;
+        let Some(first) = places.first() else { return };
+        let mut stored = self.outlast_outages(first, || self.wait_for_appends(until)).await;
         for reserved in places {
             let extents = self.state().overlay.closed_extents(reserved.number);
             if let (Ok(()), Some(extents)) = (&stored, &extents) {
-                stored = self.client.persist(extents).await;
+                stored = self.outlast_outages(&reserved, || self.client.persist(extents)).await;
             }
             let mut state = self.state();
             match stored.clone() {
@@ -171,6 +172,27 @@ impl Inode {
             }
         }
         self.append_done.notify_waiters();
+    }
+
+    /// Repeats a step that has timed out, unless a leader was there for all of that time. Without one, the operations behind
+    /// `place` cannot be applied either: giving it up would only let a rename overtake the file's content.
+    async fn outlast_outages<F>(&self, place: &ReservedCommit, step: impl Fn() -> F) -> Result<()>
+    where
+        F: Future<Output = Result<()>>,
+    {
+        let channel = &self.client.channel;
+        let is_timeout = |error: &Error| !error.code.is_final() && error.code != ErrorCode::NoSpace;
+        loop {
+            let epoch = channel.epoch();
+            let result = step().await;
+            if !result.as_ref().is_err_and(is_timeout) || !place.is_awaited() {
+                return result;
+            }
+            let has_leader = !Box::pin(channel.stats()).await.as_ref().is_err_and(is_timeout);
+            if has_leader && channel.epoch() == epoch {
+                return result;
+            }
+        }
     }
 }
 

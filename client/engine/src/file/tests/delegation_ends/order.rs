@@ -105,6 +105,29 @@ async fn no_later_change_is_applied_without_the_content_of_a_closed_file() {
 }
 
 #[tokio::test]
+async fn a_closed_file_keeps_its_place_while_there_is_no_leader() {
+    let (_, datanodes) = small_cluster().await;
+    let group = Group::start(2, &datanodes).await;
+    group.upgrade(DELEGATED_TREES);
+    let (operation_timeout, exclude_for) = (Duration::from_secs(3), Duration::ZERO);
+    let cluster = connect(&group, Config { operation_timeout, exclude_for, ..delegating() }).await;
+    let directory = mkdir(&cluster).await;
+    let file = synced(&cluster, directory, "f", "old").await;
+    cluster.sync_names().await.unwrap();
+    log(&group);
+    rewrite(&file, "new").await;
+    group.freeze(0);
+    set_fault(&datanodes, FaultMode::ClosesAt(0));
+    create(&cluster, directory, "done").await;
+    // Longer than any one wait for the bytes.
+    tokio::time::sleep(3 * operation_timeout).await;
+    set_fault(&datanodes, FaultMode::Well);
+    group.lead(1);
+    while cluster.flush().await.is_err_and(|error| !error.code.is_final()) {}
+    assert_eq!(log(&group).concat(), ["t", "3", "n"]);
+}
+
+#[tokio::test]
 async fn bytes_without_space_let_removals_pass_and_leave_the_old_content() {
     let test = Clients::new(false).await;
     let directory = mkdir(&test.cluster).await;
