@@ -218,6 +218,25 @@ fn a_restore_neither_removes_nor_opens_what_was_created_since() {
     assert_eq!(cluster.ok(&["find", "/d", "-type", "f"]), "");
 }
 
+#[test]
+fn a_restore_succeeds_if_its_result_fits_into_the_quota() {
+    let cluster = Cluster::up(&["--namenodes", "1", "--datanodes", "1", "--replication", "1"]);
+    let local = cluster.scratch("f");
+    fs::write(&local, "x".repeat(700)).unwrap();
+    cluster.ok(&["mkdir", "-p", "/d/a", "/d/z"]);
+    cluster.ok(&["quota", "set", "/d", "--bytes", "1000"]);
+    cluster.ok(&["put", text(&local), "/d/a/f"]);
+    cluster.ok(&["snapshot", "create", "/d", "s"]);
+    cluster.ok(&["mv", "/d/a/f", "/d/z/f"]);
+    let printed = cluster.fails(&["snapshot", "restore", "/d", "s"]);
+    assert_eq!(printed.matches("quota exceeded").count(), 1, "{printed}");
+
+    cluster.ok(&["snapshot", "restore", "--delete", "/d", "s", "a", "z"]);
+    assert_eq!(cluster.ok(&["find", "/d", "-type", "f"]), "/d/a/f\n");
+    assert_eq!(cluster.ok(&["cat", "/d/a/f"]), "x".repeat(700));
+    assert!(cluster.fails(&["rm", "-r", "--skip-trash", "/d"]).contains("deleted permanently"));
+}
+
 /// One write to a log.
 const LINE: &str = "a synced line\n";
 

@@ -37,7 +37,7 @@ pub enum Snapshot {
     Diff(WithConnection<Diff>),
     /// Restore files and directories from a snapshot, overwriting their current content
     ///
-    /// To be able to undo a restore, take another snapshot first. `cairn snapshot diff DIR NAME` lists what has changed.
+    /// --dry-run lists what would be overwritten. To be able to undo a restore, take another snapshot first.
     Restore(WithConnection<Restore>),
     /// Take snapshots of a directory at regular times, or list the schedules
     Schedule(WithConnection<SnapshotSchedule>),
@@ -159,7 +159,10 @@ async fn top(client: &Client, directory: &ClusterPath, name: &str) -> Result<(Cl
     check_name(name)?;
     let path = directory.join(SNAPSHOT_DIR_NAME).join(name.as_bytes());
     let missing = || {
-        path.fails(ErrorCode::NotFound.because(format!("snapshot {name}; `cairn snapshot ls {directory}`")))
+        path.fails(
+            ErrorCode::NotFound
+                .because(format!("snapshot {name}; `cairn snapshot ls` lists all with their directories")),
+        )
     };
     let attr = client.stat_if_exists(&path, false).await?.ok_or_else(missing)?;
     Ok((path, attr))

@@ -26,9 +26,15 @@ pub struct Restore {
     /// Path to restore, relative to the directory [default: all of it]
     #[arg(value_name = "PATH", value_parser = OsStringValueParser::new().try_map(|text| address::in_directory(&text)))]
     paths: Vec<ClusterPath>,
-    /// Also delete files that are not in the snapshot
+    /// Also delete files that are not in the snapshot, permanently
     #[arg(long)]
     delete: bool,
+    /// Print the changes, and make none
+    #[arg(short = 'n', long)]
+    dry_run: bool,
+    /// Print each change
+    #[arg(short, long)]
+    verbose: bool,
     /// Show no progress
     #[arg(short, long)]
     quiet: bool,
@@ -38,13 +44,21 @@ pub struct Restore {
 pub async fn restore(client: Client, args: Restore) -> Result<()> {
     let (from, _) = top(&client, &args.directory, &args.name).await?;
     let whole = [ClusterPath::new(b"/")];
-    let mut jobs = Vec::new();
-    for path in if args.paths.is_empty() { &whole[..] } else { &args.paths } {
-        jobs.extend(client.report.ok(job(&client, [&from, &args.directory], path).await));
+    let Restore { delete, dry_run, quiet, .. } = args;
+    let (mode, verbose) = (Mode::Restore, args.verbose || dry_run);
+    // A file may fit into its quota only after files with later names have been removed or shortened.
+    for defers_quota in [true, false] {
+        let mut jobs = Vec::new();
+        for path in if args.paths.is_empty() { &whole[..] } else { &args.paths } {
+            jobs.extend(client.report.ok(job(&client, [&from, &args.directory], path).await));
+        }
+        let options = Options { mode, delete, defers_quota, dry_run, verbose, quiet, ..Options::keeping() };
+        let copier = Copier::new(&client, "snapshot restore", options);
+        copier.run(jobs, true).await;
+        if !copier.has_deferred() {
+            break;
+        }
     }
-    let options =
-        Options { mode: Mode::Restore, delete: args.delete, quiet: args.quiet, ..Options::keeping() };
-    Copier::new(&client, "snapshot restore", options).run(jobs, true).await;
     Ok(())
 }
 
@@ -67,5 +81,5 @@ async fn job(client: &Client, tops: [&ClusterPath; 2], path: &ClusterPath) -> Re
         then.fails(ErrorCode::NotFound.because(format!("paths in {} are written relative to it", tops[1])))
     };
     let item = then.item(false, true).await?.ok_or_else(missing)?;
-    Ok(Job::new(then, item, now))
+    Ok(Job::new(then, item, now).with_path(&path.as_bytes()[1..]))
 }

@@ -204,6 +204,38 @@ fn a_user_replaces_and_removes_what_is_read_only_or_foreign_in_their_own_directo
 }
 
 #[test]
+fn a_dry_run_of_a_restore_predicts_its_changes_and_refusals() {
+    let cluster = small();
+    let run = |line: &str| {
+        let output = cluster.run(&Vec::from_iter(line.split(' ')));
+        let mut lines = Vec::from_iter(String::from_utf8(output.stdout).unwrap().lines().map(String::from));
+        lines.sort();
+        (output.status.success(), lines.join(", "))
+    };
+    for line in [
+        "mkdir -p -m 755 /d/a /d/b /d/closed",
+        "touch /d/a/f /d/b/f /d/b/same",
+        "snapshot create /d s",
+        "truncate -s 5 /d/a/f",
+        "rm /d/b/f",
+        "touch /d/b/new /d/closed/new",
+        "chmod 700 /d/closed",
+    ] {
+        assert!(run(line).0, "{line}");
+    }
+    for (args, expected) in [
+        ("--delete /d s a/f b", (true, "copy a/f, copy b/f, remove b/new".into())),
+        ("/d s closed", (false, "attributes closed/".into())),
+    ] {
+        let before = run("ls -lR /d");
+        assert_eq!(run(&format!("snapshot restore --dry-run {args}")), expected);
+        assert_eq!(run("ls -lR /d"), before);
+        assert_eq!(run(&format!("snapshot restore -v {args}")), expected);
+    }
+    assert_eq!(run("find /d/a /d/b -type f -empty").1, "/d/a/f, /d/b/f, /d/b/same");
+}
+
+#[test]
 fn links_keep_their_times_and_part_where_they_have_parted_in_the_source() {
     let cluster = small();
     let local = cluster.scratch("parted");

@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
@@ -57,6 +58,8 @@ pub struct Copier {
     pub(super) visited: Mutex<Visited>,
     /// Something that the target had may have been replaced.
     pub(super) has_replaced: AtomicBool,
+    /// See [`Options::defers_quota`].
+    has_deferred: AtomicBool,
     /// One permit for each MiB that files in flight hold in memory.
     pub(super) room: Semaphore,
     pub(super) throttle: Throttle,
@@ -90,6 +93,7 @@ impl Copier {
             kept: Mutex::default(),
             visited: Mutex::default(),
             has_replaced: AtomicBool::new(false),
+            has_deferred: AtomicBool::new(false),
             room: Semaphore::new(ROOM_MIB),
             jobs,
             files: Arc::new(Semaphore::new(jobs.into())),
@@ -211,12 +215,22 @@ impl Copier {
         running.has_others
     }
 
+    /// Whether failures were not reported, so that another run must follow.
+    pub fn has_deferred(&self) -> bool {
+        self.has_deferred.load(Relaxed)
+    }
+
     /// Reports a failure, with the next step.
     pub(super) async fn reported<T>(&self, result: Result<T, PathError>) -> Option<T> {
         let error = match result {
             Ok(done) => return Some(done),
             Err(error) => error,
         };
+        // Later failures may be mere consequences. The next run reports those that are not.
+        if self.options.defers_quota && (error.is(ErrorCode::QuotaExceeded) || self.has_deferred()) {
+            self.has_deferred.store(true, Relaxed);
+            return None;
+        }
         let has_force = self.progress.verb == "put" && !self.options.overwrite;
         self.client.report.failed_at(self.client.explained(error, !has_force).await);
         None

@@ -54,14 +54,16 @@ impl Copier {
                 self.progress.adjusted();
             }
         }
-        if options.dry_run {
-            return Ok(has_others);
+        if !options.dry_run {
+            self.sweep(&job, &visit.drafts, self.client.report.failures() == failures).boxed().await;
         }
-        self.sweep(&job, &visit.drafts, self.client.report.failures() == failures).boxed().await;
         if has_others && old.as_ref().is_some_and(|old| self.stays_closed(item, old)) {
             let why = "its mode is not restored, nor its owner and access control list: that would open files that \
                        were created since the snapshot; use chmod, chown and setfacl, or --delete";
             return Err(to.fails(ErrorCode::NotPermitted.because(why)));
+        }
+        if options.dry_run {
+            return Ok(has_others);
         }
         if options.keeps && (visit.is_touched || action != Action::Keep) {
             uninterrupted(&[to], || self.set_attrs(to, item, None).boxed()).await?;
@@ -246,7 +248,9 @@ impl Copier {
                 return Ok(None);
             }
             (Some(_), Some(old)) if !is_included(&old) => {
-                report.failed(to.below(&name).says("an excluded directory has the name; not replaced"));
+                let kind = if old.is_directory() { "directory" } else { "file" };
+                report
+                    .failed(to.below(&name).says(&format!("an excluded {kind} has the name; not replaced")));
                 return Ok(None);
             }
             (Some(item), Some(old)) if old.is_directory() && self.has_visited(&path, &item) => {

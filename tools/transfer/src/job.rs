@@ -70,6 +70,11 @@ impl Job {
         }
     }
 
+    /// Makes it the job for a part of larger trees, at the relative `path` below them.
+    pub fn with_path(self, path: &[u8]) -> Job {
+        Job { path: path.into(), ..self }
+    }
+
     pub(super) fn is_named(&self) -> bool {
         self.parent.is_none()
     }

@@ -85,6 +85,8 @@ pub struct Options {
     pub bytes_per_second: u64,
     /// The only paths that are copied.
     pub only: Option<FileList>,
+    /// Leave what exceeds a quota to another run, without an error ([`Copier::has_deferred`]).
+    pub defers_quota: bool,
     /// Change nothing.
     pub dry_run: bool,
     /// Compare contents.
