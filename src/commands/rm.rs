@@ -140,6 +140,9 @@ pub async fn remove_one(client: &Client, args: &Options, path: &ClusterPath) -> 
     let removed = match if args.skip_trash { Ok(false) } else { client.files.move_to_trash(path).await } {
         Ok(true) => return Ok(Fate::InTrash),
         Ok(false) => client.files.remove_all(path, kept).await,
+        Err(error) if error.code == ErrorCode::QuotaExceeded => {
+            Err(error.code.because(format!("{}; run `cairn trash empty`, or use --skip-trash", error.detail)))
+        }
         Err(error) => Err(error),
     };
     // The trash gives the same error, and changes nothing.

@@ -156,6 +156,9 @@ fn files_that_were_written_into_the_trash_are_reported() {
     for line in ["trash ls --all", "trash empty --all"] {
         assert!(notes(line).contains(" 5 B in /.trash belong to no item"), "{line}");
     }
+    cluster.ok(&["quota", "set", "/.trash", "--bytes", "5"]);
+    cluster.ok(&["put", text(&local), "/next"]);
+    assert!(cluster.fails(&["rm", "/next"]).contains("--skip-trash"));
 }
 
 #[test]
