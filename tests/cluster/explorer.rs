@@ -114,8 +114,12 @@ fn each_door_shows_what_another_has_acknowledged() {
     let mut doors = Doors::start(settings()).expect("a cluster");
     let list_by_another_name = "library 0: anna put a 9x0; library 0: root link a b; mount 1: anna acl a; \
                                 library 1: anna share a root 4; mount 1: root acl b";
-    if let Some(finding) = doors.run(&list_by_another_name.parse().unwrap(), &|_| true).unwrap() {
-        panic!("{finding}");
+    let quota_after_a_read = "s3 0: root put quota/a 60000x2; web 0: root get quota/a; \
+                              s3 0: root unlink quota/a; web 0: root put quota/b 60000x9";
+    for program in [list_by_another_name, quota_after_a_read] {
+        if let Some(finding) = doors.run(&program.parse().unwrap(), &|_| true).unwrap() {
+            panic!("{finding}");
+        }
     }
     for seed in 0..DOOR_SEEDS {
         let program = doors::generate(seed);

@@ -1,6 +1,6 @@
 //! Files that are being read, with what is known about their layout.
 //!
-//! Clients do not say when they close a file. It stays open for a while after each read, so that a reader reaches its end
+//! RPC clients do not say when they close a file. It stays open for a while after each read, so that a reader reaches its end
 //! even if it is replaced or deleted.
 
 use std::collections::HashMap;
@@ -53,13 +53,13 @@ impl OpenFiles {
         }
         // The token is the permission to read the file.
         let attr = cluster.stat(&Cred::default(), paths::by_inode(inode), false).await?;
-        Ok((attr, self.insert(cluster, attr).await?))
+        let handle = cluster.open_handle_with(attr.inode, Some(attr)).await?;
+        Ok((attr, self.insert(attr, handle)))
     }
 
-    /// Opens a file by attributes that the leader has just returned.
-    pub async fn insert(&self, cluster: &Cluster, attr: Attr) -> Result<Arc<Handle>> {
-        let now = Instant::now();
-        let handle = Arc::new(cluster.open_handle_with(attr.inode, Some(attr)).await?);
+    /// Keeps a file open, with attributes that the leader has just returned.
+    pub fn insert(&self, attr: Attr, handle: Handle) -> Arc<Handle> {
+        let (now, handle) = (Instant::now(), Arc::new(handle));
         let mut files = self.0.lock();
         if files.len() >= MAX_FILES {
             let mut times: Vec<Instant> = files.values().map(|open| open.used).collect();
@@ -69,7 +69,7 @@ impl OpenFiles {
         let new = OpenFile { attr, handle, asked: now, used: now };
         let open = files.entry(attr.inode).or_insert(new);
         (open.attr, open.asked, open.used) = (attr, now, now);
-        Ok(Arc::clone(&open.handle))
+        Arc::clone(&open.handle)
     }
 
     /// Closes idle files, for as long as the future is polled.

@@ -7,8 +7,6 @@ mod lease;
 mod pipeline;
 mod read;
 
-use std::sync::Arc;
-
 use cairn_engine::{Cluster, Handle};
 use cairn_proto::ErrorCode;
 use cairn_proto::fs::{Attr, Cred, FileKind, NodeRef};
@@ -38,15 +36,15 @@ pub async fn file_at(gateway: &Gateway, caller: &Caller, path: &str, wanted: u32
     }
 }
 
-/// Opens a file that the caller may read. It outlives its name while the handle exists, and for a while after.
-pub async fn open_at(gateway: &Gateway, caller: &Caller, path: &str) -> Result<(Attr, Arc<Handle>)> {
+/// Opens a file that the caller may read. It outlives its name while the handle exists.
+pub async fn open_at(gateway: &Gateway, caller: &Caller, path: &str) -> Result<(Attr, Handle)> {
     let mut deleted = None;
     loop {
         let file = file_at(gateway, caller, path, READ).await?;
         if let Some(mixed) = gateway.cluster.check_version(&Cred::default(), &file).await.at(path)? {
             return Err(Exception::io(format!("{path}: {}", mixed.text())));
         }
-        match gateway.open_files.insert(&gateway.cluster, file).await {
+        match gateway.cluster.open_handle_with(file.inode, Some(file)).await {
             // Another file may have taken the name meanwhile.
             Err(error) if error.code == ErrorCode::Stale && deleted != Some(file.inode) => {
                 deleted = Some(file.inode)

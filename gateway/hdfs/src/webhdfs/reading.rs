@@ -50,7 +50,7 @@ pub async fn checksum(server: &WebServer, caller: &Caller, path: &str) -> Result
 fn content(
     server: &WebServer,
     file: &Attr,
-    open: Arc<Handle>,
+    open: Handle,
     offset: u64,
     length: u64,
 ) -> impl Stream<Item = cairn_proto::Result<Bytes>> + Send + 'static + use<> {

@@ -27,8 +27,9 @@ pub async fn get_block_locations(
     caller: &Caller,
     request: &GetBlockLocationsRequest,
 ) -> Result<GetBlockLocationsResponse> {
+    let (file, handle) = open_at(gateway, caller, &request.src).await?;
     // The client comes to the data port next, which then needs no query.
-    let (file, _) = open_at(gateway, caller, &request.src).await?;
+    gateway.open_files.insert(file, handle);
     // Also a stream that prefetches nothing has to get its blocks now.
     let length = if request.offset == 0 { request.length.max(1) } else { request.length };
     let (path, range) = (&request.src, request.offset..request.offset.saturating_add(length));
