@@ -2,12 +2,12 @@
 
 use std::fs::File;
 use std::ops::Range;
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{Ordering, compiler_fence};
 use std::{env, io, ptr};
 
 use cairn_engine::write_back::{ReplayLog, SharedMemory};
+use memmap2::{MmapOptions, MmapRaw};
 use nix::sys::resource::{Resource, getrlimit};
 
 use super::entries::{MOUNT, MountEntry};
@@ -16,26 +16,20 @@ use super::ledger::{Ledger, RESERVED_AT, punch};
 /// The reserved range of a ledger, mapped.
 struct Mapping {
     file: File,
-    /// The beginning of the file.
-    base: *mut u8,
-    size: usize,
+    /// Raw, because threads write to it concurrently, though never to the same bytes.
+    memory: MmapRaw,
 }
-
-// SAFETY: the mapping belongs to no thread, and concurrent calls never name the same bytes.
-unsafe impl Send for Mapping {}
-// SAFETY: as above.
-unsafe impl Sync for Mapping {}
 
 impl Mapping {
     fn address(&self, at: usize, length: usize) -> *mut u8 {
-        assert!(at <= self.size && length <= self.size - at);
-        self.base.wrapping_add(RESERVED_AT as usize + at)
+        assert!(at <= self.size() && length <= self.size() - at);
+        self.memory.as_mut_ptr().wrapping_add(at)
     }
 }
 
 impl SharedMemory for Mapping {
     fn size(&self) -> usize {
-        self.size
+        self.memory.len()
     }
 
     fn read(&self, at: usize, into: &mut [u8]) {
@@ -56,26 +50,15 @@ impl SharedMemory for Mapping {
     }
 }
 
-impl Drop for Mapping {
-    fn drop(&mut self) {
-        // SAFETY: this range was mapped, and is not used any more.
-        unsafe { libc::munmap(self.base.cast(), RESERVED_AT as usize + self.size) };
-    }
-}
-
 /// Opens the log in the reserved range of a ledger.
 pub(super) fn open_log(ledger: &Ledger, bytes: u64) -> io::Result<Arc<ReplayLog>> {
     if bytes < ReplayLog::MIN_BYTES as u64 || !ledger.keep_reserved(bytes) {
         return Err(io::Error::other("its ledger has no room for the replay log"));
     }
-    let (file, size) = (File::from(ledger.file().try_clone_to_owned()?), bytes as usize);
-    let (length, access) = (RESERVED_AT as usize + size, libc::PROT_READ | libc::PROT_WRITE);
-    // SAFETY: the kernel chooses free addresses, and the ledger never truncates its file within the range.
-    let base = unsafe { libc::mmap(ptr::null_mut(), length, access, libc::MAP_SHARED, file.as_raw_fd(), 0) };
-    if base == libc::MAP_FAILED {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(ReplayLog::open(Arc::new(Mapping { file, base: base.cast(), size })))
+    let file = File::from(ledger.file().try_clone_to_owned()?);
+    // No access raises `SIGBUS`: the ledger never truncates its file within the range.
+    let memory = MmapOptions::new().offset(RESERVED_AT).len(bytes as usize).map_raw(&file)?;
+    Ok(ReplayLog::open(Arc::new(Mapping { file, memory })))
 }
 
 /// Returns the size of the log for this process; `None` if it has no keeper.

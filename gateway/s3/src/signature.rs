@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use hmac::{EagerHash, Hmac, KeyInit, Mac};
 use http::{HeaderMap, Method, StatusCode, Uri, header};
-use s3s::crypto::{Checksum, Sha1};
+use sha1::Sha1;
 
 use crate::error::{Error, Result, bail, custom, s3_error};
 use crate::headers::{header_text, set_header};
@@ -174,15 +175,10 @@ pub fn is_same(sent: &str, right: &str) -> bool {
     blake3::hash(sent.as_bytes()) == blake3::hash(right.as_bytes())
 }
 
-/// HMAC (RFC 2104) with a hash whose blocks have 64 bytes.
-pub fn hmac<H: Checksum>(key: &[u8], text: &str) -> Vec<u8> {
-    let mut block = if key.len() > 64 { H::checksum(key).as_ref().to_vec() } else { key.to_vec() };
-    block.resize(64, 0);
-    let hash = |pad: u8, rest: &[u8]| {
-        let bytes: Vec<u8> = block.iter().map(|byte| byte ^ pad).chain(rest.iter().copied()).collect();
-        H::checksum(&bytes).as_ref().to_vec()
-    };
-    hash(0x5c, &hash(0x36, text.as_bytes()))
+/// Returns the HMAC of a text.
+pub fn hmac<H: EagerHash>(key: &[u8], text: &str) -> Vec<u8> {
+    let mac = Hmac::<H>::new_from_slice(key).expect("HMAC takes keys of any length");
+    mac.chain_update(text).finalize().into_bytes().to_vec()
 }
 
 fn lasts_too_long() -> Error {

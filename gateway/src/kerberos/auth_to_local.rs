@@ -208,6 +208,32 @@ mod tests {
     }
 
     #[test]
+    fn expressions_keep_their_released_meaning() {
+        for (rule, name, user) in [
+            ("(a|ab)", "ab", Some("ab")),
+            ("(a|bc)", "abc", None),
+            ("([a-z&&[^b]]+)", "ac", Some("ac")),
+            ("([a-z&&[^b]]+)", "ab", None),
+            ("([a&&b])", "a", None),
+            ("(.)", "é", None),
+            ("(..)", "é", Some("é")),
+            ("(ä|é)", "é", Some("é")),
+            (r"(\w+)", "é", None),
+            (r"s/\Qé.\E(.*)/$1/", "äé.ö", Some("äö")),
+            ("s/(?i)k/x/g", "K\u{212a}", Some("x\u{212a}")),
+            ("s/.*/x/g", "ab", Some("xx")),
+            ("s/x*//g", "éxé", Some("éé")),
+            ("s/^a//g", "aab", Some("ab")),
+            (r"s/\ba/x/g", "aa-a", Some("xa-x")),
+            ("s/(?:a+)?//", "aab", Some("b")),
+            ("s/(a){0}(b)/$1$2$0/", "b", Some("bb")),
+        ] {
+            let rules = Rules::parse(&[format!("RULE:[1:$1]{rule}")], "A").unwrap();
+            assert_eq!(rules.user(&format!("{name}@A")).ok().as_deref(), user, "{rule} for {name}");
+        }
+    }
+
+    #[test]
     fn a_rule_that_is_not_understood_is_an_error() {
         for rule in [
             "",

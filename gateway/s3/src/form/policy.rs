@@ -5,10 +5,11 @@ use std::ops::RangeInclusive;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use s3s::crypto::{Sha1, Sha256};
 use s3s::dto::{Timestamp, TimestampFormat};
 use serde::Deserialize;
 use serde_json::Value;
+use sha1::Sha1;
+use sha2::Sha256;
 use time::OffsetDateTime;
 
 use super::Fields;
