@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use cairn_host::disk::{self, Disk};
-use cairn_proto::limits::LEVEL_0_2;
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 use cairn_proto::{Error, ErrorCode, checksummed_json};
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +17,7 @@ use crate::fatal::REMEDY;
 /// Name of the file in a namenode's directory.
 pub const NAME: &str = "identity.json";
 /// Highest format version of the whole directory; `docs/formats/store.md` says what each version added.
-const VERSION: u32 = 8;
+const VERSION: u32 = 9;
 
 /// Returns the format version of a directory whose cluster has this feature level: that of the earliest release that
 /// supports the level. So a release opens the directory until the upgrade from it is finalized, and not afterwards.
@@ -26,6 +26,7 @@ fn version_for(feature_level: u32) -> u32 {
         0 => 5,
         1..LEVEL_0_2 => 6,
         LEVEL_0_2 => 7,
+        LEVEL_0_3 => 8,
         _ => VERSION,
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
-use cairn_proto::limits::FEATURE_LEVEL;
+use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_2};
 use cairn_proto::{ErrorCode, ROOT_INODE, Result, fs};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -260,7 +260,8 @@ async fn programs_notice_no_crash_and_no_crash_of_a_replay() {
     for seed in from.parse::<u64>().unwrap()..to.parse().unwrap() {
         let mut random = StdRng::seed_from_u64(seed);
         let (program, expected) = program(&mut random);
-        let (world, mut memory) = (World::new(FEATURE_LEVEL - seed as u32 % 2, program).await, new_memory());
+        let level = [FEATURE_LEVEL, LEVEL_0_2][seed as usize % 2];
+        let (world, mut memory) = (World::new(level, program).await, new_memory());
         let failed = |error| panic!("seed {seed}, step {:?}: {error}", world.answered);
         while world.answered.load(Ordering::SeqCst) < world.program.len() {
             let most = if random.random() { 40 } else { 300 };
