@@ -154,14 +154,19 @@ fn check_state(cluster: &Cluster, point: &Path) {
     has_line(&["events"], &["repair_bytes_per_second", "="]);
 }
 
-/// Checks the objects that `make.sh` has stored, with the key that it has made.
-fn check_objects(cluster: &Cluster) {
+/// Returns a client with the key that `make.sh` has made.
+fn s3_client(cluster: &Cluster) -> S3 {
     let key = fs::read_to_string(cluster.dir().join("s3-key")).unwrap();
     let (id, secret) = key.trim().split_once(':').unwrap();
     let nodes: Value = serde_json::from_str(&cluster.cluster_verb(&["status", "--json"])).unwrap();
     let gateway = nodes["nodes"].as_array().unwrap().iter().find(|node| node["name"] == "s3-1").unwrap();
     let address = gateway["address"].as_str().unwrap().into();
-    let s3 = S3 { name: "s3-1".into(), address, id: id.into(), secret: secret.into(), clock_offset: 0 };
+    S3 { name: "s3-1".into(), address, id: id.into(), secret: secret.into(), clock_offset: 0 }
+}
+
+/// Checks the objects that `make.sh` has stored.
+fn check_objects(cluster: &Cluster) {
+    let s3 = s3_client(cluster);
     assert_eq!(s3.get("/bucket?list-type=2").ok().all("Key"), ["a/b.txt", "empty/", "parts"]);
     let small = s3.get("/bucket/a/b.txt").ok();
     assert_eq!((small.text(), small.etag()), ("hello".into(), "5d41402abc4b2a76b9719d911017c592".into()));
@@ -199,6 +204,13 @@ fn the_stored_cluster_of_d235845_opens_whole() {
     fs::remove_dir(&point).expect("the mount point is free again");
 }
 
+/// Checks what `make.sh` stores since version 0.2.0.
+fn check_state_of_0_2(cluster: &Cluster) {
+    check_line(cluster, &["user", "limit"], &["tester", "555"]);
+    check_line(cluster, &["snapshot", "schedule"], &["/twice", "7"]);
+    check_line(cluster, &["snapshot", "ls"], &["/twice"]);
+}
+
 #[test]
 fn the_stored_cluster_of_c4d9b22_opens_whole() {
     if !can_open() {
@@ -207,12 +219,41 @@ fn the_stored_cluster_of_c4d9b22_opens_whole() {
     let (cluster, point) = open("c4d9b22");
     check_state(&cluster, &point);
     check_objects(&cluster);
-    check_line(&cluster, &["user", "limit"], &["tester", "555"]);
-    check_line(&cluster, &["snapshot", "schedule"], &["/twice", "7"]);
-    check_line(&cluster, &["snapshot", "ls"], &["/twice"]);
+    check_state_of_0_2(&cluster);
     cluster.wait_for("all namenodes", all_reachable);
     finalize(&cluster, 10, 7);
     check_parity(&cluster, &point, "dn1");
+    drop(cluster);
+    fs::remove_dir(&point).expect("the mount point is free again");
+}
+
+/// Checks what `make.sh` stores since version 0.3.0.
+fn check_state_of_0_3(cluster: &Cluster) {
+    check_line(cluster, &["config", "ls"], &["min_replicas", "2", "cluster"]);
+    check_line(cluster, &["config", "ls"], &["range_capabilities", "on", "cluster"]);
+    check_line(cluster, &["quota", "ls"], &["2000%", "/tree/overdrawn"]);
+    assert_eq!(cluster.ok(&["cat", "/tree/kept/.snapshot/before/old"]), "old 0\n".repeat(500));
+
+    let overwritten = s3_client(cluster).get("/marked/overwritten").ok();
+    assert_eq!(overwritten.text(), "Jello");
+    assert_eq!(overwritten.etag(), "8aa11ed1ea3ebf6e856773ff9fab0ced-1");
+    assert_eq!(overwritten.header("x-amz-meta-m"), None);
+}
+
+#[test]
+fn the_stored_cluster_of_3ac985c_opens_whole() {
+    if !can_open() {
+        return;
+    }
+    let (cluster, point) = open("3ac985c");
+    check_state(&cluster, &point);
+    check_objects(&cluster);
+    check_state_of_0_2(&cluster);
+    check_state_of_0_3(&cluster);
+    cluster.wait_for("all namenodes", all_reachable);
+    finalize(&cluster, 11, 8);
+    check_state_of_0_3(&cluster);
+    check_parity(&cluster, &point, "dn3");
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");
 }
