@@ -3,8 +3,10 @@
 # Needs root, loop devices, debootstrap, xfsprogs and dpkg-dev. What these variables do not name is built below target/hosts/:
 #   CAIRN_HOSTS_IMAGE    a root directory from debootstrap
 #   CAIRN_DEB            the package of this tree
-#   CAIRN_RELEASED_DEB   the package of release 0.2.0, whose build needs cargo-deb and the whole history
+#   CAIRN_RELEASED_DEB   the package to upgrade from; else that of each release since 0.2.0, whose build needs cargo-deb
+#                        and the whole history
 set -euo pipefail
+releases="c4d9b22 3ac985c"
 here=$(dirname "$(realpath "$0")")
 checkout=$here/../..
 built=$(realpath -m "${CARGO_TARGET_DIR:-$checkout/target}/hosts")
@@ -35,24 +37,35 @@ if [ ! -d "$image" ]; then
     mv "$image.new" "$image"
 fi
 
-released_package() {
-    if [ ! -e "$built/released.deb" ]; then
-        mkdir -p "$built/source"
-        git -C "$checkout" archive c4d9b22 | tar -xmC "$built/source"
-        env -u CARGO_TARGET_DIR "$built/source/deploy/debian/build.sh" --fast --output "$built/released.deb" >&2
-    fi
-    echo "$built/released.deb"
+# build_release COMMIT
+build_release() {
+    [ ! -e "$built/$1.deb" ] || return 0
+    mkdir -p "$built/$1"
+    git -C "$checkout" archive "$1" | tar -xmC "$built/$1"
+    env -u CARGO_TARGET_DIR "$built/$1/deploy/debian/build.sh" --fast --output "$built/$1.deb" >&2
+}
+
+# run_scenario NAME [RELEASED_PACKAGE]
+run_scenario() {
+    work=$(mktemp -d)
+    trap 'rm -rf "$work"' EXIT
+    install -D -m 644 "$package" "$work/debs/new.deb"
+    [ $# = 1 ] || cp "$2" "$work/debs/released.deb"
+    unshare --mount --net "$0" --inside "$work" "$1"
+    rm -rf "$work"
+    echo "$1${2:+ from ${2##*/}}: passed"
 }
 
 package=${CAIRN_DEB:-$("$checkout/deploy/debian/build.sh" --fast --output "$built")}
 for name; do
-    work=$(mktemp -d)
-    trap 'rm -rf "$work"' EXIT
-    install -D -m 644 "$package" "$work/debs/new.deb"
-    if grep -q released.deb "$here/scenarios/$name.sh"; then
-        cp "${CAIRN_RELEASED_DEB:-$(released_package)}" "$work/debs/released.deb"
+    if ! grep -q released.deb "$here/scenarios/$name.sh"; then
+        run_scenario "$name"
+    elif [ -n "${CAIRN_RELEASED_DEB:-}" ]; then
+        run_scenario "$name" "$CAIRN_RELEASED_DEB"
+    else
+        for commit in $releases; do
+            build_release "$commit"
+            run_scenario "$name" "$built/$commit.deb"
+        done
     fi
-    unshare --mount --net "$0" --inside "$work" "$name"
-    rm -rf "$work"
-    echo "$name: passed"
 done
