@@ -18,6 +18,9 @@ mod health;
 #[path = "../../client/examples/hello.rs"]
 mod hello;
 
+#[expect(dead_code, reason = "some functions only have to compile")]
+#[path = "../../client/tests/released/3ac985c/program.rs"]
+mod of_3ac985c;
 #[expect(deprecated)]
 #[path = "../../client/tests/released/first_release.rs"]
 mod of_6729d0d;
@@ -66,6 +69,7 @@ fn programs_written_for_earlier_releases_of_the_library_work() {
     assert_eq!(cluster.ok(&["cat", "/d/f"]), "hello\n");
     runtime.block_on(of_c4d9b22::run(address.clone())).unwrap();
     assert_eq!(cluster.ok(&["cat", "/d/report"]), "one\ntwo\nthree\n");
+    runtime.block_on(of_3ac985c::run(address.clone())).unwrap();
 
     let config = Config { namenodes: vec![address.clone()], ..Config::default() };
     let files = runtime.block_on(FileSystem::connect(config, &User::root())).unwrap();

@@ -47,3 +47,9 @@ mod c4d9b22 {
     mod spawned;
     mod types;
 }
+
+#[path = "3ac985c"]
+mod of_3ac985c {
+    mod legacy;
+    mod program;
+}
