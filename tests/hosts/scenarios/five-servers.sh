@@ -14,7 +14,7 @@ start_writer h6 'After=remote-fs.target\nRequiresMountsFor=/mnt'
 
 step 'an unattended upgrade'
 for host in h5 h4 h3 h2 h1 h6; do
-    on $host 'cp /etc/cairn/cairn.toml /srv; dpkg -i /debs/new.deb; cmp /etc/cairn/cairn.toml /srv/cairn.toml' > /dev/null
+    on $host 'sha256sum /etc/cairn/cairn*.toml > /srv/sums; dpkg -i /debs/new.deb; sha256sum -c /srv/sums' > /dev/null
     settles
 done
 eventually h1 'cairn admin finalize-upgrade'
