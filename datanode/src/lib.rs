@@ -54,6 +54,7 @@ use cairn_host::tls::{self, Tls};
 use cairn_host::{Env, rlimit, sd_notify};
 use cairn_ops::http::{self, AllowedHosts};
 use cairn_proto::{ErrorCode, Result};
+use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -86,7 +87,11 @@ const CHECK_STOP: Duration = Duration::from_millis(100);
 
 /// Runs a datanode until `shutdown` turns true, or until there is a reason that it must not run: wrong
 /// settings, directories of another cluster, an address in use. Namenodes need not be up.
-pub async fn run(config: Config, mut shutdown: watch::Receiver<bool>) -> Result<()> {
+pub fn run(config: Config, shutdown: watch::Receiver<bool>) -> BoxFuture<'static, Result<()>> {
+    Box::pin(serve(config, shutdown))
+}
+
+async fn serve(config: Config, mut shutdown: watch::Receiver<bool>) -> Result<()> {
     config.check()?;
     let tls = certificate(&config)?;
     rlimit::raise_limit();

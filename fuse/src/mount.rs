@@ -14,6 +14,7 @@ use cairn_ops::http::StatusSource;
 use cairn_proto::fs::{FileKind, NodeRef};
 use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::{Error, ErrorCode, ROOT_INODE, Result};
+use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::Handle;
 
@@ -40,15 +41,17 @@ use crate::succession::replay_memory::{log_bytes, new_log};
 
 /// Mounts `cluster`, and returns as soon as the mount exists. Requests that have to wait run on the caller's runtime, which
 /// must live as long as the mount.
-pub async fn mount(cluster: Cluster, options: MountOptions) -> Result<MountHandle> {
-    if options.idmap && !options.default_permissions {
-        return Err(ErrorCode::Invalid
-            .because("mount option idmap: the kernel allows it only with default_permissions"));
-    }
-    let root = find_root(&cluster, &options.subdir).await?;
-    let terms = terms(&cluster, &options).await;
-    let mounted = tokio::task::spawn_blocking(move || mount_at(cluster, options, root, terms)).await;
-    mounted.map_err(|error| ErrorCode::Io.because(format!("mounting: {error}")))?
+pub fn mount(cluster: Cluster, options: MountOptions) -> BoxFuture<'static, Result<MountHandle>> {
+    Box::pin(async move {
+        if options.idmap && !options.default_permissions {
+            return Err(ErrorCode::Invalid
+                .because("mount option idmap: the kernel allows it only with default_permissions"));
+        }
+        let root = find_root(&cluster, &options.subdir).await?;
+        let terms = terms(&cluster, &options).await;
+        let mounted = tokio::task::spawn_blocking(move || mount_at(cluster, options, root, terms)).await;
+        mounted.map_err(|error| ErrorCode::Io.because(format!("mounting: {error}")))?
+    })
 }
 
 /// Returns the inode of the directory to mount. The mount stays with it, wherever it is moved.
@@ -259,8 +262,10 @@ impl MountHandle {
     }
 
     /// Commits everything, and makes programs wait for a successor. After an error, the mount goes on as before.
-    pub async fn leave(&self) -> Result<Leaving> {
-        self.mount.upgrade().ok_or_else(|| ErrorCode::Invalid.because("it is unmounted"))?.leave().await
+    pub fn leave(&self) -> BoxFuture<'_, Result<Leaving>> {
+        Box::pin(async move {
+            self.mount.upgrade().ok_or_else(|| ErrorCode::Invalid.because("it is unmounted"))?.leave().await
+        })
     }
 
     /// Makes all further requests fail, and waits for those that have begun and for the changed pages of mappings. The mount

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use cairn_proto::pace::Urgency;
 use cairn_proto::{ErrorCode, Result, control, data, fs};
 use futures::Stream;
+use futures::future::BoxFuture;
 
 use crate::channel::{Channel, RpcClient};
 use crate::client::Client;
@@ -54,11 +55,13 @@ impl NamespaceSync {
 
 impl Cluster {
     /// Connects to the cluster, within an operation's timeout. A session is opened by the first mutation.
-    pub async fn connect(config: Config) -> Result<Cluster> {
-        let counters = Arc::new(Counters::default());
-        let channel = Channel::connect(config.clone(), Arc::clone(&counters)).await?;
-        crate::certificates::keep_for_client(&config).await;
-        Ok(Cluster { client: Client::start(config, channel, counters) })
+    pub fn connect(config: Config) -> BoxFuture<'static, Result<Cluster>> {
+        Box::pin(async move {
+            let counters = Arc::new(Counters::default());
+            let channel = Channel::connect(config.clone(), Arc::clone(&counters)).await?;
+            crate::certificates::keep_for_client(&config).await;
+            Ok(Cluster { client: Client::start(config, channel, counters) })
+        })
     }
 
     /// Closes lanes and session. Has delegated operations applied, with the content of files that were closed
@@ -216,9 +219,15 @@ impl Cluster {
     }
 
     /// Answers a query; the answer is linearizable.
-    pub async fn query(&self, cred: &fs::Cred, op: fs::query::Op) -> Result<fs::answer::Result> {
-        self.admit(cred, Urgency::of_query(&op)).await;
-        self.client.namespace.query(cred, op).await
+    pub fn query<'a>(
+        &'a self,
+        cred: &'a fs::Cred,
+        op: fs::query::Op,
+    ) -> BoxFuture<'a, Result<fs::answer::Result>> {
+        Box::pin(async move {
+            self.admit(cred, Urgency::of_query(&op)).await;
+            self.client.namespace.query(cred, op).await
+        })
     }
 
     /// Applies a mutation exactly once, waiting through leader changes.
@@ -355,19 +364,21 @@ impl Cluster {
 
     /// Stores a whole small file (at most 8 MiB) in one mutation: it appears whole or not at all. Concurrent
     /// calls share lanes and log entries. `sync`: waits until the bytes are on the disks of all replicas.
-    pub async fn put_small(
-        &self,
-        cred: &fs::Cred,
+    pub fn put_small<'a>(
+        &'a self,
+        cred: &'a fs::Cred,
         ask: fs::CreateFile,
         content: Bytes,
         mtime_ns: Option<i64>,
         sync: bool,
-    ) -> Result<fs::Attr> {
-        let truncates = ask.truncate;
-        self.admit(cred, Urgency::Foreground).await;
-        let attr = self.client.put_small(cred, ask, content, mtime_ns, sync).await?;
-        self.update_open_file(&attr, truncates);
-        Ok(attr)
+    ) -> BoxFuture<'a, Result<fs::Attr>> {
+        Box::pin(async move {
+            let truncates = ask.truncate;
+            self.admit(cred, Urgency::Foreground).await;
+            let attr = self.client.put_small(cred, ask, content, mtime_ns, sync).await?;
+            self.update_open_file(&attr, truncates);
+            Ok(attr)
+        })
     }
 
     /// Updates the open state of a file, if there is one, after content was stored without it.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use cairn_proto::path::is_plain_name;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 
 use crate::client::Client;
 use crate::credentials::root;
@@ -37,18 +38,20 @@ impl Cluster {
     }
 
     /// As [`Cluster::open_handle`]. Attributes that the caller has just read save a query if the file is still registered.
-    pub async fn open_handle_with(&self, inode: u64, known: Option<fs::Attr>) -> Result<Handle> {
-        let hold = self.client().registrations.hold(inode);
-        // A snapshot keeps its files by itself.
-        let layout = if is_inside(inode) { None } else { hold.register(self).await? };
-        let attr = match layout.as_ref().and_then(|layout| layout.attr).or(known) {
-            Some(attr) => attr,
-            None => self.stat(&root(), by_number(inode), false).await?,
-        };
-        let handle = self.handle(hold, attr);
-        let layout = layout.filter(|layout| layout.end).or_else(|| self.client().listed_layout(&attr));
-        handle.learn_layout(layout.unwrap_or_default());
-        Ok(handle)
+    pub fn open_handle_with(&self, inode: u64, known: Option<fs::Attr>) -> BoxFuture<'_, Result<Handle>> {
+        Box::pin(async move {
+            let hold = self.client().registrations.hold(inode);
+            // A snapshot keeps its files by itself.
+            let layout = if is_inside(inode) { None } else { hold.register(self).await? };
+            let attr = match layout.as_ref().and_then(|layout| layout.attr).or(known) {
+                Some(attr) => attr,
+                None => self.stat(&root(), by_number(inode), false).await?,
+            };
+            let handle = self.handle(hold, attr);
+            let layout = layout.filter(|layout| layout.end).or_else(|| self.client().listed_layout(&attr));
+            handle.learn_layout(layout.unwrap_or_default());
+            Ok(handle)
+        })
     }
 
     /// Returns the user for whom the cluster takes all calls of this client, if its certificate is that of one user.

@@ -96,18 +96,20 @@ impl Drop for ServerHandle {
 
 /// Starts a server that listens at `address`, over TLS if there is a certificate. Then clients without a
 /// certificate only see whether the role is alive and ready. The error says what failed.
-pub async fn start(
+pub fn start(
     address: SocketAddr,
     names: AllowedHosts,
     tls: Option<Tls>,
     role: Arc<dyn StatusSource>,
-) -> Result<ServerHandle, String> {
-    let failed = |error: std::io::Error| format!("cannot listen for HTTP on {address}: {error}");
-    let listener = TcpListener::bind(address).await.map_err(failed)?;
-    let address = listener.local_addr().map_err(failed)?;
-    let task = tokio::spawn(serve(listener, names, tls, role)).abort_handle();
-    tracing::info!(%address, "HTTP ready");
-    Ok(ServerHandle { address, task })
+) -> BoxFuture<'static, Result<ServerHandle, String>> {
+    Box::pin(async move {
+        let failed = |error: std::io::Error| format!("cannot listen for HTTP on {address}: {error}");
+        let listener = TcpListener::bind(address).await.map_err(failed)?;
+        let address = listener.local_addr().map_err(failed)?;
+        let task = tokio::spawn(serve(listener, names, tls, role)).abort_handle();
+        tracing::info!(%address, "HTTP ready");
+        Ok(ServerHandle { address, task })
+    })
 }
 
 /// Serves for as long as the future is polled; every connection ends when it is dropped.

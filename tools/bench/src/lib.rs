@@ -20,6 +20,7 @@ use cairn_cli::output;
 use cairn_cli::path_error::At;
 use cairn_engine::filesystem::temporary_name;
 use clap::{Args, Subcommand};
+use futures::future::BoxFuture;
 
 use figures::Line;
 
@@ -56,27 +57,29 @@ impl Bench {
 }
 
 /// Measures, prints, and removes the files that it created, also after a failure.
-pub async fn run(client: Client, connection: Connection, bench: Bench) -> Result<()> {
-    let place = match &bench.what {
-        What::Meta(meta) => &meta.args.place,
-        What::Data(data) => &data.args.place,
-        What::Small(small) => &small.args.place,
-        What::Fairness(fairness) => &fairness.args.place,
-    };
-    let json = place.json;
-    let dir = place.dir.join(&temporary_name(b"", "bench"));
-    client.files.create_dir(&dir).await.at(&dir)?;
-    let measured = match bench.what {
-        What::Meta(meta) => meta::run(&connection, &dir, &meta.args).await,
-        What::Data(data) => data::run(&client, &dir, &data.args).await,
-        What::Small(small) => small::run(&client, &dir, &small.args).await,
-        What::Fairness(fairness) => fairness::run(&client, &connection, &dir, &fairness.args).await,
-    };
-    let removed = client.files.remove_dir_all(&dir).await.at(&dir);
-    let lines = measured?;
-    match json {
-        true => output::print_json(&lines.iter().map(Line::json).collect())?,
-        false => output::print(figures::table(&lines))?,
-    }
-    Ok(removed?)
+pub fn run(client: Client, connection: Connection, bench: Bench) -> BoxFuture<'static, Result<()>> {
+    Box::pin(async move {
+        let place = match &bench.what {
+            What::Meta(meta) => &meta.args.place,
+            What::Data(data) => &data.args.place,
+            What::Small(small) => &small.args.place,
+            What::Fairness(fairness) => &fairness.args.place,
+        };
+        let json = place.json;
+        let dir = place.dir.join(&temporary_name(b"", "bench"));
+        client.files.create_dir(&dir).await.at(&dir)?;
+        let measured = match bench.what {
+            What::Meta(meta) => meta::run(&connection, &dir, &meta.args).await,
+            What::Data(data) => data::run(&client, &dir, &data.args).await,
+            What::Small(small) => small::run(&client, &dir, &small.args).await,
+            What::Fairness(fairness) => fairness::run(&client, &connection, &dir, &fairness.args).await,
+        };
+        let removed = client.files.remove_dir_all(&dir).await.at(&dir);
+        let lines = measured?;
+        match json {
+            true => output::print_json(&lines.iter().map(Line::json).collect())?,
+            false => output::print(figures::table(&lines))?,
+        }
+        Ok(removed?)
+    })
 }

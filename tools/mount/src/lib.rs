@@ -36,6 +36,7 @@ use cairn_cli::exit::Usage;
 use cairn_cli::role::set;
 use cairn_fuse::MountOptions;
 use clap::Args;
+use futures::future::BoxFuture;
 
 pub use control::{MountProcess, NoAnswer};
 use options::OtherOptions;
@@ -134,16 +135,18 @@ struct Plan {
 }
 
 /// Mounts, and serves until the mount is unmounted or a signal stops the process.
-pub async fn run(connection: Connection, args: Mount) -> Result<u8> {
-    if args.restart {
-        return restart::run(args.dir.as_deref()).await;
-    }
-    if args.permanent {
-        let given = args.options.join(",");
-        return permanent::add(plan(connection, args)?, &given).await.map(|()| 0);
-    }
-    serve(plan(connection, args)?, || {}).await?;
-    Ok(0)
+pub fn run(connection: Connection, args: Mount) -> BoxFuture<'static, Result<u8>> {
+    Box::pin(async move {
+        if args.restart {
+            return restart::run(args.dir.as_deref()).await;
+        }
+        if args.permanent {
+            let given = args.options.join(",");
+            return permanent::add(plan(connection, args)?, &given).await.map(|()| 0);
+        }
+        serve(plan(connection, args)?, || {}).await?;
+        Ok(0)
+    })
 }
 
 /// Mounts in the background.

@@ -36,7 +36,7 @@ fn session_name(name: &str, dir: &Path) -> String {
 }
 
 /// Mounts, calls `ready` when the mount can be used, and serves until it is unmounted or stopped by a signal.
-pub(super) async fn serve(plan: Plan, ready: impl FnOnce()) -> Result<()> {
+pub(super) async fn serve(plan: Plan, ready: fn()) -> Result<()> {
     // For whoever waits for the mount at a keeper.
     serve_plan(plan, ready).await.inspect_err(|error| sd_notify::status(&format!("{error:#}")))
 }
@@ -95,7 +95,7 @@ async fn mount_anew(config: cairn_engine::Config, options: MountOptions) -> Resu
     Ok((cluster, mounted))
 }
 
-async fn serve_plan(plan: Plan, ready: impl FnOnce()) -> Result<()> {
+async fn serve_plan(plan: Plan, ready: fn()) -> Result<()> {
     let Plan { connection, mut options, other_options, trace, keeping } = plan;
     if let Some(terms) = succession::trial()? {
         options.allow_other = terms.allow_other;

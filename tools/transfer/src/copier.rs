@@ -163,10 +163,12 @@ impl Copier {
     }
 
     /// Does jobs at once, files first. Returns whether their directories may have files that the source lacks.
-    pub async fn all(self: &Arc<Self>, jobs: Vec<Job>) -> bool {
-        let mut running = Running::default();
-        self.start(jobs, &mut running).await;
-        self.join(&mut running).await
+    pub fn all(self: &Arc<Self>, jobs: Vec<Job>) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let mut running = Running::default();
+            self.start(jobs, &mut running).await;
+            self.join(&mut running).await
+        })
     }
 
     /// Starts jobs, files first, each as soon as there is room for it.

@@ -15,6 +15,7 @@ use cairn_engine::fs::{self, FileKind};
 use cairn_engine::version::Mixed;
 use cairn_engine::{Error, ErrorCode, Metadata, Protection};
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 use tokio::task::{block_in_place, spawn_blocking};
 
 use super::compare::{Action, S3_RECORD, is_version_of};
@@ -50,14 +51,16 @@ struct NewFile<'a> {
 
 impl Copier {
     /// Stores content as a new file of this user's, with the permission bits `mode` less the umask.
-    pub async fn store(&self, to: Side, mode: u32, content: Content) -> Result<(), PathError> {
-        let attr = fs::Attr { kind: FileKind::File.into(), mode, ..Default::default() };
-        let item = Item { attr, rights: Rights::plain(&attr), ..Item::default() };
-        let mut job = Job::new(Side::Local("-".into()), item, to);
-        job.look_up().await?;
-        self.file(&job, self.make_room(&job).await?, Input::Pipe(content))
-            .await
-            .map(|()| self.progress.file_done())
+    pub fn store(&self, to: Side, mode: u32, content: Content) -> BoxFuture<'_, Result<(), PathError>> {
+        Box::pin(async move {
+            let attr = fs::Attr { kind: FileKind::File.into(), mode, ..Default::default() };
+            let item = Item { attr, rights: Rights::plain(&attr), ..Item::default() };
+            let mut job = Job::new(Side::Local("-".into()), item, to);
+            job.look_up().await?;
+            self.file(&job, self.make_room(&job).await?, Input::Pipe(content))
+                .await
+                .map(|()| self.progress.file_done())
+        })
     }
 
     /// As [`Copier::store`], as a whole command, which reports a failure.

@@ -22,6 +22,7 @@ use std::time::Duration;
 use cairn_host::trace::{RequestId, SpanTimer};
 use cairn_proto::limits::OPEN_BY_QUERY;
 use cairn_proto::{Error, ErrorCode, Result, control, fs};
+use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
@@ -533,31 +534,33 @@ impl Channel {
         }
     }
 
-    async fn call(
-        &self,
-        cred: &fs::Cred,
+    fn call<'a>(
+        &'a self,
+        cred: &'a fs::Cred,
         kind: Kind,
         logged: Option<LoggedCall>,
         timeout: Duration,
-    ) -> Result<Replied> {
-        let deadline = Instant::now() + timeout;
-        let _waiting = self.shared.response_timer.start_call();
-        let (reply, answer) = oneshot::channel();
-        let name = if matches!(kind, Kind::Query(_)) { "query" } else { "mutation" };
-        let (timer, since) = (SpanTimer::begin(), Instant::now());
-        let user = self.shared.traffic.user(cred);
-        let pending =
-            Pending { request: timer.request, cred: cred.clone(), user, kind, logged, deadline, reply };
-        let wait = async {
-            self.queue.send(pending).await.ok()?;
-            answer.await.ok()
-        };
-        let result = match timeout_at(deadline, wait).await {
-            Ok(Some(result)) => result,
-            _ => Err(self.shared.namenodes.timeout_error(&self.shared.config.machine, timeout)),
-        };
-        timer.done(name, since.elapsed(), result.is_err());
-        result
+    ) -> BoxFuture<'a, Result<Replied>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + timeout;
+            let _waiting = self.shared.response_timer.start_call();
+            let (reply, answer) = oneshot::channel();
+            let name = if matches!(kind, Kind::Query(_)) { "query" } else { "mutation" };
+            let (timer, since) = (SpanTimer::begin(), Instant::now());
+            let user = self.shared.traffic.user(cred);
+            let pending =
+                Pending { request: timer.request, cred: cred.clone(), user, kind, logged, deadline, reply };
+            let wait = async {
+                self.queue.send(pending).await.ok()?;
+                answer.await.ok()
+            };
+            let result = match timeout_at(deadline, wait).await {
+                Ok(Some(result)) => result,
+                _ => Err(self.shared.namenodes.timeout_error(&self.shared.config.machine, timeout)),
+            };
+            timer.done(name, since.elapsed(), result.is_err());
+            result
+        })
     }
 }
 

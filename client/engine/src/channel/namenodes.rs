@@ -13,6 +13,7 @@ use cairn_proto::control::{GetLeaderReply, GetLeaderRequest};
 use cairn_proto::limits::MAX_MESSAGE;
 use cairn_proto::{Cause, Error, ErrorCode, Result};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -172,61 +173,66 @@ impl Namenodes {
 
     /// Asks every known namenode for the leader, and returns the answer with the newest term. An answer
     /// without a leader's address is returned when there is no better one.
-    pub(crate) async fn find_leader(&self) -> Result<GetLeaderReply> {
-        let addresses: Vec<String> = {
-            let known = self.known();
-            self.configured.iter().chain(&known.learned).cloned().collect()
-        };
-        let mut answers: FuturesUnordered<_> =
-            addresses.iter().map(|address| self.get_leader(address)).collect();
-        let mut best: Option<GetLeaderReply> = None;
-        let mut errors = Vec::new();
-        let mut until = Instant::now() + ROUND_TIMEOUT;
-        while let Ok(Some(answer)) = timeout_at(until, answers.next()).await {
-            let reply = match answer {
-                Ok(reply) => reply,
-                Err(error) => {
-                    errors.push(error);
-                    continue;
+    pub(crate) fn find_leader(&self) -> BoxFuture<'_, Result<GetLeaderReply>> {
+        Box::pin(async move {
+            let addresses: Vec<String> = {
+                let known = self.known();
+                self.configured.iter().chain(&known.learned).cloned().collect()
+            };
+            let mut answers: FuturesUnordered<_> =
+                addresses.iter().map(|address| self.get_leader(address)).collect();
+            let mut best: Option<GetLeaderReply> = None;
+            let mut errors = Vec::new();
+            let mut until = Instant::now() + ROUND_TIMEOUT;
+            while let Ok(Some(answer)) = timeout_at(until, answers.next()).await {
+                let reply = match answer {
+                    Ok(reply) => reply,
+                    Err(error) => {
+                        errors.push(error);
+                        continue;
+                    }
+                };
+                if !reply.leader_address.is_empty() {
+                    until = until.min(Instant::now() + ROUND_GRACE);
                 }
-            };
-            if !reply.leader_address.is_empty() {
-                until = until.min(Instant::now() + ROUND_GRACE);
+                let rank = |r: &GetLeaderReply| {
+                    (r.incarnation, !r.leader_address.is_empty(), !r.cluster_id.is_empty(), r.term)
+                };
+                if best.as_ref().is_none_or(|best| rank(&reply) > rank(best)) {
+                    best = Some(reply);
+                }
             }
-            let rank = |r: &GetLeaderReply| {
-                (r.incarnation, !r.leader_address.is_empty(), !r.cluster_id.is_empty(), r.term)
-            };
-            if best.as_ref().is_none_or(|best| rank(&reply) > rank(best)) {
-                best = Some(reply);
+            if let Some(reply) = best {
+                self.learn(&reply);
+                if reply.leader_address.is_empty() {
+                    self.record_error(ErrorCode::NoLeader.because("no leader is known"));
+                }
+                return Ok(reply);
             }
-        }
-        if let Some(reply) = best {
-            self.learn(&reply);
-            if reply.leader_address.is_empty() {
-                self.record_error(ErrorCode::NoLeader.because("no leader is known"));
+            self.read_record().await;
+            // A failed authentication counts only if all namenodes report it: the others may be back soon. A revocation is final.
+            if let Some(revoked) = errors.iter().find(|error| error.cause == Some(Cause::CertificateRevoked))
+            {
+                self.record_error(revoked.clone());
+                return Err(revoked.clone());
             }
-            return Ok(reply);
-        }
-        self.read_record().await;
-        // A failed authentication counts only if all namenodes report it: the others may be back soon. A revocation is final.
-        if let Some(revoked) = errors.iter().find(|error| error.cause == Some(Cause::CertificateRevoked)) {
-            self.record_error(revoked.clone());
-            return Err(revoked.clone());
-        }
-        let all_rejected =
-            !errors.is_empty() && errors.iter().all(|error| error.code == ErrorCode::NotPermitted);
-        let error = errors
-            .into_iter()
-            .map(|error| match error.code {
-                ErrorCode::NotPermitted if !all_rejected => Error { code: ErrorCode::Unavailable, ..error },
-                _ => error,
-            })
-            .max_by_key(|error| error.code == ErrorCode::WrongCluster)
-            .unwrap_or_else(|| {
-                ErrorCode::Timeout.because("the namenodes do not answer").caused_by(Cause::NoAnswer)
-            });
-        self.record_error(error.clone());
-        Err(error)
+            let all_rejected =
+                !errors.is_empty() && errors.iter().all(|error| error.code == ErrorCode::NotPermitted);
+            let error = errors
+                .into_iter()
+                .map(|error| match error.code {
+                    ErrorCode::NotPermitted if !all_rejected => {
+                        Error { code: ErrorCode::Unavailable, ..error }
+                    }
+                    _ => error,
+                })
+                .max_by_key(|error| error.code == ErrorCode::WrongCluster)
+                .unwrap_or_else(|| {
+                    ErrorCode::Timeout.because("the namenodes do not answer").caused_by(Cause::NoAnswer)
+                });
+            self.record_error(error.clone());
+            Err(error)
+        })
     }
 
     /// Remembers the recorded namenodes, so that a mount can still commit after the only one has moved.

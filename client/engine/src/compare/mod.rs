@@ -11,6 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use cairn_proto::limits::{LEVEL_0_2, MAX_LIST_PAGE};
 use cairn_proto::{ErrorCode, Result};
+use futures::future::BoxFuture;
 use futures::future::{try_join, try_join_all};
 
 pub use self::changes::Change;
@@ -140,16 +141,18 @@ impl Cluster {
 impl Comparison {
     /// Returns the next differences, in no particular order, or `None` after the last one. After an error or a cancelled
     /// call, the comparison has to be started again.
-    pub async fn next_page(&mut self) -> Result<Option<Vec<Difference>>> {
-        while self.ready.is_empty() {
-            match self.stage {
-                Stage::Start => self.start().await?,
-                Stage::OneSided if !self.one_sided.is_empty() => self.list_one_sided().await?,
-                Stage::OneSided => self.finish().await?,
-                Stage::End => return Ok(None),
+    pub fn next_page(&mut self) -> BoxFuture<'_, Result<Option<Vec<Difference>>>> {
+        Box::pin(async move {
+            while self.ready.is_empty() {
+                match self.stage {
+                    Stage::Start => self.start().await?,
+                    Stage::OneSided if !self.one_sided.is_empty() => self.list_one_sided().await?,
+                    Stage::OneSided => self.finish().await?,
+                    Stage::End => return Ok(None),
+                }
             }
-        }
-        Ok(Some(self.ready.drain(..self.ready.len().min(PAGE)).collect()))
+            Ok(Some(self.ready.drain(..self.ready.len().min(PAGE)).collect()))
+        })
     }
 
     async fn start(&mut self) -> Result<()> {

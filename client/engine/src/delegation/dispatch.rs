@@ -8,6 +8,7 @@ use cairn_proto::fs::{RenameMode, answer, mutation, outcome, query};
 use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, XATTR_OPS};
 use cairn_proto::pace::Urgency;
 use cairn_proto::{ErrorCode, Result, fs, safe_mode};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::effects::{Effects, LocalUpdate, Scope, effects, number, place};
@@ -45,28 +46,30 @@ impl Namespace {
         self.mutate_with(cred, op, OnReturn::Fail).await
     }
 
-    async fn mutate_with(
-        self: &Arc<Namespace>,
-        cred: &fs::Cred,
+    fn mutate_with<'a>(
+        self: &'a Arc<Namespace>,
+        cred: &'a fs::Cred,
         mut op: mutation::Op,
         on_return: OnReturn,
-    ) -> Result<outcome::Result> {
-        if let Some(user) = self.channel.sole_user() {
-            set_owner(&user, &mut op);
-        }
-        if let mutation::Op::UpdateAtimes(reads) = &op {
-            self.channel.inodes().note_reads(reads);
-        }
-        let effects = effects(&op);
-        let shows = effects.scope != Scope::Bookkeeping;
-        let done = match self.delegations.enabled {
-            true => self.route_mutation(cred, &op, &effects, on_return).await,
-            false => self.channel.mutate(cred, op).await,
-        };
-        if shows {
-            self.count_change();
-        }
-        done
+    ) -> BoxFuture<'a, Result<outcome::Result>> {
+        Box::pin(async move {
+            if let Some(user) = self.channel.sole_user() {
+                set_owner(&user, &mut op);
+            }
+            if let mutation::Op::UpdateAtimes(reads) = &op {
+                self.channel.inodes().note_reads(reads);
+            }
+            let effects = effects(&op);
+            let shows = effects.scope != Scope::Bookkeeping;
+            let done = match self.delegations.enabled {
+                true => self.route_mutation(cred, &op, &effects, on_return).await,
+                false => self.channel.mutate(cred, op).await,
+            };
+            if shows {
+                self.count_change();
+            }
+            done
+        })
     }
 
     async fn route_mutation(

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::limits::LEVEL_0_3;
 use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::{Instant, timeout};
 
@@ -83,8 +84,7 @@ impl File {
         {
             // A claim does not follow its file into another quota.
             admission.is_claimed |= is_claimed && inode.state().claim.quota == reservation.quota;
-            // Boxed, or the future of every write would have room for it.
-            let (turn, is_reserved) = Box::pin(self.reserve(&reservation, growth)).await?;
+            let (turn, is_reserved) = self.reserve(&reservation, growth).await?;
             admission._turn = Some(turn);
             if !is_reserved {
                 if self.descriptor.writes_pages() {
@@ -102,30 +102,32 @@ impl File {
 
     /// Takes bytes from a reservation, which is renewed if necessary. False: the client has none now, and all that it has
     /// buffered below the quota is committed.
-    async fn reserve(
-        &self,
-        reservation: &Reservation,
+    fn reserve<'a>(
+        &'a self,
+        reservation: &'a Reservation,
         bytes: u64,
-    ) -> Result<(OwnedRwLockReadGuard<()>, bool)> {
-        let (inode, channel) = (&self.inode, &self.inode.client.channel);
-        let shared = Arc::clone(&reservation.turn).read_owned().await;
-        if reservation.take(channel, bytes) {
-            return Ok((shared, true));
-        }
-        drop(shared);
-        let alone = Arc::clone(&reservation.turn).write_owned().await;
-        // Another writer may have renewed it meanwhile.
-        if reservation.take(channel, bytes) {
-            return Ok((alone.downgrade(), true));
-        }
-        reservation.replace(&inode.client, &self.cred, inode.number, bytes).await?;
-        // A loss of earlier writes fails this one, and no later one.
-        self.descriptor.check_quota(&mut inode.state())?;
-        let is_reserved = reservation.take(channel, bytes);
-        if !is_reserved {
-            inode.wait_for_removed_files(bytes).await;
-        }
-        Ok((alone.downgrade(), is_reserved))
+    ) -> BoxFuture<'a, Result<(OwnedRwLockReadGuard<()>, bool)>> {
+        Box::pin(async move {
+            let (inode, channel) = (&self.inode, &self.inode.client.channel);
+            let shared = Arc::clone(&reservation.turn).read_owned().await;
+            if reservation.take(channel, bytes) {
+                return Ok((shared, true));
+            }
+            drop(shared);
+            let alone = Arc::clone(&reservation.turn).write_owned().await;
+            // Another writer may have renewed it meanwhile.
+            if reservation.take(channel, bytes) {
+                return Ok((alone.downgrade(), true));
+            }
+            reservation.replace(&inode.client, &self.cred, inode.number, bytes).await?;
+            // A loss of earlier writes fails this one, and no later one.
+            self.descriptor.check_quota(&mut inode.state())?;
+            let is_reserved = reservation.take(channel, bytes);
+            if !is_reserved {
+                inode.wait_for_removed_files(bytes).await;
+            }
+            Ok((alone.downgrade(), is_reserved))
+        })
     }
 
     /// Writes a piece by a commit of its own. If that is rejected, the file stays as it was, and no flush has a loss to report.

@@ -31,7 +31,7 @@ impl File {
     }
 
     /// Commits all writes so far; `durable`: waits until they are on the disks of all replicas.
-    async fn flush_to(&self, durable: bool) -> Result<fs::Attr> {
+    fn flush_to(&self, durable: bool) -> BoxFuture<'static, Result<fs::Attr>> {
         let (inode, descriptor) = (Arc::clone(&self.inode), self.descriptor.clone());
         // In a task of its own: a caller that is cancelled must not leave a commit half accounted for.
         owned(async move {
@@ -46,7 +46,6 @@ impl File {
             flushed?;
             earlier.map_or(Ok(state.shown()), Err)
         })
-        .await
     }
 
     /// Sets the size, after all earlier writes. If no other client can see the file, a truncation to zero is committed together
@@ -92,30 +91,32 @@ impl Inode {
     }
 
     /// Sends buffered bytes, waits until they are on disk, and commits them.
-    pub(crate) async fn commit_all(self: &Arc<Inode>) -> Result<()> {
-        if !self.is_dirty() {
-            // A commit of abandoned writes may be in progress; later operations must not overtake it.
-            let _in_order = self.committing.lock().await;
-            self.unmark().await;
-            return Ok(());
-        }
-        self.push_and_wait().await?;
-        let _in_order = self.committing.lock().await;
-        if self.state().overlay.has_closed() {
-            // Later bytes must not be committed before them, and they may be withdrawn.
-            self.wait_for_places().await?;
-        }
-        loop {
-            while self.commit_some().await? {}
-            if self.state().is_behind_gap() {
-                self.discard();
-            }
-            if !self.state().overlay.is_committing() {
+    pub(crate) fn commit_all(self: &Arc<Inode>) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if !self.is_dirty() {
+                // A commit of abandoned writes may be in progress; later operations must not overtake it.
+                let _in_order = self.committing.lock().await;
                 self.unmark().await;
                 return Ok(());
             }
-            self.wait_for_places().await?;
-        }
+            self.push_and_wait().await?;
+            let _in_order = self.committing.lock().await;
+            if self.state().overlay.has_closed() {
+                // Later bytes must not be committed before them, and they may be withdrawn.
+                self.wait_for_places().await?;
+            }
+            loop {
+                while self.commit_some().await? {}
+                if self.state().is_behind_gap() {
+                    self.discard();
+                }
+                if !self.state().overlay.is_committing() {
+                    self.unmark().await;
+                    return Ok(());
+                }
+                self.wait_for_places().await?;
+            }
+        })
     }
 
     /// Makes one commit; true: it was full, so more may be left. Bytes that get their place meanwhile do not count: a

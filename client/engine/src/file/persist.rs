@@ -4,6 +4,7 @@
 //! bytes, a loss of power everywhere would take the new bytes and the old ones with them.
 
 use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use tokio::time::Instant;
 
@@ -15,12 +16,14 @@ use crate::write::Durable;
 impl Client {
     /// Waits until the bytes of `extents`, which this client has appended, are on disk: on all replicas while
     /// the chain lives, else on those that answer. After a final error, they are lost.
-    pub(crate) async fn persist(&self, extents: &[fs::Extent]) -> Result<()> {
-        futures::stream::iter(chunk_ends(extents))
-            .map(|(chunk, end)| self.persist_chunk(chunk, end))
-            .buffer_unordered(SYNCS_AT_ONCE)
-            .try_collect()
-            .await
+    pub(crate) fn persist<'a>(&'a self, extents: &'a [fs::Extent]) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            futures::stream::iter(chunk_ends(extents))
+                .map(|(chunk, end)| self.persist_chunk(chunk, end))
+                .buffer_unordered(SYNCS_AT_ONCE)
+                .try_collect()
+                .await
+        })
     }
 
     async fn persist_chunk(&self, chunk: u64, end: u64) -> Result<()> {

@@ -13,6 +13,7 @@ use cairn_proto::data::{
 };
 use cairn_proto::limits::COMPUTED_READ_MS;
 use cairn_proto::{Error, ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 use tokio::time::{Instant, timeout};
@@ -105,26 +106,31 @@ impl Pool {
         self.stat_replica(replica, chunk, true).await
     }
 
-    async fn stat_replica(
-        &self,
-        replica: &fs::ReplicaInfo,
+    fn stat_replica<'a>(
+        &'a self,
+        replica: &'a fs::ReplicaInfo,
         chunk: u64,
         sync: bool,
-    ) -> Result<StatReplicaReply> {
-        let ask =
-            request::Kind::Stat(StatReplicaRequest { chunk, sync, capability: replica.capability.clone() });
-        let reply = self.ask(&replica.address, &ask);
-        let answer = if self.is_suspect(replica.node) {
-            let late = |_| ErrorCode::Timeout.because(format!("datanode {} is silent", replica.node));
-            timeout(self.timeout / 8, reply).await.map_err(late)??
-        } else {
-            reply.await?
-        };
-        self.suspects.forget(replica.node);
-        match answer {
-            Answer::Stat(stat) => Ok(stat),
-            _ => Err(ErrorCode::Malformed.because("a stat was answered with something else")),
-        }
+    ) -> BoxFuture<'a, Result<StatReplicaReply>> {
+        Box::pin(async move {
+            let ask = request::Kind::Stat(StatReplicaRequest {
+                chunk,
+                sync,
+                capability: replica.capability.clone(),
+            });
+            let reply = self.ask(&replica.address, &ask);
+            let answer = if self.is_suspect(replica.node) {
+                let late = |_| ErrorCode::Timeout.because(format!("datanode {} is silent", replica.node));
+                timeout(self.timeout / 8, reply).await.map_err(late)??
+            } else {
+                reply.await?
+            };
+            self.suspects.forget(replica.node);
+            match answer {
+                Answer::Stat(stat) => Ok(stat),
+                _ => Err(ErrorCode::Malformed.because("a stat was answered with something else")),
+            }
+        })
     }
 
     /// Lists the replicas on the datanode at `address`, from chunk `first` on.
