@@ -20,6 +20,7 @@ mod sync;
 #[cfg(feature = "full")]
 mod top;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
@@ -63,15 +64,7 @@ fn main() -> ExitCode {
     if let Some(helper) = helper::called_as(arguments.next().as_deref()) {
         return ExitCode::from(helper(arguments.collect()));
     }
-    let program = help::program();
-    let arguments = habits::translated(std::env::args_os().collect(), &program);
-    if habits::only_reads(&arguments) {
-        cairn_cli::paths::mounted::tolerate_relative();
-    }
-    let matches = program.clone().try_get_matches_from(arguments);
-    let parsed = matches.and_then(|matches| Cli::from_arg_matches(&matches));
-    let parsed = parsed.map_err(|error| commands::help_flag::checked(error, std::env::args_os(), &program));
-    let cli = match parsed.unwrap_or_else(|error| habits::advised(error, &program).exit()) {
+    let cli = match parse_arguments() {
         Cli { connection, command: Command::Mount(on) } if on.args.daemon => {
             let connection = on.connection.merged(&connection);
             return ExitCode::from(finish("mount", cairn_mount::run_daemon(connection, on.args)));
@@ -88,12 +81,38 @@ fn main() -> ExitCode {
     }))
 }
 
+/// Parses the command line, or exits with the help or a usage error.
+fn parse_arguments() -> Cli {
+    let parse = |program: clap::Command, arguments: &[OsString]| {
+        program.try_get_matches_from(arguments).and_then(|matches| Cli::from_arg_matches(&matches))
+    };
+    let program = Cli::command();
+    let arguments = habits::translated(std::env::args_os().collect(), &program);
+    if habits::only_reads(&arguments) {
+        cairn_cli::paths::mounted::tolerate_relative();
+    }
+    if let Ok(cli) = parse(program, &arguments) {
+        return cli;
+    }
+
+    // Composing the help of all commands takes longer than many commands run, so it is done only to print it.
+    let program = help::program();
+    parse(program.clone(), &arguments).unwrap_or_else(|error| {
+        let error = commands::help_flag::checked(error, std::env::args_os(), &program);
+        habits::advised(error, &program).exit()
+    })
+}
+
 async fn dispatch(cli: Cli) -> u8 {
     let top = cli.connection;
     macro_rules! verb {
         ($name:literal, $on:ident, $run:path) => {
-            on_cluster($name, $on.connection.merged(&top), move |client| Box::pin($run(client, $on.args)))
-                .await
+            on_cluster(
+                $name,
+                $on.connection.merged(&top),
+                Box::new(move |client| Box::pin($run(client, $on.args))),
+            )
+            .await
         };
     }
     // A command that connects by itself, or not at all, and chooses its exit code.
@@ -265,16 +284,19 @@ async fn dispatch(cli: Cli) -> u8 {
             match dfs::parse(on.args, &connection) {
                 Ok(request) => {
                     let verb = request.verb.name;
-                    on_cluster(verb, connection, move |client| Box::pin(dfs::run(client, request))).await
+                    on_cluster(verb, connection, Box::new(move |client| Box::pin(dfs::run(client, request))))
+                        .await
                 }
                 Err(code) => code,
             }
         }
         Command::Bench(on) => {
             let connection = on.args.connection().merged(&on.connection).merged(&top);
-            on_cluster("bench", connection.clone(), move |client| {
-                Box::pin(cairn_bench::run(client, connection, on.args))
-            })
+            on_cluster(
+                "bench",
+                connection.clone(),
+                Box::new(move |client| cairn_bench::run(client, connection, on.args)),
+            )
             .await
         }
         Command::Ca(ca::Verb::Token(on)) => own!("ca token", on, ca::token::run, QUIET),
@@ -305,7 +327,7 @@ type Work<'a, T> = BoxFuture<'a, Result<T>>;
 async fn on_cluster(
     verb: &'static str,
     connection: Connection,
-    run: impl FnOnce(Client) -> Work<'static, ()> + Send,
+    run: Box<dyn FnOnce(Client) -> Work<'static, ()> + Send>,
 ) -> u8 {
     let work = async {
         // Slow requests are not logged, because the user notices them.
