@@ -23,6 +23,7 @@ mod snapshot;
 mod snapshot_receive;
 mod snapshot_send;
 mod state_machine;
+mod ticker;
 mod types;
 
 use std::collections::BTreeMap;
@@ -256,6 +257,7 @@ impl RaftHandle {
         let loops = vec![
             alarm.spawn("the task that purges the log", purger.run()),
             alarm.spawn("the task that removes unfinished snapshots", receiver.clone().sweep()),
+            alarm.spawn("the task that pauses the ticker", ticker::pause_while_alone(raft.clone())),
             alarm.spawn("the task that hands over", quorum().keep_lease()),
             alarm.spawn("the task that reports who is silent", quorum().report_silence()),
             alarm.spawn("the task that makes the store durable", checkpointing),

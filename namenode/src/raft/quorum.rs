@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use openraft::raft::VoteRequest;
 use openraft::{Instant as _, Raft, RaftMetrics, ServerState};
 
@@ -48,7 +49,14 @@ impl Quorum {
         let limit = (self.lease * LEASES_WITHOUT).div_duration_f64(self.heartbeat).ceil() as u32;
         // Counts checks, not time: a suspended process first receives the pending messages when it resumes.
         let mut checks = 0;
+        let mut server = self.raft.server_metrics();
         loop {
+            while !leads_other_voters(&server.borrow_watched()) {
+                checks = 0;
+                if server.changed().await.is_err() {
+                    return;
+                }
+            }
             tokio::time::sleep(self.heartbeat).await;
             let successor = successor(&self.raft.metrics().borrow_watched(), self.lease);
             checks = if successor.is_some() { checks + 1 } else { 0 };
@@ -140,6 +148,11 @@ impl Quorum {
         responding.insert(NO_LEADER, true);
         (responding, addresses)
     }
+}
+
+/// Whether this namenode has a lease to lose. If not, checking it would only wake an idle process.
+fn leads_other_voters(server: &RaftServerMetrics<Types>) -> bool {
+    server.state == ServerState::Leader && server.membership_config.voter_ids().any(|id| id != server.id)
 }
 
 /// Returns the term and the successor of a leader without a lease: the voter with most of its log.
