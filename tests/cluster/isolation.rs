@@ -48,6 +48,8 @@ pub fn run(path: &str, body: fn()) {
     let mut command = this_program();
     command.args(["--exact", name, "--include-ignored", "--nocapture", "--quiet"]);
     command.env(ISOLATED, "1").env("TMPDIR", temporary.path());
+    // They would direct the test's own clients to the developer's cluster.
+    command.env_remove("CAIRN_NAMENODES").env_remove("CAIRN_TLS");
     command.stdin(Stdio::null()).stdout(log.try_clone().expect("a descriptor")).stderr(log);
     let status = wait_or_kill(command.spawn().expect("the test's process starts"));
     // Without namespaces, the removal of the directory would wait for a mount whose cluster is gone.

@@ -76,6 +76,7 @@ mod slow_links;
 mod snapshots;
 mod startup_files;
 mod status;
+mod status_client;
 mod status_lines;
 mod succession;
 mod support;

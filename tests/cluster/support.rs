@@ -9,11 +9,13 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use cairn_cli::connection::Connection;
 use rand::rngs::SmallRng;
 use rand::{Rng, RngCore, SeedableRng};
 use serde_json::Value;
 
 use crate::raw_connection::use_certificate;
+use crate::status_client::StatusClient;
 use crate::wait::wait_for;
 
 /// Number of last lines of each node's log that a failed test shows.
@@ -138,14 +140,18 @@ impl Cluster {
         command.env("XDG_STATE_HOME", self.dir.path().join("state"));
         command.env_remove("CAIRN_NAMENODES").env_remove("CAIRN_TLS").env_remove("RUST_LOG");
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
-        let own = self.dir().join("ca/users/client");
         if over_tls() && matches!(args.first(), Some(&("datanode" | "namenode"))) {
             command.env("CAIRN_TLS", self.spare_certificate());
-        } else if over_tls() && own.exists() {
+        } else if let Some(own) = self.own_certificate() {
             command.env("CAIRN_TLS", own);
         }
         command.stdin(Stdio::null());
         command
+    }
+
+    /// Returns the certificate of commands if all clusters use TLS.
+    fn own_certificate(&self) -> Option<PathBuf> {
+        Some(self.dir().join("ca/users/client")).filter(|own| over_tls() && own.exists())
     }
 
     /// Returns the directory of a certificate for a node that a test starts itself.
@@ -238,7 +244,10 @@ impl Cluster {
     #[track_caller]
     pub fn wait_for(&self, what: &str, wanted: impl FnMut(&Value) -> bool) -> Value {
         what.clone_into(&mut self.last_wait.lock().unwrap_or_else(PoisonError::into_inner));
-        wait_for(what, TIMEOUT, || self.status(), wanted, || self.logs())
+        let config = Some(self.dir().join("cairn.toml"));
+        let client =
+            StatusClient::new(Connection { config, tls: self.own_certificate(), ..Connection::default() });
+        wait_for(what, TIMEOUT, || Some(client.status()), wanted, || self.logs())
     }
 
     /// Waits until every chunk has the right number of replicas.
