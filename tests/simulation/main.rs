@@ -15,6 +15,9 @@ fn main() -> ExitCode {
     // Behaves like a test: `cargo test NAME` runs it if its name matches, and programs that list tests find
     // it.
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if arguments.iter().any(|argument| argument == "--ignored") {
+        return ExitCode::SUCCESS;
+    }
     if arguments.iter().any(|argument| argument == "--list") {
         println!("simulation: test");
         return ExitCode::SUCCESS;

@@ -50,26 +50,37 @@ impl Batch {
         let started = Instant::now();
         prepare();
         let (mut failed, mut runs, mut done) = (0, runs.peekable(), 0);
-        let mut running: Vec<(Run, Child)> = Vec::new();
+        let mut running: Vec<Running> = Vec::new();
         loop {
             while running.len() < self.jobs.max(1)
                 && (failed == 0 || self.keep_going)
                 && let Some(run) = runs.next()
             {
-                running.push((run, spawn(run, self.trace)));
+                running.push(Running { run, child: spawn(run, self.trace), first_output: None });
             }
             if running.is_empty() {
                 break;
             }
-            let (run, child) = running.remove(first_ended(&running));
+            let Running { run, child, first_output } = running.remove(first_ended(&running));
+            let output = child.wait();
+            let result = match first_output {
+                Some(first) => compared(first, &output),
+                None if self.twice => {
+                    running.push(Running { run, child: spawn(run, false), first_output: Some(output) });
+                    continue;
+                }
+                None => output,
+            };
             done += 1;
             let is_only_run = done == 1 && running.is_empty() && runs.peek().is_none();
-            let result = self.result(run, child.wait());
             if !result.starts_with("ok ") {
                 failed += 1;
                 println!("{run}: {result}");
                 let scenario = run.scenario.map_or_else(String::new, |it| format!("--scenario {} ", it.name));
-                println!("replay: cargo run --release -p cairn-sim -- {scenario}--seed {} --trace", run.seed);
+                println!(
+                    "replay: cargo run --profile measure -p cairn-sim -- {scenario}--seed {} --trace",
+                    run.seed
+                );
             } else if is_only_run {
                 println!("{run}: {result}");
             }
@@ -80,17 +91,22 @@ impl Batch {
         println!("{done} run, {failed} failed, {:.1} s", started.elapsed().as_secs_f64());
         failed
     }
+}
 
-    fn result(&self, run: Run, output: String) -> String {
-        if !self.twice {
-            return output;
-        }
-        let again = spawn(run, false).wait();
-        if digest_of(&again) == digest_of(&output) {
-            return output;
-        }
-        format!("FAILED two runs of the seed differ: {:?} {:?}", digest_of(&output), digest_of(&again))
+/// A run in progress.
+struct Running {
+    run: Run,
+    child: Child,
+    /// Set if this is the repetition.
+    first_output: Option<String>,
+}
+
+/// Returns the result of two runs of a seed.
+fn compared(first: String, second: &str) -> String {
+    if digest_of(second) == digest_of(&first) {
+        return first;
     }
+    format!("FAILED two runs of the seed differ: {:?} {:?}", digest_of(&first), digest_of(second))
 }
 
 /// Returns the part of the output that two runs of a seed must share.
@@ -133,8 +149,8 @@ impl Child {
 }
 
 /// Waits until a process has written its result, and returns its index.
-fn first_ended(running: &[(Run, Child)]) -> usize {
-    let entry = |(_, child): &(Run, Child)| libc::pollfd {
+fn first_ended(running: &[Running]) -> usize {
+    let entry = |Running { child, .. }: &Running| libc::pollfd {
         fd: child.output.as_raw_fd(),
         events: libc::POLLIN,
         revents: 0,
