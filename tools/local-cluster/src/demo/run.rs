@@ -30,9 +30,9 @@ const RESERVE_BYTES: u64 = 128 << 20;
 const OVERHEAD_BYTES: u64 = 1 << 30;
 
 /// The note below the figures of a development build.
-const UNOPTIMIZED: &str = "
-  These rates are of an unoptimized build. A release build takes longer to compile and is several
-  times faster: cargo run --release -- demo
+const DEVELOPMENT_NOTE: &str = "
+  These rates are of a development build. A release build takes longer to compile and is
+  faster: cargo run --release -- demo
 ";
 
 /// Arguments of `cairn demo`.
@@ -267,7 +267,7 @@ fn summary(figures: &Figures, console: &Console) -> bool {
         text.push_str(&format!("  {why}\n"));
     }
     if cfg!(debug_assertions) {
-        text.push_str(UNOPTIMIZED);
+        text.push_str(DEVELOPMENT_NOTE);
     }
     text.push('\n');
     console.print(&text);
