@@ -29,14 +29,9 @@ else
     git -C "$root" worktree add -q --detach "$tree" HEAD
 fi
 
-# The crates that are rebuilt for each patch are built without optimization, their dependencies with it.
-unoptimized=(--config profile.release.lto=false --config profile.release.codegen-units=256)
-for crate in host metadata authority planner namenode datanode engine fuse explorer sim; do
-    unoptimized+=(--config "profile.release.package.cairn-$crate.opt-level=0")
-done
-
-build() { (cd "$tree" && CARGO_INCREMENTAL=1 cargo build -q --release -p cairn-sim "${unoptimized[@]}"); }
-simulate() { "$CARGO_TARGET_DIR/release/cairn-sim" "$@" --jobs "$jobs"; }
+# With the profile and the features of the gate, which has to find the bugs.
+build() { (cd "$tree" && CARGO_INCREMENTAL=1 cargo build -q --workspace --bin cairn-sim); }
+simulate() { "$CARGO_TARGET_DIR/debug/cairn-sim" "$@" --jobs "$jobs"; }
 
 # Runs the part of the gate that the manual names for a patch. That saves minutes if it still finds the bug.
 simulate_listed() {
