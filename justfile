@@ -1,3 +1,32 @@
+# For daily work: format, lints, and the tests that the changes since BASE can affect. Needs cargo-nextest.
+check $BASE='HEAD':
+    #!/usr/bin/env bash
+    set -euo pipefail
+    export CARGO_INCREMENTAL=1
+    tests=$(tests/gate/affected.py -- "$BASE")
+    cargo fmt --all -- --check
+    if ! git diff --quiet "$BASE" -- '*.py' || [ -n "$(git ls-files --others --exclude-standard '*.py')" ]; then
+        bench/compare/check.sh
+    fi
+    cargo clippy --workspace --all-targets -- -D warnings
+    [ "$tests" = 'none()' ] || cargo nextest run --workspace --no-tests=pass --filterset "$tests"
+
+# Writes each test's wall, user and system seconds to target/test-times.txt, and prints the most expensive. Needs cargo-nextest.
+[positional-arguments]
+test-times *NEXTEST_ARGUMENTS:
+    #!/usr/bin/env bash
+    export CAIRN_TEST_TIMES=$PWD/target/test-times.txt
+    mkdir -p target && : >"$CAIRN_TEST_TIMES"
+    cargo nextest run --workspace --config "target.'cfg(unix)'.runner = 'tests/gate/timed.sh'" "$@"
+    result=$?
+    echo '  CPU s  wall s'
+    awk '{ printf "%7.1f %7.1f  %s %s\n", $2 + $3, $1, $4, $5 }' "$CAIRN_TEST_TIMES" | sort -rn | sed -n 1,20p
+    exit $result
+
+# Builds target/measure/cairn, which the benchmarks use. For mounts, `just measure --no-default-features` is enough.
+measure *FLAGS:
+    cargo build --profile measure -p cairn {{FLAGS}}
+
 # The read-only gate: everything that must hold before a change lands.
 verify:
     bench/compare/check.sh
@@ -18,10 +47,10 @@ verify-all: verify semver long-tests
     just hosts
     just conformance all
 
-# Checks that cairn-client is compatible with release 0.2.0. Needs cargo-semver-checks and the whole history.
+# Checks that cairn-client is compatible with release 0.3.0. Needs cargo-semver-checks and the whole history.
 semver:
-    # Without the release type, the step from 0.2 to 0.3 would permit any change.
-    cargo semver-checks --package cairn-client --baseline-rev c4d9b22 --release-type minor
+    # Without the release type, the step from 0.3 to 0.4 would permit any change.
+    cargo semver-checks --package cairn-client --baseline-rev 3ac985c --release-type minor
 
 # The tests that are too long for the gate, such as those in tests/chaos/.
 long-tests:
@@ -59,13 +88,12 @@ soak SECONDS='7200':
     CAIRN_CHAOS_SECONDS={{SECONDS}} cargo test --workspace --test chaos random_faults -- --ignored --nocapture
 
 # Other people's test suites against a mounted cluster: `just conformance pjdfstest`, or `all`.
-conformance *SUITES='all':
-    cargo build --release --bin cairn
+conformance *SUITES='all': measure
     tests/conformance/run.sh {{SUITES}}
 
 # A whole cluster in one thread, once for each seed: `just sim 0..100000`.
 sim SEEDS='0..1000' JOBS='1':
-    cargo run --release -p cairn-sim -- --seeds {{SEEDS}} --jobs {{JOBS}} --keep-going
+    cargo run --profile measure -p cairn-sim -- --seeds {{SEEDS}} --jobs {{JOBS}} --keep-going
 
 # Whether the simulation finds mistakes: takes safeguards away, one at a time, and runs the gate's scenarios and seeds.
 mutations *NAMES:
@@ -105,7 +133,7 @@ install-test-tools: install-lints install-deny
     just apt acl attr chromium curl debootstrap default-jdk-headless dpkg-dev e2fsprogs faketime fio fuse3 iproute2 \
         krb5-admin-server krb5-kdc krb5-user libacl1-dev npm postgresql procps python3-venv rclone rsync sqlite3 stress-ng \
         systemd-container xfsprogs
-    cargo install --locked cargo-deb cargo-semver-checks fsx pjdfstest
+    cargo install --locked cargo-deb cargo-nextest cargo-semver-checks fsx pjdfstest
 
 # Installs what `release` needs, except Helm, on Debian or Ubuntu.
 install-release-tools:
