@@ -8,7 +8,7 @@
 # run.
 set -euo pipefail
 cd "$(dirname "$0")"
-cairn=$(realpath "${CAIRN:-../target/release/cairn}") mib=${1:-1280} link=${LINK:-1gbit}
+cairn=$(realpath "${CAIRN:-../target/measure/cairn}") mib=${1:-1280} link=${LINK:-1gbit}
 dir=$(mktemp -d)
 pids=()
 clean() {

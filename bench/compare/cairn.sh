@@ -5,7 +5,7 @@
 #      OPTIONS (of the mount, such as noshortcircuit)
 set -u
 BASE=${BASE:-/tmp/peers-cairn}; MNT=${MNT:-$BASE/mnt}
-CAIRN=${CAIRN:-$(dirname "$0")/../../target/release/cairn}
+CAIRN=${CAIRN:-$(dirname "$0")/../../target/measure/cairn}
 export CAIRN_CONFIG=$BASE/cluster/cairn.toml
 case $1 in
   start) mkdir -p "$BASE"; "$CAIRN" cluster up --dir "$BASE/cluster" > /dev/null ;;

@@ -73,12 +73,12 @@ def common_parser(description: str | None) -> argparse.ArgumentParser:
 
 def parse(parser: argparse.ArgumentParser) -> argparse.Namespace:
     args = parser.parse_args()
-    args.cairn = args.cairn or [build(str(HERE / "../../target/release/cairn"))]
+    args.cairn = args.cairn or [build(str(HERE / "../../target/measure/cairn"))]
     if len({name for name, _ in args.cairn} - PEERS.keys()) != len(args.cairn):
         parser.error("each build needs a name of its own")
     for _, program in args.cairn:
         if not shutil.which(program) and not getattr(args, "go", None):
-            parser.error(f"{program} is no program; run `cargo build --release`, or name one with --cairn")
+            parser.error(f"{program} is no program; run `just measure`, or name one with --cairn")
     if os.geteuid():
         parser.error("network namespaces need root")
     return args

@@ -27,7 +27,7 @@ class Cairn:
 
     def __init__(self):
         self.mount = self.base + "/mnt"
-        self.program = os.environ.get("CAIRN", HERE + "/../../target/release/cairn")
+        self.program = os.environ.get("CAIRN", HERE + "/../../target/measure/cairn")
         self.env = {"CAIRN_CONFIG": self.base + "/cluster/cairn.toml"}
 
     def start(self):

@@ -7,7 +7,7 @@
 # A suite is the name of a script beside this one, without .sh; `all` is every one of them. Each takes the directory to
 # test in as its argument, leaves it as it found it, and names what it needs at its top. Exit code: 0 if all passed.
 #
-# Needs: root (suites switch users), /dev/fuse, and a built `cairn` (CAIRN, else target/release, else target/debug).
+# Needs: root (suites switch users), /dev/fuse, and a built `cairn` (CAIRN, else in target/measure, release or debug).
 set -u
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -26,8 +26,7 @@ suites() {
 }
 
 find_cairn() {
-    for candidate in "${CAIRN:-}" "${CARGO_TARGET_DIR:-$root/target}/release/cairn" \
-        "${CARGO_TARGET_DIR:-$root/target}/debug/cairn"; do
+    for candidate in "${CAIRN:-}" "${CARGO_TARGET_DIR:-$root/target}"/{measure,release,debug}/cairn; do
         [ -x "$candidate" ] && echo "$candidate" && return
     done
     echo "run.sh: no cairn found: build it, or say where it is with CAIRN" >&2

@@ -19,7 +19,7 @@ use clap::{Parser, Subcommand};
 #[derive(Parser)]
 struct Arguments {
     /// The program whose namenodes are measured
-    #[arg(long, default_value = "target/release/cairn")]
+    #[arg(long, default_value = "target/measure/cairn")]
     cairn: PathBuf,
     /// Number of datanodes
     #[arg(long, global = true, default_value_t = 100, value_parser = clap::value_parser!(u32).range(7..=4000))]
