@@ -1,6 +1,6 @@
 //! The right that each call needs. The matches have no wildcard, so each new call needs a decision.
 //!
-//! `docs/security.md` prints this table, and a cluster test compares the two. File permissions and the confinement to a
+//! `docs/rights-by-call.md` prints this table, and a cluster test compares the two. File permissions and the confinement to a
 //! directory are checked afterwards, by the state machine.
 
 use cairn_authority::machine_of;
