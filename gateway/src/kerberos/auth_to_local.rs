@@ -55,7 +55,7 @@ enum Rule {
         components: usize,
         format: Template,
         filter: Option<Pattern>,
-        substitution: Option<Substitution>,
+        substitution: Option<Box<Substitution>>,
         lowers: bool,
     },
 }
@@ -119,7 +119,13 @@ impl Rule {
             return Err(FORM.into());
         }
         let format = Template::parse(format, components + 1)?;
-        Ok(Rule::Custom { components, format, filter, substitution, lowers: rest.ends_with('L') })
+        Ok(Rule::Custom {
+            components,
+            format,
+            filter,
+            substitution: substitution.map(Box::new),
+            lowers: rest.ends_with('L'),
+        })
     }
 
     fn apply(&self, principal: &Principal) -> Option<Vec<u8>> {
@@ -133,7 +139,7 @@ impl Rule {
                 if filter.as_ref().is_some_and(|filter| !filter.matches(&name)) {
                     return None;
                 }
-                if let Some(Substitution { from, to, is_global }) = substitution {
+                if let Some(Substitution { from, to, is_global }) = substitution.as_deref() {
                     name = from.replace(&name, *is_global, |groups| to.fill(groups));
                 }
                 // Only ASCII: other letters, such as the Kelvin sign, would turn into somebody else's name.
