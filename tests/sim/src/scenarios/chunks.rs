@@ -73,8 +73,8 @@ pub async fn a_coded_clone_leaves_a_snapshot_its_replicas(stage: &Stage) -> Outc
 }
 
 pub async fn a_stripe_has_its_parity_from_the_start(stage: &Stage) -> Outcome {
-    // Computing the parity takes much longer than a look at the layout.
-    stage.delay(&stage.datanodes, &stage.datanodes, 150);
+    // Computing the parity takes much longer than a look at the layout, also on a datanode that has both chunks.
+    stage.delay(&stage.servers(), &stage.datanodes, 150);
     let chunk = write_coded(stage).await?;
     let on_disk = replicas_on(&stage.disks);
     let parts = chunk.others.iter().filter(|part| on_disk.contains_key(&part.chunk)).count();

@@ -69,6 +69,7 @@ pub const ALL: &[Scenario] = scenarios![
     leaders::late_answers_do_not_extend_a_lease,
     leaders::a_leader_keeps_its_lease_over_slow_links,
     leaders::a_restarted_leader_needs_an_election,
+    sessions::the_delegation_of_a_tree_ends_the_leases_on_its_files,
     sessions::a_client_that_is_cut_off_stops_using_its_leases,
     sessions::a_leader_that_steps_down_waits_for_its_leases,
     sessions::a_new_leader_waits_for_the_leases_of_the_old_one,

@@ -1,5 +1,6 @@
 //! What the leader keeps for a client that it cannot reach: leases, open files and outcomes.
 
+use cairn_engine::fs;
 use futures::FutureExt;
 
 use super::actor::{Actor, new_file};
@@ -10,6 +11,21 @@ use crate::event;
 use crate::invariants::one_leader::{channel, is_answered};
 use crate::network::LinkSpeed;
 use crate::nodes::namenode::LEASE_MS;
+
+pub async fn the_delegation_of_a_tree_ends_the_leases_on_its_files(stage: &Stage) -> Outcome {
+    let (owner, holder) = (Actor::new(stage).await?, Actor::new(stage).await?);
+    let tree = owner.make_directory("tree").await?;
+    let file = owner.create(&root(), new_file("tree/file", 1, 0)).await?.attr.unwrap_or_default();
+    let (cred, by_number) = (root(), fs::NodeRef { inode: file.inode, ..Default::default() });
+    let stat = || holder.stat(&cred, by_number.clone(), false);
+    stat().await?;
+    ensure!(stat().now_or_never().is_some(), "the client has got no lease");
+
+    let request = fs::DelegateTree { inodes: vec![tree.inode], ..Default::default() };
+    owner.mutate(&cred, fs::mutation::Op::DelegateTree(request)).await?;
+    ensure!(stat().now_or_never().is_none(), "a client has a lease in another one's delegation");
+    Ok(())
+}
 
 pub async fn a_client_that_is_cut_off_stops_using_its_leases(stage: &Stage) -> Outcome {
     let writer = Actor::new(stage).await?;
