@@ -24,6 +24,7 @@ pub mod protection;
 pub mod rate_limit;
 pub mod redundancy;
 pub mod safe_mode;
+pub mod session_name;
 pub mod snapshot;
 pub mod version;
 

@@ -80,7 +80,8 @@ type Row<'a> = (SessionInfo, Option<&'a ClientTraffic>);
 
 /// Lists the clients: those with a session, and then those without one, except this command.
 pub async fn run(client: Client, args: List) -> Result<()> {
-    let (sessions, list) = (client.cluster().sessions().await?, traffic::fetch(client.cluster(), 0).await?);
+    let (sessions, list) =
+        (client.cluster().all_sessions().await?, traffic::fetch(client.cluster(), 0).await?);
     let own = format!("cairn-sessions@{}:{} ", cairn_cli::client::host_name(), std::process::id());
     let rows = rows(sessions, &list, &own);
     if args.json {
@@ -134,7 +135,7 @@ pub async fn end(client: Client, End { session, force }: End) -> Result<()> {
 fn table(rows: &[Row<'_>], list: &TrafficList, names: &mut Names) -> String {
     let headers =
         [">session", "host", ">pid", "what", "version", "since", ">files", ">locks", ">chunks", ">heard"];
-    let mut table = Table::new(&[&headers[..], &RATES, &["users"]].concat());
+    let mut table = Table::new(&[&headers[..], &RATES, &["users", "state"]].concat());
     for (session, stream) in rows {
         let client = one_line(&session.client);
         let client = Description::parse(&client);
@@ -153,9 +154,14 @@ fn table(rows: &[Row<'_>], list: &TrafficList, names: &mut Names) -> String {
         ];
         row.extend(cells(stream.and_then(|stream| stream.per_second)));
         row.push(stream.map_or("-".into(), |stream| users_of(stream, list, names)));
+        row.push(state_of(session).unwrap_or("-").into());
         table.row(row);
     }
     table.render(0)
+}
+
+fn state_of(session: &SessionInfo) -> Option<&'static str> {
+    (session.session != 0).then_some(if session.is_revocable { "revocable" } else { "active" })
 }
 
 fn as_json((session, stream): &Row<'_>) -> Value {
@@ -167,6 +173,7 @@ fn as_json((session, stream): &Row<'_>) -> Value {
         "place": text(client.place), "owner": text(&session.owner), "opened_ns": session.opened_ns,
         "open_files": session.open_files, "locks": session.locks, "open_chunks": session.open_chunks,
         "last_heard_ms": session.last_heard_ms, "uids": stream.map(|stream| &stream.users),
+        "state": state_of(session),
         "total": counts_json(stream.and_then(|stream| stream.total)),
         "per_second": counts_json(stream.and_then(|stream| stream.per_second)),
     })

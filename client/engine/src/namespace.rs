@@ -248,11 +248,20 @@ impl Cluster {
         self.mutate(cred, Mutate::ChangeSetting(ask)).await.map(drop)
     }
 
-    /// Returns the clients that have a session.
+    /// Returns the clients that have a session with a running lease.
     pub async fn sessions(&self) -> Result<Vec<fs::SessionInfo>> {
+        self.list_sessions(false).await
+    }
+
+    /// As [`Cluster::sessions`], with the revocable ones: their clients are dead or cut off.
+    pub async fn all_sessions(&self) -> Result<Vec<fs::SessionInfo>> {
+        self.list_sessions(true).await
+    }
+
+    async fn list_sessions(&self, with_revocable: bool) -> Result<Vec<fs::SessionInfo>> {
         let (mut sessions, mut after) = (Vec::new(), 0);
         loop {
-            let ask = Ask::ListSessions(fs::ListSessions { after });
+            let ask = Ask::ListSessions(fs::ListSessions { after, with_revocable });
             let page = extract!(self.query(&root(), ask).await?, Answered::Sessions, "sessions")?;
             sessions.extend(page.sessions);
             after = page.next;

@@ -41,6 +41,7 @@ pub use accounting::portion::recalls_for as portion_recalls;
 pub use accounting::removed_files;
 pub use apply::{apply, apply_and_report, is_without_operation};
 pub use confinement::Confinement;
+pub use data::rewrite::sessions as rewriting_sessions;
 pub use data::{backlog, chunk_index, fragments, live_pieces, stripe, tail};
 pub use feature_level::require_level;
 pub use namespace::open::unlinked;

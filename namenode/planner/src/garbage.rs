@@ -76,7 +76,7 @@ impl ReleasedChunks {
 pub struct UncommittedChunks {
     /// By chunk and session, the time until which the last report counts.
     until_ms: BTreeMap<(u64, u64), u64>,
-    /// By session, the same for reports that found no room.
+    /// By session, the same for reports that found no room, or that a silent client cannot make.
     unlisted_until_ms: BTreeMap<u64, u64>,
     next_sweep_ms: u64,
 }
@@ -93,6 +93,13 @@ impl UncommittedChunks {
                 self.unlisted_until_ms.insert(session, until_ms);
             }
         }
+    }
+
+    /// Has all chunks of a session count as possibly uncommitted for `for_ms`.
+    pub fn renew_all(&mut self, session: u64, now_ms: u64, for_ms: u64) {
+        let until_ms = now_ms.saturating_add(for_ms);
+        self.next_sweep_ms = self.next_sweep_ms.min(until_ms);
+        self.unlisted_until_ms.insert(session, until_ms);
     }
 
     /// Removes a chunk that its session has released, or whose session has ended.

@@ -43,6 +43,16 @@ fn usable(nodes: &Nodes) -> impl Iterator<Item = u32> {
     nodes.iter().filter(|(_, node)| takes_copy(node, node.for_writers(), 0)).map(|(id, _)| *id)
 }
 
+/// Whether the repair of an open chunk cannot wait for a silent writer: a decommission needs it, or committed bytes have one
+/// replica left and could have more. One dead datanode of three may just be cut off with the writer.
+pub fn needs_seal(chunk: &Chunk, nodes: &Nodes) -> bool {
+    let holders = || chunk.replicas.iter().filter_map(|node| nodes.get(node));
+    let left = holders().filter(|node| node.liveness != Liveness::Dead).count();
+    let is_in_danger = left == 1 && chunk.replication > 1 && !records::is_dead(chunk);
+    holders().any(|node| node.is_leaving())
+        || (is_in_danger && usable(nodes).any(|node| !chunk.replicas.contains(&node)))
+}
+
 impl ShortChains {
     /// Evaluates a chunk that was just read; `None`: it is gone.
     pub fn update(&mut self, id: u64, record: Option<&Chunk>, nodes: &Nodes, now_ms: u64) {

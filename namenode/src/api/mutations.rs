@@ -16,8 +16,8 @@ use crate::api::reply_queue::ReplySlot;
 use crate::api::{full_disk, queries};
 use crate::leader::commit_barrier::{self, Return, Scope};
 use crate::leader::inode_leases::InodeLeases;
-use crate::leader::open_recalls;
 use crate::leader::recalls::Recalls;
+use crate::leader::{open_recalls, revocation};
 use crate::membership::member::Member;
 use crate::store::RedbStore;
 
@@ -44,7 +44,9 @@ pub async fn change(
     if command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).is_some_and(is_rejected) {
         return slot.reject(id, safe_mode::error());
     }
-    if let Err(error) = check_level(member, &command) {
+    if let Err(error) =
+        check_level(member, &command).and_then(|()| revocation::make_way_for(member, &command))
+    {
         return slot.reject(id, error);
     }
     if let Some(mutation::Op::Allocate(allocate)) =
@@ -146,7 +148,8 @@ async fn propose(
     };
     let audit = member.audit.then(|| AuditEntry::of(&command)).flatten();
     let audit = audit.map(|entry| (entry, member.store.clone()));
-    let may_unlink = op.is_some_and(may_unlink).then(|| member.open_files.clone());
+    let may_unlink = op.is_some_and(may_unlink);
+    let open_files = member.open_files.clone();
     let ends = matches!(op, Some(mutation::Op::ApplyDelegatedOps(_) | mutation::Op::CloseSession(_)));
     let (returned, portions) = match op {
         Some(mutation::Op::ApplyDelegatedOps(series)) => {
@@ -197,7 +200,11 @@ async fn propose(
             if let Some(users) = limits_user {
                 users.limits_changed();
             }
-            if let Some(open_files) = may_unlink {
+            if revocation::is_over_quota(&outcome) {
+                // A store that fails stops the namenode at the next request.
+                let _ = store.read(&mut |view| open_files.revoke_holders_of_unlinked(view, &sessions));
+            }
+            if may_unlink {
                 open_files.unlinked();
             }
             if let Some(chunk) = sealed {
@@ -254,6 +261,11 @@ fn choose_targets(member: &Member, request: &mut fs::AllocateChunk) -> Result<()
             return Err(
                 ErrorCode::Unavailable.because("space is being freed: removed files are being deleted")
             );
+        }
+        Err(error) if error.code == ErrorCode::NoSpace => {
+            // Their open chunks, uncommitted bytes and removed files.
+            revocation::make_way(member, &member.sessions.lapsed(), "disk space")?;
+            return Err(error);
         }
         chosen => chosen?,
     };

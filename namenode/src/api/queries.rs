@@ -18,6 +18,7 @@ use crate::api::reply_queue::ReplySlot;
 use crate::leader::capabilities::Readable;
 use crate::leader::inode_leases::InodeLeases;
 use crate::leader::recalls::{RECALL_TIMEOUT, Recalls};
+use crate::leader::revocation;
 use crate::leader::users::MAX_LISTED;
 use crate::membership::member::Member;
 use crate::metrics::{query_name, query_number};
@@ -132,7 +133,7 @@ fn answer_one(
     pending: &mut PendingQuery,
 ) -> Result<(Answer, Duration), StoreError> {
     let since = Instant::now();
-    let answer = match (&pending.confinement, &pending.query.op) {
+    let mut answer = match (&pending.confinement, &pending.query.op) {
         (_, Some(query::Op::ListTraffic(request))) if pending.caller.subdir().is_none() => {
             let limit = if request.limit == 0 { MAX_LISTED } else { MAX_LISTED.min(request.limit as usize) };
             Answer { result: Some(answer::Result::Traffic(member.users.list(limit))) }
@@ -153,6 +154,22 @@ fn answer_one(
     {
         // A lease would also answer the calls that need the buffered bytes.
         pending.lease &= !cairn_metadata::is_held_by_other(view, pending.session, &inode)?;
+    }
+    match (&pending.query.op, &mut answer.result) {
+        (Some(query::Op::ListSessions(request)), Some(answer::Result::Sessions(list))) => {
+            list.sessions
+                .iter_mut()
+                .for_each(|info| info.is_revocable = member.sessions.is_revocable(info.session));
+            list.sessions.retain(|info| request.with_revocable || !info.is_revocable);
+        }
+        (_, Some(answer::Result::Attr(attr)))
+            if attr.in_rewrite && revocation::is_rewrite_abandoned(member, view, attr.inode)? =>
+        {
+            attr.in_rewrite = false;
+            // The session may resume without a change of the inode.
+            pending.lease = false;
+        }
+        _ => {}
     }
     pending.readable =
         Readable::of(view, &answer, (pending.session, pending.cred.uid), pending.confinement.is_some())?;
@@ -175,6 +192,9 @@ fn conflict_in(answer: &Answer) -> Option<DelegationConflict> {
 /// Sends an answer from a view that shows all changes up to `latest_change`. If another client may still use an older
 /// state by a lease, the answer waits: no client that has seen the new state may see the old one afterwards.
 fn finish(member: &Arc<Member>, pending: PendingQuery, answer: Answer, latest_change: u64) {
+    if let Err(error) = revocation::make_way_for_lock(member, &answer) {
+        return pending.slot.reject(pending.id, error);
+    }
     let inodes = inodes_of(&pending.query, &answer);
     if member.leases.is_changing(&inodes) {
         let member = Arc::clone(member);

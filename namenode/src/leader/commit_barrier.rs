@@ -121,6 +121,10 @@ pub async fn pass(member: &Arc<Member>, recalls: &Recalls, scope: Scope) -> Resu
             return Err(silent(session, member.sessions.length_ms()));
         }
         for &session in awaited.0.keys() {
+            // Not before the search below has shown that it is concerned.
+            if unsearched.is_none() {
+                member.sessions.revoke(session, "its synced writes for a snapshot or a backup");
+            }
             recalls.send(
                 DelegationConflict { directory: NO_DIRECTORY, session, tail_chunk: 0 },
                 &member.sessions,

@@ -398,12 +398,13 @@ impl InodeLeases {
     }
 
     /// Removes inodes that a client may have open by a lease whose end it has not acknowledged.
-    pub fn retain_unleased(&self, inodes: &mut Vec<u64>) {
+    /// The leases of the `lapsed` sessions do not count.
+    pub fn retain_unleased(&self, inodes: &mut Vec<u64>, lapsed: &[u64]) {
         let table = self.lock();
         inodes.retain(|&inode| {
             let of_all = (inode, 0)..=(inode, u64::MAX);
-            table.leases.range(of_all.clone()).next().is_none()
-                && table.unknown.range(of_all).next().is_none()
+            table.leases.range(of_all.clone()).all(|(_, session)| lapsed.contains(session))
+                && table.unknown.range(of_all).all(|((_, session), _)| lapsed.contains(session))
         });
     }
 

@@ -7,5 +7,6 @@ pub mod old_clients;
 pub mod open_files;
 pub mod open_recalls;
 pub mod recalls;
+pub mod revocation;
 pub mod sessions;
 pub mod users;

@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::fatal::FatalSignal;
 use crate::leader::inode_leases::InodeLeases;
+use crate::leader::sessions::Sessions;
 use crate::propose::{Proposer, own};
 
 /// Maximum time between two checks for files without names.
@@ -154,10 +155,29 @@ impl OpenFiles {
         Ok(unlinked.into_iter().any(|inode| !table.is_open(inode)))
     }
 
+    /// Ends the revocable sessions that keep files without names, which count towards quotas.
+    pub fn revoke_holders_of_unlinked(&self, view: &dyn View, sessions: &Sessions) -> Result<(), StoreError> {
+        let lapsed = sessions.lapsed();
+        if lapsed.is_empty() {
+            return Ok(());
+        }
+        for inode in cairn_metadata::unlinked(view, 0, MAX_CLOSED_INODES)? {
+            let recorded = removed_files::recorded_openers(view, inode)?;
+            for session in &lapsed {
+                let is_reported = self.lock().sessions.get(session).is_some_and(|open| open.contains(&inode));
+                if is_reported || recorded.contains(session) {
+                    sessions.revoke(*session, "the quota of a removed file");
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Deletes files without names that are not open, while this namenode leads; runs until it is dropped.
     pub async fn delete_unlinked(
         self,
         leases: InodeLeases,
+        sessions: Sessions,
         store: Arc<dyn Store>,
         proposer: Proposer,
         alarm: FatalSignal,
@@ -186,11 +206,14 @@ impl OpenFiles {
             existing.sort_unstable();
             leases.forget_ended(&existing, next_session);
             checked = page.last().copied().filter(|_| page.len() == MAX_CLOSED_INODES).unwrap_or(0);
+            // A silent mount keeps the files that it is known to have open. It must not keep all others, too.
+            let lapsed = sessions.lapsed();
             // Before the open files: a client reports what it has open when it acknowledges the end of a lease.
-            leases.retain_unleased(&mut unlinked);
+            leases.retain_unleased(&mut unlinked, &lapsed);
             let inodes = {
                 let mut table = self.lock();
                 table.forget_ended(&existing, next_session);
+                existing.retain(|session| lapsed.binary_search(session).is_err());
                 table.begin_to_delete(&existing, unlinked)
             };
             let (now, leads) = (Instant::now(), self.lock().leads);

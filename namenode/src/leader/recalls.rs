@@ -62,7 +62,10 @@ impl Recalls {
         replication: &ReplicationManager,
     ) {
         match conflict.tail_chunk {
-            0 => self.send(conflict, sessions),
+            0 => {
+                sessions.revoke(conflict.session, "a delegation or reserved quota");
+                self.send(conflict, sessions);
+            }
             chunk => drop(replication.seal_tail(chunk, false)),
         }
     }
@@ -128,7 +131,7 @@ mod tests {
     use super::*;
 
     fn sessions() -> Sessions {
-        Sessions::new(Duration::ZERO)
+        Sessions::new(Duration::ZERO, Duration::ZERO)
     }
 
     #[test]

@@ -4,6 +4,8 @@
 //! start; a session expires only if the leader itself has received nothing from it for a whole lease. The
 //! same holds for a leader that could not answer for a while, because it missed the renewals of that time.
 //!
+//! The session of a mount then only becomes [revocable](super::revocation).
+//!
 //! An administrator ends a session by having its renewals rejected, and so does the leader if the client ignores a recall
 //! for too long. The session still lasts until its lease is over, because its client may rely on the lease until then.
 //! Only a successor does not wait for that: it knows that the client has ended.
@@ -26,6 +28,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::fatal::FatalSignal;
 use crate::leader::open_recalls::OpenRecalls;
+use crate::leader::revocation;
 use crate::membership::member::Member;
 use crate::propose::{Proposer, own};
 use crate::raft::RaftHandle;
@@ -45,13 +48,17 @@ const MAX_LISTED_WAITS: usize = 64;
 pub struct Sessions {
     leases: Arc<Mutex<Option<Leases>>>,
     length: Duration,
-    /// A session has got a successor, which waits for its end.
-    succeeded: Arc<Notify>,
+    /// Time without a renewal after which a revocable session ends.
+    timeout: Duration,
+    /// A successor or another client waits for the end of a session.
+    end_awaited: Arc<Notify>,
 }
 
 #[derive(Debug, Default)]
 struct Leases {
     renewed: BTreeMap<u64, Instant>,
+    /// Sessions that have outlasted their lease.
+    lapsed: BTreeMap<u64, Lapse>,
     /// Sessions whose lease has expired; renewals come too late. True: their expiry may be in the log.
     expiring: BTreeMap<u64, bool>,
     /// Sessions that are being ended; their renewals are rejected, too.
@@ -61,6 +68,13 @@ struct Leases {
     recalls: OpenRecalls,
     /// The sessions that held up other clients at the last check.
     waits: BTreeMap<u64, SessionWait>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lapse {
+    Revocable,
+    /// It ends at the next check, unless its client is heard first.
+    Revoked,
 }
 
 #[derive(Debug)]
@@ -94,9 +108,9 @@ impl Leases {
 }
 
 impl Sessions {
-    /// Creates leases of `length`.
-    pub fn new(length: Duration) -> Sessions {
-        Sessions { leases: Arc::default(), length, succeeded: Arc::default() }
+    /// Creates leases of `length`. A revocable session ends `timeout` after its last renewal.
+    pub fn new(length: Duration, timeout: Duration) -> Sessions {
+        Sessions { leases: Arc::default(), length, timeout, end_awaited: Arc::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Leases>> {
@@ -133,7 +147,55 @@ impl Sessions {
             return false;
         }
         leases.renewed.insert(session, now);
+        if leases.lapsed.remove(&session).is_some() {
+            tracing::info!(session, "revocable session resumed");
+        }
         true
+    }
+
+    /// Returns the sessions that have outlasted their lease, in order. Usually there are none.
+    pub fn lapsed(&self) -> Vec<u64> {
+        self.lock().iter().flat_map(|leases| leases.lapsed.keys().copied()).collect()
+    }
+
+    /// Whether a session has outlasted its lease, and is not about to end.
+    pub fn is_revocable(&self, session: u64) -> bool {
+        self.lock().as_ref().is_some_and(|leases| leases.lapsed.get(&session) == Some(&Lapse::Revocable))
+    }
+
+    /// Ends a session if it is revocable, because another client `needs` something. Returns whether that will be free in a moment.
+    pub fn revoke(&self, session: u64, needs: &str) -> bool {
+        let mut guard = self.lock();
+        let Some(leases) = guard.as_mut() else { return false };
+        let Some(lapse) = leases.lapsed.get_mut(&session) else { return false };
+        if std::mem::replace(lapse, Lapse::Revoked) == Lapse::Revocable {
+            tracing::warn!(session, "session revoked: its client is silent, and another one needs {needs}");
+            self.end_awaited.notify_one();
+        }
+        leases.waits.get(&session).is_none_or(|wait| wait.reason() != Reason::CommitRecords)
+    }
+
+    /// Returns the sessions that were not renewed for half of their lease.
+    fn silent(&self, now: Instant) -> Vec<u64> {
+        let guard = self.lock();
+        let renewals = guard.iter().flat_map(|leases| &leases.renewed);
+        renewals.filter(|(_, at)| **at + self.length / 2 <= now).map(|(session, _)| *session).collect()
+    }
+
+    /// Decides whether a silent session is revocable.
+    fn review(&self, session: u64, may_outlast_lease: bool, now: Instant) {
+        let mut guard = self.lock();
+        let Some(leases) = guard.as_mut() else { return };
+        let silence = now.saturating_duration_since(*leases.renewed.get(&session).unwrap_or(&now));
+        let is_ending = leases.ending.contains_key(&session) || leases.expiring.contains_key(&session);
+        if !may_outlast_lease || is_ending || silence >= self.timeout {
+            leases.lapsed.entry(session).and_modify(|lapse| *lapse = Lapse::Revoked);
+        } else if silence >= self.length {
+            leases.lapsed.entry(session).or_insert_with(|| {
+                tracing::info!(session, "session is revocable: its lease is over");
+                Lapse::Revocable
+            });
+        }
     }
 
     /// Returns how many milliseconds ago a session was renewed, or this namenode began to lead.
@@ -189,7 +251,7 @@ impl Sessions {
         let leases = guard.as_mut()?;
         let successor = if leases.ending.contains_key(&session) { 0 } else { successor };
         if leases.successors.insert(session, successor).is_none() {
-            self.succeeded.notify_one();
+            self.end_awaited.notify_one();
         }
         Some(())
     }
@@ -242,6 +304,7 @@ impl Sessions {
         let mut guard = self.lock();
         let Some(leases) = guard.as_mut() else { return Vec::new() };
         leases.renewed.retain(|session, _| existing.binary_search(session).is_ok());
+        leases.lapsed.retain(|session, _| existing.binary_search(session).is_ok());
         leases.expiring.retain(|session, _| existing.binary_search(session).is_ok());
         leases.ending.retain(|session, _| existing.binary_search(session).is_ok());
         leases.successors.retain(|session, _| existing.binary_search(session).is_ok());
@@ -251,7 +314,8 @@ impl Sessions {
         let is_due = |(session, renewed): &(&u64, &Instant)| {
             let is_succeeded =
                 leases.successors.contains_key(session) && !leases.expiring.contains_key(session);
-            is_succeeded || now.saturating_duration_since(**renewed) >= length
+            let is_revocable = leases.lapsed.get(session) == Some(&Lapse::Revocable);
+            is_succeeded || (now.saturating_duration_since(**renewed) >= length && !is_revocable)
         };
         let due: Vec<u64> = leases.renewed.iter().filter(is_due).map(|(&session, _)| session).collect();
         for &session in &due {
@@ -266,6 +330,7 @@ impl Sessions {
     fn renew_all(&self, now: Instant) {
         if let Some(leases) = self.lock().as_mut() {
             leases.renewed.values_mut().for_each(|renewed| *renewed = now);
+            leases.lapsed.clear();
         }
     }
 
@@ -273,6 +338,7 @@ impl Sessions {
     fn cancel_expiry(&self, sessions: &[u64]) {
         if let Some(leases) = self.lock().as_mut() {
             leases.expiring.retain(|session, may_be_logged| *may_be_logged || !sessions.contains(session));
+            leases.lapsed.retain(|session, _| !sessions.contains(session));
         }
     }
 
@@ -299,8 +365,8 @@ impl Sessions {
         let mut recovering: BTreeMap<u64, Instant> = BTreeMap::new();
         loop {
             let is_fast = recovering.values().any(|since| since.elapsed() < FAST_RECOVERY);
-            let _ =
-                timeout(if is_fast { RECOVERY_INTERVAL } else { interval }, self.succeeded.notified()).await;
+            let _ = timeout(if is_fast { RECOVERY_INTERVAL } else { interval }, self.end_awaited.notified())
+                .await;
             if !self.leads() {
                 recovering.clear();
                 continue;
@@ -324,6 +390,13 @@ impl Sessions {
                 return alarm.raise(error.to_string());
             }
             existing.sort_unstable();
+            for session in self.silent(now) {
+                match revocation::may_outlast_lease(&*store, &datanodes, session) {
+                    Ok(may_outlast) => self.review(session, may_outlast, now),
+                    Err(error) => return alarm.raise(error.to_string()),
+                }
+                datanodes.keep_all_uncommitted(session);
+            }
             for session in self.overdue(&existing, now) {
                 recovering.entry(session).or_insert_with(|| {
                     match self.successor_of(session) {
@@ -450,103 +523,4 @@ fn received_renewals(answers: bool, since: Duration, interval: Duration) -> bool
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const LEASE: Duration = Duration::from_secs(30);
-
-    #[test]
-    fn a_session_expires_one_lease_after_it_was_heard_last() {
-        let sessions = Sessions::new(LEASE);
-        let start = Instant::now();
-        assert!(sessions.renew(1, start), "nobody leads yet, so nobody's lease is over");
-        sessions.lead();
-        assert!(sessions.overdue(&[1, 2], start).is_empty());
-        assert!(sessions.renew(1, start + LEASE / 2));
-        assert_eq!(sessions.overdue(&[1, 2], start + LEASE), [2]);
-        assert!(!sessions.renew(2, start + LEASE), "too late");
-        assert!(sessions.renew(1, start + LEASE));
-        assert!(sessions.overdue(&[1], start + LEASE).is_empty());
-    }
-
-    #[test]
-    fn a_session_that_is_ended_keeps_its_lease_and_gets_no_other() {
-        let sessions = Sessions::new(LEASE);
-        let start = Instant::now();
-        let request = EndSessionRequest { session: 1, ..EndSessionRequest::default() };
-        assert_eq!(sessions.end(&request, start), None, "only the leader ends it");
-        sessions.lead();
-        sessions.overdue(&[1, 2], start);
-        let wait = sessions.end(&request, start + LEASE / 3).unwrap();
-        assert_eq!((wait.reason(), wait.left_ms), (Reason::Lease, 20_000));
-        assert!(!sessions.renew(1, start + LEASE / 2) && sessions.renew(2, start + LEASE / 2));
-        assert!(sessions.overdue(&[1, 2], start + LEASE / 2).is_empty(), "its client may be cut off");
-        assert_eq!(sessions.overdue(&[1, 2], start + LEASE), [1]);
-        sessions.cancel_expiry(&[1]);
-        assert!(!sessions.renew(1, start + LEASE) && !sessions.is_forced(1));
-        sessions.end(&EndSessionRequest { force: true, ..request }, start + LEASE);
-        assert!(sessions.is_forced(1));
-    }
-
-    #[test]
-    fn a_client_that_renews_its_lease_and_ignores_a_recall_loses_its_session() {
-        let sessions = Sessions::new(LEASE);
-        let start = Instant::now();
-        sessions.lead();
-        let lost = (0..1000).find(|&second| {
-            let now = start + Duration::from_secs(second);
-            sessions.recalled(DelegationConflict { directory: 77, session: 1, tail_chunk: 0 }, now);
-            sessions.update_waits(&[1], Connected::Most, Vec::new(), now);
-            assert_eq!(sessions.lock().as_ref().unwrap().waits.contains_key(&1), second >= 5);
-            !sessions.renew(1, now)
-        });
-        assert_eq!(lost, Some(600));
-    }
-
-    #[test]
-    fn a_new_leader_gives_everybody_a_full_lease() {
-        let sessions = Sessions::new(LEASE);
-        let start = Instant::now();
-        sessions.lead();
-        sessions.overdue(&[1], start);
-        sessions.follow();
-        sessions.lead();
-        assert!(sessions.overdue(&[1], start + LEASE * 2).is_empty());
-        assert_eq!(sessions.overdue(&[1], start + LEASE * 3), [1]);
-    }
-
-    #[test]
-    fn sessions_get_a_full_lease_after_the_leader_missed_renewals() {
-        let interval = Duration::from_secs(1);
-        assert!(received_renewals(true, interval * 2, interval), "a busy machine");
-        assert!(!received_renewals(false, interval, interval), "no majority, or nothing is applied");
-        assert!(!received_renewals(true, LEASE, interval), "the process was stopped");
-
-        let sessions = Sessions::new(LEASE);
-        let start = Instant::now();
-        sessions.lead();
-        sessions.overdue(&[1, 2, 3], start);
-        assert!(sessions.renew(3, start + LEASE / 2));
-        assert_eq!(sessions.overdue(&[1, 2, 3], start + LEASE), [1, 2]);
-        sessions.keep_expiring(1);
-        sessions.cancel_expiry(&[1, 2]);
-        let back = start + LEASE * 3;
-        sessions.renew_all(back);
-        assert!(sessions.overdue(&[1, 2, 3], back).is_empty());
-        assert!(!sessions.renew(1, back), "its end may be in the log");
-        assert!(sessions.renew(2, back), "nobody has asked for its end");
-        assert_eq!(sessions.overdue(&[1, 2, 3], back + LEASE), [1, 2, 3]);
-    }
-
-    #[test]
-    fn a_session_with_a_successor_is_due_at_once_and_one_that_is_excluded_passes_nothing_on() {
-        let (sessions, now) = (Sessions::new(LEASE), Instant::now());
-        sessions.lead();
-        sessions.end(&EndSessionRequest { session: 2, ..EndSessionRequest::default() }, now);
-        sessions.succeed(1, 3).and(sessions.succeed(2, 3)).unwrap();
-        assert_eq!(sessions.overdue(&[1, 2, 3], now), [1, 2]);
-        assert_eq!(sessions.overdue(&[1, 2, 3], now), [0; 0], "their expiry is under way");
-        assert_eq!([1, 2].map(|session| sessions.successor_of(session)), [3, 0]);
-        assert_eq!([1, 3].map(|session| sessions.renew(session, now)), [false, true]);
-    }
-}
+mod tests;

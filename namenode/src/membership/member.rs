@@ -158,7 +158,10 @@ impl Member {
             config.replication_settings(),
             alarm.clone(),
         );
-        let sessions = Sessions::new(Duration::from_millis(config.session_lease_ms));
+        let sessions = Sessions::new(
+            Duration::from_millis(config.session_lease_ms),
+            Duration::from_millis(config.session_timeout_ms),
+        );
         let open_files = OpenFiles::default();
         let ready = Arc::new(AtomicBool::new(false));
         let leader = LeaderTasks {
@@ -198,6 +201,7 @@ impl Member {
         let comparing = clock.clone().keep(group.clone(), config.host.network.clone());
         let deleting = open_files.clone().delete_unlinked(
             leases.clone(),
+            sessions.clone(),
             store.clone(),
             proposer.clone(),
             alarm.clone(),

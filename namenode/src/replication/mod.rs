@@ -208,6 +208,19 @@ impl ReplicationManager {
             .with(None, |leader, now_ms| leader.replicas.uncommitted.renew(session, chunks, now_ms, for_ms));
     }
 
+    /// As [`ReplicationManager::keep_uncommitted`], for a session that cannot say which chunks they are.
+    pub fn keep_all_uncommitted(&self, session: u64) {
+        let for_ms = (self.0.settings.garbage_grace.as_millis() as u64).saturating_mul(2);
+        self.0.with(None, |leader, now_ms| leader.replicas.uncommitted.renew_all(session, now_ms, for_ms));
+    }
+
+    /// As [`cairn_planner::short_chains::needs_seal`].
+    pub fn needs_seal(&self, chunk: &cairn_proto::store::Chunk) -> bool {
+        self.0.with(None, |leader, _| {
+            cairn_planner::short_chains::needs_seal(chunk, &leader.replicas.registry.nodes)
+        }) == Some(true)
+    }
+
     /// Notes that a session will commit no more bytes of these chunks: without live ones they are garbage.
     pub fn released(&self, session: u64, chunks: &[u64]) {
         self.0.with(None, |leader, _| {

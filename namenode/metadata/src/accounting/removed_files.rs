@@ -69,3 +69,8 @@ fn select(
 ) -> Result<Vec<u64>, StoreError> {
     files.iter().filter_map(|&id| is_wanted(id).map(|is| is.then_some(id)).transpose()).collect()
 }
+
+/// Returns the sessions whose open of a file is in the log.
+pub fn recorded_openers(view: &dyn View, file: u64) -> Result<Vec<u64>, StoreError> {
+    records::seconds(view, Table::OpenInode, file)
+}

@@ -11,7 +11,7 @@ use crate::txn::batch::Batch;
 use crate::{key, records};
 
 /// Returns the sessions that are rewriting a file. What one has left that ended without a successor is the content for good.
-pub(crate) fn sessions(view: &dyn View, inode: &Inode) -> Result<Vec<u64>, StoreError> {
+pub fn sessions(view: &dyn View, inode: &Inode) -> Result<Vec<u64>, StoreError> {
     let mut existing = Vec::new();
     for &session in &inode.rewriters {
         existing.extend(heir(view, session)?.filter(|heir| !existing.contains(heir)));

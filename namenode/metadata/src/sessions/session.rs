@@ -100,6 +100,7 @@ pub(crate) fn list(view: &dyn View, request: &ListSessions) -> ApplyResult<answe
             locks: lock::of_session(view, id)?,
             open_chunks: records::seconds(view, Table::SessionChunk, id)?.len() as u64,
             last_heard_ms: None,
+            is_revocable: false,
         });
     }
     Ok(answer::Result::Sessions(page))

@@ -113,11 +113,11 @@ async fn a_silent_client_holds_changes_up_once() {
     change(&leases, (2, 2), 8);
     assert!(!leases.must_wait((2, 2)));
     let mut unlinked = vec![7, 8, 9];
-    leases.retain_unleased(&mut unlinked);
+    leases.retain_unleased(&mut unlinked, &[]);
     assert_eq!(unlinked, [9], "it may have them open");
     leases.forget_ended(&[], 2);
     let mut unlinked = vec![7, 8, 9];
-    leases.retain_unleased(&mut unlinked);
+    leases.retain_unleased(&mut unlinked, &[]);
     assert_eq!(unlinked, [7, 8, 9]);
 }
 

@@ -38,7 +38,7 @@ pub async fn run(connection: Connection, args: Narrow) -> Result<u8> {
     let cluster = client.cluster();
     let mut wanted = BTreeMap::new();
     if let Some(right) = args.right {
-        let (users, sessions) = (valid_users(&authority).await?, cluster.sessions().await?);
+        let (users, sessions) = (valid_users(&authority).await?, cluster.all_sessions().await?);
         for name in &args.names {
             let find = |name: &str| users.iter().find(|user| user.name == name);
             let Some(user) = find(name).or_else(|| find(&machine_user(name))) else {
@@ -81,7 +81,7 @@ pub async fn excessive(
     authority: &Cluster,
     cluster: &cairn_engine::Cluster,
 ) -> Result<BTreeMap<String, Right>> {
-    let (users, sessions) = (valid_users(authority).await?, cluster.sessions().await?);
+    let (users, sessions) = (valid_users(authority).await?, cluster.all_sessions().await?);
     let mut found = excess(&users, &sessions);
     found.retain(|name, _| authority.own().is_none_or(|own| own.name != *name));
     Ok(found)

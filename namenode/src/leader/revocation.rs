@@ -1,0 +1,115 @@
+//! What ends a *revocable* session: that of a mount whose lease is over.
+//!
+//! A mount has acknowledged changes that only its session can commit. So the session stays until another client needs what it
+//! holds, as a courtesy client of Linux's NFS server does. That client's request is rejected with an error that makes it retry,
+//! and so gets the result that it would have got if the session had ended with its lease.
+//!
+//! Delegations and reserved quota are revoked where they are recalled ([`super::recalls`], [`super::commit_barrier`]).
+
+use cairn_metadata::store::{Store, StoreError, View};
+use cairn_metadata::{records, rewriting_sessions};
+use cairn_proto::fs::{self, Answer, Command, Outcome, answer, file_outcome, mutation, outcome, query};
+use cairn_proto::{Error, ErrorCode, session_name};
+
+use crate::membership::member::Member;
+use crate::replication::ReplicationManager;
+
+/// Whether a silent session may be revocable.
+pub(super) fn may_outlast_lease(
+    store: &dyn Store,
+    replication: &ReplicationManager,
+    session: u64,
+) -> Result<bool, StoreError> {
+    let mut is_eligible = false;
+    let mut open_chunks = Vec::new();
+    store.read(&mut |view| {
+        let name = records::session(view, session)?.unwrap_or_default().client;
+        is_eligible = session_name::is_mount(&name) && rivals_of(view, &name)?.is_empty();
+        for id in records::chunks_of_session(view, session)? {
+            open_chunks.extend(records::chunk(view, id)?);
+        }
+        Ok(())
+    })?;
+    Ok(is_eligible && !open_chunks.iter().any(|chunk| replication.needs_seal(chunk)))
+}
+
+fn rivals_of(view: &dyn View, name: &str) -> Result<Vec<u64>, StoreError> {
+    let mut rivals = Vec::new();
+    if session_name::is_exclusive(name) {
+        for session in records::sessions(view)? {
+            let other = records::session(view, session)?.unwrap_or_default().client;
+            rivals.extend(session_name::are_rivals(name, &other).then_some(session));
+        }
+    }
+    Ok(rivals)
+}
+
+/// Ends those of the `holders` that are revocable. Fails if the request is to be repeated after that.
+pub fn make_way(member: &Member, holders: &[u64], needs: &str) -> Result<(), Error> {
+    let mut result = Ok(());
+    for &session in holders {
+        if member.sessions.revoke(session, needs) {
+            result =
+                Err(ErrorCode::Delegated
+                    .because(format!("session {session} holds {needs}, and is being ended")));
+        }
+    }
+    result
+}
+
+/// As [`make_way`], for a command. It is too late after the log: a repetition would get the recorded outcome.
+pub fn make_way_for(member: &Member, command: &Command) -> Result<(), Error> {
+    let has_lapsed = || !member.sessions.lapsed().is_empty();
+    match command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) {
+        Some(&mutation::Op::SetLock(fs::SetLock { inode, kind, owner, range, .. })) if has_lapsed() => {
+            let session = command.session;
+            let query = fs::Query {
+                op: Some(query::Op::GetLock(fs::GetLock { inode, kind, session, owner, range })),
+            };
+            let cred = command.cred.clone().unwrap_or_default();
+            let answer = member.view(|view| cairn_metadata::answer_to(view, session, &cred, &query))?;
+            make_way_for_lock(member, &answer)
+        }
+        Some(mutation::Op::OpenSession(open)) if has_lapsed() => {
+            make_way(member, &member.view(|view| rivals_of(view, &open.client))?, "an exclusive volume")
+        }
+        Some(mutation::Op::CloneRange(clone)) if clone.refuses_rewrite && has_lapsed() => {
+            make_way(member, &member.view(|view| rewriters_of(view, clone.source))?, "a half-written file")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// As [`make_way`], for an answer that may name a conflicting lock.
+pub fn make_way_for_lock(member: &Member, answer: &Answer) -> Result<(), Error> {
+    match &answer.result {
+        Some(answer::Result::Lock(held)) if held.range.is_some() => {
+            make_way(member, &[held.session], "a lock")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether only revocable sessions are rewriting a file. Copiers do not wait for those.
+pub fn is_rewrite_abandoned(member: &Member, view: &dyn View, inode: u64) -> Result<bool, StoreError> {
+    let rewriters = rewriters_of(view, inode)?;
+    Ok(!rewriters.is_empty() && rewriters.into_iter().all(|session| member.sessions.is_revocable(session)))
+}
+
+fn rewriters_of(view: &dyn View, inode: u64) -> Result<Vec<u64>, StoreError> {
+    records::inode(view, inode)?.map_or(Ok(Vec::new()), |inode| rewriting_sessions(view, &inode))
+}
+
+/// Whether a quota has rejected a change, or a part of it.
+pub fn is_over_quota(outcome: &Outcome) -> bool {
+    let is_quota = |error: &fs::Error| error.code == ErrorCode::QuotaExceeded as u32;
+    match &outcome.result {
+        Some(outcome::Result::Error(error)) => is_quota(error),
+        Some(outcome::Result::Commit(commit)) => commit
+            .files
+            .iter()
+            .any(|file| matches!(&file.result, Some(file_outcome::Result::Error(error)) if is_quota(error))),
+        Some(outcome::Result::DelegatedOps(series)) => series.outcomes.iter().any(is_over_quota),
+        _ => false,
+    }
+}

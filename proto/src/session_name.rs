@@ -1,0 +1,35 @@
+//! The name of a session, `PROGRAM@HOST:PID WORD... /DIRECTORY`, as far as it has an effect.
+
+/// Whether the session is that of a mount, of any version.
+pub fn is_mount(name: &str) -> bool {
+    name.starts_with("cairn-mount@")
+}
+
+/// Whether the name has a word `exclusive=KEY`.
+pub fn is_exclusive(name: &str) -> bool {
+    exclusion_of(name).is_some()
+}
+
+/// Whether two sessions have the same exclusive key on different hosts, so that only one of them may write.
+pub fn are_rivals(one: &str, other: &str) -> bool {
+    let both = exclusion_of(one).zip(exclusion_of(other));
+    both.is_some_and(|((host, key), (other_host, other_key))| host != other_host && key == other_key)
+}
+
+/// Returns the host and the exclusive key.
+fn exclusion_of(name: &str) -> Option<(&str, &str)> {
+    let mut words = name.split(' ').take_while(|word| !word.starts_with('/'));
+    let host = words.next()?.split_once('@')?.1.rsplit_once(':')?.0;
+    Some((host, words.find_map(|word| word.strip_prefix("exclusive="))?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_name_is_not_an_exclusion() {
+        assert_eq!(exclusion_of("mount@a:1 0.3.0 volume=5 exclusive=5 /mnt"), Some(("a", "5")));
+        assert_eq!(exclusion_of("mount@a:1 0.3.0 /mnt exclusive=5"), None);
+    }
+}
