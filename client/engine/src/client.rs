@@ -5,6 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_proto::{DelegationConflict, Error, ErrorCode, Result};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::Cluster;
 use crate::channel::Channel;
@@ -20,6 +22,7 @@ use crate::read_ahead::ReadAhead;
 use crate::registrations::{CLOSE_DELAY, Registrations};
 use crate::reservation::Reservations;
 use crate::write::{DirectoryPolicies, LanePools, NamenodeAllocator, ReplicaSync, WriteConfig};
+use crate::write_back::window::Window;
 
 /// Interval between checks for writes that are due to be committed.
 const COMMIT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,6 +42,9 @@ pub(crate) struct Client {
     /// Each [`crate::filesystem::File`] holds a read lock while it works in the background, as after a drop.
     pub(crate) dropped_files: Arc<tokio::sync::RwLock<()>>,
     dirty_limit: DirtyLimit,
+    pub(crate) window: Mutex<Window>,
+    /// Notified when an append of buffered bytes has ended.
+    pub(crate) delivered: Notify,
     /// Approximate memory of known layouts, in bytes.
     pub(crate) layout_bytes: Arc<AtomicUsize>,
     pub(crate) reservations: Reservations,
@@ -89,6 +95,8 @@ impl Client {
             registrations: Arc::default(),
             dropped_files: Arc::default(),
             dirty_limit: DirtyLimit::new(config.dirty_bytes),
+            window: Mutex::default(),
+            delivered: Notify::new(),
             layout_bytes: Arc::default(),
             reservations: Reservations::default(),
             claims: Claims::default(),
@@ -208,7 +216,9 @@ async fn tend(client: Weak<Client>) {
             log.sweep();
         }
         let mut due = client.open_files.dirty();
-        due.retain(|file| file.dirty_for() >= client.config.commit_after);
+        // The writers on a mount wait unless the commit has ended by then.
+        let age = client.config.commit_after.mul_f64(if client.acknowledges_buffered() { 0.6 } else { 1.0 });
+        due.retain(|file| file.dirty_for() >= age);
         // All bytes are sent before the first sync, so that one covers them.
         due.iter().for_each(|file| Arc::clone(file).push());
         due.into_iter().for_each(|file| file.commit_soon());

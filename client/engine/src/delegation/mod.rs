@@ -122,6 +122,8 @@ struct State {
     is_stopped: bool,
     /// Time since which operations are pending and none was completed.
     pending_since: Option<Instant>,
+    /// Time at which the oldest of them was made.
+    oldest_pending: Option<Instant>,
     /// Inodes created or truncated by delegated operations that are not done, and open files that they remove, with the
     /// number of the last such operation.
     pending_inodes: HashMap<u64, u64>,

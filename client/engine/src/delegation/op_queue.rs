@@ -25,7 +25,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(50);
 /// The same for the content of closed files, whose batch costs a sync of the datanodes.
 const CONTENT_DELAY: Duration = Duration::from_millis(250);
 /// Time for which a truncation holds up later operations while its bytes may still come, and the same if a caller waits.
-const HOLD_TIME: Duration = Duration::from_secs(1);
+const HOLD_TIME: Duration = Duration::from_millis(800);
 const URGENT_HOLD_TIME: Duration = Duration::from_millis(100);
 /// Number of queued operations that are sent without delay.
 const BATCH_OPS: usize = 1024;
@@ -33,6 +33,8 @@ const BATCH_OPS: usize = 1024;
 const BATCH_BYTES: usize = 1 << 20;
 /// Number of pending operations at which callers have to wait.
 const MAX_QUEUED_OPS: usize = 8192;
+/// Age of the oldest pending operation at which no further one is acknowledged.
+const MAX_PENDING_AGE: Duration = Duration::from_secs(1);
 /// Time without a completed operation after which callers have to wait.
 const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which the sending task checks whether its client still exists.
@@ -49,6 +51,7 @@ pub(super) struct QueuedOp {
     /// The inode that the namenode does not know, or knows with its old content or name, before the operation is applied.
     pending_inode: u64,
     reply: Option<Reply>,
+    queued_at: Instant,
 }
 
 /// [`QueuedOp::ops`] and [`QueuedOp::part`].
@@ -86,6 +89,10 @@ impl State {
         self.submitted - self.completed >= MAX_QUEUED_OPS as u64
             || self.pending_since.is_some_and(|since| since.elapsed() > STALL_TIMEOUT)
             || (self.has_pending() && self.write_back.log.get().is_some_and(|log| log.is_full()))
+    }
+
+    fn is_overdue(&self) -> bool {
+        self.has_pending() && self.oldest_pending.is_some_and(|since| since.elapsed() > MAX_PENDING_AGE)
     }
 
     /// Returns whether delegated operations are pending.
@@ -131,11 +138,13 @@ impl State {
             // The leader relies on it that no commit is recorded while a return is pending.
             (self.returns, self.last_change) = (self.returns + 1, self.submitted);
         }
-        self.pending_since.get_or_insert_with(Instant::now);
+        let queued_at = Instant::now();
+        self.pending_since.get_or_insert(queued_at);
+        self.oldest_pending.get_or_insert(queued_at);
         if pending_inode != 0 {
             self.pending_inodes.insert(pending_inode, self.submitted);
         }
-        self.queue.push_back(QueuedOp { number: self.submitted, ops, part, pending_inode, reply });
+        self.queue.push_back(QueuedOp { number: self.submitted, ops, part, pending_inode, reply, queued_at });
         Some(self.submitted)
     }
 
@@ -231,6 +240,7 @@ impl State {
             }
         }
         self.pending_since = self.has_pending().then(Instant::now);
+        self.oldest_pending = self.queue.front().map(|queued| queued.queued_at);
         all_done
     }
 }
@@ -309,7 +319,7 @@ impl Delegations {
 
     /// Waits until another delegated operation may be acknowledged.
     pub(super) async fn throttle(&self) -> Result<()> {
-        let wait = |state: &State| state.is_stalled() || state.is_fenced();
+        let wait = |state: &State| state.is_overdue() || state.is_stalled() || state.is_fenced();
         self.wait_while(&self.done, "earlier delegated operations are not applied", wait).await
     }
 

@@ -72,6 +72,10 @@ impl File {
     /// Admits a write of `length` bytes at `offset`; `None`: at the end. `buffers`: the caller can buffer them.
     pub(super) async fn admit(&self, offset: Option<u64>, length: u64, buffers: bool) -> Result<Admission> {
         let inode = &self.inode;
+        // Pages were acknowledged when the program stored them.
+        if buffers && !self.descriptor.writes_pages() {
+            inode.wait_for_write_back().await?;
+        }
         let (growth, range, is_claimed) = {
             let state = inode.state();
             let at = offset.unwrap_or_else(|| state.shown().size);

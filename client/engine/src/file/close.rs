@@ -30,8 +30,11 @@ impl File {
     pub async fn close(&self) -> Result<()> {
         let inode = &self.inode;
         inode.state().rewrite.close(self.descriptor.number);
-        let committed =
-            if inode.reserve_place(Some(&self.descriptor)) { Ok(()) } else { inode.commit_now().await };
+        let committed = match inode.reserve_place(Some(&self.descriptor)) {
+            true if inode.is_dirty() => inode.client.wait_for_window().await,
+            true => Ok(()),
+            false => inode.commit_now().await,
+        };
         let mut state = inode.state();
         state.own_lanes = None;
         state.write_run = WriteRun::default();

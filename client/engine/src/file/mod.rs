@@ -6,6 +6,7 @@
 
 mod admit;
 mod append;
+mod backpressure;
 mod claim;
 mod close;
 mod commit;

@@ -238,7 +238,7 @@ impl Inode {
             let state = self.state();
             state.entry.is_local() || state.has_own_appends
         };
-        let lasting = is_delegated || self.client.channel.write_back().losses.are_kept();
+        let lasting = is_delegated || self.client.acknowledges_buffered();
         let timeout = if lasting { NO_TIMEOUT } else { self.client.config.operation_timeout };
         let deadline = Instant::now() + timeout;
         for (PendingAppend { id, data, ranges, promise }, lane) in jobs {
@@ -247,9 +247,14 @@ impl Inode {
             let follow = |end, &(offset, length): &(u64, u64)| (offset == end).then_some(end + length);
             let first = ranges.first().map(|&(offset, _)| FilePosition { inode: self.number(), offset });
             let position = first.filter(|first| ranges.iter().try_fold(first.offset, follow).is_some());
+            let sent = self.client.window.lock().send(Instant::now());
             let done = move |places: Result<Vec<ChunkRange>>| {
+                if places.is_ok() {
+                    inode.client.window.lock().deliver(sent, length, Instant::now());
+                }
                 inode.finish_append(id, &ranges, places);
                 inode.client.release(length);
+                inode.client.delivered.notify_waiters();
                 inode.append_done.notify_waiters();
             };
             let append = Append::new(data, deadline, done).synced(to_disk).lasting(lasting);

@@ -13,6 +13,7 @@ pub(crate) mod records;
 mod replay_log;
 pub(crate) mod request;
 mod scope;
+pub(crate) mod window;
 
 use std::sync::{Arc, OnceLock};
 
