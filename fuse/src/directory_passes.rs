@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use crate::directory::DirectoryStream;
 
 /// Marks an offset with 14 bits of count and 16 of checksum, which fits programs of 32 bits. Lower offsets are bare counts: those
-/// of `.` and `..`, and those of version 0.2.0 and of [`is_long`].
+/// of `.` and `..`, and those of earlier versions.
 const SHORT: u64 = 1 << 30;
 const SHORT_CHECK_BITS: u32 = 16;
 /// Marks an offset with 34 bits of count and 28 of checksum.
@@ -32,8 +32,8 @@ pub(crate) fn offset_after(name: &[u8], count: u64) -> u64 {
     mark | count << bits | u64::from(crc32c(name) >> (32 - bits))
 }
 
-/// Whether the offset for a count is too long for programs of 32 bits. They get the bare count, which their own handle continues.
-pub(crate) fn is_long(count: u64) -> bool {
+/// Whether the offset for a count is too long for programs of 32 bits.
+fn is_long(count: u64) -> bool {
     count >= SHORT >> SHORT_CHECK_BITS
 }
 

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::directory_passes::SharedStream;
 use crate::kernel_cache::versions::PageDrop;
+use crate::programs::Program;
 use crate::succession::entries::{DirectoryEntry, FileEntry};
 use crate::succession::ledger::Recorded;
 
@@ -21,8 +22,12 @@ pub(crate) struct FileHandle {
     pub file: Handle,
     /// The file's version at the open, whose size the kernel has got.
     pub opened_at: u64,
-    /// The thread that has opened it; 0: unknown.
-    pub opened_by: u32,
+    pub number: u64,
+    pub opener: Program,
+    /// The thread and the user of the last write, whose program is recorded already.
+    pub last_writer: Mutex<Option<(u32, u32)>>,
+    /// The kernel may use pages for it: it is cached, or has been mapped.
+    pub uses_pages: AtomicBool,
     /// The drop of the pages that its open has asked for, until that is confirmed.
     pub page_drop: Mutex<Option<PageDrop>>,
     /// Opened for reading, so that it can be mapped.
@@ -65,8 +70,6 @@ pub(crate) struct DirectoryHandle {
     pub for_snapshots: bool,
     /// Unfinished copies are listed, for the copier that sweeps them.
     pub with_drafts: bool,
-    /// Its reader is a program of 32 bits. That matters only in large directories.
-    pub has_32_bits: tokio::sync::OnceCell<bool>,
     /// What a successor needs of it.
     pub entry: Recorded<DirectoryEntry>,
 }

@@ -18,7 +18,7 @@ const ATIME_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between two checks for overdue requests, and for deferred ones.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two checks of the open files for changes: under leases, and without, where each is a query.
-const FOLLOW_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
+pub(crate) const FOLLOW_INTERVAL: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
 /// Time after which the checks of a round no longer wait for each other: a dead client may have the directory of many files.
 const PROMPT_CHECK: Duration = Duration::from_millis(250);
 /// Interval between two updates of the ledger.
@@ -40,6 +40,14 @@ pub(crate) async fn release_deferred_locks(mount: Weak<MountState>) {
     }
 }
 
+/// Forgets the users of files that have ended, before other processes get their ids.
+pub(crate) async fn forget_ended_processes(mount: Weak<MountState>) {
+    let has_ended = |process| !crate::proc::has_thread(process, process);
+    while mount.upgrade().map(|mount| mount.programs.lock().forget_ended(has_ended)).is_some() {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
 /// Lets the record of the kernel's names age.
 pub(crate) async fn age_dentries(mount: Weak<MountState>) {
     while mount.upgrade().map(|mount| mount.dentries.tick()).is_some() {
@@ -47,7 +55,7 @@ pub(crate) async fn age_dentries(mount: Weak<MountState>) {
     }
 }
 
-/// Brings the kernel's pages of open files up to date: a program that only looks at a mapping causes no request. Under
+/// Brings the kernel's pages of open files up to date: a program that reads cached pages causes no request. Under
 /// leases, one message brings the leader's invalidations, and only the files that they name are asked for.
 pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool) {
     let mut refreshing: HashMap<u64, JoinHandle<()>> = HashMap::new();

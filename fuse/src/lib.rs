@@ -32,12 +32,12 @@ mod operations;
 mod options;
 mod polled;
 mod proc;
+mod programs;
 mod request_timeout;
 mod requests;
 mod root_path;
 mod sparse;
 mod succession;
-mod system_call;
 
 /// Limits of a mount, as `docs/limits.md` lists them.
 pub mod limits {

@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use self::deferred::Deferred;
 use self::queue::WaitQueue;
 pub(crate) use self::queue::Waiter;
-use crate::proc::Lineage;
+use crate::programs::Program;
 use crate::succession::entries::{FCNTL_LOCKS, FLOCK_LOCKS, LocksEntry};
 use crate::succession::ledger::{Key, Ledger};
 
@@ -61,10 +61,12 @@ struct OwnerLocks {
     releasing: bool,
     /// When a descriptor of one of the handles was last closed.
     closed_at: Option<Instant>,
-    /// The thread that has closed it.
-    closed_by: Option<u32>,
-    /// The inodes of which pages were refused under these locks, each with a process that had it open.
-    refusals: BTreeSet<(u64, Lineage)>,
+    /// Who has closed it.
+    closed_by: Option<Program>,
+    /// Who has made the requests, and opened their handles.
+    programs: BTreeSet<Program>,
+    /// The inodes of which pages were refused under these locks.
+    refusals: BTreeSet<u64>,
     deferred: Deferred,
 }
 
@@ -119,6 +121,7 @@ impl Locks {
             releasing,
             closed_at: None,
             closed_by: None,
+            programs: BTreeSet::new(),
             refusals: BTreeSet::new(),
             deferred: Deferred { requests: deferred, ..Deferred::default() },
         };
@@ -194,6 +197,7 @@ impl Locks {
             releasing: false,
             closed_at: None,
             closed_by: None,
+            programs: BTreeSet::new(),
             refusals: BTreeSet::new(),
             deferred: Deferred::default(),
         };
@@ -238,16 +242,17 @@ impl Locks {
         self.held().get(&owner).map(|held| held.session)
     }
 
-    /// Has the owners of exclusive locks report refused pages at their next unlock. A write-back does not name its process.
-    pub(crate) fn note_refusal(&self, inode: u64, opener: &Lineage) {
-        self.held()
-            .values_mut()
-            .filter(|held| held.exclusive().is_some())
-            .for_each(|held| _ = held.refusals.insert((inode, opener.clone())));
+    /// Has the exclusive locks of a file's `users` report its refused pages at their release.
+    pub(crate) fn note_refusal(&self, inode: u64, users: &BTreeSet<Program>) {
+        for held in self.held().values_mut().filter(|held| held.exclusive().is_some()) {
+            if users.contains(&Program::Unknown) || !held.programs.is_disjoint(users) {
+                held.refusals.insert(inode);
+            }
+        }
     }
 
     /// Returns, once, what [`Locks::note_refusal`] has recorded.
-    pub(crate) fn take_refusals(&self, owner: LockOwner) -> BTreeSet<(u64, Lineage)> {
+    pub(crate) fn take_refusals(&self, owner: LockOwner) -> BTreeSet<u64> {
         self.held().get_mut(&owner).map(|held| std::mem::take(&mut held.refusals)).unwrap_or_default()
     }
 
@@ -256,12 +261,13 @@ impl Locks {
         self.held().values().find(|held| held.exclusive().is_some()).map(|held| held.session)
     }
 
-    /// Returns the handles through which programs hold exclusive locks in a session, each with its process.
-    pub(crate) fn exclusive_in(&self, session: u64) -> BTreeMap<u64, u32> {
+    /// Returns the handles through which programs hold exclusive locks in a session, each with those programs.
+    pub(crate) fn exclusive_in(&self, session: u64) -> Vec<(u64, BTreeSet<Program>)> {
         let all = self.held();
-        let held = all.values().filter(|held| held.session == session && !held.releasing);
-        held.flat_map(|held| held.handles.iter().filter_map(|&handle| Some((handle, held.exclusive()?.pid))))
-            .collect()
+        let held = all
+            .values()
+            .filter(|held| held.session == session && !held.releasing && held.exclusive().is_some());
+        held.flat_map(|held| held.handles.iter().map(|&handle| (handle, held.programs.clone()))).collect()
     }
 
     /// Marks all locks of the owner for release, because it has closed the file. False if there are none.
@@ -280,10 +286,10 @@ impl Locks {
 
     /// Records that a descriptor of `handle` is being closed. If it is the last one, the kernel reports that
     /// only after `close` has returned.
-    pub(crate) fn descriptor_closed(&self, inode: u64, handle: u64, thread: u32) {
+    pub(crate) fn descriptor_closed(&self, inode: u64, handle: u64, closer: impl Fn() -> Program) {
         let mut held = self.held();
         for (_, held) in of_inode(&mut held, inode).filter(|(_, held)| held.handles.contains(&handle)) {
-            (held.closed_at, held.closed_by) = (Some(Instant::now()), Some(thread));
+            (held.closed_at, held.closed_by) = (Some(Instant::now()), Some(closer()));
         }
     }
 
@@ -322,11 +328,17 @@ impl Locks {
             .collect()
     }
 
-    /// Returns the processes that took the owner's locks, and the thread that closed last, which may have inherited them.
-    pub(crate) fn threads_of(&self, owner: LockOwner) -> BTreeSet<u32> {
-        let threads =
-            |held: &OwnerLocks| held.ranges.iter().map(|range| range.pid).chain(held.closed_by).collect();
-        self.held().get(&owner).map(threads).unwrap_or_default()
+    /// Adds programs that use the owner's locks, if it holds any.
+    pub(crate) fn add_programs(&self, owner: LockOwner, programs: impl IntoIterator<Item = Program>) {
+        self.held().entry(owner).and_modify(|held| held.programs.extend(programs));
+    }
+
+    /// Returns the programs whose files the owner's locks cover. The one that closed last may have inherited them.
+    pub(crate) fn programs_of(&self, owner: LockOwner) -> BTreeSet<Program> {
+        let all = self.held();
+        let known =
+            all.get(&owner).into_iter().flat_map(|held| held.programs.iter().copied().chain(held.closed_by));
+        known.chain([Program::Unknown]).collect()
     }
 
     /// Returns the handles through which the owner took its locks.
@@ -422,9 +434,9 @@ mod tests {
         assert_eq!(locks.release_state(owner(1), open), ReleaseState::Released);
         locks.update(owner(1), 7, 3, all(LockMode::Exclusive));
         assert_eq!(locks.release_state(owner(1), open), ReleaseState::Held);
-        locks.descriptor_closed(5, 8, 1);
+        locks.descriptor_closed(5, 8, || Program::Unknown);
         assert_eq!(locks.release_state(owner(1), open), ReleaseState::Held, "that was another open");
-        locks.descriptor_closed(5, 7, 1);
+        locks.descriptor_closed(5, 7, || Program::Unknown);
         assert_eq!(locks.release_state(owner(1), open), ReleaseState::MayRelease);
         assert_eq!(locks.release_state(owner(1), |_| false), ReleaseState::Releasing);
         assert!(locks.mark_for_release(owner(1)));

@@ -6,18 +6,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_engine::Cluster;
-use cairn_engine::write_back::{Call, Cause, Item, Loss, Scope, UNKNOWN_FILES, Verdict, verdict};
+use cairn_engine::write_back::{Call, Cause, Loss, Scope, UNKNOWN_FILES, Verdict, verdict};
 use cairn_proto::fs::NodeRef;
 use cairn_proto::{Error, ErrorCode, Result};
 
 use crate::credentials::{Caller, ROOT};
-use crate::device::reply::Stat;
 use crate::handles::{DirectoryHandle, FileHandle};
 use crate::kernel_cache::dentries::Name;
 use crate::mount_state::{MountState, child, node};
 use crate::succession::entries::{LOSS, LossEntry};
 use crate::succession::ledger::Ledger;
-use crate::system_call::is_access;
 
 /// The extended attribute that a user sets to accept the loss of a file, or, on the mount point, all losses.
 pub(crate) const ACCEPT_LOSS: &str = "user.cairn.accept_loss";
@@ -122,8 +120,14 @@ impl MountState {
         loss.map_or(Ok(()), |loss| Err(loss.error))
     }
 
-    fn is_open(&self, inode: u64) -> bool {
-        self.files.any(|handle| handle.file.inode() == inode)
+    /// Executes an `fsync` of the mount's root, which stands in for `syncfs`: few kernels forward that.
+    pub(crate) async fn sync_root(self: &Arc<MountState>) -> Result<()> {
+        let written = self.write_pages_back(self.page_sessions.inodes()).await;
+        self.cluster.write_back().await.and(written.map(drop))
+    }
+
+    pub(crate) fn is_open(&self, inode: u64) -> bool {
+        self.programs.lock().handles_of(inode).next().is_some()
     }
 
     /// As [`FileHandle::lost_writes`].
@@ -131,20 +135,11 @@ impl MountState {
         judge(self.cluster.loss_of(inode), Call::Use, || true).err()
     }
 
-    /// Fails if a program would get attributes from before a loss. The kernel sends the same request to check permissions, as for
-    /// the truncation that ends the loss.
-    pub(crate) async fn check_stat(&self, caller: Caller, inode: u64, stat: &Stat) -> Result<()> {
+    /// Fails if descriptors would get a size from before a loss: the kernel would end their reads there without asking.
+    pub(crate) async fn check_stat(&self, inode: u64) -> Result<()> {
         self.check_loss(inode, Call::Access).await?;
-        let is_file = stat.mode & libc::S_IFMT == libc::S_IFREG;
-        // Paths lead through a directory with lost names, and all losses are accepted at the root.
-        let is_old = |loss: &Loss| is_file || (loss.scope.has(Item::Rights) && inode != self.device.root());
-        let is_new = |handle: &FileHandle| handle.file.inode() == inode && !handle.entry.get().is_revoked;
-        let unknown = || self.cluster.loss_of(UNKNOWN_FILES).filter(|_| is_file && !self.files.any(is_new));
-        let loss = self.cluster.loss_of(inode).filter(is_old).or_else(unknown);
-        match judge(loss, Call::Stat, || self.is_open(inode)) {
-            Err(error) if !is_access(caller.pid).await => Err(error),
-            _ => Ok(()),
-        }
+        let has_revoked = || self.handles_of(inode).iter().any(|handle| handle.entry.get().is_revoked);
+        judge(self.cluster.loss_of(UNKNOWN_FILES), Call::Access, has_revoked).map(drop)
     }
 
     /// Whether the file has descriptors that fail because of a loss.
@@ -249,12 +244,12 @@ impl MountState {
 
     /// Returns the handles through which the file can be mapped for writing.
     pub(crate) fn handles_for_pages(&self, inode: u64) -> Vec<Arc<FileHandle>> {
-        let mut all = if self.page_sessions.has(inode) { self.files.all() } else { Vec::new() };
-        all.retain(|handle| handle.can_change_pages() && handle.file.inode() == inode);
+        let mut all = self.handles_of(inode);
+        all.retain(|handle| handle.can_change_pages());
         all
     }
 
-    /// Accepts the loss of a name in a directory, for a caller who could replace it. The file itself may fail its permission check.
+    /// Accepts the loss of a name in a directory, for a caller who could replace it.
     pub(crate) async fn accept_loss_at(&self, caller: Caller, name: Name<'_>) -> Result<()> {
         if !cairn_proto::path::is_plain_name(name.1) {
             return Err(ErrorCode::Invalid
@@ -311,9 +306,8 @@ impl MountState {
         let inode = handle.file.inode();
         // The kernel writes back through any of them.
         let handles = self.handles_for_pages(inode);
-        for opened in &handles {
-            self.locks.note_refusal(inode, &crate::proc::Lineage::of(opened.opened_by));
-        }
+        let users = self.programs.lock().users_of(inode);
+        self.locks.note_refusal(inode, &users);
         if handle.file.loss().is_none() {
             let path = self.last_paths.of(inode, &self.options.mount_point);
             tracing::error!(inode, ?path, %error, "stores into a mapping are lost: its pages were refused; write the file again");

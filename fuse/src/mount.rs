@@ -12,7 +12,7 @@ use cairn_host::mountinfo::mounted_at;
 use cairn_host::sd_notify::Stored;
 use cairn_ops::http::StatusSource;
 use cairn_proto::fs::{FileKind, NodeRef};
-use cairn_proto::limits::LEVEL_0_3;
+use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4};
 use cairn_proto::{Error, ErrorCode, ROOT_INODE, Result};
 use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
@@ -23,8 +23,8 @@ use crate::device::Device;
 use crate::device::attach::{attach, fixed_options};
 use crate::device::init::Terms;
 use crate::housekeeping::{
-    abort_overdue_requests, age_dentries, follow_open_files, release_deferred_locks, report_atimes,
-    update_ledger,
+    FOLLOW_INTERVAL, abort_overdue_requests, age_dentries, follow_open_files, forget_ended_processes,
+    release_deferred_locks, report_atimes, update_ledger,
 };
 use crate::http_status::HttpStatus;
 use crate::last_paths::LastPaths;
@@ -110,6 +110,7 @@ pub(crate) fn initialize(
         keeps_losses: true,
         replay_bytes: 0,
         has_long_setxattr: offer.has_long_setxattr(terms),
+        has_explicit_invalidation: terms.explicit_invalidation,
         device_number: mounted_at(&options.mount_point).map(|mount| mount.device).unwrap_or_default(),
     };
     keep_in_ledger(&cluster, &ledger);
@@ -125,6 +126,7 @@ pub(crate) fn start_tasks(mount: Arc<MountState>, passed_on: &[Bytes]) -> Arc<Mo
     passed_on.iter().for_each(|message| dispatch::begin_again(&mount, &runtime, message));
     runtime.spawn(update_ledger(Arc::downgrade(&mount)));
     runtime.spawn(release_deferred_locks(Arc::downgrade(&mount)));
+    runtime.spawn(forget_ended_processes(Arc::downgrade(&mount)));
     runtime.spawn(age_dentries(Arc::downgrade(&mount)));
     runtime.spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
     runtime.spawn(report_atimes(Arc::downgrade(&mount)));
@@ -162,6 +164,10 @@ pub(crate) async fn terms(cluster: &Cluster, options: &MountOptions) -> Terms {
         acls,
         // Until the upgrade is finalized, the mount may have to go back to version 0.2.0.
         long_setxattr: acls && cluster.has_feature_level(LEVEL_0_3).await,
+        // The same for version 0.3.0. And reads have to ask if the checks of open files cannot keep `attr_timeout`.
+        explicit_invalidation: cluster.uses_leases()
+            && options.attr_ttl >= FOLLOW_INTERVAL.0
+            && cluster.has_feature_level(LEVEL_0_4).await,
         idmap: options.idmap,
         read_ahead_bytes: u32::try_from(options.read_ahead_kib.saturating_mul(1024)).unwrap_or(u32::MAX),
         request_timeout: RequestTimeout::of_this_kernel().seconds(),
@@ -259,6 +265,11 @@ impl MountHandle {
     /// Whether the kernel sends requests that version 0.2.0 cannot decode.
     pub fn has_long_setxattr(&self) -> bool {
         self.mount.upgrade().is_some_and(|mount| mount.has_long_setxattr)
+    }
+
+    /// Whether the kernel keeps pages that versions before 0.4.0 expect it to drop.
+    pub fn has_explicit_invalidation(&self) -> bool {
+        self.mount.upgrade().is_some_and(|mount| mount.has_explicit_invalidation)
     }
 
     /// Commits everything, and makes programs wait for a successor. After an error, the mount goes on as before.

@@ -1,7 +1,6 @@
 //! State shared by all operations of one mount.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -37,6 +36,7 @@ use crate::operations::append_order::AppendOrder;
 use crate::operations::locks::fence::Fence;
 use crate::operations::xattrs::DirectoryAcls;
 use crate::options::MountOptions;
+use crate::programs::Programs;
 use crate::request_timeout::RequestTimeout;
 use crate::root_path::RootPath;
 use crate::sparse::is_all_hole;
@@ -69,6 +69,7 @@ pub(crate) struct MountState {
     pub attr_ttl: Ttl,
     pub entry_ttl: Ttl,
     pub sync_threads: SyncThreads,
+    pub programs: Mutex<Programs>,
     pub locks: Locks,
     pub fence: Fence,
     pub interrupts: Interrupts,
@@ -87,12 +88,12 @@ pub(crate) struct MountState {
     /// The minor version of the kernel's protocol.
     pub kernel_minor: u32,
     pub has_long_setxattr: bool,
+    pub has_explicit_invalidation: bool,
     pub root_path: RootPath,
     /// Generation of all inodes but the root.
     pub generation: u64,
     /// Time of the last change through this mount that alters attributes of inodes it does not name, as an unlink does.
     indirect_change: Mutex<Instant>,
-    times: AtomicU64,
 }
 
 /// Returns a reference to the inode itself.
@@ -138,6 +139,7 @@ impl MountState {
             own_calls: OwnCalls::default(),
             sync_threads: SyncThreads::default(),
             locks: Locks::new(ledger.clone()),
+            programs: Mutex::default(),
             fence: Fence::default(),
             interrupts: Interrupts::default(),
             atimes: AtimeTracker::default(),
@@ -153,9 +155,9 @@ impl MountState {
             device_number: fixed.device_number.clone(),
             kernel_minor: fixed.kernel_minor,
             has_long_setxattr: fixed.has_long_setxattr,
+            has_explicit_invalidation: fixed.has_explicit_invalidation,
             root_path: RootPath::default(),
             indirect_change: Mutex::new(Instant::now()),
-            times: AtomicU64::new(0),
             options,
             ledger,
         });
@@ -175,7 +177,7 @@ impl MountState {
         let weak = Arc::downgrade(&mount);
         mount
             .cluster
-            .fence_changes(move || weak.upgrade().map_or(Ok(()), |mount| mount.check_fence_now(false)));
+            .fence_changes(move || weak.upgrade().map_or(Ok(()), |mount| mount.check_fence_of_request()));
         mount
     }
 
@@ -213,10 +215,10 @@ impl MountState {
         attr
     }
 
-    /// Returns an mtime that the kernel has cached for no file: neither `time_ns` nor a recent result.
-    pub(crate) fn unused_mtime(&self, time_ns: i64) -> i64 {
-        const MILLISECOND: u64 = 1_000_000;
-        time_ns.wrapping_add_unsigned(self.times.fetch_add(1, Ordering::Relaxed) % MILLISECOND + 1)
+    /// Returns the open handles of a file.
+    pub(crate) fn handles_of(&self, inode: u64) -> Vec<Arc<FileHandle>> {
+        let numbers: Vec<u64> = self.programs.lock().handles_of(inode).collect();
+        numbers.into_iter().filter_map(|number| self.files.get(number)).collect()
     }
 
     /// Commits all uncommitted writes. Errors are logged; the unmount still reports lost writes.

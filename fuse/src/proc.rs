@@ -1,8 +1,12 @@
 //! The files in `/proc` about the threads that send requests.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::FileExt;
 use std::sync::LazyLock;
+
+use nix::errno::Errno;
+use parking_lot::Mutex;
+use rustix::fs::{AtFlags, CWD, StatxFlags};
 
 /// Whether `/proc` numbers threads as requests do. That of an outer PID namespace has other threads under these numbers.
 pub(crate) fn is_usable() -> bool {
@@ -23,36 +27,38 @@ pub(crate) fn read(thread: u32, name: &str) -> Option<String> {
     is_usable().then(|| fs::read_to_string(format!("/proc/{thread}/{name}")).ok())?
 }
 
-/// Returns a path that a thread has passed to its system call.
-pub(crate) fn read_path(thread: u32, address: u64) -> Option<Vec<u8>> {
-    let mut path = vec![0; libc::PATH_MAX as usize];
-    // The read is short at the end of a mapping.
-    let length = fs::File::open(format!("/proc/{thread}/mem")).ok()?.read_at(&mut path, address).ok()?;
-    path.truncate(path[..length].iter().position(|byte| *byte == 0)?);
-    Some(path)
+/// Returns the process of a thread. Each open asks, so `/proc` is read only once for a thread, and never for a main thread.
+pub(crate) fn process_of(thread: u32) -> Option<u32> {
+    const MAX_KNOWN: usize = 16 << 10;
+    static KNOWN: Mutex<BTreeMap<u32, u32>> = Mutex::new(BTreeMap::new());
+
+    let likely = KNOWN.lock().get(&thread).copied().unwrap_or(thread);
+    if has_thread(likely, thread) {
+        return Some(likely);
+    }
+    let process =
+        read(thread, "status")?.lines().find_map(|line| line.strip_prefix("Tgid:"))?.trim().parse().ok()?;
+    let mut known = KNOWN.lock();
+    if known.len() >= MAX_KNOWN {
+        known.clear();
+    }
+    known.insert(thread, process);
+    Some(process)
 }
 
-/// A process and its ancestors. It ends with 0 if all are known.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Lineage(Vec<u32>);
-
-impl Lineage {
-    pub(crate) fn of(thread: u32) -> Lineage {
-        Lineage(
-            std::iter::successors(status_field(thread, "Tgid:"), |&child| status_field(child, "PPid:"))
-                .collect(),
-        )
-    }
-
-    /// Whether one process may be the other, or its ancestor.
-    pub(crate) fn may_be_related(&self, other: &Lineage) -> bool {
-        let (one, other) = (&self.0, &other.0);
-        !(one.ends_with(&[0]) && other.ends_with(&[0])) || one.contains(&other[0]) || other.contains(&one[0])
-    }
+pub(crate) fn has_thread(process: u32, thread: u32) -> bool {
+    // SAFETY: no memory is passed, and signal 0 is not delivered.
+    let result = unsafe { libc::syscall(libc::SYS_tgkill, process, thread, 0) };
+    matches!(Errno::result(result), Ok(_) | Err(Errno::EPERM))
 }
 
-fn status_field(thread: u32, name: &str) -> Option<u32> {
-    read(thread, "status")?.lines().find_map(|line| line.strip_prefix(name))?.trim().parse().ok()
+/// Returns the inodes of one file system of which a process has descriptors. Causes no request, but may block.
+pub(crate) fn open_inodes(process: u32, device_number: &str) -> Vec<u64> {
+    let inode = |link: fs::DirEntry| {
+        let found = rustix::fs::statx(CWD, link.path(), AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
+        (format!("{}:{}", found.stx_dev_major, found.stx_dev_minor) == device_number).then_some(found.stx_ino)
+    };
+    fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten().filter_map(inode).collect()
 }
 
 #[cfg(test)]
@@ -60,13 +66,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_related_to_its_ancestors_and_descendants_only() {
-        let [own, parent, unknown] =
-            [std::process::id(), std::os::unix::process::parent_id(), 0].map(Lineage::of);
-        for other in [&own, &parent, &unknown] {
-            assert!(own.may_be_related(other) && other.may_be_related(&own));
-        }
-        assert!(!Lineage(vec![7, 1, 0]).may_be_related(&Lineage(vec![8, 1, 0])));
+    fn all_threads_belong_to_their_process() {
+        let own = Some(std::process::id());
+        let twice = || [(); 2].map(|()| process_of(nix::unistd::gettid().as_raw() as u32));
+        assert_eq!(std::thread::spawn(twice).join().unwrap(), [own, own]);
+        assert_eq!((process_of(std::process::id()), process_of(0)), (own, None));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use cairn_proto::{ErrorCode, Result, control, data, fs};
 use futures::Stream;
 use futures::future::BoxFuture;
 
-use crate::channel::{Channel, RpcClient};
+use crate::channel::{Channel, LeaseCursor, RpcClient};
 use crate::client::Client;
 use crate::config::Config;
 use crate::credentials::root;
@@ -103,15 +103,20 @@ impl Cluster {
         committed.into_iter().map(|(_, committed)| committed).chain([changed]).collect()
     }
 
-    /// Returns whether files that other clients can see, open or closed, have uncommitted writes.
-    pub fn has_shared_writes(&self) -> bool {
-        self.client.open_files.dirty().iter().any(|file| file.is_dirty() && !self.is_own(file.number()))
+    /// Returns whether any selected file that other clients can see, open or closed, has uncommitted writes.
+    pub fn has_shared_writes(&self, is_selected: impl Fn(u64) -> bool) -> bool {
+        !self.with_shared_writes(is_selected).is_empty()
+    }
+
+    fn with_shared_writes(&self, is_selected: impl Fn(u64) -> bool) -> Vec<Arc<Inode>> {
+        let mut files = self.client.open_files.dirty();
+        files.retain(|file| !self.is_own(file.number()) && is_selected(file.number()));
+        files
     }
 
     /// Commits these writes. Fails only if some are left for a later commit, not if they are lost.
-    pub async fn commit_shared_writes(&self) -> Result<()> {
-        let shared = self.client.open_files.dirty().into_iter().filter(|file| !self.is_own(file.number()));
-        let commits = shared.map(|file| async move {
+    pub async fn commit_shared_writes(&self, is_selected: impl Fn(u64) -> bool) -> Result<()> {
+        let commits = self.with_shared_writes(is_selected).into_iter().map(|file| async move {
             let committed = Arc::clone(&file).commit().await;
             if file.is_dirty() { committed } else { Ok(()) }
         });
@@ -172,6 +177,17 @@ impl Cluster {
     /// Returns whether this client asks for leases ([`Config::leases`]).
     pub fn uses_leases(&self) -> bool {
         self.client.config.leases
+    }
+
+    /// Whether a lease says that the known attributes of a file are current.
+    pub fn is_leased(&self, file: &File) -> bool {
+        let leased = self.client.channel.leased(&crate::messages::by_number(file.inode()));
+        matches!(leased, Some(Ok(attr)) if attr.version <= file.attr().version)
+    }
+
+    /// Returns the inodes whose leases have ended since the last call with this cursor; `None`: any may have.
+    pub fn ended_leases(&self, cursor: &mut LeaseCursor) -> Option<Vec<u64>> {
+        self.client.channel.ended_leases(cursor)
     }
 
     /// Asks to use attributes that were just received for [`crate::LOAN`] from now on, with their name in the directory

@@ -55,6 +55,7 @@ pub mod write_back;
 pub use admin::Admin;
 pub use cairn_proto::protection::Protection;
 pub use cairn_proto::{Cause, Error, ErrorCode, Result, control, data, fs};
+pub use channel::LeaseCursor;
 pub use cluster::{Cluster, NamespaceSync};
 pub use compare::{Change, Comparison, Difference, TreeEntry, TreeState};
 pub use config::Config;

@@ -27,8 +27,6 @@ const WANTED: &[(u32, &str)] = &[
     // A directory's default access control list replaces the umask, and only the namenode knows the list.
     (6, "DONT_MASK"),
     (10, "FLOCK_LOCKS"),
-    // A read checks whether the file has changed elsewhere.
-    (12, "AUTO_INVAL_DATA"),
     (13, "DO_READDIRPLUS"),
     (14, "READDIRPLUS_AUTO"),
     (15, "ASYNC_DIO"),
@@ -44,6 +42,10 @@ const WANTED: &[(u32, &str)] = &[
 pub(super) const INIT_EXT: u32 = 30;
 /// The kernel can send requests again. It says so unasked.
 const HAS_RESEND: u32 = 39;
+/// Pages stay until the mount drops them.
+const EXPLICIT_INVAL_DATA: (u32, &str) = (25, "EXPLICIT_INVAL_DATA");
+/// A read asks for expired attributes, and the kernel drops all pages at a new size or mtime. The mount does not rely on that.
+const AUTO_INVAL_DATA: (u32, &str) = (12, "AUTO_INVAL_DATA");
 const POSIX_ACL: (u32, &str) = (20, "POSIX_ACL");
 /// Tells when a list clears the set-group-id bit, but only if the kernel evaluates lists.
 const SETXATTR_EXT: (u32, &str) = (29, "SETXATTR_EXT");
@@ -85,6 +87,8 @@ pub(crate) struct Terms {
     pub acls: bool,
     /// Asks for [`SETXATTR_EXT`], whose requests version 0.2.0 cannot decode.
     pub long_setxattr: bool,
+    /// Asks for [`EXPLICIT_INVAL_DATA`] instead of [`AUTO_INVAL_DATA`].
+    pub explicit_invalidation: bool,
     pub idmap: bool,
     pub read_ahead_bytes: u32,
     /// Seconds without a reply after which the kernel may end the mount, if it insists on such a time.
@@ -129,6 +133,7 @@ impl Device {
 /// Returns the reply to an offer, and the names of the capabilities that it lacks.
 fn agree(offer: Offer, terms: Terms) -> (Vec<u8>, Vec<&'static str>) {
     let optional = [
+        Some(if terms.explicit_invalidation { EXPLICIT_INVAL_DATA } else { AUTO_INVAL_DATA }),
         terms.acls.then_some(POSIX_ACL),
         terms.long_setxattr.then_some(SETXATTR_EXT),
         terms.idmap.then_some(ALLOW_IDMAP),

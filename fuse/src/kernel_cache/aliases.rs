@@ -4,7 +4,7 @@
 //! POSIX has it return success and do nothing (`vfs_rename`). But when another mount renames `job` to `taken` between
 //! the two lookups, both lead to one inode, too: the rename would succeed for both programs, and both would take the job.
 //!
-//! So an inode that has just lost a name ([`super::dentries`]) gets an *alias*: another node, which stands for the same
+//! So a file that has just lost a name ([`super::dentries`]) gets an *alias*: another node, which stands for the same
 //! inode and shows the same number. The kernel sees two files and sends the rename, and the namenode decides. All other
 //! nodes are the cluster's inode numbers, and an alias contains the number, so no request needs a table.
 

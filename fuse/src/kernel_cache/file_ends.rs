@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -156,6 +157,7 @@ impl MountState {
         length: usize,
     ) -> Result<Bytes> {
         let inode = node.inode();
+        handle.uses_pages.store(true, Ordering::Release);
         for _ in 0..MAX_ATTEMPTS {
             let data = self.read(handle, offset, length).await?;
             let end = offset + data.len() as u64;

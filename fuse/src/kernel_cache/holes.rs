@@ -6,7 +6,6 @@
 use cairn_engine::File;
 use cairn_proto::Result;
 
-use super::mappings::is_mapped_by;
 use super::pages::ALL;
 use crate::handles::FileHandle;
 use crate::mount_state::MountState;
@@ -16,13 +15,7 @@ const ZEROS_OF_HOLE: usize = 64;
 
 impl MountState {
     /// Fails if stores into the holes of these pages would have no room. Any reader's pages can be mapped later.
-    pub(crate) async fn admit_pages(
-        &self,
-        handle: &FileHandle,
-        thread: u32,
-        offset: u64,
-        data: &[u8],
-    ) -> Result<()> {
+    pub(crate) async fn admit_pages(&self, handle: &FileHandle, offset: u64, data: &[u8]) -> Result<()> {
         let (file, page_bytes) = (&handle.file, rustix::param::page_size());
         if !self.page_sessions.has(file.inode())
             || !data.contains(&0)
@@ -36,7 +29,7 @@ impl MountState {
             && data
                 .chunks(page_bytes)
                 .any(|page| page.iter().rev().take(ZEROS_OF_HOLE).all(|byte| *byte == 0))
-            && Box::pin(is_mapped_by([thread].into(), file.inode())).await == Some(true)
+            && self.page_sessions.is_mapped(file.inode())
         {
             Box::pin(file.admit_mapped_holes(offset, data.len() as u64, data.len() > page_bytes)).await?;
         }

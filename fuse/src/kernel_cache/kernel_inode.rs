@@ -3,7 +3,7 @@
 //! Only a reply lowers a size or changes the rights, and the kernel silently ignores one that anything has overtaken. So a thread
 //! of the mount opens the node, and calls `statx` on it until the kernel has applied a reply.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
@@ -16,11 +16,11 @@ use rustix::fs::{AtFlags, Mode, OFlags, Statx, StatxFlags};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::page_sync::open_if_same;
 use crate::device::Node;
 use crate::device::reply::{Entry, Opened, Reply, Stat};
 use crate::device::request::{Header, Operation};
 use crate::mount_state::MountState;
+use crate::programs::Program;
 
 /// Time after which a call is given up. It may wait for a lock in the kernel whose holder waits for the caller's request.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,6 +48,10 @@ impl KernelInode {
         rustix::fs::statx(&self.0, "", AtFlags::EMPTY_PATH | sync, StatxFlags::BASIC_STATS).ok()
     }
 
+    pub(super) fn open(&self) -> std::io::Result<std::fs::File> {
+        std::fs::File::open(format!("/proc/self/fd/{}", self.0.as_raw_fd()))
+    }
+
     /// Causes no request.
     fn cached(&self) -> Option<Statx> {
         self.stat(AtFlags::STATX_DONT_SYNC)
@@ -64,6 +68,14 @@ impl KernelInode {
                 && [it.stx_mode.into(), it.stx_uid, it.stx_gid] == [stat.mode, stat.uid, stat.gid]
         })
     }
+}
+
+/// `None` if the path leads to another file.
+fn open_if_same(path: &Path, inode: u64, device_number: &str) -> Option<KernelInode> {
+    let file =
+        KernelInode(rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?.into());
+    let Statx { stx_ino, stx_dev_major, stx_dev_minor, .. } = file.cached()?;
+    (stx_ino == inode && format!("{stx_dev_major}:{stx_dev_minor}") == device_number).then_some(file)
 }
 
 /// Needs `CAP_DAC_READ_SEARCH`, but no lock of a directory.
@@ -139,16 +151,15 @@ impl MountState {
         if !crate::proc::is_usable() || self.aliases.all(inode).count() > 1 {
             return None;
         }
-        let handles = self.files.all().into_iter().filter(|handle| handle.file.inode() == inode);
-        let openers: BTreeSet<u32> = handles.map(|handle| handle.opened_by).collect();
+        let users = self.programs.lock().users_of(inode);
         let found = [thread]
             .into_iter()
-            .chain(openers)
+            .chain(users.into_iter().filter_map(Program::process))
             .flat_map(|user| ["fd", "map_files"].map(|links| format!("/proc/{user}/{links}")))
             .flat_map(|links| std::fs::read_dir(links).into_iter().flatten().flatten())
-            .find_map(|link| open_if_same(&link.path(), inode, &self.device_number).ok())?;
+            .find_map(|link| open_if_same(&link.path(), inode, &self.device_number))?;
         self.invalidate_attributes(inode, 0);
-        Some(KernelInode(found.into()))
+        Some(found)
     }
 
     /// Gives the kernel the rights of an open file, and its size if that is lower; only the latter drops pages. False: the kernel
@@ -203,12 +214,11 @@ impl MountState {
             }
             (Call::Correct(kernel), Operation::GetAttr { .. }) => {
                 // If these change from now on, the kernel ignores the reply.
-                let (Statx { stx_size, stx_mtime, .. }, stat) = (kernel.cached()?, stat_of(header.node)?);
-                let mtime_ns =
-                    stx_mtime.tv_sec.wrapping_mul(1_000_000_000).wrapping_add(stx_mtime.tv_nsec.into());
-                let stat = Stat { size: stat.size.min(stx_size), mtime_ns, ..stat };
+                let cached_size = kernel.cached()?.stx_size;
+                let stat = stat_of(header.node)?;
+                let stat = Stat { size: stat.size.min(cached_size), ..stat };
                 self.kernel_cache.may_have_size(header.node.inode(), stat.size);
-                self.kernel_cache.show(header.node.inode(), &stat, true);
+                self.kernel_cache.show(header.node.inode(), &stat);
                 Some(Reply::Attr(stat, Duration::ZERO))
             }
             _ => None,

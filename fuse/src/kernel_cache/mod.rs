@@ -11,7 +11,6 @@ pub(crate) mod file_ends;
 mod holes;
 mod kept_pages;
 pub(crate) mod kernel_inode;
-pub(crate) mod mappings;
 pub(crate) mod page_sessions;
 pub(crate) mod page_sync;
 pub(crate) mod pages;

@@ -27,8 +27,6 @@ struct Pages {
     was_closed: bool,
     /// The kernel has written pages back.
     is_mapped: bool,
-    /// Number of reads before that for which the kernel has kept an old mtime.
-    reads: u64,
     /// This mount has changed the content without the pages, as by a direct write.
     is_bypassed: bool,
     /// An invalidation is under way, which commits all written pages at its end. True: there are some.
@@ -85,14 +83,6 @@ impl PageSessions {
 
     pub(super) fn is_mapped(&self, inode: u64) -> bool {
         self.0.lock().get(&inode).is_some_and(|pages| pages.is_mapped)
-    }
-
-    /// Counts such a read, and returns their number.
-    pub(super) fn count_read(&self, inode: u64) -> u64 {
-        self.0.lock().get_mut(&inode).map_or(0, |pages| {
-            pages.reads += 1;
-            pages.reads
-        })
     }
 
     pub(crate) fn note_bypass(&self, inode: u64) {

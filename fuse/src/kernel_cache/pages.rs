@@ -1,6 +1,6 @@
 //! The kernel's pages and size of a file that another client has changed.
 //!
-//! `read` and `stat` ask for attributes that are invalid. Page faults, `splice` and appends do not: they use the pages
+//! `stat` and a `read` at the end ask for attributes that are invalid. Other reads, page faults and appends use the pages
 //! and the size that the kernel has. So both are brought up to date at an open, at a lock, and for files that stay open.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +26,8 @@ const READ_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 const PROMPT_READ: Duration = Duration::from_secs(2);
 /// Time within which the kernel repeats a read that has failed.
 const REPEAT_DELAY: Duration = Duration::from_millis(100);
+/// Longest wait for a notification before the reply to a write, which may have locked one of the pages.
+const LOCKED_PAGE_WAIT: Duration = Duration::from_millis(100);
 
 /// The kernel's reads that are not answered. Their pages are locked.
 #[derive(Default)]
@@ -122,6 +124,17 @@ impl MountState {
         }
     }
 
+    /// Drops the pages of all nodes of a file but the `current` one, before the reply to a change.
+    pub(crate) async fn drop_outdated_pages(self: &Arc<MountState>, inode: u64, current: Option<Node>) {
+        let mount = Arc::clone(self);
+        let others = move |device: &Device, node| {
+            if Some(node) == current { Ok(()) } else { device.invalidate_pages(node, ALL) }
+        };
+        let task = tokio::spawn(async move { mount.notify_pages(inode, others).await });
+        // The pages are marked as invalid, so after an error the next refresh drops them.
+        let _ = tokio::time::timeout(LOCKED_PAGE_WAIT, task).await;
+    }
+
     /// Invalidates the attributes of an inode in the kernel; it is known to have this version.
     pub(crate) fn invalidate_attributes(&self, inode: u64, version: u64) {
         let nodes = self.aliases.all(inode);
@@ -195,7 +208,6 @@ impl MountState {
                 &before,
                 content.map(|content| ContentMark { size: content.size.min(attr.size), ..content }),
             );
-            retention.earn(first);
         });
         self.kernel_cache.refreshed(&attr);
         if let Some(drop) = pending_drop {

@@ -131,7 +131,7 @@ impl MountState {
         if (is_inside(attr.inode) || self.dentries.add(dentry())) && is_cached {
             entry.entry_ttl = ttl;
         }
-        self.entry_keeping_pages(entry)
+        self.show_entry(entry)
     }
 
     /// Returns a reply that gives the kernel a node, and nothing to cache.

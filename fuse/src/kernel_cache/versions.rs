@@ -42,17 +42,18 @@ enum CachedAttrs {
     Ambiguous,
 }
 
-/// What the kernel was sent to apply.
-#[derive(Clone, Copy)]
-struct Shown {
-    mtime_ns: i64,
-    /// The mode, the owner and the group, unless it may have others.
-    rights: Option<[u32; 3]>,
+/// The mode, the owner and the group that the kernel has.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum CachedRights {
+    #[default]
+    NotSent,
+    Only([u32; 3]),
+    Ambiguous,
 }
 
-impl From<&Stat> for Shown {
-    fn from(stat: &Stat) -> Shown {
-        Shown { mtime_ns: stat.mtime_ns, rights: Some([stat.mode, stat.uid, stat.gid]) }
+impl From<&Stat> for CachedRights {
+    fn from(stat: &Stat) -> CachedRights {
+        CachedRights::Only([stat.mode, stat.uid, stat.gid])
     }
 }
 
@@ -77,7 +78,7 @@ struct CachedVersions {
     /// The bounds of the kernel's size.
     least_size: u64,
     most_size: u64,
-    shown: Option<Shown>,
+    rights: CachedRights,
     retention: Retention,
     /// Whether the inode had an access control list, and the version at which that was so.
     acl: Option<(u64, bool)>,
@@ -179,7 +180,6 @@ impl KernelCache {
         record.most_size = record.most_size.max(attr.size);
         record.attributes = known;
         record.latest = attr.version;
-        record.retention.note_sent(attr.size, attr.overwrites);
         // A delayed reply must not hide a list that was set since.
         if record.acl.is_none_or(|(version, _)| version <= attr.version) {
             record.acl = Some((attr.version, attr.acl));
@@ -336,34 +336,24 @@ impl KernelCache {
         self.generations.lock().entry(inode).most_size
     }
 
-    /// Records a reply, and returns the mtime that the kernel is to have after it.
-    pub(crate) fn show(&self, inode: u64, stat: &Stat, keeps_mtime: bool) -> i64 {
-        let (mut generations, new) = (self.generations.lock(), Shown::from(stat));
-        let shown = generations.entry(inode).shown.get_or_insert(new);
-        if shown.rights != new.rights {
-            shown.rights = None;
-        }
-        if !keeps_mtime {
-            shown.mtime_ns = new.mtime_ns;
-        }
-        shown.mtime_ns
+    /// Records the rights in a reply.
+    pub(crate) fn show(&self, inode: u64, stat: &Stat) {
+        let mut generations = self.generations.lock();
+        let rights = &mut generations.entry(inode).rights;
+        let is_certain = [CachedRights::NotSent, stat.into()].contains(rights);
+        *rights = if is_certain { stat.into() } else { CachedRights::Ambiguous };
     }
 
     /// Records attributes that the kernel applies in any case.
     pub(crate) fn replaced(&self, inode: u64, stat: &Stat) {
         self.resized(inode, |_| stat.size);
-        self.generations.lock().entry(inode).shown = Some(stat.into());
-    }
-
-    pub(crate) fn mtime_ns(&self, inode: u64) -> Option<i64> {
-        Some(self.generations.lock().entry(inode).shown?.mtime_ns)
+        self.generations.lock().entry(inode).rights = stat.into();
     }
 
     /// Whether the kernel needs this reply neither to check permissions nor to lower its size.
     pub(crate) fn can_ignore(&self, inode: u64, stat: &Stat) -> bool {
         let record = *self.generations.lock().entry(inode);
-        record.most_size <= stat.size
-            && record.shown.is_some_and(|shown| shown.rights == Shown::from(stat).rights)
+        record.most_size <= stat.size && record.rights == stat.into()
     }
 
     /// Marks the kernel's pages as invalid, because written data is lost that the kernel may still have: the
@@ -504,11 +494,11 @@ mod tests {
     #[test]
     fn the_kernel_ignores_no_reply_that_may_bring_other_rights_or_a_lower_size() {
         let (kernel_cache, open) = (KernelCache::default(), Stat { mode: 0o666, size: 9, ..Stat::default() });
-        let closed = Stat { mode: 0o600, mtime_ns: 7, ..open };
+        let closed = Stat { mode: 0o600, ..open };
         assert!(!kernel_cache.can_ignore(5, &open));
-        kernel_cache.show(5, &open, false);
+        kernel_cache.show(5, &open);
         assert!(kernel_cache.can_ignore(5, &open) && !kernel_cache.can_ignore(5, &closed));
-        assert_eq!([true, false].map(|keeps| kernel_cache.show(5, &closed, keeps)), [0, 7]);
+        kernel_cache.show(5, &closed);
         assert!(!kernel_cache.can_ignore(5, &closed), "it may have dropped both replies");
         kernel_cache.replaced(5, &closed);
         assert!(

@@ -18,7 +18,6 @@ use crate::device::reply::Stat;
 use crate::device::request::{Change, Time};
 use crate::handles::FileHandle;
 use crate::mount_state::{MountState, node};
-use crate::system_call::is_chown;
 
 /// Time after which the kernel has usually applied a reply.
 const APPLY_DELAY: Duration = Duration::from_millis(50);
@@ -68,22 +67,18 @@ impl MountState {
                 (attr, self.attr_ttl(&attr))
             }
         };
-        let mut shown = self.kernel_attr(&attr);
+        let shown = self.kernel_attr(&attr);
         if !self.has_changed_pages(inode) {
-            return Ok(self.attr_keeping_pages(caller, file_node, (shown, ttl), by_handle).await);
+            return Ok(self.show_attr(inode, shown, ttl, by_handle));
         }
         if !self.must_drop_pages(inode).await {
-            return Ok(self.attr_keeping_pages(caller, file_node, (shown, Duration::ZERO), by_handle).await);
+            return Ok(self.show_attr(inode, shown, Duration::ZERO, by_handle));
         }
         drop(pending);
         if Box::pin(self.refresh_instead_of(file_node, caller.pid, &shown)).await? {
             return Ok((shown, Duration::ZERO));
         }
-        if by_handle {
-            // The kernel drops its pages if the mtime differs, which may have been set back. No program sees this one.
-            shown.mtime_ns = self.unused_mtime(shown.mtime_ns);
-        }
-        self.kernel_cache.show(inode, &shown, false);
+        self.kernel_cache.show(inode, &shown);
         let mount = Arc::clone(self);
         tokio::spawn(async move {
             // The kernel would ignore the attributes that it was just sent.
@@ -93,8 +88,8 @@ impl MountState {
         Ok((shown, Duration::ZERO))
     }
 
-    /// Brings a changed file up to date in the kernel, and has that ignore the reply: it would set the size first, and drop the pages
-    /// while other threads read them. False: the reply is needed.
+    /// Brings a changed file up to date in the kernel, which then ignores the reply: a larger size alone would show the zeros
+    /// in the old last page. False: the reply is needed.
     async fn refresh_instead_of(
         self: &Arc<MountState>,
         file_node: Node,
@@ -206,10 +201,7 @@ impl MountState {
                 Ok(self.merge_attrs(self.set_mode(&ROOT, inode, mode).await?, asked))
             }
             // No write follows that would clear them.
-            Some(_)
-                if !self.files.any(|handle| handle.writable && handle.file.inode() == inode)
-                    || is_chown(caller.pid).await =>
-            {
+            Some(_) if !self.files.any(|handle| handle.writable && handle.file.inode() == inode) => {
                 Err(ErrorCode::NotPermitted
                     .because("set-id bits not cleared: the caller is not known to be the owner"))
             }

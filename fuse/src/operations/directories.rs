@@ -14,12 +14,11 @@ use crate::credentials::{Caller, ROOT};
 use crate::device::Node;
 use crate::device::reply::Listing;
 use crate::directory::{DOTS, DirectoryStream, PageRequest};
-use crate::directory_passes::{continues, count_of, is_long, name_in, offset_after};
+use crate::directory_passes::{continues, count_of, name_in, offset_after};
 use crate::handles::DirectoryHandle;
 use crate::mount_state::{MountState, node};
 use crate::succession::entries;
 use crate::succession::ledger::Recorded;
-use crate::system_call::lists_with_32_bits;
 
 /// Entries requested at a time: more than one reply holds, and little memory for a thousand open directories.
 const PAGE_ENTRIES: u32 = 512;
@@ -54,7 +53,6 @@ impl MountState {
         DirectoryHandle {
             stream: Mutex::new(DirectoryStream::after(entry.end, &entry.names)).into(),
             names,
-            has_32_bits: Default::default(),
             for_snapshots: entry.for_snapshots,
             with_drafts: entry.with_drafts,
             entry: Recorded::new(&self.ledger, [entries::DIRECTORY, number, 0], entry),
@@ -66,19 +64,13 @@ impl MountState {
     /// A reply ends with a page, so that the page is still here if the kernel goes back within the reply.
     pub(crate) async fn readdir(
         &self,
-        caller: Caller,
         directory: Node,
-        DirectoryHandle { has_32_bits, stream: shared, for_snapshots, with_drafts, entry: recorded, .. }: &DirectoryHandle,
+        DirectoryHandle { stream: shared, for_snapshots, with_drafts, entry: recorded, .. }: &DirectoryHandle,
         kernel_offset: u64,
         reply: &mut Listing,
     ) -> Result<()> {
         let inode = directory.inode();
         let offset = count_of(kernel_offset);
-        let has_32_bits = is_long(offset + u64::from(PAGE_ENTRIES))
-            && *has_32_bits.get_or_init(|| lists_with_32_bits(caller.pid)).await;
-        let offset_after = |name: &[u8], count| {
-            if has_32_bits && is_long(count) { count } else { offset_after(name, count) }
-        };
         let is_own = continues(&*shared.lock().await, kernel_offset);
         let resumed = if is_own { None } else { self.directory_passes.resume(inode, kernel_offset).await };
         let mut stream = shared.lock().await;

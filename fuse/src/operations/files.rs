@@ -5,13 +5,17 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_engine::{Author, File};
+use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};
 
 use crate::credentials::Caller;
 use crate::device::request::Write;
 use crate::handles::FileHandle;
 use crate::kernel_cache::pages::ALL;
+use crate::kernel_cache::retention::Retention;
 use crate::mount_state::MountState;
+use crate::operations::locks::fence::Origin;
+use crate::programs::Program;
 
 impl Write {
     /// Whether the data goes to the end of the file, wherever that is.
@@ -48,9 +52,16 @@ impl MountState {
         };
         if write.from_cache {
             self.page_sessions.note_mapped(handle.file.inode());
+        } else if handle.last_writer.lock().replace((caller.pid, caller.uid))
+            != Some((caller.pid, caller.uid))
+        {
+            let program = Program::of(caller);
+            self.programs.lock().add_user(handle.file.inode(), handle.number, program);
         }
-        let bypasses = !write.from_cache && (handle.uncached || write.is_direct() || write.is_append());
-        let _bypass = bypasses.then(|| self.begin_bypass(handle.file.inode()));
+        let bypasses = handle.uncached && !write.from_cache;
+        if bypasses && self.page_sessions.has(handle.file.inode()) {
+            self.bypass_pages(handle.file.inode(), write.offset..end).await;
+        }
         let is_positioned = !handle.uncached && !write.from_cache && !write.is_append();
         if is_positioned
             && write.offset > handle.file.attr().size
@@ -60,12 +71,14 @@ impl MountState {
             // Another client may have filled the gap, which would read as zeros. The write itself does not depend on it.
             let _ = Box::pin(self.refresh(&handle.file)).await;
         }
-        let grows =
-            handle.uncached && !write.from_cache && (write.is_append() || end > handle.file.attr().size);
+        let grows = bypasses && (write.is_append() || end > handle.file.attr().size);
         let _growth = grows.then(|| self.file_ends.begin_growth(handle.file.inode()));
         let written = self.write_data(caller, handle, write, data).await;
         if !write.from_cache {
             self.await_short_reads(handle.file.inode()).await;
+        }
+        if bypasses {
+            self.bypass_pages(handle.file.inode(), write.offset..end).await;
         }
         match &written {
             Ok(()) if grows => self.before_growth(handle.file.inode(), end).await,
@@ -78,11 +91,9 @@ impl MountState {
             Err(_) => {}
         }
         self.outdate_aliases(handle.file.inode());
-        let size = handle.file.attr().size;
-        self.kernel_cache.retention(handle.file.inode(), |retention| match written {
-            Ok(()) => retention.earn(size),
-            Err(_) => retention.outdate(),
-        });
+        if written.is_err() {
+            self.kernel_cache.retention(handle.file.inode(), Retention::outdate);
+        }
         written?;
         // No old byte is left, as in a PID file.
         if write.offset == 0 && end >= handle.file.attr().size && handle.end_rewrite_of(caller.pid) {
@@ -112,7 +123,8 @@ impl MountState {
         // Before any wait, during which the pages may pass to the next session.
         let cache = if write.from_cache { Some(self.file_for_pages(handle).await?) } else { None };
         self.check_root_for(write).await?;
-        let fenced = self.check_fence(write.from_cache).await;
+        let origin = if write.from_cache { Origin::Pages(handle.file.inode()) } else { Origin::Call(caller) };
+        let fenced = self.check_fence(origin).await;
         // Pages of an expired session are refused below, with that as the cause.
         if !write.from_cache
             || self.page_sessions.of(handle.file.inode()) == Some(self.cluster.sessions_lost())
@@ -136,7 +148,7 @@ impl MountState {
             let author = if write.from_cache { Author::Mapping } else { Author::Thread(caller.pid) };
             cache.as_ref().unwrap_or(&handle.file).written_by(author).write_at(write.offset, data).await?;
         }
-        self.check_locks_after_write(handle)?;
+        self.check_locks_after_write(handle, origin)?;
         handle.check_usable()?;
         // For cached files, the kernel requests a sync by itself.
         if handle.uncached && !write.from_cache && (self.options.sync || write.is_sync()) {
@@ -179,13 +191,18 @@ impl MountState {
         tokio::spawn(async move { mount.invalidate_pages(inode, ALL).await });
     }
 
+    /// As [`MountState::read`], around the pages: it returns all that any client has synced. Under a lease, that takes no message.
+    pub(crate) async fn read_direct(&self, handle: &FileHandle, offset: u64, length: usize) -> Result<Bytes> {
+        let inode = handle.file.inode();
+        if !self.cluster.is_leased(&handle.file) && !self.cluster.is_own(inode) && !is_inside(inode) {
+            Box::pin(self.refresh(&handle.file)).await?;
+        }
+        self.read(handle, offset, length).await
+    }
+
     /// Reads `length` bytes, or fewer at the end of the file.
     pub(crate) async fn read(&self, handle: &FileHandle, offset: u64, length: usize) -> Result<Bytes> {
         self.check_locks(handle).await?;
-        if handle.uncached && self.age_if_fresh(&handle.file).is_none() {
-            // The kernel requests the size only before it reads from its page cache.
-            self.refresh(&handle.file).await?;
-        }
         if handle.can_change_pages() {
             handle.file.check_room_for_pages(offset, length as u64).await?;
         }
@@ -211,7 +228,7 @@ impl MountState {
 
     /// As [`MountState::flush`], for a `close` by any thread.
     pub(crate) async fn close_descriptor(&self, caller: Caller, handle: &FileHandle) -> Result<()> {
-        handle.end_rewrites_at_close(caller.pid).await;
+        handle.end_rewrites_at_close(caller);
         let committed = self.commit_if_writing_through(handle).await;
         self.flush(handle).await.and(committed)
     }
@@ -244,6 +261,7 @@ impl MountState {
         let inode = handle.file.inode();
         self.release_loss(&handle);
         self.files.remove(number);
+        self.programs.lock().close(inode, number);
         if handle.page_drop.lock().is_some() && self.kernel_cache.pending_drop(inode).is_some() {
             // Not even a flush has come, so the open was aborted before the kernel dropped the pages.
             self.kernel_cache.mark_pages_invalid(inode);
@@ -265,7 +283,7 @@ impl MountState {
             );
         }
         self.unlock_closed(&handle, number).await;
-        self.retain_after_release(&handle);
+        self.retain_after_release(inode);
         drop(handle);
         self.file_ends.release(inode, || self.cluster.opened(inode).is_some());
         // It may have been removed while it was open.

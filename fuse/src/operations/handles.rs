@@ -42,10 +42,9 @@ impl MountState {
             return Err(ErrorCode::Stale.because("the directory has been moved out of the mounted one"));
         }
         let node = self.device.number(node);
-        Ok(Some(self.entry_keeping_pages(Entry {
-            attr_ttl: self.attr_ttl(&attr),
-            ..self.entry_without_name(node, &attr)
-        })))
+        Ok(Some(
+            self.show_entry(Entry { attr_ttl: self.attr_ttl(&attr), ..self.entry_without_name(node, &attr) }),
+        ))
     }
 
     async fn lookup_self(&self, inode: u64) -> Result<Attr> {

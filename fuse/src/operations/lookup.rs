@@ -10,7 +10,6 @@ use crate::device::Node;
 use crate::device::reply::Entry;
 use crate::kernel_cache::dentries::{Dentry, Name};
 use crate::mount_state::{MountState, child};
-use crate::system_call::{may_be_rename, may_be_rename_of};
 
 /// Maximum number of directories above a file whose names are checked. Outdated names may form a circle.
 const MAX_DEPTH: usize = 64;
@@ -43,37 +42,26 @@ impl MountState {
         }
     }
 
-    /// Returns the node for an inode that was found under a name. It is a new alias if the caller may be about to rename
-    /// a name that the inode has just lost to this one ([`crate::kernel_cache::aliases`]).
+    /// Returns the node for an inode that was found under a name. It is a new alias if the inode has just lost a name
+    /// that the caller may have got ([`crate::kernel_cache::aliases`]).
     async fn node_for(&self, caller: Caller, (parent, name): Name<'_>, attr: &Attr) -> Result<Node> {
         if self.is_open_with_loss(attr.inode) {
             // The older size must not reach the node of the open descriptors: `sendfile` would end there without asking.
             return Ok(self.aliases.create(attr.inode));
         }
         let node = self.aliases.current(attr.inode);
-        let is_directory = attr.kind() == FileKind::Directory;
-        if !is_directory && !matches!(attr.kind(), FileKind::File | FileKind::Symlink) {
-            // The kernel connects the users of a pipe or a socket by its node.
+        if !matches!(attr.kind(), FileKind::File | FileKind::Symlink) {
+            // The kernel knows a working directory, and the users of a pipe or a socket, by the node.
             return Ok(node);
         }
         let may_be_renamed = |old: &Dentry| {
-            let is_beside = old.parent.inode() == parent.inode();
             old.version != attr.version
-                && (!is_beside || old.name != name)
+                && (old.parent.inode() != parent.inode() || old.name != name)
                 && (old.thread == 0 || caller.pid == 0 || old.thread == caller.pid)
-                // The kernel notices by itself that a directory has another parent, and begins again.
-                && (is_beside || !is_directory)
         };
         for old in self.dentries.of(node, may_be_renamed) {
-            if is_directory || attr.nlink <= 1 || self.is_lost(&old).await? {
-                // After a long timeout, an alias also tells opens by the new name from those by the old one.
-                let is_needed = !self.entry_ttl.is_exact()
-                    || match is_directory {
-                        // The kernel has to move the subdirectories to an alias, and fails calls in them while it cannot.
-                        true => Box::pin(may_be_rename_of(caller.pid, name)).await,
-                        false => may_be_rename(caller.pid).await,
-                    };
-                return Ok(if is_needed { self.aliases.create(attr.inode) } else { node });
+            if attr.nlink <= 1 || self.is_lost(&old).await? {
+                return Ok(self.aliases.create(attr.inode));
             }
         }
         Ok(node)

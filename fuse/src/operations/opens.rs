@@ -18,6 +18,7 @@ use crate::kernel_cache::dentries::Name;
 use crate::kernel_cache::versions::PageDrop;
 use crate::mount_state::{MountState, child};
 use crate::options::Atime;
+use crate::programs::Program;
 use crate::sparse::is_all_hole;
 use crate::succession::entries::{FILE, FileEntry};
 use crate::succession::ledger::Recorded;
@@ -157,11 +158,14 @@ impl MountState {
         // The mount does not see reads from the kernel's page cache, so a read that updates the access time
         // must not find pages there.
         let sets_atime = !wanted.no_atime && self.read_updates_atime(&attr);
+        let retention_before = self.kernel_cache.retention(inode, |retention| *retention);
         // To drop the changed pages of a mapping, the kernel would have each one committed by itself.
-        let is_mapped = (self.keeps_pages(inode)
-            || (self.page_sessions.may_be_only_mapped(inode) && self.aliases.all(inode).count() == 1))
-            && !self.must_drop_pages(inode).await;
-        let is_retained = ((self.retains_pages(inode) && !self.has_changed_pages(inode))
+        let may_be_mapped = self.keeps_pages(inode)
+            || (self.page_sessions.may_be_only_mapped(inode)
+                && self.aliases.all(inode).count() == 1
+                && self.has_page_user(inode));
+        let is_mapped = may_be_mapped && !self.must_drop_pages(inode).await;
+        let is_retained = ((self.retains_pages(inode, attr.size) && !self.has_changed_pages(inode))
             // The client does not count the overwrites of a delegated file.
             || (!self.cluster.is_own(inode) && self.has_unchanged_pages(&file, sets_atime)))
             && !(sets_atime && self.options.atime == Atime::Always);
@@ -174,7 +178,12 @@ impl MountState {
             |is_same| ((is_same && is_settled && !sets_atime) || is_mapped || is_retained) && may_keep;
         let drop =
             self.kernel_cache.open(inode, (attr.version, self.cluster.content_mark(&file)), are_current);
-        Ok(self.opened(caller, file, flags, drop))
+        let mut opened = self.opened(caller, file, flags, drop);
+        if self.kernel_cache.retention(inode, |retention| retention.is_outdated_since(&retention_before)) {
+            // A write has gone around the pages, and may not have found this handle.
+            opened.flags &= !KEEP_CACHE;
+        }
+        Ok(opened)
     }
 
     /// An open returns no attributes to the kernel, which would go on with its old size.
@@ -183,9 +192,12 @@ impl MountState {
         let was_sent = self.kernel_cache.latest_is(inode, version);
         self.kernel_cache.recall_size(attr);
         let least_size = self.kernel_cache.least_size(inode);
+        // After another client's append, a refresh keeps the pages before the old end.
+        let content = self.cluster.content_mark(open);
+        let unchanged_bytes =
+            self.kernel_cache.retention(inode, |retention| retention.first_changed(content));
         let is_short = ((!was_sent || least_size == 0) && size > least_size)
-            || (self.kernel_cache.retention(inode, |retention| retention.is_appended())
-                && self.has_changed_pages(inode));
+            || ((1..size).contains(&unchanged_bytes) && self.has_changed_pages(inode));
         let is_old = match self.keeps_pages(inode) {
             true => self.must_drop_pages(inode).await,
             // The open itself drops only the pages of its own node.
@@ -270,17 +282,19 @@ impl MountState {
     fn opened(&self, caller: Caller, file: Handle, flags: i32, drop: Option<PageDrop>) -> Opened {
         let wanted = OpenFlags::from(flags);
         let (inode, request) = (file.inode(), Request::current());
+        let opener = Program::of(caller);
         let entry = FileEntry {
             inode,
             flags,
             request,
             kernel_size: self.kernel_cache.least_size(inode),
+            process: opener.process(),
+            user: opener.user(),
             ..FileEntry::default()
         };
-        let handle = self.files.insert(|number| FileHandle {
-            page_drop: drop.into(),
-            ..self.file_handle(number, file, entry, caller.pid)
-        });
+        let handle = self
+            .files
+            .insert(|number| FileHandle { page_drop: drop.into(), ..self.file_handle(number, file, entry) });
         Opened { handle, flags: wanted.kernel_flags(drop.is_none()) }
     }
 
@@ -293,21 +307,21 @@ impl MountState {
     }
 
     /// Returns the handle with this number of a file that this process has opened.
-    pub(crate) fn file_handle(
-        &self,
-        number: u64,
-        file: Handle,
-        entry: FileEntry,
-        opened_by: u32,
-    ) -> FileHandle {
+    pub(crate) fn file_handle(&self, number: u64, file: Handle, entry: FileEntry) -> FileHandle {
         let wanted = OpenFlags::from(entry.flags);
         file.read_ahead_eagerly();
+        let opener =
+            entry.process.map(Program::Process).or(entry.user.map(Program::User)).unwrap_or(Program::Unknown);
+        self.programs.lock().open(entry.inode, number, opener);
         if entry.has_lost_exclusive_lock {
-            self.fence.add(number);
+            self.fence.add(number, opener);
         }
         let handle = FileHandle {
             opened_at: file.attr().version,
-            opened_by,
+            number,
+            opener,
+            last_writer: None.into(),
+            uses_pages: AtomicBool::new(!wanted.uncached()),
             page_drop: None.into(),
             file,
             readable: wanted.readable,

@@ -66,16 +66,16 @@ impl MountState {
         }
         if wanted == (FallocateMode::Room { grow: true }) {
             // After an error, the kernel does not know how far the file has grown.
-            file.take_quota_for(offset, end).await.inspect_err(|_| drop(self.begin_bypass(file.inode())))?;
+            file.take_quota_for(offset, end).await.inspect_err(|_| self.note_bypass(file.inode()))?;
         }
         let attr = match wanted {
             FallocateMode::Room { grow } => file.allocate(grow.then_some(end)).await?,
             FallocateMode::Zeros { grow } => {
-                let _bypass = self.begin_bypass(file.inode());
                 let cleared =
                     file.written_by(Author::Thread(caller.pid)).clear_range(offset, length, grow).await;
                 handle.record_rewriter();
-                cleared?
+                // A part may be done, and the kernel drops no pages after an error.
+                cleared.inspect_err(|_| self.kernel_cache.mark_pages_invalid(file.inode()))?
             }
         };
         handle.file.learn_since(&attr, asked);
@@ -107,7 +107,6 @@ impl MountState {
         }
         self.strip_for(caller, &to.file).await?;
         let length = length.min(u64::from(u32::MAX));
-        let _bypass = self.begin_bypass(to.file.inode());
         let end = to_offset.saturating_add(length.min(from.file.attr().size.saturating_sub(offset)));
         let _growth = self.file_ends.begin_growth(to.file.inode());
         let target = to.file.written_by(Author::Thread(caller.pid));
@@ -121,7 +120,7 @@ impl MountState {
             {
                 return Err(ErrorCode::NotSupported.because("only writes can use the claimed room"));
             }
-            cloned => cloned?,
+            cloned => cloned.inspect_err(|_| self.kernel_cache.mark_pages_invalid(to.file.inode()))?,
         };
         if cloned > 0 {
             self.before_growth(to.file.inode(), to_offset + cloned).await;

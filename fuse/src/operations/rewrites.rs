@@ -1,14 +1,18 @@
 //! The facts that end a program's rewrite of a file, so that the content can be copied again.
 //!
-//! No request says that it is the last of its system call. But a thread that closes, syncs or unlocks is not writing, and
-//! `/proc` shows what the others are doing. A pause ends nothing: the program may be waiting for the rest of its input.
+//! No request says that it is the last of its system call. So a rewrite lasts until its program closes or unlocks, or the
+//! file is synced. A pause ends nothing: the program may be waiting for the rest of its input.
+
+use std::collections::BTreeSet;
 
 use cairn_engine::{Author, File, Writer};
 use futures::future::join_all;
 
+use crate::credentials::Caller;
 use crate::handles::FileHandle;
 use crate::mount_state::MountState;
-use crate::system_call::{self, Activity};
+use crate::proc::process_of;
+use crate::programs::Program;
 
 impl FileHandle {
     /// Tells a successor who has an unfinished rewrite through this handle.
@@ -30,39 +34,33 @@ impl FileHandle {
     }
 
     /// A close speaks only for its own process: a child may close its copy of the descriptor at any time.
-    pub(crate) async fn end_rewrites_at_close(&self, closer: u32) {
-        self.end_rewrite_of(closer);
-        if self.opened_by == closer {
-            self.end_rewrite_of_mapping();
-        }
-        let mut writers = self.file.writers();
-        writers.retain(|it| {
+    pub(crate) fn end_rewrites_at_close(&self, closer: Caller) {
+        let mut finished = self.file.writers();
+        finished.retain(|it| {
             it.uses(&self.file)
-                && thread_of(it).is_some_and(|thread| !system_call::is_of_other_process(thread, closer))
+                && match it.author {
+                    Author::Thread(thread) if thread == closer.pid => true,
+                    Author::Thread(thread @ 1..) => {
+                        process_of(thread).is_none_or(|process| Some(process) == process_of(closer.pid))
+                    }
+                    Author::Mapping => self.opener == Program::of(closer),
+                    Author::Thread(0) | Author::Library => false,
+                }
         });
-        end_if(&self.file, writers, &[Activity::Other]).await;
+        self.file.end_writers(|it| finished.contains(it));
     }
 
-    /// A sync also speaks for the writers that cannot be observed. The kernel sends it after the changed pages, and with the
-    /// inode's lock, which each `write` holds.
-    pub(crate) async fn end_rewrites_at_sync(&self, thread: u32) {
-        self.file.end_writers(|it| it.author == Author::Thread(thread));
-        let mut writers = self.file.writers();
-        let is_mapping = |it: &Writer| it.author == Author::Mapping;
-        // Pages outside the range stay in the kernel.
-        if writers.iter().any(is_mapping) && system_call::syncs_less_than(thread, self.file.attr().size).await
-        {
-            writers.retain(|it| !is_mapping(it));
-        }
-        end_if(&self.file, writers, &[Activity::Other, Activity::Unknown]).await;
+    /// A sync speaks for all writers. The kernel sends it after the changed pages, and with the inode's lock, which each `write` holds.
+    pub(crate) fn end_rewrites_at_sync(&self) {
+        self.file.end_writers(|_| true);
     }
 }
 
 impl MountState {
-    /// Ends the rewrites of a thread in all files: it gives up an exclusive lock, which may stand for any of them.
-    pub(crate) async fn end_rewrites_at_unlock(&self, thread: u32) {
-        let mut due = self.files.all();
-        due.retain(|handle| thread != 0 && handle.writable && handle.end_rewrite_of(thread));
+    /// Ends the rewrites of a thread that gives up an exclusive lock, in the files that the lock covers.
+    pub(crate) async fn end_rewrites_at_unlock(&self, thread: u32, inodes: &BTreeSet<u64>) {
+        let mut due: Vec<_> = inodes.iter().flat_map(|&inode| self.handles_of(inode)).collect();
+        due.retain(|handle| handle.writable && handle.end_rewrite_of(thread));
         // The file reports a failure at its next flush.
         join_all(due.iter().map(|handle| handle.file.commit())).await;
     }
@@ -85,16 +83,5 @@ fn thread_of(writer: &Writer) -> Option<u32> {
     match writer.author {
         Author::Thread(thread @ 1..) => Some(thread),
         _ => None,
-    }
-}
-
-/// Ends the writers with one of these activities, unless they have written again.
-async fn end_if(file: &File, writers: Vec<Writer>, finished: &[Activity]) {
-    for writer in writers {
-        let activity = match thread_of(&writer) {
-            Some(thread) => Box::pin(system_call::activity(thread)).await,
-            None => Activity::Unknown,
-        };
-        file.end_writers(|it| *it == writer && finished.contains(&activity));
     }
 }

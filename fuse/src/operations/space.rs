@@ -1,7 +1,6 @@
 //! Space of the cluster, and data and holes in a file.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use cairn_engine::File;
 use cairn_proto::fs::{FsStats, GetLayout, Layout, answer, query};
@@ -37,13 +36,7 @@ impl MountState {
     ///
     /// The kernel does not write back data written through mappings first, so a hole is certain
     /// only after that.
-    pub(crate) async fn lseek(
-        self: &Arc<MountState>,
-        thread: u32,
-        handle: &FileHandle,
-        offset: u64,
-        whence: i32,
-    ) -> Result<Option<u64>> {
+    pub(crate) async fn lseek(&self, handle: &FileHandle, offset: u64, whence: i32) -> Result<Option<u64>> {
         let for_data = match whence {
             libc::SEEK_DATA => true,
             libc::SEEK_HOLE => false,
@@ -69,7 +62,7 @@ impl MountState {
                 at = hole.start;
                 continue;
             }
-            if hole.end > written_back && !hole.is_empty() && self.write_back(thread, file, &hole).await? {
+            if hole.end > written_back && !hole.is_empty() && self.write_back(file, &hole).await? {
                 written_back = hole.end;
                 continue;
             }
@@ -82,20 +75,13 @@ impl MountState {
     ///
     /// Meanwhile, the program that looks for holes has the inode locked in the kernel. Writing pages back
     /// does not take that lock, so it does not wait for this reply.
-    async fn write_back(
-        self: &Arc<MountState>,
-        thread: u32,
-        file: &File,
-        range: &Range<u64>,
-    ) -> Result<bool> {
+    async fn write_back(&self, file: &File, range: &Range<u64>) -> Result<bool> {
         let inode = file.inode();
         if is_inside(inode) {
             return Ok(false);
         }
         let before = file.attr().version;
-        if !self.keeps_pages(inode) || !self.sync_pages_of_call(inode, thread).await {
-            self.invalidate_pages(inode, range.clone()).await?;
-        }
+        self.invalidate_pages(inode, range.clone()).await?;
         file.commit().await?;
         Ok(file.attr().version != before)
     }

@@ -13,6 +13,7 @@ use cairn_proto::fs::{LockKind, LockMode, LockRange};
 use cairn_proto::{Error, ErrorCode};
 
 use super::errno::errno;
+use crate::credentials::Caller;
 use crate::device::reply::{Listing, Opened, Reply};
 use crate::device::request::{Change, Header, Lock, OP_NAMES, Operation};
 use crate::interrupts::{Effect, Signal};
@@ -20,6 +21,8 @@ use crate::locks::LockOwner;
 use crate::losses::ACCEPT_LOSS;
 use crate::mount_state::MountState;
 use crate::operations::locks::LockRequest;
+use crate::operations::locks::fence::Origin;
+use crate::programs::Program;
 
 /// Oldest minor version of the protocol whose kernels are known to keep a cached name after a failed lookup.
 const KEEPS_NAMES: u32 = 45;
@@ -72,6 +75,16 @@ pub(super) fn is_unrepeatable(operation: &Operation) -> bool {
     }
 }
 
+/// Whether an operation changes the content of its own node.
+fn changes_content(operation: &Operation) -> bool {
+    use Operation::*;
+    match operation {
+        Open { flags, .. } => flags & libc::O_TRUNC != 0,
+        SetAttr { change, .. } => change.size.is_some(),
+        _ => matches!(operation, Write { .. } | Fallocate { .. }),
+    }
+}
+
 fn adds_name(operation: &Operation) -> bool {
     use Operation::*;
     matches!(operation, Create { .. } | Mkdir { .. } | Mknod { .. } | Symlink { .. } | Link { .. })
@@ -87,15 +100,15 @@ fn finishes_change(operation: &Operation) -> bool {
     }
 }
 
-/// Refuses a change while the mounted directory is in the trash, or a program relies on a lost lock.
-async fn check_change(mount: &MountState, operation: &Operation) -> Result<(), Error> {
+/// Refuses a change while the mounted directory is in the trash, or its program relies on a lost lock.
+async fn check_change(mount: &MountState, caller: Caller, operation: &Operation) -> Result<(), Error> {
     match operation {
         // An append must have its turn before it waits.
         Operation::Write { .. } => Ok(()),
         Operation::SetXattr { name, .. } if name == ACCEPT_LOSS => Ok(()),
         _ if is_unrepeatable(operation) => {
             mount.check_root().await?;
-            mount.check_fence(false).await
+            mount.check_fence(Origin::Call(caller)).await
         }
         Operation::Sync { .. } | Operation::SyncDir { .. } => mount.check_root().await,
         Operation::Open { flags, .. } if flags & libc::O_ACCMODE != libc::O_RDONLY => {
@@ -146,7 +159,13 @@ pub(super) async fn execute(
         Operation::Write { handle, write, .. } if !write.from_cache => Some(*handle),
         _ => None,
     };
-    check_change(mount, &operation).await.map_err(|error| errno(name, header.node.inode(), &error))?;
+    let is_call = !matches!(&operation, Operation::Write { write, .. } if write.from_cache);
+    let _change = (is_call && is_unrepeatable(&operation))
+        .then(|| mount.fence.begin_change(header.number(), header.caller));
+    let changes_content = is_call && changes_content(&operation);
+    check_change(mount, header.caller, &operation)
+        .await
+        .map_err(|error| errno(name, header.node.inode(), &error))?;
     let is_finishing = finishes_change(&operation);
     let error = match reply(mount, header, operation, signal).await {
         // The name may be the one that this request has made, or another client's.
@@ -158,6 +177,9 @@ pub(super) async fn execute(
                 let applied = Box::pin(mount.cluster.wait_until_applied()).await;
                 applied.map_err(|error| errno(name, header.node.inode(), &error))?;
             }
+            if changes_content && mount.aliases.all(header.node.inode()).count() > 1 {
+                Box::pin(mount.drop_outdated_pages(header.node.inode(), Some(header.node))).await;
+            }
             mount.last_attrs.record(header.node, &reply);
             return Ok(reply);
         }
@@ -167,6 +189,7 @@ pub(super) async fn execute(
     // The kernel copies a write into its pages first, and may keep them if the write fails.
     if writer.and_then(|handle| mount.files.get(handle)).is_some_and(|handle| !handle.uncached) {
         mount.forget_lost_pages(header.node.inode());
+        Box::pin(mount.drop_outdated_pages(header.node.inode(), None)).await;
     }
     if error.code == ErrorCode::Stale {
         mount.dentries.contest(header.node);
@@ -226,7 +249,7 @@ async fn reply(
             // The kernel would end reads at an older size without asking. `fstat` names no handle.
             match handle.and_then(|handle| mount.files.get(handle)) {
                 Some(handle) => handle.check_usable()?,
-                None => mount.check_stat(caller, inode, &stat).await?,
+                None => mount.check_stat(inode).await?,
             }
             Reply::Attr(stat, ttl)
         }
@@ -264,11 +287,11 @@ async fn reply(
         Read { handle, offset, size, is_direct } => {
             let handle = usable(handle)?;
             let data = match is_direct {
-                true => mount.read(&handle, offset, size as usize).await?,
+                true => mount.read_direct(&handle, offset, size as usize).await?,
                 false => mount.read_pages(node, caller.pid, &handle, offset, size as usize).await?,
             };
             if !is_direct {
-                mount.admit_pages(&handle, caller.pid, offset, &data).await?;
+                mount.admit_pages(&handle, offset, &data).await?;
             }
             Reply::Data(data)
         }
@@ -281,7 +304,7 @@ async fn reply(
             let closed = file(handle)?;
             mount.note_close(&closed);
             let flushed = mount.close_descriptor(caller, &closed).await;
-            mount.locks.descriptor_closed(inode, handle, caller.pid);
+            mount.locks.descriptor_closed(inode, handle, || Program::of(caller));
             // After the flush, so that the next holder of the lock sees the data written under it.
             mount.unlock_process(inode, owner).await;
             if closed.writable && !mount.is_root_leased() {
@@ -292,7 +315,7 @@ async fn reply(
         }
         Sync { handle } => {
             let synced = file(handle)?;
-            synced.end_rewrites_at_sync(caller.pid).await;
+            synced.end_rewrites_at_sync();
             done(mount.sync(&synced).await?)
         }
         Release { handle } => {
@@ -311,8 +334,12 @@ async fn reply(
             let mut listing = Listing::new(size, plus);
             let handle = directory(handle)?;
             handle.check_usable()?;
-            mount.readdir(caller, node, &handle, offset, &mut listing).await?;
+            mount.readdir(node, &handle, offset, &mut listing).await?;
             listing.finish()
+        }
+        SyncDir { handle } if inode == mount.device.root() => {
+            let stored = Box::pin(mount.sync_root()).await;
+            done(stored.and(directory(handle)?.sync().await)?)
         }
         // Only for delegated directories: other changes of names are in a majority's log when acknowledged.
         SyncDir { handle } => done(directory(handle)?.sync().await?),
@@ -340,7 +367,7 @@ async fn reply(
         RemoveXattr { name } => done(mount.removexattr(caller, inode, name).await?),
         Access { mask } => done(mount.require(caller, inode, mask).await?),
         GetLock(lock) => {
-            let held = mount.getlk(lock_request(inode, lock)?).await?;
+            let held = mount.getlk(lock_request(caller, inode, lock)?).await?;
             let free = Reply::Lock { start: lock.start, end: lock.end, kind: libc::F_UNLCK, pid: 0 };
             held.map_or(free, |held| {
                 let kind =
@@ -352,7 +379,7 @@ async fn reply(
             let signal = signal.ok_or(Failure::Errno(libc::EINVAL))?;
             // Boxed, so that other requests need less memory.
             let is_granted =
-                Box::pin(mount.setlk(lock_request(inode, lock)?, caller.pid, wait, signal)).await?;
+                Box::pin(mount.setlk(lock_request(caller, inode, lock)?, caller.pid, wait, signal)).await?;
             is_granted.then_some(Reply::Empty).ok_or(Failure::Errno(libc::EAGAIN))?
         }
         Fallocate { handle, offset, length, mode } => {
@@ -360,7 +387,7 @@ async fn reply(
         }
         Seek { handle, offset, whence } => {
             let offset = u64::try_from(offset).map_err(|_| Failure::Errno(libc::ENXIO))?;
-            let found = mount.lseek(caller.pid, &*usable(handle)?, offset, whence).await?;
+            let found = mount.lseek(&*usable(handle)?, offset, whence).await?;
             Reply::Offset(found.ok_or(Failure::Errno(libc::ENXIO))?)
         }
         CopyRange { from, to, length } => {
@@ -391,11 +418,16 @@ fn value(value: Bytes, size: u32) -> Result<Reply, Failure> {
     }
 }
 
-fn lock_request(inode: u64, lock: Lock) -> Result<LockRequest, Failure> {
+fn lock_request(caller: Caller, inode: u64, lock: Lock) -> Result<LockRequest, Failure> {
     let (_, mode) =
         LOCK_TYPES.iter().find(|(kind, _)| *kind == lock.kind).ok_or(Failure::Errno(libc::EINVAL))?;
     let kind = if lock.is_flock { LockKind::Flock } else { LockKind::Fcntl };
     let end = lock.end.min(cairn_proto::lock::END_OF_FILE);
     let range = LockRange { start: lock.start, end, mode: (*mode).into(), pid: lock.pid };
-    Ok(LockRequest { owner: LockOwner { inode, kind, id: lock.owner }, range, handle: lock.handle })
+    Ok(LockRequest {
+        owner: LockOwner { inode, kind, id: lock.owner },
+        range,
+        handle: lock.handle,
+        program: Program::of(caller),
+    })
 }

@@ -69,6 +69,9 @@ pub(crate) struct MountEntry {
     /// The kernel sends `setxattr` in a form that version 0.2.0 cannot decode.
     #[prost(bool, tag = "13")]
     pub has_long_setxattr: bool,
+    /// The kernel drops no pages by itself, which versions before 0.4.0 rely on.
+    #[prost(bool, tag = "14")]
+    pub has_explicit_invalidation: bool,
 }
 
 /// The sessions that may still exist, the oldest first.
@@ -113,7 +116,7 @@ pub(crate) struct FileEntry {
     /// A size that the kernel's was not below, a moment ago.
     #[prost(uint64, tag = "10")]
     pub kernel_size: u64,
-    /// The mount refuses changes while it is open.
+    /// The mount refuses the changes of its program while it is open.
     #[prost(bool, tag = "11")]
     pub has_lost_exclusive_lock: bool,
     #[prost(message, optional, tag = "12")]
@@ -121,6 +124,11 @@ pub(crate) struct FileEntry {
     /// The thread with an unfinished rewrite through it; 0: several, a mapping, or an unknown one.
     #[prost(uint32, optional, tag = "13")]
     pub rewriter: Option<u32>,
+    /// The process that has opened it or, if the kernel has named none, the user.
+    #[prost(uint32, optional, tag = "14")]
+    pub process: Option<u32>,
+    #[prost(uint32, optional, tag = "15")]
+    pub user: Option<u32>,
 }
 
 /// The kernel's pages of a file are current as long as it has this version and mtime.
@@ -130,9 +138,7 @@ pub(crate) struct PagesEntry {
     pub version: u64,
     #[prost(int64, tag = "2")]
     pub mtime_ns: i64,
-    #[prost(int64, tag = "3")]
-    pub kernel_mtime_ns: i64,
-    /// The kernel has written some back.
+    /// The kernel has written some back. Tag 3 is taken by version 0.3.0.
     #[prost(bool, tag = "4")]
     pub is_mapped: bool,
 }

@@ -31,6 +31,7 @@ use crate::losses::{keep_in_ledger, lost};
 use crate::mount::{MountHandle, start_tasks, start_threads};
 use crate::mount_state::MountState;
 use crate::options::MountOptions;
+use crate::programs::Program;
 
 /// Maximum number of files that are opened again at the same time.
 const OPENS_AT_ONCE: usize = 256;
@@ -323,11 +324,15 @@ impl Inheritance {
             }
             held.session = if inherited.contains(&held.session) { session } else { held.session };
             held.handles.retain(|number| mount.files.get(*number).is_some());
+            let lockers = held.ranges.iter().filter(|range| range.pid != 0);
+            let mut programs: Vec<Program> = lockers.map(|range| Program::Process(range.pid)).collect();
             for handle in held.handles.iter().filter_map(|&number| mount.files.get(number)) {
+                programs.push(handle.opener);
                 handle.locked_in.store(held.session, Ordering::Release);
             }
             released.extend((held.is_releasing || held.handles.is_empty()).then_some(owner));
             mount.locks.restore(owner, held);
+            mount.locks.add_programs(owner, programs);
         }
         let expired: Vec<u64> = self.sessions.into_iter().filter(|old| !inherited.contains(old)).collect();
         expired.iter().for_each(|&old| drop(mount.session_lost(old)));
@@ -376,7 +381,8 @@ impl MountState {
             if entry.has_lost_names {
                 file.inherit_lost_changes();
             }
-            let handle = self.file_handle(key[1], file, entry, 0);
+            let handle = self.file_handle(key[1], file, entry);
+            handle.uses_pages.fetch_or(handle.readable, Ordering::AcqRel);
             if let Some(error) = handle.lost_writes() {
                 // For the unmount, unless a descriptor reports it.
                 handle.file.record_loss(error);

@@ -29,6 +29,8 @@ const LEFT: i32 = 75;
 const TRIAL: &str = "CAIRN_MOUNT_TRIAL";
 /// What such a process prints if it decodes the long form of `setxattr`. Version 0.2.0 prints nothing.
 const KNOWS_LONG_SETXATTR: &str = "capability: SETXATTR_EXT";
+/// The same if it drops all outdated pages itself, which versions before 0.4.0 do not.
+const KNOWS_EXPLICIT_INVALIDATION: &str = "capability: EXPLICIT_INVAL_DATA";
 /// Time after which a restart is given up: before its command is, so that none happens after it was refused.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(50);
 /// Delay before the cluster is asked again after an error.
@@ -172,6 +174,14 @@ pub async fn replace_program(mounted: &MountHandle, terms: &Terms, program: &Pat
                 program.display()
             );
         }
+        if mounted.has_explicit_invalidation()
+            && !String::from_utf8_lossy(&tried.stdout).contains(KNOWS_EXPLICIT_INVALIDATION)
+        {
+            bail!(
+                "{} is too old for this mount, and would leave outdated pages; unmount, and mount with it",
+                program.display()
+            );
+        }
         let mut successor = same_command(program, mounted.mount_point());
         let leaving = mounted.leave().await?;
         sd_notify::pass(&mut successor, &leaving.files()?)?;
@@ -230,5 +240,6 @@ pub async fn try_out(config: cairn_engine::Config, terms: &Terms) -> Result<()> 
     cluster.open_session().await?;
     cluster.close().await?;
     cairn_cli::output::print_line(KNOWS_LONG_SETXATTR)?;
+    cairn_cli::output::print_line(KNOWS_EXPLICIT_INVALIDATION)?;
     Ok(())
 }

@@ -35,6 +35,13 @@ pub(super) struct InodeLeases {
     ends: AtomicU64,
 }
 
+/// A position in the series of invalidations.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LeaseCursor {
+    ends: u64,
+    invalidated: u64,
+}
+
 #[derive(Debug, Default)]
 struct Cache {
     /// Time until which the leases are valid.
@@ -212,6 +219,18 @@ impl InodeLeases {
         }
     }
 
+    /// As [`crate::Cluster::ended_leases`].
+    pub(super) fn ended_since(&self, cursor: &mut LeaseCursor) -> Option<Vec<u64>> {
+        let cache = self.lock();
+        let last =
+            std::mem::replace(cursor, LeaseCursor { ends: self.ends(), invalidated: cache.invalidated });
+        let is_complete = last.ends == cursor.ends
+            && cache.forgotten <= last.invalidated
+            && cache.trusted_until.is_some_and(|until| Instant::now() < until);
+        let later = cache.recent.iter().rev().take_while(|(number, _)| *number > last.invalidated);
+        is_complete.then(|| later.map(|&(_, inode)| inode).collect())
+    }
+
     /// Records that the leader waits for an acknowledgement.
     pub(super) fn note_waiter(&self) {
         self.lock().loans.note_waiter(Instant::now());
@@ -237,8 +256,9 @@ impl InodeLeases {
 
     /// Ends all leases: the next stream may lead to another leader. Returns the time at which their loans lapse.
     pub(super) fn end(&self) -> Option<Instant> {
+        let mut cache = self.lock();
         self.ends.fetch_add(1, Ordering::AcqRel);
-        std::mem::take(&mut *self.lock()).loans.last_lapse()
+        std::mem::take(&mut *cache).loans.last_lapse()
     }
 
     /// Returns the number of calls of [`InodeLeases::end`].

@@ -43,6 +43,7 @@ use inode_leases::InodeLeases;
 use open_files_reporter::OpenFilesReporter;
 use replay::LoggedCall;
 
+pub use inode_leases::LeaseCursor;
 pub(crate) use namenodes::{Namenodes, RpcClient};
 
 /// Maximum number of calls queued for the stream task.
@@ -216,6 +217,11 @@ impl Channel {
     /// Returns the attributes that `at` leads to, or that there is no such name, if this client has a lease on them.
     pub(crate) fn leased(&self, at: &fs::NodeRef) -> Option<Result<fs::Attr>> {
         self.shared.leases.stat(at)
+    }
+
+    /// As [`crate::Cluster::ended_leases`].
+    pub(crate) fn ended_leases(&self, cursor: &mut LeaseCursor) -> Option<Vec<u64>> {
+        self.shared.leases.ended_since(cursor)
     }
 
     /// Returns a number that grows before any answer comes from another leader, or from a restored group.

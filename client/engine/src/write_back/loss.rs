@@ -48,9 +48,7 @@ pub enum Call {
     OpenToReset,
     /// Asks for something in the [`Scope`] of the loss, for a list that would have it, or for refused pages.
     Inspect,
-    /// Reads attributes that would be the older ones.
-    Stat,
-    /// Changes the attributes, or has its permissions checked.
+    /// Reads or changes the attributes. The kernel reads them to check permissions, too.
     Access,
     /// Renames or links it, which could replace a good file or tell readers that it is complete.
     Publish,
@@ -76,18 +74,16 @@ pub enum Verdict {
 pub fn verdict(cause: Cause, call: Call, is_open: bool) -> Verdict {
     use Cause::{Crash, Expiry, Failure, NoRoom, RefusedPages};
     match (cause, is_open, call) {
-        (RefusedPages, true, Call::Use | Call::Open | Call::OpenToReset | Call::Stat | Call::Access) => {
-            Verdict::Works
-        }
+        (RefusedPages, true, Call::Use | Call::Open | Call::OpenToReset | Call::Access) => Verdict::Works,
         (_, true, Call::Close) => Verdict::FailsWithCause,
         (RefusedPages, true, Call::Sync | Call::Reset) => Verdict::Clears,
         (Failure | Expiry | NoRoom | Crash, true, Call::Use | Call::Sync) => Verdict::FailsWithCause,
         (
             Failure | Expiry | NoRoom | Crash,
             true,
-            Call::Open | Call::OpenToReset | Call::Stat | Call::Access | Call::Reset,
+            Call::Open | Call::OpenToReset | Call::Access | Call::Reset,
         ) => Verdict::Fails,
-        (_, false, Call::Use | Call::Close | Call::Sync | Call::Open | Call::Stat)
+        (_, false, Call::Use | Call::Close | Call::Sync | Call::Open)
         | (_, _, Call::Publish | Call::Inspect) => Verdict::Fails,
         (_, false, Call::Access | Call::OpenToReset) => Verdict::Works,
         (_, false, Call::Reset) => Verdict::Clears,
@@ -224,8 +220,7 @@ mod tests {
             (Call::Open, "`open`"),
             (Call::OpenToReset, "`open` with `O_WRONLY` and without `O_APPEND`"),
             (Call::Inspect, "asking for a lost name, extended attribute or page, or for a list with one"),
-            (Call::Stat, "`stat`"),
-            (Call::Access, "`chmod`, `access` and the like"),
+            (Call::Access, "`stat`, `chmod`, `access` and the like"),
             (Call::Publish, "`rename`, `link`"),
             (Call::Reset, "a truncation to zero, accepting the loss"),
         ];

@@ -1,56 +1,107 @@
 //! A program that has lost an exclusive lock must not undo the work of the next holder.
 //!
-//! The lock may stand for any file ([`super::coherence`]), and other processes may act under it. So the mount refuses all changes
-//! until the handles of such locks are closed.
+//! The lock may stand for other files ([`super::coherence`]). So the mount refuses all changes by that program until the lock's
+//! handle is closed. Other programs go on.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use cairn_engine::write_back::Request;
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
 
+use crate::credentials::Caller;
 use crate::kernel_cache::pages::ALL;
 use crate::mount_state::MountState;
+use crate::programs::Program;
 
-/// The numbers of the open handles that have lost an exclusive lock.
 #[derive(Default)]
-pub(crate) struct Fence(Mutex<BTreeSet<u64>>);
+pub(crate) struct Fence {
+    /// The open handles that have lost an exclusive lock, with the programs that held it.
+    lost: Mutex<BTreeMap<u64, BTreeSet<Program>>>,
+    /// The callers of the changes under way, by request.
+    callers: Mutex<BTreeMap<u64, Caller>>,
+}
+
+/// Where a change comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin {
+    Call(Caller),
+    /// The write-back of this inode's pages, which any user of the file may have changed.
+    Pages(u64),
+}
+
+/// A change under way, until it is dropped.
+pub(crate) struct PendingChange<'a>(&'a Fence, u64);
+
+impl Drop for PendingChange<'_> {
+    fn drop(&mut self) {
+        self.0.callers.lock().remove(&self.1);
+    }
+}
 
 impl Fence {
-    pub(crate) fn add(&self, handle: u64) {
-        self.0.lock().insert(handle);
+    pub(crate) fn add(&self, handle: u64, program: Program) {
+        self.lost.lock().entry(handle).or_default().insert(program);
+    }
+
+    /// Records the caller for [`MountState::check_fence_of_request`].
+    pub(crate) fn begin_change(&self, request: u64, caller: Caller) -> PendingChange<'_> {
+        self.callers.lock().insert(request, caller);
+        PendingChange(self, request)
     }
 }
 
 impl MountState {
-    /// Fails if an exclusive lock is lost; waits while that is not known. `of_pages`: the change is the write-back of a mapping.
-    pub(crate) async fn check_fence(&self, of_pages: bool) -> Result<()> {
+    /// Fails if the program of a change has lost an exclusive lock; waits while that is not known.
+    pub(crate) async fn check_fence(&self, origin: Origin) -> Result<()> {
         // Pages are bound to their session, and a timeout would lose them.
-        if let Some(session) = self.locks.session_of_exclusive().filter(|_| !of_pages) {
+        if let (Origin::Call(_), Some(session)) = (origin, self.locks.session_of_exclusive()) {
             match Box::pin(self.cluster.confirm_session(session)).await {
                 // The expiry is being handled in another thread.
                 Err(error) if error.code == ErrorCode::SessionExpired => self.raise_fence(session),
                 confirmed => confirmed?,
             }
         }
-        if self.check_fence_now(of_pages).is_ok() {
+        if self.check_fence_now(origin).is_ok() {
             return Ok(());
         }
         // Another thread may have read the request of the last close.
         self.readers.catch_up().await;
-        self.check_fence_now(of_pages)
+        self.check_fence_now(origin)
+    }
+
+    /// As [`MountState::check_fence_now`], for the request that the calling task executes.
+    pub(crate) fn check_fence_of_request(&self) -> Result<()> {
+        let caller = self.fence.callers.lock().get(&Request::current()).copied();
+        caller.map_or(Ok(()), |caller| self.check_fence_now(Origin::Call(caller)))
     }
 
     /// As [`MountState::check_fence`], for an expiry that the client knows of.
-    pub(crate) fn check_fence_now(&self, of_pages: bool) -> Result<()> {
+    pub(crate) fn check_fence_now(&self, origin: Origin) -> Result<()> {
         if let Some(session) = self.locks.session_of_exclusive()
             && self.cluster.session_id() != Some(session)
         {
             // Another thread is handling the expiry, and may have dropped the uncommitted writes already.
             self.raise_fence(session);
         }
-        if self.fence.0.lock().iter().any(|&number| of_pages || self.files.get(number).is_some()) {
+        if self.fence.lost.lock().is_empty() {
+            return Ok(());
+        }
+
+        let authors = match origin {
+            Origin::Call(caller) => [Program::of(caller)].into(),
+            Origin::Pages(inode) => self.programs.lock().users_of(inode),
+        };
+        let applies = |handle: u64| matches!(origin, Origin::Pages(_)) || self.files.get(handle).is_some();
+        if self
+            .fence
+            .lost
+            .lock()
+            .iter()
+            .any(|(&handle, holders)| applies(handle) && !holders.is_disjoint(&authors))
+        {
             return Err(ErrorCode::Io.because(
-                "change refused: a program has lost an exclusive lock; stop it, or have it close the locked file",
+                "change refused: the program has lost an exclusive lock; restart it, or have it close the locked file",
             ));
         }
         Ok(())
@@ -58,32 +109,32 @@ impl MountState {
 
     /// To be called before the locks of an expired session are forgotten.
     pub(super) fn raise_fence(&self, session: u64) {
-        for (number, pid) in self.locks.exclusive_in(session) {
+        for (number, programs) in self.locks.exclusive_in(session) {
             // Under the lock, so that a release either precedes this or finds the number.
-            let mut fence = self.fence.0.lock();
+            let mut lost = self.fence.lost.lock();
             let Some(handle) = self.files.get(number) else { continue };
-            fence.insert(number);
-            drop(fence);
+            lost.entry(number).or_default().extend(&programs);
+            drop(lost);
             handle.entry.update(|entry| entry.has_lost_exclusive_lock = true);
             tracing::error!(
                 inode = handle.file.inode(),
-                pid,
-                "all changes are refused: an exclusive lock is lost; stop the program that has locked this file"
+                ?programs,
+                "the changes of a program are refused: it has lost an exclusive lock; restart it"
             );
         }
     }
 
     /// To be called after a handle is removed.
     pub(super) async fn lower_fence(&self, number: u64) {
-        if !self.fence.0.lock().contains(&number) {
-            return;
-        }
+        let Some(programs) = self.fence.lost.lock().get(&number).cloned() else { return };
         // Pages that were changed under the lost lock have to be refused, too.
-        for inode in self.page_sessions.inodes() {
+        let mut inodes = self.programs.lock().files_of(&programs);
+        inodes.retain(|&inode| self.page_sessions.has(inode));
+        for inode in inodes {
             if let Err(error) = self.invalidate_pages(inode, ALL).await {
                 tracing::warn!(inode, %error, "pages not dropped after a lost lock");
             }
         }
-        self.fence.0.lock().remove(&number);
+        self.fence.lost.lock().remove(&number);
     }
 }

@@ -11,11 +11,13 @@ use cairn_proto::{Error, ErrorCode, Result, lock};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::fence::Origin;
 use self::waits::{MAX_QUERY_DELAY, interrupt_at, is_in_doubt, sleep_or_signal, until_free, with_deadline};
 use crate::handles::FileHandle;
 use crate::interrupts::{INTERRUPT_TIMEOUT, Signal};
 use crate::locks::{LockOwner, ReleaseState, Waiter};
 use crate::mount_state::MountState;
+use crate::programs::Program;
 
 mod coherence;
 pub(crate) mod fence;
@@ -36,6 +38,7 @@ pub(crate) struct LockRequest {
     pub range: LockRange,
     /// The handle through which the request came.
     pub handle: u64,
+    pub program: Program,
 }
 
 /// What a non-blocking request knows about conflicting owners.
@@ -106,6 +109,8 @@ impl MountState {
         if request.range.mode() == LockMode::Unlocked && self.locks.session_of(request.owner).is_none() {
             return Ok(true);
         }
+        self.locks.add_programs(request.owner, [request.program]);
+        self.list_inherited_files(request.program).await;
         let deadline = self.request_timeout.max_duration().map(|within| Instant::now() + within);
         // The next holder of the lock must see the data written under it.
         let flush = with_deadline(deadline, self.flush_locked(&handle, request, thread));
@@ -114,13 +119,12 @@ impl MountState {
             LockMode::Shared => (flush.await?, Ok(())),
             LockMode::Unlocked => match flush.await {
                 // The lock stays while a later commit could put bytes over those of the next holder. Lost bytes cannot.
-                Err(error) if is_in_doubt(&error) || self.cluster.has_shared_writes() => {
+                Err(error) if is_in_doubt(&error) || self.has_covered_writes(request.owner) => {
                     return Err(error);
                 }
-                flushed => (
-                    flushed.clone().unwrap_or_default(),
-                    flushed.and(self.check_refusals(request.owner, thread)),
-                ),
+                flushed => {
+                    (flushed.clone().unwrap_or_default(), flushed.and(self.check_refusals(request.owner)))
+                }
             },
         };
         if let Some(error) = lack_of_room {
@@ -332,6 +336,7 @@ impl MountState {
                     mount.locks.update(request.owner, request.handle, *session, request.range);
                     if request.range.mode() != LockMode::Unlocked {
                         if let Some(handle) = mount.files.get(request.handle) {
+                            mount.locks.add_programs(request.owner, [request.program, handle.opener]);
                             handle.locked_in.store(*session, Ordering::Release);
                             handle.file.learn_since(attr, asked);
                             mount.confirm_open(&handle);
@@ -342,7 +347,7 @@ impl MountState {
                             mount.invalidate_attributes(inode, attr.version);
                         }
                         mount.refresh_changed_pages(inode).await;
-                        refreshed = mount.refresh_others(inode).await;
+                        refreshed = mount.refresh_covered(request.owner).await;
                     }
                     if mount.cluster.session_id() != Some(*session) {
                         // The session expired after the reply, before the lock was recorded as held.
@@ -425,7 +430,7 @@ impl MountState {
         let Some(session) = self.locks.session_of(owner) else { return Ok(()) };
         self.flush_closed(owner).await.inspect_err(|_| self.locks.note_stalled(owner))?;
         let range = whole_file(LockMode::Unlocked);
-        let unlock = LockRequest { owner, range, handle: 0 }.to_proto();
+        let unlock = LockRequest { owner, range, handle: 0, program: Program::Unknown }.to_proto();
         match self.cluster.set_lock(unlock, Some(session)).await {
             Err(error) if is_in_doubt(&error) => return Err(error),
             Err(error) => tracing::debug!(inode = owner.inode, %error, "lock already released"),
@@ -449,8 +454,8 @@ impl MountState {
     }
 
     /// To be called after a write: discards the write if the locks were lost meanwhile.
-    pub(crate) fn check_locks_after_write(&self, handle: &FileHandle) -> Result<()> {
-        let checked = if handle.has_lost_locks() { Err(lost()) } else { self.check_fence_now(false) };
+    pub(crate) fn check_locks_after_write(&self, handle: &FileHandle, origin: Origin) -> Result<()> {
+        let checked = if handle.has_lost_locks() { Err(lost()) } else { self.check_fence_now(origin) };
         checked.inspect_err(|error| handle.file.abandon(error.clone()))
     }
 
