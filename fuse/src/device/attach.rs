@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -11,6 +11,7 @@ use cairn_host::fd_passing;
 use nix::errno::Errno;
 use nix::mount::{MsFlags, mount};
 use nix::unistd::{getgid, getuid};
+use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
 
 use super::PATH;
 use crate::options::{Atime, MountOptions};
@@ -30,6 +31,15 @@ pub(crate) fn attach(options: &MountOptions) -> io::Result<File> {
         Err(Errno::EPERM) => attach_by_helper(&options.mount_point, &helper_options(options)),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Opens another device of the same mount. Each has its own list of the requests that were read and not answered.
+pub(crate) fn clone_device(device: BorrowedFd<'_>) -> io::Result<File> {
+    const FUSE_DEV_IOC_CLONE: Opcode = opcode::read::<u32>(229, 0);
+    let clone = File::options().read(true).write(true).open(PATH)?;
+    // SAFETY: with this code, the kernel reads one descriptor of 32 bits.
+    unsafe { ioctl(&clone, Setter::<FUSE_DEV_IOC_CLONE, u32>::new(device.as_raw_fd() as u32)) }?;
+    Ok(clone)
 }
 
 /// An option that all file systems have.

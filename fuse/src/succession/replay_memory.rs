@@ -72,7 +72,7 @@ pub(crate) fn log_bytes() -> Option<u64> {
 pub(crate) fn new_log(ledger: &Ledger, mount: &mut MountEntry, bytes: Option<u64>) -> Option<Arc<ReplayLog>> {
     mount.replay_bytes = 0;
     ledger.put([MOUNT, 0, 0], &*mount);
-    let bytes = bytes.filter(|_| mount.can_resend)?;
+    let bytes = bytes?;
     let log = ledger.reserve(bytes).and_then(|()| open_log(ledger, bytes)).inspect_err(|error| {
         tracing::warn!(%error, "no replay log: a crash of this process loses unsynced changes; raise `ulimit -f` and `-v`")
     });

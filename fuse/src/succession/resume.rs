@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use cairn_engine::write_back::{Cause, Loss, ReplayLog, UNKNOWN_FILES};
 use cairn_engine::{Cluster, Handle, Replay, Succession};
-use cairn_host::sd_notify::Stored;
+use cairn_host::sd_notify::{self, Stored};
 use cairn_proto::{Error, ErrorCode, Result};
 use futures::{StreamExt, TryStreamExt};
 
@@ -23,7 +24,7 @@ use super::entries::{
 use super::leave::restore_listings;
 use super::ledger::{Key, Ledger, Recorded};
 use super::replay_memory::{log_bytes, new_log, open_log};
-use crate::device::attach::fixed_options;
+use crate::device::attach::{clone_device, fixed_options};
 use crate::device::kernel::Kernel;
 use crate::device::{Device, Node};
 use crate::locks::LockOwner;
@@ -82,14 +83,28 @@ impl Inheritance {
 
     /// Takes the device and the ledger of a mount.
     pub fn new(device: impl Kernel + 'static, ledger: std::fs::File) -> io::Result<Inheritance> {
-        let read = Inheritance::read(device, ledger)?;
-        if read.left.is_none() && !read.mount.can_resend {
-            return Err(io::Error::other("its process has crashed, and the kernel is older than 6.9"));
-        } else if read.left.is_none() {
-            // At once: until then, not even SIGKILL ends a program that waits for such a request.
+        let mut read = Inheritance::read(device, ledger)?;
+        // At once: until then, not even SIGKILL ends a program that waits for a request which the crashed process has read.
+        if read.left.is_none() && read.mount.can_resend {
             read.device.resend()?;
+        } else if read.left.is_none() {
+            read.abort_requests()?;
         }
         Ok(read)
+    }
+
+    /// Fails the requests that a kernel before 6.9 cannot send again. It does so when their descriptor is closed everywhere, and
+    /// a clone keeps the mount meanwhile.
+    fn abort_requests(&mut self) -> io::Result<()> {
+        let clone = clone_device(self.device.kernel.file().ok_or(io::ErrorKind::Unsupported)?)?;
+        sd_notify::store(KEPT_FILES[0], clone.as_fd())?;
+        self.device = Device::new(clone, self.mount.root);
+        // The pages may have the bytes of a write that fails.
+        self.files.iter_mut().for_each(|(_, file)| file.pages = None);
+        tracing::warn!(
+            "calls that were under way at the crash fail with ECONNABORTED: Linux before 6.9 cannot repeat them"
+        );
+        Ok(())
     }
 
     fn read(device: impl Kernel + 'static, ledger: std::fs::File) -> io::Result<Inheritance> {
