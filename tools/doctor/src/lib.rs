@@ -13,6 +13,7 @@ mod explain;
 mod finding;
 mod gateways;
 mod kerberos;
+mod kernel;
 mod machine;
 mod port;
 mod rights;
@@ -136,6 +137,7 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
         machine::check_fuse(&machine::examine_fuse(), wants(Role::Mount), others, &mut findings);
     }
     if args.role.is_empty() || wants(Role::Mount) {
+        kernel::check(&kernel::release(), &mut findings);
         machine::check_mounts(ANSWER_TIMEOUT, &mut findings);
     }
     for (role, name) in [(Role::Hdfs, "hdfs"), (Role::S3, "s3")] {
