@@ -45,6 +45,7 @@ verify-all: verify semver long-tests
     just explore 1200 --doors
     tests/upgrade.sh
     just hosts
+    just kernels
     just conformance all
 
 # Checks that cairn-client is compatible with release 0.3.0. Needs cargo-semver-checks and the whole history.
@@ -75,6 +76,10 @@ deb:
 # The package on booted Debian hosts: upgrade, reboots, disks, addresses, leaving (tests/hosts/). Needs root.
 hosts *SCENARIOS:
     tests/hosts/run.sh {{SCENARIOS}}
+
+# Mount tests on Debian's Linux 6.1 and 6.12 under QEMU (tests/kernels/): `just kernels`, or `just kernels 6.1 mapped::`.
+kernels *VERSION_AND_FILTERS:
+    tests/kernels/run.sh {{VERSION_AND_FILTERS}}
 
 # Random operations, checked content and file stressors on a directory of a mount. Needs fsx, fio and stress-ng.
 torture directory:
@@ -130,9 +135,9 @@ install-deny:
 
 # Installs what `verify-all` needs, on Debian 12.
 install-test-tools: install-lints install-deny
-    just apt acl attr chromium curl debootstrap default-jdk-headless dpkg-dev e2fsprogs faketime fio fuse3 iproute2 \
-        krb5-admin-server krb5-kdc krb5-user libacl1-dev npm postgresql procps python3-venv rclone rsync sqlite3 stress-ng \
-        systemd-container xfsprogs
+    just apt acl attr chromium cpio curl debootstrap default-jdk-headless dpkg-dev e2fsprogs faketime fio fuse3 iproute2 \
+        kmod krb5-admin-server krb5-kdc krb5-user libacl1-dev npm postgresql procps python3-venv rclone rsync sqlite3 stress-ng \
+        qemu-system-x86 systemd-container xfsprogs xz-utils
     cargo install --locked cargo-deb cargo-nextest cargo-semver-checks fsx pjdfstest
 
 # Installs what `release` needs, except Helm, on Debian or Ubuntu.
