@@ -86,7 +86,10 @@ async fn propose(member: &Arc<Member>, recalls: &Recalls, run: RunSchedule) -> R
     commit_barrier::pass(member, recalls, scope).await?;
     match member.proposer.propose(own(mutation::Op::RunSchedule(run))).await?.result {
         Some(outcome::Result::Error(error)) => {
-            error.delegation.into_iter().for_each(|conflict| recalls.send(conflict, &member.sessions));
+            error
+                .delegation
+                .into_iter()
+                .for_each(|conflict| recalls.resolve(conflict, &member.sessions, &member.replication));
             Err(error.into())
         }
         _ => Ok(()),
