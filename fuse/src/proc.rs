@@ -52,13 +52,15 @@ pub(crate) fn has_thread(process: u32, thread: u32) -> bool {
     matches!(Errno::result(result), Ok(_) | Err(Errno::EPERM))
 }
 
-/// Returns the inodes of one file system of which a process has descriptors. Causes no request, but may block.
+/// Returns the inodes of one file system that a process has open. Causes no request, but may block.
 pub(crate) fn open_inodes(process: u32, device_number: &str) -> Vec<u64> {
     let inode = |link: fs::DirEntry| {
         let found = rustix::fs::statx(CWD, link.path(), AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
         (format!("{}:{}", found.stx_dev_major, found.stx_dev_minor) == device_number).then_some(found.stx_ino)
     };
-    fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten().filter_map(inode).collect()
+    // Only root may follow the links to mapped files.
+    let lists = ["fd", "map_files"].map(|links| fs::read_dir(format!("/proc/{process}/{links}")));
+    lists.into_iter().flatten().flatten().flatten().filter_map(inode).collect()
 }
 
 #[cfg(test)]

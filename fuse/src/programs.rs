@@ -65,10 +65,8 @@ impl Programs {
 
     /// Records that a program has a descriptor of a file. That may be of any handle.
     pub(crate) fn inherit(&mut self, inode: u64, program: Program) {
-        if !self.uses(program, inode) {
-            for handle in self.handles_of(inode).collect::<Vec<_>>() {
-                self.add_user(inode, handle, program);
-            }
+        for handle in self.handles_of(inode).collect::<Vec<_>>() {
+            self.add_user(inode, handle, program);
         }
     }
 

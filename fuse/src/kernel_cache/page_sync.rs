@@ -38,8 +38,9 @@ impl MountState {
         Ok(inodes)
     }
 
-    /// False if the mount cannot open the file, or pages were refused.
+    /// False if the mount is restarting or cannot open the file, or pages were refused.
     async fn sync_pages(self: &Arc<MountState>, inode: u64) -> bool {
+        let Ok(_syncing) = self.activity.syncing.try_read() else { return false };
         self.await_short_reads(inode).await;
         for node in self.aliases.all(inode) {
             if !self.sync_node(node).await {

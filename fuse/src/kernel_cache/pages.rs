@@ -124,14 +124,32 @@ impl MountState {
         }
     }
 
-    /// Drops the pages of all nodes of a file but the `current` one, before the reply to a change.
-    pub(crate) async fn drop_outdated_pages(self: &Arc<MountState>, inode: u64, current: Option<Node>) {
+    /// To be called before the reply to a change of the content. It makes the kernel skip a `gap` after its old size.
+    pub(crate) async fn after_own_change(self: &Arc<MountState>, node: Node, gap: Range<u64>) {
+        let inode = node.inode();
+        if self.aliases.all(inode).count() > 1 {
+            Box::pin(self.drop_outdated_pages(inode, ALL, Some(node))).await;
+        } else if !gap.is_empty() && self.has_changed_pages(inode) {
+            // Another client may have filled it, and the old last page has zeros there.
+            if self.handles_of(inode).iter().any(|handle| handle.readable) {
+                Box::pin(self.drop_outdated_pages(inode, gap, None)).await;
+            }
+        }
+    }
+
+    /// Drops pages of all nodes of a file but the `current` one, before the reply to a change.
+    pub(crate) async fn drop_outdated_pages(
+        self: &Arc<MountState>,
+        inode: u64,
+        range: Range<u64>,
+        current: Option<Node>,
+    ) {
         let mount = Arc::clone(self);
         let others = move |device: &Device, node| {
-            if Some(node) == current { Ok(()) } else { device.invalidate_pages(node, ALL) }
+            if Some(node) == current { Ok(()) } else { device.invalidate_pages(node, range.clone()) }
         };
         let task = tokio::spawn(async move { mount.notify_pages(inode, others).await });
-        // The pages are marked as invalid, so after an error the next refresh drops them.
+        // The pages count as changed, so after an error the next refresh drops them.
         let _ = tokio::time::timeout(LOCKED_PAGE_WAIT, task).await;
     }
 

@@ -282,7 +282,9 @@ impl MountState {
     fn opened(&self, caller: Caller, file: Handle, flags: i32, drop: Option<PageDrop>) -> Opened {
         let wanted = OpenFlags::from(flags);
         let (inode, request) = (file.inode(), Request::current());
-        let opener = Program::of(caller);
+        // With `idmap`, only a create names the user, so no lock would be of the same one.
+        let opener =
+            Program::of(if self.options.idmap { Caller { uid: u32::MAX, ..caller } } else { caller });
         let entry = FileEntry {
             inode,
             flags,

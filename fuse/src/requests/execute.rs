@@ -3,6 +3,7 @@
 //! With `default_permissions`, the kernel checks permissions itself. It also handles operations such as
 //! `poll` itself: after the reply "not implemented", it does not send them again.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use crate::credentials::Caller;
 use crate::device::reply::{Listing, Opened, Reply};
 use crate::device::request::{Change, Header, Lock, OP_NAMES, Operation};
 use crate::interrupts::{Effect, Signal};
+use crate::kernel_cache::pages::ALL;
 use crate::locks::LockOwner;
 use crate::losses::ACCEPT_LOSS;
 use crate::mount_state::MountState;
@@ -75,14 +77,18 @@ pub(super) fn is_unrepeatable(operation: &Operation) -> bool {
     }
 }
 
-/// Whether an operation changes the content of its own node.
-fn changes_content(operation: &Operation) -> bool {
+/// For a call that changes the content of its node, returns the range by which it extends the file without writing.
+fn gap_of_change(mount: &MountState, inode: u64, operation: &Operation) -> Option<Range<u64>> {
     use Operation::*;
-    match operation {
-        Open { flags, .. } => flags & libc::O_TRUNC != 0,
-        SetAttr { change, .. } => change.size.is_some(),
-        _ => matches!(operation, Write { .. } | Fallocate { .. }),
-    }
+    let end = match operation {
+        Write { write, .. } if !write.from_cache => write.offset,
+        Fallocate { offset, length, .. } => offset.saturating_add(*length),
+        // The kernel drops the node's pages.
+        Open { flags, .. } if flags & libc::O_TRUNC != 0 => 0,
+        SetAttr { change, .. } if change.size.is_some() => 0,
+        _ => return None,
+    };
+    Some(mount.kernel_cache.least_size(inode)..end)
 }
 
 fn adds_name(operation: &Operation) -> bool {
@@ -162,7 +168,7 @@ pub(super) async fn execute(
     let is_call = !matches!(&operation, Operation::Write { write, .. } if write.from_cache);
     let _change = (is_call && is_unrepeatable(&operation))
         .then(|| mount.fence.begin_change(header.number(), header.caller));
-    let changes_content = is_call && changes_content(&operation);
+    let gap = gap_of_change(mount, header.node.inode(), &operation);
     check_change(mount, header.caller, &operation)
         .await
         .map_err(|error| errno(name, header.node.inode(), &error))?;
@@ -177,8 +183,8 @@ pub(super) async fn execute(
                 let applied = Box::pin(mount.cluster.wait_until_applied()).await;
                 applied.map_err(|error| errno(name, header.node.inode(), &error))?;
             }
-            if changes_content && mount.aliases.all(header.node.inode()).count() > 1 {
-                Box::pin(mount.drop_outdated_pages(header.node.inode(), Some(header.node))).await;
+            if let Some(gap) = gap {
+                mount.after_own_change(header.node, gap).await;
             }
             mount.last_attrs.record(header.node, &reply);
             return Ok(reply);
@@ -189,7 +195,7 @@ pub(super) async fn execute(
     // The kernel copies a write into its pages first, and may keep them if the write fails.
     if writer.and_then(|handle| mount.files.get(handle)).is_some_and(|handle| !handle.uncached) {
         mount.forget_lost_pages(header.node.inode());
-        Box::pin(mount.drop_outdated_pages(header.node.inode(), None)).await;
+        Box::pin(mount.drop_outdated_pages(header.node.inode(), ALL, None)).await;
     }
     if error.code == ErrorCode::Stale {
         mount.dentries.contest(header.node);

@@ -44,6 +44,8 @@ pub(crate) struct Activity {
     passed_on: Mutex<Option<Vec<Bytes>>>,
     /// Held for reading during a notification in which the kernel may wait for requests.
     pub notifying: Arc<RwLock<()>>,
+    /// Held for reading while the mount syncs a file of its own, which needs requests to be read.
+    pub syncing: RwLock<()>,
 }
 
 impl Activity {
@@ -172,6 +174,7 @@ impl MountState {
     async fn try_to_leave(self: &Arc<MountState>, wait: Duration) -> Result<Option<Leaving>> {
         let mut leaving =
             Leaving { mount: self.clone(), runtime: Handle::current(), notifying: None, has_left: false };
+        let Ok(_no_syncs) = timeout(wait, self.activity.syncing.write()).await else { return Ok(None) };
         self.readers.pause().await;
         if timeout(wait, self.activity.until_answered(false)).await.is_err() {
             return Ok(None);
