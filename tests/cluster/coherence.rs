@@ -17,8 +17,6 @@ use crate::two_mounts::{MountPoint, TwoMounts, detach};
 
 /// Long enough that no session expires on a busy machine.
 const LEASE: &str = "20";
-/// Time for which the kernel may use cached names and attributes, with a margin.
-const A_SECOND: Duration = Duration::from_millis(1200);
 
 /// A third mount, whose kernel caches neither names nor attributes.
 struct Eager {
@@ -138,8 +136,7 @@ fn a_change_under_an_open_file_is_seen_though_its_time_was_put_back(mounts: &Two
         writer.write_all_at(content.repeat(2000).as_bytes(), 0).unwrap();
         writer.set_modified(time).unwrap();
         drop(writer);
-        thread::sleep(A_SECOND);
-        assert_eq!(start(), content);
+        mounts.wait_for("the new content", || start() == content);
         assert_eq!(fs::metadata(&there).unwrap().modified().unwrap(), time, "nobody is shown another time");
     }
 }

@@ -43,11 +43,6 @@ fn two_mounts_agree_on_who_was_first() {
 
 #[test]
 fn a_rename_below_a_directory_that_the_other_mount_has_renamed_fails_no_call() {
-    // Other users' mounts may not see the calls of programs.
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: needs root");
-        return;
-    }
     let Some(mounts) = TwoMounts::up(LEASE) else { return };
     for round in 0..10 {
         let [old, new] = ["old", "new"].map(|name| format!("{name}{round}"));

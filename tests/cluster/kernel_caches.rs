@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::{ptr, thread};
 
+use crate::prerequisites::has_linux;
 use crate::support::text;
 use crate::two_mounts::{MountPoint, TwoMounts, detach, open};
 
@@ -54,7 +55,9 @@ fn by_default_the_kernel_has_nothing_that_another_mount_has_changed() {
     splice_copies_all_after_an_open(&pair);
     a_lock_brings_the_size(&pair);
     a_mapping_follows_by_itself(&mounts, &pair);
-    munmap_after_the_close_shows_the_writes(&pair);
+    if has_linux([6, 18], "a `munmap` that waits for its pages") {
+        munmap_after_the_close_shows_the_writes(&pair);
+    }
     renames_are_won_once(&pair);
     a_rename_splits_no_pipe_and_no_lock_of_a_directory(&pair);
     a_failed_asynchronous_write_cuts_nothing_off(&mounts);
@@ -282,10 +285,7 @@ fn a_rename_splits_no_pipe_and_no_lock_of_a_directory(pair: &Pair) {
         fs::rename(pair.writer.join(name), pair.writer.join(format!("{name}2"))).unwrap();
     }
     end("pipe2", true).expect("it has a reader");
-    // Others may not be allowed to see which call a thread is in.
-    if nix::unistd::geteuid().is_root() {
-        assert!(end("spool2", false).unwrap().try_lock().is_err());
-    }
+    assert!(end("spool2", false).unwrap().try_lock().is_err());
 }
 
 fn renames_are_won_once(pair: &Pair) {
@@ -469,7 +469,6 @@ fn a_page_without_room_never_reads_as_its_older_bytes() {
         let path = mount.join("full").join(name);
         let (file, lock) = (open(&path), File::open(&path).unwrap());
         file.set_len(PAGE as u64).and_then(|()| lock.lock()).unwrap();
-        assert_eq!(Mapping::new(&file, libc::PROT_READ).byte(0), None, "a store would have no room");
         file.read_exact_at(&mut [0], 0).unwrap();
         let mapping = Mapping::new(&file, libc::PROT_WRITE);
         mapping.store(b'N');

@@ -216,11 +216,6 @@ fn a_lock_shows_a_mapping_what_was_written_through_an_alias() {
 
 #[test]
 fn an_unlock_keeps_the_pages_that_it_writes_back() {
-    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    let is_old = release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).lt([6, 18]);
-    if is_old || !fs::read_dir("/proc/self/map_files").unwrap().flatten().any(|link| link.path().exists()) {
-        return eprintln!("skipped: needs root and Linux 6.18");
-    }
     let Some(mounts) = TwoMounts::up("30") else { return };
     let (file, lock) = (open(&mounts.first.join("mapped")), open(&mounts.first.join("lock")));
     let mut mapping = Mapping::of(&file, 1);

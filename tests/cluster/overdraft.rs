@@ -65,11 +65,11 @@ fn exhaust(cluster: &Cluster, directory: &str) {
 #[test]
 fn stores_are_kept_after_others_have_used_up_the_overdraft_and_further_holes_are_refused() {
     let Some(mounts) = TwoMounts::up("30") else { return };
-    let names = ["changed", "read", "mapped"];
+    let names = ["changed", "read"];
     limit(&mounts.cluster, "/full", &names, BLOCK);
     let files = names.map(|name| open(&mounts.second.join("full").join(name)));
     files.iter().for_each(|file| file.set_len(8192).unwrap());
-    let [changed, read, mapped] = &files;
+    let [changed, read] = &files;
     let reads_hole = |file: &std::fs::File| file.read_exact_at(&mut [0], 4096).is_ok();
     assert!(reads_hole(changed));
     let map = |file: &std::fs::File| Mapping::new(file, libc::PROT_READ | libc::PROT_WRITE);
@@ -81,7 +81,7 @@ fn stores_are_kept_after_others_have_used_up_the_overdraft_and_further_holes_are
     changed.sync_all().unwrap();
     assert!(mounts.cluster.ok(&["cat", "/full/changed"]).starts_with('N'));
     wait_until("the cached hole is dropped", || !reads_hole(changed));
-    assert_eq!((reads_hole(read), map(mapped).byte(0)), (true, None));
+    assert_eq!((reads_hole(read), map(changed).byte(4096)), (true, None));
     mounts.cluster.ok(&["quota", "set", "/full", "--bytes", "8G"]);
-    wait_until("the hole has room", || map(mapped).byte(0) == Some(0));
+    wait_until("the hole has room", || map(changed).byte(4096) == Some(0));
 }

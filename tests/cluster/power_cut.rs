@@ -154,6 +154,7 @@ fn a_power_cut_leaves_the_old_or_the_new_content_of_synced_files() {
         File::open(place).unwrap().sync_all().unwrap();
         change(place, &blocks, &mut log, 0);
     }
+    let session = site.cluster.session_of(point)["session"].to_string();
     thread::sleep(UNTIL_COMMITTED);
     for place in [point, &own] {
         let blocks = OpenOptions::new().write(true).open(place.join("blocks")).unwrap();
@@ -165,6 +166,8 @@ fn a_power_cut_leaves_the_old_or_the_new_content_of_synced_files() {
     for place in [point, &own] {
         check(place);
     }
+    // Its chunks are open as long as it is revocable. A recall of its directory may have ended it already.
+    site.cluster.run(&["sessions", "end", &session]);
     // Missing replicas of the same chunks are restored.
     site.cluster.wait_healed();
     let Site { cluster, point, disk } = site;

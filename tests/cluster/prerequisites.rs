@@ -14,6 +14,17 @@ pub fn missing(why: &str) {
     let _ = io::stderr().write_all(format!("{SKIPPED}: {why}\n").as_bytes());
 }
 
+/// Returns whether the kernel has this version or a later one, and reports `what` as skipped if not.
+pub fn has_linux([major, minor]: [u32; 2], what: &str) -> bool {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").expect("the kernel's version");
+    let is_recent =
+        release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).ge([major, minor]);
+    if !is_recent {
+        eprintln!("{SKIPPED}: {what} needs Linux {major}.{minor}");
+    }
+    is_recent
+}
+
 /// Returns whether `program` is in `PATH`, and reports it as [`missing`] if not.
 #[track_caller]
 pub fn is_installed(program: &str) -> bool {

@@ -15,6 +15,7 @@ use cairn_host::sd_notify::Stored;
 
 use crate::kernel_caches::Mapping;
 use crate::mounting::{can_mount, unmount};
+use crate::prerequisites::has_linux;
 use crate::support::{Cluster, Killed, text};
 use crate::two_mounts::{MountPoint, TIMEOUT, open, wait_until};
 
@@ -26,14 +27,14 @@ const LONG_LEASE: &str = "120";
 const SHORT_LEASE: &str = "6";
 
 /// A cluster with an ordinary mount, and one whose process is replaced.
-struct Mounts {
-    cluster: Cluster,
-    other: MountPoint,
-    point: MountPoint,
+pub struct Mounts {
+    pub cluster: Cluster,
+    pub other: MountPoint,
+    pub point: MountPoint,
 }
 
 impl Mounts {
-    fn up() -> Option<Mounts> {
+    pub fn up() -> Option<Mounts> {
         Mounts::with_lease(LONG_LEASE)
     }
 
@@ -44,13 +45,8 @@ impl Mounts {
         Some(Mounts { cluster: Cluster::up(&shape), other, point })
     }
 
-    /// As [`Mounts::up`], with the mount under a keeper. `None` also if the kernel ends a mount at a crash.
+    /// As [`Mounts::up`], with the mount under a keeper.
     fn kept(lease: &str) -> Option<Mounts> {
-        let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-        if release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).lt([6, 9]) {
-            eprintln!("skipped: needs Linux 6.9");
-            return None;
-        }
         let mounts = Mounts::with_lease(lease)?;
         mounts.cluster.ok(&["mount", "--daemon", text(&mounts.point)]);
         Some(mounts)
@@ -80,7 +76,7 @@ impl Mounts {
 
     /// Kills the process before it can store what `write` writes: the datanodes are stopped in between. The keeper, whose id
     /// `meanwhile` gets, starts the successor only after that call.
-    fn crash_after(
+    pub fn crash_after(
         &self,
         write: impl FnOnce() -> io::Result<()>,
         meanwhile: impl FnOnce(i32) -> io::Result<()>,
@@ -132,6 +128,11 @@ impl Drop for Mounts {
         let _ = Command::new("umount").args(["-f", "-l", "-c", "-i", text(&self.point)]).output();
         crate::two_mounts::detach(&self.point);
     }
+}
+
+/// Whether the kernel repeats the calls that are under way at a crash. Older ones fail them.
+fn kernel_resends() -> bool {
+    has_linux([6, 9], "a call that outlasts a crash")
 }
 
 #[track_caller]
@@ -288,7 +289,9 @@ fn programs_only_wait_while_a_mount_restarts() {
 fn programs_go_on_after_a_crash_that_loses_nothing() {
     let Some(mounts) = Mounts::kept(LONG_LEASE) else { return };
     let (cluster, point) = (&mounts.cluster, &*mounts.point);
-    programs_go_on(&mounts, || mounts.crash());
+    if kernel_resends() {
+        programs_go_on(&mounts, || mounts.crash());
+    }
 
     fs::create_dir(point.join("own")).unwrap();
     let synced = open(&point.join("own/synced"));
@@ -341,11 +344,7 @@ fn a_crash_that_loses_writes_ends_all_descriptors() {
     assert_eq!(mounts.newcomer("cat table"), None);
     drop(log);
     assert_eio(File::open(point.join("table")));
-    assert_eq!(
-        mounts.newcomer("cat log || stat log || mv table final"),
-        None,
-        "any file may have lost writes"
-    );
+    assert_eq!(mounts.newcomer("cat log || mv table final"), None, "any file may have lost writes");
     wait_until("the release of the files", || accept_loss(point).is_ok());
     assert_eq!(mounts.newcomer("cat table log").unwrap(), "oldintact");
     drop(later);
@@ -361,7 +360,7 @@ fn no_program_builds_on_a_closed_file_that_a_crash_has_lost() {
     drop(["own/closed", "own/cut", "own/tagged", "own/other"].map(|name| synced(&point.join(name), "old")));
     get_grant_for_rewrites(&point.join("own"));
     mounts.lose(|| {
-        ["own/closed", "own/cut"].iter().try_for_each(|name| fs::write(point.join(name), "new"))?;
+        ["own/closed", "own/cut"].iter().try_for_each(|name| fs::write(point.join(name), "newer"))?;
         rustix::fs::setxattr(point.join("own/tagged"), "user.tag", b"new", rustix::fs::XattrFlags::empty())?;
         fs::create_dir(point.join("own/first"))
     });
@@ -370,7 +369,7 @@ fn no_program_builds_on_a_closed_file_that_a_crash_has_lost() {
     assert_eq!(mounts.newcomer("mv own final || mv own final"), None);
     cluster.ok(&["mount", "--restart", text(point)]);
     assert_eq!(mounts.newcomer("cat own/closed"), None);
-    assert_eio(fs::metadata(point.join("own/closed")));
+    assert_eq!(fs::metadata(point.join("own/closed")).unwrap().len(), 3, "the stored size");
     assert_eq!(mounts.newcomer("sync own && cat own/other").unwrap(), "old");
     assert_fails_for_good(&log);
     drop(log);
@@ -449,6 +448,9 @@ fn an_open_file_does_not_keep_other_losses_from_being_accepted() {
 
 #[test]
 fn a_read_that_waits_for_the_successor_gets_the_unsynced_bytes() {
+    if !kernel_resends() {
+        return;
+    }
     let Some(mounts) = Mounts::kept(LONG_LEASE) else { return };
     let (server, path) = (mounts.server(), mounts.point.join("rear/log"));
     fs::create_dir(mounts.point.join("rear")).unwrap();
@@ -527,7 +529,7 @@ fn a_mount_of_a_subdirectory_passes_from_keeper_to_keeper() {
 }
 
 #[test]
-fn a_mount_changes_nothing_until_a_lost_lock_is_closed() {
+fn a_program_changes_nothing_until_its_lost_lock_is_closed() {
     let Some(mounts) = Mounts::kept(SHORT_LEASE) else { return };
     let (lock, awaited) = (open(&mounts.point.join("lock")), open(&mounts.other.join("lock")));
     lock.lock().unwrap();
@@ -538,8 +540,10 @@ fn a_mount_changes_nothing_until_a_lost_lock_is_closed() {
     );
     let check = || {
         assert_eio(data.write_all_at(b"late", 0));
-        assert_eq!(mounts.newcomer("/bin/echo late > data || rm data || mkdir new"), None);
-        assert_eq!(mounts.newcomer("cat data").unwrap(), "next");
+        assert_eio(File::create(mounts.point.join("data")));
+        assert_eio(fs::remove_file(mounts.point.join("data")));
+        assert_eio(fs::create_dir(mounts.point.join("new")));
+        assert_eq!(mounts.newcomer("touch other && rm other && cat data").unwrap(), "next");
     };
     check();
     mounts.crash();

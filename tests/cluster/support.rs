@@ -295,6 +295,13 @@ impl Cluster {
             .into()
     }
 
+    /// Returns the session of the mount at `point` as `cairn sessions` shows it, or null.
+    #[track_caller]
+    pub fn session_of(&self, point: &Path) -> Value {
+        let clients: Vec<Value> = serde_json::from_str(&self.ok(&["sessions", "--json"])).expect("JSON");
+        clients.into_iter().find(|it| it["place"] == text(point) && it["session"] != 0).unwrap_or_default()
+    }
+
     /// Returns the process ID of a node.
     #[track_caller]
     pub fn pid(&self, name: &str) -> u32 {

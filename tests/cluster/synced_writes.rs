@@ -81,6 +81,14 @@ fn waits_for(status: &Value, reason: &str) -> bool {
     status["waits"][0]["reason"] == reason
 }
 
+/// Asks for the end of the dead mount's session, which has to wait for datanodes. Returns its number.
+fn begin_to_end_session(mounts: &TwoMounts) -> String {
+    let session = mounts.cluster.session_of(&mounts.second)["session"].to_string();
+    let refusal = mounts.cluster.fails(&["sessions", "end", &session]);
+    assert!(refusal.contains("--force"), "{refusal}");
+    session
+}
+
 fn replica_files(mounts: &TwoMounts, datanode: &str, suffix: &str) -> Vec<PathBuf> {
     let below = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let files = below(&mounts.cluster.dir().join(datanode).join("chunks")).flat_map(|part| below(&part));
@@ -103,6 +111,7 @@ fn a_damaged_replica_does_not_outvote_a_late_one() {
     ["dn1", "dn2", "dn3"].into_iter().for_each(|name| cluster.kill(name));
     damage_replicas(&mounts, "dn1");
     cluster.cluster_verb(&["start", "nn1", "nn2", "nn3", "dn1"]);
+    begin_to_end_session(&mounts);
     let status = cluster.wait_for("the wait for the late datanodes", |status| {
         waits_for(status, "commit_records") && status["waits"][0]["nodes"].as_array().unwrap().len() == 2
     });
@@ -118,9 +127,8 @@ fn root_ends_the_wait_for_datanodes_only_by_force() {
     let cluster = &mounts.cluster;
     write_and_die(&mounts, || ());
     cluster.cluster_verb(&["kill", "dn1", "dn2", "dn3"]);
-    let status = cluster.wait_for("the wait", |status| waits_for(status, "commit_records"));
-    let session = status["waits"][0]["session"].to_string();
-    assert!(cluster.fails(&["sessions", "end", &session]).contains("--force"));
+    let session = begin_to_end_session(&mounts);
+    cluster.wait_for("the wait", |status| waits_for(status, "commit_records"));
     cluster.ok(&["sessions", "end", "--force", &session]);
     assert!(cluster.ok(&["ls", "/own"]).contains("log"));
     assert!(cluster.fails(&["sessions", "end", &session]).contains("no session"));
@@ -138,6 +146,7 @@ fn an_open_chunk_without_checksum_files_waits_for_root_and_is_rebuilt() {
         replica_files(&mounts, datanode, "crc").iter().for_each(|path| fs::remove_file(path).unwrap());
         cluster.start(datanode);
     }
+    begin_to_end_session(&mounts);
     let status = cluster.wait_for("the wait", |status| waits_for(status, "commit_records"));
     cluster.ok(&["sessions", "end", "--force", &status["waits"][0]["session"].to_string()]);
     let committed: String = (0..LINES).map(line).collect();
@@ -157,12 +166,11 @@ fn the_session_of_a_running_mount_is_ended_with_its_synced_writes() {
         log.sync_data().unwrap();
     }
     log.lock().unwrap();
-    let sessions: Vec<Value> = serde_json::from_str(&mounts.cluster.ok(&["sessions", "--json"])).unwrap();
-    let own = sessions.iter().find(|session| session["pid"] == mounts.serving.id()).unwrap();
+    let own = mounts.cluster.session_of(&mounts.second);
     mounts.cluster.ok(&["sessions", "end", &own["session"].to_string()]);
     assert_complete(&mounts);
     File::open(mounts.first.join("own/log")).unwrap().try_lock().expect("the lock has ended");
-    // The mount changes nothing while the file of a lost lock is open.
+    // A program changes nothing while the file of its lost lock is open.
     assert!(fs::write(mounts.second.join("later"), "early").is_err());
     drop(log);
     // A change that the mount sends before it has heard of the end fails with the session.

@@ -380,13 +380,13 @@ fn a_partly_overwritten_file_cannot_be_opened() {
     let Some((cluster, point)) = crate::mounting::mounted() else { return };
     let web = Web::start(&cluster, "root");
     std::fs::write(point.join("f"), [0; 8192]).unwrap();
-    let file = std::sync::Arc::new(std::fs::File::options().write(true).open(point.join("f")).unwrap());
-    let write = crate::unfinished_write::UnfinishedWrite::begin(&file, &[1; 4096]);
+    let mut file = std::fs::File::options().write(true).open(point.join("f")).unwrap();
+    // The close below also ends the rewrite of another thread.
+    std::thread::scope(|scope| scope.spawn(|| file.write_all(&[1; 4096])).join().unwrap()).unwrap();
     // The close of a reader commits the page.
     std::fs::read(point.join("f")).unwrap();
     let locate = || web.ask("GET", "/f", "GETFILEBLOCKLOCATIONS");
     assert_eq!(locate().exception().1, "IOException");
-    write.finish();
     drop(file);
     assert_eq!(locate().status, 200);
 }

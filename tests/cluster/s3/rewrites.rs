@@ -6,12 +6,10 @@ use std::net::TcpStream;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 
 use super::client::S3;
 use crate::isolation::become_cluster_root;
 use crate::mounting::mounted;
-use crate::unfinished_write::UnfinishedWrite;
 
 /// More than the buffers between the gateway and its client hold.
 const LENGTH: u64 = 128 << 20;
@@ -23,16 +21,15 @@ fn downloads_and_copies_do_not_mix_versions() {
     let s3 = S3::numbered(&cluster, 1);
     s3.put("/data", b"");
     s3.put("/data/k", &[1; 8192]);
-    let file = Arc::new(File::options().write(true).open(point.join("data/k")).unwrap());
+    let file = File::options().write(true).open(point.join("data/k")).unwrap();
     let statuses = || {
         let copy = s3.send("PUT", "/data/copy", &[("x-amz-copy-source", "/data/k")], b"");
         [s3.get("/data/k").status, copy.status]
     };
-    let write = UnfinishedWrite::begin(&file, &[2; 4096]);
+    file.write_all_at(&[2; 4096], 0).unwrap();
     // The read commits the write.
     fs::read(point.join("data/k")).unwrap();
     assert_eq!(statuses(), [503; 2]);
-    write.finish();
     file.sync_all().unwrap();
     assert_eq!(statuses(), [200; 2]);
 

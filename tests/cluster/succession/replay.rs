@@ -25,6 +25,9 @@ fn round(top: &Path, number: u64) -> io::Result<()> {
 
 #[test]
 fn programs_notice_none_of_several_kills() {
+    if !kernel_resends() {
+        return;
+    }
     let Some(mounts) = Mounts::kept(LONG_LEASE) else { return };
     let (rounds, is_done) = ([0, 0].map(AtomicU64::new), AtomicBool::new(false));
     let work = |index: usize| {
@@ -112,6 +115,10 @@ fn the_mount_of_a_local_cluster_has_a_keeper() {
     let keeper = nix::unistd::getsid(Some(nix::unistd::Pid::from_raw(server))).unwrap().as_raw();
     fs::create_dir(mounts.other.join("own")).and_then(|()| fs::write(&path, "unsynced")).unwrap();
     kill(server);
+    if !kernel_resends() {
+        // A dying process can still take a request.
+        wait_until("the end of the process", || !Path::new(&format!("/proc/{server}")).exists());
+    }
     assert_eq!(fs::read(&path).unwrap(), b"unsynced");
     // The mount can be stopped without its keeper.
     kill(keeper);

@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::sync::Arc;
 
 use cairn_explorer::{Copies, Origin, Settings};
 
@@ -10,7 +9,6 @@ use super::random_trees::seeds;
 use crate::mounting::{can_mount, mounted};
 use crate::support::text;
 use crate::two_mounts::TwoMounts;
-use crate::unfinished_write::UnfinishedWrite;
 
 fn sync_while_busy(rounds: usize) {
     let settings = Settings { lease_s: 30, timeout_s: 60, ..Settings::new(env!("CARGO_BIN_EXE_cairn")) };
@@ -42,7 +40,7 @@ fn a_part_of_a_rewrite_is_not_taken_for_a_version() {
     };
     fs::create_dir(point.join("d")).unwrap();
     // Each command closes its copy of this descriptor when it starts.
-    let file = Arc::new(File::create(point.join("d/f")).unwrap());
+    let file = File::create(point.join("d/f")).unwrap();
     let pages =
         |letters: &str| letters.chars().map(|letter| letter.to_string().repeat(4096)).collect::<String>();
     let commit = |page: u64, letters: &str| {
@@ -58,12 +56,11 @@ fn a_part_of_a_rewrite_is_not_taken_for_a_version() {
     };
     commit(0, "aa");
     check(0, "aa");
-    // Neither the end within a page nor the sync of another thread proves that the write is over.
-    let write = UnfinishedWrite::begin(&file, (pages("b") + "a").as_bytes());
-    file.sync_all().unwrap();
+    // An end within a page does not prove that the write is over. The read commits it.
+    file.write_all_at((pages("b") + "a").as_bytes(), 0).unwrap();
+    fs::read(point.join("d/f")).unwrap();
     check(24, "aa");
     cluster.ok(&["snapshot", "create", "/d", "s"]);
-    write.finish();
     file.write_all_at(pages("b").as_bytes(), 4096).and_then(|()| file.sync_all()).unwrap();
     check(0, "bb");
     let on_mount = point.join("d/.snapshot/s/f");
@@ -96,14 +93,13 @@ fn a_part_of_a_rewrite_is_not_taken_for_a_version() {
 #[test]
 fn a_source_on_a_mount_shows_the_rewrite_of_another_mount() {
     let Some(mounts) = TwoMounts::up("30") else { return };
-    let file = Arc::new(mounts.both("f").0);
+    let file = mounts.both("f").0;
     let put = || mounts.cluster.run(&["put", "-f", text(&mounts.second.join("f")), "/copy"]).status.code();
     file.write_all_at(&[b'a'; 8192], 0).and_then(|()| file.sync_all()).unwrap();
-    let write = UnfinishedWrite::begin(&file, &[b'b'; 4096]);
+    file.write_all_at(&[b'b'; 4096], 0).unwrap();
     // The read commits the write.
     fs::read(mounts.first.join("f")).unwrap();
     assert_eq!(put(), Some(24));
-    write.finish();
     file.write_all_at(&[b'b'; 4096], 4096).and_then(|()| file.sync_all()).unwrap();
     assert_eq!(put(), Some(0));
     assert!(mounts.cluster.ok(&["cat", "/copy"]) == "b".repeat(8192));

@@ -129,7 +129,7 @@ fn succeed(command: &mut Command) -> Result<Vec<u8>> {
     output.status.success().then_some(output.stdout).ok_or_else(|| Error::other(printed.trim().to_owned()))
 }
 
-/// Whether a mount can outlive a crash on this kernel.
+/// Whether the calls that are under way outlast a crash on this kernel.
 fn kernel_resends() -> bool {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     release.split(['.', '-']).map_while(|number| number.parse::<u32>().ok()).ge([6, 9])
@@ -411,7 +411,7 @@ impl Site for Cluster {
 
     fn accept_losses(&mut self, mount: Mount) {
         let point = &self.mounts[mount.0].point;
-        // By a mutation, the mount learns that its session has expired.
+        // By a mutation, the mount learns whether its session has expired.
         let _ = sys::set_xattr(point, "user.woken", b"");
         wait_until(|| sys::set_xattr(point, "user.cairn.accept_loss", b"").is_ok());
     }

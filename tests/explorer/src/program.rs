@@ -35,7 +35,7 @@ words! {
         "quota" Quota(spare: u64),
         /// Kills a mount's process, reads what is left, and ends the program.
         "kill" Kill(mount: Mount),
-        /// Stops a mount's process until its session has expired, reads what is left, appends to each file, wakes
+        /// Stops a mount's process until its lease is over, reads what is left, appends to each file, wakes
         /// the process, and ends the program.
         "expire" Expire(mount: Mount),
     }

@@ -26,7 +26,7 @@ pub trait Site {
     /// Kills a mount's process after a time, and has a successor take over. Returns at once.
     fn crash(&mut self, _mount: Mount, _after: Duration) {}
 
-    /// Stops a mount, and returns when its session must have expired.
+    /// Stops a mount, and returns when its lease must be over. The next conflict ends its session.
     fn fence(&mut self, mount: Mount);
 
     /// Lets a fenced mount go on.
