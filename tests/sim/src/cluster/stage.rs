@@ -1,7 +1,7 @@
 //! A cluster whose faults follow the script of a [scenario](crate::scenarios).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use cairn_host::Env;
@@ -40,12 +40,15 @@ pub struct Stage {
     pub disks: Vec<(String, SimulatedDisk)>,
     actions: mpsc::UnboundedSender<Action>,
     next_place: AtomicUsize,
+    /// Time at which the script counts as hanging.
+    deadline_ns: Arc<AtomicU64>,
 }
 
 impl Cluster {
     /// Runs the servers until the script has ended.
     pub fn play(mut self, scenario: &Scenario) -> Arc<History> {
         let (actions, mut requested) = mpsc::unbounded_channel();
+        let deadline_ns = Arc::new(AtomicU64::new(nanos(SCRIPT_TIMEOUT)));
         let script = (scenario.script)(Stage {
             seed: self.plan.seed,
             net: self.net.clone(),
@@ -55,6 +58,7 @@ impl Cluster {
             disks: self.datanode_disks(),
             actions,
             next_place: FIRST_PLACE.into(),
+            deadline_ns: deadline_ns.clone(),
         });
         let (done, mut outcome) = oneshot::channel();
         self.machines.start(CHECKER, "play", async move { drop(done.send(script.await)) });
@@ -67,7 +71,9 @@ impl Cluster {
                 Ok(Ok(())) => return self.history,
                 Ok(Err(Failure(what))) => break what,
                 Err(oneshot::error::TryRecvError::Closed) => break "the script panicked".into(),
-                Err(_) if now() >= nanos(SCRIPT_TIMEOUT) => break "the script did not end".into(),
+                Err(_) if now() >= deadline_ns.load(Ordering::Relaxed) => {
+                    break "the script did not end".into();
+                }
                 Err(_) => {}
             }
         };
@@ -86,6 +92,12 @@ impl Stage {
     /// Returns the machines of all namenodes and datanodes.
     pub fn servers(&self) -> Vec<Id> {
         [&self.namenodes[..], &self.datanodes].concat()
+    }
+
+    /// Lets time pass that does not count towards the script's timeout.
+    pub async fn idle(&self, time: Duration) {
+        self.deadline_ns.fetch_add(nanos(time), Ordering::Relaxed);
+        tokio::time::sleep(time).await;
     }
 
     /// Cuts the links between one machine and others, in both directions.

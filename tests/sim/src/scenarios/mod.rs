@@ -65,6 +65,8 @@ pub const ALL: &[Scenario] = scenarios![
     mounts::direct_writes_to_a_delegated_file_reach_the_next_open,
     mounts::appends_to_a_delegated_file_are_stored_once,
     mounts::appends_of_an_expired_session_overwrite_nothing,
+    mounts::a_mount_loses_nothing_in_a_long_outage,
+    mounts::a_mount_gets_errors_after_a_conflict_in_a_long_outage,
     leaders::a_leader_answers_no_read_after_its_lease,
     leaders::late_answers_do_not_extend_a_lease,
     leaders::a_leader_keeps_its_lease_over_slow_links,

@@ -96,12 +96,17 @@ impl Linux {
 
     /// `O_CREAT` is for new names only.
     pub async fn open(self: &Arc<Self>, path: &str, flags: i32) -> Sys<Fd> {
+        self.open_as(0, path, flags).await
+    }
+
+    /// To the mount, all callers of one user are one program. A new file is always root's.
+    pub async fn open_as(self: &Arc<Self>, uid: u32, path: &str, flags: i32) -> Sys<Fd> {
         let (node, mut opened) = if flags & libc::O_CREAT != 0 {
             self.entry(Opcode::Create, self.walk(path).await?, &[(flags | libc::O_EXCL) as u32, 0o644, 0, 0])
                 .await?
         } else {
             let node = self.find(path).await?;
-            (node, self.request(Opcode::Open, node, &[&fields(&[], &[flags as u32, 0])]).await?)
+            (node, self.request_as(uid, Opcode::Open, node, &[&fields(&[], &[flags as u32, 0])]).await?)
         };
         let handle = opened.get_u64_ne();
         self.inode(node).writers.extend((flags & libc::O_RDWR != 0).then_some(handle));
@@ -128,7 +133,7 @@ impl Fd {
             .map(drop)
     }
 
-    /// Reads the whole file.
+    /// Reads the whole file. The call reaches beyond the end, so it asks for expired attributes even without `AUTO_INVAL_DATA`.
     pub async fn read(&self) -> Sys<Vec<u8>> {
         let Fd { linux, node, handle, .. } = self;
         if linux.inode(*node).valid_until <= now() {
@@ -205,7 +210,12 @@ impl Fd {
         let ask = [fields(&[], &[SIZE_AND_HANDLE, 0]), fields(&[self.handle, size], &[0; 16])].concat();
         let reply = self.linux.request(Opcode::SetAttr, self.node, &[&ask]).await?;
         let version = self.linux.inode(self.node).version;
+        let is_resized = self.linux.inode(self.node).size != size;
         self.linux.apply_attr(self.node, version, &reply[16..], ttl_ns(&reply, 0, 8)).await;
+        if is_resized {
+            // Also with `EXPLICIT_INVAL_DATA`.
+            self.linux.drop_pages(self.node, ALL).await;
+        }
         Ok(())
     }
 

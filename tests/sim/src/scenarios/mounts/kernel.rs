@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -21,6 +21,10 @@ pub type Sys<T = ()> = Result<T, i32>;
 
 /// Marks a request that is sent again.
 const RESENT: u64 = 1 << 63;
+
+/// The capabilities of `linux/fuse.h` that the model follows.
+pub const AUTO_INVAL_DATA: u32 = 1 << 12;
+pub const EXPLICIT_INVAL_DATA: u32 = 1 << 25;
 
 /// The operations of `linux/fuse.h` that the model sends.
 #[derive(Clone, Copy)]
@@ -80,18 +84,28 @@ pub struct Queue {
     unanswered: BTreeMap<u64, Vec<u8>>,
     pub unread: VecDeque<u64>,
     answers: BTreeMap<u64, Sys<Bytes>>,
+    /// The first word of the capabilities that the mount has asked for.
+    pub capabilities: u32,
 }
 
 impl Queue {
-    pub fn push(&mut self, opcode: Opcode, node: u64, parts: &[&[u8]]) -> u64 {
+    pub fn push(&mut self, uid: u32, opcode: Opcode, node: u64, parts: &[&[u8]]) -> u64 {
         self.last += 2;
         let body = parts.concat();
-        // The caller is root, in a namespace that the mount cannot see.
-        let header =
-            [fields(&[], &[40 + body.len() as u32, opcode as u32]), fields(&[self.last, node], &[0; 4])];
+        // The caller is in a namespace that the mount cannot see.
+        let header = [
+            fields(&[], &[40 + body.len() as u32, opcode as u32]),
+            fields(&[self.last, node], &[uid, 0, 0, 0]),
+        ];
         self.unanswered.insert(self.last, [header.concat(), body].concat());
         self.unread.push_back(self.last);
         self.last
+    }
+
+    /// Applies the reply to the first request.
+    pub fn finish_init(&mut self, unique: u64) {
+        let reply = self.answers.remove(&unique).and_then(Result::ok).expect("the mount has started");
+        self.capabilities = (&reply[12..]).get_u32_ne();
     }
 
     pub fn read(&mut self) -> Option<&[u8]> {
@@ -117,7 +131,11 @@ impl Queue {
 
 impl Linux {
     pub async fn request(&self, opcode: Opcode, node: u64, parts: &[&[u8]]) -> Sys<Bytes> {
-        let unique = self.queue.lock().push(opcode, node, parts);
+        self.request_as(0, opcode, node, parts).await
+    }
+
+    pub async fn request_as(&self, uid: u32, opcode: Opcode, node: u64, parts: &[&[u8]]) -> Sys<Bytes> {
+        let unique = self.queue.lock().push(uid, opcode, node, parts);
         until(|| self.queue.lock().answers.remove(&unique)).await
     }
 

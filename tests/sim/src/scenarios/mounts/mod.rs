@@ -6,6 +6,7 @@
 mod calls;
 mod delegated_files;
 mod kernel;
+mod long_outage;
 mod owner;
 mod page_cache;
 mod process;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cairn_engine::fs;
+use cairn_engine::{control, fs};
 use futures::future::try_join_all;
 use tokio::sync::oneshot::Receiver;
 
@@ -26,12 +27,15 @@ pub use self::delegated_files::{
     appends_to_a_delegated_file_are_stored_once, direct_writes_to_a_delegated_file_reach_the_next_open,
 };
 use self::kernel::{Linux, Sys};
+pub use self::long_outage::{
+    a_mount_gets_errors_after_a_conflict_in_a_long_outage, a_mount_loses_nothing_in_a_long_outage,
+};
 use self::owner::Owner;
 use self::process::Process;
 use self::program::{Flags, Program};
 use super::actor::Actor;
 use super::{Outcome, pause};
-use crate::client::{at, root};
+use crate::client::{at, ordinary_user, root};
 use crate::cluster::stage::Stage;
 use crate::event;
 use crate::nodes::namenode::LEASE_MS;
@@ -39,7 +43,7 @@ use crate::random::Random;
 
 /// The directories of the owners, who alternate between the mounts.
 const HOMES: [&str; 4] = ["a0", "b0", "a1", "b1"];
-/// Time after which the session of a silent mount has expired.
+/// Time after which the session of a silent mount is revocable.
 const EXPIRY_MS: u64 = 2 * LEASE_MS;
 
 pub async fn programs_notice_no_crash_of_their_mount(stage: &Stage) -> Outcome {
@@ -160,6 +164,20 @@ async fn put(linux: Arc<Linux>, path: &str, flags: i32, content: &[u8]) -> Sys {
     fd.write(0, content).await.and(fd.close().await)
 }
 
+/// Ends the sessions of a silent mount as an administrator, unless a conflict has done so.
+async fn end_sessions(stage: &Stage, mount: &Process) -> Outcome {
+    let administrator = Actor::new(stage).await?;
+    let mut sessions = administrator.all_sessions().await?;
+    sessions.retain(|it| it.client == process::session_name(mount.name));
+    for fs::SessionInfo { session, .. } in sessions {
+        let request = control::EndSessionRequest { session, ..Default::default() };
+        while administrator.end_session(request).await?.is_some() {
+            pause(50).await;
+        }
+    }
+    Ok(administrator.close().await?)
+}
+
 impl World<'_> {
     async fn new(stage: &Stage) -> Outcome<World<'_>> {
         let mounts: [_; 2] = tokio::join!(Process::mount(stage, "a"), Process::mount(stage, "b")).into();
@@ -212,13 +230,14 @@ impl World<'_> {
         process.until_serving().await;
     }
 
-    /// Silences a mount until its session has expired. It has a dirty page then, which must not undo the other mount's write.
+    /// Silences a mount and ends its session. It has a dirty page then, which must not undo the other mount's write.
     async fn expire(&mut self, mount: usize, round: usize) -> Outcome {
         let (stage, path) = (self.stage, ["mapped0", "mapped1"][round]);
         let (sleeper, other) = (self.mounts[mount].clone(), self.mounts[1 - mount].clone());
         must(&other, |linux| put(linux, path, libc::O_CREAT, b"OLD")).await?;
         let store = async move |linux: Arc<Linux>| {
-            let fd = linux.open(path, libc::O_RDWR).await?;
+            // As a program without locks: an unlock would store the page, and a lost lock would refuse it.
+            let fd = linux.open_as(ordinary_user().uid, path, libc::O_RDWR).await?;
             fd.store(0, b"A").await.map(|()| fd)
         };
         let fd = must(&sleeper, store).await?;
@@ -233,6 +252,7 @@ impl World<'_> {
         stage.separate(sleeper.place, &stage.servers());
         self.flags[1 - mount].is_idle.store(true, Ordering::Relaxed);
         pause(EXPIRY_MS).await;
+        end_sessions(stage, &sleeper).await?;
         self.flags[1 - mount].is_idle.store(false, Ordering::Relaxed);
         must(&other, |linux| put(linux, path, 0, b"NEW")).await?;
         if is_killed {

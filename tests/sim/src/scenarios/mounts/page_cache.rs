@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::Buf;
 use parking_lot::{MappedMutexGuard, MutexGuard};
 
-use super::kernel::{Linux, Opcode, Sys, fields, until};
+use super::kernel::{AUTO_INVAL_DATA, EXPLICIT_INVAL_DATA, Linux, Opcode, Sys, fields, until};
 use crate::machine::now;
 
 pub const PAGE: u64 = 4096;
@@ -77,19 +77,23 @@ impl Linux {
         PageLock(self, node, start)
     }
 
-    /// Applies a `fuse_attr` that was requested at `version`. Another size or time drops the pages.
+    /// Applies a `fuse_attr` that was requested at `version`. The capabilities say whether another size or time drops the pages.
     pub async fn apply_attr(&self, node: u64, version: u64, attr: &[u8], ttl_ns: u64) {
         let (size, mtime) =
             ((&attr[8..]).get_u64_ne(), ((&attr[32..]).get_u64_ne(), (&attr[52..]).get_u32_ne()));
+        let capabilities = self.queue.lock().capabilities;
         {
             let mut inode = self.inode(node);
             if inode.version != version {
                 return;
             }
-            let is_same = (inode.size, inode.mtime) == (size, mtime);
+            let keeps_pages = match capabilities & AUTO_INVAL_DATA {
+                0 => inode.size == size || capabilities & EXPLICIT_INVAL_DATA != 0,
+                _ => (inode.size, inode.mtime) == (size, mtime),
+            };
             inode.resize(size);
             (inode.mtime, inode.valid_until) = (mtime, now() + ttl_ns);
-            if is_same {
+            if keeps_pages {
                 return;
             }
         }

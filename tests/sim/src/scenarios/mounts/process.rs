@@ -33,6 +33,7 @@ pub struct Process {
     pub name: &'static str,
     pub place: Id,
     pub linux: Arc<Linux>,
+    configure: fn(&mut Config),
     net: Net,
     servers: Vec<Id>,
     life: Mutex<Life>,
@@ -46,6 +47,11 @@ struct Life {
     is_dead: bool,
     /// Number of replies after which it is killed, in place of the next one.
     replies_left: Option<u64>,
+}
+
+/// Returns the name of a mount's sessions, by which the leader keeps them beyond their lease.
+pub fn session_name(mount: &str) -> String {
+    format!("cairn-mount@{mount}:1")
 }
 
 /// Returns a copy of a file in memory.
@@ -63,10 +69,17 @@ fn copy(file: &File) -> io::Result<File> {
 impl Process {
     /// Mounts on a new kernel.
     pub async fn mount(stage: &Stage, name: &'static str) -> Arc<Process> {
+        Process::mount_with(stage, name, |_| {}).await
+    }
+
+    /// As [`Process::mount`], with changes to the usual configuration.
+    pub async fn mount_with(stage: &Stage, name: &'static str, configure: fn(&mut Config)) -> Arc<Process> {
         let linux = Arc::<Linux>::default();
-        linux.queue.lock().push(Opcode::Init, 0, &[&fields(&[], &[7, 47, 0, u32::MAX, u32::MAX])]);
-        let process = Process::start(stage, name, linux, None);
+        let offer = fields(&[], &[7, 47, 0, u32::MAX, u32::MAX]);
+        let init = linux.queue.lock().push(0, Opcode::Init, 0, &[&offer]);
+        let process = Process::start(stage, name, configure, linux, None);
         process.until_serving().await;
+        process.linux.queue.lock().finish_init(init);
         process
     }
 
@@ -74,7 +87,7 @@ impl Process {
     pub async fn successor(&self, stage: &Stage) -> Arc<Process> {
         self.kill();
         stage.end(self.place).await;
-        Process::start(stage, self.name, self.linux.clone(), self.life.lock().ledger.take())
+        Process::start(stage, self.name, self.configure, self.linux.clone(), self.life.lock().ledger.take())
     }
 
     /// Has a client begin to take over from this process, which has left, and stop once its session is in the ledger.
@@ -90,15 +103,24 @@ impl Process {
         }
     }
 
-    fn start(stage: &Stage, name: &'static str, linux: Arc<Linux>, ledger: Option<File>) -> Arc<Process> {
+    fn start(
+        stage: &Stage,
+        name: &'static str,
+        configure: fn(&mut Config),
+        linux: Arc<Linux>,
+        ledger: Option<File>,
+    ) -> Arc<Process> {
         let (place, env) = stage.new_place();
-        let usual = config(name, &stage.addresses, env);
-        let config = Config { delegate: true, delegate_existing: true, operation_timeout: TIMEOUT, ..usual };
+        let usual = config(&session_name(name), &stage.addresses, env);
+        let mut config =
+            Config { delegate: true, delegate_existing: true, operation_timeout: TIMEOUT, ..usual };
+        configure(&mut config);
         let (net, life) = (stage.net.clone(), Mutex::new(Life { ledger, ..Life::default() }));
         let process = Arc::new(Process {
             name,
             place,
             linux,
+            configure,
             net,
             servers: stage.servers(),
             life,
