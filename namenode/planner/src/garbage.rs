@@ -100,6 +100,8 @@ impl UncommittedChunks {
         let until_ms = now_ms.saturating_add(for_ms);
         self.next_sweep_ms = self.next_sweep_ms.min(until_ms);
         self.unlisted_until_ms.insert(session, until_ms);
+        // Only reported chunks are repaired.
+        self.until_ms.iter_mut().filter(|(key, _)| key.1 == session).for_each(|(_, until)| *until = until_ms);
     }
 
     /// Removes a chunk that its session has released, or whose session has ended.

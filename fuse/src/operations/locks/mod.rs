@@ -373,6 +373,13 @@ impl MountState {
             if request.range.mode() == LockMode::Unlocked {
                 return;
             }
+            if had_some
+                && request.owner.kind == LockKind::Fcntl
+                && request.range.mode() == LockMode::Exclusive
+            {
+                // The owner has at least its previous locks. Its unlock or close releases the rest.
+                return;
+            }
             if had_some {
                 // An exclusive lock may be a shared one now, so the data it protected cannot be relied on.
                 mount.fail_handles(request.owner, "the reply to a lock request has no result");
