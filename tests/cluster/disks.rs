@@ -179,6 +179,13 @@ fn a_namenode_whose_disk_fails_stops_and_the_others_go_on() {
         let failing = namenodes.iter().find(|node| node.name == leader).expect("a namenode");
         failing.faults().sync.store(errno, Ordering::SeqCst);
         failing.faults().write.store(errno, Ordering::SeqCst);
+        if errno == libc::ENOSPC {
+            // It may report a full disk first, and the group refuses to grow while it counts as reachable.
+            cluster.ok(&["chmod", "755", "/tree0"]);
+            cluster.wait_for("an unreachable namenode", |status| {
+                status["namenodes"].as_array().is_some_and(|all| all.len() == 3) && !all_reachable(status)
+            });
+        }
         cluster.ok(&["put", text(&tree), &format!("/tree{round}")]);
         assert_ne!(cluster.leader(), leader, "errno {errno}");
         let log = failing.log();
