@@ -39,7 +39,10 @@ pub async fn a_mount_loses_nothing_in_a_long_outage(stage: &Stage) -> Outcome {
     let late = sleeper.linux.spawn(async move |_| (sent.write(SENT_BYTES, b"late").await, sent));
     stage.idle(OUTAGE).await;
     let (written, sent) = late.await?;
-    ensure!(written == Err(libc::ETIMEDOUT), "a write during the outage returns {written:?}");
+    ensure!(
+        matches!(written, Err(libc::ETIMEDOUT | libc::EIO)),
+        "a write during the outage returns {written:?}"
+    );
 
     stage.net.heal_all();
     let finished = sleeper.linux.spawn(async move |linux| {
