@@ -35,7 +35,7 @@ impl Client {
     }
 
     fn exceeds_window(&self) -> bool {
-        self.dirty_limit().taken().0 > self.window.lock().bytes()
+        self.dirty_limit().taken().0 > self.window.lock().bytes(Instant::now())
     }
 
     async fn wait_while(&self, is_behind: impl Fn() -> bool) -> Result<()> {

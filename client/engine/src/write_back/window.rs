@@ -10,12 +10,16 @@ use tokio::time::Instant;
 const DRAIN_TIME: Duration = Duration::from_millis(400);
 /// Longest time that counts as a round trip, and not as a queue.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(600);
+/// Time after which a window that was not used starts anew, as in RFC 7661: the link may be another one by now.
+const VALID_FOR: Duration = Duration::from_secs(3);
 const INITIAL_BYTES: u64 = 1 << 20;
 const MIN_BYTES: u64 = 128 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Window {
     bytes: u64,
+    /// When an append has last confirmed at least half of `bytes`.
+    validated: Option<Instant>,
     /// Number of bytes that the datanodes have taken so far.
     delivered: u64,
     /// The shortest time of an append so far.
@@ -31,13 +35,14 @@ pub(crate) struct Sent {
 
 impl Default for Window {
     fn default() -> Window {
-        Window { bytes: INITIAL_BYTES, delivered: 0, round_trip: MAX_ROUND_TRIP }
+        Window { bytes: INITIAL_BYTES, validated: None, delivered: 0, round_trip: MAX_ROUND_TRIP }
     }
 }
 
 impl Window {
-    pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+    pub(crate) fn bytes(&self, now: Instant) -> u64 {
+        let is_valid = self.validated.is_some_and(|at| now < at + VALID_FOR);
+        if is_valid { self.bytes } else { self.bytes.min(INITIAL_BYTES) }
     }
 
     pub(crate) fn send(&self, now: Instant) -> Sent {
@@ -54,7 +59,10 @@ impl Window {
         let factor = (DRAIN_TIME + self.round_trip).div_duration_f64(took).min(2.0);
         let fitting = ((self.delivered - sent.delivered) as f64 * factor) as u64;
         // After a prompt append, few bytes only mean that programs have written few.
-        self.bytes = if factor < 1.0 { fitting.max(MIN_BYTES) } else { fitting.max(self.bytes) };
+        self.bytes = if factor < 1.0 { fitting.max(MIN_BYTES) } else { fitting.max(self.bytes(now)) };
+        if fitting >= self.bytes / 2 {
+            self.validated = Some(now);
+        }
     }
 }
 
@@ -72,7 +80,7 @@ mod tests {
         let (mut now, mut free_at, mut took, mut count) = (start, start, Duration::ZERO, 0);
         let mut in_flight = VecDeque::new();
         while now < start + Duration::from_secs(100) {
-            while in_flight.len() as u64 * LENGTH <= window.bytes() {
+            while in_flight.len() as u64 * LENGTH <= window.bytes(now) {
                 free_at = free_at.max(now) + transfer;
                 in_flight.push_back((window.send(now), free_at + round_trip));
             }
@@ -94,6 +102,18 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_trickle_keeps_no_large_window() {
+        let (mut window, start) = (Window::default(), Instant::now());
+        window.deliver(window.send(start), 8 * INITIAL_BYTES, start);
+        let later = start + VALID_FOR / 2;
+        window.deliver(window.send(later), 100, later);
+        assert_eq!(
+            [later, start + VALID_FOR].map(|now| window.bytes(now)),
+            [16 * INITIAL_BYTES, INITIAL_BYTES]
+        );
     }
 
     #[test]
