@@ -107,6 +107,35 @@ fn a_snapshot_revokes_only_a_session_that_has_directories_in_its_tree() {
     assert_eq!(cluster.ok(&["cat", "/top/.snapshot/s/db/log"]), synced);
 }
 
+#[test]
+fn edquot_revokes_only_a_session_that_keeps_a_removed_file_below_that_quota() {
+    let Some(mounts) = TwoMounts::up(SHORT_LEASE) else { return };
+    let (cluster, large) = (&mounts.cluster, mounts.cluster.scratch("large"));
+    fs::write(&large, vec![1; 600 << 10]).unwrap();
+    for directory in ["/own", "/other"] {
+        cluster.ok(&["mkdir", directory]);
+        cluster.ok(&["quota", "set", directory, "--bytes", "1M"]);
+        cluster.ok(&["put", text(&large), &format!("{directory}/file")]);
+    }
+    let file = File::open(mounts.second.join("own/file")).unwrap();
+    let program = Killed(Command::new("sleep").arg("infinity").stdin(file).spawn().unwrap());
+    let paused = Paused { mounts, program };
+    let (mounts, cluster) = (&paused.mounts, &paused.mounts.cluster);
+    fs::remove_file(mounts.first.join("own/file")).unwrap();
+    pause(mounts);
+    mounts.wait_for("the charge of the removed file", || {
+        rustix::fs::statvfs(mounts.first.join("own"))
+            .is_ok_and(|space| space.f_bavail * space.f_frsize < 600 << 10)
+    });
+
+    cluster.fails(&["put", text(&large), "/other/more"]);
+    assert_eq!(session(mounts)["state"], "revocable");
+    mounts.wait_for("room below the quota", || {
+        cluster.run(&["put", text(&large), "/own/more"]).status.success()
+    });
+    assert!(session(mounts).is_null());
+}
+
 /// Creates a page of zeros, and opens it on both mounts.
 fn zeros(mounts: &TwoMounts, name: &str) -> (File, File) {
     fs::write(mounts.first.join(name), [0; PAGE]).unwrap();

@@ -200,9 +200,10 @@ async fn propose(
             if let Some(users) = limits_user {
                 users.limits_changed();
             }
-            if revocation::is_over_quota(&outcome) {
+            if let Some(error) = revocation::quota_error(&outcome) {
                 // A store that fails stops the namenode at the next request.
-                let _ = store.read(&mut |view| open_files.revoke_holders_of_unlinked(view, &sessions));
+                let _ = store
+                    .read(&mut |view| open_files.revoke_holders_of_unlinked(view, &sessions, &error.detail));
             }
             if may_unlink {
                 open_files.unlinked();

@@ -155,13 +155,19 @@ impl OpenFiles {
         Ok(unlinked.into_iter().any(|inode| !table.is_open(inode)))
     }
 
-    /// Ends the revocable sessions that keep files without names, which count towards quotas.
-    pub fn revoke_holders_of_unlinked(&self, view: &dyn View, sessions: &Sessions) -> Result<(), StoreError> {
+    /// Ends the revocable sessions that keep files without names below the quota that a `rejection` names.
+    pub fn revoke_holders_of_unlinked(
+        &self,
+        view: &dyn View,
+        sessions: &Sessions,
+        rejection: &str,
+    ) -> Result<(), StoreError> {
         let lapsed = sessions.lapsed();
         if lapsed.is_empty() {
             return Ok(());
         }
-        for inode in cairn_metadata::unlinked(view, 0, MAX_CLOSED_INODES)? {
+        let unlinked = cairn_metadata::unlinked(view, 0, MAX_CLOSED_INODES)?;
+        for inode in removed_files::charged_to(view, &unlinked, rejection)? {
             let recorded = removed_files::recorded_openers(view, inode)?;
             for session in &lapsed {
                 let is_reported = self.lock().sessions.get(session).is_some_and(|open| open.contains(&inode));

@@ -100,16 +100,16 @@ fn rewriters_of(view: &dyn View, inode: u64) -> Result<Vec<u64>, StoreError> {
     records::inode(view, inode)?.map_or(Ok(Vec::new()), |inode| rewriting_sessions(view, &inode))
 }
 
-/// Whether a quota has rejected a change, or a part of it.
-pub fn is_over_quota(outcome: &Outcome) -> bool {
+/// Returns the error with which a quota has rejected a change, or a part of it.
+pub fn quota_error(outcome: &Outcome) -> Option<&fs::Error> {
     let is_quota = |error: &fs::Error| error.code == ErrorCode::QuotaExceeded as u32;
     match &outcome.result {
-        Some(outcome::Result::Error(error)) => is_quota(error),
-        Some(outcome::Result::Commit(commit)) => commit
-            .files
-            .iter()
-            .any(|file| matches!(&file.result, Some(file_outcome::Result::Error(error)) if is_quota(error))),
-        Some(outcome::Result::DelegatedOps(series)) => series.outcomes.iter().any(is_over_quota),
-        _ => false,
+        Some(outcome::Result::Error(error)) if is_quota(error) => Some(error),
+        Some(outcome::Result::Commit(commit)) => commit.files.iter().find_map(|file| match &file.result {
+            Some(file_outcome::Result::Error(error)) if is_quota(error) => Some(error),
+            _ => None,
+        }),
+        Some(outcome::Result::DelegatedOps(series)) => series.outcomes.iter().find_map(quota_error),
+        _ => None,
     }
 }

@@ -74,3 +74,13 @@ fn select(
 pub fn recorded_openers(view: &dyn View, file: u64) -> Result<Vec<u64>, StoreError> {
     records::seconds(view, Table::OpenInode, file)
 }
+
+/// Returns those of the files that take room below the quota that has rejected a change with this `detail`.
+pub fn charged_to(view: &dyn View, files: &[u64], detail: &str) -> Result<Vec<u64>, StoreError> {
+    select(files, |id| match records::inode(view, id)? {
+        Some(file) if file.is_charged && file.allocated > 0 => {
+            limits::is_rejection_above(view, file.former_quota, detail)
+        }
+        _ => Ok(false),
+    })
+}
