@@ -15,8 +15,8 @@ use super::effects::{Effects, LocalUpdate, Scope, effects, number, place};
 use super::local_namespace::{Lists, LocalError, Place};
 use super::user_rights::{UserRights, set_owner};
 use super::{Delegations, Namespace};
-use crate::inode_table::Source;
-use crate::session::Session;
+use crate::connection::session::Session;
+use crate::metadata_cache::inode_table::Source;
 
 /// What a mutation does if a delegation has to be returned before it.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -23,9 +23,9 @@ use super::effects::{Effects, Scope};
 use super::local_namespace::{ExistingDirectory, Lists, Place, Terms};
 use super::op_queue::creates;
 use super::{Delegations, Namespace};
+use crate::connection::session::Session;
 use crate::credentials::root;
-use crate::messages::{by_number, extract, malformed};
-use crate::session::Session;
+use crate::types::messages::{by_number, extract, malformed};
 
 /// Time to wait for this client's other changes to end. If they take longer, it asks again after the next one.
 pub(super) const EXCLUSIVE_TIMEOUT: Duration = Duration::from_millis(20);

@@ -7,9 +7,9 @@ use cairn_proto::fs::{mutation, outcome};
 use cairn_proto::{Result, fs};
 
 use super::{Delegations, Namespace};
+use crate::connection::session::Session;
 use crate::credentials::root;
-use crate::messages::extract;
-use crate::session::Session;
+use crate::types::messages::extract;
 
 /// Number of inode numbers reserved at once.
 const RESERVED_INODES: u32 = 4096;

@@ -44,10 +44,10 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock};
 use tokio::time::{Instant, timeout_at};
 
-use crate::inode_table::InodeTable;
-use crate::loans::LOAN_LAPSE;
-use crate::open_files::OpenFiles;
-use crate::session::Session;
+use crate::connection::session::Session;
+use crate::metadata_cache::inode_table::InodeTable;
+use crate::metadata_cache::loans::LOAN_LAPSE;
+use crate::open_files::table::OpenFiles;
 use crate::write_back::WriteBack;
 use crate::write_back::errseq::{ErrSeq, ErrSeqCursor};
 use change_history::ChangeHistory;

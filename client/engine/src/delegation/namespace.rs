@@ -8,11 +8,11 @@ use cairn_proto::fs;
 use cairn_proto::fs::{FileKind, answer, query};
 
 use super::{Delegations, op_queue, return_delegation};
-use crate::channel::Channel;
-use crate::config::Config;
+use crate::connection::channel::Channel;
 use crate::credentials::root;
-use crate::messages::by_number;
-use crate::open_files::OpenFiles;
+use crate::open_files::table::OpenFiles;
+use crate::types::config::Config;
+use crate::types::messages::by_number;
 
 /// The delegated directories of a client, and its stream to the leader for everything else.
 pub(crate) struct Namespace {

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::op_queue::{Ops, delegated};
 use super::{Delegations, State};
-use crate::file::Inode;
+use crate::open_files::file::Inode;
 use crate::write_back::errseq::ErrSeqCursor;
 use crate::write_back::records::{Part, Settled};
 

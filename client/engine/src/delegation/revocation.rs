@@ -11,7 +11,7 @@ use cairn_proto::fs::mutation;
 use cairn_proto::{Error, Result};
 
 use super::{Delegations, State};
-use crate::file::Inode;
+use crate::open_files::file::Inode;
 use crate::write_back::Item;
 
 /// A delegated operation that was acknowledged and is not applied.

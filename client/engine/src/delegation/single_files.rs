@@ -16,8 +16,8 @@ use super::effects::{Effects, number};
 use super::existing_trees::EXCLUSIVE_TIMEOUT;
 use super::{Delegations, Namespace, State};
 use crate::credentials::root;
-use crate::inode_table::Entry;
-use crate::messages::extract;
+use crate::metadata_cache::inode_table::Entry;
+use crate::types::messages::extract;
 
 /// Time without an append after which a file is returned. Short, since a client that dies blocks the files that it has.
 const IDLE_TIME: Duration = Duration::from_secs(5);

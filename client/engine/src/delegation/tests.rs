@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use tokio::time::Instant;
 
 use super::Delegations;
-use crate::session::Session;
+use crate::connection::session::Session;
 use pair::Pair;
 use steps::step;
 

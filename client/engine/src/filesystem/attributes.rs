@@ -10,8 +10,8 @@ use cairn_proto::protection::Protection;
 use cairn_proto::{ErrorCode, Result, fs};
 
 use super::{FileSystem, Location, Metadata, bytes_of};
-use crate::messages::by_number;
-use crate::metadata::nanoseconds;
+use crate::types::messages::by_number;
+use crate::types::metadata::nanoseconds;
 
 /// What a user wants to do with a file. `|` combines them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

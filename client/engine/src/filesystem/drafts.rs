@@ -10,7 +10,7 @@ use rustix::process::{Pid, test_kill_process};
 
 use super::{if_exists, is_draft_name};
 use crate::Cluster;
-use crate::messages::by_number;
+use crate::types::messages::by_number;
 use crate::write_back::Request;
 
 /// The flag of `open` with which a mount lists the drafts in a directory. It has no other meaning for directories.

@@ -18,7 +18,7 @@ use tokio::io::{AsyncBufRead, AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
 use super::{FileSystem, Metadata, OpenOptions};
 use crate::Handle;
-use crate::file::{MAX_APPEND, stream};
+use crate::open_files::file::{MAX_APPEND, stream};
 
 /// An open file. Reads are buffered and read ahead, and writes are buffered: no `BufReader` or `BufWriter` is needed, except
 /// for small appends.

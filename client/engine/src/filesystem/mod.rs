@@ -41,7 +41,7 @@ pub use self::replace::AtomicFile;
 pub use self::replace::{Draft, hidden_name, is_draft_name, temporary_name};
 pub use self::snapshots::Snapshot;
 pub use self::walk::{Walk, WalkError};
-pub use crate::metadata::{FileType, Metadata, User};
+pub use crate::types::metadata::{FileType, Metadata, User};
 use crate::{Cluster, Config};
 
 /// Maximum number of symbolic links on one path, as for the namenodes.

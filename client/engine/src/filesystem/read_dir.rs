@@ -14,7 +14,7 @@ use futures::{FutureExt, Stream, StreamExt};
 use tokio::task::JoinHandle;
 
 use super::{FileSystem, FileType, Location, Metadata, bytes_of};
-use crate::messages::by_number;
+use crate::types::messages::by_number;
 
 /// Number of entries that one request asks for.
 const PAGE: u32 = 1024;
@@ -134,7 +134,7 @@ impl ReadDir {
     fn request_page(&self, after: Bytes) -> JoinHandle<Result<fs::Listing>> {
         let (files, at) = (self.files.clone(), by_number(self.directory));
         let list = async move { files.page(at, after).await };
-        tokio::spawn(crate::traffic::inherit(list))
+        tokio::spawn(crate::connection::traffic::inherit(list))
     }
 
     fn add(&mut self, page: fs::Listing) {

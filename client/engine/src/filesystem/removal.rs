@@ -16,8 +16,8 @@ use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 
 use super::{DirEntry, FileSystem, Location, Metadata, User};
-use crate::messages::{by_number, extract};
-use crate::repeated_call;
+use crate::connection::repeated_call;
+use crate::types::messages::{by_number, extract};
 
 /// Number of files that a walk removes at the same time.
 const IN_FLIGHT: usize = 64;

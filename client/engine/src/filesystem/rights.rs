@@ -10,7 +10,7 @@ use cairn_proto::acl::{ACCESS, Acl, DEFAULT, Entries, Scope, Tag};
 use cairn_proto::{Error, ErrorCode, Result, fs};
 
 use super::FileSystem;
-use crate::messages::by_number;
+use crate::types::messages::by_number;
 
 /// The start of the names of attributes in which the gateways keep their own state. No copy gets or loses these.
 const INTERNAL: &[u8] = b"trusted.cairn.";

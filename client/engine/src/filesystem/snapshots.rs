@@ -10,7 +10,7 @@ use cairn_proto::{ErrorCode, Result, fs};
 use futures::{Stream, TryStreamExt, stream};
 
 use super::{FileSystem, Location, bytes_of};
-use crate::metadata::system_time;
+use crate::types::metadata::system_time;
 use crate::{Difference, TreeState};
 
 /// A snapshot of a directory.

@@ -10,7 +10,7 @@ use cairn_proto::limits::MAX_LINKS;
 use cairn_proto::{ErrorCode, Result, path};
 
 use super::{LocalNamespace, Place};
-use crate::inode_table::Event;
+use crate::metadata_cache::inode_table::Event;
 
 /// Number of names of a file in each directory.
 pub(super) type Names = BTreeMap<u64, u32>;

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use cairn_proto::fs::{Attr, DirectoryEntry, FileKind, Listing, RenameMode, SetAttr};
 use cairn_proto::{Error, ErrorCode, Result, path};
 
-use crate::inode_table::{Authority, Grant, InodeTable};
+use crate::metadata_cache::inode_table::{Authority, Grant, InodeTable};
 pub(crate) use existing::{ExistingDirectory, Terms};
 pub(crate) use inherit::Lists;
 use partial::OldNames;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use super::{LocalNamespace, Node};
-use crate::inode_table::Event;
+use crate::metadata_cache::inode_table::Event;
 
 impl LocalNamespace {
     /// Marks the delegations of `wanted` as being returned, with all that must be returned with them: those of

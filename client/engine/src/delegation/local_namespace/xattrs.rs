@@ -14,7 +14,7 @@ use cairn_proto::limits::MAX_NAME;
 use cairn_proto::{Error, ErrorCode, Result, path};
 
 use super::{Lists, LocalError, LocalNamespace, SETGID};
-use crate::messages::by_number;
+use crate::types::messages::by_number;
 
 /// Maximum length of an attribute that is kept here, with its name, in bytes.
 const MAX_LENGTH: usize = 4096;

@@ -5,7 +5,7 @@ use cairn_proto::fs::{FileKind, RenameMode};
 use cairn_proto::{ErrorCode, fs};
 
 use crate::delegation::local_namespace::{LocalError, LocalNamespace, Place};
-use crate::messages::by_number;
+use crate::types::messages::by_number;
 
 fn name(directory: u64, name: &'static str) -> Place {
     (directory, name.into())

@@ -13,7 +13,7 @@ use crate::delegation::local_namespace::{
 };
 use crate::delegation::op_queue::delegated;
 use crate::fake::store;
-use crate::messages::by_number;
+use crate::types::messages::by_number;
 
 const OWN: &str = "own";
 

@@ -1,0 +1,114 @@
+//! Opening a file so that it outlives its names.
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use cairn_proto::path::is_plain_name;
+use cairn_proto::snapshot::is_inside;
+use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
+
+use crate::credentials::root;
+use crate::open_files::client::Client;
+use crate::open_files::registrations::Hold;
+use crate::types::messages::by_number;
+use crate::write_back::Request;
+use crate::{Cluster, File};
+
+/// An open file. The cluster keeps it, whatever happens to its names, until a moment after this is dropped. Dropping flushes
+/// nothing.
+pub struct Handle {
+    file: File,
+    hold: Hold,
+}
+
+impl Deref for Handle {
+    type Target = File;
+
+    fn deref(&self) -> &File {
+        &self.file
+    }
+}
+
+impl Cluster {
+    /// Opens a file with the rights of root. The handle sees all data that any client has closed or synced before. `Stale`:
+    /// the file is deleted.
+    pub async fn open_handle(&self, inode: u64) -> Result<Handle> {
+        self.open_handle_with(inode, None).await
+    }
+
+    /// As [`Cluster::open_handle`]. Attributes that the caller has just read save a query if the file is still registered.
+    pub fn open_handle_with(&self, inode: u64, known: Option<fs::Attr>) -> BoxFuture<'_, Result<Handle>> {
+        Box::pin(async move {
+            let hold = self.client().registrations.hold(inode);
+            // A snapshot keeps its files by itself.
+            let layout = if is_inside(inode) { None } else { hold.register(self).await? };
+            let attr = match layout.as_ref().and_then(|layout| layout.attr).or(known) {
+                Some(attr) => attr,
+                None => self.stat(&root(), by_number(inode), false).await?,
+            };
+            let handle = self.handle(hold, attr);
+            let layout = layout.filter(|layout| layout.end).or_else(|| self.client().listed_layout(&attr));
+            handle.learn_layout(layout.unwrap_or_default());
+            Ok(handle)
+        })
+    }
+
+    /// Returns the user for whom the cluster takes all calls of this client, if its certificate is that of one user.
+    pub fn sole_uid(&self) -> Option<u32> {
+        self.client.channel.sole_user().map(|user| user.uid)
+    }
+
+    /// Prepares a handle for writes. With the certificate of one user, only a recorded open keeps another user's file in reach
+    /// if it is moved to a private directory before they are committed.
+    pub async fn keep_writable(&self, handle: &Handle) -> Result<()> {
+        let is_foreign = self.sole_uid().is_some_and(|uid| uid != handle.attr().uid);
+        if is_foreign { Box::pin(handle.hold.record(self)).await } else { Ok(()) }
+    }
+
+    /// Creates a file as [`Cluster::create`] does, and opens it in the same step, as [`Cluster::open_handle`] does. Also
+    /// returns whether it existed.
+    pub async fn create_handle(&self, cred: &fs::Cred, ask: fs::CreateFile) -> Result<(Handle, bool)> {
+        if let Some(inode) = self.client.channel.inherited_result(Request::current()) {
+            return Ok((Box::pin(self.open_handle(inode)).await?, false));
+        }
+        let era = self.sessions_lost();
+        let directory = ask.at.as_ref().filter(|at| is_plain_name(&at.path)).map(|at| at.inode);
+        let created = self.create(cred, fs::CreateFile { open: true, ..ask }).await?;
+        let attr =
+            created.attr.ok_or_else(|| ErrorCode::Malformed.because("a created file without attributes"))?;
+        let hold = self.client().registrations.hold(attr.inode);
+        hold.adopt(era).await;
+        let handle = self.handle(hold, attr);
+        if let Some(directory) = directory.filter(|_| !created.existed) {
+            handle.file.note_created_in(directory);
+        }
+        Ok((handle, created.existed))
+    }
+
+    fn handle(&self, hold: Hold, attr: fs::Attr) -> Handle {
+        let file = self.open(&root(), attr);
+        hold.publish(&file);
+        Handle { file, hold }
+    }
+
+    /// Returns a file, if it has a [`Handle`].
+    pub fn opened(&self, inode: u64) -> Option<File> {
+        self.client().registrations.find(inode)
+    }
+
+    /// Returns whether the cluster may keep files for handles, also for those that were just dropped.
+    pub fn keeps_files(&self) -> bool {
+        !self.client().registrations.is_empty()
+    }
+
+    /// Tells the cluster now of removals and of the handles that were dropped, so that removed files free their space. Returns
+    /// whether there was anything to tell.
+    pub async fn release_files(&self) -> bool {
+        let Client { registrations, namespace, .. } = &*self.client;
+        let is_due = registrations.has_idle() || namespace.delegations.has_pending();
+        registrations.close_idle(self, Duration::ZERO).await;
+        // After an error, the operations stay in the queue.
+        namespace.delegations.wait_for_changes().await.is_ok() && is_due
+    }
+}

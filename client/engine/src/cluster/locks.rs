@@ -1,0 +1,91 @@
+//! Locks on files, which end with the session.
+
+use cairn_proto::{Result, fs};
+
+use crate::Cluster;
+use crate::credentials::root;
+use crate::types::messages::{extract, malformed};
+
+/// Result of a lock request.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Locked {
+    /// The request was granted. A lock is released when this session ends.
+    Done {
+        /// The session the lock belongs to.
+        session: u64,
+        /// The file's attributes at that time.
+        attr: fs::Attr,
+    },
+    /// Another lock conflicts with the request.
+    Refused(fs::LockConflict),
+}
+
+impl Cluster {
+    /// Acquires, changes or releases a lock, without waiting for its holder.
+    ///
+    /// With `only_in`, only under that session: a lock that another session never held need not be released.
+    /// After an error, the request may have been granted all the same; repeating it is harmless.
+    pub async fn set_lock(&self, ask: fs::SetLock, only_in: Option<u64>) -> Result<Locked> {
+        let channel = &self.client().channel;
+        let session = match only_in {
+            None => channel.session().await?,
+            Some(id) => channel.session_by_id(id)?,
+        };
+        self.client().namespace.delegations.wait_for_inode(ask.inode).await?;
+        match channel.mutate_in(&session, &root(), fs::mutation::Op::SetLock(ask)).await? {
+            fs::outcome::Result::Lock(fs::LockConflict { range: None, attr: Some(attr), .. }) => {
+                Ok(Locked::Done { session: session.id(), attr })
+            }
+            fs::outcome::Result::Lock(conflict) if conflict.range.is_some() => Ok(Locked::Refused(conflict)),
+            _ => malformed("a lock"),
+        }
+    }
+
+    /// Returns the lock that would conflict with such a lock of this client, if there is one.
+    pub async fn lock_conflict(&self, ask: fs::SetLock) -> Result<Option<fs::LockConflict>> {
+        let fs::SetLock { inode, kind, owner, range, .. } = ask;
+        let ask = fs::GetLock { inode, kind, session: self.session_id().unwrap_or(0), owner, range };
+        let answer = self.query(&root(), fs::query::Op::GetLock(ask)).await?;
+        let conflict = extract!(answer, fs::answer::Result::Lock, "a query about a lock")?;
+        Ok(conflict.range.is_some().then_some(conflict))
+    }
+
+    /// Returns the session's id, while there is one.
+    pub fn session_id(&self) -> Option<u64> {
+        self.client().channel.live_session().map(|session| session.id())
+    }
+
+    /// Returns the number of this client's sessions that have expired.
+    pub fn sessions_lost(&self) -> u64 {
+        self.client().channel.sessions_lost()
+    }
+
+    /// Has `callback` called with the number of each session that expires, before another is opened. The
+    /// callback must not block. Only the first call of this function counts.
+    pub fn on_session_lost(&self, callback: impl Fn(u64) + Send + Sync + 'static) {
+        self.client().channel.on_session_lost(Box::new(callback));
+    }
+
+    /// Has each change of a file or a name fail if `check` does. That is called once the change has its session, so after
+    /// [`Cluster::on_session_lost`] for all earlier ones. Only the first call of this function counts.
+    pub fn fence_changes(&self, check: impl Fn() -> Result<()> + Send + Sync + 'static) {
+        let _ = self.client().channel.write_back().fence.set(Box::new(check));
+    }
+
+    /// Confirms that `session` still lives; asks the leader if the lease may have expired.
+    pub async fn confirm_session(&self, session: u64) -> Result<()> {
+        let channel = &self.client().channel;
+        let live = channel.session_by_id(session)?;
+        if !channel.fenced() {
+            return Ok(());
+        }
+        // A mutation without effect, which is rejected if the session is gone.
+        let nothing = fs::mutation::Op::Close(fs::CloseInodes { inodes: Vec::new() });
+        channel.mutate_in(&live, &root(), nothing).await.map(drop)
+    }
+
+    /// Returns the time for which calls to the leader have had no answer; zero while none is pending.
+    pub fn silent_for(&self) -> std::time::Duration {
+        self.client().channel.silent_for()
+    }
+}

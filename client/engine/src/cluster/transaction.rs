@@ -1,0 +1,110 @@
+//! Mutations that are applied together, and queries that return an extended attribute with others.
+
+use bytes::Bytes;
+use cairn_proto::limits::TRANSACTIONS;
+use cairn_proto::protection::Protection;
+use cairn_proto::{ErrorCode, Result, fs};
+use fs::answer::Result as Answered;
+use fs::mutation::Op;
+
+use crate::Cluster;
+use crate::credentials::root;
+use crate::types::messages::{extract, malformed};
+
+impl Cluster {
+    /// Returns whether all namenodes know what is in this file.
+    pub async fn supports_transactions(&self) -> bool {
+        self.has_feature_level(TRANSACTIONS).await
+    }
+
+    /// Applies mutations in order if every expectation holds: all of them, or none. Returns their outcomes. A file that is
+    /// written through this client has to be flushed before.
+    pub async fn transact(
+        &self,
+        cred: &fs::Cred,
+        expected: Vec<fs::ExpectedInode>,
+        ops: Vec<Op>,
+    ) -> Result<Vec<fs::outcome::Result>> {
+        let mutations = ops.into_iter().map(|op| fs::Mutation { op: Some(op) }).collect();
+        let done = self.mutate(cred, Op::Transaction(fs::Transaction { expected, mutations })).await?;
+        let done = extract!(done, fs::outcome::Result::Transaction, "a transaction")?;
+        done.outcomes
+            .into_iter()
+            .map(|outcome| outcome.result.map_or_else(|| malformed("a transaction"), Ok))
+            .collect()
+    }
+
+    /// Stores the content of a small file (at most 8 MiB), and returns the mutation that creates the file with it, for a
+    /// transaction.
+    pub async fn store_small(
+        &self,
+        ask: fs::CreateFile,
+        content: Bytes,
+        mtime_ns: Option<i64>,
+    ) -> Result<Op> {
+        let (file, _) = self.client().store_small(&root(), ask, content, mtime_ns).await?;
+        Ok(Op::Commit(fs::CommitExtents { files: vec![file] }))
+    }
+
+    /// Returns the policy that a file gets if it is created at this place, also if its directories are created first. A
+    /// change by another client may take a second to show.
+    pub async fn policy_of_new_file(&self, at: fs::NodeRef) -> Result<Protection> {
+        let ask = fs::CreateFile { at: Some(at), exclusive: true, ..fs::CreateFile::default() };
+        match Protection::of(&self.client().policy_for(&ask).await?) {
+            Protection::Default => Ok(Protection::Replicas(self.client().default_replication().await?)),
+            policy => Ok(policy),
+        }
+    }
+
+    /// As [`Cluster::access`], with the value of an extended attribute, if the user may read it.
+    pub async fn access_with_xattr(
+        &self,
+        cred: &fs::Cred,
+        access: fs::Access,
+        name: Bytes,
+    ) -> Result<(fs::Attr, Option<Bytes>)> {
+        let ask = fs::query::Op::AccessWithXattr(fs::AccessWithXattr { access: Some(access), name });
+        match self.query(cred, ask).await? {
+            Answered::AttrWithXattr(fs::AttrWithXattr { attr: Some(attr), value }) => Ok((attr, value)),
+            _ => malformed("access"),
+        }
+    }
+
+    /// As [`Cluster::list`], with the extended attributes and link targets of the first entries: usually of all, and from
+    /// older namenodes of none.
+    pub async fn list_with_extras(
+        &self,
+        cred: &fs::Cred,
+        list: fs::ListDirectory,
+    ) -> Result<(fs::Listing, Vec<fs::EntryExtras>)> {
+        if !self.supports_transactions().await {
+            return Ok((
+                self.list(cred, list.at.unwrap_or_default(), list.after, list.limit).await?,
+                Vec::new(),
+            ));
+        }
+        // The query needs a name. Files do not have this attribute, and it costs no read of the store.
+        let ask = fs::ListWithXattr { list: Some(list), name: cairn_proto::acl::DEFAULT.into(), all: true };
+        match self.query(cred, fs::query::Op::ListWithXattr(ask)).await? {
+            Answered::ListingWithXattr(fs::ListingWithXattr { listing: Some(listing), extras, .. }) => {
+                Ok((listing, extras))
+            }
+            _ => malformed("list"),
+        }
+    }
+
+    /// As [`Cluster::list`], with the value of an extended attribute of each entry; empty if it has none.
+    pub async fn list_with_xattr(
+        &self,
+        cred: &fs::Cred,
+        list: fs::ListDirectory,
+        name: Bytes,
+    ) -> Result<fs::ListingWithXattr> {
+        let ask = fs::query::Op::ListWithXattr(fs::ListWithXattr { list: Some(list), name, all: false });
+        let page = extract!(self.query(cred, ask).await?, Answered::ListingWithXattr, "list")?;
+        match &page.listing {
+            Some(listing) if listing.entries.len() == page.values.len() => Ok(page),
+            _ => Err(ErrorCode::Malformed.because("a listing with other attributes than entries")),
+        }
+    }
+}

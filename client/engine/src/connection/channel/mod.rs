@@ -1,0 +1,585 @@
+//! The stream to the leader: queries and mutations, retried through leader changes.
+//!
+//! One task, the [`stream_task`], owns the stream. Callers pass calls through a bounded queue and wait for
+//! the answer or their deadline; all calls queued when the stream can take a message go in one batch.
+
+mod exclusion;
+mod features;
+mod inode_leases;
+mod namenodes;
+mod open_files_reporter;
+mod replay;
+mod sole_user;
+mod stream_task;
+#[cfg(test)]
+mod tests;
+pub(crate) mod transport_error;
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use cairn_host::trace::{RequestId, SpanTimer};
+use cairn_proto::limits::OPEN_BY_QUERY;
+use cairn_proto::{Error, ErrorCode, Result, control, fs};
+use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use crate::connection::released_chunks::ReleasedChunks;
+use crate::connection::response_timer::ResponseTimer;
+use crate::connection::session::{MutationSeq, Session};
+use crate::connection::traffic::Traffic;
+use crate::credentials::root;
+use crate::metadata_cache::inode_table::InodeTable;
+use crate::types::backoff::Backoff;
+use crate::types::config::Config;
+use crate::types::messages::{by_number, extract};
+use crate::types::metrics::Counters;
+use crate::write_back::{WriteBack, request};
+use features::Features;
+use inode_leases::InodeLeases;
+use open_files_reporter::OpenFilesReporter;
+use replay::LoggedCall;
+
+pub use inode_leases::LeaseCursor;
+pub(crate) use namenodes::{Namenodes, RpcClient};
+
+/// Maximum number of calls queued for the stream task.
+const MAX_QUEUED_CALLS: usize = 4096;
+/// Timeout of calls that have none: longer than any session or any outage.
+pub(crate) const NO_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
+/// Timeout of a report about a bad replica, for which no caller waits.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time for which a client without a session waits at its end, so that the leader gets its last counts.
+const LAST_REPORT_TIMEOUT: Duration = Duration::from_millis(300);
+/// Time for which a listing waits for a session: a new leader answers no mutation for about half of it.
+const OPENING_WAIT: Duration = Duration::from_secs(1);
+
+/// A handle to the stream to the leader. Clones share one stream.
+#[derive(Clone)]
+pub(crate) struct Channel {
+    shared: Arc<ChannelState>,
+    queue: mpsc::Sender<Pending>,
+}
+
+/// State that callers and the stream task share.
+struct ChannelState {
+    config: Config,
+    counters: Arc<Counters>,
+    namenodes: Namenodes,
+    session: Mutex<Option<Arc<Session>>>,
+    opening: tokio::sync::Mutex<()>,
+    /// No other session is opened after the current one.
+    is_last_session: AtomicBool,
+    response_timer: ResponseTimer,
+    releases: Arc<ReleasedChunks>,
+    open_files: OpenFilesReporter,
+    leases: InodeLeases,
+    features: Features,
+    /// Replaces the credentials of all calls.
+    assumed_user: OnceLock<fs::Cred>,
+    traffic: Traffic,
+    write_back: Arc<WriteBack>,
+    lost: AtomicU64,
+    on_expired: OnceLock<OnLost>,
+    on_lost: OnceLock<OnLost>,
+    on_recalled: OnceLock<OnRecalled>,
+}
+
+/// Callback for a session that has expired.
+pub(crate) type OnLost = Box<dyn Fn(u64) + Send + Sync>;
+
+/// Callback for directories whose delegation is recalled.
+pub(crate) type OnRecalled = Box<dyn Fn(Vec<u64>) + Send + Sync>;
+
+/// A call, and the channel for its answer.
+struct Pending {
+    /// Request that the call belongs to.
+    request: RequestId,
+    cred: fs::Cred,
+    /// For whom the call is counted.
+    user: u32,
+    kind: Kind,
+    logged: Option<LoggedCall>,
+    deadline: Instant,
+    reply: oneshot::Sender<Result<Replied>>,
+}
+
+enum Kind {
+    Query(fs::Query),
+    /// A query that the leader has to execute under this session.
+    SessionQuery(Arc<Session>, fs::Query),
+    /// A mutation with its session and sequence number. Opening a session has neither.
+    Write(Option<MutationSeq>, fs::Mutation),
+}
+
+impl Pending {
+    /// Returns whether the client asks for a lease on the answer.
+    fn wants_lease(&self) -> bool {
+        self.cred.uid == 0
+            && match &self.kind {
+                Kind::Query(fs::Query { op: Some(op) }) => inode_leases::wants_lease(op),
+                Kind::Write(_, fs::Mutation { op: Some(fs::mutation::Op::Create(create)) }) => create.open,
+                _ => false,
+            }
+    }
+}
+
+impl Kind {
+    /// Returns the call that is made only for what its batch brings to the leader.
+    fn renewal() -> Kind {
+        Kind::Query(fs::Query { op: Some(fs::query::Op::StatFs(fs::StatFs::default())) })
+    }
+
+    /// Returns the session under which the leader has to execute the call, if it matters.
+    fn session(&self) -> Option<&Arc<Session>> {
+        match self {
+            Kind::Query(_) | Kind::Write(None, _) => None,
+            Kind::SessionQuery(session, _) => Some(session),
+            Kind::Write(Some(mutation_seq), _) => Some(mutation_seq.session()),
+        }
+    }
+}
+
+enum Replied {
+    // Boxed, because the status of a cluster is much larger than an outcome.
+    Answer(Box<fs::answer::Result>),
+    /// The outcome, and the time at which the call was last sent.
+    Outcome(fs::outcome::Result, Instant),
+}
+
+impl Channel {
+    /// Finds the cluster: waits until a namenode that belongs to one answers.
+    pub(crate) async fn connect(config: Config, counters: Arc<Counters>) -> Result<Channel> {
+        let mut namenodes = Namenodes::new(config.namenodes.clone(), config.machine.network.clone())?;
+        namenodes.record_dir = config.machine.tls.as_ref().map(|tls| tls.dir().to_owned());
+        let deadline = Instant::now() + config.operation_timeout;
+        let mut backoff = Backoff::new();
+        loop {
+            match namenodes.find_leader().await {
+                Ok(reply) if !reply.cluster_id.is_empty() => {
+                    let leader = Some(reply.leader_address).filter(|address| !address.is_empty());
+                    namenodes.set_leader(leader);
+                    break;
+                }
+                Ok(_) => namenodes.record_error(ErrorCode::NoLeader.because("no cluster was formed yet")),
+                Err(error) if matches!(error.code, ErrorCode::WrongCluster | ErrorCode::NotPermitted) => {
+                    return Err(error);
+                }
+                Err(_) => {}
+            }
+            if Instant::now() >= deadline {
+                return Err(namenodes.timeout_error(&config.machine, config.operation_timeout));
+            }
+            tokio::time::sleep(backoff.pause()).await;
+        }
+        let shared = Arc::new(ChannelState {
+            traffic: Traffic::new(config.user),
+            config,
+            counters,
+            namenodes,
+            session: Mutex::default(),
+            opening: tokio::sync::Mutex::default(),
+            is_last_session: AtomicBool::new(false),
+            response_timer: ResponseTimer::new(),
+            releases: Arc::default(),
+            open_files: OpenFilesReporter::default(),
+            leases: InodeLeases::default(),
+            features: Features::default(),
+            assumed_user: OnceLock::new(),
+            write_back: Arc::default(),
+            lost: AtomicU64::new(0),
+            on_expired: OnceLock::new(),
+            on_lost: OnceLock::new(),
+            on_recalled: OnceLock::new(),
+        });
+        let (queue, calls) = mpsc::channel(MAX_QUEUED_CALLS);
+        tokio::spawn(stream_task::StreamTask::new(Arc::clone(&shared), calls).run());
+        Ok(Channel { shared, queue })
+    }
+
+    pub(crate) fn namenodes(&self) -> &Namenodes {
+        &self.shared.namenodes
+    }
+
+    /// Returns the counts and limits of the users.
+    pub(crate) fn traffic(&self) -> &Traffic {
+        &self.shared.traffic
+    }
+
+    /// Returns the record of released chunks, which is reported to the leader.
+    pub(crate) fn releases(&self) -> Arc<ReleasedChunks> {
+        Arc::clone(&self.shared.releases)
+    }
+
+    /// Returns the attributes that `at` leads to, or that there is no such name, if this client has a lease on them.
+    pub(crate) fn leased(&self, at: &fs::NodeRef) -> Option<Result<fs::Attr>> {
+        self.shared.leases.stat(at)
+    }
+
+    /// As [`crate::Cluster::ended_leases`].
+    pub(crate) fn ended_leases(&self, cursor: &mut LeaseCursor) -> Option<Vec<u64>> {
+        self.shared.leases.ended_since(cursor)
+    }
+
+    /// Returns a number that grows before any answer comes from another leader, or from a restored group.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.shared.leases.ends()
+    }
+
+    /// Lends leased attributes, and their name in `parent`.
+    pub(crate) fn lend(&self, attr: &fs::Attr, parent: Option<u64>) -> bool {
+        self.shared.leases.lend(attr, parent)
+    }
+
+    /// Returns the attributes of all inodes that this client uses.
+    pub(crate) fn inodes(&self) -> &Arc<InodeTable> {
+        &self.shared.leases.inodes
+    }
+
+    /// Sends a query to the leader.
+    pub(crate) async fn query(&self, cred: &fs::Cred, op: fs::query::Op) -> Result<fs::answer::Result> {
+        if self.shared.config.leases {
+            self.open_session_soon();
+        }
+        self.ask(cred, Kind::Query(fs::Query { op: Some(op) })).await
+    }
+
+    async fn ask(&self, cred: &fs::Cred, query: Kind) -> Result<fs::answer::Result> {
+        match self.call(cred, query, None, self.shared.config.operation_timeout).await? {
+            Replied::Answer(answer) => match *answer {
+                fs::answer::Result::Error(error) => Err(error.into()),
+                answer => Ok(answer),
+            },
+            Replied::Outcome(..) => Err(ErrorCode::Malformed.because("an outcome for a query")),
+        }
+    }
+
+    /// Keeps a file open for this session until [`Channel::close_file`], whatever happens to its names, and
+    /// returns the layout of its first `length` bytes. `None`: the namenodes are too old, or the session has too
+    /// many open files, so that the open has to be recorded in the log.
+    pub(crate) async fn open_file(&self, inode: u64, length: u64) -> Result<Option<fs::Layout>> {
+        if !self.supports_now(OPEN_BY_QUERY).await {
+            return Ok(None);
+        }
+        // First the open, then the lease or the query: an invalidation or a report from now on finds the file open.
+        self.shared.open_files.open(inode);
+        if let Some(Ok(attr)) = self.leased(&by_number(inode)) {
+            return Ok(Some(fs::Layout { attr: Some(attr), ..fs::Layout::default() }));
+        }
+        let pending = self.shared.open_files.pending(inode);
+        let opened = self.open_by_query(inode, length).await;
+        pending.finish(&opened);
+        match opened {
+            Err(error) if error.code == ErrorCode::NotSupported => Ok(None),
+            opened => opened.map(Some),
+        }
+    }
+
+    async fn open_by_query(&self, inode: u64, length: u64) -> Result<fs::Layout> {
+        let session = self.session_in_time().await?;
+        let query = fs::Query { op: Some(fs::query::Op::OpenFile(fs::OpenFile { inode, length })) };
+        extract!(
+            self.ask(&root(), Kind::SessionQuery(session, query)).await?,
+            fs::answer::Result::Layout,
+            "open"
+        )
+    }
+
+    /// Has the next message to the leader report these files as open, until [`Channel::close_file`].
+    pub(crate) fn report_open(&self, inodes: &[u64]) {
+        inodes.iter().for_each(|&inode| self.shared.open_files.open(inode));
+        self.shared.open_files.begin_stream();
+    }
+
+    /// Closes a file that [`Channel::open_file`] has opened. The leader learns of it within a second.
+    pub(crate) fn close_file(&self, inode: u64) {
+        self.shared.open_files.close(inode, false);
+    }
+
+    /// Returns the namenode's record of a chunk.
+    pub(crate) async fn chunk(&self, chunk: u64) -> Result<fs::ChunkInfo> {
+        let answer = self.query(&root(), fs::query::Op::Chunk(fs::GetChunk { chunk })).await?;
+        extract!(answer, fs::answer::Result::Chunk, "a query about a chunk")
+    }
+
+    /// Returns the cluster's capacity and totals.
+    pub(crate) async fn stats(&self) -> Result<fs::FsStats> {
+        let answer = self.query(&root(), fs::query::Op::StatFs(fs::StatFs::default())).await?;
+        extract!(answer, fs::answer::Result::Fs, "statfs")
+    }
+
+    /// Sends a mutation to the leader, which applies it exactly once.
+    pub(crate) async fn mutate(&self, cred: &fs::Cred, op: fs::mutation::Op) -> Result<fs::outcome::Result> {
+        // Many callers may wait for one session: together no longer than each would alone.
+        let session = self.session_in_time().await?;
+        self.mutate_in(&session, cred, op).await
+    }
+
+    /// As [`Channel::mutate`], under the given session.
+    pub(crate) async fn mutate_in(
+        &self,
+        session: &Arc<Session>,
+        cred: &fs::Cred,
+        op: fs::mutation::Op,
+    ) -> Result<fs::outcome::Result> {
+        let timeout = self.shared.config.operation_timeout;
+        self.write(cred, Some(session.next_seq()), op, timeout).await.map(|(outcome, _)| outcome)
+    }
+
+    /// As [`Channel::mutate_in`], without a timeout while the session lives: if the session is alive after an
+    /// error, the mutation was not applied.
+    pub(crate) async fn mutate_lasting(
+        &self,
+        session: &Arc<Session>,
+        cred: &fs::Cred,
+        op: fs::mutation::Op,
+    ) -> Result<fs::outcome::Result> {
+        self.write(cred, Some(session.next_seq()), op, NO_TIMEOUT).await.map(|(outcome, _)| outcome)
+    }
+
+    /// Returns the session, opened now if there is none, within the timeout of an operation.
+    pub(crate) async fn session_in_time(&self) -> Result<Arc<Session>> {
+        let timeout = self.shared.config.operation_timeout;
+        let late = |_| self.shared.namenodes.timeout_error(&self.shared.config.machine, timeout);
+        tokio::time::timeout(timeout, self.session()).await.map_err(late)?
+    }
+
+    /// Opens a session if there is none, and never another: when the cluster ends it, this client changes nothing any more.
+    pub(crate) async fn keep_to_one_session(&self) -> Result<()> {
+        self.session_in_time().await?;
+        self.shared.is_last_session.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Opens a session in the background if there is none: the leader gives leases to sessions only.
+    fn open_session_soon(&self) {
+        // While one is being opened, the lock is taken.
+        if self.live_session().is_none() && self.shared.opening.try_lock().is_ok() {
+            let channel = self.clone();
+            tokio::spawn(async move { channel.session_in_time().await });
+        }
+    }
+
+    /// Waits a moment for a session that is being opened, so that the next answer comes with its leases.
+    pub(crate) async fn wait_for_opening(&self) {
+        if self.shared.config.leases && self.live_session().is_none() {
+            drop(tokio::time::timeout(OPENING_WAIT, self.shared.opening.lock()).await);
+        }
+    }
+
+    /// Returns the session, opened now if there is none.
+    pub(crate) async fn session(&self) -> Result<Arc<Session>> {
+        if let Some(session) = self.live_session() {
+            return Ok(session);
+        }
+        let _one_at_a_time = self.shared.opening.lock().await;
+        if let Some(session) = self.live_session() {
+            return Ok(session);
+        }
+        if self.shared.is_last_session.load(Ordering::Acquire) {
+            return Err(ErrorCode::SessionExpired.because("the client has lost its only session"));
+        }
+        // Also beforehand, so that repeated attempts leave no unused sessions.
+        self.check_not_excluded(u64::MAX).await?;
+        let open = fs::OpenSession { client: self.shared.config.name.clone(), ..Default::default() };
+        let op = fs::mutation::Op::OpenSession(open);
+        let (outcome, sent) = self.write(&root(), None, op, self.shared.config.operation_timeout).await?;
+        let opened = extract!(outcome, fs::outcome::Result::Session, "opening a session")?;
+        self.check_not_excluded(opened.session).await?;
+        let session = Session::new(opened.session, sent);
+        let mut current = self.shared.session();
+        if let Some(log) = self.log() {
+            log.set_session(session.id());
+        }
+        *current = Some(Arc::clone(&session));
+        Ok(session)
+    }
+
+    /// Returns whether the current session has not been renewed for half its lease.
+    pub(crate) fn fenced(&self) -> bool {
+        self.shared.session().as_ref().is_some_and(|session| session.fenced(Instant::now()))
+    }
+
+    /// Returns the number of sessions that have expired.
+    pub(crate) fn sessions_lost(&self) -> u64 {
+        self.shared.lost.load(Ordering::Acquire)
+    }
+
+    /// Sets the callback for each session that expires. It runs before another session is opened.
+    pub(crate) fn on_session_lost(&self, callback: OnLost) {
+        // The first callback stays.
+        let _ = self.shared.on_lost.set(callback);
+    }
+
+    /// As [`Channel::on_session_lost`], for the client's own callback, which runs before that of its user.
+    pub(crate) fn on_expired(&self, callback: OnLost) {
+        // The first callback stays.
+        let _ = self.shared.on_expired.set(callback);
+    }
+
+    /// Sets the callback for directories of the session whose delegation is recalled.
+    pub(crate) fn on_recalled(&self, callback: OnRecalled) {
+        // The first callback stays.
+        let _ = self.shared.on_recalled.set(callback);
+    }
+
+    /// Returns the time for which calls have waited without any answer of the leader.
+    pub(crate) fn silent_for(&self) -> Duration {
+        self.shared.response_timer.silence(Instant::now())
+    }
+
+    /// Closes the session, if there is one: its chunks are sealed and its open files closed at once.
+    pub(crate) async fn close(&self, timeout: Duration) -> Result<()> {
+        let Some(session) = self.live_session() else {
+            if self.shared.traffic.report_interval().is_some() {
+                // Any call takes the last counts along. After an error, only they are lost.
+                let _ = self.call(&root(), Kind::renewal(), None, timeout.min(LAST_REPORT_TIMEOUT)).await;
+            }
+            return Ok(());
+        };
+        let op = fs::mutation::Op::CloseSession(fs::CloseSession {});
+        let closed = self.write(&root(), Some(session.next_seq()), op, timeout).await;
+        session.expire();
+        *self.shared.session() = None;
+        match closed {
+            Err(error) if error.code != ErrorCode::SessionExpired => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reports a bad replica to the leader, without retries.
+    pub(crate) fn report_bad(&self, bad: control::ClientReplicaReport) {
+        let shared = Arc::clone(&self.shared);
+        tokio::spawn(async move {
+            let Some(leader) = shared.namenodes.leader() else { return };
+            let Ok(mut stub) = shared.namenodes.stub(&leader) else { return };
+            let delivered = tokio::time::timeout(REPORT_TIMEOUT, stub.report_bad_replica(bad.clone())).await;
+            tracing::warn!(
+                chunk = bad.chunk,
+                node = bad.node,
+                reason = bad.reason,
+                delivered = matches!(delivered, Ok(Ok(_))),
+                "bad replica reported"
+            );
+        });
+    }
+
+    /// Sends one call to the leader outside of the stream. `error_of` extracts the error from a reply, and
+    /// the address of the leader that the reply names.
+    pub(crate) async fn call_leader<R, F>(
+        &self,
+        call: impl Fn(RpcClient) -> F,
+        error_of: impl Fn(&R) -> (&Option<fs::Error>, &String),
+    ) -> Result<R>
+    where
+        F: Future<Output = std::result::Result<tonic::Response<R>, tonic::Status>>,
+    {
+        let timeout = self.shared.config.operation_timeout;
+        let deadline = Instant::now() + timeout;
+        let namenodes = &self.shared.namenodes;
+        let mut backoff = Backoff::new();
+        let mut target = namenodes.leader();
+        while Instant::now() < deadline {
+            if target.is_none() {
+                target = namenodes.find_leader_address().await;
+            }
+            if let Some(address) = target.take() {
+                let stub = namenodes.stub(&address)?;
+                match timeout_at(deadline, call(stub)).await {
+                    Ok(Ok(reply)) => {
+                        let reply = reply.into_inner();
+                        let (Some(error), leader) = error_of(&reply) else { return Ok(reply) };
+                        let error = Error::from(error.clone());
+                        if !matches!(error.code, ErrorCode::NotLeader | ErrorCode::NoLeader) {
+                            return Err(error);
+                        }
+                        target = Some(leader.clone()).filter(|address| !address.is_empty());
+                    }
+                    Ok(Err(status)) if transport_error::is_rejection(&status) => {
+                        let detail = format!("namenode {address}: {}", status.message());
+                        return Err(ErrorCode::NotPermitted.because(detail));
+                    }
+                    Ok(Err(status)) => namenodes.record_error(transport_error::of_status(&address, &status)),
+                    Err(_) => break,
+                }
+            }
+            tokio::time::sleep(backoff.pause()).await;
+        }
+        Err(namenodes.timeout_error(&self.shared.config.machine, timeout))
+    }
+
+    /// Returns the session, if there is one.
+    pub(crate) fn live_session(&self) -> Option<Arc<Session>> {
+        self.shared.live_session()
+    }
+
+    /// Returns the session with this id, unless it has ended.
+    pub(crate) fn session_by_id(&self, id: u64) -> Result<Arc<Session>> {
+        self.live_session().filter(|session| session.id() == id).ok_or_else(|| expired(id))
+    }
+
+    async fn write(
+        &self,
+        cred: &fs::Cred,
+        mutation_seq: Option<MutationSeq>,
+        op: fs::mutation::Op,
+        timeout: Duration,
+    ) -> Result<(fs::outcome::Result, Instant)> {
+        if let Some(check) = self.shared.write_back.fence.get().filter(|_| request::is_change(&op)) {
+            check()?;
+        }
+        let logged = self.logged(&op);
+        let kind = Kind::Write(mutation_seq, fs::Mutation { op: Some(op) });
+        match self.call(cred, kind, logged, timeout).await? {
+            Replied::Outcome(fs::outcome::Result::Error(error), _) => Err(error.into()),
+            Replied::Outcome(outcome, sent) => Ok((outcome, sent)),
+            Replied::Answer(_) => Err(ErrorCode::Malformed.because("an answer for a mutation")),
+        }
+    }
+
+    fn call<'a>(
+        &'a self,
+        cred: &'a fs::Cred,
+        kind: Kind,
+        logged: Option<LoggedCall>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Replied>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + timeout;
+            let _waiting = self.shared.response_timer.start_call();
+            let (reply, answer) = oneshot::channel();
+            let name = if matches!(kind, Kind::Query(_)) { "query" } else { "mutation" };
+            let (timer, since) = (SpanTimer::begin(), Instant::now());
+            let user = self.shared.traffic.user(cred);
+            let pending =
+                Pending { request: timer.request, cred: cred.clone(), user, kind, logged, deadline, reply };
+            let wait = async {
+                self.queue.send(pending).await.ok()?;
+                answer.await.ok()
+            };
+            let result = match timeout_at(deadline, wait).await {
+                Ok(Some(result)) => result,
+                _ => Err(self.shared.namenodes.timeout_error(&self.shared.config.machine, timeout)),
+            };
+            timer.done(name, since.elapsed(), result.is_err());
+            result
+        })
+    }
+}
+
+impl ChannelState {
+    fn session(&self) -> MutexGuard<'_, Option<Arc<Session>>> {
+        self.session.lock()
+    }
+
+    fn live_session(&self) -> Option<Arc<Session>> {
+        self.session().as_ref().filter(|session| !session.expired()).cloned()
+    }
+}
+
+fn expired(session: u64) -> Error {
+    ErrorCode::SessionExpired.because(format!("session {session}"))
+}

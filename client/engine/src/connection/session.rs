@@ -1,0 +1,198 @@
+//! A client's session with its lease, and the sequence numbers of its mutations.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cairn_proto::limits::SESSION_LEASE_MS;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
+
+use crate::connection::repeated_call;
+
+/// One session, from its opening until it is closed or has expired.
+#[derive(Debug)]
+pub(crate) struct Session {
+    id: u64,
+    numbers: Mutex<SeqAllocator>,
+    expired: AtomicBool,
+}
+
+#[derive(Debug)]
+struct SeqAllocator {
+    next: u64,
+    /// The mutations that wait for an answer, and those whose outcomes are kept.
+    unanswered: BTreeSet<u64>,
+    /// Answered mutations that others may repeat, with the time until which their outcomes are kept.
+    kept: VecDeque<(Instant, u64)>,
+    renewed: Instant,
+    lease: Duration,
+}
+
+/// The sequence number of one mutation, which may be sent as often as needed. Once it is dropped, no caller
+/// waits for the outcome any more, so the namenode may forget it.
+#[derive(Debug)]
+pub(crate) struct MutationSeq {
+    session: Arc<Session>,
+    seq: u64,
+    /// The caller's own number for what it does; 0: none.
+    call: u64,
+}
+
+impl Session {
+    /// Creates the session `id`, opened by a call sent at `sent`.
+    pub(crate) fn new(id: u64, sent: Instant) -> Arc<Session> {
+        let numbers = SeqAllocator {
+            next: 1,
+            unanswered: BTreeSet::new(),
+            kept: VecDeque::new(),
+            renewed: sent,
+            lease: Duration::from_millis(SESSION_LEASE_MS),
+        };
+        Arc::new(Session { id, numbers: Mutex::new(numbers), expired: AtomicBool::new(false) })
+    }
+
+    /// Continues the session of a process that has ended, with sequence numbers from `next` on. Also returns the numbers
+    /// `in_doubt`, whose outcomes the namenodes keep until they are dropped.
+    pub(crate) fn resume(
+        id: u64,
+        next: u64,
+        in_doubt: impl Iterator<Item = u64>,
+    ) -> (Arc<Session>, Vec<MutationSeq>) {
+        let session = Session::new(id, Instant::now());
+        let in_doubt: Vec<_> =
+            in_doubt.map(|seq| MutationSeq { session: Arc::clone(&session), seq, call: 0 }).collect();
+        session.numbers().next = next;
+        session.numbers().unanswered.extend(in_doubt.iter().map(MutationSeq::seq));
+        (session, in_doubt)
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Allocates the sequence number of a new mutation.
+    pub(crate) fn next_seq(self: &Arc<Session>) -> MutationSeq {
+        let mut numbers = self.numbers();
+        let seq = numbers.next;
+        numbers.next += 1;
+        numbers.unanswered.insert(seq);
+        MutationSeq { session: Arc::clone(self), seq, call: repeated_call::current() }
+    }
+
+    /// Returns the highest number such that it and all lower ones are answered.
+    pub(crate) fn acked(&self) -> u64 {
+        let mut numbers = self.numbers();
+        let now = Instant::now();
+        while let Some(&(until, seq)) = numbers.kept.front()
+            && until <= now
+        {
+            numbers.kept.pop_front();
+            numbers.unanswered.remove(&seq);
+        }
+        numbers.unanswered.first().map_or(numbers.next - 1, |lowest| lowest - 1)
+    }
+
+    /// Records a renewal that was sent at `sent`; the lease counts from there, not from the answer.
+    pub(crate) fn renewed(&self, sent: Instant, lease_ms: u32) {
+        let mut numbers = self.numbers();
+        numbers.renewed = numbers.renewed.max(sent);
+        if lease_ms > 0 {
+            numbers.lease = Duration::from_millis(u64::from(lease_ms));
+        }
+    }
+
+    /// Returns whether the session may expire soon: half the lease passed without a confirmed renewal.
+    pub(crate) fn fenced(&self, now: Instant) -> bool {
+        let numbers = self.numbers();
+        self.expired() || now.saturating_duration_since(numbers.renewed) > numbers.lease / 2
+    }
+
+    /// Returns the interval between renewals.
+    pub(crate) fn renewal_interval(&self) -> Duration {
+        self.numbers().lease / 6
+    }
+
+    /// Marks the session as expired.
+    pub(crate) fn expire(&self) {
+        self.expired.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn expired(&self) -> bool {
+        self.expired.load(Ordering::Acquire)
+    }
+
+    fn numbers(&self) -> MutexGuard<'_, SeqAllocator> {
+        self.numbers.lock()
+    }
+}
+
+impl MutationSeq {
+    pub(crate) fn session(&self) -> &Arc<Session> {
+        &self.session
+    }
+
+    pub(crate) fn seq(&self) -> u64 {
+        self.seq
+    }
+
+    pub(crate) fn call(&self) -> u64 {
+        self.call
+    }
+}
+
+impl Drop for MutationSeq {
+    fn drop(&mut self) {
+        let mut numbers = self.session.numbers();
+        if self.call == 0 {
+            numbers.unanswered.remove(&self.seq);
+        } else {
+            numbers.kept.push_back((Instant::now() + repeated_call::KEEP_TIME, self.seq));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn acked_stops_below_the_lowest_unanswered_number() {
+        let session = Session::new(7, Instant::now());
+        assert_eq!(session.acked(), 0);
+        let (one, two, three) = (session.next_seq(), session.next_seq(), session.next_seq());
+        assert_eq!((one.seq(), two.seq(), three.seq()), (1, 2, 3));
+        drop(two);
+        assert_eq!(session.acked(), 0);
+        drop(one);
+        assert_eq!(session.acked(), 2);
+        drop(three);
+        assert_eq!(session.acked(), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn outcomes_of_calls_that_may_be_repeated_are_kept_for_a_while() {
+        let session = Session::new(7, Instant::now());
+        let kept = repeated_call::scope(9, async { session.next_seq() }).await;
+        let other = session.next_seq();
+        assert_eq!((kept.call(), other.call()), (9, 0));
+        drop((kept, other));
+        assert_eq!(session.acked(), 0);
+        tokio::time::advance(repeated_call::KEEP_TIME).await;
+        assert_eq!(session.acked(), 2);
+    }
+
+    #[test]
+    fn half_a_lease_without_a_confirmed_renewal_fences() {
+        let start = Instant::now();
+        let session = Session::new(7, start);
+        session.renewed(start, 1000);
+        assert!(!session.fenced(start + Duration::from_millis(500)));
+        assert!(session.fenced(start + Duration::from_millis(501)));
+        session.renewed(start + Duration::from_millis(400), 1000);
+        assert!(!session.fenced(start + Duration::from_millis(900)));
+        session.expire();
+        assert!(session.fenced(start));
+    }
+}

@@ -1,0 +1,396 @@
+//! Reading a range of a chunk from any replica that has it.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use cairn_host::trace::SpanTimer;
+use cairn_proto::control::ClientReplicaReport;
+use cairn_proto::error::RetryAction;
+use cairn_proto::limits::BLOCK_SIZE;
+use cairn_proto::{Error, ErrorCode, Result, fs};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::hedge::Hedge;
+use super::{Pool, ShortCircuitReader};
+use crate::connection::channel::Channel;
+use crate::types::metrics::Counters;
+
+/// Maximum number of concurrent reads.
+const MAX_READS: usize = 64;
+/// Time after which silent datanodes no longer hold up a read of a coded chunk, however many reads were hedged before.
+const SILENCE: Duration = Duration::from_secs(1);
+/// Maximum number of reported replicas remembered; all are forgotten when there are more.
+const MAX_REPORTED: usize = 1024;
+
+/// A range of a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ChunkSpan {
+    pub(crate) chunk: u64,
+    pub(crate) offset: u64,
+    pub(crate) length: u64,
+}
+
+impl ChunkSpan {
+    /// Returns whether the range has several blocks, each of which can be read from another replica.
+    fn crosses_blocks(self) -> bool {
+        let block = BLOCK_SIZE as u64;
+        self.length > 0 && self.offset / block != (self.offset + self.length - 1) / block
+    }
+}
+
+/// A read from one replica.
+struct ReplicaRead<'a> {
+    node: u32,
+    read: BoxFuture<'a, (&'a fs::ReplicaInfo, Duration, Result<Bytes>)>,
+}
+
+impl<'a> Future for ReplicaRead<'a> {
+    type Output = (&'a fs::ReplicaInfo, Duration, Result<Bytes>);
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.read.as_mut().poll(context)
+    }
+}
+
+/// Errors of the replicas that could not be read.
+#[derive(Default)]
+struct ReadFailures {
+    worst: Option<Error>,
+    /// Some replica failed in a way that may concern only some of its blocks.
+    in_parts: bool,
+}
+
+impl ReadFailures {
+    fn record(&mut self, error: Error) {
+        self.in_parts |=
+            matches!(error.code, ErrorCode::Corrupt | ErrorCode::DiskFailed | ErrorCode::OutOfRange);
+        if self.worst.as_ref().is_none_or(|worst| rank(worst.code) <= rank(error.code)) {
+            self.worst = Some(error);
+        }
+    }
+
+    /// Returns the error for the reader when no replica of a chunk is left to try.
+    fn into_error(self, chunk: u64, replicas: usize) -> Error {
+        match self.worst {
+            None => {
+                ErrorCode::Unavailable.because(format!("chunk {chunk} has no replica on a live datanode"))
+            }
+            Some(Error { code, detail, .. }) if detail.is_empty() => {
+                code.because(format!("none of {replicas} replicas can be read"))
+            }
+            Some(Error { code, detail, .. }) => {
+                code.because(format!("none of {replicas} replicas can be read: {detail}"))
+            }
+        }
+    }
+}
+
+/// Ranks a replica's error for the reader: the chunk is elsewhere now, or a datanode that has it may come
+/// back, or it is damaged everywhere. A wrong datanode at the address says nothing about the chunk.
+fn rank(code: ErrorCode) -> u8 {
+    match (code, code.reaction()) {
+        (ErrorCode::ChunkNotFound, _) => 3,
+        (ErrorCode::Unverified, _) | (_, RetryAction::Retry) => 2,
+        (_, RetryAction::Redirect | RetryAction::Fail) => 1,
+        (_, RetryAction::Stop) => 0,
+    }
+}
+
+/// Reads chunks from the best replica.
+pub(crate) struct Reader {
+    pool: Arc<Pool>,
+    /// Reads replicas on this machine, unless all are to be read through their datanodes.
+    local: Option<ShortCircuitReader>,
+    host: String,
+    channel: Channel,
+    slots: Semaphore,
+    reported: Mutex<BTreeSet<(u64, u32)>>,
+    hedge: Mutex<Hedge>,
+    counters: std::sync::Arc<Counters>,
+}
+
+impl Reader {
+    pub(crate) fn new(
+        pool: Arc<Pool>,
+        local: Option<ShortCircuitReader>,
+        host: String,
+        channel: Channel,
+        counters: std::sync::Arc<Counters>,
+    ) -> Reader {
+        Reader {
+            pool,
+            local,
+            host,
+            channel,
+            slots: Semaphore::new(MAX_READS),
+            reported: Mutex::default(),
+            hedge: Mutex::default(),
+            counters,
+        }
+    }
+
+    /// Closes idle connections and cached replica files that were kept for long enough.
+    pub(crate) fn sweep(&self) {
+        self.pool.sweep();
+        self.local.iter().for_each(ShortCircuitReader::sweep);
+    }
+
+    pub(crate) fn pool(&self) -> &Pool {
+        &self.pool
+    }
+
+    /// Returns the bytes of `span` from the first of `replicas` that can be read. `committed`: every replica
+    /// should have them, so one that lacks them is reported.
+    pub(crate) async fn read(
+        &self,
+        span: ChunkSpan,
+        replicas: &[fs::ReplicaInfo],
+        committed: bool,
+    ) -> Result<Bytes> {
+        self.read_seeded(span, replicas, committed, rand::random()).await
+    }
+
+    /// As [`Reader::read`], for committed bytes. All reads of a chunk with one `seed` prefer the same replica, so that a single
+    /// disk reads sequentially for them.
+    pub(crate) async fn read_in_stream(
+        &self,
+        span: ChunkSpan,
+        replicas: &[fs::ReplicaInfo],
+        seed: u64,
+    ) -> Result<Bytes> {
+        self.read_seeded(span, replicas, true, seed).await
+    }
+
+    /// Returns the datanode that [`Reader::read_in_stream`] would ask first, with its round trip, unless it has to compute the
+    /// bytes.
+    pub(crate) fn stream_source(
+        &self,
+        chunk: u64,
+        replicas: &[fs::ReplicaInfo],
+        seed: u64,
+    ) -> Option<(u32, Duration)> {
+        let first = self.in_order(chunk, replicas, seed).into_iter().next()?;
+        first.stripe.is_none().then(|| (first.node, self.pool.round_trip(&first.address)))
+    }
+
+    async fn read_seeded(
+        &self,
+        span: ChunkSpan,
+        replicas: &[fs::ReplicaInfo],
+        committed: bool,
+        seed: u64,
+    ) -> Result<Bytes> {
+        let (timer, begun) = (SpanTimer::begin(), Instant::now());
+        let read = timer
+            .request
+            .scope(async {
+                let _slot = self.slots.acquire().await;
+                self.read_any(span, replicas, committed, seed).await
+            })
+            .await;
+        timer.done("read_chunk", begun.elapsed(), read.is_err());
+        read
+    }
+
+    fn read_any<'a>(
+        &'a self,
+        span: ChunkSpan,
+        replicas: &'a [fs::ReplicaInfo],
+        committed: bool,
+        seed: u64,
+    ) -> BoxFuture<'a, Result<Bytes>> {
+        async move {
+            let failed = match self.race(span, replicas, committed, seed).await {
+                Ok(bytes) => return Ok(bytes),
+                Err(failed) => failed,
+            };
+            if failed.in_parts && span.crosses_blocks() {
+                return self.read_blocks(span, replicas, committed, seed).await;
+            }
+            Err(failed.into_error(span.chunk, replicas.len()))
+        }
+        .boxed()
+    }
+
+    /// Reads one replica after the other. If one is slow, a second one is read at the same time; further ones only
+    /// while all are silent.
+    async fn race(
+        &self,
+        span: ChunkSpan,
+        replicas: &[fs::ReplicaInfo],
+        committed: bool,
+        seed: u64,
+    ) -> Result<Bytes, ReadFailures> {
+        let mut others = self.in_order(span.chunk, replicas, seed).into_iter();
+        let mut reads = FuturesUnordered::new();
+        let mut failed = ReadFailures::default();
+        let mut hedged = false;
+        loop {
+            if reads.is_empty() {
+                let Some(replica) = others.next() else { return Err(failed) };
+                reads.push(self.read_replica(replica, span));
+            }
+            let delay = if hedged { SILENCE } else { self.hedge().delay() };
+            let (replica, took, result) = tokio::select! {
+                biased;
+                Some(answer) = reads.next() => answer,
+                () = tokio::time::sleep(delay), if others.len() > 0 => {
+                    let is_silent = std::mem::replace(&mut hedged, true);
+                    // Replicas time out soon enough. A datanode that computes has longer.
+                    let is_computed = others.as_slice().iter().any(|replica| replica.stripe.is_some());
+                    let may_start = if is_silent { is_computed } else { self.hedge().start() };
+                    if may_start
+                        && let Some(replica) = others.next()
+                    {
+                        Counters::add(&self.counters.hedged_reads, 1);
+                        reads.push(self.read_replica(replica, span));
+                    }
+                    continue;
+                }
+            };
+            match result {
+                Ok(bytes) => {
+                    let mut hedge = self.hedge();
+                    hedge.learn(took);
+                    hedge.was_good(replica.node);
+                    // These reads were overtaken; their connections are closed with them.
+                    for slower in reads.iter_mut().map(|other| other.node) {
+                        hedge.was_slow(slower, Instant::now());
+                    }
+                    return Ok(bytes);
+                }
+                Err(error) => {
+                    tracing::debug!(
+                        chunk = span.chunk,
+                        node = replica.node,
+                        %error,
+                        "read from a replica failed; trying the next one"
+                    );
+                    Counters::add(&self.counters.retries, 1);
+                    if matches!(error.code, ErrorCode::Timeout | ErrorCode::Unavailable) {
+                        self.hedge().was_slow(replica.node, Instant::now());
+                    }
+                    if committed && replica.stripe.is_none() {
+                        self.report(span.chunk, replica.node, &error);
+                    }
+                    failed.record(error);
+                }
+            }
+        }
+    }
+
+    fn read_replica<'a>(&'a self, replica: &'a fs::ReplicaInfo, span: ChunkSpan) -> ReplicaRead<'a> {
+        let begun = Instant::now();
+        let read = async move {
+            if let Some(local) = self.local.as_ref().filter(|_| replica.stripe.is_none())
+                && let Some(bytes) = local.read(&self.pool, replica, span).await
+            {
+                return (replica, begun.elapsed(), Ok(bytes));
+            }
+            let read = self.pool.read(replica, span).await;
+            (replica, begun.elapsed(), read)
+        };
+        ReplicaRead { node: replica.node, read: read.boxed() }
+    }
+
+    fn hedge(&self) -> MutexGuard<'_, Hedge> {
+        self.hedge.lock()
+    }
+
+    /// Reads each block by itself: replicas damaged in different places still make up one good chunk.
+    async fn read_blocks(
+        &self,
+        span: ChunkSpan,
+        replicas: &[fs::ReplicaInfo],
+        committed: bool,
+        seed: u64,
+    ) -> Result<Bytes> {
+        let mut whole = BytesMut::with_capacity(span.length as usize);
+        let end = span.offset + span.length;
+        let mut at = span.offset;
+        while at < end {
+            let next = ((at / BLOCK_SIZE as u64 + 1) * BLOCK_SIZE as u64).min(end);
+            let block = ChunkSpan { chunk: span.chunk, offset: at, length: next - at };
+            whole.extend_from_slice(&self.read_any(block, replicas, committed, seed).await?);
+            at = next;
+        }
+        Ok(whole.freeze())
+    }
+
+    /// Orders replicas: this host first, then live ones as the seed has it, then datanodes that compute the bytes, then those that may
+    /// be gone or were slow.
+    fn in_order<'a>(
+        &self,
+        chunk: u64,
+        replicas: &'a [fs::ReplicaInfo],
+        seed: u64,
+    ) -> Vec<&'a fs::ReplicaInfo> {
+        let (now, hedge) = (Instant::now(), self.hedge());
+        let mut ranked: Vec<_> = replicas
+            .iter()
+            .map(|replica| {
+                let doubtful = match replica.liveness() {
+                    fs::Liveness::Live | fs::Liveness::Unknown => {
+                        u8::from(hedge.is_slow(replica.node, now) || self.pool.is_suspect(replica.node))
+                    }
+                    fs::Liveness::Suspect => 1,
+                    fs::Liveness::Dead => 2,
+                };
+                let far = self.host.is_empty() || replica.host != self.host;
+                // To compute the bytes, a datanode reads several others.
+                let is_computed = replica.stripe.is_some();
+                let mut lot = DefaultHasher::new();
+                (seed, chunk, replica.node).hash(&mut lot);
+                ((doubtful, is_computed, far, lot.finish()), replica)
+            })
+            .collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.into_iter().map(|(_, replica)| replica).collect()
+    }
+
+    fn report(&self, chunk: u64, node: u32, error: &Error) {
+        if !matches!(error.code, ErrorCode::Corrupt | ErrorCode::OutOfRange | ErrorCode::ChunkNotFound) {
+            return;
+        }
+        let mut reported = self.reported.lock();
+        if reported.len() >= MAX_REPORTED {
+            reported.clear();
+        }
+        if reported.insert((chunk, node)) {
+            self.channel.report_bad(ClientReplicaReport { chunk, node, reason: error.to_string() });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_several_errors_the_most_informative_one_is_reported() {
+        let reported = |codes: &[ErrorCode]| {
+            let mut failed = ReadFailures::default();
+            codes.iter().for_each(|&code| failed.record(code.into()));
+            failed.into_error(7, codes.len())
+        };
+        use ErrorCode::{ChunkNotFound, Corrupt, OutOfRange, Unavailable, Unverified, WrongCluster};
+        assert_eq!(reported(&[OutOfRange, Unavailable, WrongCluster]).code, Unavailable);
+        assert_eq!(reported(&[ChunkNotFound, Corrupt, Unavailable]).code, ChunkNotFound);
+        assert_eq!(reported(&[OutOfRange, Unverified]).code, Unverified);
+        assert_eq!(reported(&[Unverified, OutOfRange]).code, Unverified);
+        assert_eq!(reported(&[Corrupt, WrongCluster]).code, Corrupt);
+        assert_eq!(reported(&[WrongCluster]).code, WrongCluster);
+        assert_eq!(reported(&[]).code, Unavailable);
+        assert_eq!(reported(&[OutOfRange]).detail, "none of 1 replicas can be read");
+    }
+}

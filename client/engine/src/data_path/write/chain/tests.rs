@@ -1,0 +1,87 @@
+//! The decisions of a chain, without its connection.
+
+use super::*;
+
+#[test]
+fn a_sync_that_comes_with_its_bytes_has_the_time_of_a_sync() {
+    let info = fs::ChunkInfo { chunk: 1, ..Default::default() };
+    let chain = Chain::new(Allocated { info, capacity: 1 << 20, session: 1 });
+    let push = |sync| {
+        let append = crate::data_path::write::Append::new(Bytes::from_static(b"bytes"), Instant::now(), drop);
+        assert!(matches!(chain.push(append.synced(sync).into_piece(&Arc::default())), OfferResult::Whole));
+    };
+    let append = Duration::from_secs(2);
+    let progress_timeout = || chain.state().progress_timeout(append);
+    assert_eq!(progress_timeout(), None);
+    push(false);
+    assert!(matches!(chain.step(1 << 20), Step::Append(0, ..)));
+    assert_eq!(progress_timeout(), Some(append));
+    push(true);
+    assert!(matches!(chain.step(1 << 20), Step::Append(5, ..)));
+    assert!(matches!(chain.step(1 << 20), Step::Sync(_)));
+    assert_eq!(
+        progress_timeout(),
+        Some(append * SYNC_TIMEOUT_FACTOR),
+        "the sync of the bytes has its own timeout"
+    );
+    chain.acknowledge(10, 0).unwrap();
+    assert_eq!(progress_timeout(), Some(append * SYNC_TIMEOUT_FACTOR));
+    chain.acknowledge(10, 10).unwrap();
+    assert_eq!(progress_timeout(), None);
+}
+
+/// Sends five bytes with a sync. Returns whether the sync request follows at once.
+fn appends_and_syncs(chain: &Chain) -> bool {
+    let append = crate::data_path::write::Append::new(Bytes::from_static(b"bytes"), Instant::now(), drop);
+    assert!(matches!(chain.push(append.synced(true).into_piece(&Arc::default())), OfferResult::Whole));
+    assert!(matches!(chain.step(1 << 20), Step::Append(..)));
+    matches!(chain.step(1 << 20), Step::Sync(_))
+}
+
+#[test]
+fn appends_during_a_sync_share_the_next_one() {
+    let info = fs::ChunkInfo { chunk: 1, ..Default::default() };
+    let chain = Chain::new(Allocated { info, capacity: 1 << 20, session: 1 });
+    assert!(appends_and_syncs(&chain));
+    assert!((0..10).all(|_| !appends_and_syncs(&chain)));
+    chain.acknowledge(55, 5).unwrap();
+    assert!(matches!(chain.step(1 << 20), Step::Sync(_)));
+    chain.acknowledge(55, 55).unwrap();
+    assert!(matches!(chain.step(1 << 20), Step::Wait));
+}
+
+#[test]
+fn a_datanode_that_promised_heartbeats_is_gone_when_it_is_silent_and_slow_when_it_is_not() {
+    let info = fs::ChunkInfo { chunk: 1, ..Default::default() };
+    let chain = Chain::new(Allocated { info, capacity: 1 << 20, session: 1 });
+    let interval = Duration::from_millis(100);
+    assert!(appends_and_syncs(&chain));
+    assert!((0..100).all(|_| !chain.state().is_silent(interval)), "it never promised to say anything");
+    chain.state().heartbeat = interval;
+    for _ in 0..5 {
+        chain.acknowledge(0, 0).unwrap();
+        assert!((0..MAX_SILENT_CHECKS).all(|_| !chain.state().is_silent(interval)));
+    }
+    // Appends of other requests do not count as a sign of life.
+    assert!(!appends_and_syncs(&chain));
+    assert!(chain.state().is_silent(interval));
+    chain.acknowledge(10, 10).unwrap();
+    assert!(appends_and_syncs(&chain));
+    assert!(!chain.state().is_silent(interval));
+}
+
+#[test]
+fn gathered_parts_have_the_checksums_of_their_whole() {
+    let data: Bytes = (0..200_000u32).map(|i| (i % 251) as u8).collect();
+    for cuts in [vec![1, 2, 3], vec![65_536, 65_537], vec![100, 65_000, 131_072], vec![199_999]] {
+        let (mut gathered, mut whole) = (BlockCrc::at(0, 0), BlockCrc::at(0, 0));
+        assert_eq!(gathered_crcs(&mut gathered, &[Bytes::from_static(b"before")]), whole.append(b"before"));
+        let mut parts = Vec::new();
+        let mut from = 0;
+        for cut in cuts.into_iter().chain([data.len()]) {
+            parts.push(data.slice(from..cut));
+            from = cut;
+        }
+        assert_eq!(gathered_crcs(&mut gathered, &parts), whole.append(&data));
+    }
+}

@@ -1,0 +1,221 @@
+//! The lanes of a client, shared among its files.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use cairn_host::net::Network;
+use cairn_proto::{Error, fs};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
+
+use super::lane::Lane;
+use super::lane_context::LaneContext;
+use super::spread::DatanodeCount;
+use super::{Chain, ChunkAllocator, GrantPool, OwnLanes, WriteConfig, claim_lane};
+use crate::data_path::suspects::Suspects;
+use crate::types::metrics::Counters;
+
+/// Number of bits of a class that hold the replication.
+const REPLICATION_BITS: u32 = 8;
+/// Number of lanes among which the sequentially written files of one class divide their runs.
+const MAX_WIDTH: usize = 8;
+
+/// Returns the class of the chunks that a file's bytes go to. Files that want different replicas, or another erasure coding,
+/// share no chunk.
+pub(crate) fn lane_class(attr: &fs::Attr) -> u32 {
+    attr.coding << REPLICATION_BITS | attr.replication
+}
+
+fn replication_of(class: u32) -> u32 {
+    class & ((1 << REPLICATION_BITS) - 1)
+}
+
+/// All lanes, by [`lane_class`].
+pub(crate) struct LanePools {
+    pub(super) context: Arc<LaneContext>,
+    pools: Mutex<BTreeMap<u32, LanePool>>,
+    turn: AtomicUsize,
+    datanodes: Arc<DatanodeCount>,
+}
+
+#[derive(Default)]
+struct LanePool {
+    grants: Arc<GrantPool>,
+    shared: Vec<Arc<Lane>>,
+    free: Vec<Arc<Lane>>,
+    claims: Option<Arc<Lane>>,
+    /// Number of files with lanes of their own.
+    streams: usize,
+}
+
+impl LanePools {
+    pub(crate) fn new(
+        allocator: Arc<dyn ChunkAllocator>,
+        network: Arc<dyn Network>,
+        write_config: WriteConfig,
+        counters: Arc<Counters>,
+        suspects: Arc<Suspects>,
+    ) -> Arc<LanePools> {
+        Arc::new(LanePools {
+            context: Arc::new(LaneContext::new(allocator, network, write_config, counters, suspects)),
+            pools: Mutex::default(),
+            turn: AtomicUsize::new(0),
+            datanodes: Arc::default(),
+        })
+    }
+
+    /// Returns a shared lane for a small append, in turn.
+    pub(crate) fn shared(&self, class: u32) -> Arc<Lane> {
+        self.shared_at(class, self.turn.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Returns a shared lane: the same one for the same `turn`, once all are started and while there is space.
+    pub(crate) fn shared_at(&self, class: u32, turn: usize) -> Arc<Lane> {
+        let mut pools = self.pools();
+        let LanePool { shared: lanes, grants, .. } = pools.entry(class).or_default();
+        if self.context.full_lately().is_some()
+            && let Some(ready) = lanes.iter().find(|lane| lane.is_ready())
+        {
+            return Arc::clone(ready);
+        }
+        let wanted = self.context.write_config.lanes.max(1);
+        if lanes.len() < wanted {
+            let lane = Lane::start(replication_of(class), Arc::clone(grants), Arc::clone(&self.context));
+            lanes.push(Arc::clone(&lane));
+            return lane;
+        }
+        Arc::clone(&lanes[turn % lanes.len()])
+    }
+
+    /// Returns the shared lane that gets the grants for buffered bytes: one with a chunk, if there is any.
+    pub(crate) fn granting(&self, class: u32) -> Arc<Lane> {
+        let ready = self
+            .pools()
+            .get(&class)
+            .and_then(|pool| pool.shared.iter().find(|lane| lane.is_ready()).cloned());
+        ready.unwrap_or_else(|| self.shared(class))
+    }
+
+    /// Returns the lane of the claims, which is started if necessary.
+    pub(crate) fn claiming(&self, class: u32) -> Arc<Lane> {
+        let start = || claim_lane::start(replication_of(class), &self.context);
+        Arc::clone(self.pools().entry(class).or_default().claims.get_or_insert_with(start))
+    }
+
+    pub(super) fn claim_lane(&self, class: u32) -> Option<Arc<Lane>> {
+        self.pools().get(&class)?.claims.clone()
+    }
+
+    /// Returns whether so many bytes of a class are granted and not promised.
+    pub(crate) fn has_grants(&self, class: u32, bytes: u64) -> bool {
+        self.pools().get(&class).is_some_and(|pool| pool.grants.shortage(bytes) == 0)
+    }
+
+    /// Lets the next chunks of a class get commit records.
+    pub(crate) fn expect_records(&self, class: u32) {
+        self.context.expect_records(replication_of(class));
+    }
+
+    /// Reserves a lane for one file, unless `most` files of its class have lanes of their own.
+    pub(crate) fn own(self: &Arc<LanePools>, class: u32, most: usize) -> Option<OwnLanes> {
+        {
+            let mut pools = self.pools();
+            let pool = pools.entry(class).or_default();
+            if pool.streams >= most {
+                return None;
+            }
+            pool.streams += 1;
+        }
+        Some(OwnLanes::new(self.take_lane(class, &[]), class, self))
+    }
+
+    /// Returns a free or a new lane, if possible none whose open chunk begins on one of the datanodes `taken`.
+    pub(super) fn take_lane(&self, class: u32, taken: &[u32]) -> Arc<Lane> {
+        let mut pools = self.pools();
+        let LanePool { free, grants, .. } = pools.entry(class).or_default();
+        let apart = free.iter().rposition(|lane| lane.head().is_none_or(|head| !taken.contains(&head)));
+        let lane = apart.map(|index| free.remove(index)).or_else(|| free.pop());
+        lane.unwrap_or_else(|| {
+            Lane::start(replication_of(class), Arc::clone(grants), Arc::clone(&self.context))
+        })
+    }
+
+    /// Takes back the lanes of a file. They go on with the appends that they have.
+    pub(super) fn end_stream(&self, class: u32, lanes: Vec<Arc<Lane>>) {
+        match self.pools().get_mut(&class) {
+            Some(pool) => {
+                pool.streams = pool.streams.saturating_sub(1);
+                // The first lane is taken first again: its chunk may be on this machine.
+                pool.free.extend(lanes.into_iter().rev());
+            }
+            None => lanes.iter().for_each(|lane| lane.close()),
+        }
+    }
+
+    /// Returns the length of a run: the bytes of a file that go into one lane at least.
+    pub(crate) fn run_bytes(&self) -> u64 {
+        (self.context.write_config.window_bytes / 2).max(1)
+    }
+
+    /// Updates the number of datanodes on which [`LanePools::width`] rests.
+    pub(crate) async fn count_datanodes(&self) {
+        self.datanodes.refresh(&self.context.allocator, self.run_bytes()).await;
+    }
+
+    /// Returns the number of lanes that a file may have: chains that share disks are no faster than one.
+    pub(crate) fn width(&self, class: u32) -> usize {
+        if self.was_full() {
+            return 1;
+        }
+        let streams = self.pools().get(&class).map_or(1, |pool| pool.streams.max(1));
+        self.datanodes.chains(replication_of(class) as usize, MAX_WIDTH / streams)
+    }
+
+    /// Waits until the first `length` bytes of a chunk written here are on the disks of its whole chain.
+    /// False: the chain has ended, so that it cannot sync them.
+    pub(crate) async fn sync(&self, chunk: u64, length: u64) -> bool {
+        match self.context.chains.get(chunk) {
+            Some(chain) => chain.sync(length).await,
+            None => false,
+        }
+    }
+
+    /// Returns the last "no space" error, if it came after `since` and no chunk was allocated later.
+    pub(crate) fn full_since(&self, since: Instant) -> Option<Error> {
+        self.context.full_since(since)
+    }
+
+    /// Returns the last "no space" error, if it is recent and no chunk was allocated later.
+    pub(crate) fn full(&self) -> Option<Error> {
+        self.context.full_lately()
+    }
+
+    /// Returns the chain of a chunk written here.
+    pub(crate) fn chain(&self, chunk: u64) -> Option<Arc<Chain>> {
+        self.context.chains.get(chunk)
+    }
+
+    /// Returns the replicas of a chunk written here.
+    pub(crate) fn replicas(&self, chunk: u64) -> Option<Vec<fs::ReplicaInfo>> {
+        self.context.chains.get(chunk).map(|chain| chain.replicas.clone())
+    }
+
+    /// Closes the lanes; appends that are not acknowledged fail.
+    pub(crate) fn close(&self) {
+        self.context.closed.store(true, Ordering::Relaxed);
+        for pool in std::mem::take(&mut *self.pools()).into_values() {
+            pool.shared.iter().chain(&pool.free).chain(&pool.claims).for_each(|lane| lane.close());
+        }
+    }
+
+    fn pools(&self) -> MutexGuard<'_, BTreeMap<u32, LanePool>> {
+        self.pools.lock()
+    }
+}
+
+impl Drop for LanePools {
+    fn drop(&mut self) {
+        self.close();
+    }
+}

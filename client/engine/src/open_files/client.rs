@@ -1,0 +1,237 @@
+//! State that the files of one cluster share: the leader, the lanes, the readers, the memory.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use cairn_proto::{DelegationConflict, Error, ErrorCode, Result};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::chunk_allocator::NamenodeAllocator;
+use super::policies::DirectoryPolicies;
+use crate::Cluster;
+use crate::connection::channel::Channel;
+use crate::data_path::dirty_limit::DirtyLimit;
+use crate::data_path::durable_chunks::DurableChunks;
+use crate::data_path::read::{Pool, Reader, ShortCircuitReader};
+use crate::data_path::write::{LanePools, ReplicaSync, WriteConfig};
+use crate::delegation::Namespace;
+use crate::open_files::file::Claims;
+use crate::open_files::read_ahead::ReadAhead;
+use crate::open_files::registrations::{CLOSE_DELAY, Registrations};
+use crate::open_files::reservation::Reservations;
+use crate::open_files::table::OpenFiles;
+use crate::types::config::Config;
+use crate::types::metrics::Counters;
+use crate::write_back::window::Window;
+
+/// Interval between checks for writes that are due to be committed.
+const COMMIT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// One client of a cluster, with the state that its files share.
+pub(crate) struct Client {
+    pub(crate) config: Config,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) channel: Channel,
+    pub(crate) lanes: Arc<LanePools>,
+    pub(crate) reader: Reader,
+    pub(crate) read_ahead: ReadAhead,
+    pub(crate) replica_sync: Arc<ReplicaSync>,
+    pub(crate) namespace: Arc<Namespace>,
+    pub(crate) open_files: Arc<OpenFiles>,
+    pub(crate) registrations: Arc<Registrations>,
+    /// Each [`crate::filesystem::File`] holds a read lock while it works in the background, as after a drop.
+    pub(crate) dropped_files: Arc<tokio::sync::RwLock<()>>,
+    dirty_limit: DirtyLimit,
+    pub(crate) window: Mutex<Window>,
+    /// Notified when an append of buffered bytes has ended.
+    pub(crate) delivered: Notify,
+    /// Approximate memory of known layouts, in bytes.
+    pub(crate) layout_bytes: Arc<AtomicUsize>,
+    pub(crate) reservations: Reservations,
+    pub(crate) claims: Claims,
+    pub(crate) durable: DurableChunks,
+    pub(crate) policies: DirectoryPolicies,
+}
+
+impl Client {
+    pub(crate) fn start(config: Config, channel: Channel, counters: Arc<Counters>) -> Arc<Client> {
+        let write_config = WriteConfig {
+            lanes: config.lanes,
+            window_bytes: config.window_bytes as u64,
+            stall_timeout: config.stall_timeout,
+            connect_timeout: config.read_timeout,
+            idle: config.lane_idle,
+            exclude_for: config.exclude_for,
+        };
+        let cluster_id = channel.namenodes().cluster_id().to_owned();
+        let network = &config.machine.network;
+        let local = config
+            .short_circuit
+            .then(|| ShortCircuitReader::new(cluster_id.clone(), config.read_timeout, Arc::clone(&counters)));
+        let pool =
+            Arc::new(Pool::new(cluster_id, Arc::clone(network), config.read_timeout, Arc::clone(&counters)));
+        let replica_sync = Arc::new(ReplicaSync::new(channel.clone(), Arc::clone(&pool)));
+        let open_files = Arc::new(OpenFiles::new(Arc::clone(channel.write_back())));
+        let namespace = Arc::new(Namespace::new(&config, channel.clone(), Arc::clone(&open_files)));
+        let allocator = NamenodeAllocator::new(
+            channel.clone(),
+            Arc::clone(&replica_sync),
+            Arc::clone(&namespace.delegations),
+            config.host.clone(),
+        );
+        let client = Arc::new(Client {
+            lanes: LanePools::new(
+                Arc::new(allocator),
+                Arc::clone(network),
+                write_config,
+                Arc::clone(&counters),
+                Arc::clone(pool.suspects()),
+            ),
+            reader: Reader::new(pool, local, config.host.clone(), channel.clone(), Arc::clone(&counters)),
+            read_ahead: ReadAhead::default(),
+            replica_sync,
+            namespace,
+            open_files,
+            registrations: Arc::default(),
+            dropped_files: Arc::default(),
+            dirty_limit: DirtyLimit::new(config.dirty_bytes),
+            window: Mutex::default(),
+            delivered: Notify::new(),
+            layout_bytes: Arc::default(),
+            reservations: Reservations::default(),
+            claims: Claims::default(),
+            durable: DurableChunks::default(),
+            policies: DirectoryPolicies::default(),
+            channel,
+            counters,
+            config,
+        });
+        let weak = Arc::downgrade(&client);
+        // Bytes get into chunks of the next session only after this, so none of the old one's can be committed.
+        client.channel.on_expired(Box::new(move |session| {
+            if let Some(client) = weak.upgrade() {
+                client.end_session(session);
+            }
+        }));
+        let weak = Arc::downgrade(&client);
+        client.channel.on_recalled(Box::new(move |recalled| {
+            if let Some(client) = weak.upgrade() {
+                client.recalled(recalled);
+            }
+        }));
+        tokio::spawn(tend(Arc::downgrade(&client)));
+        tokio::spawn(close_idle_files(Arc::downgrade(&client)));
+        client.namespace.start();
+        client
+    }
+
+    /// Drops all uncommitted writes of a session that has expired. The cluster has gone on without this client, so they
+    /// would overwrite what others have written since. Open files are registered again.
+    ///
+    /// It takes the lock of every file: one that has just buffered its first bytes is not listed as dirty yet.
+    fn end_session(self: Arc<Client>, session: u64) {
+        self.namespace.delegations.check_session();
+        let lost = ErrorCode::SessionExpired.because(format!("writes were lost with session {session}"));
+        self.open_files.files.all().into_iter().for_each(|file| file.abandon(lost.clone()));
+        let cluster = Cluster { client: self };
+        tokio::spawn(async move { cluster.client.registrations.register_again(&cluster).await });
+    }
+
+    /// Returns the reservations, portions and delegations that the leader has recalled.
+    pub(crate) fn recalled(self: &Arc<Client>, mut recalled: Vec<u64>) {
+        recalled.retain(|&number| {
+            let quota =
+                DelegationConflict::recalled_portion(number).and_then(DelegationConflict::reserved_quota);
+            quota.inspect(|&quota| self.reservations.recall(self, quota)).is_none()
+        });
+        if self.config.delegate {
+            self.namespace.recalled(recalled);
+        }
+    }
+
+    /// Waits until `bytes` more may be buffered.
+    pub(crate) async fn reserve_bytes(&self, bytes: u64) -> Result<()> {
+        if self.dirty_limit.try_take(bytes) {
+            return Ok(());
+        }
+        // Buffered bytes of other files would otherwise hold the memory for ever.
+        self.open_files.dirty().into_iter().for_each(|file| file.push());
+        let taken = self.dirty_limit.take(bytes, self.config.operation_timeout).await;
+        taken.map_err(|late| self.lanes.full().unwrap_or(late))
+    }
+
+    /// Releases the bytes that [`Client::reserve_bytes`] has acquired.
+    pub(crate) fn release(&self, bytes: u64) {
+        self.dirty_limit.release(bytes);
+    }
+
+    /// Returns the limit, for callers that release bytes later and do not hold the client.
+    pub(crate) fn dirty_limit(&self) -> DirtyLimit {
+        self.dirty_limit.clone()
+    }
+
+    /// Clears layouts while they take too much memory, those not used lately first; never that of `keep`,
+    /// which is being read.
+    pub(crate) fn trim_layouts(&self, keep: u64) {
+        for in_any_case in [false, true] {
+            if self.layout_bytes.load(Ordering::Relaxed) <= self.config.layout_bytes {
+                return;
+            }
+            for file in self.open_files.files.all().iter().filter(|file| file.number() != keep) {
+                file.sweep_layout(in_any_case);
+            }
+        }
+    }
+
+    /// Returns the time of day, in nanoseconds since 1970.
+    pub(crate) fn now_ns(&self) -> i64 {
+        self.config.machine.clock.now_ns()
+    }
+
+    /// Returns a loss of bytes or of delegated operations that was not reported, and marks all as reported.
+    pub(crate) fn take_unreported_error(&self) -> Option<Error> {
+        // In this order: the delegations may find that their session has ended, and drop bytes.
+        let changes = self.namespace.delegations.take_unreported_error();
+        self.open_files.take_unreported_error().or(changes)
+    }
+
+    /// Closes the lanes and drops uncommitted writes.
+    pub(crate) fn close(&self) {
+        self.namespace.delegations.stop();
+        self.lanes.close();
+        self.open_files.forget_dirty();
+    }
+}
+
+/// Commits writes before they get old: chunks without a committed byte are purged, and a crash loses
+/// uncommitted writes. Also drops replica files and bytes that were cached for long enough.
+async fn tend(client: Weak<Client>) {
+    loop {
+        tokio::time::sleep(COMMIT_CHECK_INTERVAL).await;
+        let Some(client) = client.upgrade() else { return };
+        client.reader.sweep();
+        client.read_ahead.sweep();
+        client.reservations.return_idle(&client);
+        if let Some(log) = client.channel.log() {
+            log.sweep();
+        }
+        let mut due = client.open_files.dirty();
+        // The writers on a mount wait unless the commit has ended by then.
+        let age = client.config.commit_after.mul_f64(if client.acknowledges_buffered() { 0.6 } else { 1.0 });
+        due.retain(|file| file.dirty_for() >= age);
+        // All bytes are sent before the first sync, so that one covers them.
+        due.iter().for_each(|file| Arc::clone(file).push());
+        due.into_iter().for_each(|file| file.commit_soon());
+    }
+}
+
+/// Tells the namenodes of files that have had no handle for a while.
+async fn close_idle_files(client: Weak<Client>) {
+    loop {
+        tokio::time::sleep(CLOSE_DELAY / 2).await;
+        let Some(cluster) = client.upgrade().map(|client| Cluster { client }) else { return };
+        cluster.client.registrations.close_idle(&cluster, CLOSE_DELAY).await;
+    }
+}

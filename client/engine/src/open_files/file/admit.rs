@@ -1,0 +1,294 @@
+//! Admitting writes. Bytes are buffered only with space that datanodes have granted and, below a quota, with room that the
+//! leader has [reserved](crate::open_files::reservation). Otherwise they are committed before the write returns. So the write that has no
+//! room is the one that fails, and earlier ones are kept: no quota rejects the commit of admitted bytes.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cairn_proto::limits::LEVEL_0_3;
+use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
+use tokio::sync::OwnedRwLockReadGuard;
+use tokio::time::{Instant, timeout};
+
+use super::commit::owned;
+use super::inode::State;
+use super::{File, Inode};
+use crate::Cluster;
+use crate::data_path::write::{Lane, Promise};
+use crate::metadata_cache::inode_table::Source;
+use crate::open_files::client::Client;
+use crate::open_files::reservation::Reservation;
+use crate::types::backoff::Backoff;
+use crate::write_back::Request;
+
+/// Time after the close of a file without names within which the leader deletes it.
+const DELETION_DELAY: Duration = Duration::from_secs(3);
+
+/// The right to write some bytes, to be kept until they are buffered or committed.
+#[derive(Default)]
+pub(super) struct Admission {
+    /// `None`: the bytes have to be committed before the write returns.
+    pub(super) promise: Option<Promise>,
+    /// The file's claim covers them, so no quota may reject that commit.
+    pub(super) is_claimed: bool,
+    /// Keeps the reservation from being replaced.
+    _turn: Option<OwnedRwLockReadGuard<()>>,
+}
+
+impl State {
+    /// Returns the most that a write adds to the usage of the file.
+    fn growth(&self, offset: u64, length: u64) -> u64 {
+        let kept = self.kept();
+        let has_holes = kept.allocated < kept.size;
+        if has_holes { length } else { (offset + length).saturating_sub(kept.size.max(offset)) }
+    }
+
+    /// Returns whether commits depend on earlier ones or on a lock. Such a writer gives up at the first error, and resumes
+    /// at the committed size.
+    pub(super) fn is_ordered(&self) -> bool {
+        self.is_sequential || self.lock_owner != 0 || self.expected_size.is_some()
+    }
+
+    /// Returns the reservation that the file's uncommitted bytes were taken from.
+    pub(super) fn reservation(&self) -> Option<&Arc<Reservation>> {
+        self.quota.as_ref()?.reservation.as_ref()
+    }
+
+    /// Returns the quota of that reservation; 0: there is none.
+    pub(super) fn reserved_quota(&self) -> u64 {
+        self.reservation().map_or(0, |reservation| reservation.quota)
+    }
+}
+
+impl File {
+    /// Records the directory in which the file was just created: its quotas may be known already.
+    pub(crate) fn note_created_in(&self, directory: u64) {
+        self.inode.state().created_in = Some(directory);
+    }
+
+    /// Admits a write of `length` bytes at `offset`; `None`: at the end. `buffers`: the caller can buffer them.
+    pub(super) async fn admit(&self, offset: Option<u64>, length: u64, buffers: bool) -> Result<Admission> {
+        let inode = &self.inode;
+        // Pages were acknowledged when the program stored them.
+        if buffers && !self.descriptor.writes_pages() {
+            inode.wait_for_write_back().await?;
+        }
+        let (growth, range, is_claimed) = {
+            let state = inode.state();
+            let at = offset.unwrap_or_else(|| state.shown().size);
+            (state.growth(at, length), at..at + length, state.claim.has_quota_for(at..at + length))
+        };
+        let is_mapped = self.writes_claimed_pages(range.clone());
+        let mut admission = Admission { is_claimed: is_mapped, ..Admission::default() };
+        if growth > 0
+            && let Some(reservation) = inode.current_reservation().await
+        {
+            // A claim does not follow its file into another quota.
+            admission.is_claimed |= is_claimed && inode.state().claim.quota == reservation.quota;
+            let (turn, is_reserved) = self.reserve(&reservation, growth).await?;
+            admission._turn = Some(turn);
+            if !is_reserved {
+                if self.descriptor.writes_pages() {
+                    self.note_overdrawing();
+                    reservation.note_overdrawing_pages(growth);
+                }
+                return Ok(admission);
+            }
+        }
+        if buffers {
+            admission.promise = inode.promise(range).await?;
+        }
+        Ok(admission)
+    }
+
+    /// Takes bytes from a reservation, which is renewed if necessary. False: the client has none now, and all that it has
+    /// buffered below the quota is committed.
+    fn reserve<'a>(
+        &'a self,
+        reservation: &'a Reservation,
+        bytes: u64,
+    ) -> BoxFuture<'a, Result<(OwnedRwLockReadGuard<()>, bool)>> {
+        Box::pin(async move {
+            let (inode, channel) = (&self.inode, &self.inode.client.channel);
+            let shared = Arc::clone(&reservation.turn).read_owned().await;
+            if reservation.take(channel, bytes) {
+                return Ok((shared, true));
+            }
+            drop(shared);
+            let alone = Arc::clone(&reservation.turn).write_owned().await;
+            // Another writer may have renewed it meanwhile.
+            if reservation.take(channel, bytes) {
+                return Ok((alone.downgrade(), true));
+            }
+            reservation.replace(&inode.client, &self.cred, inode.number, bytes).await?;
+            // A loss of earlier writes fails this one, and no later one.
+            self.descriptor.check_quota(&mut inode.state())?;
+            let is_reserved = reservation.take(channel, bytes);
+            if !is_reserved {
+                inode.wait_for_removed_files(bytes).await;
+            }
+            Ok((alone.downgrade(), is_reserved))
+        })
+    }
+
+    /// Writes a piece by a commit of its own. If that is rejected, the file stays as it was, and no flush has a loss to report.
+    pub(super) async fn write_checked(
+        &self,
+        at: u64,
+        piece: Bytes,
+        admission: Admission,
+        completes: u64,
+    ) -> Result<()> {
+        let File { inode, cred, descriptor, .. } = self.clone();
+        owned(async move {
+            let (is_admitted, _admission) = (admission.is_claimed || descriptor.writes_pages(), admission);
+            let (_places, mut extents) = inode.store(Some(at), piece).await?;
+            let committed = inode.commit_all().await;
+            // First, so that one loss fails one write.
+            descriptor.check_quota(&mut inode.state())?;
+            committed?;
+            extents.iter_mut().for_each(|extent| extent.file_offset += at);
+            let _in_order = inode.committing.lock().await;
+            let now = inode.client.now_ns();
+            let file = {
+                let mut state = inode.state();
+                descriptor.check_write(&inode, &state)?;
+                state.note_offset(&descriptor, at);
+                let mut file = state.commit_of(inode.number(), extents.clone());
+                state.rewrite.flag(&mut file, || false);
+                fs::FileCommit { mtime_ns: Some(now), is_admitted, ..file }
+            };
+            let (attr, _) = Request::scope(completes, inode.client.commit_file(&cred, file, now)).await?;
+            let state = inode.state();
+            let mut record = state.entry.lock();
+            record.change(|attr| (attr.mtime_ns, attr.ctime_ns) = (now, attr.ctime_ns.max(now)));
+            record.merge(&attr, Source::Commit(&extents));
+            Ok(())
+        })
+        .await
+    }
+}
+
+impl Inode {
+    /// As [`State::reserved_quota`].
+    pub(crate) fn reserved_quota(&self) -> u64 {
+        self.state().reserved_quota()
+    }
+
+    /// As [`Client::promise`], for a write that this file buffers. Also `None` if only the space of claims may be left for it.
+    async fn promise(self: &Arc<Inode>, write: Range<u64>) -> Result<Option<Promise>> {
+        let (lanes, bytes) = (&self.client.lanes, write.end - write.start);
+        let (own, class, can_store, is_claimed) = {
+            let state = self.state();
+            if let Some(promise) = state.tail.promise(bytes) {
+                return Ok(Some(promise));
+            }
+            let (own, can_store) =
+                (state.own_lanes.as_ref().map(|own| Arc::clone(own.lane())), !state.is_ordered());
+            (own, self.lane_class(&state), can_store, can_store && state.claim.has_space_for(write))
+        };
+        let lane = own.unwrap_or_else(|| lanes.granting(class));
+        if is_claimed && lanes.full().is_some() {
+            return Ok(lane.try_promise(bytes));
+        }
+        let is_full =
+            |result: &Result<_>| result.as_ref().is_err_and(|error| error.code == ErrorCode::NoSpace);
+        let mut promise = self.client.promise(&lane, bytes).await;
+        if is_full(&promise) && !is_claimed && Box::pin(self.free_space()).await {
+            promise = self.client.promise(&lane, bytes).await;
+        }
+        if is_full(&promise) && (is_claimed || can_store && lanes.has_claim_chain(class)) {
+            Ok(None)
+        } else {
+            promise
+        }
+    }
+
+    /// Has this client's removals applied, and the truncation of this file. Returns whether there were any.
+    async fn free_space(self: &Arc<Inode>) -> bool {
+        let is_truncated = self.state().overlay.is_truncated();
+        let has_shrunk = is_truncated && Arc::clone(self).commit().await.is_ok();
+        self.release_files().await || has_shrunk
+    }
+
+    pub(super) async fn release_files(&self) -> bool {
+        Cluster { client: Arc::clone(&self.client) }.release_files().await
+    }
+
+    /// Notes that a descriptor is gone.
+    pub(super) fn note_left(&self, descriptor: u64) {
+        let mut state = self.state();
+        state.claim.note_left(descriptor);
+        if state.reservation().is_some() && state.entry.attr().nlink == 0 {
+            *self.client.reservations.removed_file_closed.lock() = Some(Instant::now());
+        }
+    }
+
+    /// Waits for room below the quotas if this client has just closed a file without names.
+    async fn wait_for_removed_files(&self, bytes: u64) {
+        let Some(closed) = *self.client.reservations.removed_file_closed.lock() else { return };
+        let mut backoff = Backoff::new();
+        while closed.elapsed() < DELETION_DELAY && self.check_room(0, |_| bytes).await.is_err() {
+            tokio::time::sleep(backoff.pause()).await;
+        }
+    }
+
+    pub(super) async fn current_reservation(&self) -> Option<Arc<Reservation>> {
+        let (last, created_in) = match &mut *self.state() {
+            State { quota: Some(report), .. } if self.client.reservations.is_current(report) => {
+                return report.reservation.clone();
+            }
+            state => (state.quota.clone(), state.created_in.take()),
+        };
+        let client = &self.client;
+        if created_in.is_none() && self.quota_place().is_none() {
+            // The leader may not know a file yet that was created and removed here. After an error, the last report stands.
+            let _ = Box::pin(client.namespace.delegations.wait_for_inode(self.number)).await;
+        }
+        let directory = |directory| client.namespace.delegations.quota_of(directory).unwrap_or(directory);
+        let report = match self.quota_place().or_else(|| created_in.map(directory)).unwrap_or(self.number) {
+            0 => client.reservations.new_report(None),
+            // The delegation names the quota, which saves the query.
+            quota if self.quota_place() == Some(quota) && client.channel.supports(LEVEL_0_3) => {
+                client.reservations.new_report(Some(client.reservations.of(quota)))
+            }
+            place => Box::pin(client.reservations.report(&client.channel, place, last)).await,
+        };
+        self.state().quota.insert(report).reservation.clone()
+    }
+
+    /// Returns the nearest quota of a delegated file, which the leader may not know yet; 0: it has none.
+    pub(super) fn quota_place(&self) -> Option<u64> {
+        self.client.namespace.delegations.quota_of(self.number)
+    }
+}
+
+impl Client {
+    /// Sets granted space aside, and waits if `lane` has to get it first. All new bytes pass
+    /// here. `None`: a datanode is too old to give grants.
+    pub(super) async fn promise(&self, lane: &Lane, bytes: u64) -> Result<Option<Promise>> {
+        match lane.try_promise(bytes) {
+            Some(promise) => Ok(Some(promise)),
+            None => Box::pin(self.wait_for_grant(lane, bytes)).await,
+        }
+    }
+
+    async fn wait_for_grant(&self, lane: &Lane, bytes: u64) -> Result<Option<Promise>> {
+        let patience = self.config.operation_timeout;
+        // The lane knows the cause of a failure after the deadline; outlast that.
+        let mut granted =
+            std::pin::pin!(timeout(patience * 2, lane.promise(bytes, Instant::now() + patience)));
+        let mut backoff = Backoff::new();
+        loop {
+            // Buffered bytes may hold all that the open chunks can grant.
+            self.open_files.dirty().into_iter().for_each(|file| file.push());
+            if let Ok(granted) = timeout(backoff.pause(), &mut granted).await {
+                return granted
+                    .map_err(|_| ErrorCode::Timeout.because("no datanodes grant space for the write"))?;
+            }
+        }
+    }
+}

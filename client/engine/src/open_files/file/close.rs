@@ -1,0 +1,239 @@
+//! Closing a file. If no other client can see it, its content takes a place among the delegated operations, and the bytes
+//! follow with those of other files. So a client that dies leaves no later change without it.
+//!
+//! A truncation to zero waits in the file for that commit, so that a rewritten file is never seen empty. A shell closes a
+//! duplicate of its descriptor before the first byte is written. So a place with nothing but a truncation is *held*: it is
+//! given up if the same descriptor writes again.
+
+use std::sync::Arc;
+
+use cairn_proto::limits::{DELEGATED_TREES, MAX_COMMIT_EXTENTS};
+use cairn_proto::{Error, ErrorCode, Result, fs};
+use tokio::time::Instant;
+
+use super::commit::StartedCommit;
+use super::descriptor::Descriptor;
+use super::inode::State;
+use super::logged::Logged;
+use super::write_run::WriteRun;
+use super::{File, Inode};
+use crate::delegation::{QueuedCommit, ReservedCommit};
+use crate::open_files::client::Client;
+use crate::write_back::records::Settled;
+
+/// Maximum number of spans of a commit in a reserved place. Each may be split between chunks.
+const MAX_CLOSED_SPANS: usize = MAX_COMMIT_EXTENTS / 4;
+
+impl File {
+    /// As [`File::flush`], but an earlier error is reported again until a sync: a forked child may close the
+    /// descriptor and ignore the error.
+    pub async fn close(&self) -> Result<()> {
+        let inode = &self.inode;
+        inode.state().rewrite.close(self.descriptor.number);
+        let committed = match inode.reserve_place(Some(&self.descriptor)) {
+            true if inode.is_dirty() => inode.client.wait_for_window().await,
+            true => Ok(()),
+            false => inode.commit_now().await,
+        };
+        let mut state = inode.state();
+        state.own_lanes = None;
+        state.write_run = WriteRun::default();
+        let lost = self.descriptor.check(&state).cloned();
+        if lost.is_some() {
+            // The program gets the error now, and again until it syncs.
+            state.losses.take_unreported();
+        }
+        lost.map_or(committed, Err)
+    }
+
+    /// Has all writes committed: now or, if no other client can see the file, soon. Those of this descriptor are then committed
+    /// before any later change.
+    pub async fn leave(&self) -> Result<()> {
+        let inode = &self.inode;
+        inode.note_left(self.descriptor.number);
+        if inode.state().rewrite.is_end_due() {
+            return inode.commit_now().await;
+        }
+        if !inode.is_dirty() {
+            return Ok(());
+        }
+        // A reader must not have half of another descriptor's content committed.
+        let is_writer = inode.state().writer == self.descriptor.number;
+        let can_wait = if is_writer { inode.reserve_place(None) } else { inode.can_wait() };
+        if can_wait { Ok(()) } else { inode.commit_now().await }
+    }
+
+    /// Truncates the file to zero with its next commit. False: the truncation cannot wait.
+    pub(super) fn truncate_here(&self) -> bool {
+        let inode = &self.inode;
+        let channel = &inode.client.channel;
+        let is_local = self.cred.uid == 0
+            && (inode.attr().mode & 0o200 != 0 || channel.sole_user().is_none())
+            && inode.can_wait()
+            // A quota could reject the bytes after the truncation is applied.
+            && !inode.client.namespace.delegations.is_below_quota(inode.number())
+            && channel.supports(DELEGATED_TREES)
+            && !channel.is_in_safe_mode();
+        if !is_local {
+            return false;
+        }
+        let Ok(_in_order) = inode.committing.try_lock() else { return false };
+        let mut is_done = false;
+        // Before a return of the delegation starts, which then commits it.
+        inode.client.namespace.delegations.if_not_returning(inode.number(), || {
+            let mut state = inode.state();
+            is_done = state.entry.is_local()
+                && !state.is_sequential
+                && state.entry.attr().kind() == fs::FileKind::File;
+            if is_done {
+                state.end_hold(&self.descriptor);
+                state.note_written(self);
+                state.log_change(0, true, Logged::of_request());
+                let buffered = state.overlay.truncate();
+                inode.recount(&mut state);
+                drop(state);
+                inode.client.release(buffered);
+                inode.client.open_files.note_dirty(Arc::clone(inode));
+                inode.client.namespace.count_change();
+            }
+        });
+        is_done
+    }
+}
+
+impl Inode {
+    async fn commit_now(self: &Arc<Inode>) -> Result<()> {
+        let has_bytes = self.state().overlay.bytes() > 0;
+        Arc::clone(self).commit().await?;
+        self.state().is_half_rewritten &= !has_bytes;
+        Ok(())
+    }
+
+    /// Returns whether the commit can wait: no other client sees the file, and its bytes should have space.
+    pub(super) fn can_wait(&self) -> bool {
+        self.client.namespace.delegations.defers(self.number()) && self.client.lanes.full().is_none()
+    }
+
+    /// Gives the changes so far their place before all later ones. `closer`: a descriptor that may still write. False: they
+    /// have to be committed now.
+    pub(crate) fn reserve_place(self: &Arc<Inode>, closer: Option<&Descriptor>) -> bool {
+        // A commit that is under way has earlier bytes, and no place yet.
+        let Ok(_in_order) = self.committing.try_lock() else { return false };
+        let is_plain = {
+            let state = self.state();
+            state.entry.is_local()
+                && !state.is_sequential
+                && !state.is_half_rewritten
+                && !state.rewrite.is_end_due()
+                && state.overlay.len() <= MAX_CLOSED_SPANS
+        };
+        let Client { lanes, namespace, .. } = &*self.client;
+        is_plain
+            && lanes.full().is_none()
+            && namespace.delegations.reserve_closed(self, |place, cover| {
+                let mut state = self.state();
+                (!state.overlay.needs_commit() || cover(state.overlay.bytes()))
+                    .then(|| state.close(place, closer))
+            })
+    }
+
+    /// Returns the time since which `place` is held.
+    pub(crate) fn held_since(&self, place: u64) -> Option<Instant> {
+        self.state().held.filter(|held| held.0 == place).map(|held| held.1)
+    }
+
+    /// Stores the bytes of the closes that have reserved these places, and submits their commits. All bytes were sent.
+    pub(crate) async fn fill_places(self: Arc<Inode>, places: Vec<ReservedCommit>) {
+        let until = self.state().overlay.next_job();
+        let Some(first) = places.first() else { return };
+        let mut stored = self.outlast_outages(first, || self.wait_for_appends(until)).await;
+        for reserved in places {
+            let extents = self.state().overlay.closed_extents(reserved.number);
+            if let (Ok(()), Some(extents)) = (&stored, &extents) {
+                stored = self.outlast_outages(&reserved, || self.client.persist(extents)).await;
+            }
+            let mut state = self.state();
+            match stored.clone() {
+                Ok(()) if extents.is_some() => {
+                    if let Some(commit) = state.take_closed(self.number(), reserved.number) {
+                        drop(state);
+                        self.submit(reserved, commit);
+                    }
+                }
+                // The commit was withdrawn.
+                Ok(()) => drop(state),
+                Err(error) if error.code.is_final() && error.code != ErrorCode::NoSpace => {
+                    self.revoke_writes(state, error);
+                    break;
+                }
+                Err(error) => {
+                    // The operations behind the place may be the removals that free the space.
+                    tracing::warn!(inode = self.number(), %error, "closed file not stored; later changes go first");
+                    state.overlay.withdraw(0);
+                    break;
+                }
+            }
+        }
+        self.append_done.notify_waiters();
+    }
+
+    /// Repeats a step that has timed out, unless a leader was there for all of that time. Without one, the operations behind
+    /// `place` cannot be applied either: giving it up would only let a rename overtake the file's content.
+    async fn outlast_outages<F>(&self, place: &ReservedCommit, step: impl Fn() -> F) -> Result<()>
+    where
+        F: Future<Output = Result<()>>,
+    {
+        let channel = &self.client.channel;
+        let is_timeout = |error: &Error| !error.code.is_final() && error.code != ErrorCode::NoSpace;
+        loop {
+            let epoch = channel.epoch();
+            let result = step().await;
+            if !result.as_ref().is_err_and(is_timeout) || !place.is_awaited() {
+                return result;
+            }
+            let has_leader = !Box::pin(channel.stats()).await.as_ref().is_err_and(is_timeout);
+            if has_leader && channel.epoch() == epoch {
+                return result;
+            }
+        }
+    }
+}
+
+impl State {
+    /// Starts the commit of a close for `place`. False: there is nothing new to commit.
+    fn close(&mut self, place: u64, closer: Option<&Descriptor>) -> bool {
+        let is_new = self.overlay.needs_commit();
+        if is_new || closer.is_none() {
+            self.held = None;
+        }
+        if !is_new {
+            return false;
+        }
+        if let Some(closer) = closer.filter(|_| self.overlay.bytes() == 0) {
+            (self.held, self.writer) = (Some((place, Instant::now())), closer.number);
+        }
+        self.overlay.close(place, (self.mtime_ns, self.written_ns));
+        self.rewrite.reserve();
+        self.last_place = place;
+        true
+    }
+
+    /// Ends the hold of a truncation before a change. If the descriptor is the one that was closed, only a duplicate was, and
+    /// the truncation waits for the next commit.
+    pub(super) fn end_hold(&mut self, descriptor: &Descriptor) {
+        if let Some((place, _)) = self.held.take().filter(|_| self.writer == descriptor.number) {
+            self.overlay.withdraw(place);
+        }
+    }
+
+    fn take_closed(&mut self, inode: u64, place: u64) -> Option<StartedCommit> {
+        let closed = self.overlay.take_closed(place)?;
+        self.is_half_rewritten |= self.held.take_if(|held| held.0 == place).is_some();
+        let (mtime_ns, time_ns) = closed.times;
+        let continues_rewrite = self.rewrite.is_marked();
+        let file = fs::FileCommit { mtime_ns, continues_rewrite, ..self.commit_of(inode, closed.extents) };
+        let settles = Settled::by(&file, closed.stamp);
+        let queued = QueuedCommit { file, time_ns, truncates: closed.truncates, settles };
+        Some(StartedCommit { number: closed.number, queued, cred: self.cred.clone() })
+    }
+}

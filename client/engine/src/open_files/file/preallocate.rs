@@ -1,0 +1,193 @@
+//! Room for `fallocate`: a [claim](super::claim) for the holes of the range. A quota counts the extents of a file, so its room
+//! can also be taken for good, with zeros.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use cairn_proto::limits::{LEVEL_0_2, MAX_PAYLOAD};
+use cairn_proto::{ErrorCode, Result, fs};
+
+use super::commit::owned;
+use super::{File, Inode};
+use crate::data_path::write::lane_class;
+use crate::metadata_cache::inode_table::Source;
+
+/// Maximum number of zeros that one commit adds. All its extents name the same bytes, as those of clones do.
+const STEP_BYTES: u64 = 1 << 30;
+
+/// The files that may have a claim from `fallocate`, or any below a quota. Locked while one grows.
+#[derive(Default)]
+pub(crate) struct Claims(tokio::sync::Mutex<BTreeSet<u64>>);
+
+impl Claims {
+    /// Adds a file, and returns the bytes that the others claim below a quota.
+    pub(super) async fn beside(&self, inode: &Inode, quota: u64) -> u64 {
+        let (mut claims, mut bytes) = (self.0.lock().await, 0);
+        claims.insert(inode.number);
+        claims.retain(|&number| {
+            let Some(file) = inode.client.open_files.find(number) else { return false };
+            let state = file.state();
+            if number != inode.number && state.claim.quota == quota {
+                bytes += state.claim.quota_bytes();
+            }
+            !state.claim.is_empty()
+        });
+        bytes
+    }
+}
+
+impl File {
+    /// Claims room on the disks and below the quotas for the holes of a range, also beyond the end of the file, while the
+    /// file is open. Disk space beyond the client's maximum of claims is only checked.
+    pub async fn check_room_for(&self, offset: u64, length: u64) -> Result<()> {
+        if self.is_request_done() {
+            return Ok(());
+        }
+        self.commit().await?;
+        let range = offset..offset.saturating_add(length);
+        let holes = self.holes_in(range.clone()).await?;
+        if holes.is_empty() {
+            // Mapped pages there must not be refused either.
+            let claim = &mut self.inode.state().claim;
+            claim.below_quota.insert(range);
+            claim.is_allocated = true;
+            return Ok(());
+        }
+        let (inode, client) = (&self.inode, &self.inode.client);
+        let quota = inode.current_reservation().await.map_or(0, |reservation| reservation.quota);
+        let grown = {
+            let claim = &inode.state().claim;
+            (!claim.has_quota_for(range.clone())).then(|| claim.below_quota.bytes() + claim.outside(&range))
+        };
+        if let Some(bytes) = grown.filter(|_| quota != 0) {
+            inode.check_claims(quota, bytes).await?;
+        }
+        let mut claims = client.claims.0.lock().await;
+        let (mut on_disks, mut below_quota, mut claimed) = (0, 0, 0);
+        for hole in &holes {
+            let claim = &inode.state().claim;
+            on_disks += hole.end - hole.start - claim.unwritten.overlap(hole.clone());
+            below_quota += hole.end - hole.start - claim.below_quota.overlap(hole.clone());
+        }
+        let (new, missing, is_within_rewrite) = {
+            let (claim, new) = (&mut inode.state().claim, below_quota);
+            if claim.quota != quota {
+                (claim.spare_quota, claim.rewrites.quota_room) = (0, 0);
+            }
+            let missing = claim.missing_space(on_disks);
+            on_disks = on_disks.saturating_sub(claim.spare_space);
+            below_quota = below_quota.saturating_sub(claim.spare_quota);
+            (new, missing, below_quota == 0 && (new > 0 || claim.is_within_rewrite))
+        };
+        claims.insert(inode.number);
+        claims.retain(|&number| {
+            let Some(file) = client.open_files.find(number) else { return false };
+            let state = file.state();
+            claimed += state.claim.space.bytes();
+            on_disks += state.claim.missing_space(0);
+            below_quota +=
+                if state.reserved_quota() == quota { state.claim.growth(&state.shown()) } else { 0 };
+            !state.claim.is_empty() || number == inode.number
+        });
+        // First, so that a hopeless claim does not take the last space from other writers.
+        let spare = client.lanes.spare_claim_space(lane_class(&self.attr()));
+        if !is_within_rewrite {
+            inode.check_room(on_disks.saturating_sub(spare), |_| below_quota).await?;
+        }
+        let most = client.lanes.max_claimed_bytes().await?.saturating_sub(claimed);
+        let space = inode.claim_space(if is_within_rewrite { 0 } else { missing.min(most) }).await?;
+        let claim = &mut inode.state().claim;
+        if claim.unwritten.bytes() == 0 {
+            claim.quota = quota;
+        }
+        holes.into_iter().for_each(|hole| claim.unwritten.insert(hole));
+        claim.below_quota.insert(range);
+        claim.space.merge(space);
+        claim.spend(new);
+        claim.is_within_rewrite = is_within_rewrite;
+        claim.is_allocated = true;
+        Ok(())
+    }
+
+    /// Returns the parts of a range that have no committed bytes.
+    pub(super) async fn holes_in(&self, range: Range<u64>) -> Result<Vec<Range<u64>>> {
+        let (attr, mut holes) = (self.attr(), Vec::new());
+        let (mut at, inside) = (range.start, range.end.min(attr.size));
+        if attr.allocated >= attr.size {
+            at = at.max(inside);
+        }
+        while attr.allocated > 0 && at < inside {
+            let page = self.inode.layout_page(&self.cred, at, inside).await?;
+            for extent in &page.extents {
+                holes.extend((at < extent.file_offset).then_some(at..extent.file_offset));
+                at = at.max(extent.file_offset + extent.length);
+            }
+            if page.end || page.extents.is_empty() {
+                break;
+            }
+        }
+        holes.extend((at < range.end).then_some(at..range.end));
+        Ok(holes)
+    }
+
+    /// Below a quota, extends the file with zeros over the part of `[offset, end)` that lies beyond its end. Writes there need
+    /// no more room. Holes inside the file stay: another client may be filling them.
+    pub async fn take_quota_for(&self, offset: u64, end: u64) -> Result<()> {
+        if self.is_request_done()
+            || self.inode.current_reservation().await.is_none()
+            || !self.inode.client.channel.supports(LEVEL_0_2)
+        {
+            return Ok(());
+        }
+        loop {
+            self.commit().await?;
+            let (file, size) = (self.clone(), self.committed_size());
+            let start = offset.max(size);
+            if start >= end {
+                return Ok(());
+            }
+            match owned(async move { file.add_zeros(size, start, end.min(start + STEP_BYTES)).await }).await {
+                Err(error) if error.code == ErrorCode::Busy => {
+                    let latest = self.inode.layout_page(&self.cred, 0, 1).await?.attr;
+                    latest.iter().for_each(|attr| self.learn(attr));
+                    if self.committed_size() == size {
+                        return Err(error);
+                    }
+                }
+                // The old content is gone, and the claim admits the new one.
+                Err(error)
+                    if matches!(error.code, ErrorCode::QuotaExceeded | ErrorCode::NoSpace)
+                        && self.inode.state().claim.is_within_rewrite =>
+                {
+                    return Ok(());
+                }
+                added => added?,
+            }
+        }
+    }
+
+    /// Commits zeros at `[start, end)`. `Busy`: the file does not have this `size` any more, and may have bytes there.
+    async fn add_zeros(&self, size: u64, start: u64, end: u64) -> Result<()> {
+        let inode = &self.inode;
+        let _admission = self.admit(Some(start), end - start, false).await?;
+        let block = (end - start).min(MAX_PAYLOAD as u64) as usize;
+        let (_places, zeros) = inode.store(None, vec![0; block].into()).await?;
+        let mut extents = Vec::new();
+        for base in (start..end).step_by(block) {
+            for part in zeros.iter().filter(|part| base + part.file_offset < end) {
+                let file_offset = base + part.file_offset;
+                extents.push(fs::Extent { file_offset, length: part.length.min(end - file_offset), ..*part });
+            }
+        }
+        let _in_order = inode.committing.lock().await;
+        let commit = fs::FileCommit {
+            expected_size: Some(size),
+            is_admitted: false,
+            ..inode.state().commit_of(inode.number, extents)
+        };
+        let (attr, _) = inode.client.commit_file(&self.cred, commit, inode.client.now_ns()).await?;
+        inode.learn(&attr, Source::Change);
+        inode.note_resized(&attr);
+        Ok(())
+    }
+}

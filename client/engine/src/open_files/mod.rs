@@ -1,0 +1,10 @@
+//! Open files, and the state that they share.
+
+mod chunk_allocator;
+pub(crate) mod client;
+pub(crate) mod file;
+mod policies;
+pub(crate) mod read_ahead;
+pub(crate) mod registrations;
+pub(crate) mod reservation;
+pub(crate) mod table;
