@@ -43,7 +43,7 @@ impl ContentReader {
         let (unit, end) = (self.single_read_bytes, offset + length);
         let piece_end = move |start: u64| (start + 1).next_multiple_of(unit).min(end);
         let permit = (piece_end(offset) < end).then(|| Arc::clone(&self.read_ahead).try_acquire_owned());
-        let (open, version) = (cluster.open(&Cred::default(), *file), *file);
+        let (open, version) = (cluster.open(&Cred::root(), *file), *file);
         let pieces = match permit {
             // The permit is given back with the stream.
             Some(Ok(permit)) => {

@@ -47,7 +47,7 @@ impl Maker<'_> {
         let acked = self.seq;
         let command = |op| {
             let mut command = Command {
-                cred: Some(Cred::default()),
+                cred: Some(Cred::root()),
                 mutation: Some(Mutation { op: Some(op) }),
                 ..Command::default()
             };

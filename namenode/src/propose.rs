@@ -36,7 +36,7 @@ pub type OnOutcome = Box<dyn FnOnce(Result<Outcome, Error>) + Send>;
 
 /// Returns a command of the leader itself, without a session.
 pub fn own(op: mutation::Op) -> Command {
-    Command { cred: Some(Cred::default()), mutation: Some(Mutation { op: Some(op) }), ..Command::default() }
+    Command { cred: Some(Cred::root()), mutation: Some(Mutation { op: Some(op) }), ..Command::default() }
 }
 
 /// Proposes commands to the log. Clones share one queue.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::ROOT_INODE;
 use crate::fs::mutation::Op;
-use crate::fs::{CreateFile, NodeRef, SetXattr};
+use crate::fs::{CreateFile, Cred, NodeRef, SetXattr};
 
 /// The attribute of the root directory with the table of users.
 pub const USER_TABLE: &[u8] = b"trusted.cairn.users";
@@ -16,6 +16,13 @@ pub const HDFS_TOKEN: &[u8] = b"trusted.cairn.hdfs_token";
 pub const S3_SECRET: &[u8] = b"trusted.cairn.s3_secret";
 /// The directory with a file for each S3 access key, which belongs to the key's user. Everybody may list it.
 pub const S3_KEYS: &str = ".s3/keys";
+
+impl Cred {
+    /// Returns the credentials that pass every check. `Cred::default()` is the same, and does not say so.
+    pub const fn root() -> Cred {
+        Cred { uid: 0, gid: 0, groups: Vec::new() }
+    }
+}
 
 /// Whether the value of this attribute lets its reader log in at a gateway.
 pub fn is_secret(name: &[u8]) -> bool {

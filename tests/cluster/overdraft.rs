@@ -37,7 +37,7 @@ fn exhaust(cluster: &Cluster, directory: &str) {
     let at = |name: &str| fs::NodeRef { inode: ROOT_INODE, path: format!("{directory}/{name}").into() };
     let new = |name: &str| fs::CreateFile { at: Some(at(name)), mode: 0o666, ..Default::default() };
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let (client, root) = (cairn_engine::Cluster::connect(config).await.unwrap(), fs::Cred::default());
+        let (client, root) = (cairn_engine::Cluster::connect(config).await.unwrap(), fs::Cred::root());
         let filler = client
             .put_small(&root, new("filler"), vec![0; BLOCK as usize].into(), None, false)
             .await

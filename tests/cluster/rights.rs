@@ -79,8 +79,7 @@ fn stream_calls() -> Vec<(String, call::Kind)> {
 /// Sends the calls as root, without a session, and returns the replies as text.
 async fn replies(channel: &Channel, kinds: Vec<call::Kind>) -> Vec<String> {
     let count = kinds.len();
-    let call =
-        |(kind, id)| Call { id, kind: Some(kind), cred: Some(fs::Cred::default()), ..Default::default() };
+    let call = |(kind, id)| Call { id, kind: Some(kind), cred: Some(fs::Cred::root()), ..Default::default() };
     let batch = CallBatch { calls: kinds.into_iter().zip(1..).map(call).collect(), ..Default::default() };
     let opened = NamenodeClient::new(channel.clone())
         .client_stream(stream::iter([batch]).chain(stream::pending()))

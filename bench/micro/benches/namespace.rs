@@ -91,7 +91,7 @@ impl Namespace {
     fn apply(&mut self, ops: Vec<Op>) -> Vec<outcome::Result> {
         let acked = self.seq;
         let commands = ops.into_iter().map(|op| {
-            let mut command = Command { cred: Some(Cred::default()), ..Default::default() };
+            let mut command = Command { cred: Some(Cred::root()), ..Default::default() };
             command.mutation = Some(Mutation { op: Some(op) });
             if self.session != 0 {
                 self.seq += 1;
@@ -156,7 +156,7 @@ fn queries(criterion: &mut Criterion) {
     let namespace = Namespace::new();
     let answer = |op| {
         let query = Query { op: Some(op) };
-        cairn_metadata::answer(&namespace.tables, &Cred::default(), &query).expect("a store in memory")
+        cairn_metadata::answer(&namespace.tables, &Cred::root(), &query).expect("a store in memory")
     };
     let mut group = criterion.benchmark_group("answer");
     group.throughput(Throughput::Elements(1));

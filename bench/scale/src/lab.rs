@@ -125,7 +125,7 @@ impl Lab {
     }
 
     pub async fn mutate(&self, op: Op) -> Result<outcome::Result> {
-        Ok(self.client.mutate(&Cred::default(), op).await?)
+        Ok(self.client.mutate(&Cred::root(), op).await?)
     }
 
     /// Makes the files `f0`, `f1` and so on, each of the first `length` bytes of a full chunk of its own, as a client does.

@@ -5,7 +5,6 @@
 
 mod cluster;
 mod connection;
-mod credentials;
 mod data_path;
 mod delegation;
 #[cfg(test)]

@@ -81,7 +81,7 @@ impl LeasedPaths {
     /// Looks up the names of a path one by one. Leaves links, snapshots, access control lists and refusals to the leader.
     async fn walk(&self, cred: &Cred, path: &str) -> Option<(blake3::Hash, Option<Attr>)> {
         let cluster = self.cluster.get_or_try_init(|| Cluster::connect(self.config.clone())).await.ok()?;
-        let (root, mut versions) = (Cred::default(), blake3::Hasher::new());
+        let (root, mut versions) = (Cred::root(), blake3::Hasher::new());
         let mut note = |attr: &Attr| {
             _ = versions.update([attr.inode, attr.version].map(u64::to_le_bytes).as_flattened())
         };

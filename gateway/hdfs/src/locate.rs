@@ -62,7 +62,7 @@ pub async fn locate_within(
             return Ok(Layout::default());
         }
         let (at, start) = (paths::by_inode(file.inode), wanted.start * size);
-        gateway.cluster.layout(&Cred::default(), at, false, start, wanted.end * size - start).await
+        gateway.cluster.layout(&Cred::root(), at, false, start, wanted.end * size - start).await
     };
     let (layout, under_construction) =
         tokio::join!(layout, gateway.writers.is_under_construction(file.inode));

@@ -52,7 +52,7 @@ impl OpenFiles {
             return Ok((open.attr, Arc::clone(&open.handle)));
         }
         // The token is the permission to read the file.
-        let attr = cluster.stat(&Cred::default(), paths::by_inode(inode), false).await?;
+        let attr = cluster.stat(&Cred::root(), paths::by_inode(inode), false).await?;
         let handle = cluster.open_handle_with(attr.inode, Some(attr)).await?;
         Ok((attr, self.insert(attr, handle)))
     }

@@ -196,7 +196,7 @@ async fn without_settings(gateway: &Gateway, path: &str) -> cairn_proto::Result<
     let (_, mark) = with_xattr(&gateway.root, node(path), false, 0, IMPLICIT).await?;
     let Some(mark) = mark else { return Ok(None) };
     let (attr, rights) = gateway.rights_at(node(path), false).await?;
-    let (cluster, root) = (&gateway.cluster, Cred::default());
+    let (cluster, root) = (&gateway.cluster, Cred::root());
     let ((parent, inherited), (_, handed_down), usage, names) = tokio::try_join!(
         gateway.with_list(node(above(path)), true, acl::DEFAULT),
         gateway.with_list(node(path), false, acl::DEFAULT),

@@ -142,8 +142,7 @@ async fn hand_over(gateway: &Gateway, outcomes: &[outcome::Result], rights: &Rig
     let Some(outcome::Result::Attr(file)) = last else { return };
     let at = by_inode(file.inode);
     let expected = vec![unchanged(at.clone(), file)];
-    if let Err(error) = gateway.cluster.transact(&Cred::default(), expected, rights.changes(&at).into()).await
-    {
+    if let Err(error) = gateway.cluster.transact(&Cred::root(), expected, rights.changes(&at).into()).await {
         tracing::warn!(%error, path = to.path, "owner and group of an object not restored; it stays its writer's");
     }
 }

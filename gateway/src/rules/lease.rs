@@ -148,7 +148,7 @@ impl Lease {
         let next = self.epoch().await? + 1;
         let (at, name) = (Some(by_inode(self.inode)), Bytes::from_static(EPOCH));
         let set = SetXattr { at, name, value: next.to_string().into(), ..SetXattr::default() };
-        self.cluster.set_xattr(&Cred::default(), set).await?;
+        self.cluster.set_xattr(&Cred::root(), set).await?;
         // If the session was lost in between, the last writer may have resumed in its own epoch.
         let lost = || ErrorCode::Unavailable.because("the gateway has lost its session");
         self.is_held().then_some(next).ok_or_else(lost)
@@ -158,7 +158,7 @@ impl Lease {
     pub async fn mark_modified(&self) -> Result<()> {
         let target = Some(file_commit::Target::Inode(self.inode));
         let files = vec![FileCommit { target, lock_owner: self.owner, ..FileCommit::default() }];
-        let done = self.cluster.mutate(&Cred::default(), Op::Commit(CommitExtents { files })).await?;
+        let done = self.cluster.mutate(&Cred::root(), Op::Commit(CommitExtents { files })).await?;
         let outcome::Result::Commit(mut done) = done else { return Err(ErrorCode::Malformed.into()) };
         match done.files.pop().and_then(|file| file.result) {
             Some(file_outcome::Result::Error(error)) => Err(error.into()),
@@ -246,7 +246,7 @@ pub async fn is_held_by(cluster: &Cluster, inode: u64, client: &str) -> Result<b
 
 /// Returns the epoch of a file.
 pub async fn epoch(cluster: &Cluster, inode: u64) -> Result<u64> {
-    let value = cluster.get_xattr(&Cred::default(), by_inode(inode), Bytes::from_static(EPOCH)).await;
+    let value = cluster.get_xattr(&Cred::root(), by_inode(inode), Bytes::from_static(EPOCH)).await;
     match value {
         Ok(value) => {
             let number = std::str::from_utf8(&value).ok().and_then(|text| text.parse().ok());

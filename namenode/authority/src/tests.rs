@@ -54,7 +54,7 @@ impl Cluster {
     fn apply(&self, op: Op) -> Result<()> {
         let command = fs::Command {
             mutation: Some(fs::Mutation { op: Some(op) }),
-            cred: Some(fs::Cred::default()),
+            cred: Some(fs::Cred::root()),
             ..Default::default()
         };
         let (batch, mut result) = (fs::CommandBatch { time_ns: self.now_ns, commands: vec![command] }, None);

@@ -83,7 +83,7 @@ impl<T: std::ops::DerefMut<Target: Txn>> Txn for Counting<T> {
 }
 
 fn root() -> Cred {
-    Cred::default()
+    Cred::root()
 }
 
 fn user(uid: u32) -> Cred {

@@ -85,7 +85,7 @@ pub(crate) fn discard(batch: &mut Batch, cred: &Cred, request: &MoveToTrash) -> 
 pub(crate) fn hide(batch: &mut Batch, cred: &Cred, from: &EntryRef, moved: &InodeRef) -> ApplyResult<()> {
     // In root's part: the owner of an item could purge what it may not remove.
     let record = Trash { deleting: true, remover: Some(cred.clone()), ..Trash::default() };
-    add_item(batch, &Cred::default(), from, moved, record).map(drop)
+    add_item(batch, &Cred::root(), from, moved, record).map(drop)
 }
 
 /// Moves an entry into the trash of `owner`. Returns its number, and `record` with what is known of it.
@@ -140,7 +140,7 @@ fn directory(batch: &mut Batch, parent: u64, name: &[u8], owner: (u32, u32), mod
     let place =
         EntryRef { parent: InodeRef { id: parent, inode: batch.inode(parent)? }, name: name.to_vec() };
     let creator = Creator { uid: owner.0, gid: owner.1, umask: 0 };
-    let made = create::make(batch, &Cred::default(), place, create::directory(mode), &creator)?;
+    let made = create::make(batch, &Cred::root(), place, create::directory(mode), &creator)?;
     Ok(made.inode)
 }
 
@@ -272,7 +272,7 @@ pub(crate) fn free(batch: &mut Batch, request: &FreeTrash) -> ApplyResult<outcom
         && let Some(place) = trash_expiry::leftovers(batch, batch.now)?
     {
         let trees = existing(batch, &place)?;
-        hide(batch, &Cred::default(), &place, &trees)?;
+        hide(batch, &Cred::root(), &place, &trees)?;
     }
     purge_due(batch, &request.items, request.for_space)
 }

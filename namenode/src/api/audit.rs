@@ -213,7 +213,7 @@ mod tests {
         let unlink = mutation::Op::Unlink(Unlink { at: at("b") });
         let ops = ApplyDelegatedOps { ops: vec![op(mkdir), op(unlink)], last: 0 };
         let command = |op| Command {
-            cred: Some(Cred { uid: 7, ..Cred::default() }),
+            cred: Some(Cred { uid: 7, ..Cred::root() }),
             mutation: Some(Mutation { op: Some(op) }),
             ..Command::default()
         };

@@ -253,7 +253,7 @@ mod tests {
         };
         let claimed = |caller: &PeerIdentity| {
             let mut series = series.clone();
-            set_owner(caller, credentials(caller, Some(Cred::default())).as_ref(), Some(&mut series));
+            set_owner(caller, credentials(caller, Some(Cred::root())).as_ref(), Some(&mut series));
             let Some(mutation::Op::ApplyDelegatedOps(series)) = series.op else { unreachable!() };
             let ops = series
                 .ops
@@ -279,7 +279,7 @@ mod tests {
         let own = rustix::process::geteuid().as_raw();
         let call = |op| call::Kind::Query(Query { op: Some(op) });
         let uid = |caller: &PeerIdentity, uid, kind: &call::Kind| {
-            for_call(caller, Some(Cred { uid, ..Cred::default() }), Some(kind)).unwrap().uid
+            for_call(caller, Some(Cred { uid, ..Cred::root() }), Some(kind)).unwrap().uid
         };
         let (check, stat) =
             (call(query::Op::FsckNode(FsckNode::default())), call(query::Op::Stat(Stat::default())));

@@ -249,7 +249,7 @@ async fn handle_batch(
         let is_self_service = (cred.as_ref().zip(kind.as_ref()))
             .is_some_and(|(cred, kind)| self_service::covers(&member, &context.caller, cred, kind));
         if is_self_service {
-            cred = Some(Cred::default());
+            cred = Some(Cred::root());
         } else if let Some(Err(error)) = kind.as_ref().map(|kind| rights::check(&context.caller, kind)) {
             slot.reject(id, error);
             continue;

@@ -47,7 +47,7 @@ fn recall_growing(member: &Member, recalls: &Recalls, session: u64, series: &App
     for inode in places.map(|at| at.inode).collect::<BTreeSet<_>>() {
         let at = Some(NodeRef { inode, ..NodeRef::default() });
         let stat = Query { op: Some(query::Op::Stat(Stat { at, follow: false, skips_buffered: false })) };
-        let found = member.view(|view| cairn_metadata::answer_to(view, 0, &Cred::default(), &stat));
+        let found = member.view(|view| cairn_metadata::answer_to(view, 0, &Cred::root(), &stat));
         if let Ok(Some(answer::Result::Error(error))) = found.map(|found| found.result)
             && let Some(conflict) =
                 error.delegation.filter(|met| met.session == session && met.tail_chunk == 0)

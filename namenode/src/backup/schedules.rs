@@ -81,7 +81,7 @@ async fn propose(member: &Arc<Member>, recalls: &Recalls, run: RunSchedule) -> R
     member.group.ensure_readable().await?;
     let scope = match run.directory {
         METADATA => Scope::Everything,
-        inode => Scope::Tree(Cred::default(), Some(NodeRef { inode, ..NodeRef::default() })),
+        inode => Scope::Tree(Cred::root(), Some(NodeRef { inode, ..NodeRef::default() })),
     };
     commit_barrier::pass(member, recalls, scope).await?;
     match member.proposer.propose(own(mutation::Op::RunSchedule(run))).await?.result {

@@ -54,7 +54,7 @@ fn flag(set: bool) -> f64 {
 pub fn status(member: &Member) -> Option<fs::ClusterStatus> {
     let query = Query { op: Some(query::Op::Status(fs::GetStatus {})) };
     let answered = member.view(|view| {
-        let answer = cairn_metadata::answer(view, &Cred::default(), &query)?;
+        let answer = cairn_metadata::answer(view, &Cred::root(), &query)?;
         Ok::<_, StoreError>(Some(answer))
     });
     let mut answer = answered.ok().flatten()?;

@@ -245,7 +245,7 @@ impl DashboardContext {
     async fn answer_as_root(&self, http_request: HttpRequest, request: ApiRequest) -> ApiResponse {
         let leader = self.node_state.member().filter(|member| member.refusal().is_none());
         if let Some(member) = leader {
-            return api::answer(member, Cred::default(), request).await;
+            return api::answer(member, Cred::root(), request).await;
         }
         let leader = self.node_state.leader_info().leader_address;
         if leader.is_empty() || leader == self.advertise {

@@ -21,7 +21,7 @@ impl Owners {
     /// Reads the cluster's table.
     pub fn load(member: &Member) -> Owners {
         let at = Some(NodeRef { inode: ROOT_INODE, ..NodeRef::default() });
-        match ask(member, &Cred::default(), query::Op::GetXattr(GetXattr { at, name: USER_TABLE.into() })) {
+        match ask(member, &Cred::root(), query::Op::GetXattr(GetXattr { at, name: USER_TABLE.into() })) {
             Ok(answer::Result::Bytes(text)) => Owners::parse(&String::from_utf8_lossy(&text)),
             _ => Owners::default(),
         }

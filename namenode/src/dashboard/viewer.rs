@@ -34,7 +34,7 @@ impl Viewer {
     pub fn admit(&self, request: &ApiRequest) -> Result<Cred, ApiResponse> {
         use ApiRequest::{Counters, Disks, File, List, Quotas, Sample, Traffic};
         match (self, request) {
-            (Viewer::Root, _) | (_, Sample | Counters | Disks | Traffic | Quotas) => Ok(Cred::default()),
+            (Viewer::Root, _) | (_, Sample | Counters | Disks | Traffic | Quotas) => Ok(Cred::root()),
             (Viewer::User(cred), List { .. } | File { .. }) => Ok(cred.clone()),
             (Viewer::Observer, List { .. } | File { .. }) => Err(ApiResponse::refusal(
                 403,

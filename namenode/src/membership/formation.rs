@@ -60,7 +60,7 @@ pub fn commands(
     commands.extend((1..).zip(in_session).map(|(seq, op)| Command {
         session: FIRST_SESSION,
         seq,
-        cred: Some(Cred::default()),
+        cred: Some(Cred::root()),
         mutation: Some(Mutation { op: Some(op) }),
         ..Command::default()
     }));

@@ -135,7 +135,7 @@ impl TestLeader {
     fn run(&mut self, op: Op) -> Option<outcome::Result> {
         self.seq += 1;
         let (session, seq) = if self.session == 0 { (0, 0) } else { (self.session, self.seq) };
-        let cred = Some(Cred::default());
+        let cred = Some(Cred::root());
         let mutation = Some(Mutation { op: Some(op) });
         apply_one(
             &self.store,

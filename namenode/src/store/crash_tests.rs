@@ -39,7 +39,7 @@ fn batch(index: u64) -> CommandBatch {
         _ => vec![Op::OpenSession(OpenSession::default()), mkdir(0), mkdir(1)],
     };
     let command = |op| Command {
-        cred: Some(Cred::default()),
+        cred: Some(Cred::root()),
         mutation: Some(Mutation { op: Some(op) }),
         ..Command::default()
     };

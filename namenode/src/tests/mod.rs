@@ -137,7 +137,7 @@ impl Client {
 
     /// Sends one call to one namenode; `None` if it does not answer.
     pub fn call_one(&self, address: &str, kind: call::Kind) -> Option<Reply> {
-        let calls = vec![Call { id: 1, cred: Some(Cred::default()), kind: Some(kind), ..Call::default() }];
+        let calls = vec![Call { id: 1, cred: Some(Cred::root()), kind: Some(kind), ..Call::default() }];
         let batch = CallBatch {
             session: self.session,
             calls,

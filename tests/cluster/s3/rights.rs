@@ -66,7 +66,7 @@ fn close(cluster: &Cluster, path: &'static str) -> anyhow::Result<()> {
     tokio::runtime::Runtime::new()?.block_on(async {
         let client = cairn_engine::Cluster::connect(config).await?;
         client
-            .set_attr(&fs::Cred::default(), fs::SetAttr { at, mode: Some(0o600), ..Default::default() })
+            .set_attr(&fs::Cred::root(), fs::SetAttr { at, mode: Some(0o600), ..Default::default() })
             .await?;
         Ok(client.close().await?)
     })

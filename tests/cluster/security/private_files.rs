@@ -16,7 +16,7 @@ fn at(path: &'static str) -> NodeRef {
 
 /// Writes `/t/home/secret`, and `/t/public`, whose two extents have a private byte between them. Returns the first's inode.
 async fn write_neighbours(root: &cairn_engine::Cluster) -> u64 {
-    let cred = Cred::default();
+    let cred = Cred::root();
     let new = |path| messages::CreateFile { at: Some(at(path)), mode: 0o644, ..Default::default() };
     let secret =
         root.put_small(&cred, new("/t/home/secret"), "ab!cd".into(), None, true).await.unwrap().inode;
@@ -37,7 +37,7 @@ fn neither_a_shared_chunk_nor_an_inode_number_leads_to_a_private_file() {
     cluster.ok(&["mkdir", "-p", "/t/home"]);
     cluster.ok(&["chmod", "777", "/t"]);
     cluster.ok(&["chmod", "700", "/t/home"]);
-    let (runtime, cred) = (tokio::runtime::Runtime::new().unwrap(), Cred::default());
+    let (runtime, cred) = (tokio::runtime::Runtime::new().unwrap(), Cred::root());
     let connect = |name, options: &str| {
         let certificate = user(&cluster, name, &Vec::from_iter(options.split(' ')));
         let machine = Env::secured(Some(Tls::load(&certificate).unwrap()));

@@ -41,7 +41,7 @@ fn batch(time_ns: i64, session: u64, ops: Vec<Op>) -> CommandBatch {
     let command = |(seq, op)| Command {
         session,
         seq: if session == 0 { 0 } else { seq },
-        cred: Some(Cred::default()),
+        cred: Some(Cred::root()),
         mutation: Some(Mutation { op: Some(op) }),
         ..Command::default()
     };

@@ -152,7 +152,7 @@ async fn start(args: &Up, dir: &Path) -> Result<()> {
 /// Sets the retention time of the trash. Whoever starts a local cluster may do that, root or not: its processes and
 /// files are this user's.
 async fn set_trash(client: &cairn_engine::Cluster, keep_ns: i64) {
-    if let Err(error) = client.set_trash(&fs::Cred::default(), keep_ns).await {
+    if let Err(error) = client.set_trash(&fs::Cred::root(), keep_ns).await {
         note(format_args!(
             "cannot set the retention time of the trash: {error}; `cairn trash keep` shows it"
         ));

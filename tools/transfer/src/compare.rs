@@ -170,7 +170,7 @@ mod tests {
         ] {
             let options =
                 [false, true].map(|delete| Options { mode: Mode::Sync, delete, ..Options::default() });
-            let found = options.map(|it| it.action(&new, old.as_ref(), None, &Cred::default()));
+            let found = options.map(|it| it.action(&new, old.as_ref(), None, &Cred::root()));
             assert_eq!(found, actions, "{new:?} over {old:?}");
         }
     }

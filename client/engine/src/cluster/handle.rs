@@ -8,7 +8,6 @@ use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 
-use crate::credentials::root;
 use crate::open_files::client::Client;
 use crate::open_files::registrations::Hold;
 use crate::types::messages::by_number;
@@ -45,7 +44,7 @@ impl Cluster {
             let layout = if is_inside(inode) { None } else { hold.register(self).await? };
             let attr = match layout.as_ref().and_then(|layout| layout.attr).or(known) {
                 Some(attr) => attr,
-                None => self.stat(&root(), by_number(inode), false).await?,
+                None => self.stat(&fs::Cred::root(), by_number(inode), false).await?,
             };
             let handle = self.handle(hold, attr);
             let layout = layout.filter(|layout| layout.end).or_else(|| self.client().listed_layout(&attr));
@@ -87,7 +86,7 @@ impl Cluster {
     }
 
     fn handle(&self, hold: Hold, attr: fs::Attr) -> Handle {
-        let file = self.open(&root(), attr);
+        let file = self.open(&fs::Cred::root(), attr);
         hold.publish(&file);
         Handle { file, hold }
     }

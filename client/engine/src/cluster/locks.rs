@@ -3,7 +3,6 @@
 use cairn_proto::{Result, fs};
 
 use crate::Cluster;
-use crate::credentials::root;
 use crate::types::messages::{extract, malformed};
 
 /// Result of a lock request.
@@ -32,7 +31,7 @@ impl Cluster {
             Some(id) => channel.session_by_id(id)?,
         };
         self.client().namespace.delegations.wait_for_inode(ask.inode).await?;
-        match channel.mutate_in(&session, &root(), fs::mutation::Op::SetLock(ask)).await? {
+        match channel.mutate_in(&session, &fs::Cred::root(), fs::mutation::Op::SetLock(ask)).await? {
             fs::outcome::Result::Lock(fs::LockConflict { range: None, attr: Some(attr), .. }) => {
                 Ok(Locked::Done { session: session.id(), attr })
             }
@@ -45,7 +44,7 @@ impl Cluster {
     pub async fn lock_conflict(&self, ask: fs::SetLock) -> Result<Option<fs::LockConflict>> {
         let fs::SetLock { inode, kind, owner, range, .. } = ask;
         let ask = fs::GetLock { inode, kind, session: self.session_id().unwrap_or(0), owner, range };
-        let answer = self.query(&root(), fs::query::Op::GetLock(ask)).await?;
+        let answer = self.query(&fs::Cred::root(), fs::query::Op::GetLock(ask)).await?;
         let conflict = extract!(answer, fs::answer::Result::Lock, "a query about a lock")?;
         Ok(conflict.range.is_some().then_some(conflict))
     }
@@ -81,7 +80,7 @@ impl Cluster {
         }
         // A mutation without effect, which is rejected if the session is gone.
         let nothing = fs::mutation::Op::Close(fs::CloseInodes { inodes: Vec::new() });
-        channel.mutate_in(&live, &root(), nothing).await.map(drop)
+        channel.mutate_in(&live, &fs::Cred::root(), nothing).await.map(drop)
     }
 
     /// Returns the time for which calls to the leader have had no answer; zero while none is pending.

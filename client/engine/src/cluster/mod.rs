@@ -21,7 +21,6 @@ use futures::Stream;
 use futures::future::BoxFuture;
 
 use crate::connection::channel::{Channel, LeaseCursor, RpcClient};
-use crate::credentials::root;
 use crate::open_files::client::Client;
 use crate::open_files::file::{self, File, Inode};
 use crate::open_files::table::commit_each;
@@ -440,7 +439,7 @@ impl Cluster {
         offset: u64,
         length: u64,
     ) -> impl Stream<Item = Result<Bytes>> + Send + 'static + use<> {
-        let file = self.open(&root(), *attr);
+        let file = self.open(&fs::Cred::root(), *attr);
         let end = offset.saturating_add(length).min(file.attr().size);
         file::stream(file, offset, end.saturating_sub(offset), self.client.config.read_ahead_bytes)
     }

@@ -10,7 +10,6 @@ use fs::query::Op as Ask;
 
 use crate::Cluster;
 use crate::cluster::layout_pages::join_pages;
-use crate::credentials::root;
 use crate::data_path::read::WINDOW;
 use crate::metadata_cache::inode_table::Source;
 use crate::types::messages::{extract, malformed};
@@ -30,7 +29,7 @@ impl Cluster {
     pub async fn learn_committed(&self, file: &crate::File) -> Result<()> {
         let at = Some(crate::types::messages::by_number(file.inode()));
         let ask = Ask::Stat(fs::Stat { at, follow: false, skips_buffered: true });
-        file.learn(&extract!(self.query(&root(), ask).await?, Answered::Attr, "stat")?);
+        file.learn(&extract!(self.query(&fs::Cred::root(), ask).await?, Answered::Attr, "stat")?);
         Ok(())
     }
 
@@ -227,19 +226,21 @@ impl Cluster {
     /// Returns the cluster's capacity and totals, and the quotas that apply to an inode.
     pub async fn fs_stats_at(&self, inode: u64) -> Result<fs::FsStats> {
         let ask = Ask::StatFs(fs::StatFs { inode });
-        extract!(self.query(&root(), ask).await?, Answered::Fs, "statfs")
+        extract!(self.query(&fs::Cred::root(), ask).await?, Answered::Fs, "statfs")
     }
 
     /// Returns what has happened to the cluster since the event `after`, the oldest first; 0: all that is known.
     pub async fn events(&self, after: u64) -> Result<Vec<fs::Event>> {
         let ask = Ask::ListEvents(fs::ListEvents { after });
-        extract!(self.query(&root(), ask).await?, Answered::Events, "events").map(|list| list.events)
+        extract!(self.query(&fs::Cred::root(), ask).await?, Answered::Events, "events")
+            .map(|list| list.events)
     }
 
     /// Returns the settings of the running cluster.
     pub async fn settings(&self) -> Result<Vec<fs::SettingInfo>> {
         let ask = Ask::ListSettings(fs::ListSettings {});
-        extract!(self.query(&root(), ask).await?, Answered::Settings, "settings").map(|list| list.settings)
+        extract!(self.query(&fs::Cred::root(), ask).await?, Answered::Settings, "settings")
+            .map(|list| list.settings)
     }
 
     /// Changes a setting of the running cluster. `NotSupported`: not all namenodes know settings yet.
@@ -262,7 +263,7 @@ impl Cluster {
         let (mut sessions, mut after) = (Vec::new(), 0);
         loop {
             let ask = Ask::ListSessions(fs::ListSessions { after, with_revocable });
-            let page = extract!(self.query(&root(), ask).await?, Answered::Sessions, "sessions")?;
+            let page = extract!(self.query(&fs::Cred::root(), ask).await?, Answered::Sessions, "sessions")?;
             sessions.extend(page.sessions);
             after = page.next;
             if after == 0 {
@@ -274,7 +275,7 @@ impl Cluster {
     /// Returns the busiest users and clients, at most `limit` of each; 0: as many as the leader lists. `NotSupported`: the leader
     /// is of version 0.1.0.
     pub async fn traffic(&self, limit: u32) -> Result<fs::TrafficList> {
-        match self.query(&root(), Ask::ListTraffic(fs::ListTraffic { limit })).await {
+        match self.query(&fs::Cred::root(), Ask::ListTraffic(fs::ListTraffic { limit })).await {
             Err(error) if error.code == ErrorCode::Malformed => {
                 Err(ErrorCode::NotSupported
                     .because("the leader does not count traffic; upgrade the namenodes"))
@@ -285,7 +286,7 @@ impl Cluster {
 
     /// Returns the limits of all users who have one.
     pub async fn user_limits(&self) -> Result<Vec<fs::UserLimit>> {
-        match self.query(&root(), Ask::ListUserLimits(fs::ListUserLimits {})).await {
+        match self.query(&fs::Cred::root(), Ask::ListUserLimits(fs::ListUserLimits {})).await {
             // A leader of version 0.1.0 does not know the query.
             Err(error) if error.code == ErrorCode::Malformed => Ok(Vec::new()),
             answer => extract!(answer?, Answered::UserLimits, "limits").map(|list| list.limits),
@@ -438,7 +439,7 @@ impl Cluster {
     /// Returns the leader's report on the cluster's health.
     pub async fn status(&self) -> Result<fs::ClusterStatus> {
         let ask = Ask::Status(fs::GetStatus {});
-        extract!(self.query(&root(), ask).await?, Answered::Status, "status")
+        extract!(self.query(&fs::Cred::root(), ask).await?, Answered::Status, "status")
     }
 
     /// Returns one chunk and its replicas.
@@ -470,7 +471,7 @@ impl Cluster {
 
     /// Closes inodes that [`Cluster::open_inode`] opened.
     pub async fn close_inodes(&self, inodes: Vec<u64>) -> Result<()> {
-        self.mutate(&root(), Mutate::Close(fs::CloseInodes { inodes })).await.map(drop)
+        self.mutate(&fs::Cred::root(), Mutate::Close(fs::CloseInodes { inodes })).await.map(drop)
     }
 }
 

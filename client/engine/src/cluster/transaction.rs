@@ -8,7 +8,6 @@ use fs::answer::Result as Answered;
 use fs::mutation::Op;
 
 use crate::Cluster;
-use crate::credentials::root;
 use crate::types::messages::{extract, malformed};
 
 impl Cluster {
@@ -42,7 +41,7 @@ impl Cluster {
         content: Bytes,
         mtime_ns: Option<i64>,
     ) -> Result<Op> {
-        let (file, _) = self.client().store_small(&root(), ask, content, mtime_ns).await?;
+        let (file, _) = self.client().store_small(&fs::Cred::root(), ask, content, mtime_ns).await?;
         Ok(Op::Commit(fs::CommitExtents { files: vec![file] }))
     }
 

@@ -6,7 +6,6 @@ use cairn_proto::limits::REPEATED_CALLS;
 use cairn_proto::{Result, fs};
 
 use crate::Cluster;
-use crate::credentials::root;
 use crate::types::messages::extract;
 
 /// Time for which the outcome of such a call is kept after its answer, which may not have reached who asked for it. From
@@ -40,7 +39,7 @@ impl Cluster {
         if call == 0 || !self.client().channel.supports_now(REPEATED_CALLS).await {
             return Ok(false);
         }
-        let answer = self.query(&root(), fs::query::Op::Call(fs::GetCall { call })).await?;
+        let answer = self.query(&fs::Cred::root(), fs::query::Op::Call(fs::GetCall { call })).await?;
         Ok(extract!(answer, fs::answer::Result::Call, "a query about a call")?.done)
     }
 }

@@ -206,7 +206,7 @@ mod tests {
     #[tokio::test]
     async fn work_is_counted_for_the_user_of_the_task_the_credentials_or_the_process() {
         let traffic = std::sync::Arc::new(Traffic::new(5));
-        let cred = |uid| Cred { uid, ..Cred::default() };
+        let cred = |uid| Cred { uid, ..Cred::root() };
         assert_eq!([traffic.user(&cred(0)), traffic.user(&cred(6))], [5, 6]);
         let other = traffic.clone();
         let spawned = async move { tokio::spawn(inherit(async move { other.user(&cred(6)) })).await };
@@ -227,7 +227,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_limit_slows_its_user_alone_until_it_ends() {
         let traffic = Traffic::new(0);
-        let cred = Cred { uid: 7, ..Cred::default() };
+        let cred = Cred { uid: 7, ..Cred::root() };
         traffic.follow(&pace(10, MIB as u64, 0));
         assert_eq!(waited(traffic.admit_write(7, 31 * MIB)).await, 29_750, "the last MiB is still owed");
         assert_eq!(waited(traffic.admit_write(8, 31 * MIB)).await, 0);

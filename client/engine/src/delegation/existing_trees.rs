@@ -24,7 +24,6 @@ use super::local_namespace::{ExistingDirectory, Lists, Place, Terms};
 use super::op_queue::creates;
 use super::{Delegations, Namespace};
 use crate::connection::session::Session;
-use crate::credentials::root;
 use crate::types::messages::{by_number, extract, malformed};
 
 /// Time to wait for this client's other changes to end. If they take longer, it asks again after the next one.
@@ -109,7 +108,8 @@ impl Namespace {
         let returns = self.delegations.lock().returns;
         // The request must not overtake a return.
         self.delegations.wait_until_applied().await?;
-        let done = self.channel.mutate_in(&session, &root(), mutation::Op::DelegateTree(ask)).await?;
+        let done =
+            self.channel.mutate_in(&session, &fs::Cred::root(), mutation::Op::DelegateTree(ask)).await?;
         let tree = extract!(done, outcome::Result::DelegatedTree, "a request for a delegation")?;
         let Some(top) = tree.directory else { return malformed("a request for a delegation") };
         let (place, terms) =
@@ -143,7 +143,7 @@ impl Namespace {
             (state.tree.missing_range(place), state.trees)
         };
         let Some(ask) = ask else { return Ok(()) };
-        let found = self.channel.query(&root(), query::Op::HashNames(ask.clone())).await;
+        let found = self.channel.query(&fs::Cred::root(), query::Op::HashNames(ask.clone())).await;
         if !self.delegations.lock().tree.is_partial(place.0) {
             // The directory was returned, and may have another owner by now.
             return Ok(());
@@ -163,7 +163,7 @@ impl Namespace {
     /// Fetches an access control list; empty: there is none.
     async fn fetch_list(&self, inode: u64, name: &'static [u8]) -> Result<Bytes> {
         let ask = fs::GetXattr { at: Some(by_number(inode)), name: Bytes::from_static(name) };
-        match self.channel.query(&root(), query::Op::GetXattr(ask)).await {
+        match self.channel.query(&fs::Cred::root(), query::Op::GetXattr(ask)).await {
             Err(error) if error.code == ErrorCode::NoAttribute => Ok(Bytes::new()),
             found => extract!(found?, answer::Result::Bytes, "getxattr"),
         }
@@ -186,7 +186,7 @@ impl Namespace {
                 limit: MAX_LIST_PAGE,
                 details: false,
             };
-            let page = self.channel.query(&root(), query::Op::List(ask)).await?;
+            let page = self.channel.query(&fs::Cred::root(), query::Op::List(ask)).await?;
             let page = extract!(page, answer::Result::Listing, "list")?;
             let is_end = page.end || page.entries.is_empty();
             entries.extend(page.entries);

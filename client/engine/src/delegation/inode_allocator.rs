@@ -8,7 +8,6 @@ use cairn_proto::{Result, fs};
 
 use super::{Delegations, Namespace};
 use crate::connection::session::Session;
-use crate::credentials::root;
 use crate::types::messages::extract;
 
 /// Number of inode numbers reserved at once.
@@ -51,7 +50,7 @@ impl Namespace {
         let reserve = async {
             let stats = self.channel.stats().await?;
             let op = mutation::Op::ReserveInodes(fs::ReserveInodes { count: RESERVED_INODES });
-            let done = self.channel.mutate_in(&session, &root(), op).await?;
+            let done = self.channel.mutate_in(&session, &fs::Cred::root(), op).await?;
             Ok((extract!(done, outcome::Result::Reserved, "reserving inodes")?, stats))
         };
         let reserved = reserve.await;

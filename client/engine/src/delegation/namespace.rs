@@ -9,7 +9,6 @@ use cairn_proto::fs::{FileKind, answer, query};
 
 use super::{Delegations, op_queue, return_delegation};
 use crate::connection::channel::Channel;
-use crate::credentials::root;
 use crate::open_files::table::OpenFiles;
 use crate::types::config::Config;
 use crate::types::messages::by_number;
@@ -83,7 +82,7 @@ impl Namespace {
     pub(super) async fn update_ctime(&self, inode: u64) {
         let ask =
             query::Op::Stat(fs::Stat { at: Some(by_number(inode)), follow: false, skips_buffered: false });
-        if let Ok(answer::Result::Attr(attr)) = self.channel.query(&root(), ask).await {
+        if let Ok(answer::Result::Attr(attr)) = self.channel.query(&fs::Cred::root(), ask).await {
             // The inode may be deleted, or its delegation returned, by now.
             _ = self.delegations.lock().tree.set_attr(inode, &fs::SetAttr::default(), attr.ctime_ns);
         }

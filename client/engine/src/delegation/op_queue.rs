@@ -14,7 +14,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::revocation::Acknowledged;
 use super::{ClosedFile, Delegations, Namespace, State, joined_commits};
 use crate::connection::session::Session;
-use crate::credentials::root;
 use crate::open_files::file::committed_file;
 use crate::write_back::errseq::ErrSeqCursor;
 use crate::write_back::records::{Operation, Part};
@@ -429,7 +428,8 @@ pub(super) async fn run(namespace: Weak<Namespace>) {
         let last = batch.last().map_or(0, |queued| queued.number);
         let op = fs::mutation::Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last });
         // Without a timeout while the session lives: the batch is applied once and in order, or never.
-        let outcome = request::storing(parts, namespace.channel.mutate_lasting(&session, &root(), op)).await;
+        let outcome =
+            request::storing(parts, namespace.channel.mutate_lasting(&session, &fs::Cred::root(), op)).await;
         if delegations.complete_batch(&session, batch, outcome.map(|done| for_each_op(done, &counts))) {
             namespace.return_all();
         }

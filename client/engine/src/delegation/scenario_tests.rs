@@ -10,7 +10,6 @@ use cairn_proto::limits::XATTR_OPS;
 use cairn_proto::{ErrorCode, ROOT_INODE, fs};
 use futures::TryStreamExt;
 
-use crate::credentials::root;
 use crate::fake::{Datanode, FaultMode, Group, at};
 use crate::{Cluster, Config, File};
 
@@ -42,7 +41,7 @@ impl TestClient {
         };
         let cluster = Cluster::connect(config).await.unwrap();
         let ask = fs::Mkdir { at: Some(at(ROOT_INODE, "own")), mode: 0o755, ..Default::default() };
-        let own = cluster.mkdir(&root(), ask).await.unwrap().inode;
+        let own = cluster.mkdir(&fs::Cred::root(), ask).await.unwrap().inode;
         TestClient { group, datanodes, cluster, own }
     }
 
@@ -53,8 +52,8 @@ impl TestClient {
     /// Writes a new file and closes it.
     async fn write(&self, place: fs::NodeRef, content: &'static str) -> File {
         let ask = fs::CreateFile { at: Some(place), mode: 0o644, ..Default::default() };
-        let created = self.cluster.create(&root(), ask).await.unwrap();
-        let file = self.cluster.open(&root(), created.attr.unwrap());
+        let created = self.cluster.create(&fs::Cred::root(), ask).await.unwrap();
+        let file = self.cluster.open(&fs::Cred::root(), created.attr.unwrap());
         file.write_at(0, Bytes::from_static(content.as_bytes())).await.unwrap();
         file.close().await.unwrap();
         file
@@ -62,7 +61,7 @@ impl TestClient {
 
     /// Retries until the rename is done.
     async fn rename(&self, ask: &fs::Rename) {
-        while let Err(error) = self.cluster.rename(&root(), ask.clone()).await {
+        while let Err(error) = self.cluster.rename(&fs::Cred::root(), ask.clone()).await {
             if error.code == ErrorCode::NotFound {
                 // The rename was applied, and only its answer came too late.
                 return;
@@ -74,7 +73,7 @@ impl TestClient {
     /// Returns the content that another client reads.
     async fn seen(&self, place: fs::NodeRef) -> Vec<u8> {
         let other = self.group.client().await;
-        let attr = other.stat(&root(), place, false).await.unwrap();
+        let attr = other.stat(&fs::Cred::root(), place, false).await.unwrap();
         let pieces: Vec<Bytes> = other.read_stream(&attr, 0, u64::MAX).try_collect().await.unwrap();
         pieces.concat()
     }
@@ -88,9 +87,9 @@ async fn a_file_whose_content_is_not_there_yet_is_not_moved_over_somebody_elses(
     test.set_fault(FaultMode::Frozen);
     drop(test.write(at(test.own, "new"), "the new one").await);
     let ask = moving(at(test.own, "new"), shared.clone());
-    let refused = test.cluster.rename(&root(), ask.clone()).await.unwrap_err();
+    let refused = test.cluster.rename(&fs::Cred::root(), ask.clone()).await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::Timeout);
-    let attr = test.group.client().await.stat(&root(), shared.clone(), false).await.unwrap();
+    let attr = test.group.client().await.stat(&fs::Cred::root(), shared.clone(), false).await.unwrap();
     assert_eq!(attr.size, 7, "the old one is still there");
     test.set_fault(FaultMode::Well);
     test.rename(&ask).await;
@@ -106,14 +105,14 @@ async fn a_file_whose_content_is_not_there_yet_does_not_replace_one_in_its_own_d
     test.set_fault(FaultMode::Frozen);
     drop(test.write(new.clone(), "the new one").await);
     let ask = moving(new.clone(), old.clone());
-    let refused = test.cluster.rename(&root(), ask.clone()).await.unwrap_err();
+    let refused = test.cluster.rename(&fs::Cred::root(), ask.clone()).await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::Timeout);
-    let kept = test.cluster.stat(&root(), old.clone(), false).await.unwrap();
+    let kept = test.cluster.stat(&fs::Cred::root(), old.clone(), false).await.unwrap();
     assert_eq!((kept.inode, kept.size), (first.inode(), 7));
-    test.cluster.stat(&root(), new, false).await.expect("nothing was moved");
+    test.cluster.stat(&fs::Cred::root(), new, false).await.expect("nothing was moved");
     test.set_fault(FaultMode::Well);
     test.rename(&ask).await;
-    let moved = test.cluster.stat(&root(), old, false).await.unwrap();
+    let moved = test.cluster.stat(&fs::Cred::root(), old, false).await.unwrap();
     assert_eq!(moved.size, 11);
     assert_ne!(moved.inode, first.inode());
 }
@@ -145,18 +144,18 @@ async fn programs_that_copy_lists_and_attributes_keep_the_directory() {
     let [plain, longer] = lists();
     cluster.flush().await.unwrap();
     let received = test.group.seen().len();
-    cluster.set_xattr(&root(), setting(inode, ACCESS, &plain)).await.unwrap();
-    assert_eq!(cluster.stat(&root(), at(inode, ""), false).await.unwrap().mode, 0o640);
-    assert_eq!(cluster.list_xattr(&root(), at(inode, "")).await.unwrap(), [] as [Bytes; 0]);
+    cluster.set_xattr(&fs::Cred::root(), setting(inode, ACCESS, &plain)).await.unwrap();
+    assert_eq!(cluster.stat(&fs::Cred::root(), at(inode, ""), false).await.unwrap().mode, 0o640);
+    assert_eq!(cluster.list_xattr(&fs::Cred::root(), at(inode, "")).await.unwrap(), [] as [Bytes; 0]);
     assert_eq!(test.group.seen().len(), received, "the leader has received no mutation");
     // The inode numbers were reserved before the upgrade, so this queries the feature level.
-    cluster.set_xattr(&root(), setting(inode, b"user.first", b"1")).await.unwrap();
+    cluster.set_xattr(&fs::Cred::root(), setting(inode, b"user.first", b"1")).await.unwrap();
     let other = test.write(at(test.own, "g"), "content").await.inode();
-    cluster.set_xattr(&root(), setting(other, b"user.colour", b"red")).await.unwrap();
-    cluster.set_xattr(&root(), setting(other, ACCESS, &longer)).await.unwrap();
-    let attr = cluster.stat(&root(), at(other, ""), false).await.unwrap();
+    cluster.set_xattr(&fs::Cred::root(), setting(other, b"user.colour", b"red")).await.unwrap();
+    cluster.set_xattr(&fs::Cred::root(), setting(other, ACCESS, &longer)).await.unwrap();
+    let attr = cluster.stat(&fs::Cred::root(), at(other, ""), false).await.unwrap();
     assert_eq!((attr.mode, attr.acl), (0o660, true));
-    let names = cluster.list_xattr(&root(), at(other, "")).await.unwrap();
+    let names = cluster.list_xattr(&fs::Cred::root(), at(other, "")).await.unwrap();
     assert_eq!(names, [ACCESS, b"user.colour"]);
     assert!(
         cluster.client().namespace.delegations.defers(other),
@@ -165,10 +164,16 @@ async fn programs_that_copy_lists_and_attributes_keep_the_directory() {
     cluster.flush().await.unwrap();
     cluster.client().namespace.return_delegations(vec![test.own]).await.unwrap();
     let other_client = test.group.client().await;
-    assert_eq!(other_client.list_xattr(&root(), at(other, "")).await.unwrap(), names);
-    assert_eq!(other_client.get_xattr(&root(), at(other, ""), ACCESS.into()).await.unwrap(), longer);
-    assert_eq!(other_client.get_xattr(&root(), at(inode, ""), "user.first".into()).await.unwrap(), "1");
-    assert_eq!(other_client.stat(&root(), at(inode, ""), false).await.unwrap().mode, 0o640);
+    assert_eq!(other_client.list_xattr(&fs::Cred::root(), at(other, "")).await.unwrap(), names);
+    assert_eq!(
+        other_client.get_xattr(&fs::Cred::root(), at(other, ""), ACCESS.into()).await.unwrap(),
+        longer
+    );
+    assert_eq!(
+        other_client.get_xattr(&fs::Cred::root(), at(inode, ""), "user.first".into()).await.unwrap(),
+        "1"
+    );
+    assert_eq!(other_client.stat(&fs::Cred::root(), at(inode, ""), false).await.unwrap().mode, 0o640);
 }
 
 #[tokio::test]
@@ -177,13 +182,16 @@ async fn attributes_are_sent_one_by_one_to_namenodes_of_the_first_release() {
     let cluster = &test.cluster;
     let inode = test.write(at(test.own, "f"), "content").await.inode();
     let [plain, longer] = lists();
-    cluster.set_xattr(&root(), setting(inode, ACCESS, &plain)).await.unwrap();
-    cluster.set_xattr(&root(), setting(inode, b"user.colour", b"red")).await.unwrap();
+    cluster.set_xattr(&fs::Cred::root(), setting(inode, ACCESS, &plain)).await.unwrap();
+    cluster.set_xattr(&fs::Cred::root(), setting(inode, b"user.colour", b"red")).await.unwrap();
     assert!(cluster.client().namespace.delegations.defers(inode), "neither ends the delegation");
-    assert_eq!(cluster.get_xattr(&root(), at(inode, ""), "user.colour".into()).await.unwrap(), "red");
-    cluster.set_xattr(&root(), setting(inode, ACCESS, &longer)).await.unwrap();
+    assert_eq!(
+        cluster.get_xattr(&fs::Cred::root(), at(inode, ""), "user.colour".into()).await.unwrap(),
+        "red"
+    );
+    cluster.set_xattr(&fs::Cred::root(), setting(inode, ACCESS, &longer)).await.unwrap();
     assert!(!cluster.client().namespace.delegations.defers(inode));
-    let names = cluster.list_xattr(&root(), at(inode, "")).await.unwrap();
+    let names = cluster.list_xattr(&fs::Cred::root(), at(inode, "")).await.unwrap();
     assert_eq!(names, [ACCESS, b"user.colour"]);
     cluster.flush().await.expect("no operation was rejected");
 }

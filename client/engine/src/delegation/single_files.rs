@@ -15,7 +15,6 @@ use tokio::time::{Instant, timeout};
 use super::effects::{Effects, number};
 use super::existing_trees::EXCLUSIVE_TIMEOUT;
 use super::{Delegations, Namespace, State};
-use crate::credentials::root;
 use crate::metadata_cache::inode_table::Entry;
 use crate::types::messages::extract;
 
@@ -133,7 +132,8 @@ impl Namespace {
         delegations.wait_until_applied().await?;
         delegations.lock().requested_file = Some((inode, Instant::now()));
         let ask = fs::DelegateTree { inodes: vec![inode], only_file: true, ..Default::default() };
-        let done = self.channel.mutate_in(&session, &root(), mutation::Op::DelegateTree(ask)).await?;
+        let done =
+            self.channel.mutate_in(&session, &fs::Cred::root(), mutation::Op::DelegateTree(ask)).await?;
         let attr = extract!(done, outcome::Result::Attr, "a request for a delegation")?;
         {
             let mut state = delegations.lock();

@@ -197,7 +197,7 @@ impl Shared {
 
     /// Applies a mutation of the leader itself.
     fn propose(&self, op: fs::mutation::Op) {
-        let (cred, mutation) = (Some(fs::Cred::default()), Some(fs::Mutation { op: Some(op) }));
+        let (cred, mutation) = (Some(fs::Cred::root()), Some(fs::Mutation { op: Some(op) }));
         self.apply(fs::Command { cred, mutation, ..Default::default() });
     }
 

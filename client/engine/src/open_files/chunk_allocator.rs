@@ -10,7 +10,6 @@ use tokio::sync::OnceCell;
 
 use crate::connection::channel::Channel;
 use crate::connection::released_chunks::ReleasedChunks;
-use crate::credentials::root;
 use crate::data_path::write::{Allocated, ChunkAllocator, ChunkRequest, Durable, ReplicaSync};
 use crate::delegation::Delegations;
 
@@ -37,7 +36,7 @@ impl NamenodeAllocator {
 impl ChunkAllocator for NamenodeAllocator {
     fn chunk_size(&self) -> BoxFuture<'_, Result<u64>> {
         let ask = move || async move {
-            match self.channel.query(&root(), fs::query::Op::StatFs(fs::StatFs::default())).await? {
+            match self.channel.query(&fs::Cred::root(), fs::query::Op::StatFs(fs::StatFs::default())).await? {
                 fs::answer::Result::Fs(stats) if stats.chunk_size > 0 => Ok(stats.chunk_size),
                 fs::answer::Result::Fs(_) => Ok(CHUNK_SIZE),
                 _ => Err(ErrorCode::Malformed.because("the namenode's answer to statfs")),
@@ -60,7 +59,7 @@ impl ChunkAllocator for NamenodeAllocator {
             };
             let session = self.channel.session().await?;
             let op = fs::mutation::Op::Allocate(ask);
-            match self.channel.mutate_in(&session, &root(), op).await? {
+            match self.channel.mutate_in(&session, &fs::Cred::root(), op).await? {
                 fs::outcome::Result::Allocated(fs::ChunkAllocated { chunk: Some(info) })
                     if !info.replicas.is_empty() =>
                 {
@@ -93,14 +92,14 @@ impl ChunkAllocator for NamenodeAllocator {
             // If this client dies, the leader reads the commit records of its open chunks only.
             self.delegations.wait_for_recorded_commits().await?;
             let op = fs::mutation::Op::Seal(fs::SealChunk { chunk, length });
-            self.channel.mutate_in(&live, &root(), op).await.map(drop)
+            self.channel.mutate_in(&live, &fs::Cred::root(), op).await.map(drop)
         }
         .boxed()
     }
 
     fn datanodes(&self) -> BoxFuture<'_, Result<Vec<fs::DatanodeInfo>>> {
         async move {
-            match self.channel.query(&root(), fs::query::Op::Status(fs::GetStatus {})).await? {
+            match self.channel.query(&fs::Cred::root(), fs::query::Op::Status(fs::GetStatus {})).await? {
                 fs::answer::Result::Status(status) => Ok(status.datanodes),
                 _ => Err(ErrorCode::Malformed.because("the namenode's answer to status")),
             }

@@ -14,7 +14,6 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use crate::credentials::root;
 use crate::open_files::client::Client;
 
 /// Time for which the policy of a directory is used without another query.
@@ -90,7 +89,7 @@ impl Client {
     async fn find(&self, at: &fs::NodeRef) -> Result<Option<fs::Attr>> {
         let stat =
             fs::query::Op::Stat(fs::Stat { at: Some(at.clone()), follow: true, skips_buffered: false });
-        match self.namespace.query(&root(), stat).await {
+        match self.namespace.query(&fs::Cred::root(), stat).await {
             Ok(fs::answer::Result::Attr(attr)) => Ok(Some(attr)),
             Ok(_) => Err(ErrorCode::Malformed.because("a stat was answered with something else")),
             Err(error) if error.code.reaction() == RetryAction::Fail => Ok(None),

@@ -10,13 +10,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::fs::{Layout, OpenInode, mutation, outcome};
+use cairn_proto::fs::{Cred, Layout, OpenInode, mutation, outcome};
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::{Mutex as StdMutex, MutexGuard};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
-use crate::credentials::root;
 use crate::{Cluster, File};
 
 /// Time for which a file stays registered after its last close. Until then, an unlinked file keeps its space.
@@ -290,7 +289,7 @@ async fn register(cluster: &Cluster, inode: u64, registered: &mut Registration) 
 
 async fn record(cluster: &Cluster, inode: u64, registered: &mut Registration) -> Result<Option<Layout>> {
     let era = cluster.sessions_lost();
-    let outcome = cluster.mutate(&root(), mutation::Op::Open(OpenInode { inode })).await?;
+    let outcome = cluster.mutate(&Cred::root(), mutation::Op::Open(OpenInode { inode })).await?;
     registered.add(era);
     Ok(match outcome {
         outcome::Result::Attr(attr) => Some(Layout { attr: Some(attr), ..Layout::default() }),

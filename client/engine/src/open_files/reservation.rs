@@ -15,7 +15,6 @@ use tokio::sync::RwLock;
 use tokio::time::{Instant, timeout};
 
 use crate::connection::channel::Channel;
-use crate::credentials::root;
 use crate::open_files::client::Client;
 use crate::open_files::table::commit_each;
 use crate::types::messages::extract;
@@ -158,7 +157,7 @@ impl Reservation {
         let (this, client) = (Arc::clone(self), Arc::clone(client));
         tokio::spawn(async move {
             let _alone = this.turn.write().await;
-            if let Err(error) = this.replace(&client, &root(), 0, 0).await {
+            if let Err(error) = this.replace(&client, &fs::Cred::root(), 0, 0).await {
                 tracing::debug!(quota = this.quota, %error, "reservation not returned; retrying");
             }
             this.state.lock().is_returning = false;
@@ -298,7 +297,7 @@ impl Reservations {
 
 /// Returns the space of the cluster, with the quotas at an inode.
 pub(crate) async fn stats_at(channel: &Channel, inode: u64) -> Result<fs::FsStats> {
-    let answer = channel.query(&root(), fs::query::Op::StatFs(fs::StatFs { inode })).await?;
+    let answer = channel.query(&fs::Cred::root(), fs::query::Op::StatFs(fs::StatFs { inode })).await?;
     extract!(answer, fs::answer::Result::Fs, "statfs")
 }
 

@@ -122,7 +122,7 @@ pub struct Tokens {
 
 impl Tokens {
     pub fn new(cluster: &Cluster, key: [u8; 32]) -> Tokens {
-        Tokens { cluster: cluster.clone(), root: Cred::default(), key }
+        Tokens { cluster: cluster.clone(), root: Cred::root(), key }
     }
 
     /// Issues a token for the users in `names`, valid for `interval` and renewable within `lifetime`.

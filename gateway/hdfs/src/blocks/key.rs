@@ -10,7 +10,7 @@ use crate::paths;
 
 /// Returns the cluster's key. The first gateway creates it; one that comes second reads it.
 pub async fn load(cluster: &Cluster) -> Result<[u8; 32]> {
-    let (root, name) = (Cred::default(), Bytes::from_static(HDFS_KEY));
+    let (root, name) = (Cred::root(), Bytes::from_static(HDFS_KEY));
     loop {
         match cluster.get_xattr(&root, paths::by_inode(ROOT_INODE), name.clone()).await {
             Ok(key) => {

@@ -68,7 +68,7 @@ pub async fn open(server: &DataServer, claims: &Claims, end: u64) -> Result<(Att
         ));
     }
     // Listings have tokens, too.
-    match server.gateway.cluster.check_version(&Cred::default(), &attr).await.map_err(failed)? {
+    match server.gateway.cluster.check_version(&Cred::root(), &attr).await.map_err(failed)? {
         Some(mixed) => Err(Failure::new(Status::Error, format!("inode {}: {}", attr.inode, mixed.text()))),
         None => Ok((attr, handle)),
     }

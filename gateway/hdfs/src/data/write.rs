@@ -223,7 +223,7 @@ async fn follow(cluster: &Cluster, inode: u64, content: Pieces) -> cairn_proto::
     while began.elapsed() < FOLLOW_TIMEOUT {
         // The client waits a quarter longer at most, and a long wait takes few queries.
         sleep(began.elapsed() / 4 + Duration::from_millis(1)).await;
-        if cluster.stat(&Cred::default(), paths::by_inode(inode), false).await?.size >= end {
+        if cluster.stat(&Cred::root(), paths::by_inode(inode), false).await?.size >= end {
             return Ok(());
         }
     }

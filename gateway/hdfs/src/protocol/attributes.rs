@@ -53,7 +53,7 @@ impl Hdfs<'_> {
         };
         let missing = missing_as(format!("File/Directory {path} does not exist."));
         let at = self.writable(path, error).await.map_err(missing)?;
-        self.cluster.set_attr(&Cred::default(), change(at)).await.map(drop).at(path)
+        self.cluster.set_attr(&Cred::root(), change(at)).await.map(drop).at(path)
     }
 
     /// Returns the inode at `path` if the caller may write it: HDFS asks for no more where POSIX asks for the owner.
@@ -77,7 +77,7 @@ impl Hdfs<'_> {
         if file.kind() != FileKind::File {
             return Ok(false);
         }
-        let cred = if file.uid == self.cred.uid { self.cred } else { &Cred::default() };
+        let cred = if file.uid == self.cred.uid { self.cred } else { &Cred::root() };
         let result = rules::replication::set(self.cluster, cred, &file, replication).await;
         match result {
             Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Stale) => Ok(false),

@@ -41,7 +41,7 @@ pub async fn open_at(gateway: &Gateway, caller: &Caller, path: &str) -> Result<(
     let mut deleted = None;
     loop {
         let file = file_at(gateway, caller, path, READ).await?;
-        if let Some(mixed) = gateway.cluster.check_version(&Cred::default(), &file).await.at(path)? {
+        if let Some(mixed) = gateway.cluster.check_version(&Cred::root(), &file).await.at(path)? {
             return Err(Exception::io(format!("{path}: {}", mixed.text())));
         }
         match gateway.cluster.open_handle_with(file.inode, Some(file)).await {
@@ -67,7 +67,7 @@ async fn inode_of(gateway: &Gateway, caller: &Caller, path: &str, file_id: Optio
 async fn existing(gateway: &Gateway, path: &str, inode: u64) -> Result<Attr> {
     // Most files keep their path while they are written, and need no second query.
     if let Ok(at) = paths::node(path)
-        && let Ok(file) = gateway.cluster.stat(&Cred::default(), at, true).await
+        && let Ok(file) = gateway.cluster.stat(&Cred::root(), at, true).await
         && file.inode == inode
     {
         return Ok(file);
@@ -88,7 +88,7 @@ async fn existing(gateway: &Gateway, path: &str, inode: u64) -> Result<Attr> {
 
 /// Returns a file unless it has no name, or only one in the trash. Deleted trees lie there, too, while the trash is off.
 async fn outside_trash(cluster: &Cluster, inode: u64) -> cairn_proto::Result<Option<Attr>> {
-    let root = Cred::default();
+    let root = Cred::root();
     let file = cluster.stat(&root, paths::by_inode(inode), false).await?;
     if file.nlink != 1 {
         return Ok((file.nlink > 1).then_some(file));

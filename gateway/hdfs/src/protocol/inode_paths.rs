@@ -44,7 +44,7 @@ pub async fn resolve(gateway: &Gateway, cred: &Cred, path: &str) -> Result<Strin
 
 /// Returns a path of an inode, unless it lies in a snapshot. A file is looked for in the directory whose usage it counts to.
 async fn path_of(gateway: &Gateway, inode: u64) -> cairn_proto::Result<Option<String>> {
-    let (cluster, root) = (&gateway.cluster, Cred::default());
+    let (cluster, root) = (&gateway.cluster, Cred::root());
     let attr = cluster.stat(&root, paths::by_inode(inode), false).await?;
     if snapshot::is_inside(attr.inode) || attr.nlink == 0 || attr.kind() == FileKind::Symlink {
         return Ok(None);

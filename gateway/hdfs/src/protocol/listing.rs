@@ -79,7 +79,7 @@ impl Hdfs<'_> {
         let mut above = vec![directory];
         for end in (0..at.path.len()).filter(|end| *end == 0 || at.path[*end] == b'/') {
             let prefix = NodeRef { inode: at.inode, path: at.path.slice(..end) };
-            above.extend(self.cluster.stat(&Cred::default(), prefix, true).await.map(|attr| attr.inode));
+            above.extend(self.cluster.stat(&Cred::root(), prefix, true).await.map(|attr| attr.inode));
         }
         let target = async |(name, attr): Entry| {
             if attr.kind() != FileKind::Symlink {

@@ -342,6 +342,6 @@ mod tests {
         assert_eq!(mode_permissions(&caller(7).cred, &attr), READ);
         assert_eq!(mode_permissions(&caller(8).cred, &attr), ALL);
         assert_eq!(mode_permissions(&Cred { uid: 9, gid: 9, groups: vec![] }, &attr), 0);
-        assert_eq!(mode_permissions(&Cred::default(), &attr), ALL);
+        assert_eq!(mode_permissions(&Cred::root(), &attr), ALL);
     }
 }

@@ -90,7 +90,7 @@ pub async fn exceeded(gateway: &Gateway, path: &str, error: Error) -> Exception 
     let mut directory = path;
     let limits = loop {
         let Ok(at) = paths::node(directory) else { break Vec::new() };
-        match gateway.cluster.usage(&Cred::default(), at).await {
+        match gateway.cluster.usage(&Cred::root(), at).await {
             Err(failed) if directory != "/" && paths::is_missing(failed.code) => {
                 directory = paths::parent(directory);
             }

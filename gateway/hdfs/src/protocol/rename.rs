@@ -84,7 +84,7 @@ impl Hdfs<'_> {
                 let from = self.check(src, Required::REMOVE).await?;
                 let to = self.check(dst, Required { ancestor: WRITE, ..Required::REMOVE }).await?;
                 let (from, to) = from.entry().zip(to.entry()).ok_or(error).at(src)?;
-                Ok(self.once(self.cluster.rename(&Cred::default(), rename(from, to))).await)
+                Ok(self.once(self.cluster.rename(&Cred::root(), rename(from, to))).await)
             }
             // Either something lies below a file, or a directory would replace one.
             ErrorCode::NotDirectory => {

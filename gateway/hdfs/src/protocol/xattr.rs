@@ -133,7 +133,7 @@ mod tests {
         let address = IpAddr::V4(Ipv4Addr::LOCALHOST);
         let caller = |uid| Caller {
             user: "u".into(),
-            cred: Cred { uid, ..Cred::default() },
+            cred: Cred { uid, ..Cred::root() },
             address,
             call: 0,
             client: None,

@@ -24,7 +24,7 @@ pub async fn get_replica_visible_length(
         return Err(Exception::io(format!("block {number} does not tell its place")));
     };
     // A client that knows the block has been allowed to open the file. The length is all that it learns.
-    let file = gateway.cluster.stat(&Cred::default(), paths::by_inode(inode), false).await;
+    let file = gateway.cluster.stat(&Cred::root(), paths::by_inode(inode), false).await;
     let file = file.at(&format!("block {number}"))?;
     let size = gateway.blocks.size(&file);
     let length = file.size.saturating_sub(index.saturating_mul(size)).min(size);

@@ -85,7 +85,7 @@ impl Drop for Users {
 impl Users {
     /// Loads the names: the cluster's own, then those of this machine.
     pub async fn load(cluster: &Cluster, config: &Config) -> Result<Users> {
-        let mut users = Users::new(Table::load(cluster, &Cred::default()).await?, config);
+        let mut users = Users::new(Table::load(cluster, &Cred::root()).await?, config);
         let task = tokio::spawn(reload(cluster.clone(), Arc::clone(&users.shared)));
         (users.cluster, users.reload) = (Some(cluster.clone()), Some(task.abort_handle()));
         Ok(users)
@@ -136,7 +136,7 @@ impl Users {
     /// Returns the numbers of a user and its groups.
     fn cred(&self, user: &str) -> Cred {
         if self.is_superuser(user) {
-            return Cred::default();
+            return Cred::root();
         }
         let known = self.find(user).or_else(|| {
             let uid = number(user).filter(|uid| *uid != 0)?;
@@ -185,7 +185,7 @@ impl Users {
             let _alone = if adds { Some(self.adding.lock().await) } else { None };
             // On a copy first, so that a name that is not added costs no change.
             if load(cluster, &self.shared).await?.add(name, is_group) && adds {
-                match Table::change(cluster, &Cred::default(), |table| Ok(table.add(name, is_group))).await {
+                match Table::change(cluster, &Cred::root(), |table| Ok(table.add(name, is_group))).await {
                     // The cluster is in safe mode.
                     Err(error) if error.code == ErrorCode::ReadOnly => {}
                     added => tracing::info!(
@@ -333,7 +333,7 @@ async fn reload(cluster: Cluster, shared: Arc<RwLock<Arc<SharedNames>>>) {
 }
 
 async fn load(cluster: &Cluster, shared: &RwLock<Arc<SharedNames>>) -> Result<Table> {
-    let table = Table::load(cluster, &Cred::default()).await?;
+    let table = Table::load(cluster, &Cred::root()).await?;
     if shared.read().table != table {
         *shared.write() = Arc::new(SharedNames::new(table.clone()));
     }

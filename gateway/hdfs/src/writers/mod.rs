@@ -242,7 +242,7 @@ impl Writers {
         if !self.is_authenticated {
             return Ok(());
         }
-        let (cluster, root) = (&self.cluster, Cred::default());
+        let (cluster, root) = (&self.cluster, Cred::root());
         let checked = async {
             check_reachable(cluster, &author.cred, inode).await?;
             if cluster.stat(&root, paths::by_inode(inode), false).await?.uid != author.cred.uid {
@@ -451,7 +451,7 @@ fn is_old(file: &Attr) -> bool {
 
 /// Returns an error unless a user may search all directories above a file.
 async fn check_reachable(cluster: &Cluster, cred: &Cred, inode: u64) -> cairn_proto::Result<()> {
-    let usage = cluster.usage(&Cred::default(), NodeRef { inode, path: "..".into() }).await?;
+    let usage = cluster.usage(&Cred::root(), NodeRef { inode, path: "..".into() }).await?;
     let directory = usage.tree.ok_or(ErrorCode::Stale)?.path;
     let path = directory.slice(usize::from(directory.starts_with(b"/"))..);
     cluster.access(cred, NodeRef { inode: ROOT_INODE, path }, false, EXECUTE).await.map(drop)

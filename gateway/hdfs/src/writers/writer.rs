@@ -87,7 +87,7 @@ impl Writer {
     ) -> Writer {
         let Author { path, client, user, cred, address } = author;
         // The lease is the right to write, whatever happens to owner and mode. But root's writes keep these bits.
-        let content = cluster.open(&if file.mode & SET_IDS == 0 { Cred::default() } else { cred }, file);
+        let content = cluster.open(&if file.mode & SET_IDS == 0 { Cred::root() } else { cred }, file);
         // Mounts and commands ask for no lease, and their bytes must not be overwritten.
         content.expect_size(file.size);
         // Once the lock has passed to another gateway, nothing more comes from this one.

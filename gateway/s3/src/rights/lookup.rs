@@ -39,8 +39,7 @@ impl Gateway {
         if file.kind() != FileKind::File || snapshot::is_inside(file.inode) {
             return Ok(None);
         }
-        let usage =
-            self.cluster.usage(&Cred::default(), NodeRef { inode: file.inode, path: "..".into() }).await;
+        let usage = self.cluster.usage(&Cred::root(), NodeRef { inode: file.inode, path: "..".into() }).await;
         let tree = unless_missing(usage)?.and_then(|usage| usage.tree);
         Ok(tree.map(|tree| String::from_utf8_lossy(&tree.path).trim_matches('/').to_owned()))
     }

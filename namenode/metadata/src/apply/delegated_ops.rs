@@ -73,7 +73,7 @@ pub(crate) fn recover(batch: &mut Batch, request: &ExpireSession) -> ApplyResult
         return Ok(());
     };
     // The groups do not matter for a user's own files.
-    let cred = Cred { uid: record.delegated_uid, ..Cred::default() };
+    let cred = Cred { uid: record.delegated_uid, ..Cred::root() };
     let mut ops = BTreeMap::new();
     for commit in request.commits.iter().filter(|commit| commit.number > record.applied_ops) {
         // A datanode's disk is not trusted to have what the client has written.

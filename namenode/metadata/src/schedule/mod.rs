@@ -167,7 +167,7 @@ fn create_snapshot(batch: &mut Batch, schedule: &mut Schedule) -> ApplyResult<()
         name = format!("{name}.{}", batch.meta.next_snapshot);
     }
     let request = CreateSnapshot { at: place(schedule), name: name.into() };
-    if let outcome::Result::Snapshot(made) = snapshot::create(batch, &Cred::default(), &request)? {
+    if let outcome::Result::Snapshot(made) = snapshot::create(batch, &Cred::root(), &request)? {
         schedule.snapshots.push(ScheduledSnapshot { seq: made.seq, name: made.name });
     }
     Ok(())
@@ -194,7 +194,7 @@ fn remove_surplus(batch: &mut Batch, schedule: &mut Schedule) -> Result<(), Stor
     for (index, made) in own.into_iter().enumerate() {
         let request = RemoveSnapshot { at: place(schedule), name: made.name.clone() };
         // One that cannot be removed now must not stop the schedule.
-        if index >= surplus || split_error(snapshot::remove(batch, &Cred::default(), &request))?.is_err() {
+        if index >= surplus || split_error(snapshot::remove(batch, &Cred::root(), &request))?.is_err() {
             schedule.snapshots.push(made);
         }
     }

@@ -22,7 +22,7 @@ impl TestLeader {
         let request = fs::Query { op: Some(query::Op::Layout(request)) };
         let mut layout = fs::Layout::default();
         let body = &mut |view: &dyn cairn_metadata::store::View| {
-            match cairn_metadata::answer(view, &Cred::default(), &request)?.result {
+            match cairn_metadata::answer(view, &Cred::root(), &request)?.result {
                 Some(answer::Result::Layout(found)) => layout = found,
                 other => panic!("{other:?}"),
             }

@@ -33,7 +33,7 @@ impl TestLeader {
 
     fn as_leader(&self, op: Op) -> outcome::Result {
         let mutation = Some(Mutation { op: Some(op) });
-        let command = Command { cred: Some(Cred::default()), mutation, ..Command::default() };
+        let command = Command { cred: Some(Cred::root()), mutation, ..Command::default() };
         let result = apply_one(&self.store, command).result.unwrap();
         assert!(!matches!(result, outcome::Result::Error(_)), "{result:?}");
         result

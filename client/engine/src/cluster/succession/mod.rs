@@ -15,7 +15,6 @@ use cairn_proto::{Error, ErrorCode, Result, fs};
 
 use crate::Cluster;
 use crate::connection::channel::RpcClient;
-use crate::credentials::root;
 use crate::types::messages::by_number;
 use crate::write_back::{ReplayLog, Request, request};
 pub use replay::Replay;
@@ -64,7 +63,7 @@ impl Cluster {
             _ => return Ok(Some(Outcome::Nothing(fs::Empty {}))),
         };
         // Boxed, or the future of every mutation would have room for it.
-        let attr = Box::pin(self.stat(&root(), at, false)).await?;
+        let attr = Box::pin(self.stat(&fs::Cred::root(), at, false)).await?;
         Ok(Some(match op {
             Op::Create(_) => Outcome::Created(fs::Created { attr: Some(attr), ..Default::default() }),
             _ => Outcome::Attr(attr),
@@ -125,7 +124,9 @@ impl Succession {
         let channel = &self.cluster.client().channel;
         let session = channel.session_in_time().await?;
         // A mutation without effect, whose message brings the report of open files.
-        channel.mutate_in(&session, &root(), fs::mutation::Op::Close(fs::CloseInodes::default())).await?;
+        channel
+            .mutate_in(&session, &fs::Cred::root(), fs::mutation::Op::Close(fs::CloseInodes::default()))
+            .await?;
         Ok(session.id())
     }
 

@@ -20,7 +20,6 @@ use tokio::sync::watch;
 
 use super::Succession;
 use crate::connection::session::{MutationSeq, Session};
-use crate::credentials::root;
 use crate::data_path::write::ChunkRange;
 use crate::delegation::QueuedCommit;
 use crate::open_files::file::{extents_in, push_merged};
@@ -154,9 +153,9 @@ impl Succession {
 /// Returns the directory above a directory, or the one that counts a file.
 async fn parent_of(cluster: &Cluster, inode: u64) -> Result<u64> {
     let above = fs::NodeRef { inode, path: "..".into() };
-    match cluster.stat(&root(), above.clone(), false).await {
+    match cluster.stat(&fs::Cred::root(), above.clone(), false).await {
         Err(error) if error.code == ErrorCode::NotDirectory => {
-            Ok(cluster.usage(&root(), above).await?.tree.unwrap_or_default().inode)
+            Ok(cluster.usage(&fs::Cred::root(), above).await?.tree.unwrap_or_default().inode)
         }
         found => Ok(found?.inode),
     }
@@ -341,7 +340,8 @@ impl Replayer<'_> {
     /// Sends a mutation that stores `parts`. A file whose commit is rejected loses its writes, as it would have without a crash.
     async fn send(&self, op: Op, parts: Vec<Part>) -> Result<()> {
         let channel = &self.stand_in.client.channel;
-        let outcome = storing(parts.clone(), channel.mutate_lasting(&self.session, &root(), op)).await?;
+        let outcome =
+            storing(parts.clone(), channel.mutate_lasting(&self.session, &fs::Cred::root(), op)).await?;
         for part in parts {
             let result = part
                 .result(&outcome)

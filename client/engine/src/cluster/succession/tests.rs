@@ -12,7 +12,6 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::Replay;
-use crate::credentials::root;
 use crate::fake::{Datanode, FaultMode, Group, Memory, at};
 use crate::write_back::request::Purpose;
 use crate::write_back::{Cause, ReplayLog, Request};
@@ -95,25 +94,27 @@ async fn name(cluster: &Cluster, path: &str) -> Result<fs::NodeRef> {
         follow: false,
         skips_buffered: false,
     });
-    let fs::answer::Result::Attr(attr) = cluster.client.channel.query(&root(), stat).await? else {
+    let fs::answer::Result::Attr(attr) = cluster.client.channel.query(&fs::Cred::root(), stat).await? else {
         panic!("no attributes")
     };
     Ok(at(attr.inode, name))
 }
 
 async fn open(cluster: &Cluster, path: &str) -> Result<File> {
-    Ok(cluster.open(&root(), cluster.stat(&root(), name(cluster, path).await?, false).await?))
+    Ok(cluster
+        .open(&fs::Cred::root(), cluster.stat(&fs::Cred::root(), name(cluster, path).await?, false).await?))
 }
 
 async fn execute(cluster: &Cluster, path: &str, step: Step) -> Result<()> {
     let (place, file) = (name(cluster, path).await?, open(cluster, path));
     let at = Some(place.clone());
     match step {
-        Step::Mkdir => {
-            cluster.mkdir(&root(), fs::Mkdir { at, mode: 0o755, ..Default::default() }).await.map(drop)
-        }
+        Step::Mkdir => cluster
+            .mkdir(&fs::Cred::root(), fs::Mkdir { at, mode: 0o755, ..Default::default() })
+            .await
+            .map(drop),
         Step::Create => cluster
-            .create(&root(), fs::CreateFile { at, exclusive: true, ..Default::default() })
+            .create(&fs::Cred::root(), fs::CreateFile { at, exclusive: true, ..Default::default() })
             .await
             .map(drop),
         Step::Write(offset, data) => file.await?.write_at(offset as u64, data).await,
@@ -130,10 +131,13 @@ async fn execute(cluster: &Cluster, path: &str, step: Step) -> Result<()> {
         Step::Allocate(size) => file.await?.allocate(Some(size)).await.map(drop),
         Step::Rename(to) => {
             cluster
-                .rename(&root(), fs::Rename { from: at, to: Some(name(cluster, &to).await?), mode: 0 })
+                .rename(
+                    &fs::Cred::root(),
+                    fs::Rename { from: at, to: Some(name(cluster, &to).await?), mode: 0 },
+                )
                 .await
         }
-        Step::Unlink => cluster.unlink(&root(), place).await,
+        Step::Unlink => cluster.unlink(&fs::Cred::root(), place).await,
         Step::Close => file.await?.close().await,
         Step::Sync => file.await?.sync().await.map(drop),
         Step::Recall => cluster.client.namespace.return_delegations(vec![place.inode]).await,
@@ -229,10 +233,14 @@ impl World {
     async fn files(&self) -> Files {
         let (cluster, mut files) = (self.group.client().await, Files::new());
         for (directory, _) in self.program.iter().filter(|(_, step)| matches!(step, Step::Mkdir)) {
-            for entry in
-                cluster.list(&root(), at(ROOT_INODE, directory), Bytes::new(), 100).await.unwrap().entries
+            for entry in cluster
+                .list(&fs::Cred::root(), at(ROOT_INODE, directory), Bytes::new(), 100)
+                .await
+                .unwrap()
+                .entries
             {
-                let content = cluster.open(&root(), entry.attr.unwrap()).read_at(0, 8 << 20).await.unwrap();
+                let content =
+                    cluster.open(&fs::Cred::root(), entry.attr.unwrap()).read_at(0, 8 << 20).await.unwrap();
                 files.insert(
                     format!("{directory}/{}", String::from_utf8_lossy(&entry.name)),
                     content.to_vec(),

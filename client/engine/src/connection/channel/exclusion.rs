@@ -6,7 +6,6 @@
 use cairn_proto::{ErrorCode, Result, fs, session_name};
 
 use super::{Channel, Kind};
-use crate::credentials::root;
 use crate::types::messages::extract;
 
 impl Channel {
@@ -22,7 +21,7 @@ impl Channel {
             // The leader ends a revocable rival before it opens the session.
             let ask = fs::ListSessions { after, with_revocable: false };
             let query = fs::Query { op: Some(fs::query::Op::ListSessions(ask)) };
-            let answer = self.ask(&root(), Kind::Query(query)).await?;
+            let answer = self.ask(&fs::Cred::root(), Kind::Query(query)).await?;
             let page = extract!(answer, fs::answer::Result::Sessions, "sessions")?;
             for other in page.sessions.iter().filter(|other| other.session < before) {
                 if session_name::are_rivals(name, &other.client) {

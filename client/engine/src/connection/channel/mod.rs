@@ -31,7 +31,6 @@ use crate::connection::released_chunks::ReleasedChunks;
 use crate::connection::response_timer::ResponseTimer;
 use crate::connection::session::{MutationSeq, Session};
 use crate::connection::traffic::Traffic;
-use crate::credentials::root;
 use crate::metadata_cache::inode_table::InodeTable;
 use crate::types::backoff::Backoff;
 use crate::types::config::Config;
@@ -282,7 +281,7 @@ impl Channel {
         let session = self.session_in_time().await?;
         let query = fs::Query { op: Some(fs::query::Op::OpenFile(fs::OpenFile { inode, length })) };
         extract!(
-            self.ask(&root(), Kind::SessionQuery(session, query)).await?,
+            self.ask(&fs::Cred::root(), Kind::SessionQuery(session, query)).await?,
             fs::answer::Result::Layout,
             "open"
         )
@@ -301,13 +300,13 @@ impl Channel {
 
     /// Returns the namenode's record of a chunk.
     pub(crate) async fn chunk(&self, chunk: u64) -> Result<fs::ChunkInfo> {
-        let answer = self.query(&root(), fs::query::Op::Chunk(fs::GetChunk { chunk })).await?;
+        let answer = self.query(&fs::Cred::root(), fs::query::Op::Chunk(fs::GetChunk { chunk })).await?;
         extract!(answer, fs::answer::Result::Chunk, "a query about a chunk")
     }
 
     /// Returns the cluster's capacity and totals.
     pub(crate) async fn stats(&self) -> Result<fs::FsStats> {
-        let answer = self.query(&root(), fs::query::Op::StatFs(fs::StatFs::default())).await?;
+        let answer = self.query(&fs::Cred::root(), fs::query::Op::StatFs(fs::StatFs::default())).await?;
         extract!(answer, fs::answer::Result::Fs, "statfs")
     }
 
@@ -386,7 +385,8 @@ impl Channel {
         self.check_not_excluded(u64::MAX).await?;
         let open = fs::OpenSession { client: self.shared.config.name.clone(), ..Default::default() };
         let op = fs::mutation::Op::OpenSession(open);
-        let (outcome, sent) = self.write(&root(), None, op, self.shared.config.operation_timeout).await?;
+        let (outcome, sent) =
+            self.write(&fs::Cred::root(), None, op, self.shared.config.operation_timeout).await?;
         let opened = extract!(outcome, fs::outcome::Result::Session, "opening a session")?;
         self.check_not_excluded(opened.session).await?;
         let session = Session::new(opened.session, sent);
@@ -436,12 +436,14 @@ impl Channel {
         let Some(session) = self.live_session() else {
             if self.shared.traffic.report_interval().is_some() {
                 // Any call takes the last counts along. After an error, only they are lost.
-                let _ = self.call(&root(), Kind::renewal(), None, timeout.min(LAST_REPORT_TIMEOUT)).await;
+                let _ = self
+                    .call(&fs::Cred::root(), Kind::renewal(), None, timeout.min(LAST_REPORT_TIMEOUT))
+                    .await;
             }
             return Ok(());
         };
         let op = fs::mutation::Op::CloseSession(fs::CloseSession {});
-        let closed = self.write(&root(), Some(session.next_seq()), op, timeout).await;
+        let closed = self.write(&fs::Cred::root(), Some(session.next_seq()), op, timeout).await;
         session.expire();
         *self.shared.session() = None;
         match closed {

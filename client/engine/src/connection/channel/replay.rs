@@ -7,7 +7,6 @@ use cairn_proto::{Result, fs};
 
 use super::{Channel, Kind, NO_TIMEOUT, Pending};
 use crate::connection::session::{MutationSeq, Session};
-use crate::credentials::root;
 use crate::write_back::request::Purpose;
 use crate::write_back::{ReplayLog, WriteBack};
 
@@ -58,7 +57,7 @@ impl Channel {
         let logged =
             self.log().map(|log| LoggedCall { log: Arc::clone(log), purpose: None, is_inherited: true });
         let session = seq.session().id();
-        self.call(&root(), Kind::Write(Some(seq), nothing), logged, NO_TIMEOUT).await?;
+        self.call(&fs::Cred::root(), Kind::Write(Some(seq), nothing), logged, NO_TIMEOUT).await?;
         self.session_by_id(session).map(drop)
     }
 

@@ -5,7 +5,6 @@ use cairn_proto::Result;
 use cairn_proto::fs::{Cred, NodeRef, Stat, query};
 
 use super::Channel;
-use crate::credentials::root;
 
 impl Channel {
     /// Returns that user; `None`: the client may act for all.
@@ -24,7 +23,7 @@ impl Channel {
             return Ok(());
         }
         let ask = query::Op::Stat(Stat { at: Some(at.clone()), follow: false, skips_buffered: false });
-        Box::pin(self.query(&root(), ask)).await.map(drop)
+        Box::pin(self.query(&Cred::root(), ask)).await.map(drop)
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use cairn_host::trace::RequestId;
 use cairn_proto::control::{self, Call, CallBatch, ReplyBatch};
+use cairn_proto::fs::Cred;
 use cairn_proto::limits::{MAX_BATCH_CALLS, MAX_MESSAGE};
 use cairn_proto::{Cause, Error, ErrorCode, Result};
 use futures::FutureExt;
@@ -26,7 +27,6 @@ use super::namenodes::RpcClient;
 use super::transport_error;
 use super::{ChannelState, Kind, Pending, Replied, expired};
 use crate::connection::session::Session;
-use crate::credentials::root;
 use crate::types::backoff::Backoff;
 use crate::types::metrics::Counters;
 use session_lease::ExpiryCheck;
@@ -417,10 +417,10 @@ impl StreamTask {
     fn queue_own_call(&mut self, kind: Kind) {
         let (reply, _) = oneshot::channel();
         let deadline = Instant::now() + self.shared.config.operation_timeout;
-        let user = self.shared.traffic.user(&root());
+        let user = self.shared.traffic.user(&Cred::root());
         self.accept(Pending {
             request: RequestId::default(),
-            cred: root(),
+            cred: Cred::root(),
             user,
             kind,
             logged: None,

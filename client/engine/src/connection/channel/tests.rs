@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 
 use cairn_proto::{ErrorCode, ROOT_INODE, fs};
 
-use crate::credentials::root;
 use crate::fake::{Group, at};
 use crate::{Cluster, Config, Result};
 
 async fn mkdir(cluster: &Cluster, name: &str) -> Result<fs::Attr> {
     let ask = fs::Mkdir { at: Some(at(ROOT_INODE, name)), mode: 0o755, ..Default::default() };
-    cluster.mkdir(&root(), ask).await
+    cluster.mkdir(&fs::Cred::root(), ask).await
 }
 
 /// Starts namenodes, and a client that has opened its session with a first mutation.
@@ -31,9 +30,9 @@ async fn answers_find_their_callers() {
     assert_eq!(inodes.len(), 300);
     let error = mkdir(&cluster, "d7").await.unwrap_err();
     assert_eq!(error.code, ErrorCode::Exists);
-    let error = cluster.stat(&root(), at(ROOT_INODE, "nothing"), true).await.unwrap_err();
+    let error = cluster.stat(&fs::Cred::root(), at(ROOT_INODE, "nothing"), true).await.unwrap_err();
     assert_eq!(error.code, ErrorCode::NotFound);
-    let page = cluster.list(&root(), at(ROOT_INODE, ""), bytes::Bytes::new(), 1000).await.unwrap();
+    let page = cluster.list(&fs::Cred::root(), at(ROOT_INODE, ""), bytes::Bytes::new(), 1000).await.unwrap();
     assert_eq!(page.entries.len(), 300);
     cluster.close().await.unwrap();
 }

@@ -62,7 +62,7 @@ impl Pair {
 
     fn apply(&mut self, op: Op) -> outcome::Result {
         self.seq += u64::from(self.session != 0);
-        let (cred, mutation) = (Some(fs::Cred::default()), Some(fs::Mutation { op: Some(op) }));
+        let (cred, mutation) = (Some(fs::Cred::root()), Some(fs::Mutation { op: Some(op) }));
         let command =
             fs::Command { session: self.session, seq: self.seq, cred, mutation, ..Default::default() };
         store::apply(&self.store, self.now, command).result.unwrap()
@@ -260,7 +260,7 @@ impl Pair {
 
     fn ask(&self, op: fs::query::Op) -> fs::answer::Result {
         let query = fs::Query { op: Some(op) };
-        store::answer(&self.store, self.session, &fs::Cred::default(), &query).result.unwrap()
+        store::answer(&self.store, self.session, &fs::Cred::root(), &query).result.unwrap()
     }
 
     /// Returns the namenode's value of an attribute, or the code of its error.

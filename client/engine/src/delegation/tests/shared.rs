@@ -12,7 +12,6 @@ use cairn_proto::path::name_hash;
 use cairn_proto::{DelegationConflict, ErrorCode, ROOT_INODE, Result, fs};
 use proptest::prelude::*;
 
-use crate::credentials::root;
 use crate::delegation::local_namespace::{ExistingDirectory, Lists, LocalError, LocalNamespace, Terms};
 use crate::fake::{Datanode, FaultMode, Group, StoppedClock, at};
 use crate::{Cluster, Config, File};
@@ -39,26 +38,29 @@ impl Team {
         let config = Config { namenodes, delegate: true, delegate_existing: true, ..Config::default() };
         let (cluster, other) = (Cluster::connect(config).await.unwrap(), group.client().await);
         let ask = fs::Mkdir { at: Some(at(ROOT_INODE, "team")), mode: 0o2775, gid: 50, ..Default::default() };
-        let directory = other.mkdir(&root(), ask).await.unwrap().inode;
+        let directory = other.mkdir(&fs::Cred::root(), ask).await.unwrap().inode;
         Team { group, datanode, cluster, other, directory }
     }
 
     async fn set_quota(&self, names: u64, bytes: u64) {
         let (at, max_names, max_bytes) = (Some(at(self.directory, "")), Some(names), Some(bytes));
         self.other
-            .mutate(&root(), Op::SetQuota(fs::SetQuota { at, max_names, max_bytes, ..Default::default() }))
+            .mutate(
+                &fs::Cred::root(),
+                Op::SetQuota(fs::SetQuota { at, max_names, max_bytes, ..Default::default() }),
+            )
             .await
             .unwrap();
     }
 
     async fn mkdir(&self, parent: u64) -> u64 {
         let ask = fs::Mkdir { at: Some(at(parent, "d")), mode: 0o755, ..Default::default() };
-        self.cluster.mkdir(&root(), ask).await.unwrap().inode
+        self.cluster.mkdir(&fs::Cred::root(), ask).await.unwrap().inode
     }
 
     async fn create(&self, directory: u64, name: &str) -> Result<File> {
-        let created = self.cluster.create(&root(), creation(directory, name)).await?;
-        Ok(self.cluster.open(&root(), created.attr.unwrap()))
+        let created = self.cluster.create(&fs::Cred::root(), creation(directory, name)).await?;
+        Ok(self.cluster.open(&fs::Cred::root(), created.attr.unwrap()))
     }
 
     async fn put(&self, directory: u64, name: &str, length: usize) -> Result<File> {
@@ -105,8 +107,8 @@ async fn the_quota_is_filled_exactly_and_the_portion_goes_with_the_delegation() 
         team.create(directory, &format!("f{number}")).await.unwrap();
     }
     assert_eq!(team.create(directory, "more").await.err().unwrap().code, ErrorCode::QuotaExceeded);
-    team.other.unlink(&root(), at(directory, "f0")).await.unwrap();
-    team.other.create(&root(), creation(directory, "last")).await.unwrap();
+    team.other.unlink(&fs::Cred::root(), at(directory, "f0")).await.unwrap();
+    team.other.create(&fs::Cred::root(), creation(directory, "last")).await.unwrap();
     team.group.purge_and_check();
 }
 
@@ -136,8 +138,8 @@ impl Team {
     }
 
     async fn content(&self, inode: u64) -> Bytes {
-        let attr = self.other.stat(&root(), at(inode, ""), false).await.unwrap();
-        self.other.open(&root(), attr).read_at(0, 1 << 20).await.unwrap()
+        let attr = self.other.stat(&fs::Cred::root(), at(inode, ""), false).await.unwrap();
+        self.other.open(&fs::Cred::root(), attr).read_at(0, 1 << 20).await.unwrap()
     }
 }
 
@@ -229,7 +231,7 @@ async fn a_link_to_another_quota_is_checked_by_the_namenode() {
     let (inside, outside) = (team.mkdir(team.directory).await, team.mkdir(ROOT_INODE).await);
     let file = team.put(outside, "f", 1001).await.unwrap();
     let ask = fs::Link { from: Some(at(file.inode(), "")), at: Some(at(inside, "f")) };
-    assert_eq!(team.cluster.link(&root(), ask).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    assert_eq!(team.cluster.link(&fs::Cred::root(), ask).await.unwrap_err().code, ErrorCode::QuotaExceeded);
 }
 
 #[tokio::test]
@@ -239,13 +241,13 @@ async fn a_move_to_another_quota_is_checked_by_the_namenode() {
     let (inside, outside) = (team.mkdir(team.directory).await, team.mkdir(ROOT_INODE).await);
     team.put(outside, "f", 1001).await.unwrap();
     let ask = fs::Rename { from: Some(at(outside, "f")), to: Some(at(inside, "f")), ..Default::default() };
-    assert_eq!(team.cluster.rename(&root(), ask).await.unwrap_err().code, ErrorCode::QuotaExceeded);
+    assert_eq!(team.cluster.rename(&fs::Cred::root(), ask).await.unwrap_err().code, ErrorCode::QuotaExceeded);
 }
 
 #[tokio::test]
 async fn new_names_in_a_partial_directory_are_local_and_old_ones_are_the_namenodes() {
     let team = Team::new().await;
-    let (cluster, directory, cred) = (&team.cluster, team.directory, &root());
+    let (cluster, directory, cred) = (&team.cluster, team.directory, &fs::Cred::root());
     // A file with two names keeps the tree from being delegated as a whole.
     let old = team.other.create(cred, creation(directory, "old")).await.unwrap().attr.unwrap();
     let ask = fs::Link { from: Some(at(old.inode, "")), at: Some(at(directory, "link")) };

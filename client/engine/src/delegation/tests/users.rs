@@ -6,7 +6,6 @@ use cairn_proto::{ErrorCode, ROOT_INODE, fs};
 use proptest::prelude::*;
 
 use super::steps::{Step, step};
-use crate::credentials::root;
 use crate::fake::{Datanode, FaultMode, Group, at};
 use crate::{Cluster, Config, File};
 
@@ -35,8 +34,8 @@ impl Home {
         cluster.assume_user(fs::Cred { uid: 1, gid: 1, groups: vec![2] });
         let mkdir = |parent, mode| fs::Mkdir { at: Some(at(parent, "d")), mode, ..Default::default() };
         let mode = if level == FEATURE_LEVEL { 0o3777 } else { 0o777 };
-        let above = admin.mkdir(&root(), mkdir(ROOT_INODE, mode)).await.unwrap().inode;
-        let own = cluster.mkdir(&root(), mkdir(above, 0o755)).await.unwrap().inode;
+        let above = admin.mkdir(&fs::Cred::root(), mkdir(ROOT_INODE, mode)).await.unwrap().inode;
+        let own = cluster.mkdir(&fs::Cred::root(), mkdir(above, 0o755)).await.unwrap().inode;
         Home { _servers: (group, datanode), cluster, admin, above, directories: vec![own], inodes: vec![own] }
     }
 
@@ -87,7 +86,7 @@ impl Home {
         let creates = matches!(step, Step::Make { .. });
         let Some(op) = self.op(step) else { return Ok(()) };
         if let outcome::Result::Attr(attr) | outcome::Result::Created(fs::Created { attr: Some(attr), .. }) =
-            self.cluster.mutate(&root(), op).await.map_err(|error| error.code)?
+            self.cluster.mutate(&fs::Cred::root(), op).await.map_err(|error| error.code)?
             && creates
         {
             self.inodes.push(attr.inode);
@@ -108,13 +107,15 @@ impl Home {
                 query::Op::List(fs::ListDirectory { at: own(), ..Default::default() }),
                 query::Op::GetXattr(fs::GetXattr { at: own(), name: "user.a".into() }),
             ] {
-                view.push(match self.cluster.query(&root(), op).await.map_err(|error| error.code) {
-                    Ok(answer::Result::Attr(it)) => {
-                        format!("{:o} {}:{} {}", it.mode, it.uid, it.gid, it.nlink)
-                    }
-                    Ok(answer::Result::Listing(listing)) => listing.entries.len().to_string(),
-                    other => format!("{other:?}"),
-                });
+                view.push(
+                    match self.cluster.query(&fs::Cred::root(), op).await.map_err(|error| error.code) {
+                        Ok(answer::Result::Attr(it)) => {
+                            format!("{:o} {}:{} {}", it.mode, it.uid, it.gid, it.nlink)
+                        }
+                        Ok(answer::Result::Listing(listing)) => listing.entries.len().to_string(),
+                        other => format!("{other:?}"),
+                    },
+                );
             }
         }
         view
@@ -122,7 +123,10 @@ impl Home {
 
     async fn written(&self) -> File {
         let ask = fs::CreateFile { at: Some(at(self.inodes[0], "f")), mode: 0o644, ..Default::default() };
-        let file = self.cluster.open(&root(), self.cluster.create(&root(), ask).await.unwrap().attr.unwrap());
+        let file = self.cluster.open(
+            &fs::Cred::root(),
+            self.cluster.create(&fs::Cred::root(), ask).await.unwrap().attr.unwrap(),
+        );
         file.write_at(0, "content".into()).await.unwrap();
         assert!(self.cluster.is_own(file.inode()));
         file
@@ -133,14 +137,14 @@ impl Home {
         file.close().await.unwrap();
         file.sync().await.unwrap();
         self.cluster.client().namespace.return_delegations(self.directories.clone()).await.unwrap();
-        let attr = self.admin.stat(&root(), at(file.inode(), ""), false).await.unwrap();
+        let attr = self.admin.stat(&fs::Cred::root(), at(file.inode(), ""), false).await.unwrap();
         (attr.mode, attr.size)
     }
 }
 
 async fn chmod(cluster: &Cluster, inode: u64, mode: u32) {
     let ask = fs::SetAttr { at: Some(at(inode, "")), mode: Some(mode), ..Default::default() };
-    cluster.set_attr(&root(), ask).await.unwrap();
+    cluster.set_attr(&fs::Cred::root(), ask).await.unwrap();
 }
 
 proptest! {

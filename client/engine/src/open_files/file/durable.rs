@@ -12,7 +12,6 @@ use futures::{StreamExt, TryStreamExt};
 
 use super::Inode;
 use super::inode::State;
-use crate::credentials::root;
 use crate::data_path::write::{counted, is_in_stripe};
 use crate::open_files::client::Client;
 use crate::types::backoff::Backoff;
@@ -89,7 +88,7 @@ impl Inode {
         let Some((mut start, end)) = range else { return Ok(wanted) };
         let session = self.client.channel.live_session().map(|session| session.id());
         while start < end {
-            let layout = self.layout_page(&root(), start, end).await?;
+            let layout = self.layout_page(&fs::Cred::root(), start, end).await?;
             let unconfirmed: Vec<u64> = layout
                 .chunks
                 .iter()

@@ -26,7 +26,7 @@ mod wide;
 mod write_back_errors;
 
 fn root() -> fs::Cred {
-    fs::Cred::default()
+    fs::Cred::root()
 }
 
 fn at(inode: u64, name: &str) -> fs::NodeRef {

@@ -14,7 +14,6 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use crate::Cluster;
-use crate::credentials::root;
 use crate::data_path::read::{ChunkSpan, granted};
 use crate::open_files::client::Client;
 use crate::types::messages::{by_number, extract};
@@ -55,7 +54,7 @@ impl Cluster {
         client.channel.wait_for_opening().await;
         let epoch = client.channel.epoch();
         let ask = fs::ListDirectory { at: Some(by_number(directory)), after, limit, details: true };
-        let answer = self.query(&root(), fs::query::Op::List(ask)).await?;
+        let answer = self.query(&fs::Cred::root(), fs::query::Op::List(ask)).await?;
         let mut listing = extract!(answer, fs::answer::Result::Listing, "list")?;
         let (details, chunks) = (std::mem::take(&mut listing.details), std::mem::take(&mut listing.chunks));
         let state = &mut *client.known();

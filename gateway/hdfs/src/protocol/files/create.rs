@@ -164,7 +164,7 @@ async fn check_existing(hdfs: Hdfs<'_>, request: &CreateRequest) -> Result<(Attr
 /// such as another user's file in a sticky directory. It acts as root, so only on the `entry` that was checked: `path`
 /// may lead elsewhere by now.
 async fn replace(gateway: &Gateway, ask: CreateFile, entry: NodeRef, path: &str) -> Result<Created> {
-    let root = Cred::default();
+    let root = Cred::root();
     let name = format!(".{:016x}.new", rand::random::<u64>());
     let new = NodeRef { inode: entry.inode, path: name.into() };
     let create = CreateFile { at: Some(new.clone()), ..ask };

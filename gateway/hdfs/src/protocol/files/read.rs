@@ -58,7 +58,7 @@ fn note_read(gateway: &Gateway, file: &Attr) {
     let cluster = gateway.cluster.clone();
     tokio::spawn(async move {
         let update = mutation::Op::UpdateAtimes(UpdateAtimes { files: vec![read] });
-        if let Err(error) = cluster.mutate(&Cred::default(), update).await {
+        if let Err(error) = cluster.mutate(&Cred::root(), update).await {
             tracing::debug!(%error, "time of access not set");
         }
     });

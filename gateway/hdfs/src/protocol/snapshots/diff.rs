@@ -78,7 +78,7 @@ impl Hdfs<'_> {
             // An inode number has only the snapshot's slot.
             let directory = snapshot::parts(root.inode).map_or(root.inode, |(_, directory)| directory);
             let all =
-                self.cluster.snapshots(&Cred::default(), Some(paths::by_inode(directory))).await.at(path)?;
+                self.cluster.snapshots(&Cred::root(), Some(paths::by_inode(directory))).await.at(path)?;
             let Some(found) = all.iter().find(|found| found.inode == root.inode) else { continue };
             let then = self.find(&paths::join(&snapshot, &parts[depth..].join("/"))).await?;
             return match then.and_then(|then| snapshot::parts(then.inode)) {

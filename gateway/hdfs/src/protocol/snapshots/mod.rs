@@ -130,7 +130,7 @@ impl Hdfs<'_> {
     /// Gives the entries of a directory's `.snapshot` the times of their snapshots: scripts prune by them, and `distcp`
     /// orders by them.
     pub async fn set_creation_times(self, directory: u64, tops: Vec<&mut Attr>) -> cairn_proto::Result<()> {
-        let found = self.cluster.snapshots(&Cred::default(), Some(paths::by_inode(directory))).await?;
+        let found = self.cluster.snapshots(&Cred::root(), Some(paths::by_inode(directory))).await?;
         let times: BTreeMap<u64, i64> =
             found.iter().map(|found| (snapshot::number(found.seq, directory), found.time_ns)).collect();
         for top in tops {

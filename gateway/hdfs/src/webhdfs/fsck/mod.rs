@@ -163,7 +163,7 @@ impl Check<'_> {
         let (at, mut layout) = (paths::by_inode(file.file_id()), Layout::default());
         while !layout.end {
             let offset = layout.extents.last().map_or(0, |last| last.file_offset + last.length);
-            let page = self.hdfs.gateway.cluster.check_file(&Cred::default(), at.clone(), offset).await?;
+            let page = self.hdfs.gateway.cluster.check_file(&Cred::root(), at.clone(), offset).await?;
             layout.end = page.end || page.extents.is_empty();
             layout.extents.extend(page.extents);
             layout.chunks.extend(page.chunks);
@@ -184,7 +184,7 @@ impl Check<'_> {
             return Ok(report::file(path, file, replicas, None, false));
         }
         let Hdfs { gateway, caller, .. } = self.hdfs;
-        let attr = gateway.cluster.stat(&Cred::default(), paths::by_inode(file.file_id()), false).await;
+        let attr = gateway.cluster.stat(&Cred::root(), paths::by_inode(file.file_id()), false).await;
         let located = locate(gateway, caller, &attr.at(path)?, 0, u64::MAX).await?;
         Ok(report::file(path, file, replicas, Some(&located), locations))
     }

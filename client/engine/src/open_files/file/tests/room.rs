@@ -470,7 +470,7 @@ async fn a_mapping_gets_only_the_holes_whose_stores_the_leader_would_accept() {
         assert!(file.has_holes_below_quota().await);
         if level == LEVEL_0_3 {
             file.admit_mapped_holes(0, 2 * room, true).await.expect("no page of root is rejected");
-            cluster.assume_user(fs::Cred::default());
+            cluster.assume_user(fs::Cred::root());
         }
         file.admit_mapped_holes(0, room / 2, true).await.expect_err("a read-ahead");
         for _ in 0..2 {

@@ -12,7 +12,6 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 use crate::Cluster;
-use crate::credentials::root;
 use crate::fake::at;
 
 /// All that a mirror keeps of each name, by its path.
@@ -27,14 +26,16 @@ struct Found {
 /// Returns a directory and all below it, each directory before its entries.
 async fn walk(cluster: &Cluster, top: &str) -> Vec<Found> {
     let place = at(ROOT_INODE, top);
-    let attr = cluster.stat(&root(), place.clone(), false).await.unwrap();
+    let attr = cluster.stat(&fs::Cred::root(), place.clone(), false).await.unwrap();
     let mut all = vec![Found { path: String::new(), place, attr }];
     let mut next = 0;
     while let Some(Found { path, attr, .. }) = all.get(next) {
         next += 1;
         if attr.kind() == FileKind::Directory {
             let (path, inode) = (path.clone(), attr.inode);
-            for entry in cluster.list(&root(), at(inode, ""), Bytes::new(), 0).await.unwrap().entries {
+            for entry in
+                cluster.list(&fs::Cred::root(), at(inode, ""), Bytes::new(), 0).await.unwrap().entries
+            {
                 let name = str::from_utf8(&entry.name).unwrap();
                 all.push(Found {
                     path: format!("{path}/{name}"),
@@ -59,15 +60,15 @@ pub async fn describe(cluster: &Cluster, top: &str) -> Description {
             text += &format!(" policy {}+{}", attr.replication, attr.coding);
         }
         let content = match attr.kind() {
-            FileKind::File => cluster.open(&root(), attr).read_at(0, size as usize).await.unwrap(),
-            FileKind::Symlink => cluster.read_link(&root(), own.clone()).await.unwrap(),
+            FileKind::File => cluster.open(&fs::Cred::root(), attr).read_at(0, size as usize).await.unwrap(),
+            FileKind::Symlink => cluster.read_link(&fs::Cred::root(), own.clone()).await.unwrap(),
             _ => Bytes::new(),
         };
         text += &format!(" {content:?}");
-        for name in cluster.list_xattr(&root(), own.clone()).await.unwrap() {
+        for name in cluster.list_xattr(&fs::Cred::root(), own.clone()).await.unwrap() {
             text += &format!(
                 " {name:?}={:?}",
-                cluster.get_xattr(&root(), own.clone(), name.clone()).await.unwrap()
+                cluster.get_xattr(&fs::Cred::root(), own.clone(), name.clone()).await.unwrap()
             );
         }
         description.insert(path, text);
@@ -163,7 +164,7 @@ pub async fn change(cluster: &Cluster, top: &str, fixed: &[&str], rng: &mut StdR
             Op::ClearRange(fs::ClearRange { inode: file.attr.inode, offset, length, ..Default::default() })
         }
         (_, Some(file)) => {
-            let file = cluster.open(&root(), file.attr);
+            let file = cluster.open(&fs::Cred::root(), file.attr);
             let bytes = vec![rng.random_range(b'a'..=b'z'); rng.random_range(1..30)];
             file.write_at(rng.random_range(0..50), bytes.into()).await.unwrap();
             file.flush().await.unwrap();
@@ -172,5 +173,5 @@ pub async fn change(cluster: &Cluster, top: &str, fixed: &[&str], rng: &mut StdR
         _ => return,
     };
     // Many make no sense, such as the removal of a directory with entries.
-    let _ = cluster.mutate(&root(), op).await;
+    let _ = cluster.mutate(&fs::Cred::root(), op).await;
 }
