@@ -12,8 +12,9 @@ use crate::call::Call;
 use crate::directories::prune;
 use crate::error::needs_key;
 use crate::gateway::Gateway;
-use crate::rights::canned;
-use crate::{bucket_settings, buckets, copy, cors, delete, expiry, listing, multipart, put, read, tags};
+use crate::{
+    bucket_settings, buckets, canned, copy, cors, delete, expiry, listing, multipart, put, read, tags,
+};
 
 /// The operations of a gateway. `understood` has refused the others, and what these do not understand.
 #[derive(Clone)]

@@ -17,7 +17,7 @@ use crate::directories;
 use crate::error::{MAX_ATTEMPTS, Result, bail, contended, is_missing, unless_missing};
 use crate::key_path::ObjectPath;
 use crate::lookup::Object;
-use crate::rights::shared;
+use crate::shared_prefix;
 use crate::understood::check_version;
 use crate::wire::{unchanged, unlink};
 
@@ -57,7 +57,7 @@ async fn remove(call: &Call, named: &ObjectIdentifier) -> Result<Option<ObjectPa
     check_version(named.version_id.as_deref())?;
     // A key that is no path leads to nothing.
     let Ok(path) = call.gateway.buckets.object(&call.bucket, &named.key) else { return Ok(None) };
-    shared::check(call, &path).await?;
+    shared_prefix::check(call, &path).await?;
     for _ in 0..MAX_ATTEMPTS {
         let mut expected = Vec::new();
         if named.e_tag.is_some() || named.size.is_some() || named.last_modified_time.is_some() {

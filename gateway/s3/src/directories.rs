@@ -16,14 +16,15 @@ use cairn_proto::{ErrorCode, acl};
 
 use crate::arrival;
 use crate::call::Call;
+use crate::canned::Canned;
 use crate::conditions::Condition;
 use crate::error::{MAX_ATTEMPTS, Result, contended, no_such_bucket, unless_missing};
 use crate::gateway::Gateway;
 use crate::key_path::{ObjectPath, node, of_parent};
 use crate::lookup::Object;
 use crate::object_record::{ATTRIBUTE, IMPLICIT, ObjectRecord};
-use crate::rights::canned::Canned;
-use crate::rights::{Rights, shared};
+use crate::rights::Rights;
+use crate::shared_prefix;
 use crate::wire::{self, remove_xattr, set_xattr, unchanged, with_xattr};
 
 /// Mode of new directories.
@@ -80,7 +81,7 @@ async fn make_prefix(
     let mut directory = call.files.new_directory(&node(path).into(), canned.map_or(MODE, Canned::mode))?;
     let (mut ops, mark) = (vec![arrival::note_new(path)], format!("{}:{}", directory.uid, directory.gid));
     if let Some((rights, sticky)) = shared_rights(&call.gateway, path, directory.uid).await? {
-        ops.push(shared::mark(path));
+        ops.push(shared_prefix::mark(path));
         if canned.is_none() {
             directory = Mkdir { mode: rights.mode | sticky, umask: 0, gid: rights.gid, ..directory };
         }
@@ -111,7 +112,7 @@ pub async fn create(
     record: ObjectRecord,
     canned: Option<Canned>,
 ) -> Result<()> {
-    shared::check_own(call, directory).await?;
+    shared_prefix::check_own(call, directory).await?;
     let record = ObjectRecord { public: canned == Some(Canned::Public), ..record };
     for _ in 0..MAX_ATTEMPTS {
         let found = call.find_at(directory).await?;
@@ -206,7 +207,7 @@ async fn without_settings(gateway: &Gateway, path: &str) -> cairn_proto::Result<
     let creator = creator(&mark).unwrap_or(Cred { uid: attr.uid, gid: attr.gid, groups: Vec::new() });
     let tree = usage.tree.unwrap_or_default();
     let shared = shared_rights(gateway, path, creator.uid).await?;
-    let was_shared = names.iter().any(|name| &name[..] == shared::ATTRIBUTE);
+    let was_shared = names.iter().any(|name| &name[..] == shared_prefix::ATTRIBUTE);
     let shared = shared.filter(|(shared, _)| *shared == rights || was_shared);
     let (usual, sticky) =
         shared.unwrap_or_else(|| (Rights::inherited(&creator, MODE, &parent, inherited.clone()), 0));
@@ -216,7 +217,7 @@ async fn without_settings(gateway: &Gateway, path: &str) -> cairn_proto::Result<
         || (attr.replication, attr.coding) != (parent.replication, parent.coding)
         || tree.max_bytes.or(tree.max_names).is_some()
         || names.iter().any(|name| {
-            ![IMPLICIT, ATTRIBUTE, arrival::ATTRIBUTE, shared::ATTRIBUTE].contains(&&name[..])
+            ![IMPLICIT, ATTRIBUTE, arrival::ATTRIBUTE, shared_prefix::ATTRIBUTE].contains(&&name[..])
                 && !acl::is_list(name)
         });
     Ok((!has_settings).then_some(attr))

@@ -7,6 +7,7 @@
 //! about it (`place`) and its `rights`.
 //! Access keys and unfinished uploads lie in the cluster (`hidden`), so a gateway keeps nothing that another one lacks.
 
+mod access;
 pub mod access_key;
 mod api;
 mod arrival;
@@ -16,6 +17,7 @@ mod bucket_settings;
 mod buckets;
 mod call;
 mod caller;
+mod canned;
 mod checksum;
 mod conditions;
 mod copy;
@@ -49,6 +51,7 @@ mod resource;
 mod rights;
 mod run;
 mod server;
+mod shared_prefix;
 mod signature;
 mod strict_xml;
 mod sweeper;

@@ -9,7 +9,7 @@ use crate::caller::Caller;
 use crate::error::{MAX_ATTEMPTS, Result, contended, needs_key, no_such_bucket, no_such_key, unless_missing};
 use crate::key_path::{ObjectPath, is_bucket_name, node};
 use crate::object_record::{ATTRIBUTE, ObjectRecord};
-use crate::rights::shared;
+use crate::shared_prefix;
 use crate::wire::{unchanged, with_xattr};
 
 /// Permission to read, as the namenodes check it.
@@ -88,7 +88,7 @@ impl Call {
         for _ in 0..MAX_ATTEMPTS {
             let mut object = if self.key.is_empty() { self.bucket(0).await? } else { self.object().await? };
             if !self.key.is_empty() && object.attr.kind() == FileKind::Directory {
-                shared::check_own(self, &self.path()?).await?;
+                shared_prefix::check_own(self, &self.path()?).await?;
             }
             let first = change(&mut object)?;
             if self.amend(object, first).await? {

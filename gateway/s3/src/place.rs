@@ -14,6 +14,7 @@ use cairn_proto::protection::Protection;
 use cairn_proto::{ErrorCode, acl};
 
 use crate::call::Call;
+use crate::canned::Canned;
 use crate::conditions::{Condition, precondition_failed};
 use crate::directories::create_parents;
 use crate::error::{Result, contended, unless_missing};
@@ -21,8 +22,8 @@ use crate::gateway::{Gateway, now_ns};
 use crate::key_path::{ObjectPath, node, of_parent};
 use crate::object_record::ObjectRecord;
 use crate::receive::{Content, NewObject, StagedFile, new_file};
-use crate::rights::canned::Canned;
-use crate::rights::{Rights, shared};
+use crate::rights::Rights;
+use crate::shared_prefix;
 use crate::wire::{set_xattr, unchanged, unlink, with_xattr};
 
 /// Mode of new files.
@@ -37,7 +38,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// Puts content under its key, where it replaces what is there if the call's conditions hold. Returns the record as it was
 /// stored.
 pub async fn place(call: &Call, new: NewObject, to: &ObjectPath) -> Result<ObjectRecord> {
-    shared::check(call, to).await?;
+    shared_prefix::check(call, to).await?;
     let NewObject { ref content, mut record, wanted, also, policy } = new;
     let condition = Condition::of(&call.headers);
     let (gateway, cred) = (&call.gateway, &call.caller.cred);

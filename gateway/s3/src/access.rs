@@ -9,11 +9,12 @@ use cairn_proto::fs::{Attr, Cred, FileKind, NodeRef};
 use cairn_proto::path::by_inode;
 use cairn_proto::{ErrorCode, Result, snapshot};
 
-use super::{Rights, shared};
 use crate::call::Call;
 use crate::error::{self, bail, no_such_bucket, unless_missing};
 use crate::gateway::Gateway;
 use crate::key_path::{ObjectPath, node, of_parent};
+use crate::rights::Rights;
+use crate::shared_prefix;
 use crate::wire::with_xattr;
 
 impl Gateway {
@@ -105,7 +106,7 @@ impl Call {
     /// Rejects a user who may not create a key, before any of its content is stored. The step that gives the content its key
     /// checks again.
     pub async fn check_writable(&self, to: &ObjectPath) -> error::Result<()> {
-        shared::check(self, to).await?;
+        shared_prefix::check(self, to).await?;
         // The nearest directory that exists decides: the user creates the others.
         for directory in to.parents().chain([to.bucket()]) {
             let (found, refusal) = match self.files.access(directory, Access::WRITE | Access::EXECUTE).await {

@@ -13,13 +13,13 @@ use s3s::dto::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::access::may;
 use crate::arrival;
 use crate::call::Call;
 use crate::caller::{Caller, owner};
 use crate::error::{Result, bail, unless_missing};
 use crate::key_path::{ObjectPath, node};
 use crate::lookup::{Object, READ};
-use crate::rights::lookup::may;
 use crate::wire::{self, Entry, set_xattr};
 
 /// The other canned lists of S3.

@@ -7,7 +7,7 @@ use cairn_engine::filesystem::Access;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::path::by_inode;
 
-use super::lookup::may;
+use crate::access::may;
 use crate::call::Call;
 use crate::error::{Result, bail, unless_missing};
 use crate::key_path::{ObjectPath, node};

@@ -2,11 +2,7 @@
 //!
 //! S3 replaces a file where other programs change it, so the gateway has to carry its rights over. The rules: an object
 //! keeps the rights of the one that it replaces, a copy has no reader that its source lacks, and a private one belongs to
-//! its writer alone. Everything else gets what its directory hands down. This file decides; `lookup` asks the cluster.
-
-pub mod canned;
-pub mod lookup;
-pub mod shared;
+//! its writer alone. Everything else gets what its directory hands down. This file decides; `access` asks the cluster.
 
 use cairn_engine::filesystem::inheritance::{SETGID, implicit_mode};
 use cairn_proto::acl::{self, Acl};
@@ -14,7 +10,7 @@ use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, Cred, NodeRef, SetAttr};
 use serde::{Deserialize, Serialize};
 
-use self::canned::Canned;
+use crate::canned::Canned;
 use crate::wire::set_xattr;
 
 /// The bits that a new file or directory loses, unless an access control list is handed down.
@@ -104,7 +100,8 @@ impl Rights {
         self.mode & bits == bits && entries.all(|entry| u32::from(entry[2]) & bits != 0)
     }
 
-    fn for_owner_only(self) -> Rights {
+    /// Returns these rights without those of anybody but the owner.
+    pub fn for_owner_only(self) -> Rights {
         Rights { mode: self.mode & 0o700, acl: Vec::new(), ..self }
     }
 
