@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use cairn_engine::FileSystem;
 use cairn_engine::filesystem::Access;
 use cairn_proto::acl::{self, Acl};
 use cairn_proto::fs::{Attr, Cred, FileKind, NodeRef};
@@ -15,7 +14,7 @@ use crate::gateway::Gateway;
 use crate::key_path::{ObjectPath, node, of_parent};
 use crate::rights::Rights;
 use crate::shared_prefix;
-use crate::wire::with_xattr;
+use crate::wire::{may, with_xattr};
 
 impl Gateway {
     /// Returns the attributes of an inode with one of its lists, both of one moment.
@@ -126,14 +125,6 @@ impl Call {
             };
         }
         Err(no_such_bucket())
-    }
-}
-
-/// Whether a user has this access to a file.
-pub async fn may(files: &FileSystem, at: NodeRef, wanted: Access) -> Result<bool> {
-    match files.access(at, wanted).await {
-        Err(error) if error.code == ErrorCode::PermissionDenied => Ok(false),
-        found => found.map(|_| true),
     }
 }
 

@@ -14,7 +14,7 @@ use crate::api::Api;
 use crate::call::Call;
 use crate::caller::Caller;
 use crate::config::GivenKey;
-use crate::error::{Result, bail, needs_key, not_configured, s3_error};
+use crate::error::{Result, needs_key, not_configured, s3_error};
 use crate::gateway::Gateway;
 use crate::headers::Sent;
 use crate::key_cache::Key;
@@ -79,15 +79,6 @@ impl Gateway {
     /// Whether a transfer with this key may go on. It may while the cluster does not answer.
     async fn admits(self: Arc<Self>, id: String) -> bool {
         !matches!(self.cached_key(&id).await, Ok(None))
-    }
-
-    /// Rejects a request that expects another owner of a bucket.
-    pub async fn check_owner(self: &Arc<Self>, bucket: &str, expected: Option<String>) -> Result<()> {
-        let Some(expected) = expected else { return Ok(()) };
-        if Call::new(self, Caller::root(), bucket).bucket(0).await?.attr.uid.to_string() != expected {
-            bail!(AccessDenied, "The owner of the bucket is not the expected one.");
-        }
-        Ok(())
     }
 
     /// Returns the user of a request without a key.

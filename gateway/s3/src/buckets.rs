@@ -12,7 +12,6 @@ use s3s::path::check_bucket_name;
 
 use crate::call::Call;
 use crate::caller::owner;
-use crate::canned::Canned;
 use crate::directories::{make, remove_empty_tree};
 use crate::error::{Error, Result, bail, no_such_bucket, s3_error};
 use crate::gateway::now_ns;
@@ -20,6 +19,7 @@ use crate::key_path::{is_bucket_name, node};
 use crate::lookup::{Object, READ};
 use crate::multipart;
 use crate::object_record::{ATTRIBUTE, ObjectRecord, timestamp};
+use crate::rights::Canned;
 use crate::wire::{self, Entry};
 
 /// The region that has no name in responses, for historical reasons.

@@ -11,38 +11,20 @@ use s3s::dto::{
     AccessControlPolicy, GetBucketAclInput, GetBucketAclOutput, GetObjectAclInput, GetObjectAclOutput, Grant,
     Grantee, Permission, PutBucketAclInput, PutBucketAclOutput, PutObjectAclInput, PutObjectAclOutput, Type,
 };
-use serde::{Deserialize, Serialize};
 
-use crate::access::may;
 use crate::arrival;
 use crate::call::Call;
 use crate::caller::{Caller, owner};
 use crate::error::{Result, bail, unless_missing};
 use crate::key_path::{ObjectPath, node};
 use crate::lookup::{Object, READ};
-use crate::wire::{self, Entry, set_xattr};
+use crate::rights::Canned;
+use crate::wire::{self, Entry, may, set_xattr};
 
 /// The other canned lists of S3.
 const UNSUPPORTED: &str = "public-read public-read-write aws-exec-read log-delivery-write";
 
-/// Who may read something besides its owner.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Canned {
-    /// Nobody.
-    Private,
-    /// Every user.
-    Authenticated,
-    /// Clients without a key, too.
-    Public,
-}
-
 impl Canned {
-    /// Returns the mode of a directory with this list.
-    pub fn mode(self) -> u32 {
-        if self == Canned::Private { 0o700 } else { 0o755 }
-    }
-
     /// Returns the list that a request wants for the key at `to`, or for a bucket. Refuses one that would not hold.
     pub async fn of(call: &Call, to: Option<&ObjectPath>) -> Result<Option<Canned>> {
         let canned = match call.header("x-amz-acl").as_deref() {

@@ -7,7 +7,6 @@ use cairn_proto::protection::Protection;
 use s3s::dto::{CopyObjectInput, CopyObjectOutput, CopyObjectResult};
 
 use crate::call::Call;
-use crate::canned::Canned;
 use crate::checksum::{Algorithm, set_checksum};
 use crate::conditions::{is_unmodified, precondition_failed};
 use crate::error::{Result, bail, content_for_directory, no_such_bucket, s3_error};
@@ -17,7 +16,7 @@ use crate::object_record::{ObjectRecord, timestamp};
 use crate::place::place;
 use crate::put::description;
 use crate::receive::{Content, NewObject, StagedFile, digested, policy_at, share_range, stage};
-use crate::rights::Wanted;
+use crate::rights::{Canned, Wanted};
 use crate::understood::check_version;
 use crate::{directories, query, version};
 

@@ -16,14 +16,13 @@ use cairn_proto::{ErrorCode, acl};
 
 use crate::arrival;
 use crate::call::Call;
-use crate::canned::Canned;
 use crate::conditions::Condition;
 use crate::error::{MAX_ATTEMPTS, Result, contended, no_such_bucket, unless_missing};
 use crate::gateway::Gateway;
 use crate::key_path::{ObjectPath, node, of_parent};
 use crate::lookup::Object;
 use crate::object_record::{ATTRIBUTE, IMPLICIT, ObjectRecord};
-use crate::rights::Rights;
+use crate::rights::{Canned, Rights};
 use crate::shared_prefix;
 use crate::wire::{self, remove_xattr, set_xattr, unchanged, with_xattr};
 

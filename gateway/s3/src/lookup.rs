@@ -1,12 +1,17 @@
 //! Finding the object at a key.
 
+use std::sync::Arc;
+
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, ExpectedInode, FileKind};
 use cairn_proto::path::by_inode;
 
 use crate::call::Call;
 use crate::caller::Caller;
-use crate::error::{MAX_ATTEMPTS, Result, contended, needs_key, no_such_bucket, no_such_key, unless_missing};
+use crate::error::{
+    MAX_ATTEMPTS, Result, bail, contended, needs_key, no_such_bucket, no_such_key, unless_missing,
+};
+use crate::gateway::Gateway;
 use crate::key_path::{ObjectPath, is_bucket_name, node};
 use crate::object_record::{ATTRIBUTE, ObjectRecord};
 use crate::shared_prefix;
@@ -30,6 +35,17 @@ impl Object {
     /// Returns the size of its content.
     pub fn size(&self) -> u64 {
         if self.attr.kind() == FileKind::File { self.attr.size } else { 0 }
+    }
+}
+
+impl Gateway {
+    /// Rejects a request that expects another owner of a bucket.
+    pub async fn check_owner(self: &Arc<Self>, bucket: &str, expected: Option<String>) -> Result<()> {
+        let Some(expected) = expected else { return Ok(()) };
+        if Call::new(self, Caller::root(), bucket).bucket(0).await?.attr.uid.to_string() != expected {
+            bail!(AccessDenied, "The owner of the bucket is not the expected one.");
+        }
+        Ok(())
     }
 }
 

@@ -14,7 +14,6 @@ use cairn_proto::protection::Protection;
 use cairn_proto::{ErrorCode, acl};
 
 use crate::call::Call;
-use crate::canned::Canned;
 use crate::conditions::{Condition, precondition_failed};
 use crate::directories::create_parents;
 use crate::error::{Result, contended, unless_missing};
@@ -22,7 +21,7 @@ use crate::gateway::{Gateway, now_ns};
 use crate::key_path::{ObjectPath, node, of_parent};
 use crate::object_record::ObjectRecord;
 use crate::receive::{Content, NewObject, StagedFile, new_file};
-use crate::rights::Rights;
+use crate::rights::{Canned, Rights};
 use crate::shared_prefix;
 use crate::wire::{set_xattr, unchanged, unlink, with_xattr};
 

@@ -4,7 +4,6 @@ use http::HeaderMap;
 use s3s::dto::{Metadata, PutObjectInput, PutObjectOutput};
 
 use crate::call::Call;
-use crate::canned::Canned;
 use crate::checksum::set_checksum;
 use crate::error::{Result, bail, content_for_directory};
 use crate::headers::header_text;
@@ -12,6 +11,7 @@ use crate::object_record::{ObjectRecord, STORED_HEADERS};
 use crate::place::place;
 use crate::quota::Charge;
 use crate::receive::{policy_at, receive};
+use crate::rights::Canned;
 use crate::{directories, tags};
 
 /// Maximum size of the metadata of an object, names and values together, in bytes.

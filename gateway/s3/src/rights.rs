@@ -10,7 +10,6 @@ use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{Attr, Cred, NodeRef, SetAttr};
 use serde::{Deserialize, Serialize};
 
-use crate::canned::Canned;
 use crate::wire::set_xattr;
 
 /// The bits that a new file or directory loses, unless an access control list is handed down.
@@ -31,6 +30,25 @@ pub struct Rights {
     /// The encoded access control list; empty: it has none. The entries that repeat the mode allow everything, so that
     /// lists can be compared whatever the modes are.
     pub acl: Vec<u8>,
+}
+
+/// Who may read something besides its owner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Canned {
+    /// Nobody.
+    Private,
+    /// Every user.
+    Authenticated,
+    /// Clients without a key, too.
+    Public,
+}
+
+impl Canned {
+    /// Returns the mode of a directory with this list.
+    pub fn mode(self) -> u32 {
+        if self == Canned::Private { 0o700 } else { 0o755 }
+    }
 }
 
 /// What a request wants for its object.

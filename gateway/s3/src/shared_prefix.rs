@@ -7,11 +7,10 @@ use cairn_engine::filesystem::Access;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::path::by_inode;
 
-use crate::access::may;
 use crate::call::Call;
 use crate::error::{Result, bail, unless_missing};
 use crate::key_path::{ObjectPath, node};
-use crate::wire::{set_xattr, with_xattr};
+use crate::wire::{may, set_xattr, with_xattr};
 
 /// The attribute with the mark.
 pub const ATTRIBUTE: &[u8] = b"user.cairn.s3.shared";

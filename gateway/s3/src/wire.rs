@@ -3,10 +3,11 @@
 
 use bytes::Bytes;
 use cairn_engine::FileSystem;
-use cairn_proto::Result;
+use cairn_engine::filesystem::Access;
 use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{self, Attr, ExpectedInode, NodeRef};
 use cairn_proto::limits::MAX_LIST_PAGE;
+use cairn_proto::{ErrorCode, Result};
 use futures::{Stream, TryStreamExt, stream};
 
 use crate::key_path::node;
@@ -47,6 +48,14 @@ pub async fn with_xattr(
         .cluster()
         .access_with_xattr(files.cred(), fs::Access { at: Some(at), follow, mask }, name.into())
         .await
+}
+
+/// Whether a user has this access to a file.
+pub async fn may(files: &FileSystem, at: NodeRef, wanted: Access) -> Result<bool> {
+    match files.access(at, wanted).await {
+        Err(error) if error.code == ErrorCode::PermissionDenied => Ok(false),
+        found => found.map(|_| true),
+    }
 }
 
 /// Returns at most `limit` entries of a directory after a name, each with the value of an extended attribute.

@@ -1,5 +1,6 @@
 //! The body of a form (`multipart/form-data`): its fields in memory, and then its file as a stream.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::RangeInclusive;
 
@@ -7,11 +8,13 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use s3s::Body;
 
-use super::Fields;
 use crate::error::{Error, Result, bail, s3_error};
 
 /// Maximum size of all that comes before the file, in bytes. It is read before anybody is known to have signed it.
 pub const MAX_FIELDS: usize = 64 << 10;
+
+/// The fields before the file, by their names in lower case.
+pub type Fields = BTreeMap<String, String>;
 
 /// Reads a form.
 pub struct Reader {

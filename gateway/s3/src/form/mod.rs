@@ -5,8 +5,6 @@
 mod fields;
 mod policy;
 
-use std::collections::BTreeMap;
-
 use cairn_gateway::permit::Permit;
 use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use quick_xml::escape::partial_escape;
@@ -14,6 +12,7 @@ use s3s::Body;
 use s3s::dto::{StreamingBlob, Tagging};
 use sync_wrapper::SyncStream;
 
+use self::fields::Fields;
 use crate::body_blocks::IDLE_TIMEOUT;
 use crate::error::{Result, bail, s3_error};
 use crate::headers::{Sent, header_text, set_header};
@@ -22,9 +21,6 @@ use crate::query::{encoded, parameters};
 use crate::tags::pairs_of;
 use crate::verified::Verified;
 use crate::{bucket_settings, resource, strict_xml, understood};
-
-/// The fields before the file, by their names in lower case.
-type Fields = BTreeMap<String, String>;
 
 /// Whether the body of a POST is a form.
 pub fn is_form(headers: &HeaderMap) -> bool {

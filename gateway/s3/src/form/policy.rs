@@ -12,7 +12,7 @@ use sha1::Sha1;
 use sha2::Sha256;
 use time::OffsetDateTime;
 
-use super::Fields;
+use super::fields::Fields;
 use crate::error::{Error, Result, bail, needs_key, s3_error};
 use crate::signature::{hmac, is_same};
 

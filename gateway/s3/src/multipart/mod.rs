@@ -22,7 +22,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
 use crate::caller::Caller;
-use crate::canned::Canned;
 use crate::checksum::{Algorithm, StoredChecksum};
 use crate::directories::make;
 use crate::error::{
@@ -34,6 +33,7 @@ use crate::key_path::{ObjectPath, join, node};
 use crate::lookup::WRITE;
 use crate::object_record::ObjectRecord;
 use crate::put::description;
+use crate::rights::Canned;
 use crate::wire::{self, Entry, remove_xattr, set_xattr, unchanged, with_xattr};
 
 /// The attribute of an upload's directory with its record.

@@ -6,7 +6,6 @@ use s3s::dto::{
 
 use super::{Upload, find_open, no_such_upload, part_path};
 use crate::call::Call;
-use crate::canned::Canned;
 use crate::checksum::{Algorithm, set_checksum};
 use crate::copy::source_of;
 use crate::error::{Error, Result, bail};
@@ -16,6 +15,7 @@ use crate::object_record::{ObjectRecord, timestamp};
 use crate::place::place;
 use crate::quota::Charge;
 use crate::receive::{NewObject, digested, policy_at, receive};
+use crate::rights::Canned;
 use crate::version;
 
 /// Stores a part.
