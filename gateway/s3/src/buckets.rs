@@ -17,9 +17,9 @@ use crate::error::{Error, Result, bail, no_such_bucket, s3_error};
 use crate::gateway::now_ns;
 use crate::key_path::{is_bucket_name, node};
 use crate::lookup::{Object, READ};
-use crate::multipart;
 use crate::object_record::{ATTRIBUTE, ObjectRecord, timestamp};
 use crate::rights::Canned;
+use crate::upload;
 use crate::wire::{self, Entry};
 
 /// The region that has no name in responses, for historical reasons.
@@ -87,7 +87,7 @@ fn exists(is_own: bool) -> Error {
 pub async fn delete(call: &Call, _: DeleteBucketInput) -> Result<DeleteBucketOutput> {
     let bucket = call.bucket(0).await?.attr;
     let Err(error) = remove_empty_tree(call, &call.bucket_path()).await else {
-        if let Err(error) = multipart::end_all(&call.gateway, &bucket).await {
+        if let Err(error) = upload::end_all(&call.gateway, &bucket).await {
             tracing::debug!(%error, call.bucket, "uploads of a deleted bucket not removed; removing them later");
         }
         return Ok(DeleteBucketOutput {});

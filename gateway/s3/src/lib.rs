@@ -57,6 +57,7 @@ mod strict_xml;
 mod sweeper;
 mod tags;
 mod understood;
+mod upload;
 mod verified;
 mod version;
 mod wire;

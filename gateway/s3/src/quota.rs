@@ -20,7 +20,7 @@ use crate::caller::Caller;
 use crate::error::{Result, bail, unless_missing};
 use crate::gateway::Gateway;
 use crate::key_path::{ObjectPath, node};
-use crate::multipart::{self, Upload};
+use crate::upload::{self, Upload};
 
 /// Age up to which the count of stored parts may admit content. Only a new count refuses any.
 const COUNT_TTL: Duration = Duration::from_secs(1);
@@ -84,7 +84,7 @@ impl Ledger {
         self.counted = None;
         self.admitted.retain(|pending| Arc::strong_count(pending) > 1);
         let users = Table::load(&gateway.cluster, gateway.root.cred()).await?;
-        let (mut uploads, mut stored) = (multipart::unfinished(gateway), HashMap::new());
+        let (mut uploads, mut stored) = (upload::unfinished(gateway), HashMap::new());
         while let Some(upload) = uploads.try_next().await? {
             let version = (upload.attr.inode, upload.attr.version);
             let pending = match self.stored.get(&version) {
@@ -108,7 +108,7 @@ async fn parts_of(gateway: &Arc<Gateway>, users: &Table, upload: &Upload) -> Res
     let Upload { attr, record, .. } = upload;
     let uploader = Call::new(gateway, Caller::in_table(users, attr.uid, attr.gid), &record.bucket);
     if !record.is_for(&record.bucket, &uploader.bucket(0).await?.attr) {
-        return Err(multipart::no_such_upload());
+        return Err(upload::no_such_upload());
     }
     let key = gateway.buckets.object(&record.bucket, &record.key)?;
     uploader.check_writable(&key).await?;

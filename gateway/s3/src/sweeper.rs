@@ -16,7 +16,7 @@ use crate::expiry::{self, Rules};
 use crate::gateway::{Gateway, now_ns};
 use crate::hidden::UPLOADS;
 use crate::key_path::join;
-use crate::multipart::{self, UploadRecord};
+use crate::upload::{self, UploadRecord};
 use crate::wire::{self, Entry};
 
 /// Time between two rounds of a gateway. Several do the same work at most.
@@ -39,14 +39,14 @@ pub async fn run(gateway: &Gateway) {
 }
 
 async fn sweep(gateway: &Gateway, expiry: Duration) -> Result<()> {
-    let mut entries = wire::entries(&gateway.root, UPLOADS, String::new(), multipart::ATTRIBUTE);
+    let mut entries = wire::entries(&gateway.root, UPLOADS, String::new(), upload::ATTRIBUTE);
     while let Some(Entry { name, attr, value }) = entries.try_next().await? {
         if !is_expired(&attr, &value, now_ns(), expiry) {
             continue;
         }
         let path = join(UPLOADS, &name);
         let removed = match attr.kind() {
-            FileKind::Directory => multipart::remove_directory(&gateway.root, &path, &attr).await,
+            FileKind::Directory => upload::remove_directory(&gateway.root, &path, &attr).await,
             _ => gateway.root.remove_file(&path).await,
         };
         match if_exists(removed) {
@@ -63,7 +63,7 @@ async fn sweep(gateway: &Gateway, expiry: Duration) -> Result<()> {
 
 /// Aborts the uploads whose bucket is gone, and those that a lifecycle rule ends.
 async fn abort_unwanted(gateway: &Gateway) -> Result<()> {
-    let (mut uploads, mut buckets) = (multipart::unfinished(gateway), HashMap::new());
+    let (mut uploads, mut buckets) = (upload::unfinished(gateway), HashMap::new());
     while let Some(upload) = uploads.try_next().await? {
         let (record, inode) = (&upload.record, upload.record.bucket_inode);
         let (is_gone, rules) = match buckets.entry((record.bucket.clone(), inode)) {
@@ -78,7 +78,7 @@ async fn abort_unwanted(gateway: &Gateway) -> Result<()> {
             record.is_for(&record.bucket, bucket)
                 && expiry::is_upload_due(rules, &record.key, record.initiated_ns, now_ns())
         });
-        if (*is_gone || is_due) && multipart::end(gateway, &upload).await? {
+        if (*is_gone || is_due) && upload::end(gateway, &upload).await? {
             tracing::info!(path = upload.directory, "expired upload removed");
             gateway.metrics.upload_removed();
         }

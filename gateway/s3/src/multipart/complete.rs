@@ -11,7 +11,6 @@ use s3s::crypto::{Checksum as _, Md5};
 use s3s::dto::{CompleteMultipartUploadInput, CompleteMultipartUploadOutput, CompletedPart};
 
 use super::list::{Parts, stored_parts};
-use super::{Upload, UploadRecord, find, no_such_upload, store};
 use crate::call::Call;
 use crate::checksum::{self, Algorithm, StoredChecksum, set_checksum};
 use crate::error::{Error, MAX_ATTEMPTS, Result, bail, contended, s3_error};
@@ -21,6 +20,7 @@ use crate::place::place;
 use crate::receive::{Content, NewObject, policy_at, share_range, stage};
 use crate::resource::url;
 use crate::rights::Wanted;
+use crate::upload::{Upload, UploadRecord, find, no_such_upload, store};
 
 /// Number of files that are removed at the same time.
 const CONCURRENT_REMOVALS: usize = 16;

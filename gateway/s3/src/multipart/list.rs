@@ -10,7 +10,6 @@ use s3s::dto::{
     ListPartsOutput, MultipartUpload, Part, StorageClass,
 };
 
-use super::{UploadRecord, find_managed, may_manage, no_such_upload, part_name, part_number, unfinished};
 use crate::call::Call;
 use crate::caller::owner;
 use crate::checksum::set_checksum;
@@ -18,6 +17,9 @@ use crate::error::{Result, is_missing};
 use crate::listing::{common, encoded, group, limit};
 use crate::lookup::Object;
 use crate::object_record::{self, ObjectRecord, timestamp};
+use crate::upload::{
+    UploadRecord, find_managed, may_manage, no_such_upload, part_name, part_number, unfinished,
+};
 use crate::wire::{self, Entry};
 
 /// Parts by their numbers.

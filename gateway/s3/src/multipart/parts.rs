@@ -4,7 +4,6 @@ use s3s::dto::{
     CopyPartResult, Range, UploadPartCopyInput, UploadPartCopyOutput, UploadPartInput, UploadPartOutput,
 };
 
-use super::{Upload, find_open, no_such_upload, part_path};
 use crate::call::Call;
 use crate::checksum::{Algorithm, set_checksum};
 use crate::copy::source_of;
@@ -16,6 +15,7 @@ use crate::place::place;
 use crate::quota::Charge;
 use crate::receive::{NewObject, digested, policy_at, receive};
 use crate::rights::Canned;
+use crate::upload::{Upload, find_open, no_such_upload, part_path};
 use crate::version;
 
 /// Stores a part.
