@@ -12,8 +12,8 @@ use cairn_proto::Result;
 use crate::config::Config;
 use crate::key_cache::KeyCache;
 use crate::key_path::BucketDirectory;
+use crate::ledger::Ledger;
 use crate::metrics::Metrics;
-use crate::quota::Ledger;
 
 /// State that the requests share. None of it matters to other gateways.
 pub struct Gateway {

@@ -34,6 +34,7 @@ mod headers;
 mod hidden;
 mod key_cache;
 mod key_path;
+mod ledger;
 mod listing;
 mod lookup;
 mod memory;

@@ -7,12 +7,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use cairn_gateway::user_table::Table;
-use cairn_proto::fs::{TreeUsage, Usage};
+use cairn_proto::ErrorCode;
+use cairn_proto::fs::Usage;
 use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::path::{by_inode, shown};
-use cairn_proto::{ErrorCode, ROOT_INODE};
 use futures::TryStreamExt;
 
 use crate::call::Call;
@@ -20,87 +19,33 @@ use crate::caller::Caller;
 use crate::error::{Result, bail, unless_missing};
 use crate::gateway::Gateway;
 use crate::key_path::{ObjectPath, node};
+use crate::ledger::{Ledger, Pending};
 use crate::upload::{self, Upload};
 
 /// Age up to which the count of stored parts may admit content. Only a new count refuses any.
 const COUNT_TTL: Duration = Duration::from_secs(1);
 
-/// Content without a key.
-#[derive(Clone, Default)]
-struct Pending {
-    /// The path of the directory that it is for, without symbolic links.
-    directory: Bytes,
-    bytes: u64,
-    /// The path of its key.
-    key: String,
-    /// The bytes that it replaces there.
-    freed: u64,
-}
-
-impl Pending {
-    /// Whether it counts for a quota in addition to its usage. That of the root includes the hidden directory.
-    fn is_under(&self, quota: &TreeUsage) -> bool {
-        let rest = self.directory.strip_prefix(&quota.path[..]).filter(|_| quota.inode != ROOT_INODE);
-        matches!(rest, Some([] | [b'/', ..]))
+/// Counts the stored parts. Only uploads that have changed cost requests of their own.
+async fn count_stored(ledger: &mut Ledger, gateway: &Arc<Gateway>) -> Result<()> {
+    ledger.counted = None;
+    ledger.admitted.retain(|pending| Arc::strong_count(pending) > 1);
+    let users = Table::load(&gateway.cluster, gateway.root.cred()).await?;
+    let (mut uploads, mut stored) = (upload::unfinished(gateway), HashMap::new());
+    while let Some(upload) = uploads.try_next().await? {
+        let version = (upload.attr.inode, upload.attr.version);
+        let pending = match ledger.stored.get(&version) {
+            Some(known) => known.clone(),
+            None => match parts_of(gateway, &users, &upload).await {
+                Err(error) if error.0.status_code().is_some_and(|status| status.is_client_error()) => {
+                    Pending::default()
+                }
+                found => found?,
+            },
+        };
+        stored.insert(version, pending);
     }
-}
-
-/// All content without a key that a gateway knows of.
-#[derive(Default)]
-pub struct Ledger {
-    counted: Option<Instant>,
-    /// The parts of each upload, by the inode and the version of its directory.
-    stored: HashMap<(u64, u64), Pending>,
-    /// Bodies that are arriving, and those that have ended since the count.
-    admitted: Vec<Arc<Pending>>,
-}
-
-impl Ledger {
-    /// Returns a quota without room for new content. `with_admitted`: other bodies count, too.
-    fn exceeded<'a>(
-        &self,
-        quotas: &'a [TreeUsage],
-        new: &Pending,
-        with_admitted: bool,
-    ) -> Option<&'a TreeUsage> {
-        quotas.iter().find(|quota| {
-            let admitted = self.admitted.iter().filter(|_| with_admitted).map(Arc::as_ref);
-            // An object makes room once, however many uploads replace it.
-            let mut keys = HashMap::from([(&new.key, (new.bytes, new.freed))]);
-            for other in self.stored.values().chain(admitted).filter(|other| other.is_under(quota)) {
-                let (bytes, _) = keys.entry(&other.key).or_insert((0, other.freed));
-                *bytes = bytes.saturating_add(other.bytes);
-            }
-            let needed = keys
-                .into_values()
-                .map(|(bytes, freed)| bytes.saturating_sub(freed))
-                .fold(0, u64::saturating_add);
-            quota.max_bytes.is_some_and(|limit| needed > limit.saturating_sub(quota.bytes))
-        })
-    }
-
-    /// Counts the stored parts. Only uploads that have changed cost requests of their own.
-    async fn count(&mut self, gateway: &Arc<Gateway>) -> Result<()> {
-        self.counted = None;
-        self.admitted.retain(|pending| Arc::strong_count(pending) > 1);
-        let users = Table::load(&gateway.cluster, gateway.root.cred()).await?;
-        let (mut uploads, mut stored) = (upload::unfinished(gateway), HashMap::new());
-        while let Some(upload) = uploads.try_next().await? {
-            let version = (upload.attr.inode, upload.attr.version);
-            let pending = match self.stored.get(&version) {
-                Some(known) => known.clone(),
-                None => match parts_of(gateway, &users, &upload).await {
-                    Err(error) if error.0.status_code().is_some_and(|status| status.is_client_error()) => {
-                        Pending::default()
-                    }
-                    found => found?,
-                },
-            };
-            stored.insert(version, pending);
-        }
-        (self.stored, self.counted) = (stored, Some(Instant::now()));
-        Ok(())
-    }
+    (ledger.stored, ledger.counted) = (stored, Some(Instant::now()));
+    Ok(())
 }
 
 /// Returns the stored parts of an upload. Users can write any record, so it fails unless the uploader may write its key.
@@ -179,7 +124,7 @@ impl<'a> Charge<'a> {
         }
         let is_old = ledger.counted.is_none_or(|counted| counted.elapsed() > COUNT_TTL);
         if is_old || ledger.exceeded(&limits, &new, true).is_some() {
-            ledger.count(self.gateway).await?;
+            count_stored(&mut ledger, self.gateway).await?;
         }
         if let Some(quota) = ledger.exceeded(&limits, &new, false) {
             let (path, limit) = (shown(&quota.path), quota.max_bytes());
@@ -198,34 +143,5 @@ impl<'a> Charge<'a> {
         ledger.admitted.push(Arc::clone(&pending));
         (self.covered, self.admitted) = (bytes, Some(pending));
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn content_without_a_key_counts_for_the_quotas_above_its_directory() {
-        let pending = |directory: &'static str, bytes, freed| Pending {
-            directory: directory.into(),
-            bytes,
-            key: format!("{directory}/k"),
-            freed,
-        };
-        let stored = [((1, 1), pending("/a/b", 37, 7)), ((2, 1), pending("/ab", 99, 0))].into();
-        let ledger = Ledger { counted: None, stored, admitted: vec![Arc::new(pending("/a", 20, 0))] };
-        let quotas = [TreeUsage {
-            inode: 7,
-            path: "/a".into(),
-            bytes: 10,
-            max_bytes: Some(100),
-            ..Default::default()
-        }];
-        for (room, freed, with_admitted) in [(60, 0, false), (40, 0, true), (45, 5, true)] {
-            let fits =
-                |bytes| ledger.exceeded(&quotas, &pending("/a", bytes, freed), with_admitted).is_none();
-            assert!(fits(room) && !fits(room + 1) && !fits(u64::MAX), "{room}");
-        }
     }
 }
