@@ -6,62 +6,73 @@
 //! Content is received into memory or into a hidden file (`receive`), and gets its key in one step, with all that S3 keeps
 //! about it (`place`) and its `rights`.
 //! Access keys and unfinished uploads lie in the cluster (`hidden`), so a gateway keeps nothing that another one lacks.
+//!
+//! The modules are declared in five layers. None uses a later layer, and there is no cycle within a layer.
 
-mod access;
+// 1. Types, formats and rules that need no running gateway.
 pub mod access_key;
-mod api;
-mod arrival;
-mod auth;
 mod body_blocks;
-mod bucket_settings;
-mod buckets;
-mod call;
 mod caller;
-mod canned;
 mod checksum;
-mod conditions;
-mod copy;
-mod cors;
-mod delete;
 mod digests;
-mod directories;
 mod document;
 mod error;
-mod expiry;
-mod form;
-mod gateway;
 mod headers;
 mod hidden;
 mod key_cache;
 mod key_path;
 mod ledger;
-mod listing;
-mod lookup;
 mod memory;
 mod metrics;
-mod multipart;
 mod object_record;
-mod place;
-mod put;
 mod query;
-mod quota;
-mod read;
-mod receive;
 mod request_body;
 mod resource;
 mod rights;
-mod run;
-mod server;
-mod shared_prefix;
 mod signature;
 mod strict_xml;
+mod understood;
+mod wire;
+
+// 2. The state of a gateway, and of one request.
+mod call;
+mod gateway;
+
+// 3. Finding and storing objects and uploads, and checking access to them.
+mod access;
+mod arrival;
+mod canned;
+mod conditions;
+mod directories;
+mod lookup;
+mod place;
+mod quota;
+mod receive;
+mod shared_prefix;
+mod upload;
+mod version;
+
+// 4. The operations, and background work.
+mod bucket_settings;
+mod buckets;
+mod copy;
+mod cors;
+mod delete;
+mod expiry;
+mod listing;
+mod multipart;
+mod put;
+mod read;
 mod sweeper;
 mod tags;
-mod understood;
-mod upload;
+
+// 5. The way of a request from the port to its operation.
+mod api;
+mod auth;
+mod form;
+mod run;
+mod server;
 mod verified;
-mod version;
-mod wire;
 
 use cairn_gateway::config::s3 as config;
 pub use config::Config;
