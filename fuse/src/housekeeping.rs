@@ -31,7 +31,7 @@ pub(crate) async fn update_ledger(mount: Weak<MountState>) {
     }
 }
 
-/// Releases the locks that have waited for room.
+/// Releases the locks that have waited for room, or for the cluster.
 pub(crate) async fn release_deferred_locks(mount: Weak<MountState>) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;

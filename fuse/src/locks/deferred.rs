@@ -1,4 +1,4 @@
-//! Releases that wait until there is room for the bytes that were written under their locks.
+//! Releases that wait for the end of an outage, or for room for the bytes that were written under their locks.
 
 use cairn_proto::fs::{LockMode, LockRange};
 use cairn_proto::lock;

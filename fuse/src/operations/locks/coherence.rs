@@ -67,7 +67,7 @@ impl MountState {
         written?.into_iter().find_map(|inode| self.lost_writes_of(inode)).map_or(Ok(lack), Err)
     }
 
-    /// Sends the unlocks and downgrades whose bytes have found room.
+    /// Sends the deferred unlocks and downgrades whose bytes can be committed now.
     pub(crate) async fn release_deferred(&self) {
         for (owner, stamp) in self.locks.deferring() {
             if self.commit_covered(owner).await.is_err() {

@@ -120,6 +120,10 @@ impl MountState {
             LockMode::Unlocked => match flush.await {
                 // The lock stays while a later commit could put bytes over those of the next holder. Lost bytes cannot.
                 Err(error) if is_in_doubt(&error) || self.has_covered_writes(request.owner) => {
+                    // After the deadline, the kernel may still have changed pages.
+                    if is_in_doubt(&error) && deadline.is_none_or(|deadline| Instant::now() < deadline) {
+                        self.locks.defer(request.owner, request.range);
+                    }
                     return Err(error);
                 }
                 flushed => {
@@ -358,6 +362,10 @@ impl MountState {
                     }
                 }
                 Ok(Locked::Refused(_)) => mount.locks.rejected(request.owner, &request.range),
+                // Programs do not repeat an unlock, and the session may outlast the outage.
+                Err(error) if request.range.mode() == LockMode::Unlocked && is_in_doubt(error) => {
+                    mount.locks.defer(request.owner, request.range);
+                }
                 Err(_) => {}
             }
             mount.locks.record_request(request.owner, None);
