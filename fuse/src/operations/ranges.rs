@@ -3,6 +3,7 @@
 //! The kernel writes back dirty pages of the ranges before it sends the request, and drops those of the
 //! changed range afterwards.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use cairn_engine::{Author, File};
@@ -11,6 +12,7 @@ use cairn_proto::{ErrorCode, Result};
 
 use crate::credentials::Caller;
 use crate::handles::FileHandle;
+use crate::kernel_cache::pages::ALL;
 use crate::mount_state::MountState;
 
 /// Size up to which files in delegated directories are copied instead of shared, in bytes.
@@ -92,7 +94,7 @@ impl MountState {
 
     /// Makes `to` share a range of `from`. Returns the number of shared bytes, perhaps fewer than `length`.
     pub(crate) async fn copy_file_range(
-        &self,
+        self: &Arc<MountState>,
         caller: Caller,
         (from, offset): (&FileHandle, u64),
         (to, to_offset): (&FileHandle, u64),
@@ -126,6 +128,9 @@ impl MountState {
             self.before_growth(to.file.inode(), to_offset + cloned).await;
         }
         self.outdate_aliases(to.file.inode());
+        if self.aliases.all(to.file.inode()).count() > 1 {
+            Box::pin(self.drop_outdated_pages(to.file.inode(), ALL, None)).await;
+        }
         u32::try_from(cloned).map_err(|_| ErrorCode::Malformed.because("more bytes cloned than requested"))
     }
 
