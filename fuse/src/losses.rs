@@ -13,6 +13,7 @@ use cairn_proto::{Error, ErrorCode, Result};
 use crate::credentials::{Caller, ROOT};
 use crate::handles::{DirectoryHandle, FileHandle};
 use crate::kernel_cache::dentries::Name;
+use crate::kernel_cache::kernel_inode::RootLock;
 use crate::mount_state::{MountState, child, node};
 use crate::succession::entries::{LOSS, LossEntry};
 use crate::succession::ledger::Ledger;
@@ -122,7 +123,7 @@ impl MountState {
 
     /// Executes an `fsync` of the mount's root, which stands in for `syncfs`: few kernels forward that.
     pub(crate) async fn sync_root(self: &Arc<MountState>) -> Result<()> {
-        let written = self.write_pages_back(self.page_sessions.inodes()).await;
+        let written = self.write_pages_back(self.page_sessions.inodes(), RootLock::Held).await;
         self.cluster.write_back().await.and(written.map(drop))
     }
 

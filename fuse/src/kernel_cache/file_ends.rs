@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use crate::device::Node;
 use crate::handles::FileHandle;
+use crate::kernel_cache::kernel_inode::RootLock;
 use crate::mount_state::MountState;
 
 /// Number of attempts after which a read fails.
@@ -178,7 +179,8 @@ impl MountState {
                 None => tokio::time::sleep(RAISE_DELAY).await,
                 Some(size) if size > end => {}
                 Some(_) => {
-                    let Some(kernel) = Box::pin(self.kernel_inode(node, thread)).await? else {
+                    let Some(kernel) = Box::pin(self.kernel_inode(node, thread, RootLock::Free)).await?
+                    else {
                         return Ok(data);
                     };
                     let is_stuck = !kernel.ends_within(end) && !Box::pin(self.correct(inode, &kernel)).await;

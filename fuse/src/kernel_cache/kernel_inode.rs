@@ -33,6 +33,13 @@ const MAX_REPLIES: usize = 100;
 #[derive(Clone)]
 pub(crate) struct KernelInode(Arc<OwnedFd>);
 
+/// Whether the request that needs a node has the mount's root locked in the kernel. A lookup would wait for its reply.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RootLock {
+    Free,
+    Held,
+}
+
 #[derive(Clone)]
 enum Call {
     Lookup(Node),
@@ -103,6 +110,7 @@ impl MountState {
         self: &Arc<MountState>,
         node: Node,
         thread: u32,
+        root_lock: RootLock,
     ) -> Result<Option<KernelInode>> {
         if self.device.kernel.file().is_none() {
             return Ok(None);
@@ -127,6 +135,9 @@ impl MountState {
             }
             if let Some(file) = mount.open_in_proc(node, thread) {
                 return Some(file);
+            }
+            if root_lock == RootLock::Held {
+                return None;
             }
             // Longer than the name of any file. The lookup waits for changes of the root.
             let name = format!("{:0256}", node.0);

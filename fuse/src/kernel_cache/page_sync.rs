@@ -10,6 +10,7 @@ use std::time::Duration;
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::RwLock;
 
+use super::kernel_inode::RootLock;
 use super::pages::ALL;
 use crate::device::Node;
 use crate::device::reply::{KEEP_CACHE, NO_FLUSH, Opened, Reply};
@@ -23,11 +24,15 @@ pub(crate) struct SyncThreads(RwLock<BTreeSet<u32>>);
 impl MountState {
     /// Writes back those of these files that can be changed through a mapping, and returns them. The kernel does not say
     /// which are mapped.
-    pub(crate) async fn write_pages_back(self: &Arc<MountState>, mut inodes: Vec<u64>) -> Result<Vec<u64>> {
+    pub(crate) async fn write_pages_back(
+        self: &Arc<MountState>,
+        mut inodes: Vec<u64>,
+        root_lock: RootLock,
+    ) -> Result<Vec<u64>> {
         let has_bytes = |inode| self.cluster.opened(inode).is_some_and(|open| open.attr().size > 0);
         inodes.retain(|&inode| self.page_sessions.has(inode) && has_bytes(inode));
         for &inode in &inodes {
-            if !self.sync_pages(inode).await {
+            if !self.sync_pages(inode, root_lock).await {
                 let mount = self.clone();
                 // In a task of its own, which outlasts the deadline of the request.
                 let task = tokio::spawn(async move { mount.invalidate_pages(inode, ALL).await });
@@ -39,19 +44,19 @@ impl MountState {
     }
 
     /// False if the mount is restarting or cannot open the file, or pages were refused.
-    async fn sync_pages(self: &Arc<MountState>, inode: u64) -> bool {
+    async fn sync_pages(self: &Arc<MountState>, inode: u64, root_lock: RootLock) -> bool {
         let Ok(_syncing) = self.activity.syncing.try_read() else { return false };
         self.await_short_reads(inode).await;
         for node in self.aliases.all(inode) {
-            if !self.sync_node(node).await {
+            if !self.sync_node(node, root_lock).await {
                 return false;
             }
         }
         true
     }
 
-    async fn sync_node(self: &Arc<MountState>, node: Node) -> bool {
-        let Ok(Some(kernel)) = self.kernel_inode(node, 0).await else { return false };
+    async fn sync_node(self: &Arc<MountState>, node: Node, root_lock: RootLock) -> bool {
+        let Ok(Some(kernel)) = self.kernel_inode(node, 0, root_lock).await else { return false };
         let (mount, notifying) = (Arc::clone(self), Arc::clone(&self.activity.notifying).read_owned().await);
         let sync = move || {
             let (_notifying, thread) = (notifying, nix::unistd::gettid().as_raw() as u32);

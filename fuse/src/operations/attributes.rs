@@ -17,6 +17,7 @@ use crate::device::Node;
 use crate::device::reply::Stat;
 use crate::device::request::{Change, Time};
 use crate::handles::FileHandle;
+use crate::kernel_cache::kernel_inode::RootLock;
 use crate::mount_state::{MountState, node};
 
 /// Time after which the kernel has usually applied a reply.
@@ -102,7 +103,7 @@ impl MountState {
         }
         let mut kernel = None;
         if self.file_ends.is_unsure(inode) || !self.kernel_cache.can_ignore(inode, reply) {
-            kernel = match self.kernel_inode(file_node, thread).await {
+            kernel = match self.kernel_inode(file_node, thread, RootLock::Free).await {
                 Ok(Some(kernel)) => Some(kernel),
                 // The reply would show zeros, and after the refresh the kernel would ignore its rights. The next call works.
                 Err(error) if self.file_ends.is_padded_below(inode, reply.size) => {

@@ -15,6 +15,7 @@ use futures::future::join_all;
 
 use super::{LockRequest, RELEASE_RETRY_DELAY, is_in_doubt, whole_file};
 use crate::handles::FileHandle;
+use crate::kernel_cache::kernel_inode::RootLock;
 use crate::locks::LockOwner;
 use crate::mount_state::MountState;
 use crate::programs::Program;
@@ -113,7 +114,7 @@ impl MountState {
     /// A changed page that stayed would be written back whole, over the next holder's bytes. Returns the files whose loss fails
     /// the unlock.
     async fn write_covered_pages(self: &Arc<MountState>, covered: &BTreeSet<u64>) -> Result<Vec<u64>> {
-        let written = self.write_pages_back(covered.iter().copied().collect()).await?;
+        let written = self.write_pages_back(covered.iter().copied().collect(), RootLock::Free).await?;
         written.iter().for_each(|&inode| self.lose_refused_pages(inode));
         Ok(written)
     }
