@@ -108,11 +108,6 @@ impl<T> Handles<T> {
         self.open.read().values().cloned().collect()
     }
 
-    /// Whether one that is open meets the condition.
-    pub(crate) fn any(&self, condition: impl Fn(&T) -> bool) -> bool {
-        self.all().iter().any(|thing| condition(thing))
-    }
-
     /// Returns the number of one that meets the condition.
     pub(crate) fn find(&self, condition: impl Fn(&T) -> bool) -> Option<u64> {
         self.open.read().iter().find(|(_, thing)| condition(thing)).map(|(number, _)| *number)

@@ -176,9 +176,7 @@ impl MountState {
         let inode = handle.file.inode();
         let has_seen_content =
             handle.readable || handle.entry.get().is_revoked || handle.file.loss_since_open().is_some();
-        if has_seen_content
-            || self.files.any(|other| other.file.inode() == inode && !std::ptr::eq(other, handle))
-        {
+        if has_seen_content || self.handles_of(inode).iter().any(|other| other.number != handle.number) {
             return Err(error);
         }
         judge(self.cluster.loss_of(inode), Call::Reset, || false)

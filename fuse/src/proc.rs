@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use nix::errno::Errno;
 use parking_lot::Mutex;
-use rustix::fs::{AtFlags, CWD, StatxFlags};
+use rustix::fs::{AtFlags, CWD, Statx, StatxFlags};
 
 /// Whether `/proc` numbers threads as requests do. That of an outer PID namespace has other threads under these numbers.
 pub(crate) fn is_usable() -> bool {
@@ -52,15 +53,24 @@ pub(crate) fn has_thread(process: u32, thread: u32) -> bool {
     matches!(Errno::result(result), Ok(_) | Err(Errno::EPERM))
 }
 
+/// Returns the links to the files that a process has open or mapped. Only root may follow the latter.
+pub(crate) fn file_links(process: u32) -> impl Iterator<Item = PathBuf> {
+    let lists = ["fd", "map_files"].map(|links| fs::read_dir(format!("/proc/{process}/{links}")));
+    lists.into_iter().flatten().flatten().flatten().map(|link| link.path())
+}
+
+/// Whether a file is on the file system with these numbers, as `0:52`.
+pub(crate) fn is_on_device(file: &Statx, device_number: &str) -> bool {
+    format!("{}:{}", file.stx_dev_major, file.stx_dev_minor) == device_number
+}
+
 /// Returns the inodes of one file system that a process has open. Causes no request, but may block.
 pub(crate) fn open_inodes(process: u32, device_number: &str) -> Vec<u64> {
-    let inode = |link: fs::DirEntry| {
-        let found = rustix::fs::statx(CWD, link.path(), AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
-        (format!("{}:{}", found.stx_dev_major, found.stx_dev_minor) == device_number).then_some(found.stx_ino)
-    };
-    // Only root may follow the links to mapped files.
-    let lists = ["fd", "map_files"].map(|links| fs::read_dir(format!("/proc/{process}/{links}")));
-    lists.into_iter().flatten().flatten().flatten().filter_map(inode).collect()
+    file_links(process)
+        .filter_map(|link| rustix::fs::statx(CWD, link, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok())
+        .filter(|file| is_on_device(file, device_number))
+        .map(|file| file.stx_ino)
+        .collect()
 }
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ impl MountState {
     /// Has reads check the kernel's size if this truncation lowers it under a reader.
     pub(crate) fn before_truncation(&self, file: &File, size: u64) {
         if size < self.kernel_cache.most_size(file.inode())
-            && self.files.any(|handle| handle.readable && handle.file.inode() == file.inode())
+            && self.handles_of(file.inode()).iter().any(|handle| handle.readable)
         {
             self.file_ends.note_unsure(file.inode());
         }

@@ -20,6 +20,7 @@ use crate::device::Node;
 use crate::device::reply::{Entry, Opened, Reply, Stat};
 use crate::device::request::{Header, Operation};
 use crate::mount_state::MountState;
+use crate::proc;
 use crate::programs::Program;
 
 /// Time after which a call is given up. It may wait for a lock in the kernel whose holder waits for the caller's request.
@@ -81,8 +82,8 @@ impl KernelInode {
 fn open_if_same(path: &Path, inode: u64, device_number: &str) -> Option<KernelInode> {
     let file =
         KernelInode(rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?.into());
-    let Statx { stx_ino, stx_dev_major, stx_dev_minor, .. } = file.cached()?;
-    (stx_ino == inode && format!("{stx_dev_major}:{stx_dev_minor}") == device_number).then_some(file)
+    let cached = file.cached()?;
+    (cached.stx_ino == inode && proc::is_on_device(&cached, device_number)).then_some(file)
 }
 
 /// Needs `CAP_DAC_READ_SEARCH`, but no lock of a directory.
@@ -119,8 +120,7 @@ impl MountState {
             let flags = OFlags::PATH | OFlags::CLOEXEC;
             let root_at = |point: &Path| {
                 let root = KernelInode(rustix::fs::open(point, flags, Mode::empty()).ok()?.into());
-                let Statx { stx_dev_major, stx_dev_minor, .. } = root.cached()?;
-                (format!("{stx_dev_major}:{stx_dev_minor}") == mount.device_number).then_some(root)
+                proc::is_on_device(&root.cached()?, &mount.device_number).then_some(root)
             };
             // The mount may have been moved, or be left only as a bind mount.
             let root = root_at(&mount.options.mount_point).or_else(|| {
@@ -159,16 +159,15 @@ impl MountState {
     fn open_in_proc(&self, node: Node, thread: u32) -> Option<KernelInode> {
         let inode = node.inode();
         // Aliases have the same numbers.
-        if !crate::proc::is_usable() || self.aliases.all(inode).count() > 1 {
+        if !proc::is_usable() || self.aliases.all(inode).count() > 1 {
             return None;
         }
         let users = self.programs.lock().users_of(inode);
         let found = [thread]
             .into_iter()
             .chain(users.into_iter().filter_map(Program::process))
-            .flat_map(|user| ["fd", "map_files"].map(|links| format!("/proc/{user}/{links}")))
-            .flat_map(|links| std::fs::read_dir(links).into_iter().flatten().flatten())
-            .find_map(|link| open_if_same(&link.path(), inode, &self.device_number))?;
+            .flat_map(proc::file_links)
+            .find_map(|link| open_if_same(&link, inode, &self.device_number))?;
         self.invalidate_attributes(inode, 0);
         Some(found)
     }

@@ -202,7 +202,7 @@ impl MountState {
                 Ok(self.merge_attrs(self.set_mode(&ROOT, inode, mode).await?, asked))
             }
             // No write follows that would clear them.
-            Some(_) if !self.files.any(|handle| handle.writable && handle.file.inode() == inode) => {
+            Some(_) if !self.handles_of(inode).iter().any(|handle| handle.writable) => {
                 Err(ErrorCode::NotPermitted
                     .because("set-id bits not cleared: the caller is not known to be the owner"))
             }
