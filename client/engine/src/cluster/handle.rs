@@ -1,14 +1,12 @@
 //! Opening a file so that it outlives its names.
 
 use std::ops::Deref;
-use std::time::Duration;
 
 use cairn_proto::path::is_plain_name;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 
-use crate::open_files::client::Client;
 use crate::open_files::registrations::Hold;
 use crate::types::messages::by_number;
 use crate::write_back::Request;
@@ -41,7 +39,7 @@ impl Cluster {
         Box::pin(async move {
             let hold = self.client().registrations.hold(inode);
             // A snapshot keeps its files by itself.
-            let layout = if is_inside(inode) { None } else { hold.register(self).await? };
+            let layout = if is_inside(inode) { None } else { hold.register(&self.client).await? };
             let attr = match layout.as_ref().and_then(|layout| layout.attr).or(known) {
                 Some(attr) => attr,
                 None => self.stat(&fs::Cred::root(), by_number(inode), false).await?,
@@ -62,7 +60,7 @@ impl Cluster {
     /// if it is moved to a private directory before they are committed.
     pub async fn keep_writable(&self, handle: &Handle) -> Result<()> {
         let is_foreign = self.sole_uid().is_some_and(|uid| uid != handle.attr().uid);
-        if is_foreign { Box::pin(handle.hold.record(self)).await } else { Ok(()) }
+        if is_foreign { Box::pin(handle.hold.record(&self.client)).await } else { Ok(()) }
     }
 
     /// Creates a file as [`Cluster::create`] does, and opens it in the same step, as [`Cluster::open_handle`] does. Also
@@ -104,10 +102,6 @@ impl Cluster {
     /// Tells the cluster now of removals and of the handles that were dropped, so that removed files free their space. Returns
     /// whether there was anything to tell.
     pub async fn release_files(&self) -> bool {
-        let Client { registrations, namespace, .. } = &*self.client;
-        let is_due = registrations.has_idle() || namespace.delegations.has_pending();
-        registrations.close_idle(self, Duration::ZERO).await;
-        // After an error, the operations stay in the queue.
-        namespace.delegations.wait_for_changes().await.is_ok() && is_due
+        self.client.release_files().await
     }
 }

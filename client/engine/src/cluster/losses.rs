@@ -1,6 +1,7 @@
 //! The losses of a client whose programs cannot be told directly, as those of a mount ([`crate::write_back`]).
 
 use crate::Cluster;
+use crate::delegation::BufferedFile;
 use crate::write_back::{Loss, Losses};
 
 impl Cluster {

@@ -6,6 +6,7 @@ pub(crate) mod layout_pages;
 pub(crate) mod locks;
 pub(crate) mod losses;
 pub(crate) mod namespace;
+mod once;
 pub(crate) mod succession;
 pub(crate) mod transaction;
 pub mod version;
@@ -21,9 +22,9 @@ use futures::Stream;
 use futures::future::BoxFuture;
 
 use crate::connection::channel::{Channel, LeaseCursor, RpcClient};
+use crate::delegation::{BufferedFile, commit_each};
 use crate::open_files::client::Client;
 use crate::open_files::file::{self, File, Inode};
-use crate::open_files::table::commit_each;
 use crate::types::config::Config;
 use crate::types::metrics::{Counters, Metrics};
 use crate::write_back::errseq::ErrSeqCursor;
@@ -233,9 +234,14 @@ impl Cluster {
         self.client.config.operation_timeout
     }
 
-    /// Returns the directory that the client's certificate is confined to.
-    pub(crate) fn subdir(&self) -> Option<std::path::PathBuf> {
-        self.client.config.machine.tls.as_ref()?.own().subdir().map(Into::into)
+    /// Makes all calls of a new client as this user, as a user's certificate does. For the simulation, which has no TLS.
+    pub fn assume_user(&self, user: fs::Cred) {
+        self.client.channel.assume_user(user);
+    }
+
+    /// Returns the latest known content of a file; `None`: the namenodes do not tell its changes apart.
+    pub fn content_mark(&self, file: &File) -> Option<file::content_mark::ContentMark> {
+        file.content_mark()
     }
 
     /// Returns the cluster's id.

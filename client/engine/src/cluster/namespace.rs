@@ -10,7 +10,7 @@ use fs::query::Op as Ask;
 
 use crate::Cluster;
 use crate::cluster::layout_pages::join_pages;
-use crate::data_path::read::WINDOW;
+use crate::delegation::BufferedFile;
 use crate::metadata_cache::inode_table::Source;
 use crate::types::messages::{extract, malformed};
 
@@ -455,23 +455,24 @@ impl Cluster {
     /// As [`Cluster::open_inode`], for a file that other clients can see, without a log entry. Returns the layout
     /// of its beginning; `None`: the file has to be opened by [`Cluster::open_inode`].
     pub async fn open_file(&self, inode: u64) -> Result<Option<fs::Layout>> {
-        let client = self.client();
-        if client.namespace.delegations.has(inode) {
-            return Ok(None);
-        }
-        client.channel.open_file(inode, WINDOW).await
+        self.client.open_by_query(inode).await
     }
 
     /// Closes files that [`Cluster::open_file`] has opened, each as often as `inodes` names it.
     pub async fn close_files(&self, inodes: &[u64]) -> Result<()> {
-        inodes.iter().for_each(|&inode| self.client().channel.close_file(inode));
-        // The next call reports them to the leader.
-        if inodes.is_empty() { Ok(()) } else { self.fs_stats().await.map(drop) }
+        self.client.close_by_query(inodes).await
     }
 
     /// Closes inodes that [`Cluster::open_inode`] opened.
     pub async fn close_inodes(&self, inodes: Vec<u64>) -> Result<()> {
-        self.mutate(&fs::Cred::root(), Mutate::Close(fs::CloseInodes { inodes })).await.map(drop)
+        self.client.close_in_log(inodes).await
+    }
+
+    /// As [`Cluster::list`] with the rights of root, for a caller that may go on to use the entries. Afterwards,
+    /// [`Cluster::open_handle`] knows the layouts of small files, reads of them fetch their neighbours, too, and under leases the
+    /// absence of extended attributes takes no query. The result has no details.
+    pub async fn list_ahead(&self, directory: u64, after: Bytes, limit: u32) -> Result<fs::Listing> {
+        self.client.list_ahead(directory, after, limit).await
     }
 }
 

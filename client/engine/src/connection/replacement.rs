@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
 
-use crate::filesystem::temporary_name;
+use crate::types::temporary_name::temporary_name;
 
 /// A file under its temporary name, removed unless it gets its final one.
 pub struct Replacement {

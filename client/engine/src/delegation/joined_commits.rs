@@ -3,7 +3,7 @@
 use cairn_proto::fs::{CommitExtents, CommitMode, DelegatedOp, FileCommit, Mutation, file_commit, mutation};
 use cairn_proto::limits::MAX_COMMIT_EXTENTS;
 
-use crate::open_files::file::push_merged;
+use crate::types::messages::push_merged;
 
 /// Returns the operations to send for a series, and for each the number of operations that it stands for.
 ///

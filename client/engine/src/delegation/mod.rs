@@ -13,6 +13,7 @@
 //! operations are lost; each of them whole, and none but the latest. Writes that are not committed when a delegation
 //! ends are dropped ([`revocation`]).
 
+mod buffered_files;
 mod change_history;
 mod dispatch;
 mod effects;
@@ -47,9 +48,9 @@ use tokio::time::{Instant, timeout_at};
 use crate::connection::session::Session;
 use crate::metadata_cache::inode_table::InodeTable;
 use crate::metadata_cache::loans::LOAN_LAPSE;
-use crate::open_files::table::OpenFiles;
 use crate::write_back::WriteBack;
 use crate::write_back::errseq::{ErrSeq, ErrSeqCursor};
+pub(crate) use buffered_files::{BufferedFile, BufferedFiles, commit_each};
 use change_history::ChangeHistory;
 use inode_allocator::InodeAllocator;
 use local_namespace::LocalNamespace;
@@ -72,7 +73,7 @@ pub(crate) struct Delegations {
     timeout: Duration,
     began: Instant,
     state: Mutex<State>,
-    open_files: Arc<OpenFiles>,
+    open_files: Arc<dyn BufferedFiles>,
     /// Notified when delegated operations are to be sent.
     work: Notify,
     /// Notified when delegated operations are applied, or lost.
@@ -149,7 +150,7 @@ impl State {
     }
 
     /// Drops all delegations if their session has expired, and returns whether it has.
-    fn end_if_over(&mut self, open_files: &OpenFiles) -> bool {
+    fn end_if_over(&mut self, open_files: &dyn BufferedFiles) -> bool {
         if !self.session.as_ref().is_some_and(|session| session.expired()) {
             return false;
         }
@@ -163,7 +164,7 @@ impl State {
             tracing::warn!(inodes, "session expired: its delegations are revoked");
         }
         let lost = ErrorCode::SessionExpired.because("changes in delegated directories are lost");
-        self.revoke(&open_files.files.all(), &lost);
+        self.revoke(&open_files.all(), &lost);
         self.lose_operations(self.acknowledged.len(), &lost);
         if delegated_ops > 0 {
             // Waiters and later syncs must not take these operations for done.
@@ -189,18 +190,15 @@ impl Delegations {
     pub(crate) fn new(
         enabled: bool,
         timeout: Duration,
-        open_files: Arc<OpenFiles>,
+        open_files: Arc<dyn BufferedFiles>,
         inodes: Arc<InodeTable>,
+        write_back: Arc<WriteBack>,
     ) -> Delegations {
         Delegations {
             enabled,
             timeout,
             began: Instant::now(),
-            state: Mutex::new(State {
-                tree: LocalNamespace::new(inodes),
-                write_back: Arc::clone(&open_files.write_back),
-                ..State::default()
-            }),
+            state: Mutex::new(State { tree: LocalNamespace::new(inodes), write_back, ..State::default() }),
             open_files,
             work: Notify::new(),
             done: Notify::new(),
@@ -213,7 +211,7 @@ impl Delegations {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
-        if state.end_if_over(&self.open_files) {
+        if state.end_if_over(&*self.open_files) {
             self.done.notify_waiters();
             self.returned.notify_waiters();
             self.work.notify_one();

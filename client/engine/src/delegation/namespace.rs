@@ -7,9 +7,8 @@ use cairn_host::clock::Clock;
 use cairn_proto::fs;
 use cairn_proto::fs::{FileKind, answer, query};
 
-use super::{Delegations, op_queue, return_delegation};
+use super::{BufferedFiles, Delegations, op_queue, return_delegation};
 use crate::connection::channel::Channel;
-use crate::open_files::table::OpenFiles;
 use crate::types::config::Config;
 use crate::types::messages::by_number;
 
@@ -18,7 +17,7 @@ pub(crate) struct Namespace {
     pub(super) channel: Channel,
     /// Directories and inodes that no other client can see at the moment.
     pub(crate) delegations: Arc<Delegations>,
-    pub(super) open_files: Arc<OpenFiles>,
+    pub(super) open_files: Arc<dyn BufferedFiles>,
     pub(super) clock: Arc<dyn Clock>,
     /// Whether names and attributes are kept for as long as the leader does not invalidate them.
     pub(super) leases: bool,
@@ -29,13 +28,14 @@ pub(crate) struct Namespace {
 }
 
 impl Namespace {
-    pub(crate) fn new(config: &Config, channel: Channel, open_files: Arc<OpenFiles>) -> Namespace {
+    pub(crate) fn new(config: &Config, channel: Channel, open_files: Arc<dyn BufferedFiles>) -> Namespace {
         Namespace {
             delegations: Arc::new(Delegations::new(
                 config.delegate,
                 config.operation_timeout,
                 Arc::clone(&open_files),
                 Arc::clone(channel.inodes()),
+                Arc::clone(channel.write_back()),
             )),
             channel,
             open_files,

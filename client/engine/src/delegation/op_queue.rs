@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::revocation::Acknowledged;
 use super::{ClosedFile, Delegations, Namespace, State, joined_commits};
 use crate::connection::session::Session;
-use crate::open_files::file::committed_file;
+use crate::types::messages::committed_file;
 use crate::write_back::errseq::ErrSeqCursor;
 use crate::write_back::records::{Operation, Part};
 use crate::write_back::{Item, request};

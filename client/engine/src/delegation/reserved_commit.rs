@@ -15,8 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::op_queue::{Ops, delegated};
-use super::{Delegations, State};
-use crate::open_files::file::Inode;
+use super::{BufferedFile, Delegations, State};
 use crate::write_back::errseq::ErrSeqCursor;
 use crate::write_back::records::{Part, Settled};
 
@@ -66,7 +65,7 @@ pub(crate) struct ReservedCommit {
 /// The place of a closed file, until its bytes are due.
 pub(super) struct ClosedFile {
     pub(super) number: u64,
-    file: Arc<Inode>,
+    file: Arc<dyn BufferedFile>,
     outcome: Outcome,
 }
 
@@ -174,7 +173,7 @@ impl Delegations {
     /// function that it gets, and returns `None` if they are not. False: the commits of the file cannot wait.
     pub(crate) fn reserve_closed(
         &self,
-        file: &Arc<Inode>,
+        file: Arc<dyn BufferedFile>,
         close: impl FnOnce(u64, &mut dyn FnMut(u64) -> bool) -> Option<bool>,
     ) -> bool {
         let mut state = self.lock();
@@ -187,7 +186,7 @@ impl Delegations {
             && let Some((number, outcome)) = state.reserve()
         {
             state.last_closed = number;
-            state.closed.push_back(ClosedFile { number, file: Arc::clone(file), outcome });
+            state.closed.push_back(ClosedFile { number, file, outcome });
         }
         self.wake_sender(&mut state);
         closed.is_some()
@@ -210,7 +209,7 @@ impl Delegations {
         state.filling = (until, Some(Instant::now()));
         let due = state.closed.partition_point(|closed| closed.number <= until);
         let due: Vec<ClosedFile> = state.closed.drain(..due).collect();
-        let mut files: BTreeMap<u64, (Arc<Inode>, Vec<ReservedCommit>)> = BTreeMap::new();
+        let mut files: BTreeMap<u64, (Arc<dyn BufferedFile>, Vec<ReservedCommit>)> = BTreeMap::new();
         for ClosedFile { number, file, outcome } in due {
             let (_, places) = files.entry(file.number()).or_insert((file, Vec::new()));
             places.push(self.reserved(&state, number, outcome));
@@ -219,7 +218,7 @@ impl Delegations {
         // All bytes are sent before the first sync, so that one covers them.
         files.values().for_each(|(file, _)| Arc::clone(file).push());
         for (file, places) in files.into_values() {
-            tokio::spawn(file.fill_places(places));
+            file.start_filling(places);
         }
     }
 

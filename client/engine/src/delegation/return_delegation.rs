@@ -8,9 +8,8 @@ use cairn_proto::{DelegationConflict, ErrorCode, Result, fs};
 use tokio::time::Instant;
 
 use super::op_queue::delegated;
-use super::{Delegations, MAX_INODES, MAX_RECALLED, Namespace, State};
+use super::{Delegations, MAX_INODES, MAX_RECALLED, Namespace, State, commit_each};
 use crate::connection::session::Session;
-use crate::open_files::table::commit_each;
 
 /// Time without use after which a directory's delegation is returned, in seconds.
 const IDLE_SECONDS: u64 = 60;

@@ -10,8 +10,7 @@ use std::sync::Arc;
 use cairn_proto::fs::mutation;
 use cairn_proto::{Error, Result};
 
-use super::{Delegations, State};
-use crate::open_files::file::Inode;
+use super::{BufferedFile, Delegations, State};
 use crate::write_back::Item;
 
 /// A delegated operation that was acknowledged and is not applied.
@@ -24,7 +23,7 @@ pub(super) struct Acknowledged {
 
 impl State {
     /// Ends the delegation of these files, and drops their uncommitted writes with `error`.
-    pub(super) fn revoke(&mut self, files: &[Arc<Inode>], error: &Error) {
+    pub(super) fn revoke(&mut self, files: &[Arc<dyn BufferedFile>], error: &Error) {
         let is_over = self.session.as_ref().is_some_and(|session| session.expired());
         let is_ahead = |inode| is_over && self.pending_inodes.contains_key(&inode);
         let dropped = files.iter().filter(|file| {

@@ -39,9 +39,14 @@ proptest! {
     }
 }
 
+fn without_files() -> Delegations {
+    let files = Arc::new(crate::open_files::table::OpenFiles::default());
+    Delegations::new(true, Duration::from_secs(30), files, Arc::default(), Arc::default())
+}
+
 #[tokio::test]
 async fn a_delegated_operation_that_comes_after_its_session_is_refused_and_in_nobodys_way() {
-    let delegations = Delegations::new(true, Duration::from_secs(30), Arc::default(), Arc::default());
+    let delegations = without_files();
     // The caller has checked while there still was a session.
     let op = Op::ReturnDelegations(fs::ReturnDelegations { directories: vec![7] });
     let refused = delegations.perform((vec![super::op_queue::delegated(1, 0, op)], None)).await.unwrap_err();
@@ -64,7 +69,7 @@ fn acknowledge_op(delegations: &Delegations, number: u64) -> Arc<Session> {
 
 #[tokio::test]
 async fn a_sync_reports_delegated_operations_that_were_lost_with_their_session() {
-    let delegations = Delegations::new(true, Duration::from_secs(30), Arc::default(), Arc::default());
+    let delegations = without_files();
     let session = acknowledge_op(&delegations, 9);
     let (one, other) = (delegations.error_cursor(), delegations.error_cursor());
     let end = async { session.expire() };
@@ -83,7 +88,7 @@ async fn a_sync_reports_delegated_operations_that_were_lost_with_their_session()
 
 #[tokio::test]
 async fn an_operation_answered_after_the_end_of_its_session_counts_as_lost() {
-    let delegations = Delegations::new(true, Duration::from_secs(30), Arc::default(), Arc::default());
+    let delegations = without_files();
     let cursor = delegations.error_cursor();
     let session = acknowledge_op(&delegations, 9);
     let batch = delegations.lock().take();
@@ -99,7 +104,7 @@ async fn an_operation_answered_after_the_end_of_its_session_counts_as_lost() {
 
 #[tokio::test]
 async fn each_cursor_reports_lost_operations_once() {
-    let delegations = Delegations::new(true, Duration::from_secs(30), Arc::default(), Arc::default());
+    let delegations = without_files();
     let (one, two) = (delegations.error_cursor(), delegations.error_cursor());
     acknowledge_op(&delegations, 9).expire();
     let unreported = delegations.error_cursor();

@@ -38,10 +38,12 @@ pub use self::read_dir::{DirEntry, ReadDir};
 pub use self::removal::RemoveError;
 pub use self::replace::AtomicFile;
 #[doc(hidden)]
-pub use self::replace::{Draft, hidden_name, is_draft_name, temporary_name};
+pub use self::replace::{Draft, is_draft_name};
 pub use self::snapshots::Snapshot;
 pub use self::walk::{Walk, WalkError};
 pub use crate::types::metadata::{FileType, Metadata, User};
+#[doc(hidden)]
+pub use crate::types::temporary_name::{hidden_name, temporary_name};
 use crate::{Cluster, Config};
 
 /// Maximum number of symbolic links on one path, as for the namenodes.
@@ -160,7 +162,7 @@ impl FileSystem {
             path.components().rev().map(|name| name.as_os_str().to_owned()).collect()
         };
         let (mut real, mut rest, mut links) = (PathBuf::from("/"), reversed(path), 0);
-        let subdir = self.cluster.subdir();
+        let subdir = self.cluster.client.subdir();
         while let Some(name) = rest.pop() {
             match Path::new(&name).components().next() {
                 Some(Component::ParentDir) => _ = real.pop(),

@@ -4,12 +4,12 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cairn_proto::limits::MAX_NAME;
 use cairn_proto::path::shown;
 use cairn_proto::{ErrorCode, Result, fs};
 
 use super::rights::{Extended, Rights};
 use super::{File, FileSystem, Location, OpenOptions, if_exists};
+use crate::types::temporary_name::temporary_name;
 
 /// A file that takes its name when it is committed, and leaves nothing if it is dropped before. It is written as a [`File`].
 #[derive(Debug)]
@@ -167,16 +167,6 @@ impl Drop for Draft {
             drop(dropped);
         });
     }
-}
-
-/// Returns a unique hidden name for a file that is written next to `name`.
-pub fn temporary_name(name: &[u8], verb: &str) -> Vec<u8> {
-    hidden_name(name, &format!(".cairn-{verb}-{:012x}", rand::random::<u64>() >> 16))
-}
-
-/// Returns a hidden name that begins with `name`, shortened if necessary, and ends with `tail`.
-pub fn hidden_name(name: &[u8], tail: &str) -> Vec<u8> {
-    [b".", &name[..name.len().min(MAX_NAME - 1 - tail.len())], tail.as_bytes()].concat()
 }
 
 /// Whether this is the name of a draft: a file that is being copied, or whose copy was interrupted.

@@ -10,13 +10,12 @@ use tokio::sync::Notify;
 
 use super::chunk_allocator::NamenodeAllocator;
 use super::policies::DirectoryPolicies;
-use crate::Cluster;
 use crate::connection::channel::Channel;
 use crate::data_path::dirty_limit::DirtyLimit;
 use crate::data_path::durable_chunks::DurableChunks;
 use crate::data_path::read::{Pool, Reader, ShortCircuitReader};
 use crate::data_path::write::{LanePools, ReplicaSync, WriteConfig};
-use crate::delegation::Namespace;
+use crate::delegation::{BufferedFile, Namespace};
 use crate::open_files::file::Claims;
 use crate::open_files::read_ahead::ReadAhead;
 use crate::open_files::registrations::{CLOSE_DELAY, Registrations};
@@ -74,7 +73,7 @@ impl Client {
             Arc::new(Pool::new(cluster_id, Arc::clone(network), config.read_timeout, Arc::clone(&counters)));
         let replica_sync = Arc::new(ReplicaSync::new(channel.clone(), Arc::clone(&pool)));
         let open_files = Arc::new(OpenFiles::new(Arc::clone(channel.write_back())));
-        let namespace = Arc::new(Namespace::new(&config, channel.clone(), Arc::clone(&open_files)));
+        let namespace = Arc::new(Namespace::new(&config, channel.clone(), open_files.clone()));
         let allocator = NamenodeAllocator::new(
             channel.clone(),
             Arc::clone(&replica_sync),
@@ -135,8 +134,7 @@ impl Client {
         self.namespace.delegations.check_session();
         let lost = ErrorCode::SessionExpired.because(format!("writes were lost with session {session}"));
         self.open_files.files.all().into_iter().for_each(|file| file.abandon(lost.clone()));
-        let cluster = Cluster { client: self };
-        tokio::spawn(async move { cluster.client.registrations.register_again(&cluster).await });
+        tokio::spawn(async move { self.registrations.register_again(&self).await });
     }
 
     /// Returns the reservations, portions and delegations that the leader has recalled.
@@ -185,6 +183,11 @@ impl Client {
         }
     }
 
+    /// Returns the directory that the client's certificate is confined to.
+    pub(crate) fn subdir(&self) -> Option<std::path::PathBuf> {
+        self.config.machine.tls.as_ref()?.own().subdir().map(Into::into)
+    }
+
     /// Returns the time of day, in nanoseconds since 1970.
     pub(crate) fn now_ns(&self) -> i64 {
         self.config.machine.clock.now_ns()
@@ -231,7 +234,7 @@ async fn tend(client: Weak<Client>) {
 async fn close_idle_files(client: Weak<Client>) {
     loop {
         tokio::time::sleep(CLOSE_DELAY / 2).await;
-        let Some(cluster) = client.upgrade().map(|client| Cluster { client }) else { return };
-        cluster.client.registrations.close_idle(&cluster, CLOSE_DELAY).await;
+        let Some(client) = client.upgrade() else { return };
+        client.registrations.close_idle(&client, CLOSE_DELAY).await;
     }
 }

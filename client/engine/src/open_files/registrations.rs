@@ -10,13 +10,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_proto::fs::{Cred, Layout, OpenInode, mutation, outcome};
+use cairn_proto::fs::{CloseInodes, Cred, Layout, OpenInode, StatFs, mutation, outcome, query};
 use cairn_proto::{ErrorCode, Result};
 use parking_lot::{Mutex as StdMutex, MutexGuard};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 
-use crate::{Cluster, File};
+use super::client::Client;
+use super::file::File;
+use crate::data_path::read::WINDOW;
 
 /// Time for which a file stays registered after its last close. Until then, an unlinked file keeps its space.
 pub(crate) const CLOSE_DELAY: Duration = Duration::from_secs(2);
@@ -111,7 +113,7 @@ impl Registrations {
     }
 
     /// Registers all open files under the next session after one was lost, so that they are not deleted.
-    pub(crate) async fn register_again(&self, cluster: &Cluster) {
+    pub(crate) async fn register_again(&self, client: &Client) {
         let open: Vec<(u64, Arc<Mutex<Registration>>)> = {
             let open_files = self.lock();
             let held = open_files.iter().filter(|(_, file)| file.holders > 0);
@@ -122,15 +124,15 @@ impl Registrations {
             loop {
                 let mut registered = registration.lock().await;
                 let is_new = registered.opens == 0 && !registered.by_query;
-                if is_new || registered.is_registered(cluster.sessions_lost()) {
+                if is_new || registered.is_registered(client.channel.sessions_lost()) {
                     break;
                 }
-                match register(cluster, inode, &mut registered).await {
+                match register(client, inode, &mut registered).await {
                     Ok(_) => kept += 1,
                     Err(error) if matches!(error.code, ErrorCode::Stale | ErrorCode::PermissionDenied) => {
                         if std::mem::take(&mut *registered).by_query {
                             // If this fails, the next message to the leader reports it.
-                            let _ = cluster.close_files(&[inode]).await;
+                            let _ = client.close_by_query(&[inode]).await;
                         }
                         gone += 1;
                     }
@@ -150,10 +152,10 @@ impl Registrations {
     }
 
     /// Closes files at the namenode that have had no handles here for `linger`.
-    pub(crate) async fn close_idle(&self, cluster: &Cluster, linger: Duration) {
-        let close = |inodes| cluster.close_inodes(inodes);
-        let by_query = self.close_idle_by(close, || cluster.sessions_lost(), linger).await;
-        if let Err(error) = cluster.close_files(&by_query).await {
+    pub(crate) async fn close_idle(&self, client: &Client, linger: Duration) {
+        let close = |inodes| client.close_in_log(inodes);
+        let by_query = self.close_idle_by(close, || client.channel.sessions_lost(), linger).await;
+        if let Err(error) = client.close_by_query(&by_query).await {
             tracing::debug!(%error, "cannot report closed files; the next message to the leader does");
         }
     }
@@ -229,22 +231,22 @@ pub(crate) struct Hold {
 impl Hold {
     /// Registers the inode as open. Returns its attributes if the namenode had to be called, perhaps with the layout of
     /// its beginning.
-    pub(crate) async fn register(&self, cluster: &Cluster) -> Result<Option<Layout>> {
+    pub(crate) async fn register(&self, client: &Client) -> Result<Option<Layout>> {
         let mut registered = self.registered.lock().await;
-        if registered.is_registered(cluster.sessions_lost()) {
+        if registered.is_registered(client.channel.sessions_lost()) {
             return Ok(None);
         }
-        register(cluster, self.inode, &mut registered).await
+        register(client, self.inode, &mut registered).await
     }
 
     /// Has an open for writing recorded in the log, unless one is.
-    pub(crate) async fn record(&self, cluster: &Cluster) -> Result<()> {
+    pub(crate) async fn record(&self, client: &Client) -> Result<()> {
         let mut registered = self.registered.lock().await;
         if !registered.is_writable
-            || !registered.may_be_counted(cluster.sessions_lost())
+            || !registered.may_be_counted(client.channel.sessions_lost())
             || registered.in_doubt
         {
-            record(cluster, self.inode, &mut registered).await?;
+            record(client, self.inode, &mut registered).await?;
             registered.is_writable = true;
         }
         Ok(())
@@ -273,23 +275,55 @@ impl Drop for Hold {
     }
 }
 
-async fn register(cluster: &Cluster, inode: u64, registered: &mut Registration) -> Result<Option<Layout>> {
-    let era = cluster.sessions_lost();
-    if let Some(layout) = cluster.open_file(inode).await? {
+impl Client {
+    /// Opens a file that other clients can see, without a log entry. `None`: the open has to be recorded in the log.
+    pub(crate) async fn open_by_query(&self, inode: u64) -> Result<Option<Layout>> {
+        if self.namespace.delegations.has(inode) {
+            return Ok(None);
+        }
+        self.channel.open_file(inode, WINDOW).await
+    }
+
+    pub(crate) async fn close_by_query(&self, inodes: &[u64]) -> Result<()> {
+        if inodes.is_empty() {
+            return Ok(());
+        }
+        inodes.iter().for_each(|&inode| self.channel.close_file(inode));
+        // Any call reports them to the leader.
+        self.namespace.query(&Cred::root(), query::Op::StatFs(StatFs::default())).await.map(drop)
+    }
+
+    pub(crate) async fn close_in_log(&self, inodes: Vec<u64>) -> Result<()> {
+        self.namespace.mutate(&Cred::root(), mutation::Op::Close(CloseInodes { inodes })).await.map(drop)
+    }
+
+    /// Reports removals and closes now, so that removed files free their space. Returns whether there were any.
+    pub(crate) async fn release_files(&self) -> bool {
+        let delegations = &self.namespace.delegations;
+        let is_due = self.registrations.has_idle() || delegations.has_pending();
+        self.registrations.close_idle(self, Duration::ZERO).await;
+        // After an error, the operations stay in the queue.
+        delegations.wait_for_changes().await.is_ok() && is_due
+    }
+}
+
+async fn register(client: &Client, inode: u64, registered: &mut Registration) -> Result<Option<Layout>> {
+    let era = client.channel.sessions_lost();
+    if let Some(layout) = client.open_by_query(inode).await? {
         registered.enter(era);
         if std::mem::replace(&mut registered.by_query, true) {
             // Registered anew after a session was lost: once is enough. If this fails, the next message to the
             // leader reports it.
-            let _ = cluster.close_files(&[inode]).await;
+            let _ = client.close_by_query(&[inode]).await;
         }
         return Ok(Some(layout));
     }
-    record(cluster, inode, registered).await
+    record(client, inode, registered).await
 }
 
-async fn record(cluster: &Cluster, inode: u64, registered: &mut Registration) -> Result<Option<Layout>> {
-    let era = cluster.sessions_lost();
-    let outcome = cluster.mutate(&Cred::root(), mutation::Op::Open(OpenInode { inode })).await?;
+async fn record(client: &Client, inode: u64, registered: &mut Registration) -> Result<Option<Layout>> {
+    let era = client.channel.sessions_lost();
+    let outcome = client.namespace.mutate(&Cred::root(), mutation::Op::Open(OpenInode { inode })).await?;
     registered.add(era);
     Ok(match outcome {
         outcome::Result::Attr(attr) => Some(Layout { attr: Some(attr), ..Layout::default() }),

@@ -15,8 +15,8 @@ use tokio::sync::RwLock;
 use tokio::time::{Instant, timeout};
 
 use crate::connection::channel::Channel;
+use crate::delegation::commit_each;
 use crate::open_files::client::Client;
-use crate::open_files::table::commit_each;
 use crate::types::messages::extract;
 
 /// Time without a write after which a reservation is returned.

@@ -4,16 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use cairn_proto::{Error, Result};
-use futures::StreamExt;
+use cairn_proto::Error;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::delegation::{BufferedFile, BufferedFiles};
 use crate::metadata_cache::inode_table::WeakMap;
 use crate::open_files::file::{Inode, WindowBudget};
 use crate::write_back::WriteBack;
-
-/// Maximum number of files that are committed at the same time.
-const COMMITS_AT_ONCE: usize = 256;
 
 /// The open files of a client.
 #[derive(Default)]
@@ -25,7 +22,7 @@ pub(crate) struct OpenFiles {
     dirty: Mutex<BTreeMap<u64, Arc<Inode>>>,
     /// Number of uncommitted spans of all files.
     spans: AtomicUsize,
-    pub(crate) write_back: Arc<WriteBack>,
+    write_back: Arc<WriteBack>,
 }
 
 impl OpenFiles {
@@ -100,10 +97,16 @@ impl OpenFiles {
     }
 }
 
-/// Commits many files. Returns the result of each, by inode number.
-pub(crate) async fn commit_each(files: Vec<Arc<Inode>>) -> Vec<(u64, Result<()>)> {
-    // Collected first, since the compiler cannot prove that a stream over this closure is `Send`.
-    let commits: Vec<_> =
-        files.into_iter().map(|file| async move { (file.number(), file.commit().await) }).collect();
-    futures::stream::iter(commits).buffer_unordered(COMMITS_AT_ONCE).collect().await
+impl BufferedFiles for OpenFiles {
+    fn find(&self, inode: u64) -> Option<Arc<dyn BufferedFile>> {
+        Some(self.files.find(inode)?)
+    }
+
+    fn all(&self) -> Vec<Arc<dyn BufferedFile>> {
+        self.files.all().into_iter().map(|file| file as _).collect()
+    }
+
+    fn dirty(&self) -> Vec<Arc<dyn BufferedFile>> {
+        OpenFiles::dirty(self).into_iter().map(|file| file as _).collect()
+    }
 }

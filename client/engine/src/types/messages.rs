@@ -1,6 +1,6 @@
 //! Parts of calls to the namenodes, and of their answers, that many operations need.
 
-use cairn_proto::{ErrorCode, Result, fs};
+use cairn_proto::{Error, ErrorCode, Result, fs};
 
 /// Names an inode by its number.
 pub(crate) fn by_number(inode: u64) -> fs::NodeRef {
@@ -22,3 +22,29 @@ macro_rules! extract {
     };
 }
 pub(crate) use extract;
+
+/// Adds an extent, to the last one if it continues that. False: there are `most` already.
+pub(crate) fn push_merged(extents: &mut Vec<fs::Extent>, next: fs::Extent, most: usize) -> bool {
+    if extents.last_mut().is_some_and(|last| last.absorb(&next)) {
+        return true;
+    }
+    let has_room = extents.len() < most;
+    if has_room {
+        extents.push(next);
+    }
+    has_room
+}
+
+/// Returns the attributes and the offset of an append from the outcome of a commit of one file.
+pub(crate) fn committed_file(outcome: fs::outcome::Result) -> Result<(fs::Attr, u64)> {
+    let malformed = || ErrorCode::Malformed.because("the outcome of a commit");
+    let fs::outcome::Result::Commit(mut outcome) = outcome else {
+        return Err(malformed());
+    };
+    let first = outcome.files.pop().ok_or_else(malformed)?;
+    match first.result {
+        Some(fs::file_outcome::Result::Attr(attr)) => Ok((attr, first.offset)),
+        Some(fs::file_outcome::Result::Error(error)) => Err(Error::from(error)),
+        None => Err(malformed()),
+    }
+}

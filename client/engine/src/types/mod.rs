@@ -6,3 +6,4 @@ pub(crate) mod messages;
 pub(crate) mod metadata;
 pub(crate) mod metrics;
 pub mod object_record;
+pub(crate) mod temporary_name;

@@ -15,6 +15,7 @@ use cairn_proto::{Error, ErrorCode, Result, fs};
 
 use crate::Cluster;
 use crate::connection::channel::RpcClient;
+use crate::delegation::BufferedFile;
 use crate::types::messages::by_number;
 use crate::write_back::{ReplayLog, Request, request};
 pub use replay::Replay;

@@ -17,6 +17,11 @@ impl Channel {
         }
     }
 
+    /// Makes this the user of all calls, unless there is one already.
+    pub(crate) fn assume_user(&self, user: Cred) {
+        self.shared.assumed_user.get_or_init(|| user);
+    }
+
     /// Fails if there is such a user, and it may not look up this name.
     pub(crate) async fn check_lookup(&self, at: &NodeRef) -> Result<()> {
         if self.sole_user().is_none() || self.shared.leases.has_name(at) {
@@ -24,12 +29,5 @@ impl Channel {
         }
         let ask = query::Op::Stat(Stat { at: Some(at.clone()), follow: false, skips_buffered: false });
         Box::pin(self.query(&Cred::root(), ask)).await.map(drop)
-    }
-}
-
-impl crate::Cluster {
-    /// Makes all calls of a new client as this user, as a user's certificate does. For the simulation, which has no TLS.
-    pub fn assume_user(&self, user: Cred) {
-        self.client().channel.shared.assumed_user.get_or_init(|| user);
     }
 }

@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout};
 use super::commit::owned;
 use super::inode::State;
 use super::{File, Inode};
-use crate::Cluster;
 use crate::data_path::write::{Lane, Promise};
+use crate::delegation::BufferedFile;
 use crate::metadata_cache::inode_table::Source;
 use crate::open_files::client::Client;
 use crate::open_files::reservation::Reservation;
@@ -211,11 +211,7 @@ impl Inode {
     async fn free_space(self: &Arc<Inode>) -> bool {
         let is_truncated = self.state().overlay.is_truncated();
         let has_shrunk = is_truncated && Arc::clone(self).commit().await.is_ok();
-        self.release_files().await || has_shrunk
-    }
-
-    pub(super) async fn release_files(&self) -> bool {
-        Cluster { client: Arc::clone(&self.client) }.release_files().await
+        self.client.release_files().await || has_shrunk
     }
 
     /// Notes that a descriptor is gone.

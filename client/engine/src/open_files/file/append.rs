@@ -10,12 +10,13 @@ use tokio::time::Instant;
 
 use super::commit::owned;
 use super::durable::chunk_ends;
-use super::overlay::push_merged;
 use super::{File, Inode};
 use crate::connection::channel::NO_TIMEOUT;
 use crate::data_path::write::{Append, ChunkRange, Lane, Promise, lane_class};
+use crate::delegation::BufferedFile;
 use crate::metadata_cache::inode_table::Source;
 use crate::open_files::client::Client;
+use crate::types::messages::push_merged;
 use crate::write_back::Request;
 
 /// Maximum length of one append, in bytes.

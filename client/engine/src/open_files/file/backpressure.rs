@@ -9,6 +9,7 @@ use cairn_proto::{ErrorCode, Result};
 use tokio::time::{Instant, timeout};
 
 use super::Inode;
+use crate::delegation::BufferedFile;
 use crate::open_files::client::Client;
 
 /// Interval at which a waiting call checks what no append signals: a commit, a renewal, full disks.

@@ -17,7 +17,7 @@ use super::inode::State;
 use super::logged::Logged;
 use super::write_run::WriteRun;
 use super::{File, Inode};
-use crate::delegation::{QueuedCommit, ReservedCommit};
+use crate::delegation::{BufferedFile, QueuedCommit, ReservedCommit};
 use crate::open_files::client::Client;
 use crate::write_back::records::Settled;
 
@@ -130,16 +130,11 @@ impl Inode {
         let Client { lanes, namespace, .. } = &*self.client;
         is_plain
             && lanes.full().is_none()
-            && namespace.delegations.reserve_closed(self, |place, cover| {
+            && namespace.delegations.reserve_closed(self.clone(), |place, cover| {
                 let mut state = self.state();
                 (!state.overlay.needs_commit() || cover(state.overlay.bytes()))
                     .then(|| state.close(place, closer))
             })
-    }
-
-    /// Returns the time since which `place` is held.
-    pub(crate) fn held_since(&self, place: u64) -> Option<Instant> {
-        self.state().held.filter(|held| held.0 == place).map(|held| held.1)
     }
 
     /// Stores the bytes of the closes that have reserved these places, and submits their commits. All bytes were sent.

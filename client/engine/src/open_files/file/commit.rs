@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cairn_proto::limits::MAX_COMMIT_EXTENTS;
-use cairn_proto::{Error, ErrorCode, Result, fs};
+use cairn_proto::{ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 
 use super::descriptor::Descriptor;
 use super::inode::State;
 use super::write_run::WriteRun;
 use super::{File, Inode};
-use crate::delegation::{CommitPath, QueuedCommit, ReservedCommit};
+use crate::delegation::{BufferedFile, CommitPath, QueuedCommit, ReservedCommit};
 use crate::metadata_cache::inode_table::{Event, Source};
 use crate::open_files::client::Client;
+use crate::types::messages::committed_file;
 use crate::write_back::Request;
 use crate::write_back::records::{Part, Settled};
 use crate::write_back::request::storing;
@@ -333,20 +334,6 @@ impl Client {
         };
         self.reservations.note_commit(&outcome);
         committed_file(outcome)
-    }
-}
-
-/// Returns the attributes and the offset of an append from the outcome of a commit of one file.
-pub(crate) fn committed_file(outcome: fs::outcome::Result) -> Result<(fs::Attr, u64)> {
-    let malformed = || ErrorCode::Malformed.because("the outcome of a commit");
-    let fs::outcome::Result::Commit(mut outcome) = outcome else {
-        return Err(malformed());
-    };
-    let first = outcome.files.pop().ok_or_else(malformed)?;
-    match first.result {
-        Some(fs::file_outcome::Result::Attr(attr)) => Ok((attr, first.offset)),
-        Some(fs::file_outcome::Result::Error(error)) => Err(Error::from(error)),
-        None => Err(malformed()),
     }
 }
 

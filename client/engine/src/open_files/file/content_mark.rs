@@ -20,10 +20,11 @@ impl ContentMark {
     }
 }
 
-impl crate::Cluster {
-    /// Returns the latest known content of a file; `None`: the namenodes do not tell its changes apart.
-    pub fn content_mark(&self, file: &File) -> Option<ContentMark> {
-        let (sessions_lost, state) = (self.sessions_lost(), file.inode.state());
+impl File {
+    /// Returns the latest known content; `None`: the namenodes do not tell its changes apart.
+    pub(crate) fn content_mark(&self) -> Option<ContentMark> {
+        let sessions_lost = self.inode.client.channel.sessions_lost();
+        let state = self.inode.state();
         let record = state.entry.lock();
         let attr = Some(record.attr()).filter(|attr| record.counts_overwrites && !attr.has_tail)?;
         Some(ContentMark { size: attr.size, overwrites: attr.overwrites, sessions_lost })

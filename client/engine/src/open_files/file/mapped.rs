@@ -2,7 +2,6 @@
 //! could fail. So they are kept, and the program's next access to a hole fails instead, as on a local disk.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use cairn_proto::limits::{LEVEL_0_3, MAX_OVERDRAFT_FOR_HOLES};
@@ -10,7 +9,6 @@ use cairn_proto::{Error, ErrorCode, Result};
 
 use super::File;
 use super::admit::Admission;
-use crate::Cluster;
 use crate::data_path::write::Promise;
 use crate::open_files::reservation::stats_at;
 use crate::types::backoff::Backoff;
@@ -140,7 +138,7 @@ impl File {
         let client = &self.inode.client;
         !client.channel.supports(LEVEL_0_3)
             || client.channel.sole_user().is_some()
-            || Cluster { client: Arc::clone(client) }.subdir().is_some()
+            || client.subdir().is_some()
     }
 
     /// Fails if this range has such holes.

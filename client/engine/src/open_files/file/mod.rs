@@ -43,13 +43,13 @@ use bytes::Bytes;
 use cairn_proto::{Error, Result, fs};
 
 use crate::connection::traffic::for_user;
+use crate::delegation::BufferedFile;
 use crate::metadata_cache::inode_table::Source;
 use crate::write_back::Loss;
 pub(crate) use append::MAX_APPEND;
-pub(crate) use commit::committed_file;
 use descriptor::Descriptor;
 pub(crate) use inode::Inode;
-pub(crate) use overlay::{extents_in, push_merged};
+pub(crate) use overlay::extents_in;
 pub(crate) use preallocate::Claims;
 use read_window::ReadWindow;
 pub(crate) use read_window::WindowBudget;

@@ -16,6 +16,7 @@ use cairn_proto::fs;
 
 use crate::connection::released_chunks::ChunkHold;
 use crate::data_path::write::{ChunkRange, Promise};
+use crate::types::messages::push_merged;
 use closed::ClosedCommit;
 
 /// Where the bytes of a span are.
@@ -468,18 +469,6 @@ pub(crate) fn extents_in(
             )
         })
     })
-}
-
-/// Adds an extent, to the last one if it continues that. False: there are `most` already.
-pub(crate) fn push_merged(extents: &mut Vec<fs::Extent>, next: fs::Extent, most: usize) -> bool {
-    if extents.last_mut().is_some_and(|last| last.absorb(&next)) {
-        return true;
-    }
-    let has_room = extents.len() < most;
-    if has_room {
-        extents.push(next);
-    }
-    has_room
 }
 
 /// Returns the parts as one; a single part is not copied.

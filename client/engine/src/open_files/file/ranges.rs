@@ -6,6 +6,7 @@ use cairn_proto::{ErrorCode, Result, fs};
 
 use super::File;
 use super::commit::owned;
+use crate::delegation::BufferedFile;
 use crate::metadata_cache::inode_table::Source;
 use crate::open_files::client::Client;
 use crate::write_back::Request;

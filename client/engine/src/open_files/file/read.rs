@@ -13,6 +13,7 @@ use super::overlay::{Content, joined};
 use super::read_window::ReadWindow;
 use super::{File, Inode};
 use crate::data_path::read::{ChunkSpan, Piece, WINDOW, granted};
+use crate::delegation::BufferedFile;
 use crate::metadata_cache::inode_table;
 use crate::open_files::client::Client;
 use crate::types::backoff::Backoff;

@@ -16,7 +16,7 @@ use super::descriptor::Descriptor;
 use super::durable::extend_end;
 use super::inode::State;
 use crate::data_path::write::UnplacedCommit;
-use crate::delegation::{CommitPath, ReservedCommit};
+use crate::delegation::{BufferedFile, CommitPath, ReservedCommit};
 
 /// Time for which other delegated operations wait until the bytes of a commit have a place.
 const PLACE_TIMEOUT: Duration = Duration::from_millis(300);

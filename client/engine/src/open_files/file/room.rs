@@ -1,7 +1,6 @@
 //! Getting room ahead of the writes: before a file is emptied to be rewritten, and for `fallocate`.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -11,8 +10,8 @@ use cairn_proto::{Error, ErrorCode, Result, fs, path};
 
 use super::claim::DISK_MARGIN;
 use super::{File, Inode};
-use crate::Cluster;
 use crate::data_path::write::{Promise, lane_class};
+use crate::delegation::BufferedFile;
 use crate::open_files::reservation::stats_at;
 use crate::write_back::Request;
 
@@ -140,7 +139,7 @@ impl Inode {
                 Err(error)
                     if error.code == ErrorCode::NoSpace
                         && std::mem::take(&mut may_retry)
-                        && self.release_files().await => {}
+                        && self.client.release_files().await => {}
                 Err(error) => return Err(error),
             }
         }
@@ -175,7 +174,7 @@ impl Inode {
             }
             let checked =
                 check_quotas(&stats.limits, &below).and_then(|()| check_disks(&stats, replicas, bytes));
-            if checked.is_ok() || !std::mem::take(&mut may_retry) || !self.release_files().await {
+            if checked.is_ok() || !std::mem::take(&mut may_retry) || !self.client.release_files().await {
                 return checked;
             }
         }
@@ -183,7 +182,9 @@ impl Inode {
 
     /// Returns the room of all live datanodes together; 0 if this client may not ask for it.
     async fn room_of_datanodes(&self) -> u64 {
-        let status = Cluster { client: Arc::clone(&self.client) }.status().await.unwrap_or_default();
+        let answer =
+            self.client.namespace.query(&fs::Cred::root(), fs::query::Op::Status(fs::GetStatus {})).await;
+        let Ok(fs::answer::Result::Status(status)) = answer else { return 0 };
         let live = status.datanodes.iter().filter(|node| node.liveness() == fs::Liveness::Live);
         live.map(|node| node.available.saturating_sub(datanode_reserve(node.capacity))).sum()
     }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::commit::owned;
 use super::{File, Inode};
 use crate::data_path::write::{Chain, FilePosition, LanePools, Promise};
+use crate::delegation::BufferedFile;
 use crate::metadata_cache::inode_table::Source;
 
 /// Number of flushes that commit before a file gets a lane for a tail. Most files have no more.

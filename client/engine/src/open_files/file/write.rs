@@ -19,6 +19,7 @@ use super::overlay::PendingAppend;
 use super::{File, Inode};
 use crate::connection::channel::NO_TIMEOUT;
 use crate::data_path::write::{Append, ChunkRange, FilePosition, Lane, Promise, UnplacedCommit, lane_class};
+use crate::delegation::BufferedFile;
 use crate::write_back::Request;
 
 /// Number of buffered bytes of one file at which they are sent.

@@ -13,7 +13,6 @@ use cairn_proto::{Result, fs};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use crate::Cluster;
 use crate::data_path::read::{ChunkSpan, granted};
 use crate::open_files::client::Client;
 use crate::types::messages::{by_number, extract};
@@ -44,20 +43,18 @@ impl ReadAhead {
     }
 }
 
-impl Cluster {
-    /// As [`Cluster::list`] with the rights of root, for a caller that may go on to use the entries. Afterwards,
-    /// [`Cluster::open_handle`] knows the layouts of small files, reads of them fetch their neighbours, too, and under leases the
-    /// absence of extended attributes takes no query. The result has no details.
-    pub async fn list_ahead(&self, directory: u64, after: Bytes, limit: u32) -> Result<fs::Listing> {
-        let client = self.client();
+impl Client {
+    /// Lists a directory with the rights of root, and keeps the details of its entries.
+    pub(crate) async fn list_ahead(&self, directory: u64, after: Bytes, limit: u32) -> Result<fs::Listing> {
         // Without leases on the entries, each would take a query.
-        client.channel.wait_for_opening().await;
-        let epoch = client.channel.epoch();
+        self.channel.wait_for_opening().await;
+        let epoch = self.channel.epoch();
         let ask = fs::ListDirectory { at: Some(by_number(directory)), after, limit, details: true };
-        let answer = self.query(&fs::Cred::root(), fs::query::Op::List(ask)).await?;
+        self.channel.traffic().admit_request(&fs::Cred::root()).await;
+        let answer = self.namespace.query(&fs::Cred::root(), fs::query::Op::List(ask)).await?;
         let mut listing = extract!(answer, fs::answer::Result::Listing, "list")?;
         let (details, chunks) = (std::mem::take(&mut listing.details), std::mem::take(&mut listing.chunks));
-        let state = &mut *client.known();
+        let state = &mut *self.known();
         if state.epoch == epoch {
             if state.listed.is_full() || state.neighbours.is_full() {
                 state.listed = Listed::default();
@@ -68,9 +65,7 @@ impl Cluster {
         }
         Ok(listing)
     }
-}
 
-impl Client {
     /// Returns the state, emptied if it may be from another leader: restored namenodes give out versions a second time.
     fn known(&self) -> MutexGuard<'_, State> {
         let mut state = self.read_ahead.0.lock();

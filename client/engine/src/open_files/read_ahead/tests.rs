@@ -4,6 +4,7 @@ use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::{ErrorCode, ROOT_INODE};
 
 use super::*;
+use crate::Cluster;
 use crate::fake::{Datanode, FaultMode, Group, at};
 
 /// Four files fill a block.
@@ -22,7 +23,7 @@ struct Setup {
 async fn put(cluster: &Cluster, number: u8, byte: u8) -> u64 {
     let at = Some(at(ROOT_INODE, &format!("{number:02}")));
     let ask = fs::CreateFile { at, mode: 0o644, truncate: true, ..Default::default() };
-    cluster.put_small(&root(), ask, vec![byte; FILE_BYTES].into(), None, false).await.unwrap().inode
+    cluster.put_small(&fs::Cred::root(), ask, vec![byte; FILE_BYTES].into(), None, false).await.unwrap().inode
 }
 
 impl Setup {
@@ -52,7 +53,7 @@ impl Setup {
     }
 
     async fn attr(&self, number: usize) -> fs::Attr {
-        self.reader.stat(&root(), by_number(self.inodes[number]), false).await.unwrap()
+        self.reader.stat(&fs::Cred::root(), by_number(self.inodes[number]), false).await.unwrap()
     }
 }
 

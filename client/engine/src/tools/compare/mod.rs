@@ -5,6 +5,7 @@
 //! those are listed ([`tree`]). A directory that only one state has is listed whole, page by page.
 
 mod changes;
+mod differences;
 mod tree;
 
 use std::collections::{BTreeSet, VecDeque};

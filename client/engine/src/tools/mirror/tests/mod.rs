@@ -42,7 +42,7 @@ async fn end(group: &Group, path: &str) -> End {
 
 async fn mkdir(cluster: &Cluster, path: &str) -> u64 {
     let ask = fs::Mkdir { at: Some(at(ROOT_INODE, path)), mode: 0o755, parents: true, ..Default::default() };
-    cluster.mkdir(&Cred::root(), ask).await.unwrap().inode
+    cluster.mkdir(&fs::Cred::root(), ask).await.unwrap().inode
 }
 
 /// Two clusters, with the source and a reader of the target.
@@ -83,18 +83,22 @@ impl Pair {
     async fn snapshot(&self, name: String) -> u64 {
         self.source
             .cluster
-            .create_snapshot(&Cred::root(), by_number(self.directory), name.into())
+            .create_snapshot(&fs::Cred::root(), by_number(self.directory), name.into())
             .await
             .unwrap()
             .seq
     }
 
     async fn remove_snapshot(&self, name: Bytes) {
-        self.source.cluster.remove_snapshot(&Cred::root(), by_number(self.directory), name).await.unwrap();
+        self.source
+            .cluster
+            .remove_snapshot(&fs::Cred::root(), by_number(self.directory), name)
+            .await
+            .unwrap();
     }
 
     async fn snapshots(&self) -> Vec<fs::SnapshotInfo> {
-        self.source.cluster.snapshots(&Cred::root(), Some(by_number(self.directory))).await.unwrap()
+        self.source.cluster.snapshots(&fs::Cred::root(), Some(by_number(self.directory))).await.unwrap()
     }
 
     async fn mirror(&self) -> fs::Mirror {
@@ -128,8 +132,8 @@ impl Pair {
 
     async fn write(&self, name: &str, offset: u64, bytes: Vec<u8>) {
         let ask = fs::CreateFile { at: Some(at(self.directory, name)), ..Default::default() };
-        let attr = self.source.cluster.create(&Cred::root(), ask).await.unwrap().attr.unwrap();
-        let file = self.source.cluster.open(&Cred::root(), attr);
+        let attr = self.source.cluster.create(&fs::Cred::root(), ask).await.unwrap().attr.unwrap();
+        let file = self.source.cluster.open(&fs::Cred::root(), attr);
         file.write_at(offset, bytes.into()).await.unwrap();
         file.flush().await.unwrap();
     }
@@ -236,7 +240,7 @@ async fn only_changed_ranges_travel_and_the_mirror_keeps_one_snapshot_at_each_en
     pair.write("f", 5000, vec![2; 10]).await;
     let rename =
         fs::Rename { from: Some(at(pair.directory, "f")), to: Some(at(pair.directory, "g")), mode: 0 };
-    pair.source.cluster.rename(&Cred::root(), rename).await.unwrap();
+    pair.source.cluster.rename(&fs::Cred::root(), rename).await.unwrap();
     assert_eq!(pair.round(Options::default()).await.unwrap().bytes, 10);
     pair.assert_equal().await;
     let before = pair.mirror().await;
@@ -245,7 +249,7 @@ async fn only_changed_ranges_travel_and_the_mirror_keeps_one_snapshot_at_each_en
     assert_eq!(after.shown, before.shown, "a round without changes takes no snapshot of the target");
     assert!(after.copy_of.unwrap().time_ns > before.copy_of.unwrap().time_ns, "but makes it younger");
     assert_eq!(pair.snapshots().await.len(), 1);
-    assert_eq!(pair.reader.snapshots(&Cred::root(), None).await.unwrap().len(), 1);
+    assert_eq!(pair.reader.snapshots(&fs::Cred::root(), None).await.unwrap().len(), 1);
 }
 
 #[tokio::test]
@@ -255,14 +259,14 @@ async fn a_full_target_keeps_its_state_and_goes_on_or_is_promoted() {
         pair.write("old", 0, vec![1; 100]).await;
         pair.round(Options::default()).await.unwrap();
         let shown = describe(&pair.reader, TARGET).await;
-        pair.source.cluster.unlink(&Cred::root(), at(pair.directory, "old")).await.unwrap();
+        pair.source.cluster.unlink(&fs::Cred::root(), at(pair.directory, "old")).await.unwrap();
         pair.write("new", 0, vec![2; 200]).await;
         let quota = |bytes| fs::SetQuota {
             at: Some(at(ROOT_INODE, TARGET)),
             max_bytes: Some(bytes),
             ..Default::default()
         };
-        pair.reader.set_quota(&Cred::root(), quota(150)).await.unwrap();
+        pair.reader.set_quota(&fs::Cred::root(), quota(150)).await.unwrap();
         let error = pair.round(Options::default()).await.unwrap_err();
         assert!(error.detail.contains("./new") && !is_refusal(&error), "{error}");
         assert_eq!(describe(&pair.reader, TARGET).await, shown);
@@ -271,7 +275,7 @@ async fn a_full_target_keeps_its_state_and_goes_on_or_is_promoted() {
             promote(&pair.target().await).await.unwrap();
             assert_eq!(describe(&pair.reader, TARGET).await, shown);
         } else {
-            pair.reader.set_quota(&Cred::root(), quota(200)).await.unwrap();
+            pair.reader.set_quota(&fs::Cred::root(), quota(200)).await.unwrap();
             pair.round(Options::default()).await.unwrap();
             pair.assert_equal().await;
         }
@@ -295,7 +299,7 @@ async fn a_round_that_was_cut_off_changes_nothing_after_a_promotion() {
     for _ in 0..2 {
         let ask = fs::Mkdir { at: Some(at(ROOT_INODE, "target/late")), ..Default::default() };
         assert_eq!(
-            target.cluster.mkdir(&Cred::root(), ask).await.unwrap_err().code,
+            target.cluster.mkdir(&fs::Cred::root(), ask).await.unwrap_err().code,
             ErrorCode::SessionExpired
         );
     }
@@ -313,16 +317,16 @@ async fn a_directory_that_enters_the_tree_keeps_its_links_to_unchanged_files() {
         pair.write(name, 0, vec![1; 100]).await;
         let link =
             fs::Link { from: Some(at(pair.directory, name)), at: path(&format!("all/outside/{name}")) };
-        cluster.link(&Cred::root(), link).await.unwrap();
+        cluster.link(&fs::Cred::root(), link).await.unwrap();
     }
     pair.snapshot("before".into()).await;
     pair.round(options.clone()).await.unwrap();
     let rename = fs::Rename { from: path("all/outside"), to: path("all/source/inside"), mode: 0 };
-    cluster.rename(&Cred::root(), rename).await.unwrap();
+    cluster.rename(&fs::Cred::root(), rename).await.unwrap();
     pair.snapshot("after".into()).await;
     let expected = describe(cluster, SOURCE).await;
     // The present no longer tells where this name was.
-    cluster.unlink(&Cred::root(), at(pair.directory, "goes")).await.unwrap();
+    cluster.unlink(&fs::Cred::root(), at(pair.directory, "goes")).await.unwrap();
     assert_eq!(pair.round(options).await.unwrap().bytes, 0);
     assert_eq!(describe(&pair.reader, TARGET).await, expected);
 }
@@ -347,7 +351,7 @@ async fn directories_that_overlap_are_refused_also_behind_a_symbolic_link() {
     let cluster = group.client().await;
     mkdir(&cluster, "a/b").await;
     let link = fs::Symlink { at: Some(at(ROOT_INODE, "link")), target: "a".into(), ..Default::default() };
-    cluster.symlink(&Cred::root(), link).await.unwrap();
+    cluster.symlink(&fs::Cred::root(), link).await.unwrap();
     for (from, to) in [("a", "a"), ("a", "a/b"), ("a", "link/new"), ("link/b", "a"), ("/", "new"), ("a", "/")]
     {
         let error =
@@ -367,12 +371,12 @@ async fn expired_states_go_although_the_round_fails_and_a_promotion_passes_the_q
         pair.round(Options { keep: Duration::MAX, ..Options::default() }).await.unwrap();
     }
     let shown = describe(&pair.reader, TARGET).await;
-    pair.source.cluster.unlink(&Cred::root(), at(pair.directory, "old")).await.unwrap();
+    pair.source.cluster.unlink(&fs::Cred::root(), at(pair.directory, "old")).await.unwrap();
     pair.write("new", 0, vec![2; 200]).await;
     let quota = fs::SetQuota { at: Some(at(ROOT_INODE, TARGET)), max_bytes: Some(50), ..Default::default() };
-    pair.reader.set_quota(&Cred::root(), quota).await.unwrap();
+    pair.reader.set_quota(&fs::Cred::root(), quota).await.unwrap();
     assert_eq!(pair.round(Options::default()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
-    assert_eq!(pair.reader.snapshots(&Cred::root(), None).await.unwrap().len(), 1);
+    assert_eq!(pair.reader.snapshots(&fs::Cred::root(), None).await.unwrap().len(), 1);
     promote(&pair.target().await).await.unwrap();
     assert_eq!(describe(&pair.reader, TARGET).await, shown);
 }
