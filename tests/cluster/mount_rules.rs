@@ -130,9 +130,7 @@ fn edquot_revokes_only_a_session_that_keeps_a_removed_file_below_that_quota() {
 
     cluster.fails(&["put", text(&large), "/other/more"]);
     assert_eq!(session(mounts)["state"], "revocable");
-    mounts.wait_for("room below the quota", || {
-        cluster.run(&["put", text(&large), "/own/more"]).status.success()
-    });
+    fs::copy(&large, mounts.first.join("own/more")).expect("the first attempt gets the room");
     assert!(session(mounts).is_null());
 }
 

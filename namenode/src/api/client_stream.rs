@@ -27,6 +27,7 @@ use crate::leader::capabilities::Readable;
 use crate::leader::inode_leases::LeaseStream;
 use crate::leader::old_clients;
 use crate::leader::open_files::OpenFiles;
+use crate::leader::revocation;
 use crate::leader::users::Meter;
 use crate::membership::member::Member;
 use crate::membership::node_state::NodeState;
@@ -283,6 +284,7 @@ async fn handle_batch(
                 let checked =
                     validate::command(batch.session, &context.owner, cred, write).and_then(|mut command| {
                         check_reach(&member, confinement.as_ref(), &command)?;
+                        revocation::make_way_for(&member, confinement.as_ref(), &command)?;
                         let op = command.mutation.as_mut().and_then(|mutation| mutation.op.as_mut());
                         if let Some(op) = op.filter(|_| !context.reports_uncommitted) {
                             old_clients::withhold_delegation(op)?;

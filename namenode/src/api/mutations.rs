@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cairn_host::trace::RequestId;
+use cairn_metadata::removed_files::Shortage;
 use cairn_metadata::store::Store;
 use cairn_metadata::{Confinement, portion_recalls, records, require_level};
 use cairn_proto::control::reply;
@@ -44,9 +45,7 @@ pub async fn change(
     if command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()).is_some_and(is_rejected) {
         return slot.reject(id, safe_mode::error());
     }
-    if let Err(error) =
-        check_level(member, &command).and_then(|()| revocation::make_way_for(member, &command))
-    {
+    if let Err(error) = check_level(member, &command) {
         return slot.reject(id, error);
     }
     if let Some(mutation::Op::Allocate(allocate)) =
@@ -200,10 +199,13 @@ async fn propose(
             if let Some(users) = limits_user {
                 users.limits_changed();
             }
-            if let Some(error) = revocation::quota_error(&outcome) {
+            if let Some(error) = revocation::quota_error(&outcome)
+                && !sessions.lapsed().is_empty()
+            {
                 // A store that fails stops the namenode at the next request.
-                let _ = store
-                    .read(&mut |view| open_files.revoke_holders_of_unlinked(view, &sessions, &error.detail));
+                let _ = store.read(&mut |view| {
+                    open_files.free_quota(view, &sessions, Shortage::Rejected(&error.detail)).map(drop)
+                });
             }
             if may_unlink {
                 open_files.unlinked();

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use cairn_metadata::removed_files::Shortage;
 use cairn_metadata::store::{Store, StoreError, View};
 use cairn_metadata::{records, removed_files};
 use cairn_proto::control::OpenFilesReport;
@@ -155,28 +156,29 @@ impl OpenFiles {
         Ok(unlinked.into_iter().any(|inode| !table.is_open(inode)))
     }
 
-    /// Ends the revocable sessions that keep files without names below the quota that a `rejection` names.
-    pub fn revoke_holders_of_unlinked(
+    /// Ends the revocable sessions that alone keep files without names below a quota that lacks room. Returns whether such a
+    /// file is about to be deleted.
+    pub fn free_quota(
         &self,
         view: &dyn View,
         sessions: &Sessions,
-        rejection: &str,
-    ) -> Result<(), StoreError> {
+        shortage: Shortage<'_>,
+    ) -> Result<bool, StoreError> {
         let lapsed = sessions.lapsed();
-        if lapsed.is_empty() {
-            return Ok(());
+        let mut is_freeing = false;
+        for inode in removed_files::charged_to(view, shortage)? {
+            let mut holders = removed_files::recorded_openers(view, inode)?;
+            holders.extend(
+                self.lock()
+                    .sessions
+                    .iter()
+                    .filter(|(_, open)| open.contains(&inode))
+                    .map(|(session, _)| *session),
+            );
+            is_freeing |= holders.iter().all(|session| lapsed.contains(session))
+                && holders.iter().all(|&session| sessions.revoke(session, "the quota of a removed file"));
         }
-        let unlinked = cairn_metadata::unlinked(view, 0, MAX_CLOSED_INODES)?;
-        for inode in removed_files::charged_to(view, &unlinked, rejection)? {
-            let recorded = removed_files::recorded_openers(view, inode)?;
-            for session in &lapsed {
-                let is_reported = self.lock().sessions.get(session).is_some_and(|open| open.contains(&inode));
-                if is_reported || recorded.contains(session) {
-                    sessions.revoke(*session, "the quota of a removed file");
-                }
-            }
-        }
-        Ok(())
+        Ok(is_freeing)
     }
 
     /// Deletes files without names that are not open, while this namenode leads; runs until it is dropped.

@@ -6,8 +6,9 @@
 //!
 //! Delegations and reserved quota are revoked where they are recalled ([`super::recalls`], [`super::commit_barrier`]).
 
+use cairn_metadata::removed_files::Shortage;
 use cairn_metadata::store::{Store, StoreError, View};
-use cairn_metadata::{records, rewriting_sessions};
+use cairn_metadata::{Confinement, records, rewriting_sessions};
 use cairn_proto::fs::{self, Answer, Command, Outcome, answer, file_outcome, mutation, outcome, query};
 use cairn_proto::{Error, ErrorCode, session_name};
 
@@ -58,25 +59,62 @@ pub fn make_way(member: &Member, holders: &[u64], needs: &str) -> Result<(), Err
 }
 
 /// As [`make_way`], for a command. It is too late after the log: a repetition would get the recorded outcome.
-pub fn make_way_for(member: &Member, command: &Command) -> Result<(), Error> {
+pub fn make_way_for(
+    member: &Member,
+    confinement: Option<&Confinement>,
+    command: &Command,
+) -> Result<(), Error> {
+    let op = command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref());
+    let (Some(op), Some(cred)) = (op, &command.cred) else { return Ok(()) };
+    let session = command.session;
     let has_lapsed = || !member.sessions.lapsed().is_empty();
-    match command.mutation.as_ref().and_then(|mutation| mutation.op.as_ref()) {
-        Some(&mutation::Op::SetLock(fs::SetLock { inode, kind, owner, range, .. })) if has_lapsed() => {
-            let session = command.session;
-            let query = fs::Query {
-                op: Some(query::Op::GetLock(fs::GetLock { inode, kind, session, owner, range })),
-            };
-            let cred = command.cred.clone().unwrap_or_default();
-            let answer = member.view(|view| cairn_metadata::answer_to(view, session, &cred, &query))?;
-            make_way_for_lock(member, &answer)
+
+    // With the caller's rights: a request that the log would refuse ends no session.
+    let ask = |op| {
+        let query = fs::Query { op: Some(op) };
+        member.view(|view| match confinement {
+            Some(confinement) => cairn_metadata::answer_confined(view, session, confinement, cred, &query),
+            None => cairn_metadata::answer_to(view, session, cred, &query),
+        })
+    };
+    let reaches = |inode| {
+        let stat = fs::Stat { at: Some(fs::NodeRef { inode, ..Default::default() }), ..Default::default() };
+        let is_denied = |error: &fs::Error| error.code == ErrorCode::PermissionDenied as u32;
+        ask(query::Op::Stat(stat))
+            .map(|answer| !matches!(answer.result, Some(answer::Result::Error(error)) if is_denied(&error)))
+    };
+
+    match op {
+        &mutation::Op::SetLock(fs::SetLock { inode, kind, owner, range, .. }) if has_lapsed() => {
+            make_way_for_lock(
+                member,
+                &ask(query::Op::GetLock(fs::GetLock { inode, kind, session, owner, range }))?,
+            )
         }
-        Some(mutation::Op::OpenSession(open)) if has_lapsed() => {
+        mutation::Op::OpenSession(open) if has_lapsed() => {
             make_way(member, &member.view(|view| rivals_of(view, &open.client))?, "an exclusive volume")
         }
-        Some(mutation::Op::CloneRange(clone)) if clone.refuses_rewrite && has_lapsed() => {
+        mutation::Op::CloneRange(clone)
+            if clone.refuses_rewrite && has_lapsed() && reaches(clone.source)? =>
+        {
             make_way(member, &member.view(|view| rewriters_of(view, clone.source))?, "a half-written file")
         }
+        mutation::Op::ReserveQuota(request) if request.needed > 0 && reaches(request.inode)? => {
+            make_way_for_bytes(member, request.quota, request.needed)
+        }
         _ => Ok(()),
+    }
+}
+
+/// As [`make_way`], for room below a quota. A removed file has it until a moment after the end of the session that kept it open.
+fn make_way_for_bytes(member: &Member, quota: u64, bytes: u64) -> Result<(), Error> {
+    let shortage = Shortage::Needed { quota, bytes };
+    match member.view(|view| member.open_files.free_quota(view, &member.sessions, shortage))? {
+        true => {
+            Err(ErrorCode::Delegated
+                .because("a removed file has the room below the quota, and is being deleted"))
+        }
+        false => Ok(()),
     }
 }
 

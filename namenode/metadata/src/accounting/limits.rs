@@ -50,17 +50,10 @@ pub(crate) fn check(batch: &Batch, id: u64, grown: &DirUsage, change: UsageDelta
     Err(ErrorCode::QuotaExceeded.because(format!("{shown} {detail}")).into())
 }
 
-/// Whether the `detail` of such a rejection names a limit that holds in a directory, which may be gone.
-pub(crate) fn is_rejection_above(view: &dyn View, id: u64, detail: &str) -> Result<bool, StoreError> {
-    if records::inode(view, id)?.is_none() {
-        return Ok(false);
-    }
-    for (limit, _) in directories_above(view, id)? {
-        if detail.starts_with(&format!("{} ", path::shown(&dir_usage::path_of(view, limit)?))) {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+/// Whether the `detail` of such a rejection names this limit.
+pub(crate) fn is_rejection_by(limit: &TreeUsage, detail: &str) -> bool {
+    let rest = detail.strip_prefix(&*path::shown(&limit.path));
+    rest.is_some_and(|rest| rest.starts_with(" would h") || rest.starts_with(" holds "))
 }
 
 /// Returns the limits that hold in a directory: its own and those further up, the nearest first.

@@ -3,8 +3,8 @@
 //! Most removed files are deleted a moment later, and their room has to be free at once. So a file is *charged* only when it
 //! is written, when a client that has it open asks for room, or when the leader finds that it stays open.
 
-use cairn_proto::fs::{FileKind, outcome};
-use cairn_proto::limits::LEVEL_0_3;
+use cairn_proto::fs::{FileKind, TreeUsage, outcome};
+use cairn_proto::limits::{LEVEL_0_3, MAX_CLOSED_INODES};
 use cairn_proto::store::Inode;
 
 use crate::accounting::{limits, usage};
@@ -72,14 +72,43 @@ fn select(
 
 /// Returns the sessions whose open of a file is in the log.
 pub fn recorded_openers(view: &dyn View, file: u64) -> Result<Vec<u64>, StoreError> {
-    records::seconds(view, Table::OpenInode, file)
+    let mut sessions = records::seconds(view, Table::OpenInode, file)?;
+    sessions.retain(|session| *session != LEADER);
+    Ok(sessions)
 }
 
-/// Returns those of the files that take room below the quota that has rejected a change with this `detail`.
-pub fn charged_to(view: &dyn View, files: &[u64], detail: &str) -> Result<Vec<u64>, StoreError> {
-    select(files, |id| match records::inode(view, id)? {
+/// Which quotas lack room.
+#[derive(Clone, Copy)]
+pub enum Shortage<'a> {
+    /// The one that has rejected a change with this detail.
+    Rejected(&'a str),
+    /// Those at and above a directory that have fewer bytes left.
+    Needed {
+        /// The directory.
+        quota: u64,
+        /// The bytes.
+        bytes: u64,
+    },
+}
+
+/// Returns the files without names that take room below these quotas.
+pub fn charged_to(view: &dyn View, shortage: Shortage<'_>) -> Result<Vec<u64>, StoreError> {
+    let mut full = Vec::new();
+    if let Shortage::Needed { quota, bytes } = shortage {
+        full = limits::above_inode(view, quota)?;
+        full.retain(|limit| limit.max_bytes.is_some_and(|most| most.saturating_sub(limit.bytes) < bytes));
+        if full.is_empty() {
+            return Ok(Vec::new());
+        }
+    }
+
+    let lacks_room = |limit: &TreeUsage| match shortage {
+        Shortage::Rejected(detail) => limits::is_rejection_by(limit, detail),
+        Shortage::Needed { .. } => full.iter().any(|full| full.inode == limit.inode),
+    };
+    select(&crate::unlinked(view, 0, MAX_CLOSED_INODES)?, |id| match records::inode(view, id)? {
         Some(file) if file.is_charged && file.allocated > 0 => {
-            limits::is_rejection_above(view, file.former_quota, detail)
+            Ok(limits::above_inode(view, file.former_quota)?.iter().any(lacks_room))
         }
         _ => Ok(false),
     })

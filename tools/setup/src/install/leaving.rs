@@ -137,7 +137,8 @@ impl Machine {
         let own = Tls::load(&self.places.user()).ok().map(|tls| tls.own());
         let Some(own) = own.filter(|own| machine_of(own).is_some()) else { return Ok(()) };
         let (sessions, owner) = (cluster.sessions().await?, own.to_string());
-        match sessions.iter().find(|it| it.owner == owner && it.client.starts_with("cairn-mount@")) {
+        match sessions.iter().find(|it| it.owner == owner && cairn_proto::session_name::is_mount(&it.client))
+        {
             Some(mount) => bail!(
                 "a mount uses this machine's certificate ({}); unmount it, or if it has crashed, wait until session {} expires",
                 one_line(&mount.client),
