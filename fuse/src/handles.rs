@@ -8,7 +8,7 @@ use cairn_engine::{Handle, NamespaceSync};
 use parking_lot::{Mutex, RwLock};
 
 use crate::directory_passes::SharedStream;
-use crate::kernel_cache::versions::PageDrop;
+use crate::kernel_cache::PageDrop;
 use crate::programs::Program;
 use crate::succession::entries::{DirectoryEntry, FileEntry};
 use crate::succession::ledger::Recorded;
@@ -34,8 +34,8 @@ pub(crate) struct FileHandle {
     pub readable: bool,
     /// Opened for writing.
     pub writable: bool,
-    /// The session in which a lock was last taken through the handle, or 0.
-    pub locked_in: AtomicU64,
+    /// The session in which a lock was last taken through the handle.
+    pub locked_in: Mutex<Option<u64>>,
     /// What a successor needs of it.
     pub entry: Recorded<FileEntry>,
     /// A descriptor has been closed, so only a mapping may be left.
@@ -44,14 +44,19 @@ pub(crate) struct FileHandle {
     pub no_atime: bool,
     /// The kernel keeps no pages of what is read through it.
     pub uncached: bool,
-    /// The highest offset at which a direct write would have ended that has failed since the last truncation, or 0.
-    pub failed_end: AtomicU64,
+    /// The highest offset at which a direct write would have ended that has failed since the last truncation.
+    pub failed_end: Mutex<Option<u64>>,
 }
 
 impl FileHandle {
     /// Whether the file can be changed through a mapping of this handle.
     pub(crate) fn can_change_pages(&self) -> bool {
         self.readable && self.writable
+    }
+
+    pub(crate) fn note_failed_write(&self, end: u64) {
+        let mut highest = self.failed_end.lock();
+        *highest = Some(end).max(*highest);
     }
 
     /// Whether locks taken through the handle were lost: it must not be used any more.
@@ -95,7 +100,8 @@ impl<T> Handles<T> {
 
     /// Stores a file or directory under the number that it has.
     pub(crate) fn insert_as(&self, number: u64, thing: T) {
-        self.open.write().insert(number, Arc::new(thing));
+        let replaced = self.open.write().insert(number, Arc::new(thing));
+        debug_assert!(replaced.is_none(), "each process of a mount has numbers of its own");
     }
 
     /// Returns the file or directory with this number, while it is open.

@@ -1,16 +1,17 @@
 //! Tasks that run in the background for as long as a mount exists.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_engine::File;
 use cairn_proto::snapshot::is_inside;
-use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
 use crate::kernel_cache::dentries::TICK;
+use crate::kernel_cache::{Decision, Event, Inode};
 use crate::mount_state::MountState;
 
 /// Interval between two reports of access times.
@@ -50,7 +51,7 @@ pub(crate) async fn forget_ended_processes(mount: Weak<MountState>) {
 
 /// Lets the record of the kernel's names age.
 pub(crate) async fn age_dentries(mount: Weak<MountState>) {
-    while mount.upgrade().map(|mount| mount.dentries.tick()).is_some() {
+    while mount.upgrade().map(|mount| mount.cache.dentries.tick()).is_some() {
         tokio::time::sleep(TICK).await;
     }
 }
@@ -59,7 +60,6 @@ pub(crate) async fn age_dentries(mount: Weak<MountState>) {
 /// leases, one message brings the leader's invalidations, and only the files that they name are asked for.
 pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool) {
     let mut refreshing: HashMap<u64, JoinHandle<()>> = HashMap::new();
-    let without_holes = Arc::new(Mutex::new(BTreeSet::new()));
     loop {
         tokio::time::sleep(if has_leases { FOLLOW_INTERVAL.0 } else { FOLLOW_INTERVAL.1 }).await;
         let Some(mount) = mount.upgrade() else { return };
@@ -68,12 +68,11 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
         let mut inodes: Vec<u64> = handles.map(|handle| handle.file.inode()).collect();
         inodes.sort_unstable();
         inodes.dedup();
-        without_holes.lock().retain(|inode| mount.page_sessions.has(*inode));
         inodes.retain(|inode| !is_inside(*inode) && !refreshing.contains_key(inode));
         let deadline = Instant::now() + PROMPT_CHECK;
         for inode in inodes {
             let Some(open) = mount.cluster.opened(inode) else { continue };
-            let mut check = Box::pin(check_open_file(mount.clone(), open, without_holes.clone()));
+            let mut check = Box::pin(check_open_file(mount.clone(), open));
             let checked = match timeout_at(deadline, &mut check).await {
                 Ok(None) => continue,
                 checked => checked.ok(),
@@ -82,7 +81,7 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
             let mount = mount.clone();
             let refresh = async move {
                 match if let Some(outdated) = checked { outdated } else { check.await } {
-                    Some(Outdated::Holes) => mount.drop_holes(inode).await,
+                    Some(Outdated::Holes(range)) => drop_holes(&mount, inode, range).await,
                     Some(Outdated::Pages) => mount.refresh_changed_pages(inode).await,
                     None => {}
                 }
@@ -94,26 +93,30 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
 
 /// What the kernel must not keep of an open file.
 enum Outdated {
-    Holes,
+    Holes(Range<u64>),
     Pages,
 }
 
-/// `without_holes`: the files whose holes were dropped since their quota is overdrawn.
-async fn check_open_file(
-    mount: Arc<MountState>,
-    open: File,
-    without_holes: Arc<Mutex<BTreeSet<u64>>>,
-) -> Option<Outdated> {
+/// Takes back the holes that the kernel got before the quota was overdrawn. Changed pages are stored.
+async fn drop_holes(mount: &MountState, inode: u64, range: Range<u64>) {
+    if let Err(error) = mount.invalidate_pages(inode, range).await {
+        tracing::warn!(inode, %error, "cached holes not dropped; mappings can exceed the quota by their size");
+    }
+}
+
+async fn check_open_file(mount: Arc<MountState>, open: File) -> Option<Outdated> {
     let inode = open.inode();
     if !mount.cluster.is_own(inode)
         && let Err(error) = mount.cluster.learn_committed(&open).await
     {
         tracing::debug!(inode, %error, "cannot check an open file for changes");
     }
-    if !mount.has_refused_holes(&open).await {
-        without_holes.lock().remove(&inode);
-    } else if without_holes.lock().insert(inode) {
-        return Some(Outdated::Holes);
+
+    if mount.cache.get(inode, Inode::is_mappable) {
+        let are_refused = open.has_refused_holes(mount.cache.get(inode, Inode::is_mapped)).await;
+        if let Decision::DropPages(range) = mount.cache.decide(inode, Event::HolesChecked { are_refused }) {
+            return Some(Outdated::Holes(range));
+        }
     }
     mount.has_changed_pages(inode).then_some(Outdated::Pages)
 }
@@ -132,7 +135,7 @@ pub(crate) async fn abort_overdue_requests(mount: Weak<MountState>, within: Dura
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Some(mount) = mount.upgrade() else { return };
-        for unique in mount.interrupts.abort_overdue(within) {
+        for unique in mount.requests.interrupts.abort_overdue(within) {
             tracing::warn!(
                 unique,
                 "request aborted after {} s, before the kernel ends the mount; raise fs.fuse.max_request_timeout",

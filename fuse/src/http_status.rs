@@ -24,7 +24,7 @@ impl StatusSource for HttpStatus {
 impl MetricsSource for HttpStatus {
     fn metrics(&self, page: &mut MetricsWriter<'_>) {
         let Some(mount) = self.mount.upgrade() else { return };
-        mount.op_metrics.write(page);
+        mount.requests.metrics.write(page);
         let done = mount.cluster.metrics();
         page.counter(
             "cairn_client_read_bytes",

@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 use self::deferred::Deferred;
 use self::queue::WaitQueue;
 pub(crate) use self::queue::Waiter;
+use crate::operations::locks::fence::Fence;
 use crate::programs::Program;
 use crate::succession::entries::{FCNTL_LOCKS, FLOCK_LOCKS, LocksEntry};
 use crate::succession::ledger::{Key, Ledger};
@@ -96,6 +97,7 @@ pub(crate) struct Locks {
     owner_mutexes: [Mutex<()>; MAX_CONCURRENT],
     /// Held while a process joins an SQLite WAL index. It has the inode whose refusal was logged last.
     pub wal_index: Mutex<Option<u64>>,
+    pub fence: Fence,
     ledger: Arc<Ledger>,
 }
 
@@ -107,6 +109,7 @@ impl Locks {
             queue: StdMutex::default(),
             owner_mutexes: std::array::from_fn(|_| Mutex::default()),
             wal_index: Mutex::default(),
+            fence: Fence::default(),
             ledger,
         }
     }

@@ -13,7 +13,7 @@ use cairn_proto::{Error, ErrorCode, Result};
 use crate::credentials::{Caller, ROOT};
 use crate::handles::{DirectoryHandle, FileHandle};
 use crate::kernel_cache::dentries::Name;
-use crate::kernel_cache::kernel_inode::RootLock;
+use crate::kernel_cache::{Event, RootLock};
 use crate::mount_state::{MountState, child, node};
 use crate::succession::entries::{LOSS, LossEntry};
 use crate::succession::ledger::Ledger;
@@ -110,7 +110,7 @@ impl MountState {
         self.end_loss(inode, handle.check(Call::Sync).unwrap_or_default());
         let synced = handle.file.sync().await.and(handle.check_usable());
         handle.entry.update(|entry| entry.has_lost_names = handle.file.has_lost_changes());
-        synced.inspect_err(|_| self.kernel_cache.mark_pages_invalid(inode))
+        synced.inspect_err(|_| self.cache.tell(inode, Event::PagesInvalid))
     }
 
     /// Executes a `syncfs`. It does not count as the report of a loss: `sync` sends the same request, and ignores the result.
@@ -123,7 +123,7 @@ impl MountState {
 
     /// Executes an `fsync` of the mount's root, which stands in for `syncfs`: few kernels forward that.
     pub(crate) async fn sync_root(self: &Arc<MountState>) -> Result<()> {
-        let written = self.write_pages_back(self.page_sessions.inodes(), RootLock::Held).await;
+        let written = self.write_pages_back(self.cache.mappable(), RootLock::Held).await;
         self.cluster.write_back().await.and(written.map(drop))
     }
 
@@ -234,8 +234,8 @@ impl MountState {
 
     /// The kernel's pages and size may still show the lost writes.
     pub(crate) fn forget_lost_pages(&self, inode: u64) {
-        self.invalidate_attributes(inode, 0);
-        self.kernel_cache.mark_pages_invalid(inode);
+        self.cache.tell(inode, Event::AttrOutdated(None));
+        self.cache.tell(inode, Event::PagesInvalid);
         for handle in self.handles_for_pages(inode) {
             handle.entry.update(|entry| entry.pages = None);
         }

@@ -130,8 +130,8 @@ pub(crate) fn start_tasks(mount: Arc<MountState>, passed_on: &[Bytes]) -> Arc<Mo
     runtime.spawn(age_dentries(Arc::downgrade(&mount)));
     runtime.spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
     runtime.spawn(report_atimes(Arc::downgrade(&mount)));
-    if let Some(within) = mount.request_timeout.max_duration() {
-        mount.request_timeout.warn_if_below(mount.cluster.operation_timeout());
+    if let Some(within) = mount.requests.timeout.max_duration() {
+        mount.requests.timeout.warn_if_below(mount.cluster.operation_timeout());
         runtime.spawn(abort_overdue_requests(Arc::downgrade(&mount), within));
     }
     mount
@@ -248,7 +248,7 @@ impl MountHandle {
 
     /// Returns the numbers of the file system, as `0:52`, until it has ended. Unlike the mount point, they stay with it.
     pub fn device_number(&self) -> Option<String> {
-        self.connected().map(|mount| mount.device_number.clone()).filter(|number| !number.is_empty())
+        self.connected().map(|mount| mount.fixed.device_number.clone()).filter(|number| !number.is_empty())
     }
 
     /// Returns the mount until the kernel has ended it. Its last writes can take minutes longer, during which another mount
@@ -264,12 +264,12 @@ impl MountHandle {
 
     /// Whether the kernel sends requests that version 0.2.0 cannot decode.
     pub fn has_long_setxattr(&self) -> bool {
-        self.mount.upgrade().is_some_and(|mount| mount.has_long_setxattr)
+        self.mount.upgrade().is_some_and(|mount| mount.fixed.has_long_setxattr)
     }
 
     /// Whether the kernel keeps pages that versions before 0.4.0 expect it to drop.
     pub fn has_explicit_invalidation(&self) -> bool {
-        self.mount.upgrade().is_some_and(|mount| mount.has_explicit_invalidation)
+        self.mount.upgrade().is_some_and(|mount| mount.fixed.has_explicit_invalidation)
     }
 
     /// Commits everything, and makes programs wait for a successor. After an error, the mount goes on as before.
@@ -308,7 +308,8 @@ impl MountHandle {
     /// between two calls that return the same number.
     pub fn requests_if_closed(&self) -> Option<u64> {
         let mount = self.mount.upgrade()?;
-        (mount.files.all().is_empty() && mount.directories.all().is_empty()).then(|| mount.op_metrics.count())
+        (mount.files.all().is_empty() && mount.directories.open.all().is_empty())
+            .then(|| mount.requests.metrics.count())
     }
 
     /// Waits until the mount is unmounted, by any process, and all writes are committed.

@@ -15,83 +15,53 @@ use crate::attr::file_attr;
 use crate::credentials::{Caller, ROOT};
 use crate::device::Device;
 use crate::device::reply::Stat;
-use crate::directory_passes::DirectoryPasses;
-use crate::export_handles::{Searches, generation_of};
-use crate::handles::{DirectoryHandle, FileHandle, Handles};
-use crate::interrupts::Interrupts;
-use crate::kernel_cache::aliases::Aliases;
-use crate::kernel_cache::dentries::{Dentries, Name};
-use crate::kernel_cache::file_ends::FileEnds;
-use crate::kernel_cache::kernel_inode::OwnCalls;
-use crate::kernel_cache::page_sessions::PageSessions;
-use crate::kernel_cache::page_sync::SyncThreads;
-use crate::kernel_cache::pages::{PendingReads, Refreshes};
-use crate::kernel_cache::removed::LastAttrs;
-use crate::kernel_cache::ttl::Ttl;
-use crate::kernel_cache::versions::KernelCache;
+use crate::export_handles::generation_of;
+use crate::handles::{FileHandle, Handles};
+use crate::kernel_cache::dentries::Name;
+use crate::kernel_cache::{Event, KernelCache};
 use crate::last_paths::LastPaths;
 use crate::locks::Locks;
-use crate::op_metrics::OpMetrics;
-use crate::operations::append_order::AppendOrder;
-use crate::operations::locks::fence::Fence;
-use crate::operations::xattrs::DirectoryAcls;
+use crate::operations::directories::Directories;
 use crate::options::MountOptions;
 use crate::programs::Programs;
 use crate::request_timeout::RequestTimeout;
+use crate::requests::Requests;
 use crate::root_path::RootPath;
 use crate::sparse::is_all_hole;
 use crate::succession::entries::{FileEntry, MountEntry};
 use crate::succession::leave::Activity;
 use crate::succession::ledger::{Ledger, Recorded};
-use crate::succession::readers::Readers;
 
 /// One mount's view of a cluster.
 pub(crate) struct MountState {
     pub cluster: Cluster,
     pub options: MountOptions,
-    pub files: Handles<FileHandle>,
-    /// Files that a predecessor had open, and that were lost with it or deleted since.
-    pub gone_files: Handles<Recorded<FileEntry>>,
-    pub directories: Handles<DirectoryHandle>,
-    pub ledger: Arc<Ledger>,
-    /// It is not known whether a predecessor has executed the requests that the kernel repeats.
-    pub is_in_doubt: bool,
-    pub activity: Activity,
-    pub readers: Readers,
-    pub kernel_cache: KernelCache,
-    pub dentries: Dentries,
-    pub aliases: Aliases,
-    pub page_sessions: PageSessions,
-    pub pending_reads: Arc<PendingReads>,
-    pub refreshes: Refreshes,
-    pub file_ends: Arc<FileEnds>,
-    pub own_calls: OwnCalls,
-    pub attr_ttl: Ttl,
-    pub entry_ttl: Ttl,
-    pub sync_threads: SyncThreads,
-    pub programs: Mutex<Programs>,
-    pub locks: Locks,
-    pub fence: Fence,
-    pub interrupts: Interrupts,
-    pub atimes: AtimeTracker,
-    pub directory_acls: DirectoryAcls,
-    pub op_metrics: OpMetrics,
-    pub request_timeout: RequestTimeout,
-    pub append_order: AppendOrder,
-    pub last_attrs: LastAttrs,
-    pub last_paths: Arc<LastPaths>,
-    pub directory_passes: DirectoryPasses,
-    pub searches: Searches,
-    pub device: Arc<Device>,
-    /// The numbers of the file system.
-    pub device_number: String,
-    /// The minor version of the kernel's protocol.
-    pub kernel_minor: u32,
-    pub has_long_setxattr: bool,
-    pub has_explicit_invalidation: bool,
-    pub root_path: RootPath,
+    /// What was fixed when the kernel mounted.
+    pub fixed: MountEntry,
     /// Generation of all inodes but the root.
     pub generation: u64,
+
+    // The kernel.
+    pub device: Arc<Device>,
+    pub requests: Requests,
+    pub cache: Arc<KernelCache>,
+
+    // What programs hold.
+    pub files: Handles<FileHandle>,
+    pub directories: Directories,
+    pub programs: Mutex<Programs>,
+    pub locks: Locks,
+
+    // Succession.
+    pub ledger: Arc<Ledger>,
+    pub activity: Activity,
+    /// Files that a predecessor had open, and that were lost with it or deleted since.
+    pub gone_files: Handles<Recorded<FileEntry>>,
+
+    // What the engine does not track.
+    pub atimes: AtimeTracker,
+    pub last_paths: Arc<LastPaths>,
+    pub root_path: RootPath,
     /// Time of the last change through this mount that alters attributes of inodes it does not name, as an unlink does.
     indirect_change: Mutex<Instant>,
 }
@@ -117,45 +87,33 @@ impl MountState {
         ledger: Arc<Ledger>,
         is_in_doubt: bool,
     ) -> Arc<MountState> {
-        let entry_ttl = Ttl::new(options.entry_ttl, cluster.uses_leases());
+        let device = Arc::new(device);
+        let cache = KernelCache::new(
+            &options,
+            cluster.uses_leases(),
+            fixed.successors > 0,
+            device.clone(),
+            ledger.clone(),
+        );
         let mount = Arc::new(MountState {
-            attr_ttl: Ttl::new(options.attr_ttl, cluster.uses_leases()),
-            entry_ttl,
+            fixed: fixed.clone(),
             generation: generation_of(&cluster.cluster_id()),
             cluster,
+            device,
+            requests: Requests {
+                timeout: RequestTimeout::of_this_kernel(),
+                is_in_doubt,
+                ..Requests::default()
+            },
+            cache: Arc::new(cache),
             files: Handles::after(fixed.successors),
-            gone_files: Handles::after(fixed.successors),
-            directories: Handles::after(fixed.successors),
-            is_in_doubt,
-            activity: Activity::default(),
-            readers: Readers::default(),
-            kernel_cache: KernelCache::default(),
-            dentries: Dentries::new(entry_ttl.longest()),
-            aliases: Aliases::new(ledger.clone()),
-            page_sessions: PageSessions::default(),
-            pending_reads: Arc::default(),
-            refreshes: Refreshes::default(),
-            file_ends: Arc::default(),
-            own_calls: OwnCalls::default(),
-            sync_threads: SyncThreads::default(),
-            locks: Locks::new(ledger.clone()),
+            directories: Directories::after(fixed.successors),
             programs: Mutex::default(),
-            fence: Fence::default(),
-            interrupts: Interrupts::default(),
+            locks: Locks::new(ledger.clone()),
+            activity: Activity::default(),
+            gone_files: Handles::after(fixed.successors),
             atimes: AtimeTracker::default(),
-            directory_acls: DirectoryAcls::default(),
-            op_metrics: OpMetrics::default(),
-            request_timeout: RequestTimeout::of_this_kernel(),
-            append_order: AppendOrder::default(),
             last_paths: Arc::new(LastPaths::new(fixed.root)),
-            last_attrs: LastAttrs::new(ledger.clone()),
-            directory_passes: DirectoryPasses::default(),
-            searches: Searches::default(),
-            device: Arc::new(device),
-            device_number: fixed.device_number.clone(),
-            kernel_minor: fixed.kernel_minor,
-            has_long_setxattr: fixed.has_long_setxattr,
-            has_explicit_invalidation: fixed.has_explicit_invalidation,
             root_path: RootPath::default(),
             indirect_change: Mutex::new(Instant::now()),
             options,
@@ -211,7 +169,7 @@ impl MountState {
             None => attr,
         };
         self.atimes.apply(&mut attr);
-        self.kernel_cache.record_sent(&attr);
+        self.cache.tell(attr.inode, Event::AttrFetched(&attr));
         attr
     }
 

@@ -43,7 +43,7 @@ impl PolledMount {
 
     /// Begins the next request. False: there is none, or the mount is leaving.
     pub fn poll(&self, buffer: &mut [u8]) -> io::Result<bool> {
-        if !self.0.readers.is_paused()
+        if !self.0.requests.readers.is_paused()
             && let Received::Request(message) = self.0.device.receive(buffer)?
         {
             return dispatch::accept(&self.0, &Handle::current(), message).map(|()| true);

@@ -2,7 +2,7 @@
 //!
 //! That matters in three cases:
 //!
-//! - A rename has looked up its old name, and finds the same inode under the new one ([`super::aliases`]).
+//! - A rename has looked up its old name, and finds the same inode under the new one (it then gets an alias).
 //! - An open has followed a cached name, because `entry_ttl` is long or the kernel has applied a reply late. It fails
 //!   with `ESTALE`, and the kernel repeats it with fresh lookups. Each thread fails once for a name: its second attempt
 //!   has come by another name, or by a descriptor.
@@ -13,6 +13,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -43,8 +44,8 @@ pub(crate) struct Dentry {
     pub version: u64,
     /// The kernel may use the name without a lookup.
     pub is_cached: bool,
-    /// The only thread that may be using the name, or 0.
-    pub thread: u32,
+    /// The only thread that may be using the name, if that is known.
+    pub thread: Option<NonZeroU32>,
 }
 
 #[derive(Default)]
@@ -200,7 +201,7 @@ impl State {
         if let Some(earlier) = self.take(inode, (dentry.parent, &dentry.name), Some(dentry.node))
             && earlier.thread != dentry.thread
         {
-            dentry.thread = 0;
+            dentry.thread = None;
         }
         let young = &mut self.generations[0];
         let names = young.by_inode.entry(inode).or_insert_with(|| Vec::with_capacity(1));
@@ -237,7 +238,14 @@ mod tests {
 
     fn dentry(inode: u64, (parent, name): Name<'_>, thread: u32) -> Dentry {
         let name = Bytes::copy_from_slice(name);
-        Dentry { parent, name, node: Node(inode), version: 1, is_cached: false, thread }
+        Dentry {
+            parent,
+            name,
+            node: Node(inode),
+            version: 1,
+            is_cached: false,
+            thread: NonZeroU32::new(thread),
+        }
     }
 
     fn names(dentries: &Dentries, inode: u64) -> Vec<Bytes> {

@@ -1,20 +1,21 @@
 //! What the kernel may have cached: it decides which data a program sees, and which system calls get here.
 //!
-//! The kernel gets names and attributes for as long as the client lends them ([`ttl`]), so that they are never older
-//! than a change that has returned elsewhere. It does not report its caches, so a mount keeps a record of its replies:
-//! the versions of attributes and pages ([`versions`]), and the names that system calls may be using ([`dentries`]).
-//! Sizes and pages of open files are brought up to date by [`pages`].
+//! The kernel does not report its caches, so the mount infers them from requests and replies:
+//!
+//! - [`model`] has one record for each inode, and the rules. An [`Event`] goes in, and a [`Decision`] comes out.
+//! - [`KernelCache`] is its shell, with the lock and the clock. Request handlers call `tell`, `decide` and `get`.
+//! - [`notifications`] and [`own_calls`] carry out the decisions that have to wait for the kernel.
+//! - [`ttl`] says for how long the kernel may cache a reply, and [`dentries`] has the names that it has got lately.
 
-pub(crate) mod aliases;
 pub(crate) mod dentries;
-pub(crate) mod file_ends;
-mod holes;
-mod kept_pages;
-pub(crate) mod kernel_inode;
-pub(crate) mod page_sessions;
-pub(crate) mod page_sync;
-pub(crate) mod pages;
-pub(crate) mod removed;
-pub(crate) mod retention;
-pub(crate) mod ttl;
-pub(crate) mod versions;
+mod model;
+mod notifications;
+mod own_calls;
+mod shell;
+mod ttl;
+
+pub(crate) use model::Inode;
+pub(crate) use model::events::{Decision, Event, Keep};
+pub(crate) use model::pages::{ALL, PageDrop};
+pub(crate) use own_calls::RootLock;
+pub(crate) use shell::{KernelCache, Pending};

@@ -1,5 +1,6 @@
 //! For how long the kernel may cache a name and attributes, and the replies that give it both.
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,8 +10,9 @@ use cairn_proto::fs::Attr;
 use cairn_proto::snapshot::{is_inside, parts};
 
 use super::dentries::{Dentry, Name};
+use super::{Decision, Event, Inode};
 use crate::device::Node;
-use crate::device::reply::Entry;
+use crate::device::reply::{Entry, Stat};
 use crate::mount_state::MountState;
 
 /// Longest `attr_ttl` and `entry_ttl` that only limit a loan. Who asks for more accepts that the kernel's copy is old.
@@ -53,20 +55,20 @@ impl Ttl {
 impl MountState {
     /// Returns the time for which the kernel may cache attributes that were just received.
     pub(crate) fn attr_ttl(&self, attr: &Attr) -> Duration {
-        let is_lent = self.attr_ttl.is_exact && self.cluster.lend(attr, None);
+        let is_lent = self.cache.attr_ttl.is_exact && self.cluster.lend(attr, None);
         self.ttl_of_attributes(attr, is_lent)
     }
 
     fn ttl_of_attributes(&self, attr: &Attr, is_lent: bool) -> Duration {
         // A change through one node does not reach the kernel's attributes of another.
-        let has_alias = self.aliases.current(attr.inode).0 != attr.inode;
+        let has_alias = self.cache.get(attr.inode, Inode::has_aliases);
         // The kernel has to ask before it uses the size that a loss has left.
         let is_damaged =
             [attr.inode, UNKNOWN_FILES].iter().any(|&inode| self.cluster.loss_of(inode).is_some());
         if has_alias || is_damaged || self.has_changed_pages(attr.inode) {
             Duration::ZERO
         } else {
-            self.attr_ttl.of(attr.inode, is_lent)
+            self.cache.attr_ttl.of(attr.inode, is_lent)
         }
     }
 
@@ -82,19 +84,20 @@ impl MountState {
         let is_lent = self.borrow(name, attr);
         let left =
             |ttl: Ttl| ttl.of(attr.inode, is_lent).saturating_sub(if is_lent { Duration::ZERO } else { age });
-        let (entry_ttl, attr_ttl) = (left(self.entry_ttl), left(self.attr_ttl));
+        let (entry_ttl, attr_ttl) = (left(self.cache.entry_ttl), left(self.cache.attr_ttl));
         if (entry_ttl.is_zero() && attr_ttl.is_zero()) || self.is_open_with_loss(attr.inode) {
             return None;
         }
-        if self.kernel_cache.may_have_other_acl(attr) {
+        if self.cache.get(attr.inode, |it| it.may_have_other_acl(attr)) {
             // Left to a lookup, which can wait for the short reads of an open file.
             if self.cluster.opened(attr.inode).is_some() {
                 return None;
             }
-            self.invalidate_attributes(attr.inode, attr.version);
+            self.cache.tell(attr.inode, Event::AttrOutdated(Some(attr.version)));
         }
-        self.kernel_cache.record_sent_known(attr);
-        let entry = self.record_entry(name, self.aliases.current(attr.inode), attr, 0, is_lent);
+        self.cache.tell(attr.inode, Event::AttrListed(attr));
+        let entry =
+            self.record_entry(name, self.cache.get(attr.inode, Inode::current_node), attr, 0, is_lent);
         Some(Entry {
             entry_ttl: entry.entry_ttl.min(entry_ttl),
             attr_ttl: entry.attr_ttl.min(attr_ttl),
@@ -103,7 +106,8 @@ impl MountState {
     }
 
     fn borrow(&self, (parent, _): Name<'_>, attr: &Attr) -> bool {
-        (self.entry_ttl.is_exact || self.attr_ttl.is_exact) && self.cluster.lend(attr, Some(parent.inode()))
+        (self.cache.entry_ttl.is_exact || self.cache.attr_ttl.is_exact)
+            && self.cluster.lend(attr, Some(parent.inode()))
     }
 
     fn record_entry(&self, name: Name<'_>, node: Node, attr: &Attr, thread: u32, is_lent: bool) -> Entry {
@@ -111,24 +115,24 @@ impl MountState {
         entry.attr_ttl = self.ttl_of_attributes(attr, is_lent);
         let ttl = match parts(name.0.0) {
             // The names of snapshots can change, and no lease covers them.
-            Some((0, _)) => self.entry_ttl.longest(),
+            Some((0, _)) => self.cache.entry_ttl.longest(),
             // Nor does one cover the names in the directory of a mirror, which lead into another snapshot after each round.
             None if parts(attr.inode).is_some_and(|(snapshot, _)| snapshot != 0) => {
-                self.entry_ttl.of(0, false)
+                self.cache.entry_ttl.of(0, false)
             }
-            _ => self.entry_ttl.of(attr.inode, is_lent),
+            _ => self.cache.entry_ttl.of(attr.inode, is_lent),
         };
         self.last_paths.record(attr.inode, name.0.inode(), name.1);
-        let is_cached = !ttl.is_zero() && !self.dentries.is_contested(name);
+        let is_cached = !ttl.is_zero() && !self.cache.dentries.is_contested(name);
         let dentry = || Dentry {
             parent: name.0,
             name: Bytes::copy_from_slice(name.1),
             node,
             version: attr.version,
             is_cached,
-            thread: if is_cached { 0 } else { thread },
+            thread: NonZeroU32::new(thread).filter(|_| !is_cached),
         };
-        if (is_inside(attr.inode) || self.dentries.add(dentry())) && is_cached {
+        if (is_inside(attr.inode) || self.cache.dentries.add(dentry())) && is_cached {
             entry.entry_ttl = ttl;
         }
         self.show_entry(entry)
@@ -136,12 +140,39 @@ impl MountState {
 
     /// Returns a reply that gives the kernel a node, and nothing to cache.
     pub(crate) fn entry_without_name(&self, node: Node, attr: &Attr) -> Entry {
-        self.aliases.referenced(node);
+        self.cache.tell(node.inode(), Event::Referenced(node, 1));
         Entry {
             node,
             generation: self.generation(attr.inode),
             stat: self.kernel_attr(attr),
             ..Entry::default()
+        }
+    }
+
+    /// Records the reply for a name, and returns it as it may be sent.
+    pub(crate) fn show_entry(&self, entry: Entry) -> Entry {
+        if entry.stat.mode & libc::S_IFMT != libc::S_IFREG {
+            return entry;
+        }
+        let inode = entry.node.inode();
+        let ready = Event::EntryReady { stat: &entry.stat, has_changed_pages: self.has_changed_pages(inode) };
+        match self.cache.decide(inode, ready) {
+            Decision::Overtaken => Entry { attr_ttl: Duration::ZERO, ..entry },
+            _ => entry,
+        }
+    }
+
+    /// As [`MountState::show_entry`], for a request for attributes while the pages are current.
+    pub(crate) fn show_attr(
+        &self,
+        inode: u64,
+        stat: Stat,
+        ttl: Duration,
+        by_handle: bool,
+    ) -> (Stat, Duration) {
+        match self.cache.decide(inode, Event::AttrReady { stat: &stat, by_handle }) {
+            Decision::Overtaken => (stat, Duration::ZERO),
+            _ => (stat, ttl),
         }
     }
 }

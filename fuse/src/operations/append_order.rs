@@ -32,7 +32,7 @@ impl MountState {
         inode: u64,
         Write { offset, is_resent, .. }: Write,
     ) -> Turn<'_> {
-        let order = &self.append_order;
+        let order = &self.requests.append_order;
         order.0.send_if_modified(|appends| appends.insert((inode, offset)));
         let turn = Turn(order, (inode, offset));
         // After a crash, the kernel repeats requests in any order, but before all new ones.
@@ -43,8 +43,8 @@ impl MountState {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         // A first part begins at the kernel's size, and each completed part raises the known size.
-        if is_resent || offset > self.kernel_cache.least_size(inode) {
-            self.readers.catch_up().await;
+        if is_resent || offset > self.cache.get(inode, |it| it.size.least) {
+            self.requests.readers.catch_up().await;
             let is_first =
                 |appends: &BTreeSet<_>| appends.range((inode, 0)..(inode, offset)).next().is_none();
             let _ = order.0.subscribe().wait_for(is_first).await;

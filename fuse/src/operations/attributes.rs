@@ -1,15 +1,15 @@
 //! Attributes of one inode: reading and changing them.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use cairn_engine::File;
 use cairn_engine::write_back::Request;
+use cairn_host::clock::{Clock, RealClock};
 use cairn_proto::fs::{Attr, Cred, FileKind, SetAttr};
 use cairn_proto::limits::MAX_FILE_SIZE;
 use cairn_proto::snapshot::is_inside;
-use cairn_proto::{ErrorCode, Result};
+use cairn_proto::{Error, ErrorCode, Result};
 
 use crate::attr::without_privileges;
 use crate::credentials::{Caller, ROOT};
@@ -17,7 +17,8 @@ use crate::device::Node;
 use crate::device::reply::Stat;
 use crate::device::request::{Change, Time};
 use crate::handles::FileHandle;
-use crate::kernel_cache::kernel_inode::RootLock;
+use crate::kernel_cache::dentries::Name;
+use crate::kernel_cache::{Event, RootLock};
 use crate::mount_state::{MountState, node};
 
 /// Time after which the kernel has usually applied a reply.
@@ -60,7 +61,7 @@ impl MountState {
         by_handle: bool,
     ) -> Result<(Stat, Duration)> {
         let inode = file_node.inode();
-        let pending = by_handle.then(|| self.pending_reads.begin(inode, 0));
+        let pending = by_handle.then(|| self.cache.begin_read(inode, None));
         let (attr, ttl) = match self.known_attr(inode, by_handle) {
             Some(known) => known,
             None => {
@@ -79,7 +80,7 @@ impl MountState {
         if Box::pin(self.refresh_instead_of(file_node, caller.pid, &shown)).await? {
             return Ok((shown, Duration::ZERO));
         }
-        self.kernel_cache.show(inode, &shown);
+        self.cache.tell(inode, Event::AttrShown(&shown));
         let mount = Arc::clone(self);
         tokio::spawn(async move {
             // The kernel would ignore the attributes that it was just sent.
@@ -102,11 +103,11 @@ impl MountState {
             return Ok(false);
         }
         let mut kernel = None;
-        if self.file_ends.is_unsure(inode) || !self.kernel_cache.can_ignore(inode, reply) {
+        if self.cache.get(inode, |it| it.size.may_be_higher || !it.can_ignore(reply)) {
             kernel = match self.kernel_inode(file_node, thread, RootLock::Free).await {
                 Ok(Some(kernel)) => Some(kernel),
                 // The reply would show zeros, and after the refresh the kernel would ignore its rights. The next call works.
-                Err(error) if self.file_ends.is_padded_below(inode, reply.size) => {
+                Err(error) if self.cache.get(inode, |it| it.size.is_padded_below(reply.size)) => {
                     self.refresh_changed_pages(inode).await;
                     return Err(error);
                 }
@@ -118,21 +119,21 @@ impl MountState {
             // If this fails, the kernel would have ignored the reply, too.
             self.correct(inode, &kernel).await;
         }
-        self.invalidate_attributes(inode, 0);
+        self.cache.tell(inode, Event::AttrOutdated(None));
         Ok(true)
     }
 
     /// Returns the attributes of an open file and their time in the kernel's cache, if they are recent enough.
     fn known_attr(&self, inode: u64, by_handle: bool) -> Option<(Attr, Duration)> {
-        let open = self.cluster.opened(inode).filter(|_| by_handle || !self.attr_ttl.is_exact())?;
+        let open = self.cluster.opened(inode).filter(|_| by_handle || !self.cache.attr_ttl.is_exact())?;
         let age = self.age_if_fresh(&open)?;
         let mut attr = open.attr();
         let ttl = self.attr_ttl(&attr).min(self.options.attr_ttl - age);
-        if ttl.is_zero() && self.attr_ttl.is_exact() && age >= READ_CHECK_INTERVAL {
+        if ttl.is_zero() && self.cache.attr_ttl.is_exact() && age >= READ_CHECK_INTERVAL {
             return None;
         }
         self.atimes.apply(&mut attr);
-        self.kernel_cache.record_sent(&attr);
+        self.cache.tell(attr.inode, Event::AttrFetched(&attr));
         Some((attr, ttl))
     }
 
@@ -165,6 +166,7 @@ impl MountState {
         handle: Option<&FileHandle>,
         change: Change,
     ) -> Result<(Stat, Duration)> {
+        // Check the handle.
         let mut is_needed = !change.is_empty();
         if let Some(handle) = handle {
             self.check_locks(handle).await?;
@@ -174,20 +176,25 @@ impl MountState {
                 Box::pin(handle.file.prepare_truncation()).await?;
             }
         }
+
+        // Make the change.
         let attr = match is_needed {
             true => self.change(caller, inode, change, handle.is_some_and(|handle| handle.writable)).await?,
             false if change.is_empty() => self.change_nothing(caller, inode).await?,
             false => self.current_attr(inode).await?,
         };
+
         // The reply may raise the size. During a truncation, the kernel would not write changed pages back.
         if change.size.is_none() && self.has_changed_pages(inode) {
-            self.file_ends.note_unsure(inode);
+            self.cache.tell(inode, Event::SizeMayBeHigher);
             Box::pin(self.refresh_changed_pages(inode)).await;
         }
+
+        // Tell the cache.
         let shown = self.kernel_attr(&attr);
-        self.kernel_cache.replaced(inode, &shown);
+        self.cache.tell(inode, Event::AttrForced(&shown));
         if change.size.is_some() {
-            self.outdate_aliases(inode);
+            self.cache.tell(inode, Event::ContentChanged);
         }
         Ok((shown, self.ttl_of_changed(&attr)))
     }
@@ -214,11 +221,11 @@ impl MountState {
     /// names the size that the kernel knew, and a failed write has changed nothing. So it is not needed, and is refused
     /// if it would cut off what other clients have written since; a program that meant it can repeat it.
     async fn undoes_failed_write(&self, handle: &FileHandle, change: Change) -> Result<bool> {
-        let failed_end = handle.failed_end.swap(0, Ordering::AcqRel);
-        let Some(size) = change.size.filter(|size| *size < failed_end) else { return Ok(false) };
+        let failed_end = handle.failed_end.lock().take();
+        let Some(size) = change.size.filter(|size| Some(*size) < failed_end) else { return Ok(false) };
         self.refresh(&handle.file).await?;
         // The least size counts the parts of the write that have succeeded, which the kernel does not.
-        if size < self.kernel_cache.least_size(handle.file.inode())
+        if size < self.cache.get(handle.file.inode(), |it| it.size.least)
             && !handle.file.has_foreign_change_since(handle.opened_at)
         {
             return Ok(false);
@@ -307,7 +314,7 @@ impl MountState {
         // Not with the caller's rights: a writer need not be the owner.
         let attr = self.set_mode(&ROOT, open.inode(), mode).await?;
         open.learn_since(&attr, asked);
-        self.invalidate_attributes(attr.inode, attr.version);
+        self.cache.tell(attr.inode, Event::AttrOutdated(Some(attr.version)));
         Ok(())
     }
 
@@ -331,6 +338,49 @@ impl MountState {
         let is_public = |mode: u32| wanted == libc::R_OK as u32 && mode & 0o044 == 0o044;
         let attr = self.cluster.opened(inode).map(|open| open.attr());
         attr.is_some_and(|attr| attr.uid != uid && (attr.acl || !is_public(attr.mode)))
+    }
+
+    /// Has reads check the kernel's size if this truncation lowers it under a reader.
+    pub(super) fn before_truncation(&self, file: &File, size: u64) {
+        if self.handles_of(file.inode()).iter().any(|handle| handle.readable) {
+            self.cache.tell(file.inode(), Event::Truncating { size });
+        }
+    }
+
+    /// To be called before a name is removed or replaced.
+    pub(crate) fn keep_last_attr(&self, name: Name<'_>) {
+        if let Some(inode) = self.cache.dentries.inode_at(name) {
+            self.cache.tell(inode, Event::Unlinking);
+        }
+    }
+
+    /// Whether `error` says that a node is removed which a program still uses.
+    pub(crate) fn is_removed(&self, node: Node, error: &Error) -> bool {
+        error.code == ErrorCode::Stale && self.attr_of_removed(node, Change::default(), error.clone()).is_ok()
+    }
+
+    /// Returns the attributes of a node after `change`, if `error` says that it is removed; else the error.
+    pub(crate) fn attr_of_removed(&self, node: Node, change: Change, error: Error) -> Result<Stat> {
+        // If the caller may have come by a cached name, `ESTALE` makes the kernel look it up again.
+        let is_unnamed = error.code == ErrorCode::Stale
+            && node.0 != self.device.root()
+            && self.cache.entry_ttl.is_exact()
+            && self.cache.dentries.of(node, |_| true).is_empty();
+        let last = self.cache.get(node.inode(), |it| it.nodes.last_stat(node));
+        let last = last.filter(|_| is_unnamed && self.options.default_permissions).ok_or(error)?;
+        let time = |time| match time {
+            Time::Now => RealClock.now_ns(),
+            Time::At(time_ns) => time_ns,
+        };
+        Ok(Stat {
+            nlink: 0,
+            mode: change.mode.map_or(last.mode, |mode| last.mode & libc::S_IFMT | mode & 0o7777),
+            uid: change.uid.unwrap_or(last.uid),
+            gid: change.gid.unwrap_or(last.gid),
+            atime_ns: change.atime.map_or(last.atime_ns, time),
+            mtime_ns: change.mtime.map_or(last.mtime_ns, time),
+            ..last
+        })
     }
 }
 

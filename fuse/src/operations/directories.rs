@@ -14,14 +14,36 @@ use crate::credentials::{Caller, ROOT};
 use crate::device::Node;
 use crate::device::reply::Listing;
 use crate::directory::{DOTS, DirectoryStream, PageRequest};
-use crate::directory_passes::{continues, count_of, name_in, offset_after};
-use crate::handles::DirectoryHandle;
+use crate::directory_passes::{DirectoryPasses, continues, count_of, name_in, offset_after};
+use crate::export_handles::Searches;
+use crate::handles::{DirectoryHandle, Handles};
 use crate::mount_state::{MountState, node};
+use crate::operations::xattrs::DirectoryAcls;
 use crate::succession::entries;
 use crate::succession::ledger::Recorded;
 
 /// Entries requested at a time: more than one reply holds, and little memory for a thousand open directories.
 const PAGE_ENTRIES: u32 = 512;
+
+/// What a mount keeps of the directories that programs read and pass through.
+pub(crate) struct Directories {
+    pub open: Handles<DirectoryHandle>,
+    passes: DirectoryPasses,
+    pub(super) searches: Searches,
+    pub(super) acls: DirectoryAcls,
+}
+
+impl Directories {
+    /// As [`Handles::after`].
+    pub(crate) fn after(predecessors: u64) -> Directories {
+        Directories {
+            open: Handles::after(predecessors),
+            passes: DirectoryPasses::default(),
+            searches: Searches::default(),
+            acls: DirectoryAcls::default(),
+        }
+    }
+}
 
 impl MountState {
     /// Opens a directory.
@@ -33,7 +55,7 @@ impl MountState {
             attr => self.check_path(caller, directory, Some(&attr?)).await?,
         }
         self.require(caller, inode, libc::R_OK).await?;
-        let for_snapshots = self.searches.end(caller.pid, inode);
+        let for_snapshots = self.directories.searches.end(caller.pid, inode);
         let with_drafts = flags & LIST_DRAFTS.bits() != 0;
         let entry = entries::DirectoryEntry {
             for_snapshots,
@@ -41,7 +63,7 @@ impl MountState {
             request: Request::current(),
             ..Default::default()
         };
-        Ok(self.directories.insert(|number| self.directory_handle(number, entry)))
+        Ok(self.directories.open.insert(|number| self.directory_handle(number, entry)))
     }
 
     /// Returns the handle with this number of a directory that has been read as far as `entry` says.
@@ -72,7 +94,7 @@ impl MountState {
         let inode = directory.inode();
         let offset = count_of(kernel_offset);
         let is_own = continues(&*shared.lock().await, kernel_offset);
-        let resumed = if is_own { None } else { self.directory_passes.resume(inode, kernel_offset).await };
+        let resumed = if is_own { None } else { self.directories.passes.resume(inode, kernel_offset).await };
         let mut stream = shared.lock().await;
         match name_in(&stream, kernel_offset).filter(|_| !is_own).or(resumed) {
             Some(name) => stream.seek(offset - DOTS, &[name]),
@@ -80,7 +102,7 @@ impl MountState {
             None => {}
         }
         if offset <= DOTS || !is_own {
-            self.directory_passes.begin(inode, shared, !is_own);
+            self.directories.passes.begin(inode, shared, !is_own);
         }
         // A page serves several replies, but its attributes are new only for the first one.
         let mut fetched = None;
@@ -138,7 +160,7 @@ impl MountState {
             end = next;
         }
         if end == offset && offset >= DOTS {
-            self.directory_passes.finish(shared);
+            self.directories.passes.finish(shared);
         }
         recorded.update(|entry| (entry.end, entry.names) = stream.position(offset, end));
         Ok(())
@@ -158,7 +180,7 @@ impl MountState {
 
     /// Returns attributes with the number of a directory's parent, or else its `own`.
     async fn parent_in_listing(&self, directory: Node, own: Attr) -> Attr {
-        let names = self.dentries.of(directory, |_| !is_inside(own.inode));
+        let names = self.cache.dentries.of(directory, |_| !is_inside(own.inode));
         match names.first() {
             _ if own.inode == self.device.root() => own,
             Some(dentry) => Attr { inode: dentry.parent.inode(), ..own },
@@ -168,6 +190,6 @@ impl MountState {
 
     /// Closes a directory.
     pub(crate) fn releasedir(&self, handle: u64) {
-        self.directories.remove(handle);
+        self.directories.open.remove(handle);
     }
 }

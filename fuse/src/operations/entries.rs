@@ -13,6 +13,7 @@ use crate::device::Node;
 use crate::device::reply::Entry;
 use crate::device::request::NewMode;
 use crate::kernel_cache::dentries::Name;
+use crate::kernel_cache::{Event, Inode};
 use crate::mount_state::{MountState, child, node};
 
 impl MountState {
@@ -98,12 +99,12 @@ impl MountState {
         self.note_indirect_change();
         match mode {
             _ if renamed.is_err() => {}
-            RenameMode::Exchange => self.dentries.exchanged(from, to),
+            RenameMode::Exchange => self.cache.dentries.exchanged(from, to),
             _ => {
-                if let Some(inode) = self.dentries.inode_at(from) {
+                if let Some(inode) = self.cache.dentries.inode_at(from) {
                     self.last_paths.record(inode, to.0.inode(), to.1);
                 }
-                self.dentries.moved(from, Some(to));
+                self.cache.dentries.moved(from, Some(to));
                 self.end_loss_if_removed(lost).await;
                 self.free_space().await;
             }
@@ -117,7 +118,7 @@ impl MountState {
         let removed = self.cluster.unlink(&self.cred(caller), child(name)?).await;
         self.note_indirect_change();
         if removed.is_ok() {
-            self.dentries.moved(name, None);
+            self.cache.dentries.moved(name, None);
             self.end_loss_if_removed(lost).await;
             self.free_space().await;
         }
@@ -131,7 +132,7 @@ impl MountState {
         let removed = self.cluster.despite_drafts(&cred, &at, || self.cluster.rmdir(&cred, at.clone())).await;
         self.note_indirect_change();
         self.end_loss_if_removed(lost).await;
-        removed.inspect(|()| self.dentries.moved(name, None))
+        removed.inspect(|()| self.cache.dentries.moved(name, None))
     }
 
     /// Frees space if the cluster is full: a removed file keeps its space while it is registered as open,
@@ -145,8 +146,8 @@ impl MountState {
 
     /// Returns the reply to a request that has created an inode.
     pub(super) fn created_entry(&self, caller: Caller, name: Name<'_>, attr: &Attr) -> Entry {
-        self.kernel_cache.record_sent(attr);
-        self.entry(name, self.aliases.current(attr.inode), attr, caller.pid)
+        self.cache.tell(attr.inode, Event::AttrFetched(attr));
+        self.entry(name, self.cache.get(attr.inode, Inode::current_node), attr, caller.pid)
     }
 }
 

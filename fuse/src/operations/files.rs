@@ -1,18 +1,16 @@
-//! Open files: reading, writing, and committing written data.
+//! Open files: writing, committing written data, and closing.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use cairn_engine::{Author, File};
-use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result};
 
 use crate::credentials::Caller;
 use crate::device::request::Write;
 use crate::handles::FileHandle;
-use crate::kernel_cache::pages::ALL;
-use crate::kernel_cache::retention::Retention;
+use crate::kernel_cache::{ALL, Decision, Event, Inode, Pending};
 use crate::mount_state::MountState;
 use crate::operations::locks::fence::Origin;
 use crate::programs::Program;
@@ -44,73 +42,116 @@ impl MountState {
         data: Bytes,
     ) -> Result<u32> {
         let length = u32::try_from(data.len()).map_err(|_| ErrorCode::TooLarge.because("a write"))?;
+        let inode = handle.file.inode();
         let end = write.offset.saturating_add(length.into());
-        let _turn = if write.is_append() {
-            Some(self.turn_to_append(handle.file.inode(), write).await)
-        } else {
-            None
-        };
+        let _turn = if write.is_append() { Some(self.turn_to_append(inode, write).await) } else { None };
+
+        // Prepare the kernel's pages, write, and tell the cache how that has ended.
+        self.note_writer(caller, handle, write);
+        let growth = self.before_write(handle, write, end).await;
+        let written = self.write_data(caller, handle, write, data).await;
+        self.after_write(handle, write, end, growth.is_some(), &written).await;
+        written?;
+
+        self.commit_if_final(caller, handle, write, end).await?;
+        Ok(length)
+    }
+
+    /// Records who writes: a mapping, or a program that may have inherited the handle.
+    fn note_writer(&self, caller: Caller, handle: &FileHandle, write: Write) {
+        let writer = (caller.pid, caller.uid);
         if write.from_cache {
-            self.page_sessions.note_mapped(handle.file.inode());
-        } else if handle.last_writer.lock().replace((caller.pid, caller.uid))
-            != Some((caller.pid, caller.uid))
-        {
+            self.cache.tell(handle.file.inode(), Event::WriteBackBegan);
+        } else if handle.last_writer.lock().replace(writer) != Some(writer) {
             let program = Program::of(caller);
             self.programs.lock().add_user(handle.file.inode(), handle.number, program);
         }
-        let bypasses = handle.uncached && !write.from_cache;
-        if bypasses && self.page_sessions.has(handle.file.inode()) {
-            self.bypass_pages(handle.file.inode(), write.offset..end).await;
+    }
+
+    /// Returns the growth, if the write extends the file and bypasses its pages.
+    async fn before_write(&self, handle: &FileHandle, write: Write, end: u64) -> Option<Pending> {
+        let inode = handle.file.inode();
+        if write.from_cache {
+            return None;
         }
-        let is_positioned = !handle.uncached && !write.from_cache && !write.is_append();
-        if is_positioned
+
+        if handle.uncached {
+            if self.cache.get(inode, Inode::is_mappable) {
+                self.bypass_pages(inode, write.offset..end).await;
+            }
+            let grows = write.is_append() || end > handle.file.attr().size;
+            return grows.then(|| self.cache.begin_growth(inode));
+        }
+
+        // Another client may have filled the gap, which would read as zeros. The write itself does not depend on it.
+        if !write.is_append()
             && write.offset > handle.file.attr().size
-            && !self.cluster.is_own(handle.file.inode())
-            && (handle.readable || self.file_ends.is_padded(handle.file.inode()))
+            && !self.cluster.is_own(inode)
+            && (handle.readable || self.cache.get(inode, |it| it.size.padded_from.is_some()))
         {
-            // Another client may have filled the gap, which would read as zeros. The write itself does not depend on it.
             let _ = Box::pin(self.refresh(&handle.file)).await;
         }
-        let grows = bypasses && (write.is_append() || end > handle.file.attr().size);
-        let _growth = grows.then(|| self.file_ends.begin_growth(handle.file.inode()));
-        let written = self.write_data(caller, handle, write, data).await;
+        None
+    }
+
+    async fn after_write(
+        &self,
+        handle: &FileHandle,
+        write: Write,
+        end: u64,
+        grows: bool,
+        written: &Result<()>,
+    ) {
+        let inode = handle.file.inode();
         if !write.from_cache {
-            self.await_short_reads(handle.file.inode()).await;
+            self.await_short_reads(inode).await;
+            if handle.uncached {
+                self.bypass_pages(inode, write.offset..end).await;
+            }
         }
-        if bypasses {
-            self.bypass_pages(handle.file.inode(), write.offset..end).await;
-        }
-        match &written {
-            Ok(()) if grows => self.before_growth(handle.file.inode(), end).await,
-            Ok(()) => self.kernel_cache.resized(handle.file.inode(), |size| size.max(end)),
+
+        match written {
+            Ok(()) if grows => self.before_growth(inode, end).await,
+            Ok(()) => self.cache.tell(inode, Event::Extended { end }),
             Err(error) if write.from_cache => {
-                self.page_sessions.note_refused(handle.file.inode(), write.offset..end);
+                self.cache.tell(inode, Event::WriteBackRefused(write.offset..end));
                 self.lose_pages(handle, error);
             }
-            Err(_) if write.is_direct() => _ = handle.failed_end.fetch_max(end, Ordering::AcqRel),
+            Err(_) if write.is_direct() => handle.note_failed_write(end),
             Err(_) => {}
         }
-        self.outdate_aliases(handle.file.inode());
+
+        self.cache.tell(inode, Event::ContentChanged);
         if written.is_err() {
-            self.kernel_cache.retention(handle.file.inode(), Retention::outdate);
+            self.cache.tell(inode, Event::PagesInDoubt);
         }
-        written?;
+    }
+
+    /// Commits a write with which its program may be done, although no `close` follows.
+    async fn commit_if_final(
+        &self,
+        caller: Caller,
+        handle: &FileHandle,
+        write: Write,
+        end: u64,
+    ) -> Result<()> {
         // No old byte is left, as in a PID file.
-        if write.offset == 0 && end >= handle.file.attr().size && handle.end_rewrite_of(caller.pid) {
+        if write.offset == 0 && end >= handle.file.attr().size && handle.end_overwrite_of(caller.pid) {
             // The file reports a failure at its next flush.
             let _ = Box::pin(handle.file.commit()).await;
         }
-        handle.record_rewriter();
+        handle.record_overwriter();
+
         // `munmap` waits for this reply, but not for the release of the handle.
         if write.from_cache
             && (handle.was_closed.load(Ordering::Acquire)
                 || self.activity.writes_through.load(Ordering::Acquire))
-            && !self.page_sessions.defer_commit(handle.file.inode())
+            && self.cache.decide(handle.file.inode(), Event::CommitDue) == Decision::Commit
         {
             self.commit_if_writing_through(handle).await?;
             handle.file.leave().await?;
         }
-        Ok(length)
+        Ok(())
     }
 
     async fn write_data(
@@ -127,7 +168,7 @@ impl MountState {
         let fenced = self.check_fence(origin).await;
         // Pages of an expired session are refused below, with that as the cause.
         if !write.from_cache
-            || self.page_sessions.of(handle.file.inode()) == Some(self.cluster.sessions_lost())
+            || self.cache.get(handle.file.inode(), Inode::session) == Some(self.cluster.sessions_lost())
         {
             fenced?;
         }
@@ -139,6 +180,8 @@ impl MountState {
         if write.unprivileged {
             self.strip_privileges(caller, &handle.file).await?;
         }
+
+        // Hand the bytes to the engine.
         if write.is_append() {
             let landed = handle.file.append(data).await?;
             if landed != write.offset && !handle.uncached {
@@ -148,8 +191,11 @@ impl MountState {
             let author = if write.from_cache { Author::Mapping } else { Author::Thread(caller.pid) };
             cache.as_ref().unwrap_or(&handle.file).written_by(author).write_at(write.offset, data).await?;
         }
+
+        // A lock or earlier writes may have been lost meanwhile.
         self.check_locks_after_write(handle, origin)?;
         handle.check_usable()?;
+
         // For cached files, the kernel requests a sync by itself.
         if handle.uncached && !write.from_cache && (self.options.sync || write.is_sync()) {
             self.sync(handle).await?;
@@ -169,13 +215,14 @@ impl MountState {
             return Ok(());
         }
         let completed = Box::pin(file.complete_direct_write()).await;
-        completed.inspect_err(|_| self.kernel_cache.mark_pages_invalid(file.inode()))
+        completed.inspect_err(|_| self.cache.tell(file.inode(), Event::PagesInvalid))
     }
 
     /// Returns the file for a write-back, bound to the session of the kernel's pages.
     async fn file_for_pages(&self, handle: &FileHandle) -> Result<File> {
         let lost = || ErrorCode::Io.because("writes through a mapping were lost with their session");
-        let file = handle.file.in_session(self.page_sessions.of(handle.file.inode()).ok_or_else(lost)?);
+        let file =
+            handle.file.in_session(self.cache.get(handle.file.inode(), Inode::session).ok_or_else(lost)?);
         if let Some(session) = self.cluster.session_id() {
             // Only to wait until an expiry is known, so that the kernel reports the page.
             let _ = self.cluster.confirm_session(session).await;
@@ -191,44 +238,17 @@ impl MountState {
         tokio::spawn(async move { mount.invalidate_pages(inode, ALL).await });
     }
 
-    /// As [`MountState::read`], around the pages: it returns all that any client has synced. Under a lease, that takes no message.
-    pub(crate) async fn read_direct(&self, handle: &FileHandle, offset: u64, length: usize) -> Result<Bytes> {
-        let inode = handle.file.inode();
-        if !self.cluster.is_leased(&handle.file) && !self.cluster.is_own(inode) && !is_inside(inode) {
-            Box::pin(self.refresh(&handle.file)).await?;
-        }
-        self.read(handle, offset, length).await
-    }
-
-    /// Reads `length` bytes, or fewer at the end of the file.
-    pub(crate) async fn read(&self, handle: &FileHandle, offset: u64, length: usize) -> Result<Bytes> {
-        self.check_locks(handle).await?;
-        if handle.can_change_pages() {
-            handle.file.check_room_for_pages(offset, length as u64).await?;
-        }
-        let data = handle.file.read_at(offset, length).await?;
-        // The writes may have been lost during the read.
-        handle.check_usable()?;
-        // The kernel takes refused pages for clean, and may have evicted them.
-        let (inode, range) = (handle.file.inode(), offset..offset.saturating_add(length as u64));
-        self.check_scope(inode, |_| self.page_sessions.may_be_refused(inode, range))?;
-        if !handle.no_atime {
-            self.record_read(&handle.file.attr());
-        }
-        Ok(data)
-    }
-
     /// Commits written data when a descriptor is being closed, and returns a write-back error to `close`.
     pub(crate) async fn flush(&self, handle: &FileHandle) -> Result<()> {
         let file = &handle.file;
         let flushed =
             if handle.writable { file.close().await.and(handle.check_usable()) } else { file.leave().await };
-        flushed.map(drop).inspect_err(|_| self.kernel_cache.mark_pages_invalid(file.inode()))
+        flushed.map(drop).inspect_err(|_| self.cache.tell(file.inode(), Event::PagesInvalid))
     }
 
     /// As [`MountState::flush`], for a `close` by any thread.
     pub(crate) async fn close_descriptor(&self, caller: Caller, handle: &FileHandle) -> Result<()> {
-        handle.end_rewrites_at_close(caller);
+        handle.end_overwrites_at_close(caller);
         let committed = self.commit_if_writing_through(handle).await;
         self.flush(handle).await.and(committed)
     }
@@ -244,13 +264,13 @@ impl MountState {
     /// Commits written data, or returns the write-back error that the handle has to report.
     async fn commit(&self, handle: &FileHandle) -> Result<()> {
         let committed = handle.file.flush().await;
-        committed.map(drop).inspect_err(|_| self.kernel_cache.mark_pages_invalid(handle.file.inode()))
+        committed.map(drop).inspect_err(|_| self.cache.tell(handle.file.inode(), Event::PagesInvalid))
     }
 
     /// Records that a descriptor of the handle is closed.
     pub(crate) fn note_close(&self, handle: &FileHandle) {
         if !handle.was_closed.swap(true, Ordering::AcqRel) && handle.can_change_pages() {
-            self.page_sessions.note_close(handle.file.inode());
+            self.cache.tell(handle.file.inode(), Event::DescriptorClosed);
         }
     }
 
@@ -262,20 +282,18 @@ impl MountState {
         self.release_loss(&handle);
         self.files.remove(number);
         self.programs.lock().close(inode, number);
-        if handle.page_drop.lock().is_some() && self.kernel_cache.pending_drop(inode).is_some() {
-            // Not even a flush has come, so the open was aborted before the kernel dropped the pages.
-            self.kernel_cache.mark_pages_invalid(inode);
+
+        let is_mappable = handle.can_change_pages();
+        let is_unconfirmed = handle.page_drop.lock().is_some();
+        self.cache.tell(inode, Event::HandleReleased { is_mappable, is_unconfirmed });
+        if is_mappable && !self.cache.get(inode, Inode::is_mappable) {
+            self.lose_refused_pages(inode);
         }
-        if handle.can_change_pages() {
-            self.page_sessions.close(inode);
-            if !self.page_sessions.has(inode) {
-                self.lose_refused_pages(inode);
-            }
-        }
+
         // Mappings may have written after the last close.
         handle.file.end_rewrite();
         if let Err(error) = handle.file.leave().await {
-            self.kernel_cache.mark_pages_invalid(inode);
+            self.cache.tell(inode, Event::PagesInvalid);
             tracing::error!(
                 inode,
                 %error,
@@ -283,9 +301,16 @@ impl MountState {
             );
         }
         self.unlock_closed(&handle, number).await;
-        self.retain_after_release(inode);
+
+        // The loss of its writes may be forgotten with the handle.
+        if !self.has_sound_pages(inode) {
+            self.cache.tell(inode, Event::PagesInDoubt);
+        }
         drop(handle);
-        self.file_ends.release(inode, || self.cluster.opened(inode).is_some());
+        if self.cluster.opened(inode).is_none() {
+            self.cache.tell(inode, Event::Closed);
+        }
+
         // It may have been removed while it was open.
         self.end_loss_if_removed(Some(inode)).await;
         self.free_space().await;

@@ -13,6 +13,7 @@ use cairn_proto::{ErrorCode, ROOT_INODE, Result};
 
 use crate::credentials::{Caller, ROOT};
 use crate::device::reply::Entry;
+use crate::kernel_cache::Inode;
 use crate::kernel_cache::dentries::Name;
 use crate::mount_state::{MountState, node};
 
@@ -31,9 +32,9 @@ impl MountState {
             b".." => {
                 let parent = self.lookup_parent(node.inode()).await?;
                 if let Some((0, _)) = parts(node.inode()) {
-                    self.searches.begin(caller.pid, parent.inode);
+                    self.directories.searches.begin(caller.pid, parent.inode);
                 }
-                (self.aliases.current(parent.inode), parent)
+                (self.cache.get(parent.inode, Inode::current_node), parent)
             }
             _ => return Ok(None),
         };

@@ -9,6 +9,7 @@ use crate::credentials::{Caller, ROOT};
 use crate::device::Node;
 use crate::device::reply::Entry;
 use crate::kernel_cache::dentries::{Dentry, Name};
+use crate::kernel_cache::{Event, Inode};
 use crate::mount_state::{MountState, child};
 
 /// Maximum number of directories above a file whose names are checked. Outdated names may form a circle.
@@ -20,11 +21,11 @@ impl MountState {
         if let Some(entry) = self.by_handle(caller, name).await? {
             return Ok(entry);
         }
-        let _pending = self.dentries.begin_lookup();
+        let _pending = self.cache.dentries.begin_lookup();
         loop {
             let asked = Instant::now();
             let attr = self.cluster.stat(&self.cred(caller), child(name)?, false).await?;
-            if attr.kind() == FileKind::File && self.dentries.is_contested(name) {
+            if attr.kind() == FileKind::File && self.cache.dentries.is_contested(name) {
                 // The kernel does not retry again if this file is gone as well before it is opened.
                 match self.cluster.open_handle(attr.inode).await {
                     // The file stays registered for a while.
@@ -33,9 +34,9 @@ impl MountState {
                     Err(error) => return Err(error),
                 }
             }
-            if self.kernel_cache.may_have_other_acl(&attr) {
+            if self.cache.get(attr.inode, |it| it.may_have_other_acl(&attr)) {
                 self.await_short_reads(attr.inode).await;
-                self.invalidate_attributes(attr.inode, attr.version);
+                self.cache.tell(attr.inode, Event::AttrOutdated(Some(attr.version)));
             }
             let node = self.node_for(caller, name, &attr).await?;
             return Ok(self.entry(name, node, &self.merge_attrs(attr, asked), caller.pid));
@@ -43,13 +44,13 @@ impl MountState {
     }
 
     /// Returns the node for an inode that was found under a name. It is a new alias if the inode has just lost a name
-    /// that the caller may have got ([`crate::kernel_cache::aliases`]).
+    /// that the caller may have got.
     async fn node_for(&self, caller: Caller, (parent, name): Name<'_>, attr: &Attr) -> Result<Node> {
         if self.is_open_with_loss(attr.inode) {
             // The older size must not reach the node of the open descriptors: `sendfile` would end there without asking.
-            return Ok(self.aliases.create(attr.inode));
+            return Ok(self.cache.new_alias(attr.inode));
         }
-        let node = self.aliases.current(attr.inode);
+        let node = self.cache.get(attr.inode, Inode::current_node);
         if !matches!(attr.kind(), FileKind::File | FileKind::Symlink) {
             // The kernel knows a working directory, and the users of a pipe or a socket, by the node.
             return Ok(node);
@@ -57,11 +58,11 @@ impl MountState {
         let may_be_renamed = |old: &Dentry| {
             old.version != attr.version
                 && (old.parent.inode() != parent.inode() || old.name != name)
-                && (old.thread == 0 || caller.pid == 0 || old.thread == caller.pid)
+                && (caller.pid == 0 || old.thread.is_none_or(|thread| thread.get() == caller.pid))
         };
-        for old in self.dentries.of(node, may_be_renamed) {
+        for old in self.cache.dentries.of(node, may_be_renamed) {
             if attr.nlink <= 1 || self.is_lost(&old).await? {
-                return Ok(self.aliases.create(attr.inode));
+                return Ok(self.cache.new_alias(attr.inode));
             }
         }
         Ok(node)
@@ -82,20 +83,20 @@ impl MountState {
     pub(super) async fn check_path(&self, caller: Caller, node: Node, attr: Option<&Attr>) -> Result<()> {
         // A name of any age may lead to a file that has none any more, unless a lookup has just found it.
         let mut is_stale = attr.is_some_and(|attr| attr.nlink == 0)
-            && self.dentries.of(node, |dentry| !dentry.is_cached).is_empty()
-            && self.dentries.reject(node, (node, b""), caller.pid);
+            && self.cache.dentries.of(node, |dentry| !dentry.is_cached).is_empty()
+            && self.cache.dentries.reject(node, (node, b""), caller.pid);
         let (mut at, mut version) = (node, attr.map(|attr| attr.version));
         // Without leases, each name would take a query.
         let depth = if self.cluster.uses_leases() { MAX_DEPTH } else { usize::from(attr.is_some()) };
         for _ in 0..depth {
-            let mut names = self.dentries.of(at, |_| true);
-            if self.entry_ttl.is_exact() && names.iter().any(|dentry| Some(dentry.version) == version) {
+            let mut names = self.cache.dentries.of(at, |_| true);
+            if self.cache.entry_ttl.is_exact() && names.iter().any(|dentry| Some(dentry.version) == version) {
                 // The loans of older names had lapsed before this version was shown.
                 names.retain(|dentry| Some(dentry.version) == version);
             }
             for dentry in names.iter().filter(|dentry| dentry.is_cached && Some(dentry.version) != version) {
                 let name = (dentry.parent, &dentry.name[..]);
-                if self.is_lost(dentry).await? && self.dentries.reject(at, name, caller.pid) {
+                if self.is_lost(dentry).await? && self.cache.dentries.reject(at, name, caller.pid) {
                     is_stale = true;
                 }
             }

@@ -1,6 +1,6 @@
 //! Opening and creating files.
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use cairn_engine::write_back::{Call, Request};
@@ -15,7 +15,7 @@ use crate::device::reply::{DIRECT_IO, Entry, KEEP_CACHE, Opened, PARALLEL_DIRECT
 use crate::device::request::NewMode;
 use crate::handles::FileHandle;
 use crate::kernel_cache::dentries::Name;
-use crate::kernel_cache::versions::PageDrop;
+use crate::kernel_cache::{Decision, Event, Inode, Keep, PageDrop};
 use crate::mount_state::{MountState, child};
 use crate::options::Atime;
 use crate::programs::Program;
@@ -124,6 +124,11 @@ where
     Err(ErrorCode::Stale.because("the name was given to something meanwhile"))
 }
 
+/// Whether a quota has no room for stores into the file's holes, so that the kernel must not cache them.
+async fn has_refused_holes(file: &File) -> bool {
+    file.has_holes_below_quota().await && file.has_refused_holes(false).await
+}
+
 impl MountState {
     /// Opens an existing file. The handle sees all data that any client closed or synced before.
     pub(crate) async fn open(
@@ -138,6 +143,8 @@ impl MountState {
         if (wanted.writable || wanted.truncate) && is_inside(inode) {
             return Err(ErrorCode::ReadOnly.because("a snapshot"));
         }
+
+        // Open the file, and check the caller.
         let asked = Instant::now();
         let file = self.cluster.open_handle(inode).await?;
         // After the descriptor exists, which notices later losses itself.
@@ -149,71 +156,109 @@ impl MountState {
             self.cluster.keep_writable(&file).await?;
         }
         file.confirm(asked);
+
+        // Bring the kernel's size up to date.
         match wanted.truncate {
             true => self.truncate_to_zero(caller, &file, unprivileged).await?,
             false => self.refresh_at_open(&file, &attr, wanted).await?,
         }
-        let may_keep = !(wanted.readable && wanted.writable) || Box::pin(Self::may_keep_holes(&file)).await;
+        let has_refused_holes =
+            wanted.readable && wanted.writable && Box::pin(has_refused_holes(&file)).await;
         self.end_loss(inode, ended);
-        // The mount does not see reads from the kernel's page cache, so a read that updates the access time
-        // must not find pages there.
-        let sets_atime = !wanted.no_atime && self.read_updates_atime(&attr);
-        let retention_before = self.kernel_cache.retention(inode, |retention| *retention);
-        // To drop the changed pages of a mapping, the kernel would have each one committed by itself.
-        let may_be_mapped = self.keeps_pages(inode)
-            || (self.page_sessions.may_be_only_mapped(inode)
-                && self.aliases.all(inode).count() == 1
-                && self.has_page_user(inode));
-        let is_mapped = may_be_mapped && !self.must_drop_pages(inode).await;
-        let is_retained = ((self.retains_pages(inode, attr.size) && !self.has_changed_pages(inode))
-            // The client does not count the overwrites of a delegated file.
-            || (!self.cluster.is_own(inode) && self.has_unchanged_pages(&file, sets_atime)))
-            && !(sets_atime && self.options.atime == Atime::Always);
-        if (is_mapped || is_retained) && sets_atime && wanted.readable {
-            self.record_read(&attr);
-        }
-        // Uncommitted writes have no version yet, and may have bypassed the pages.
-        let is_settled = file.dirty_bytes() == 0 && file.attr().version == attr.version;
-        let are_current =
-            |is_same| ((is_same && is_settled && !sets_atime) || is_mapped || is_retained) && may_keep;
-        let drop =
-            self.kernel_cache.open(inode, (attr.version, self.cluster.content_mark(&file)), are_current);
+
+        // Decide about the pages.
+        let epoch = self.cache.get(inode, |it| it.pages.epoch);
+        let keep = self.pages_to_keep(&file, &attr, wanted).await;
+        let drop = self.record_open(&file, attr.version, if has_refused_holes { Keep::Never } else { keep });
+
         let mut opened = self.opened(caller, file, flags, drop);
-        if self.kernel_cache.retention(inode, |retention| retention.is_outdated_since(&retention_before)) {
+        if self.cache.get(inode, |it| it.pages.epoch) != epoch {
             // A write has gone around the pages, and may not have found this handle.
             opened.flags &= !KEEP_CACHE;
         }
         Ok(opened)
     }
 
+    /// Returns on which condition an open keeps the kernel's pages.
+    async fn pages_to_keep(&self, file: &File, attr: &Attr, wanted: OpenFlags) -> Keep {
+        let inode = attr.inode;
+        // The mount does not see reads from the kernel's page cache, so a read that updates the access time
+        // must not find pages there.
+        let sets_atime = !wanted.no_atime && self.read_updates_atime(attr);
+
+        // To drop the changed pages of a mapping, the kernel would have each one committed by itself.
+        let may_be_mapped = self.cache.get(inode, Inode::keeps_pages)
+            || (self.cache.get(inode, Inode::may_be_only_mapped) && self.has_page_user(inode));
+        if (may_be_mapped && !self.must_drop_pages(inode).await)
+            || self.retains_pages(file, attr.size, sets_atime)
+        {
+            if sets_atime && wanted.readable {
+                self.record_read(attr);
+            }
+            return Keep::Always;
+        }
+
+        // Uncommitted writes have no version yet, and may have bypassed the pages.
+        let is_settled = file.dirty_bytes() == 0 && file.attr().version == attr.version;
+        if is_settled && !sets_atime { Keep::IfSameVersion } else { Keep::Never }
+    }
+
+    /// Whether the pages have the file's content, whatever its version is, and are worth keeping.
+    fn retains_pages(&self, file: &File, size: u64, sets_atime: bool) -> bool {
+        let inode = file.inode();
+        if (sets_atime && self.options.atime == Atime::Always) || !self.has_sound_pages(inode) {
+            return false;
+        }
+
+        // All changes were this mount's, and have passed through them.
+        let session = self.cluster.sessions_lost();
+        if self.cache.get(inode, |it| it.pages.are_retained(size, session)) && !self.has_changed_pages(inode)
+        {
+            return true;
+        }
+
+        // Or only names and attributes have changed. The client does not count the overwrites of a delegated file.
+        !self.cluster.is_own(inode)
+            && self.cluster.content_mark(file).is_some_and(|content| {
+                file.dirty_bytes() == 0 && self.cache.get(inode, |it| it.pages.are_of(content, sets_atime))
+            })
+    }
+
+    /// Returns `None` if the kernel may keep its pages.
+    fn record_open(&self, file: &File, version: u64, keep: Keep) -> Option<PageDrop> {
+        let content = self.cluster.content_mark(file);
+        match self.cache.decide(file.inode(), Event::Opened { version, content, keep }) {
+            Decision::DropAtOpen(drop) => Some(drop),
+            _ => None,
+        }
+    }
+
     /// An open returns no attributes to the kernel, which would go on with its old size.
     async fn refresh_at_open(&self, open: &File, attr: &Attr, wanted: OpenFlags) -> Result<()> {
-        let Attr { inode, version, size, .. } = *attr;
-        let was_sent = self.kernel_cache.latest_is(inode, version);
-        self.kernel_cache.recall_size(attr);
-        let least_size = self.kernel_cache.least_size(inode);
-        // After another client's append, a refresh keeps the pages before the old end.
-        let content = self.cluster.content_mark(open);
-        let unchanged_bytes =
-            self.kernel_cache.retention(inode, |retention| retention.first_changed(content));
-        let is_short = ((!was_sent || least_size == 0) && size > least_size)
-            || ((1..size).contains(&unchanged_bytes) && self.has_changed_pages(inode));
-        let is_old = match self.keeps_pages(inode) {
-            true => self.must_drop_pages(inode).await,
-            // The open itself drops only the pages of its own node.
-            false => is_short || (self.aliases.all(inode).count() > 1 && self.has_changed_pages(inode)),
+        let Attr { inode, version, .. } = *attr;
+        let was_sent = self.cache.get(inode, |it| it.attributes.latest == Some(version));
+        self.cache.tell(inode, Event::Opening(attr));
+
+        let needs_refresh = if self.cache.get(inode, Inode::keeps_pages) {
+            self.must_drop_pages(inode).await
+        } else {
+            let content = self.cluster.content_mark(open);
+            let has_changed_pages = self.has_changed_pages(inode);
+            self.cache.get(inode, |it| it.needs_refresh_at_open(attr, content, has_changed_pages))
         };
-        if is_old {
+        if needs_refresh {
             return self.refresh_pages(open).await;
         }
+
+        // Otherwise it is enough that the kernel asks for attributes.
         let is_current = if self.cluster.is_own(inode) {
             was_sent
         } else {
-            self.kernel_cache.attributes_are(inode, version)
+            self.cache.get(inode, |it| it.attributes.are_of(version))
         };
         if !is_current || (wanted.writable && is_all_hole(attr)) {
             self.await_short_reads(inode).await;
-            self.invalidate_attributes(inode, version);
+            self.cache.tell(inode, Event::AttrOutdated(Some(version)));
         }
         Ok(())
     }
@@ -255,7 +300,7 @@ impl MountState {
             false => create_or_find(create, || self.cluster.stat(&cred, at.clone(), false)).await,
         };
         if created.as_ref().is_err_and(|error| error.code == ErrorCode::Stale) {
-            self.dentries.contest_name(name);
+            self.cache.dentries.contest_name(name);
         }
         let (file, existed) = created?;
         let inode = file.inode();
@@ -269,12 +314,10 @@ impl MountState {
             self.end_loss(inode, ended);
         }
         let attr = file.attr();
-        let drop =
-            self.kernel_cache
-                .open(inode, (attr.version, self.cluster.content_mark(&file)), |is_same| is_same);
+        let drop = self.record_open(&file, attr.version, Keep::IfSameVersion);
         if let Some(drop) = drop.filter(|_| !existed) {
             // A new file has no pages.
-            self.kernel_cache.confirm_drop(inode, drop);
+            self.cache.tell(inode, Event::DropConfirmed(drop));
         }
         Ok((self.created_entry(caller, name, &attr), self.opened(caller, file, flags, drop)))
     }
@@ -289,7 +332,7 @@ impl MountState {
             inode,
             flags,
             request,
-            kernel_size: self.kernel_cache.least_size(inode),
+            kernel_size: self.cache.get(inode, |it| it.size.least),
             process: opener.process(),
             user: opener.user(),
             ..FileEntry::default()
@@ -304,7 +347,7 @@ impl MountState {
     pub(crate) fn confirm_open(&self, handle: &FileHandle) {
         let drop = handle.page_drop.lock().take();
         if let Some(drop) = drop {
-            self.kernel_cache.confirm_drop(handle.file.inode(), drop);
+            self.cache.tell(handle.file.inode(), Event::DropConfirmed(drop));
         }
     }
 
@@ -316,7 +359,7 @@ impl MountState {
             entry.process.map(Program::Process).or(entry.user.map(Program::User)).unwrap_or(Program::Unknown);
         self.programs.lock().open(entry.inode, number, opener);
         if entry.has_lost_exclusive_lock {
-            self.fence.add(number, opener);
+            self.locks.fence.add(number, opener);
         }
         let handle = FileHandle {
             opened_at: file.attr().version,
@@ -328,16 +371,16 @@ impl MountState {
             file,
             readable: wanted.readable,
             writable: wanted.writable,
-            failed_end: AtomicU64::new(0),
-            locked_in: AtomicU64::new(0),
+            failed_end: None.into(),
+            locked_in: None.into(),
             entry: Recorded::new(&self.ledger, [FILE, number, 0], entry),
             was_closed: AtomicBool::new(false),
             no_atime: wanted.no_atime,
             uncached: wanted.uncached(),
         };
-        if handle.can_change_pages() {
-            self.page_sessions.open(entry.inode, || self.cluster.sessions_lost());
-        }
+        // Under the lock, so that an expiry either precedes this or finds the file.
+        let mappable_in = || handle.can_change_pages().then(|| self.cluster.sessions_lost());
+        self.cache.decide_with(entry.inode, || Event::HandleAdded { mappable_in: mappable_in() });
         handle
     }
 
@@ -348,8 +391,7 @@ impl MountState {
         open.prepare_rewrite().await?;
         self.before_truncation(open, 0);
         open.truncate(0).await?;
-        self.kernel_cache.resized(open.inode(), |_| 0);
-        self.outdate_aliases(open.inode());
+        self.cache.tell(open.inode(), Event::Emptied);
         if unprivileged {
             self.strip_privileges(caller, open).await?;
         }

@@ -12,7 +12,7 @@ use cairn_proto::{ErrorCode, Result};
 
 use crate::credentials::Caller;
 use crate::handles::FileHandle;
-use crate::kernel_cache::pages::ALL;
+use crate::kernel_cache::{ALL, Event, Inode};
 use crate::mount_state::MountState;
 
 /// Size up to which files in delegated directories are copied instead of shared, in bytes.
@@ -68,23 +68,25 @@ impl MountState {
         }
         if wanted == (FallocateMode::Room { grow: true }) {
             // After an error, the kernel does not know how far the file has grown.
-            file.take_quota_for(offset, end).await.inspect_err(|_| self.note_bypass(file.inode()))?;
+            file.take_quota_for(offset, end)
+                .await
+                .inspect_err(|_| self.cache.tell(file.inode(), Event::Bypassed))?;
         }
         let attr = match wanted {
             FallocateMode::Room { grow } => file.allocate(grow.then_some(end)).await?,
             FallocateMode::Zeros { grow } => {
                 let cleared =
                     file.written_by(Author::Thread(caller.pid)).clear_range(offset, length, grow).await;
-                handle.record_rewriter();
+                handle.record_overwriter();
                 // A part may be done, and the kernel drops no pages after an error.
-                cleared.inspect_err(|_| self.kernel_cache.mark_pages_invalid(file.inode()))?
+                cleared.inspect_err(|_| self.cache.tell(file.inode(), Event::PagesInvalid))?
             }
         };
         handle.file.learn_since(&attr, asked);
         if wanted == (FallocateMode::Room { grow: true }) {
-            self.kernel_cache.resized(file.inode(), |size| size.max(end));
+            self.cache.tell(file.inode(), Event::Extended { end });
         }
-        self.outdate_aliases(file.inode());
+        self.cache.tell(file.inode(), Event::ContentChanged);
         if allocates && matches!(wanted, FallocateMode::Zeros { .. }) {
             // The whole range is a hole now.
             file.check_room_for(offset, length).await?;
@@ -110,10 +112,10 @@ impl MountState {
         self.strip_for(caller, &to.file).await?;
         let length = length.min(u64::from(u32::MAX));
         let end = to_offset.saturating_add(length.min(from.file.attr().size.saturating_sub(offset)));
-        let _growth = self.file_ends.begin_growth(to.file.inode());
+        let _growth = self.cache.begin_growth(to.file.inode());
         let target = to.file.written_by(Author::Thread(caller.pid));
         let cloned = from.file.clone_range(offset, &target, to_offset, length).await;
-        to.record_rewriter();
+        to.record_overwriter();
         let cloned = match cloned {
             // The kernel writes the data instead.
             Err(error)
@@ -122,13 +124,13 @@ impl MountState {
             {
                 return Err(ErrorCode::NotSupported.because("only writes can use the claimed room"));
             }
-            cloned => cloned.inspect_err(|_| self.kernel_cache.mark_pages_invalid(to.file.inode()))?,
+            cloned => cloned.inspect_err(|_| self.cache.tell(to.file.inode(), Event::PagesInvalid))?,
         };
         if cloned > 0 {
             self.before_growth(to.file.inode(), to_offset + cloned).await;
         }
-        self.outdate_aliases(to.file.inode());
-        if self.aliases.all(to.file.inode()).count() > 1 {
+        self.cache.tell(to.file.inode(), Event::ContentChanged);
+        if self.cache.get(to.file.inode(), Inode::has_aliases) {
             Box::pin(self.drop_outdated_pages(to.file.inode(), ALL, None)).await;
         }
         u32::try_from(cloned).map_err(|_| ErrorCode::Malformed.because("more bytes cloned than requested"))

@@ -21,7 +21,7 @@ const CAPABILITY: &[u8] = b"security.capability";
 /// Prefix of the names of access control lists.
 const ACL_PREFIX: &[u8] = b"system.posix_acl_";
 const ACCESS_LIST: &[u8] = b"system.posix_acl_access";
-/// Not stored: changes with each overwrite, fails with `EBUSY` during a rewrite, and is `mixed` in a snapshot of one. The copy
+/// Not stored: changes with each overwrite, fails with `EBUSY` while one is unfinished, and is `mixed` in a snapshot of one. The copy
 /// commands read it, because the kernel cannot show them a writer on another mount.
 const CONTENT_VERSION: &[u8] = b"system.cairn.content_version";
 const SETGID: u32 = 0o2000;
@@ -37,7 +37,9 @@ impl MountState {
     /// Returns the value of one attribute.
     pub(crate) async fn getxattr(&self, caller: Caller, inode: u64, name: Bytes) -> Result<Bytes> {
         // Read by every `ls` and before every exec, or at every permission check: not worth a namenode call.
-        if name == CAPABILITY || (name.starts_with(ACL_PREFIX) && self.kernel_cache.has_no_acl(inode)) {
+        if name == CAPABILITY
+            || (name.starts_with(ACL_PREFIX) && self.cache.get(inode, |it| it.attributes.has_no_acl()))
+        {
             return Err(ErrorCode::NoAttribute.into());
         }
         if name == HAS_LOSSES {
@@ -52,7 +54,7 @@ impl MountState {
                 _ => Err(ErrorCode::Busy.into()),
             };
         }
-        if name == ACCESS_LIST && self.attr_ttl.is_exact() {
+        if name == ACCESS_LIST && self.cache.attr_ttl.is_exact() {
             return self.access_list(inode).await;
         }
         let value = self.cluster.get_xattr(&self.cred(caller), node(inode), name.clone()).await;
@@ -71,13 +73,13 @@ impl MountState {
         let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
         // Changes of a delegated directory make no new version here.
         let is_kept = attr.kind() == FileKind::Directory && !attr.delegated;
-        let known = self.directory_acls.0.lock().get(&inode).cloned();
+        let known = self.directories.acls.0.lock().get(&inode).cloned();
         if let Some((_, list)) = known.filter(|(version, _)| is_kept && *version == attr.version) {
             return Ok(list);
         }
         let list = self.cluster.get_xattr(&ROOT, node(inode), Bytes::from_static(ACCESS_LIST)).await?;
         if is_kept {
-            let mut lists = self.directory_acls.0.lock();
+            let mut lists = self.directories.acls.0.lock();
             if lists.len() >= MAX_ACLS {
                 lists.clear();
             }

@@ -21,6 +21,7 @@ use crate::device::reply::Reply;
 use crate::device::request::{Header, Operation};
 use crate::device::{REQUEST_BYTES, Received};
 use crate::interrupts::{InterruptTarget, RequestGuard, Signal};
+use crate::kernel_cache::Event;
 use crate::mount_state::MountState;
 
 /// A request that is not answered yet. If it is dropped, as by a panic, the program gets `EIO`.
@@ -40,7 +41,7 @@ impl Unanswered {
         let result = std::mem::replace(&mut self.result, Ok(Reply::Empty)).map(Reply::encode);
         let errno = result.as_ref().err().copied().unwrap_or(0);
         // Before the reply, so that a program finds its own call in the metrics.
-        self.mount.op_metrics.answered(self.header.opcode, errno, self.since.elapsed());
+        self.mount.requests.metrics.answered(self.header.opcode, errno, self.since.elapsed());
         self.mount.device.answer(self.header.unique, result.as_deref().map_err(|_| errno));
     }
 }
@@ -71,7 +72,7 @@ fn resident_buffer() -> Vec<u8> {
 
 /// Serves requests until the file system is unmounted. Several threads do so at once.
 pub(crate) fn run(mount: &Arc<MountState>, runtime: &Handle) -> io::Result<()> {
-    let (mut buffer, reader) = (resident_buffer(), mount.readers.join());
+    let (mut buffer, reader) = (resident_buffer(), mount.requests.readers.join());
     loop {
         reader.wait_for_turn();
         match mount.device.receive(&mut buffer)? {
@@ -90,9 +91,9 @@ pub(crate) fn accept(mount: &Arc<MountState>, runtime: &Handle, message: &[u8]) 
         .ok_or_else(|| io::Error::other("a request of the kernel has no header"))?
     {
         (_, Operation::Forget(nodes)) => {
-            mount.aliases.forget(&nodes);
-            mount.kernel_cache.forget(&nodes);
-            mount.last_attrs.forget(&nodes);
+            for (node, count) in nodes {
+                mount.cache.tell(node.inode(), Event::Forgotten(node, count));
+            }
         }
         (header, Operation::Interrupt { unique }) => interrupt(mount, runtime, header, unique),
         (header, operation) => begin(mount, runtime, (header, operation), message),
@@ -132,8 +133,8 @@ fn begin(
     };
     let read = match operation {
         Operation::Read { offset, size, is_direct, .. } => {
-            let end = if is_direct { 0 } else { offset.saturating_add(size.into()) };
-            Some(mount.pending_reads.begin(header.node.inode(), end))
+            let end = (!is_direct).then_some(offset.saturating_add(size.into()));
+            Some(mount.cache.begin_read(header.node.inode(), end))
         }
         _ => None,
     };
@@ -150,9 +151,9 @@ fn begin(
     let user = header.caller.user().unwrap_or_else(|| rustix::process::geteuid().as_raw());
     serve(runtime, cairn_engine::for_user(user, Request::scope(header.number(), executed)), || {
         let Header { unique, caller, .. } = header;
-        let guard = mount.interrupts.register(unique, caller.pid, effect, signal);
+        let guard = mount.requests.interrupts.register(unique, caller.pid, effect, signal);
         if is_close {
-            let (interrupts, cluster) = (mount.interrupts.clone(), mount.cluster.clone());
+            let (interrupts, cluster) = (mount.requests.interrupts.clone(), mount.cluster.clone());
             let aborts =
                 async move { interrupts.wait_for_abort_of_close(unique, || cluster.silent_for()).await };
             abort_if(mount, runtime, unique, aborts);
@@ -163,12 +164,12 @@ fn begin(
 
 /// Handles a signal to the thread that waits for the request `unique`.
 fn interrupt(mount: &MountState, runtime: &Handle, header: Header, unique: u64) {
-    match mount.interrupts.interrupt(unique) {
+    match mount.requests.interrupts.interrupt(unique) {
         // The kernel sends the interrupt again, unless the request has been answered.
         InterruptTarget::Unknown => mount.device.answer(header.unique, Err(libc::EAGAIN)),
         InterruptTarget::Handled => {}
         InterruptTarget::Watch => {
-            let (interrupts, cluster) = (mount.interrupts.clone(), mount.cluster.clone());
+            let (interrupts, cluster) = (mount.requests.interrupts.clone(), mount.cluster.clone());
             let aborts = async move { interrupts.wait_for_abort(unique, || cluster.silent_for()).await };
             abort_if(mount, runtime, unique, aborts);
         }

@@ -18,7 +18,7 @@ use crate::credentials::Caller;
 use crate::device::reply::{Listing, Opened, Reply};
 use crate::device::request::{Change, Header, Lock, OP_NAMES, Operation};
 use crate::interrupts::{Effect, Signal};
-use crate::kernel_cache::pages::ALL;
+use crate::kernel_cache::ALL;
 use crate::locks::LockOwner;
 use crate::losses::ACCEPT_LOSS;
 use crate::mount_state::MountState;
@@ -88,7 +88,7 @@ fn gap_of_change(mount: &MountState, inode: u64, operation: &Operation) -> Optio
         SetAttr { change, .. } if change.size.is_some() => 0,
         _ => return None,
     };
-    Some(mount.kernel_cache.least_size(inode)..end)
+    Some(mount.cache.get(inode, |it| it.size.least)..end)
 }
 
 fn adds_name(operation: &Operation) -> bool {
@@ -131,10 +131,7 @@ pub(super) async fn execute(
     operation: Operation,
     signal: Option<&Signal>,
 ) -> Result<Reply, i32> {
-    if let Some(reply) = mount
-        .reply_to_sync_thread(&header, &operation)
-        .or_else(|| mount.reply_to_own_call(&header, &operation))
-    {
+    if let Some(reply) = mount.reply_to_own_call(&header, &operation) {
         return Ok(reply);
     }
     if mount.activity.has_ended() && !matches!(&operation, Operation::Write { write, .. } if write.from_cache)
@@ -150,7 +147,7 @@ pub(super) async fn execute(
         );
         Err(libc::EIO)
     };
-    let is_in_doubt = header.is_resent() && mount.is_in_doubt;
+    let is_in_doubt = header.is_resent() && mount.requests.is_in_doubt;
     if header.is_resent()
         && matches!(operation, Operation::Open { .. } | Operation::Create { .. } | Operation::OpenDir { .. })
     {
@@ -167,7 +164,7 @@ pub(super) async fn execute(
     };
     let is_call = !matches!(&operation, Operation::Write { write, .. } if write.from_cache);
     let _change = (is_call && is_unrepeatable(&operation))
-        .then(|| mount.fence.begin_change(header.number(), header.caller));
+        .then(|| mount.locks.fence.begin_change(header.number(), header.caller));
     let gap = gap_of_change(mount, header.node.inode(), &operation);
     check_change(mount, header.caller, &operation)
         .await
@@ -186,7 +183,7 @@ pub(super) async fn execute(
             if let Some(gap) = gap {
                 mount.after_own_change(header.node, gap).await;
             }
-            mount.last_attrs.record(header.node, &reply);
+            mount.cache.note_reply(header.node, &reply);
             return Ok(reply);
         }
         Err(Failure::Errno(errno)) => return Err(errno),
@@ -198,11 +195,13 @@ pub(super) async fn execute(
         Box::pin(mount.drop_outdated_pages(header.node.inode(), ALL, None)).await;
     }
     if error.code == ErrorCode::Stale {
-        mount.dentries.contest(header.node);
+        mount.cache.dentries.contest(header.node);
     }
     match errno(name, header.node.inode(), &error) {
         // After any other error, such a kernel takes the name to be gone, and unmounts what is mounted below it.
-        libc::ETIMEDOUT | libc::EIO if is_lookup && mount.kernel_minor < KEEPS_NAMES => Err(libc::EINTR),
+        libc::ETIMEDOUT | libc::EIO if is_lookup && mount.fixed.kernel_minor < KEEPS_NAMES => {
+            Err(libc::EINTR)
+        }
         errno => Err(errno),
     }
 }
@@ -224,7 +223,7 @@ async fn reply(
         handle.check_usable()?;
         Ok(handle)
     };
-    let directory = |handle| mount.directories.get(handle).ok_or(Failure::Errno(libc::EBADF));
+    let directory = |handle| mount.directories.open.get(handle).ok_or(Failure::Errno(libc::EBADF));
     let removed =
         |change| move |error| mount.attr_of_removed(node, change, error).map(|stat| (stat, Duration::ZERO));
     let is_removed = |error: &Error| mount.is_removed(node, error);
@@ -321,7 +320,7 @@ async fn reply(
         }
         Sync { handle } => {
             let synced = file(handle)?;
-            synced.end_rewrites_at_sync();
+            synced.end_overwrites_at_sync();
             done(mount.sync(&synced).await?)
         }
         Release { handle } => {
@@ -330,7 +329,7 @@ async fn reply(
         }
         OpenDir { flags } => {
             let handle = mount.opendir(caller, node, flags).await?;
-            if !mount.interrupts.complete(unique) {
+            if !mount.requests.interrupts.complete(unique) {
                 mount.releasedir(handle);
                 return Err(Failure::Errno(libc::EINTR));
             }
@@ -408,7 +407,7 @@ async fn reply(
 
 /// The kernel never closes a handle that it did not get, so that of an aborted request is released here.
 async fn deliver(mount: &Arc<MountState>, unique: u64, opened: Opened) -> Result<Opened, Failure> {
-    if mount.interrupts.complete(unique) {
+    if mount.requests.interrupts.complete(unique) {
         return Ok(opened);
     }
     mount.release(opened.handle).await;

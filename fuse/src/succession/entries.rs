@@ -121,7 +121,7 @@ pub(crate) struct FileEntry {
     pub has_lost_exclusive_lock: bool,
     #[prost(message, optional, tag = "12")]
     pub pages: Option<PagesEntry>,
-    /// The thread with an unfinished rewrite through it; 0: several, a mapping, or an unknown one.
+    /// The thread with an unfinished overwrite through it; 0: several, a mapping, or an unknown one.
     #[prost(uint32, optional, tag = "13")]
     pub rewriter: Option<u32>,
     /// The process that has opened it or, if the kernel has named none, the user.

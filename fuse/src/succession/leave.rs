@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::KEPT_FILES;
 use super::entries::{DIRECTORY, DirectoryEntry, LEFT, LeftEntry};
 use super::ledger::Ledger;
-use crate::kernel_cache::pages::ALL;
+use crate::kernel_cache::ALL;
 use crate::mount_state::MountState;
 use crate::requests::dispatch;
 
@@ -27,15 +27,23 @@ const BETWEEN_ATTEMPTS: Duration = Duration::from_millis(50);
 /// Interval between two looks at the requests that have begun.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
+/// How far a process is that ends without a successor.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Serving,
+    /// Requests fail, except the write-back of pages.
+    TakingPages,
+    /// That write-back is over, too.
+    Ended,
+}
+
 /// The work that has to end before the process may.
 #[derive(Default)]
 pub(crate) struct Activity {
     /// Number of requests that have begun and are not answered: those that do not wait for a lock, and those that do.
     requests: [AtomicUsize; 2],
-    /// The process ends without a successor, so requests fail, except the write-back of pages.
-    has_ended: AtomicBool,
-    /// That write-back is over, too.
-    has_all_pages: AtomicBool,
+    phase: Mutex<Phase>,
     /// The process may be killed without a successor, so replies wait until delegated changes are applied.
     pub writes_through: AtomicBool,
     /// A request has come that no predecessor had read.
@@ -61,12 +69,14 @@ impl Activity {
 
     /// Has further requests refused, and waits for those that may change something.
     async fn end(&self) {
-        self.has_ended.store(true, Ordering::SeqCst);
+        if !self.has_ended() {
+            *self.phase.lock() = Phase::TakingPages;
+        }
         self.until_answered(false).await;
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.has_ended.load(Ordering::SeqCst)
+        *self.phase.lock() != Phase::Serving
     }
 
     async fn until_answered(&self, waits_for_lock: bool) {
@@ -104,7 +114,7 @@ impl Drop for Leaving {
         for message in passed_on.unwrap_or_default() {
             dispatch::begin_again(mount, &self.runtime, &message);
         }
-        mount.readers.unpause();
+        mount.requests.readers.unpause();
     }
 }
 
@@ -120,7 +130,7 @@ impl MountState {
     /// gets `SIGBUS`.
     pub(crate) async fn refuse_requests(&self) {
         self.activity.end().await;
-        for inode in self.page_sessions.inodes() {
+        for inode in self.cache.mappable() {
             if let Err(error) = self.invalidate_pages(inode, ALL).await {
                 self.cluster.add_loss(inode, error.into());
             }
@@ -130,13 +140,13 @@ impl MountState {
             }
         }
         self.activity.until_answered(false).await;
-        self.activity.has_all_pages.store(true, Ordering::SeqCst);
+        *self.activity.phase.lock() = Phase::Ended;
     }
 
     /// Returns the files whose pages [`MountState::refuse_requests`] is waiting for.
     pub(crate) fn awaited_pages(&self) -> Vec<u64> {
-        let is_waiting = self.activity.has_ended() && !self.activity.has_all_pages.load(Ordering::SeqCst);
-        if is_waiting { self.page_sessions.inodes() } else { Vec::new() }
+        let is_waiting = *self.activity.phase.lock() == Phase::TakingPages;
+        if is_waiting { self.cache.mappable() } else { Vec::new() }
     }
 
     /// Returns copies of the descriptors of the device and the ledger.
@@ -175,14 +185,14 @@ impl MountState {
         let mut leaving =
             Leaving { mount: self.clone(), runtime: Handle::current(), notifying: None, has_left: false };
         let Ok(_no_syncs) = timeout(wait, self.activity.syncing.write()).await else { return Ok(None) };
-        self.readers.pause().await;
+        self.requests.readers.pause().await;
         if timeout(wait, self.activity.until_answered(false)).await.is_err() {
             return Ok(None);
         }
         self.commit_or_lose().await?;
         // Last, when the cluster has just answered: a lock request that is ended without an answer is in doubt.
         *self.activity.passed_on.lock() = Some(Vec::new());
-        self.interrupts.pass_on_lock_waits();
+        self.requests.interrupts.pass_on_lock_waits();
         let quiet = async {
             self.activity.until_answered(true).await;
             self.locks.until_no_request().await;

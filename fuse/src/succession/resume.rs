@@ -27,6 +27,8 @@ use super::replay_memory::{log_bytes, new_log, open_log};
 use crate::device::attach::{clone_device, fixed_options};
 use crate::device::kernel::Kernel;
 use crate::device::{Device, Node};
+use crate::handles::FileHandle;
+use crate::kernel_cache::{ALL, Event};
 use crate::locks::LockOwner;
 use crate::losses::{keep_in_ledger, lost};
 use crate::mount::{MountHandle, start_tasks, start_threads};
@@ -189,8 +191,8 @@ impl Inheritance {
             return Err(ErrorCode::WrongCluster.because(detail));
         }
         let mut succession = cluster.succession(self.files.iter().map(|(_, file)| file.inode).collect());
-        let in_rewrite = self.files.iter().filter(|(_, file)| file.rewriter.is_some());
-        succession.rewritten.extend(in_rewrite.map(|(_, file)| file.inode));
+        let in_overwrite = self.files.iter().filter(|(_, file)| file.rewriter.is_some());
+        succession.rewritten.extend(in_overwrite.map(|(_, file)| file.inode));
         let session = succession.session().await?;
         // Before it gets anything: this process may end, too.
         let [sessions, of_successors] =
@@ -327,9 +329,11 @@ impl Inheritance {
             MountState::new(cluster, options, (self.device, &self.mount), self.ledger, self.is_in_doubt);
         mount.restore_files(&self.files, files);
         for (key, entry) in self.directories {
-            mount.directories.insert_as(key[1], mount.directory_handle(key[1], entry));
+            mount.directories.open.insert_as(key[1], mount.directory_handle(key[1], entry));
         }
-        mount.aliases.restore(self.aliases.into_iter().map(|(key, references)| (Node(key[1]), references)));
+        mount
+            .cache
+            .inherit_nodes(self.aliases.into_iter().map(|(key, references)| (Node(key[1]), references)));
         let mut released = Vec::new();
         for (key, mut held) in self.locks {
             let owner = LockOwner::of_key(key);
@@ -343,7 +347,7 @@ impl Inheritance {
             let mut programs: Vec<Program> = lockers.map(|range| Program::Process(range.pid)).collect();
             for handle in held.handles.iter().filter_map(|&number| mount.files.get(number)) {
                 programs.push(handle.opener);
-                handle.locked_in.store(held.session, Ordering::Release);
+                *handle.locked_in.lock() = Some(held.session);
             }
             released.extend((held.is_releasing || held.handles.is_empty()).then_some(owner));
             mount.locks.restore(owner, held);
@@ -353,7 +357,9 @@ impl Inheritance {
         expired.iter().for_each(|&old| drop(mount.session_lost(old)));
         // A successor's session counts only if it had inherited the one of the pages, which is then missing as well.
         if expired.iter().any(|old| !self.of_successors.contains(old)) {
-            mount.page_sessions.expire_all();
+            for inode in mount.cache.mappable() {
+                mount.cache.tell(inode, Event::InheritedSessionExpired);
+            }
             mount.discard_expired_pages();
         }
         if mount.cluster.session_id() != Some(session) {
@@ -375,7 +381,7 @@ impl MountState {
         if let Some(number) = self.files.find(|handle| handle.entry.get().request == request) {
             self.release(number).await;
         }
-        if let Some(number) = self.directories.find(|handle| handle.entry.get().request == request) {
+        if let Some(number) = self.directories.open.find(|handle| handle.entry.get().request == request) {
             self.releasedir(number);
         }
     }
@@ -389,10 +395,7 @@ impl MountState {
             };
             // Not the cluster's size, which others may have raised. Nor zero: the byte that raises a size must not be stored over
             // one that is mapped.
-            self.kernel_cache.resized(entry.inode, |size| size.max(entry.kernel_size));
-            self.file_ends.note_unsure(entry.inode);
-            // Only for the next refresh. After a notification, the kernel would ignore the sizes in the replies to repeated requests.
-            self.kernel_cache.mark_pages_invalid(entry.inode);
+            self.cache.tell(entry.inode, Event::Inherited { size: entry.kernel_size });
             if entry.has_lost_names {
                 file.inherit_lost_changes();
             }
@@ -404,13 +407,27 @@ impl MountState {
             }
             if handle.file.loss().is_some() {
                 // The ledger does not say which pages were refused.
-                self.page_sessions.note_refused(handle.file.inode(), 0..u64::MAX);
+                self.cache.tell(handle.file.inode(), Event::WriteBackRefused(ALL));
             }
             self.note_close(&handle);
             self.files.insert_as(key[1], handle);
         }
         self.files.all().iter().for_each(|handle| self.inherit_pages(handle));
-        self.inherit_rewrites();
-        self.kernel_cache.note_inherited();
+        self.inherit_overwrites();
+    }
+
+    /// Keeps the pages from the time of a predecessor, if the file is as that has recorded it.
+    fn inherit_pages(&self, handle: &FileHandle) {
+        let (attr, entry) = (handle.file.attr(), handle.entry.get());
+        let Some(pages) = entry.pages.filter(|_| !entry.is_revoked && handle.file.loss().is_none()) else {
+            return;
+        };
+        if pages.is_mapped {
+            self.cache.tell(attr.inode, Event::WriteBackBegan);
+        }
+        if (pages.version, pages.mtime_ns) == (attr.version, attr.mtime_ns) {
+            self.cache.tell(attr.inode, Event::PagesInherited(&attr));
+            self.cache.tell(attr.inode, Event::AttrForced(&self.kernel_attr(&attr)));
+        }
     }
 }

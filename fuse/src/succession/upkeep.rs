@@ -2,29 +2,33 @@
 
 use std::sync::atomic::Ordering;
 
-use super::entries::{IN_DOUBT, LOST_NAMES, SESSIONS, SessionsEntry, UNREPORTED_LOSS, UnreportedLossEntry};
+use super::entries::{
+    IN_DOUBT, LOST_NAMES, PagesEntry, SESSIONS, SessionsEntry, UNREPORTED_LOSS, UnreportedLossEntry,
+};
+use crate::handles::FileHandle;
+use crate::kernel_cache::Inode;
 use crate::mount_state::MountState;
 
 impl MountState {
     /// Records the session, the kernel's sizes of files, and the losses that are still to be reported.
     pub(crate) fn update_ledger(&self) {
         for handle in self.files.all() {
-            handle.record_rewriter();
-            let kernel_size = self.kernel_cache.least_size(handle.file.inode());
+            handle.record_overwriter();
+            let kernel_size = self.cache.get(handle.file.inode(), |it| it.size.least);
             handle.entry.update(|entry| {
                 entry.has_lost_names = handle.file.has_lost_changes();
                 entry.kernel_size = kernel_size;
                 entry.pages = self.pages_entry(&handle);
             });
         }
-        for handle in self.directories.all() {
+        for handle in self.directories.open.all() {
             handle.entry.update(|entry| entry.has_lost_names = handle.names.has_lost_changes());
         }
         self.ledger.put([LOST_NAMES, 0, 0], &self.cluster.has_unreported_lost_changes());
         let cause = self.cluster.loss_of_closed_file().map(Into::into);
         self.ledger.put([UNREPORTED_LOSS, 0, 0], &UnreportedLossEntry { is_lost: cause.is_some(), cause });
         // The kernel sends the repeated requests first, and those in doubt are answered without a wait.
-        if self.is_in_doubt
+        if self.requests.is_in_doubt
             && self.activity.has_new_requests.load(Ordering::Relaxed)
             && self.activity.requests(false).load(Ordering::SeqCst) == 0
         {
@@ -41,5 +45,21 @@ impl MountState {
             entry.sessions.push(session);
             self.ledger.put([SESSIONS, 0, 0], &entry);
         }
+    }
+
+    /// Returns what a successor needs to keep the pages.
+    fn pages_entry(&self, handle: &FileHandle) -> Option<PagesEntry> {
+        // First, so that the checks cover this version.
+        let attr = handle.can_change_pages().then(|| handle.file.attr())?;
+        let inode = attr.inode;
+        let stat = self.kernel_attr(&attr);
+        let are_current = self.cache.get(inode, Inode::keeps_pages)
+            && !self.has_changed_pages(inode)
+            && self.cache.get(inode, |it| it.can_ignore(&stat));
+        are_current.then_some(PagesEntry {
+            version: attr.version,
+            mtime_ns: attr.mtime_ns,
+            is_mapped: self.cache.get(inode, Inode::is_mapped),
+        })
     }
 }

@@ -15,7 +15,7 @@ use futures::future::join_all;
 
 use super::{LockRequest, RELEASE_RETRY_DELAY, is_in_doubt, whole_file};
 use crate::handles::FileHandle;
-use crate::kernel_cache::kernel_inode::RootLock;
+use crate::kernel_cache::RootLock;
 use crate::locks::LockOwner;
 use crate::mount_state::MountState;
 use crate::programs::Program;
@@ -37,7 +37,7 @@ impl MountState {
         thread: u32,
     ) -> Result<Option<Error>> {
         let inode = request.owner.inode;
-        handle.end_rewrite_of(thread);
+        handle.end_overwrite_of(thread);
         // Each attempt to commit takes a while to fail, and programs make hundreds of requests before they give up.
         let is_starved = self.cluster.is_full()
             && self.locks.has_waiting_releases()
@@ -58,8 +58,8 @@ impl MountState {
         }
         let covered = self.covered_files(request.owner);
         let written = self.write_covered_pages(&covered).await;
-        handle.end_rewrite_of_mapping();
-        self.end_rewrites_at_unlock(thread, &covered).await;
+        handle.end_overwrite_of_mapping();
+        self.end_overwrites_at_unlock(thread, &covered).await;
         let commit =
             async { if is_starved { Err(no_space()) } else { self.commit_covered(request.owner).await } };
         let (own, others) = tokio::join!(flush, commit);
@@ -124,7 +124,7 @@ impl MountState {
         let Some(process) = program.process().filter(|it| !self.programs.lock().listed.contains(it)) else {
             return;
         };
-        let device_number = self.device_number.clone();
+        let device_number = self.fixed.device_number.clone();
         let inodes =
             tokio::task::spawn_blocking(move || crate::proc::open_inodes(process, &device_number)).await;
         let mut programs = self.programs.lock();
@@ -172,8 +172,9 @@ impl MountState {
 
     /// Returns the covered files of which another client may have a later state than the kernel.
     fn outdated_files(&self, owner: LockOwner) -> Vec<File> {
-        let has_current_pages =
-            |inode| !self.has_changed_pages(inode) && self.kernel_cache.pending_drop(inode).is_none();
+        let has_current_pages = |inode| {
+            !self.has_changed_pages(inode) && self.cache.get(inode, |it| it.pages.pending_drop).is_none()
+        };
         let is_leased = |inode| self.cluster.opened(inode).is_some_and(|file| self.cluster.is_leased(&file));
 
         let own = self.locks.programs_of(owner);

@@ -10,7 +10,7 @@ use cairn_proto::{ErrorCode, Result};
 use parking_lot::Mutex;
 
 use crate::credentials::Caller;
-use crate::kernel_cache::pages::ALL;
+use crate::kernel_cache::{ALL, Inode};
 use crate::mount_state::MountState;
 use crate::programs::Program;
 
@@ -66,13 +66,13 @@ impl MountState {
             return Ok(());
         }
         // Another thread may have read the request of the last close.
-        self.readers.catch_up().await;
+        self.requests.readers.catch_up().await;
         self.check_fence_now(origin)
     }
 
     /// As [`MountState::check_fence_now`], for the request that the calling task executes.
     pub(crate) fn check_fence_of_request(&self) -> Result<()> {
-        let caller = self.fence.callers.lock().get(&Request::current()).copied();
+        let caller = self.locks.fence.callers.lock().get(&Request::current()).copied();
         caller.map_or(Ok(()), |caller| self.check_fence_now(Origin::Call(caller)))
     }
 
@@ -84,7 +84,7 @@ impl MountState {
             // Another thread is handling the expiry, and may have dropped the uncommitted writes already.
             self.raise_fence(session);
         }
-        if self.fence.lost.lock().is_empty() {
+        if self.locks.fence.lost.lock().is_empty() {
             return Ok(());
         }
 
@@ -94,6 +94,7 @@ impl MountState {
         };
         let applies = |handle: u64| matches!(origin, Origin::Pages(_)) || self.files.get(handle).is_some();
         if self
+            .locks
             .fence
             .lost
             .lock()
@@ -111,7 +112,7 @@ impl MountState {
     pub(super) fn raise_fence(&self, session: u64) {
         for (number, programs) in self.locks.exclusive_in(session) {
             // Under the lock, so that a release either precedes this or finds the number.
-            let mut lost = self.fence.lost.lock();
+            let mut lost = self.locks.fence.lost.lock();
             let Some(handle) = self.files.get(number) else { continue };
             lost.entry(number).or_default().extend(&programs);
             drop(lost);
@@ -126,15 +127,15 @@ impl MountState {
 
     /// To be called after a handle is removed.
     pub(super) async fn lower_fence(&self, number: u64) {
-        let Some(programs) = self.fence.lost.lock().get(&number).cloned() else { return };
+        let Some(programs) = self.locks.fence.lost.lock().get(&number).cloned() else { return };
         // Pages that were changed under the lost lock have to be refused, too.
         let mut inodes = self.programs.lock().files_of(&programs);
-        inodes.retain(|&inode| self.page_sessions.has(inode));
+        inodes.retain(|&inode| self.cache.get(inode, Inode::is_mappable));
         for inode in inodes {
             if let Err(error) = self.invalidate_pages(inode, ALL).await {
                 tracing::warn!(inode, %error, "pages not dropped after a lost lock");
             }
         }
-        self.fence.lost.lock().remove(&number);
+        self.locks.fence.lost.lock().remove(&number);
     }
 }

@@ -1,7 +1,6 @@
 //! Locks: granted by the cluster, waited for here, released when their files are closed.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cairn_engine::Locked;
@@ -15,6 +14,7 @@ use self::fence::Origin;
 use self::waits::{MAX_QUERY_DELAY, interrupt_at, is_in_doubt, sleep_or_signal, until_free, with_deadline};
 use crate::handles::FileHandle;
 use crate::interrupts::{INTERRUPT_TIMEOUT, Signal};
+use crate::kernel_cache::Event;
 use crate::locks::{LockOwner, ReleaseState, Waiter};
 use crate::mount_state::MountState;
 use crate::programs::Program;
@@ -111,7 +111,7 @@ impl MountState {
         }
         self.locks.add_programs(request.owner, [request.program]);
         self.list_inherited_files(request.program).await;
-        let deadline = self.request_timeout.max_duration().map(|within| Instant::now() + within);
+        let deadline = self.requests.timeout.max_duration().map(|within| Instant::now() + within);
         // The next holder of the lock must see the data written under it.
         let flush = with_deadline(deadline, self.flush_locked(&handle, request, thread));
         let (lack_of_room, flushed) = match request.range.mode() {
@@ -341,14 +341,14 @@ impl MountState {
                     if request.range.mode() != LockMode::Unlocked {
                         if let Some(handle) = mount.files.get(request.handle) {
                             mount.locks.add_programs(request.owner, [request.program, handle.opener]);
-                            handle.locked_in.store(*session, Ordering::Release);
+                            *handle.locked_in.lock() = Some(*session);
                             handle.file.learn_since(attr, asked);
                             mount.confirm_open(&handle);
                         }
                         let inode = request.owner.inode;
-                        if !mount.kernel_cache.attributes_are(inode, attr.version) {
+                        if !mount.cache.get(inode, |it| it.attributes.are_of(attr.version)) {
                             mount.await_short_reads(inode).await;
-                            mount.invalidate_attributes(inode, attr.version);
+                            mount.cache.tell(inode, Event::AttrOutdated(Some(attr.version)));
                         }
                         mount.refresh_changed_pages(inode).await;
                         refreshed = mount.refresh_covered(request.owner).await;
@@ -412,7 +412,7 @@ impl MountState {
     /// Releases the locks that belong to a handle, because its last descriptor is closed.
     pub(crate) async fn unlock_closed(self: &Arc<MountState>, handle: &FileHandle, number: u64) {
         self.lower_fence(number).await;
-        if handle.locked_in.load(Ordering::Acquire) == 0 {
+        if handle.locked_in.lock().is_none() {
             return;
         }
         for owner in self.locks.handle_closed(handle.file.inode(), number) {
@@ -457,8 +457,10 @@ impl MountState {
 
     /// Fails if the handle's locks are lost; waits while it is unknown whether they are.
     pub(crate) async fn check_locks(&self, handle: &FileHandle) -> Result<()> {
-        let session = handle.locked_in.load(Ordering::Acquire);
-        if session != 0 && !handle.has_lost_locks() {
+        let session = *handle.locked_in.lock();
+        if let Some(session) = session
+            && !handle.has_lost_locks()
+        {
             match self.cluster.confirm_session(session).await {
                 Err(error) if error.code != ErrorCode::SessionExpired => return Err(error),
                 // Handles with lost locks are marked by now.
@@ -511,7 +513,7 @@ impl MountState {
             // In this order, so that a write in between discards itself.
             handle.entry.update(|entry| entry.has_lost_locks = true);
             handle.file.abandon(lost());
-            self.kernel_cache.mark_pages_invalid(handle.file.inode());
+            self.cache.tell(handle.file.inode(), Event::PagesInvalid);
         }
         open.len()
     }

@@ -1,7 +1,10 @@
-//! Reads and corrects the size and the rights that the kernel has of a file.
+//! System calls that the mount makes on its own files, for what no notification can do.
 //!
 //! Only a reply lowers a size or changes the rights, and the kernel silently ignores one that anything has overtaken. So a thread
 //! of the mount opens the node, and calls `statx` on it until the kernel has applied a reply.
+//!
+//! To have the changed pages of mappings written back, it calls `fdatasync`, which waits for the write requests on every kernel.
+//! A notification also drops the pages, and on Linux 6.1 and 6.12 does not wait for those that `munmap` has sent off.
 
 use std::collections::BTreeMap;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
@@ -16,8 +19,9 @@ use rustix::fs::{AtFlags, Mode, OFlags, Statx, StatxFlags};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
+use super::{ALL, Event, Inode};
 use crate::device::Node;
-use crate::device::reply::{Entry, Opened, Reply, Stat};
+use crate::device::reply::{Entry, KEEP_CACHE, NO_FLUSH, Opened, Reply, Stat};
 use crate::device::request::{Header, Operation};
 use crate::mount_state::MountState;
 use crate::proc;
@@ -45,18 +49,30 @@ pub(crate) enum RootLock {
 enum Call {
     Lookup(Node),
     Correct(KernelInode),
+    Sync,
 }
 
 /// The calls that threads of this process are making, by thread.
 #[derive(Default)]
 pub(crate) struct OwnCalls(RwLock<BTreeMap<u32, Call>>);
 
+impl OwnCalls {
+    /// Runs `work`, whose requests then belong to `call`.
+    fn during<T>(&self, call: Call, work: impl FnOnce() -> T) -> T {
+        let thread = nix::unistd::gettid().as_raw() as u32;
+        self.0.write().insert(thread, call);
+        let result = work();
+        self.0.write().remove(&thread);
+        result
+    }
+}
+
 impl KernelInode {
     fn stat(&self, sync: AtFlags) -> Option<Statx> {
         rustix::fs::statx(&self.0, "", AtFlags::EMPTY_PATH | sync, StatxFlags::BASIC_STATS).ok()
     }
 
-    pub(super) fn open(&self) -> std::io::Result<std::fs::File> {
+    fn open(&self) -> std::io::Result<std::fs::File> {
         std::fs::File::open(format!("/proc/self/fd/{}", self.0.as_raw_fd()))
     }
 
@@ -120,17 +136,17 @@ impl MountState {
             let flags = OFlags::PATH | OFlags::CLOEXEC;
             let root_at = |point: &Path| {
                 let root = KernelInode(rustix::fs::open(point, flags, Mode::empty()).ok()?.into());
-                proc::is_on_device(&root.cached()?, &mount.device_number).then_some(root)
+                proc::is_on_device(&root.cached()?, &mount.fixed.device_number).then_some(root)
             };
             // The mount may have been moved, or be left only as a bind mount.
             let root = root_at(&mount.options.mount_point).or_else(|| {
                 mounts()
                     .iter()
-                    .filter(|it| it.device == mount.device_number)
+                    .filter(|it| it.device == mount.fixed.device_number)
                     .find_map(|it| root_at(&it.mount_point))
             })?;
             if let Some(file) = open_by_handle(&root.0, node, mount.generation) {
-                mount.invalidate_attributes(node.inode(), 0);
+                mount.cache.tell(node.inode(), Event::AttrOutdated(None));
                 return Some(KernelInode(file.into()));
             }
             if let Some(file) = mount.open_in_proc(node, thread) {
@@ -159,7 +175,7 @@ impl MountState {
     fn open_in_proc(&self, node: Node, thread: u32) -> Option<KernelInode> {
         let inode = node.inode();
         // Aliases have the same numbers.
-        if !proc::is_usable() || self.aliases.all(inode).count() > 1 {
+        if !proc::is_usable() || self.cache.get(inode, Inode::has_aliases) {
             return None;
         }
         let users = self.programs.lock().users_of(inode);
@@ -167,8 +183,8 @@ impl MountState {
             .into_iter()
             .chain(users.into_iter().filter_map(Program::process))
             .flat_map(proc::file_links)
-            .find_map(|link| open_if_same(&link, inode, &self.device_number))?;
-        self.invalidate_attributes(inode, 0);
+            .find_map(|link| open_if_same(&link, inode, &self.fixed.device_number))?;
+        self.cache.tell(inode, Event::AttrOutdated(None));
         Some(found)
     }
 
@@ -198,17 +214,57 @@ impl MountState {
     ) -> JoinHandle<T> {
         let (mount, notifying) = (Arc::clone(self), Arc::clone(&self.activity.notifying).read_owned().await);
         tokio::task::spawn_blocking(move || {
-            let (_notifying, thread) = (notifying, nix::unistd::gettid().as_raw() as u32);
-            mount.own_calls.0.write().insert(thread, call);
-            let result = work(&mount);
-            mount.own_calls.0.write().remove(&thread);
-            result
+            let _notifying = notifying;
+            mount.cache.own_calls.during(call, || work(&mount))
         })
+    }
+
+    /// Writes back those of these files that can be changed through a mapping, and returns them. The kernel does not say
+    /// which are mapped.
+    pub(crate) async fn write_pages_back(
+        self: &Arc<MountState>,
+        mut inodes: Vec<u64>,
+        root_lock: RootLock,
+    ) -> Result<Vec<u64>> {
+        let has_bytes = |inode| self.cluster.opened(inode).is_some_and(|open| open.attr().size > 0);
+        inodes.retain(|&inode| self.cache.get(inode, Inode::is_mappable) && has_bytes(inode));
+        for &inode in &inodes {
+            if !self.sync_pages(inode, root_lock).await {
+                let mount = self.clone();
+                // In a task of its own, which outlasts the deadline of the request.
+                let task = tokio::spawn(async move { mount.invalidate_pages(inode, ALL).await });
+                task.await
+                    .map_err(|error| ErrorCode::Io.because(format!("writing pages back: {error}")))??;
+            }
+        }
+        Ok(inodes)
+    }
+
+    /// False if the mount is restarting or cannot open the file, or pages were refused.
+    async fn sync_pages(self: &Arc<MountState>, inode: u64, root_lock: RootLock) -> bool {
+        let Ok(_syncing) = self.activity.syncing.try_read() else { return false };
+        self.await_short_reads(inode).await;
+        for node in self.cache.get(inode, Inode::all_nodes) {
+            if !self.sync_node(node, root_lock).await {
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn sync_node(self: &Arc<MountState>, node: Node, root_lock: RootLock) -> bool {
+        let Ok(Some(kernel)) = self.kernel_inode(node, 0, root_lock).await else { return false };
+        let (mount, notifying) = (Arc::clone(self), Arc::clone(&self.activity.notifying).read_owned().await);
+        let sync = move || {
+            let _notifying = notifying;
+            mount.cache.own_calls.during(Call::Sync, || kernel.open().and_then(|file| file.sync_data()))
+        };
+        self.device.in_notifier(sync).await.is_ok()
     }
 
     /// Returns the reply to a request of such a call.
     pub(crate) fn reply_to_own_call(&self, header: &Header, operation: &Operation) -> Option<Reply> {
-        let call = self.own_calls.0.read().get(&header.caller.pid)?.clone();
+        let call = self.cache.own_calls.0.read().get(&header.caller.pid)?.clone();
         let stat_of = |node: Node| Some(self.kernel_attr(&self.cluster.opened(node.inode())?.attr()));
         match (call, operation) {
             // No directory has this handle.
@@ -218,8 +274,8 @@ impl MountState {
             (Call::Lookup(node), Operation::Lookup { .. }) => {
                 let stat = stat_of(node)?;
                 // Or the lookup would apply the attributes, and wait for pages.
-                self.invalidate_attributes(node.inode(), 0);
-                self.aliases.referenced(node);
+                self.cache.tell(node.inode(), Event::AttrOutdated(None));
+                self.cache.tell(node.inode(), Event::Referenced(node, 1));
                 Some(Reply::Entry(Entry { node, generation: self.generation, stat, ..Entry::default() }))
             }
             (Call::Correct(kernel), Operation::GetAttr { .. }) => {
@@ -227,8 +283,18 @@ impl MountState {
                 let cached_size = kernel.cached()?.stx_size;
                 let stat = stat_of(header.node)?;
                 let stat = Stat { size: stat.size.min(cached_size), ..stat };
-                self.kernel_cache.may_have_size(header.node.inode(), stat.size);
-                self.kernel_cache.show(header.node.inode(), &stat);
+                self.cache.tell(header.node.inode(), Event::AttrCorrected(&stat));
+                Some(Reply::Attr(stat, Duration::ZERO))
+            }
+            // No file has this handle. A killed process would wait for its own flush.
+            (Call::Sync, Operation::Open { .. }) => {
+                Some(Reply::Opened(Opened { handle: 0, flags: KEEP_CACHE | NO_FLUSH }))
+            }
+            (Call::Sync, Operation::Sync { .. }) => Some(Reply::Empty),
+            (Call::Sync, Operation::GetAttr { .. }) => {
+                let stat = stat_of(header.node)?;
+                // Only a refresh may bring another client's size.
+                self.cache.tell(header.node.inode(), Event::AttrOutdated(None));
                 Some(Reply::Attr(stat, Duration::ZERO))
             }
             _ => None,
