@@ -122,11 +122,12 @@ fn edquot_revokes_only_a_session_that_keeps_a_removed_file_below_that_quota() {
     let paused = Paused { mounts, program };
     let (mounts, cluster) = (&paused.mounts, &paused.mounts.cluster);
     fs::remove_file(mounts.first.join("own/file")).unwrap();
-    pause(mounts);
+    // Before the pause: the leader hears of an open under a lease only afterwards.
     mounts.wait_for("the charge of the removed file", || {
         rustix::fs::statvfs(mounts.first.join("own"))
             .is_ok_and(|space| space.f_bavail * space.f_frsize < 600 << 10)
     });
+    pause(mounts);
 
     cluster.fails(&["put", text(&large), "/other/more"]);
     assert_eq!(session(mounts)["state"], "revocable");
