@@ -76,6 +76,8 @@ pub const MAX_REMOVAL_CURSOR: usize = 1 << 20;
 
 /// Maximum number of mirrors in one cluster.
 pub const MAX_MIRRORS: usize = 256;
+/// Maximum number of claims in one reservation.
+pub const MAX_CLAIMS: usize = 4096;
 /// Maximum overdraft of a quota by callers who could not raise it. The leader cannot verify that bytes were admitted.
 pub const MAX_OVERDRAFT: u64 = 4 << 30;
 /// Overdraft from which on mappings get no holes. The rest is for the pages that they have changed by then.

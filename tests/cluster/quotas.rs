@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::http::{metrics, servers};
 use crate::mounting::mounted;
-use crate::support::{Cluster, make_file, text};
+use crate::support::{Cluster, Killed, make_file, text};
 use crate::two_mounts::{TwoMounts, wait_until};
 
 fn json(text: &str) -> Value {
@@ -154,7 +154,7 @@ fn mounts_work_locally_below_a_quota_and_fill_it_exactly() {
     let single = metrics(&servers(cluster)[&cluster.leader()]).get(creates).copied().unwrap_or(0.0);
     assert!(single < 20.0, "the leader has made {single} of 200 files one by one");
 
-    // The portions have to outlast their leader, and each mount has to recall that of the other.
+    // The reservations have to outlast their leader, and each mount has to recall that of the other.
     cluster.kill(&cluster.leader());
     let fill = |directory: &Path| (100..).take_while(|&number| put(directory, number)).count();
     let filled = std::thread::scope(|scope| {
@@ -167,4 +167,24 @@ fn mounts_work_locally_below_a_quota_and_fill_it_exactly() {
     own.iter().for_each(|directory| File::open(directory).unwrap().sync_all().unwrap());
     let usage = json(&cluster.ok(&["quota", "get", "/team", "--json"]));
     assert_eq!(usage[0]["bytes"], 260_000);
+}
+
+#[test]
+fn fallocate_gives_another_mount_edquot_until_its_own_is_revocable() {
+    let Some(mounts) = TwoMounts::up("4") else { return };
+    mounts.cluster.ok(&["mkdir", "/team"]);
+    mounts.cluster.ok(&["quota", "set", "/team", "--bytes", "1M"]);
+    let file = File::create(mounts.second.join("team/claimed")).unwrap();
+    nix::fcntl::fallocate(&file, nix::fcntl::FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, 600 << 10).unwrap();
+    assert!(fits(&mounts.first.join("team/rest"), 424 << 10));
+    assert!(!fits(&mounts.first.join("team/more"), 1));
+
+    // Another process keeps the file open: each command would close a copy, and wait for the stopped mount. That is dropped first.
+    let _program = Killed(Command::new("sleep").arg("infinity").stdin(file).spawn().unwrap());
+    let stopped = mounts;
+    stopped.signal(libc::SIGSTOP);
+    stopped.wait_for("a revocable session", || {
+        stopped.cluster.session_of(&stopped.second)["state"] == "revocable"
+    });
+    assert!(fits(&stopped.first.join("team/freed"), 600 << 10));
 }

@@ -12,6 +12,7 @@ mod fake;
 pub mod filesystem;
 mod metadata_cache;
 mod open_files;
+mod quota;
 mod tools;
 mod types;
 pub mod write_back;

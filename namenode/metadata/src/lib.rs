@@ -36,6 +36,7 @@ pub mod trash_expiry;
 mod txn;
 pub mod user_limits;
 
+pub use accounting::claims::room_of as claimed_room;
 pub use accounting::migrate::migrate;
 pub use accounting::portion::recalls_for as portion_recalls;
 pub use accounting::removed_files;

@@ -22,6 +22,9 @@ use crate::leader::{open_recalls, revocation};
 use crate::membership::member::Member;
 use crate::store::RedbStore;
 
+/// Maximum number of sessions whose claims give way to one command. It bounds the size of the log's entries.
+const MAX_LAPSED_SESSIONS: usize = 256;
+
 /// What a call says beside its command.
 #[derive(Clone, Copy)]
 pub struct CallHeader {
@@ -165,6 +168,8 @@ async fn propose(
     let changes_setting = matches!(op, Some(mutation::Op::ChangeSetting(_)));
     let limits_user = matches!(op, Some(mutation::Op::SetUserLimit(_))).then(|| member.users.clone());
     let allocating = matches!(op, Some(mutation::Op::Allocate(_))).then_some(command.session);
+    command.lapsed_sessions = member.sessions.lapsed();
+    command.lapsed_sessions.truncate(MAX_LAPSED_SESSIONS);
     full_disk::withhold(member, recalls, &mut command);
     let (recalls, sessions) = (Arc::clone(recalls), member.sessions.clone());
     let on_outcome = move |result: Result<Outcome, Error>| match result {
@@ -180,6 +185,10 @@ async fn propose(
                 log_change(audit, &outcome);
             }
             if let Some(met) = conflict_in(&outcome).or_else(|| conflict_in_series(&outcome)) {
+                if DelegationConflict::recalled_portion(met.directory).is_some() {
+                    // A session that has only claims gets no recall.
+                    sessions.revoke(met.session, "reserved quota");
+                }
                 for conflict in all_conflicts(&store, met) {
                     recalls.resolve(conflict, &sessions, &replication);
                 }

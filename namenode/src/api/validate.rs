@@ -47,6 +47,7 @@ pub fn command(session: u64, owner: &str, cred: Option<Cred>, write: MutationCal
         mutation: Some(Mutation { op: Some(op) }),
         call: if opens { 0 } else { write.call },
         is_one_user: false,
+        lapsed_sessions: Vec::new(),
     })
 }
 

@@ -4,11 +4,12 @@
 //! holds, as a courtesy client of Linux's NFS server does. That client's request is rejected with an error that makes it retry,
 //! and so gets the result that it would have got if the session had ended with its lease.
 //!
-//! Delegations and reserved quota are revoked where they are recalled ([`super::recalls`], [`super::commit_barrier`]).
+//! Delegations and reserved quota are revoked where they are recalled ([`super::recalls`], [`super::commit_barrier`]). For claims,
+//! which are not recalled, each command names the lapsed sessions.
 
 use cairn_metadata::removed_files::Shortage;
 use cairn_metadata::store::{Store, StoreError, View};
-use cairn_metadata::{Confinement, records, rewriting_sessions};
+use cairn_metadata::{Confinement, claimed_room, records, rewriting_sessions};
 use cairn_proto::fs::{self, Answer, Command, Outcome, answer, file_outcome, mutation, outcome, query};
 use cairn_proto::{Error, ErrorCode, session_name};
 
@@ -98,6 +99,11 @@ pub fn make_way_for(
             if clone.refuses_rewrite && has_lapsed() && reaches(clone.source)? =>
         {
             make_way(member, &member.view(|view| rewriters_of(view, clone.source))?, "a half-written file")
+        }
+        &mutation::Op::ReserveQuota(fs::ReserveQuota { quota, new_claim: Some(claim), .. })
+            if reaches(claim.inode)? =>
+        {
+            make_way_for_bytes(member, quota, member.view(|view| claimed_room(view, &claim))?)
         }
         mutation::Op::ReserveQuota(request) if request.needed > 0 && reaches(request.inode)? => {
             make_way_for_bytes(member, request.quota, request.needed)

@@ -139,7 +139,16 @@ impl TestLeader {
         let mutation = Some(Mutation { op: Some(op) });
         apply_one(
             &self.store,
-            Command { session, seq, acked: 0, cred, mutation, call: 0, is_one_user: false },
+            Command {
+                session,
+                seq,
+                acked: 0,
+                cred,
+                mutation,
+                call: 0,
+                is_one_user: false,
+                lapsed_sessions: Vec::new(),
+            },
         )
         .result
     }

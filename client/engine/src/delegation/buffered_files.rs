@@ -20,6 +20,9 @@ pub(crate) trait BufferedFiles: Send + Sync {
 
     /// Returns those with uncommitted writes.
     fn dirty(&self) -> Vec<Arc<dyn BufferedFile>>;
+
+    /// Returns the numbers of up to so many files that have a handle.
+    fn with_handles(&self, most: usize) -> Vec<u64>;
 }
 
 /// One of these files. Its lock is taken after that of the delegations.
@@ -36,6 +39,9 @@ pub(crate) trait BufferedFile: Send + Sync {
 
     /// Returns whether there are uncommitted writes.
     fn is_dirty(&self) -> bool;
+
+    /// Returns the quota from whose reservation these were taken.
+    fn reserved_quota(&self) -> Option<u64>;
 
     /// Has the commit of earlier writes set this time.
     fn set_mtime_of_writes(&self, mtime_ns: i64);

@@ -200,12 +200,15 @@ impl Namespace {
                     self.reserve_inodes().await?;
                     continue;
                 }
-                Err(LocalError::NoPortion { quota, names }) => {
-                    match delegations.renew_portion(quota, names).await? {
-                        true => continue,
-                        false => return Ok(None),
-                    }
+                // The caller holds up the commits of a file, for which the renewal may wait.
+                Err(LocalError::NoShare { quota, names }) if matches!(on_return, OnReturn::Fail) => {
+                    self.start_renewal(quota, names);
+                    return Ok(None);
                 }
+                Err(LocalError::NoShare { quota, names }) => match self.wait_for_names(quota, names).await {
+                    true => continue,
+                    false => return Ok(None),
+                },
                 Err(LocalError::Unlisted(place)) => {
                     self.fetch_hashes(&place).await?;
                     continue;
@@ -474,7 +477,7 @@ impl Delegations {
         state.tree.add_root(place, attr);
         if let outcome::Result::DelegatedTree(tree) = done {
             let lists = Lists { access: tree.access_acl.clone(), default: tree.default_acl.clone() };
-            state.tree.set_inherited(attr.inode, tree.quota, lists);
+            state.tree.set_inherited(attr.inode, (tree.quota != 0).then_some(tree.quota), lists);
         }
         state.tree.record_use(attr.inode, self.seconds());
     }

@@ -112,8 +112,10 @@ impl Namespace {
             self.channel.mutate_in(&session, &fs::Cred::root(), mutation::Op::DelegateTree(ask)).await?;
         let tree = extract!(done, outcome::Result::DelegatedTree, "a request for a delegation")?;
         let Some(top) = tree.directory else { return malformed("a request for a delegation") };
-        let (place, terms) =
-            ((tree.parent, tree.name), Terms { quota: tree.quota, is_partial: tree.is_partial });
+        let (place, terms) = (
+            (tree.parent, tree.name),
+            Terms { quota: (tree.quota != 0).then_some(tree.quota), is_partial: tree.is_partial },
+        );
         if terms.is_partial {
             let lists = Lists { access: tree.access_acl, default: tree.default_acl };
             let directories = vec![ExistingDirectory { attr: top, lists, entries: Vec::new() }];

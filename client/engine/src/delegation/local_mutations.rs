@@ -116,7 +116,7 @@ impl Namespace {
         }
         state.tree.check_known(&place)?;
         state.tree.check_free(&place)?;
-        state.portions.take(quota, 1, 0)?;
+        self.delegations.take_names(quota, 1)?;
         let attr = state.tree.link(inode, &place, now)?;
         state.tree.record_use(place.0, self.delegations.seconds());
         state.push(now, 0, mutation::Op::Link(ask.clone()), vec![place.0]);
@@ -139,7 +139,7 @@ impl Namespace {
         }
         if truncates {
             let quota = state.tree.quota_of(inode);
-            state.portions.take(quota, 0, 0)?;
+            self.delegations.take_names(quota, 0)?;
         }
         // Exact times, so that both sides set the same.
         let mut ask = ask.clone();
@@ -208,7 +208,7 @@ impl Delegations {
             return Err(NoNumbers);
         }
         let quota = state.tree.quota_of(place.0);
-        state.portions.take(quota, 1, 0)?;
+        self.take_names(quota, 1)?;
         new.inode = state.numbers.next().ok_or(NoNumbers)?;
         let policy =
             state.tree.node(place.0).map_or((0, 0), |node| (node.attr().replication, node.attr().coding));
@@ -253,7 +253,7 @@ impl Delegations {
             return Err(NotLocal);
         }
         places[1..].iter().try_for_each(|place| state.tree.check_known(place))?;
-        state.portions.take(quota, 0, 0)?;
+        self.take_names(quota, 0)?;
         let named = places.iter().filter_map(|place| state.tree.child(place.0, &place.1).ok());
         let subjects = named.chain(places.iter().map(|place| place.0)).collect();
         let pending = change(&mut state.tree, &places)?;

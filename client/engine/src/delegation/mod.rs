@@ -5,7 +5,7 @@
 //! [`local_namespace`] holds the content of delegated directories. Every local operation is applied there at once
 //! and joins the [`op_queue`] of delegated operations, which sends it to the namenode. [`return_delegation`] gives
 //! other clients access: when a delegation is recalled, when a directory is not used, or when an operation needs
-//! it. Below a quota, an operation is local if one of the [`portions`] covers it. [`single_files`] are delegated without
+//! it. Below a quota, an operation is local if the reservation covers it ([`quota_renewal`]). [`single_files`] are delegated without
 //! their directory, only for appends.
 //!
 //! A delegated operation is on no disk until the namenode has acknowledged it: `fsync` waits for that, and so
@@ -25,7 +25,7 @@ mod local_namespace;
 mod local_queries;
 mod namespace;
 mod op_queue;
-mod portions;
+mod quota_renewal;
 mod reserved_commit;
 mod return_delegation;
 mod revocation;
@@ -48,6 +48,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::connection::session::Session;
 use crate::metadata_cache::inode_table::InodeTable;
 use crate::metadata_cache::loans::LOAN_LAPSE;
+use crate::quota::Reservations;
 use crate::write_back::WriteBack;
 use crate::write_back::errseq::{ErrSeq, ErrSeqCursor};
 pub(crate) use buffered_files::{BufferedFile, BufferedFiles, commit_each};
@@ -56,7 +57,7 @@ use inode_allocator::InodeAllocator;
 use local_namespace::LocalNamespace;
 pub(crate) use namespace::Namespace;
 use op_queue::QueuedOp;
-use portions::Portions;
+pub(crate) use quota_renewal::{NearestQuota, Requester};
 use reserved_commit::ClosedFile;
 pub(crate) use reserved_commit::{CommitPath, QueuedCommit, ReservedCommit};
 use revocation::Acknowledged;
@@ -74,6 +75,7 @@ pub(crate) struct Delegations {
     began: Instant,
     state: Mutex<State>,
     open_files: Arc<dyn BufferedFiles>,
+    pub(crate) reservations: Arc<Reservations>,
     /// Notified when delegated operations are to be sent.
     work: Notify,
     /// Notified when delegated operations are applied, or lost.
@@ -98,7 +100,6 @@ struct State {
     /// The last file that was requested and is not among them, with the time of the request.
     requested_file: Option<(u64, Instant)>,
     numbers: InodeAllocator,
-    portions: Portions,
     queue: VecDeque<QueuedOp>,
     /// The pending operations for which no caller waits, in order.
     acknowledged: VecDeque<Acknowledged>,
@@ -200,6 +201,7 @@ impl Delegations {
             began: Instant::now(),
             state: Mutex::new(State { tree: LocalNamespace::new(inodes), write_back, ..State::default() }),
             open_files,
+            reservations: Arc::default(),
             work: Notify::new(),
             done: Notify::new(),
             returned: Notify::new(),

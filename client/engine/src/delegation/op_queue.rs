@@ -219,9 +219,6 @@ impl State {
                 Some(result) => Ok(result),
                 None => Err(ErrorCode::Malformed.because("a delegated operation without an outcome")),
             };
-            if let Some(fs::mutation::Op::ChangePortion(ask)) = first_op(&queued.ops) {
-                self.portions.record(ask.quota, queued.number, &result, Instant::now());
-            }
             if let (2.., Ok(done)) = (queued.ops.len(), &result) {
                 // A truncation whose bytes are rejected leaves a size that this client does not know.
                 all_done &= committed_file(done.clone()).is_ok();

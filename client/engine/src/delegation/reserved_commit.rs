@@ -15,13 +15,13 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::op_queue::{Ops, delegated};
-use super::{BufferedFile, Delegations, State};
+use super::{BufferedFile, Delegations, NearestQuota, State};
 use crate::write_back::errseq::ErrSeqCursor;
 use crate::write_back::records::{Part, Settled};
 
 /// Maximum number of pending operations with which another commit is recorded: a replica keeps no more records.
 const MAX_PENDING: u64 = MAX_COMMIT_RECORDS as u64;
-/// Time in which a recalled portion is usually returned.
+/// Time in which a recalled reservation is usually returned.
 const RECALL_DELAY: Duration = Duration::from_millis(20);
 
 type Outcome = oneshot::Receiver<Result<fs::outcome::Result>>;
@@ -56,8 +56,6 @@ pub(crate) struct ReservedCommit {
     pub(crate) number: u64,
     /// Number of the last operation that is applied.
     pub(crate) applied: u64,
-    /// For a recorded commit below a quota: its directory, and the bytes that were taken from the portion.
-    cover: Option<(u64, u64)>,
     /// `None`: the commit was submitted.
     outcome: Option<Outcome>,
 }
@@ -119,14 +117,14 @@ impl Delegations {
     }
 
     /// Adds a commit whose bytes are on disk, and waits for its outcome. Below a quota, the namenode decides whether they
-    /// have room, perhaps after it has recalled portions.
+    /// have room, perhaps after it has recalled reservations.
     pub(crate) async fn commit(&self, mut commit: QueuedCommit) -> Result<fs::outcome::Result> {
         let mut may_be_limited = false;
         if let Some(fs::file_commit::Target::Inode(inode)) = commit.file.target {
             commit.file.checks_quota = self.is_below_quota(inode);
             // A removed file still counts towards its quota.
-            may_be_limited =
-                commit.file.checks_quota || (!commit.truncates && self.quota_of(inode).is_none());
+            may_be_limited = commit.file.checks_quota
+                || (!commit.truncates && self.quota_of(inode) == NearestQuota::Unknown);
         }
         if !may_be_limited {
             return self.perform(commit.into_ops()).await;
@@ -146,50 +144,40 @@ impl Delegations {
         }
     }
 
-    /// Reserves the next place for a commit of so many bytes of this file, if it may be recorded now.
+    /// Reserves the next place for a commit of this file, if it may be recorded now.
     pub(crate) fn reserve_recorded(
         self: &Arc<Self>,
         inode: u64,
-        bytes: u64,
         cursor: &ErrSeqCursor,
     ) -> Option<ReservedCommit> {
         let mut state = self.lock();
         if state.commit_path(inode, Some(cursor)) != CommitPath::Record {
             return None;
         }
-        let quota = state.tree.quota_of(inode);
-        if !state.take_bytes(quota, bytes, Instant::now()) {
-            self.wake_sender(&mut state);
-            return None;
-        }
         let (number, outcome) = state.reserve()?;
         state.last_recorded = number;
-        let mut reserved = self.reserved(&state, number, outcome);
-        reserved.cover = (quota != 0).then_some((quota, bytes));
-        Some(reserved)
+        Some(self.reserved(&state, number, outcome))
     }
 
-    /// Reserves the next place for a closed file, if `close` has a commit for that number. It first has its bytes covered by the
-    /// function that it gets, and returns `None` if they are not. False: the commits of the file cannot wait.
+    /// Reserves the next place for a closed file, if `close` has a commit for that number. False: the commits of the file
+    /// cannot wait.
     pub(crate) fn reserve_closed(
         &self,
         file: Arc<dyn BufferedFile>,
-        close: impl FnOnce(u64, &mut dyn FnMut(u64) -> bool) -> Option<bool>,
+        close: impl FnOnce(u64) -> bool,
     ) -> bool {
         let mut state = self.lock();
         if !state.defers(file.number()) {
             return false;
         }
-        let (place, quota) = (state.submitted + 1, state.tree.quota_of(file.number()));
-        let closed = close(place, &mut |bytes| state.take_bytes(quota, bytes, Instant::now()));
-        if closed == Some(true)
+        if close(state.submitted + 1)
             && let Some((number, outcome)) = state.reserve()
         {
             state.last_closed = number;
             state.closed.push_back(ClosedFile { number, file, outcome });
         }
         self.wake_sender(&mut state);
-        closed.is_some()
+        true
     }
 
     fn reserved(self: &Arc<Self>, state: &State, number: u64, outcome: Outcome) -> ReservedCommit {
@@ -199,7 +187,6 @@ impl Delegations {
             session,
             number,
             applied: state.completed,
-            cover: None,
             outcome: Some(outcome),
         }
     }
@@ -252,23 +239,6 @@ impl ReservedCommit {
         !state.is_stopped && state.queue.binary_search_by_key(&self.number, |queued| queued.number).is_ok()
     }
 
-    /// Returns whether a commit of these extents may be acknowledged in this place: no quota can reject it.
-    pub(crate) fn covers(&self, extents: &[fs::Extent]) -> bool {
-        self.cover.is_none_or(|(_, bytes)| length_of(extents) <= bytes)
-    }
-
-    /// As [`ReservedCommit::covers`], after it has taken what it lacks from the portion. That is still the same one, or none:
-    /// a renewal is applied behind this place.
-    pub(crate) fn extend_cover(&mut self, extents: &[fs::Extent]) -> bool {
-        if let Some((quota, bytes)) = &mut self.cover
-            && let more @ 1.. = length_of(extents).saturating_sub(*bytes)
-            && self.delegations.lock().portions.take(*quota, 0, more).is_ok()
-        {
-            *bytes += more;
-        }
-        self.covers(extents)
-    }
-
     /// Has the commit applied in its place, and returns its outcome.
     pub(crate) fn submit(
         mut self,
@@ -292,10 +262,6 @@ impl ReservedCommit {
         }
         self.delegations.work.notify_one();
     }
-}
-
-fn length_of(extents: &[fs::Extent]) -> u64 {
-    extents.iter().map(|extent| extent.length).sum()
 }
 
 impl Drop for ReservedCommit {

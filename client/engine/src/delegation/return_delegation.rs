@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use cairn_proto::limits::MAX_DELEGATED_OPS;
-use cairn_proto::{DelegationConflict, ErrorCode, Result, fs};
+use cairn_proto::{ErrorCode, Result, fs};
 use tokio::time::Instant;
 
 use super::op_queue::delegated;
@@ -67,12 +67,8 @@ impl Namespace {
         wanted.sort_unstable();
         wanted.dedup();
         let mut state = self.delegations.lock();
-        wanted.retain(|&recalled| match DelegationConflict::recalled_portion(recalled) {
-            Some(quota) => {
-                state.return_recalled_portion(quota, Instant::now());
-                false
-            }
-            None => !state.is_returning_any(&[recalled]) && !self.postpone_recall(&mut state, recalled),
+        wanted.retain(|&recalled| {
+            !state.is_returning_any(&[recalled]) && !self.postpone_recall(&mut state, recalled)
         });
         self.delegations.wake_sender(&mut state);
         drop(state);
@@ -131,7 +127,6 @@ impl Namespace {
         state.returns += 1;
         state.tree.forget(directories);
         drop(state);
-        self.delegations.return_unused_portions();
         self.delegations.returned.notify_waiters();
     }
 
@@ -223,7 +218,6 @@ pub(super) async fn tidy(namespace: Weak<Namespace>) {
     loop {
         tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
         let Some(namespace) = namespace.upgrade() else { return };
-        namespace.delegations.return_unused_portions();
         namespace.start_file_returns(&namespace.delegations.idle_files());
         let idle = namespace.delegations.idle();
         let directories = idle.len();

@@ -54,6 +54,8 @@ struct State {
     dead: Vec<u32>,
     /// Number of queries of the status.
     statuses: usize,
+    /// Every `(session, seq)` that has replaced a reservation.
+    renewals: BTreeSet<(u64, u64)>,
     /// Feature level that the namenodes report.
     feature_level: u32,
     time_ns: i64,
@@ -141,6 +143,11 @@ impl Group {
     /// Returns how often clients have queried the status.
     pub(crate) fn statuses(&self) -> usize {
         self.shared.state().statuses
+    }
+
+    /// Returns how often clients have replaced a reservation.
+    pub(crate) fn renewals(&self) -> usize {
+        self.shared.state().renewals.len()
     }
 
     /// Reports so many free bytes of a capacity of 1 GiB from now on; until now, no figures.
@@ -240,6 +247,9 @@ impl Shared {
                     let ops = series.ops.iter().filter_map(|op| op.mutation.clone()?.op);
                     self.state().series.push(ops.collect());
                 }
+                if let Some(fs::mutation::Op::ReserveQuota(_)) = &op {
+                    self.state().renewals.insert((session, write.seq));
+                }
                 if let Some(fs::mutation::Op::Allocate(ask)) = &mut op {
                     if self.state().full {
                         let error = Some(reply::Result::Error(ErrorCode::NoSpace.because("test").into()));
@@ -264,6 +274,7 @@ impl Shared {
                     mutation,
                     call: 0,
                     is_one_user: false,
+                    lapsed_sessions: Vec::new(),
                 };
                 reply::Result::Outcome(self.apply(command))
             }

@@ -19,8 +19,8 @@ use crate::delegation::{BufferedFile, Namespace};
 use crate::open_files::file::Claims;
 use crate::open_files::read_ahead::ReadAhead;
 use crate::open_files::registrations::{CLOSE_DELAY, Registrations};
-use crate::open_files::reservation::Reservations;
 use crate::open_files::table::OpenFiles;
+use crate::quota::Reservations;
 use crate::types::config::Config;
 use crate::types::metrics::Counters;
 use crate::write_back::window::Window;
@@ -48,7 +48,7 @@ pub(crate) struct Client {
     pub(crate) delivered: Notify,
     /// Approximate memory of known layouts, in bytes.
     pub(crate) layout_bytes: Arc<AtomicUsize>,
-    pub(crate) reservations: Reservations,
+    pub(crate) reservations: Arc<Reservations>,
     pub(crate) claims: Claims,
     pub(crate) durable: DurableChunks,
     pub(crate) policies: DirectoryPolicies,
@@ -91,15 +91,15 @@ impl Client {
             reader: Reader::new(pool, local, config.host.clone(), channel.clone(), Arc::clone(&counters)),
             read_ahead: ReadAhead::default(),
             replica_sync,
+            reservations: Arc::clone(&namespace.delegations.reservations),
             namespace,
+            registrations: Arc::clone(&open_files.registrations),
             open_files,
-            registrations: Arc::default(),
             dropped_files: Arc::default(),
             dirty_limit: DirtyLimit::new(config.dirty_bytes),
             window: Mutex::default(),
             delivered: Notify::new(),
             layout_bytes: Arc::default(),
-            reservations: Reservations::default(),
             claims: Claims::default(),
             durable: DurableChunks::default(),
             policies: DirectoryPolicies::default(),
@@ -120,7 +120,7 @@ impl Client {
                 client.recalled(recalled);
             }
         }));
-        tokio::spawn(tend(Arc::downgrade(&client)));
+        tokio::spawn(tend(Arc::downgrade(&client), Arc::clone(&client.reservations.return_due)));
         tokio::spawn(close_idle_files(Arc::downgrade(&client)));
         client.namespace.start();
         client
@@ -137,12 +137,12 @@ impl Client {
         tokio::spawn(async move { self.registrations.register_again(&self).await });
     }
 
-    /// Returns the reservations, portions and delegations that the leader has recalled.
+    /// Returns the reservations and delegations that the leader has recalled.
     pub(crate) fn recalled(self: &Arc<Client>, mut recalled: Vec<u64>) {
         recalled.retain(|&number| {
-            let quota =
-                DelegationConflict::recalled_portion(number).and_then(DelegationConflict::reserved_quota);
-            quota.inspect(|&quota| self.reservations.recall(self, quota)).is_none()
+            DelegationConflict::recalled_portion(number)
+                .inspect(|&key| self.reservations.recall(key))
+                .is_none()
         });
         if self.config.delegate {
             self.namespace.recalled(recalled);
@@ -209,14 +209,14 @@ impl Client {
 }
 
 /// Commits writes before they get old: chunks without a committed byte are purged, and a crash loses
-/// uncommitted writes. Also drops replica files and bytes that were cached for long enough.
-async fn tend(client: Weak<Client>) {
+/// uncommitted writes. Also drops replica files and bytes that were cached for long enough, and returns reservations.
+async fn tend(client: Weak<Client>, return_due: Arc<Notify>) {
     loop {
-        tokio::time::sleep(COMMIT_CHECK_INTERVAL).await;
+        let _ = tokio::time::timeout(COMMIT_CHECK_INTERVAL, return_due.notified()).await;
         let Some(client) = client.upgrade() else { return };
         client.reader.sweep();
         client.read_ahead.sweep();
-        client.reservations.return_idle(&client);
+        client.namespace.return_due_reservations();
         if let Some(log) = client.channel.log() {
             log.sweep();
         }

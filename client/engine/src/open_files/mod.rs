@@ -6,5 +6,4 @@ pub(crate) mod file;
 mod policies;
 pub(crate) mod read_ahead;
 pub(crate) mod registrations;
-pub(crate) mod reservation;
 pub(crate) mod table;

@@ -10,6 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::delegation::{BufferedFile, BufferedFiles};
 use crate::metadata_cache::inode_table::WeakMap;
 use crate::open_files::file::{Inode, WindowBudget};
+use crate::open_files::registrations::Registrations;
 use crate::write_back::WriteBack;
 
 /// The open files of a client.
@@ -18,6 +19,7 @@ pub(crate) struct OpenFiles {
     /// The memory and the reads of all that is read ahead in them.
     pub(crate) windows: WindowBudget,
     pub(crate) files: WeakMap<Inode>,
+    pub(super) registrations: Arc<Registrations>,
     /// Files with uncommitted writes, kept alive for them.
     dirty: Mutex<BTreeMap<u64, Arc<Inode>>>,
     /// Number of uncommitted spans of all files.
@@ -100,6 +102,10 @@ impl OpenFiles {
 impl BufferedFiles for OpenFiles {
     fn find(&self, inode: u64) -> Option<Arc<dyn BufferedFile>> {
         Some(self.files.find(inode)?)
+    }
+
+    fn with_handles(&self, most: usize) -> Vec<u64> {
+        self.registrations.newest(most)
     }
 
     fn all(&self) -> Vec<Arc<dyn BufferedFile>> {

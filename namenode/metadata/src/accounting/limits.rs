@@ -4,7 +4,7 @@ use cairn_proto::fs::{FileKind, TreeUsage};
 use cairn_proto::store::DirUsage;
 use cairn_proto::{ErrorCode, ROOT_INODE, path};
 
-use crate::accounting::{dir_usage, portion};
+use crate::accounting::{claims, dir_usage, portion};
 use crate::error::ApplyResult;
 use crate::snapshot::mirror;
 use crate::store::{StoreError, Table, View};
@@ -29,13 +29,22 @@ pub(crate) fn excess(tree: &DirUsage) -> u64 {
 /// Refuses a directory that grew by `change` beyond its limit. One that shrinks, only inherits bytes, or was
 /// over its limit before and did not grow, is never refused.
 pub(crate) fn check(batch: &Batch, id: u64, grown: &DirUsage, change: UsageDelta) -> ApplyResult<()> {
-    portion::check(batch, id, grown, (change.names > 0, change.bytes > change.inherited))?;
+    let adds_bytes = change.bytes > change.inherited;
+    let held = portion::of(batch, id)?;
+    let with_claims = claims::added_to(batch, grown, if adds_bytes { &held } else { &[] })?;
+    portion::check(batch, id, &with_claims, &held, (change.names > 0, adds_bytes))?;
+
     let detail = match (grown.max_inodes, grown.max_bytes) {
         (Some(most), _) if change.names > 0 && grown.inodes > most => {
             format!("would have {} names of at most {most}", grown.inodes)
         }
-        (_, Some(most)) if change.bytes > change.inherited && grown.bytes > most => {
+        (_, Some(most)) if adds_bytes && grown.bytes > most => {
             format!("would hold {} bytes of at most {most}", grown.bytes)
+        }
+        (_, Some(most)) if adds_bytes && with_claims.bytes > most => {
+            portion::recall_for_claims(batch, id, &held)?;
+            let claimed = with_claims.bytes - grown.bytes;
+            format!("would hold {} bytes of at most {most}, and open files claim {claimed}", grown.bytes)
         }
         // Each file that is moved in could bring more buffered bytes.
         (_, Some(most)) if change.names > 0 && grown.overdraft > 0 => {

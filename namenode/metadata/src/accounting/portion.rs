@@ -3,13 +3,15 @@
 //! A portion is recorded with each limit that holds where it is used, and counts there against everybody else. Only a user's
 //! shrinks while it is used. The session replaces it by a delegated operation, behind all that it has acknowledged, so
 //! the usage is exact at that point.
+//!
+//! From feature level 12 on, only clients of earlier releases ask for portions. [Reservations](reservation) share their records.
 
 use cairn_proto::fs::{ChangePortion, Cred, Portion, outcome};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4};
 use cairn_proto::store::{DirUsage, HeldPortion, PortionPlaces, Portions};
 use cairn_proto::{DelegationConflict, ErrorCode};
 
-use crate::accounting::{limits, reservation};
+use crate::accounting::{claims, limits, reservation};
 use crate::error::ApplyResult;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
@@ -65,33 +67,47 @@ pub(crate) fn change(
         client_assigned.covered.clear();
     }
     let accept = |fair: Portion| (request.renew && fair.names >= request.names).then_some(fair);
-    replace(batch, session, (request.quota, request.quota), accept)
+    replace(
+        batch,
+        request.quota,
+        HeldPortion { session, quota: request.quota, ..HeldPortion::default() },
+        accept,
+    )
 }
 
-/// Replaces what a session holds below the quota of `directory`, under the number `quota`, by what it accepts of a fair share.
+/// Replaces what a session holds below the quota of `directory` by the claims of `own`, and by what it accepts of a fair share.
 pub(crate) fn replace(
     batch: &mut Batch,
-    session: u64,
-    (directory, quota): (u64, u64),
+    directory: u64,
+    mut own: HeldPortion,
     accept: impl FnOnce(Portion) -> Option<Portion>,
 ) -> ApplyResult<outcome::Result> {
+    let HeldPortion { session, quota, .. } = own;
     let mut record = batch.session(session)?;
     for places in record.portions.extract_if(.., |places| places.quota == quota) {
         release(batch, session, &places)?;
     }
+
     let mut portion = Portion::default();
     if record.portions.len() < MAX_PORTIONS
         && records::tree(batch, directory)?.is_some()
         && confinement::is_under_quota_of(batch, directory)?
+        && let limited = limits::directories_above(batch, directory)?
+        && let Some(fair) = fair_portion(batch, &limited, &own)?
     {
-        let limited = limits::directories_above(batch, directory)?;
-        portion = fair_portion(batch, &limited)?.and_then(accept).unwrap_or_default();
-        if portion.is_held {
+        portion = accept(fair).unwrap_or_default();
+        own.names = portion.names;
+        own.bytes = portion.bytes;
+        own.is_returned = !portion.is_held;
+        own.covers_delegations &= portion.is_held;
+
+        // It counts against each limit up to the root.
+        if portion.is_held || !own.claims.is_empty() {
             let directories = limited.into_iter().map(|(id, _)| id).collect();
             let places = PortionPlaces { quota, directories };
             for &directory in &places.directories {
                 let mut held = of(batch, directory)?;
-                held.push(HeldPortion { session, quota, names: portion.names, bytes: portion.bytes });
+                held.push(own.clone());
                 store(batch, directory, held);
             }
             record.portions.push(places);
@@ -101,15 +117,20 @@ pub(crate) fn replace(
     Ok(outcome::Result::Portion(portion))
 }
 
-/// Returns a portion that all of these limits have room for; `None`: one has too many portions.
-fn fair_portion(view: &dyn View, limited: &[(u64, DirUsage)]) -> Result<Option<Portion>, StoreError> {
+/// Returns a portion that all of these limits have room for, beside the claims of `own`; `None`: one has too many portions.
+fn fair_portion(
+    view: &dyn View,
+    limited: &[(u64, DirUsage)],
+    own: &HeldPortion,
+) -> Result<Option<Portion>, StoreError> {
     let mut fair = Portion { is_held: true, names: MAX_NAMES, bytes: MAX_BYTES };
     for (id, tree) in limited {
-        let held = of(view, *id)?;
+        let mut held = of(view, *id)?;
         if held.len() >= MAX_PORTIONS {
             return Ok(None);
         }
-        let (names, bytes) = with_portions(tree, &held);
+        held.push(own.clone());
+        let (names, bytes) = with_portions(&claims::added_to(view, tree, &held)?, &held);
         let part = |most: Option<u64>, used| most.unwrap_or(u64::MAX).saturating_sub(used).div_ceil(PARTS);
         fair.names = fair.names.min(part(tree.max_inodes, names));
         fair.bytes = fair.bytes.min(part(tree.max_bytes, bytes));
@@ -147,6 +168,13 @@ pub(crate) fn draw(
     Ok(is_enough)
 }
 
+/// Returns the number under which a directory's limits have the room for the caller's delegated operations below `quota`.
+pub(crate) fn key_for_delegations(batch: &Batch, directory: u64, quota: u64) -> Result<u64, StoreError> {
+    let is_portion = |held: &HeldPortion| (Some(held.session), held.quota) == (batch.caller_session, quota);
+    let uses_portion = batch.meta.feature_level < LEVEL_0_4 || of(batch, directory)?.iter().any(is_portion);
+    Ok(if uses_portion { quota } else { DelegationConflict::reservation_key(quota) })
+}
+
 /// Returns whether the limits of a directory have set room aside for what the session does below `quota`.
 pub(crate) fn covers(
     batch: &mut Batch,
@@ -158,7 +186,8 @@ pub(crate) fn covers(
     if batch.client_assigned.as_ref().is_some_and(|series| series.covered.contains(&(directory, quota))) {
         return Ok(true);
     }
-    let is_held = of(batch, directory)?.iter().any(|held| (held.session, held.quota) == (session, quota));
+    let key = key_for_delegations(batch, directory, quota)?;
+    let is_held = of(batch, directory)?.iter().any(|held| (held.session, held.quota) == (session, key));
     if is_held && let Some(series) = &mut batch.client_assigned {
         series.covered.insert((directory, quota));
     }
@@ -178,7 +207,12 @@ pub(crate) fn recall_beyond(
     held: &[HeldPortion],
     which: (bool, bool),
 ) -> ApplyResult<()> {
-    recall(id, held.first().filter(|_| exceeds(tree, with_portions(tree, held), which)))
+    recall(
+        id,
+        held.iter()
+            .find(|held| !held.is_returned)
+            .filter(|_| exceeds(tree, with_portions(tree, held), which)),
+    )
 }
 
 /// The conflict names the directory with the limit, in which [`recalls_for`] finds the other portions.
@@ -190,31 +224,60 @@ fn recall(id: u64, held: Option<&HeldPortion>) -> ApplyResult<()> {
 /// first would be renewed before the last is returned, and a dead client would hide those behind it.
 pub fn recalls_for(view: &dyn View, directory: u64) -> Result<Vec<DelegationConflict>, StoreError> {
     let held = of(view, directory)?;
-    Ok(held.iter().map(|held| DelegationConflict::with_portion(held.session, held.quota)).collect())
+    Ok(held
+        .iter()
+        .filter(|held| !held.is_returned)
+        .map(|held| DelegationConflict::with_portion(held.session, held.quota))
+        .collect())
 }
 
 /// Has the portions recalled while it is not known whether a directory has room; `grows`: in names, and in bytes.
-pub(crate) fn check(batch: &Batch, id: u64, grown: &DirUsage, grows: (bool, bool)) -> ApplyResult<()> {
-    let held = of(batch, id)?;
+pub(crate) fn check(
+    batch: &Batch,
+    id: u64,
+    grown: &DirUsage,
+    held: &[HeldPortion],
+    grows: (bool, bool),
+) -> ApplyResult<()> {
     if !exceeds(grown, (grown.inodes, grown.bytes), grows) {
-        return recall_beyond(id, grown, &held, grows);
+        return recall_beyond(id, grown, held, grows);
     }
     // Other sessions may have acknowledged removals. Those of the caller are applied.
     recall(
         id,
         held.iter()
-            .find(|held| Some(held.session) != batch.caller_session && !reservation::is_reservation(held)),
+            .find(|held| Some(held.session) != batch.caller_session && reservation::covers_delegations(held)),
     )
 }
 
-/// Reports the portions of which a limit has a record, and their session has none.
+/// Has a change that only claims reject wait while one of them may end: a session reports that when it returns its reservation,
+/// and a lapsed one is revoked.
+pub(crate) fn recall_for_claims(batch: &Batch, id: u64, held: &[HeldPortion]) -> ApplyResult<()> {
+    for held in held {
+        let is_revocable =
+            batch.lapsed_sessions.contains(&held.session) && Some(held.session) != batch.caller_session;
+        if (is_revocable || !held.is_returned)
+            && claims::room_by_file(batch, &held.claims)?.values().any(|room| *room > 0)
+        {
+            return recall(id, Some(held));
+        }
+    }
+    Ok(())
+}
+
+/// Reports the portions that their session does not know, and returned ones that are more or less than claims.
 pub(crate) fn check_all(
     view: &dyn View,
     limited: impl Iterator<Item = u64>,
     problems: &mut Vec<String>,
 ) -> Result<(), StoreError> {
     for directory in limited {
-        for HeldPortion { session, quota, .. } in of(view, directory)? {
+        for held in of(view, directory)? {
+            let HeldPortion { session, quota, .. } = held;
+            let has_share = held.names > 0 || held.bytes > 0 || held.covers_delegations;
+            if held.is_returned && (has_share || held.claims.is_empty()) {
+                problems.push(format!("directory {directory} has room that session {session} has returned"));
+            }
             let known = records::session(view, session)?.unwrap_or_default().portions;
             if !known.iter().any(|places| places.quota == quota && places.directories.contains(&directory)) {
                 problems.push(format!("directory {directory} has a portion that session {session} lacks"));

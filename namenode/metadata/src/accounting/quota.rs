@@ -7,7 +7,7 @@ use cairn_proto::fs::{
     Cred, FileKind, GetUsage, ListQuotas, NodeRef, QuotaList, SetQuota, Usage, answer, outcome,
 };
 
-use crate::accounting::{dir_usage, limits, portion};
+use crate::accounting::{claims, dir_usage, limits, portion};
 use crate::error::ApplyResult;
 use crate::namespace::inode;
 use crate::namespace::permission;
@@ -39,7 +39,7 @@ pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetQuota) -> ApplyRe
         let is_lower = |most: Option<u64>, before| most.is_some_and(|most| most < before);
         let lowered = (is_lower(tree.max_inodes, before.0), is_lower(tree.max_bytes, before.1));
         let held = portion::of(batch, found.id)?;
-        portion::recall_beyond(found.id, &tree, &held, lowered)?;
+        portion::recall_beyond(found.id, &claims::added_to(batch, &tree, &held)?, &held, lowered)?;
         portion::store(batch, found.id, held);
     } else {
         batch.remove(Table::Quota, &key::one(found.id));

@@ -7,7 +7,7 @@ use cairn_proto::fs::{FileKind, TreeUsage, outcome};
 use cairn_proto::limits::{LEVEL_0_3, MAX_CLOSED_INODES};
 use cairn_proto::store::Inode;
 
-use crate::accounting::{limits, usage};
+use crate::accounting::{claims, dir_usage, limits, portion, usage};
 use crate::error::{ApplyResult, NOTHING};
 use crate::namespace::open::LEADER;
 use crate::records;
@@ -96,6 +96,10 @@ pub fn charged_to(view: &dyn View, shortage: Shortage<'_>) -> Result<Vec<u64>, S
     let mut full = Vec::new();
     if let Shortage::Needed { quota, bytes } = shortage {
         full = limits::above_inode(view, quota)?;
+        for limit in &mut full {
+            let tree = dir_usage::tree(view, limit.inode)?;
+            limit.bytes = claims::added_to(view, &tree, &portion::of(view, limit.inode)?)?.bytes;
+        }
         full.retain(|limit| limit.max_bytes.is_some_and(|most| most.saturating_sub(limit.bytes) < bytes));
         if full.is_empty() {
             return Ok(Vec::new());

@@ -11,7 +11,7 @@ use std::collections::btree_map::Entry;
 
 use cairn_proto::ROOT_INODE;
 use cairn_proto::fs::{Cred, FileCommit, FileKind};
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, MAX_OVERDRAFT};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4, MAX_OVERDRAFT};
 use cairn_proto::store::DirUsage;
 
 use crate::accounting::{accounting_dir, dir_usage, limits, portion, reservation};
@@ -169,7 +169,8 @@ fn enforce(
     let is_admitted = admitted > 0 && Some(tree.overdraft) <= terms.max_overdraft;
     match batch.client_assigned.as_ref().filter(|client_assigned| !client_assigned.held) {
         Some(&ClientAssigned { quota, is_user, .. }) => {
-            if is_user && !terms.is_unlimited {
+            let is_drawn = is_reserved && batch.meta.feature_level >= LEVEL_0_4;
+            if is_user && !terms.is_unlimited && !is_drawn {
                 bound_acknowledged(batch, (id, tree), quota, change, admitted)?;
             }
             note_acknowledged(batch, id, quota, change)?
@@ -190,7 +191,11 @@ fn bound_acknowledged(
     admitted: u64,
 ) -> ApplyResult<()> {
     let (names, bytes) = (change.names.max(0) as u64, (change.bytes - change.inherited).max(0) as u64);
-    if (names, bytes) == (0, 0) || portion::draw(batch, id, quota, (names, bytes))? {
+    if (names, bytes) == (0, 0) {
+        return Ok(());
+    }
+    let key = portion::key_for_delegations(batch, id, quota)?;
+    if portion::draw(batch, id, key, (names, bytes))? {
         return Ok(());
     }
     let excess_names = tree.inodes.saturating_sub(tree.max_inodes.unwrap_or(u64::MAX));

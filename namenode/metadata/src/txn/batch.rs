@@ -51,7 +51,9 @@ pub(crate) struct Batch<'a> {
     pub now: i64,
     /// Session of the running command; `None`: the leader's own.
     pub caller_session: Option<u64>,
-    /// The directory that this session is confined to.
+    /// Sessions whose claims give way to the running command.
+    pub lapsed_sessions: Vec<u64>,
+    /// The directory that the caller's session is confined to.
     pub confinement: Option<Confinement>,
     /// Values that the client has assigned, while its delegated operations are applied.
     pub client_assigned: Option<ClientAssigned>,
@@ -91,6 +93,7 @@ impl<'a> Batch<'a> {
             meta,
             now,
             caller_session: None,
+            lapsed_sessions: Vec::new(),
             confinement: None,
             client_assigned: None,
             coverage: CoverageCache::default(),

@@ -1,6 +1,6 @@
 //! Stores what a crashed process has acknowledged, in that process's own session.
 //!
-//! The session still has its delegations, locks, reserved inode numbers and portions, so other clients wait as they would for a
+//! The session still has its delegations, locks, reserved inode numbers and reservations, so other clients wait as they would for a
 //! slow client, and the namenodes need to know nothing of a replay. The replay logs its mutations like any others, so the next
 //! successor continues one that is cut short.
 
@@ -113,6 +113,7 @@ impl Succession {
             Session::resume(session, log.unused_seqs(), log.in_doubt(session).into_iter());
         let (expire, expired) = watch::channel(());
         stand_in.on_session_lost(move |_| expire.send_replace(()));
+        stand_in.client.reservations.ignore_recalls();
         channel.report_open(&self.open);
         channel.adopt(&session, log);
         Ok(Replayer {

@@ -17,8 +17,8 @@ pub(crate) struct ExistingDirectory {
 /// What holds for a whole delegated tree.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Terms {
-    /// The nearest directory with a quota; 0: there is none.
-    pub(crate) quota: u64,
+    /// The nearest directory with a quota.
+    pub(crate) quota: Option<u64>,
     /// The tree is one directory without its entries.
     pub(crate) is_partial: bool,
 }

@@ -1,7 +1,5 @@
 //! What a new inode gets from its directory: the group, access control lists, and the quota.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use cairn_proto::acl::Acl;
 use cairn_proto::fs::{Attr, FileKind};
@@ -48,7 +46,7 @@ impl LocalNamespace {
     }
 
     /// Records the nearest quota and the lists of a directory that was just delegated.
-    pub(crate) fn set_inherited(&mut self, inode: u64, quota: u64, lists: Lists) {
+    pub(crate) fn set_inherited(&mut self, inode: u64, quota: Option<u64>, lists: Lists) {
         if let Some(directory) = self.nodes.get_mut(&inode).and_then(|node| node.directory.as_mut()) {
             directory.quota = quota;
         }
@@ -57,21 +55,15 @@ impl LocalNamespace {
         }
     }
 
-    /// Returns the nearest directory with a quota above a local inode; 0: there is none, or the inode is not local.
-    pub(crate) fn quota_of(&self, inode: u64) -> u64 {
+    /// Returns the nearest directory with a quota above a local inode.
+    pub(crate) fn quota_of(&self, inode: u64) -> Option<u64> {
         let directory =
             self.directory_of(inode).and_then(|directory| self.node(directory)?.directory.as_ref());
-        directory.map_or(0, |directory| directory.quota)
+        directory?.quota
     }
 
-    /// Returns those of these quotas that no directory is below.
-    pub(crate) fn unused_quotas(&self, mut quotas: BTreeSet<u64>) -> BTreeSet<u64> {
-        let mut directories = self.directories();
-        while !quotas.is_empty()
-            && let Some((_, directory)) = directories.next()
-        {
-            quotas.remove(&directory.quota);
-        }
-        quotas
+    /// Returns whether this is the nearest quota of any directory.
+    pub(crate) fn has_directory_below(&self, quota: u64) -> bool {
+        self.directories().any(|(_, directory)| directory.quota == Some(quota))
     }
 }

@@ -64,8 +64,8 @@ struct Directory {
     entries: BTreeMap<Bytes, u64>,
     /// Time of the last use, on the caller's clock.
     last_used: u64,
-    /// The nearest directory with a quota; 0: there is none.
-    quota: u64,
+    /// The nearest directory with a quota.
+    quota: Option<u64>,
     /// `None`: all entries are here.
     old_names: Option<OldNames>,
 }
@@ -77,8 +77,8 @@ pub(crate) enum LocalError {
     NotLocal,
     /// The reserved inode numbers are used up.
     NoNumbers,
-    /// It needs a portion of this quota, with so many names.
-    NoPortion { quota: u64, names: u64 },
+    /// It needs a share of this quota, with so many names.
+    NoShare { quota: u64, names: u64 },
     /// The hashes of the old names around this one are not fetched yet.
     Unlisted(Place),
     /// The namenode would return this error.

@@ -87,7 +87,7 @@ async fn files_below_a_quota_get_their_group_and_need_no_mutations_of_their_own(
     let series = team.group.take_series();
     let count = |is: fn(&Op) -> bool| series.iter().flatten().filter(|op| is(op)).count();
     assert_eq!(count(|op| matches!(op, Op::Create(_))), 200);
-    assert!((3..=6).contains(&count(|op| matches!(op, Op::ChangePortion(_)))), "a quarter of the room each");
+    assert!((3..=6).contains(&team.group.renewals()), "a quarter of the room each");
     assert!(
         count(|op| matches!(op, Op::Commit(commit) if commit.files.iter().any(|file| file.checks_quota)))
             <= 3
@@ -96,7 +96,7 @@ async fn files_below_a_quota_get_their_group_and_need_no_mutations_of_their_own(
 }
 
 #[tokio::test]
-async fn the_quota_is_filled_exactly_and_the_portion_goes_with_the_delegation() {
+async fn edquot_comes_exactly_at_the_limit_and_leaves_no_reservation() {
     let team = Team::new().await;
     team.set_quota(10, 1000).await;
     let directory = team.mkdir(team.directory).await;
@@ -125,13 +125,13 @@ impl Team {
         file
     }
 
-    /// Recalls the portion whenever `work` is held up, which the fake namenodes do not.
+    /// Recalls the reservation whenever `work` is held up, which the fake namenodes do not.
     async fn recalling<T>(&self, work: impl Future<Output = T>) -> T {
         let recall = async {
             loop {
                 tokio::time::sleep(Duration::from_millis(200)).await;
                 let portion = DelegationConflict::with_portion(0, self.directory).directory;
-                self.cluster.client().recalled(vec![portion, DelegationConflict::reservation_key(portion)]);
+                self.cluster.client().recalled(vec![DelegationConflict::reservation_key(portion)]);
             }
         };
         tokio::select! { done = work => done, never = recall => never }
@@ -187,7 +187,7 @@ async fn logs_fill_a_quota_exactly_and_keep_each_line_that_was_accepted() {
 }
 
 #[tokio::test]
-async fn short_appends_do_not_overwrite_one_that_the_portion_has_no_room_for() {
+async fn short_appends_do_not_overwrite_one_that_the_reservation_has_no_room_for() {
     let team = Team::new().await;
     let file = team.log_below(100_000).await;
     let is_done = Cell::new(false);
@@ -212,16 +212,17 @@ async fn short_appends_do_not_overwrite_one_that_the_portion_has_no_room_for() {
 }
 
 #[tokio::test]
-async fn the_place_of_a_record_covers_no_more_than_the_portion_has() {
+async fn rewrites_below_a_roomy_quota_need_no_renewal() {
     let team = Team::new().await;
-    let file = team.log_below(100_000).await;
-    let delegations = &team.cluster.client().namespace.delegations;
-    let of = |length| [fs::Extent { length, ..Default::default() }];
-    let mut reserved = delegations.reserve_recorded(file.inode(), 100, &delegations.error_cursor()).unwrap();
-    assert!(reserved.covers(&of(100)) && !reserved.covers(&of(101)));
-    assert!(reserved.extend_cover(&of(20_000)) && !reserved.extend_cover(&of(25_001)));
-    assert!(delegations.reserve_recorded(file.inode(), 5001, &delegations.error_cursor()).is_none());
-    assert!(!reserved.extend_cover(&of(20_001)), "the rest went with the renewal");
+    team.set_quota(10, 100_000).await;
+    let file = team.put(team.mkdir(team.directory).await, "f", 100).await.unwrap();
+    for _ in 0..20 {
+        file.prepare_rewrite().await.unwrap();
+        file.truncate(0).await.unwrap();
+        file.write_at(0, vec![2; 100].into()).await.unwrap();
+        file.leave().await.unwrap();
+    }
+    assert_eq!(team.group.renewals(), 1, "one reservation has the name, the bytes and the claims");
 }
 
 #[tokio::test]
@@ -290,7 +291,7 @@ proptest! {
         let mut tree = LocalNamespace::default();
         let attr = fs::Attr { inode: 7, kind: FileKind::Directory.into(), ..Default::default() };
         let directories = vec![ExistingDirectory { attr, lists: Lists::default(), entries: Vec::new() }];
-        tree.add_existing((1, "d".into()), directories, Terms { quota: 0, is_partial: true }, 0);
+        tree.add_existing((1, "d".into()), directories, Terms { quota: None, is_partial: true }, 0);
         for names in rounds {
             let places: Vec<_> = names.into_iter().map(|name| (7, Bytes::from(name))).collect();
             for _ in 0..=places.len() {

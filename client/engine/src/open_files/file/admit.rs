@@ -1,5 +1,5 @@
 //! Admitting writes. Bytes are buffered only with space that datanodes have granted and, below a quota, with room that the
-//! leader has [reserved](crate::open_files::reservation). Otherwise they are committed before the write returns. So the write that has no
+//! leader has [reserved](crate::quota). Otherwise they are committed before the write returns. So the write that has no
 //! room is the one that fails, and earlier ones are kept: no quota rejects the commit of admitted bytes.
 
 use std::ops::Range;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_proto::limits::LEVEL_0_3;
+use cairn_proto::limits::{LEVEL_0_3, LEVEL_0_4};
 use cairn_proto::{ErrorCode, Result, fs};
 use futures::future::BoxFuture;
 use tokio::sync::OwnedRwLockReadGuard;
@@ -17,10 +17,10 @@ use super::commit::owned;
 use super::inode::State;
 use super::{File, Inode};
 use crate::data_path::write::{Lane, Promise};
-use crate::delegation::BufferedFile;
+use crate::delegation::{BufferedFile, NearestQuota, Requester};
 use crate::metadata_cache::inode_table::Source;
 use crate::open_files::client::Client;
-use crate::open_files::reservation::Reservation;
+use crate::quota::{Need, Reservation};
 use crate::types::backoff::Backoff;
 use crate::write_back::Request;
 
@@ -57,9 +57,9 @@ impl State {
         self.quota.as_ref()?.reservation.as_ref()
     }
 
-    /// Returns the quota of that reservation; 0: there is none.
-    pub(super) fn reserved_quota(&self) -> u64 {
-        self.reservation().map_or(0, |reservation| reservation.quota)
+    /// Returns the quota of that reservation.
+    pub(super) fn reserved_quota(&self) -> Option<u64> {
+        self.reservation().map(|reservation| reservation.quota)
     }
 }
 
@@ -87,13 +87,16 @@ impl File {
             && let Some(reservation) = inode.current_reservation().await
         {
             // A claim does not follow its file into another quota.
-            admission.is_claimed |= is_claimed && inode.state().claim.quota == reservation.quota;
+            admission.is_claimed |= is_claimed && inode.state().claim.quota() == Some(reservation.quota);
+            if !is_claimed && !self.descriptor.writes_pages() && inode.state().claim.is_allocated {
+                Box::pin(self.claim_beside_allocation(range.clone())).await?;
+            }
             let (turn, is_reserved) = self.reserve(&reservation, growth).await?;
-            admission._turn = Some(turn);
+            admission._turn = turn;
             if !is_reserved {
                 if self.descriptor.writes_pages() {
                     self.note_overdrawing();
-                    reservation.note_overdrawing_pages(growth);
+                    reservation.overdraft.lock().note_pages(growth);
                 }
                 return Ok(admission);
             }
@@ -104,33 +107,41 @@ impl File {
         Ok(admission)
     }
 
-    /// Takes bytes from a reservation, which is renewed if necessary. False: the client has none now, and all that it has
-    /// buffered below the quota is committed.
+    /// Takes bytes from a reservation, which is renewed if necessary. False: it has none, and the leader decides.
     fn reserve<'a>(
         &'a self,
         reservation: &'a Reservation,
         bytes: u64,
-    ) -> BoxFuture<'a, Result<(OwnedRwLockReadGuard<()>, bool)>> {
+    ) -> BoxFuture<'a, Result<(Option<OwnedRwLockReadGuard<()>>, bool)>> {
         Box::pin(async move {
-            let (inode, channel) = (&self.inode, &self.inode.client.channel);
+            let inode = &self.inode;
+            let need = Need::Bytes(bytes);
             let shared = Arc::clone(&reservation.turn).read_owned().await;
-            if reservation.take(channel, bytes) {
-                return Ok((shared, true));
+            if reservation.take(need) {
+                return Ok((Some(shared), true));
             }
             drop(shared);
+
+            // Another writer may renew it while this one waits.
             let alone = Arc::clone(&reservation.turn).write_owned().await;
-            // Another writer may have renewed it meanwhile.
-            if reservation.take(channel, bytes) {
-                return Ok((alone.downgrade(), true));
+            if reservation.take(need) {
+                return Ok((Some(alone.downgrade()), true));
             }
-            reservation.replace(&inode.client, &self.cred, inode.number, bytes).await?;
+            if inode.client.channel.supports_now(LEVEL_0_3).await {
+                let requester = Requester { cred: &self.cred, file: Some(inode.number) };
+                inode.client.namespace.renew_reservation(reservation, requester, Some(need)).await?;
+            }
+
             // A loss of earlier writes fails this one, and no later one.
             self.descriptor.check_quota(&mut inode.state())?;
-            let is_reserved = reservation.take(channel, bytes);
-            if !is_reserved {
-                inode.wait_for_removed_files(bytes).await;
+            if reservation.take(need) {
+                return Ok((Some(alone.downgrade()), true));
             }
-            Ok((alone.downgrade(), is_reserved))
+
+            // The commit may wait for a recall, so it must not hold up the return of a share.
+            let turn = reservation.balance().is_returned().then(move || alone.downgrade());
+            inode.wait_for_removed_files(bytes).await;
+            Ok((turn, false))
         })
     }
 
@@ -173,9 +184,15 @@ impl File {
 }
 
 impl Inode {
-    /// As [`State::reserved_quota`].
-    pub(crate) fn reserved_quota(&self) -> u64 {
-        self.state().reserved_quota()
+    /// Returns whether a commit may be acknowledged before it is applied. Below feature level 12, the leader ends all delegations
+    /// for one that adds to a quota without a portion.
+    pub(super) fn may_acknowledge_commit(&self) -> bool {
+        self.client.channel.supports(LEVEL_0_4)
+            || self
+                .state()
+                .reservation()
+                .and_then(|held| held.balance().left())
+                .is_none_or(|left| left.names.is_some())
     }
 
     /// As [`Client::promise`], for a write that this file buffers. Also `None` if only the space of claims may be left for it.
@@ -240,25 +257,28 @@ impl Inode {
             state => (state.quota.clone(), state.created_in.take()),
         };
         let client = &self.client;
-        if created_in.is_none() && self.quota_place().is_none() {
+        let delegations = &client.namespace.delegations;
+        if created_in.is_none() && delegations.quota_of(self.number) == NearestQuota::Unknown {
             // The leader may not know a file yet that was created and removed here. After an error, the last report stands.
-            let _ = Box::pin(client.namespace.delegations.wait_for_inode(self.number)).await;
+            let _ = Box::pin(delegations.wait_for_inode(self.number)).await;
         }
-        let directory = |directory| client.namespace.delegations.quota_of(directory).unwrap_or(directory);
-        let report = match self.quota_place().or_else(|| created_in.map(directory)).unwrap_or(self.number) {
-            0 => client.reservations.new_report(None),
+
+        let of_file = delegations.quota_of(self.number);
+        let nearest = match (of_file, created_in) {
+            (NearestQuota::Unknown, Some(directory)) => delegations.quota_of(directory),
+            _ => of_file,
+        };
+        let ask = |place| Box::pin(client.reservations.report(&client.channel, place, last));
+        let report = match nearest {
+            NearestQuota::Unlimited => client.reservations.new_report(None),
             // The delegation names the quota, which saves the query.
-            quota if self.quota_place() == Some(quota) && client.channel.supports(LEVEL_0_3) => {
+            NearestQuota::At(quota) if nearest == of_file && client.channel.supports(LEVEL_0_3) => {
                 client.reservations.new_report(Some(client.reservations.of(quota)))
             }
-            place => Box::pin(client.reservations.report(&client.channel, place, last)).await,
+            NearestQuota::At(quota) => ask(quota).await,
+            NearestQuota::Unknown => ask(created_in.unwrap_or(self.number)).await,
         };
         self.state().quota.insert(report).reservation.clone()
-    }
-
-    /// Returns the nearest quota of a delegated file, which the leader may not know yet; 0: it has none.
-    pub(super) fn quota_place(&self) -> Option<u64> {
-        self.client.namespace.delegations.quota_of(self.number)
     }
 }
 

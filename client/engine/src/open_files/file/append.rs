@@ -96,7 +96,7 @@ impl File {
                 mode: fs::CommitMode::Append as i32,
                 lock_owner,
                 mtime_ns: Some(inode.client.now_ns()),
-                reserved_quota: inode.reserved_quota(),
+                reserved_quota: inode.reserved_quota().unwrap_or(0),
                 is_admitted,
                 ..Default::default()
             };
@@ -139,9 +139,7 @@ impl File {
     /// Appends locally if no other client can append: then this client knows where the file ends.
     async fn append_here(&self, data: &Bytes, promise: Promise, request: u64) -> Result<Option<u64>> {
         let (client, length) = (&self.inode.client, data.len() as u64);
-        // The close or the sync that follows needs the room in the portion.
-        let uncommitted = self.inode.state().overlay.bytes() + length;
-        if !self.knows_end() || !client.namespace.delegations.has_room(self.inode(), uncommitted) {
+        if !self.knows_end() {
             return Ok(None);
         }
         let logged = client.stage(data, request).await?;

@@ -1,15 +1,17 @@
 //! A claim: room for writes that have not come yet, after `fallocate` or before a rewrite. No I/O.
 //!
 //! These writes are admitted like all others while there is room. One that would be refused falls back on the claim, and is
-//! committed before it returns.
+//! committed before it returns. The room below a quota is a part of the session's [reservation](crate::quota).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
 use cairn_proto::fs;
 
 use super::range_set::RangeSet;
 use crate::data_path::write::Promise;
+use crate::quota::QuotaClaim;
 
 /// Least and most disk space beyond the claimed ranges: the kernel writes some pages of a mapping more than once.
 const MARGIN: (u64, u64) = (16 << 10, 1 << 20);
@@ -33,8 +35,8 @@ pub(super) struct Rewrites {
 pub(super) struct Claim {
     /// The ranges for which the quotas had room.
     pub below_quota: RangeSet,
-    /// The nearest of them; 0: there was none.
-    pub quota: u64,
+    /// Its part of the reservation below the nearest of them.
+    pub reserved: Option<Arc<QuotaClaim>>,
     /// The ranges that still need disk space, and that space.
     pub unwritten: RangeSet,
     pub space: Promise,
@@ -51,6 +53,18 @@ pub(super) struct Claim {
 }
 
 impl Claim {
+    /// Returns the quota below which it has its room.
+    pub fn quota(&self) -> Option<u64> {
+        self.reserved.as_ref().map(|reserved| reserved.reservation.quota)
+    }
+
+    /// Gives the reservation back what neither a range nor a rewrite needs.
+    pub fn release_quota(&self) {
+        if let Some(reserved) = &self.reserved {
+            reserved.shrink(self.quota_bytes().max(self.rewrites.quota_room));
+        }
+    }
+
     /// Returns the disk space that it lacks with so many `more` unwritten bytes.
     pub fn missing_space(&self, more: u64) -> u64 {
         self.needed_space(more).saturating_sub(self.space.bytes())
@@ -128,6 +142,7 @@ impl Claim {
     pub fn give_up(&mut self, range: Range<u64>) {
         self.below_quota.remove(range.clone());
         self.release_space(range);
+        self.release_quota();
     }
 
     fn release_space(&mut self, range: Range<u64>) {

@@ -130,11 +130,8 @@ impl Inode {
         let Client { lanes, namespace, .. } = &*self.client;
         is_plain
             && lanes.full().is_none()
-            && namespace.delegations.reserve_closed(self.clone(), |place, cover| {
-                let mut state = self.state();
-                (!state.overlay.needs_commit() || cover(state.overlay.bytes()))
-                    .then(|| state.close(place, closer))
-            })
+            && self.may_acknowledge_commit()
+            && namespace.delegations.reserve_closed(self.clone(), |place| self.state().close(place, closer))
     }
 
     /// Stores the bytes of the closes that have reserved these places, and submits their commits. All bytes were sent.

@@ -284,7 +284,7 @@ impl State {
             mtime_ns: self.mtime_ns,
             lock_owner: self.lock_owner,
             expected_size: self.expected_size,
-            reserved_quota: self.reserved_quota(),
+            reserved_quota: self.reserved_quota().unwrap_or(0),
             is_admitted: !self.is_ordered(),
             ..Default::default()
         }

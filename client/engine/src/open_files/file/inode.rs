@@ -20,7 +20,7 @@ use crate::data_path::read::{LayoutCache, WINDOW};
 use crate::data_path::write::{Lane, OwnLanes, Promise};
 use crate::metadata_cache::inode_table::{Entry, Source};
 use crate::open_files::client::Client;
-use crate::open_files::reservation::Report;
+use crate::quota::Report;
 use crate::write_back::WriteBack;
 use crate::write_back::errseq::ErrSeq;
 
@@ -323,7 +323,7 @@ impl State {
         }
         if let (ErrorCode::QuotaExceeded, Some(reservation)) = (error.code, self.reservation()) {
             // The reservation does not cover this limit, which is new.
-            reservation.clear();
+            reservation.balance().forfeit_bytes();
         }
         self.losses.record(error);
         self.trim_log();

@@ -10,7 +10,7 @@ use cairn_proto::{Error, ErrorCode, Result};
 use super::File;
 use super::admit::Admission;
 use crate::data_path::write::Promise;
-use crate::open_files::reservation::stats_at;
+use crate::quota::stats_at;
 use crate::types::backoff::Backoff;
 
 /// Maximum number of files that are remembered to have had pages without room.
@@ -130,7 +130,8 @@ impl File {
         let last = self.inode.state().quota.clone().filter(|_| attr.allocated < attr.size);
         let Some(reservation) = last.as_ref().and_then(|last| last.reservation.clone()) else { return false };
         Box::pin(client.reservations.report(&client.channel, reservation.quota, last)).await;
-        reservation.refuses_holes(is_mapped, self.has_bounded_overdraft())
+        let is_bounded = self.has_bounded_overdraft();
+        reservation.overdraft.lock().refuses_holes(is_mapped, is_bounded)
     }
 
     /// Returns whether the leader can reject pages of this client.

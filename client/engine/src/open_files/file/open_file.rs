@@ -32,6 +32,10 @@ impl BufferedFile for Inode {
         !self.state().overlay.is_empty()
     }
 
+    fn reserved_quota(&self) -> Option<u64> {
+        self.state().reserved_quota()
+    }
+
     fn set_mtime_of_writes(&self, mtime_ns: i64) {
         let mut state = self.state();
         state.mtime_ns = state.mtime_ns.and(Some(mtime_ns));

@@ -4,37 +4,20 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use cairn_proto::limits::{LEVEL_0_2, MAX_PAYLOAD};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_4, MAX_PAYLOAD};
 use cairn_proto::{ErrorCode, Result, fs};
 
+use super::File;
 use super::commit::owned;
-use super::{File, Inode};
 use crate::data_path::write::lane_class;
 use crate::metadata_cache::inode_table::Source;
 
 /// Maximum number of zeros that one commit adds. All its extents name the same bytes, as those of clones do.
 const STEP_BYTES: u64 = 1 << 30;
 
-/// The files that may have a claim from `fallocate`, or any below a quota. Locked while one grows.
+/// The files that may have disk space from `fallocate`. Locked while one grows.
 #[derive(Default)]
 pub(crate) struct Claims(tokio::sync::Mutex<BTreeSet<u64>>);
-
-impl Claims {
-    /// Adds a file, and returns the bytes that the others claim below a quota.
-    pub(super) async fn beside(&self, inode: &Inode, quota: u64) -> u64 {
-        let (mut claims, mut bytes) = (self.0.lock().await, 0);
-        claims.insert(inode.number);
-        claims.retain(|&number| {
-            let Some(file) = inode.client.open_files.find(number) else { return false };
-            let state = file.state();
-            if number != inode.number && state.claim.quota == quota {
-                bytes += state.claim.quota_bytes();
-            }
-            !state.claim.is_empty()
-        });
-        bytes
-    }
-}
 
 impl File {
     /// Claims room on the disks and below the quotas for the holes of a range, also beyond the end of the file, while the
@@ -53,53 +36,63 @@ impl File {
             claim.is_allocated = true;
             return Ok(());
         }
+        self.claim_holes(range, holes).await.inspect_err(|_| self.inode.state().claim.release_quota())
+    }
+
+    async fn claim_holes(&self, range: Range<u64>, holes: Vec<Range<u64>>) -> Result<()> {
         let (inode, client) = (&self.inode, &self.inode.client);
-        let quota = inode.current_reservation().await.map_or(0, |reservation| reservation.quota);
-        let grown = {
-            let claim = &inode.state().claim;
-            (!claim.has_quota_for(range.clone())).then(|| claim.below_quota.bytes() + claim.outside(&range))
-        };
-        if let Some(bytes) = grown.filter(|_| quota != 0) {
-            inode.check_claims(quota, bytes).await?;
-        }
-        let mut claims = client.claims.0.lock().await;
-        let (mut on_disks, mut below_quota, mut claimed) = (0, 0, 0);
-        for hole in &holes {
-            let claim = &inode.state().claim;
-            on_disks += hole.end - hole.start - claim.unwritten.overlap(hole.clone());
-            below_quota += hole.end - hole.start - claim.below_quota.overlap(hole.clone());
-        }
-        let (new, missing, is_within_rewrite) = {
-            let (claim, new) = (&mut inode.state().claim, below_quota);
-            if claim.quota != quota {
-                (claim.spare_quota, claim.rewrites.quota_room) = (0, 0);
+        let reservation = inode.current_reservation().await;
+
+        // Below the quotas, the spare room of a rewrite is used first.
+        let (new, growth, more, wanted, is_within_rewrite) = {
+            let mut state = inode.state();
+            let attr = state.shown();
+            let claim = &mut state.claim;
+            let is_same_quota = claim.quota() == reservation.as_ref().map(|held| held.quota);
+            if !is_same_quota {
+                claim.spare_quota = 0;
+                claim.rewrites.quota_room = 0;
             }
-            let missing = claim.missing_space(on_disks);
-            on_disks = on_disks.saturating_sub(claim.spare_space);
-            below_quota = below_quota.saturating_sub(claim.spare_quota);
-            (new, missing, below_quota == 0 && (new > 0 || claim.is_within_rewrite))
+            let new: u64 = holes.iter().map(|hole| claim.outside(hole)).sum();
+            let lacking = new.saturating_sub(claim.spare_quota);
+            let growth = claim.growth(&attr) + lacking;
+            let bytes =
+                claim.below_quota.bytes() + claim.outside(&range) + claim.spare_quota.saturating_sub(new);
+            let wanted = fs::FileClaim { inode: inode.number, allocated: attr.allocated + growth, bytes };
+            let more = if is_same_quota { lacking } else { growth };
+            (new, growth, more, wanted, lacking == 0 && (new > 0 || claim.is_within_rewrite))
         };
+        let unchecked = if client.channel.supports(LEVEL_0_4) { 0 } else { growth };
+        let reserved = self.claim_quota(reservation, wanted, more).await?;
+
+        // On the disks, the claims of all files add up.
+        let mut claims = client.claims.0.lock().await;
+        let (missing, mut on_disks) = {
+            let claim = &inode.state().claim;
+            let bytes: u64 =
+                holes.iter().map(|hole| hole.end - hole.start - claim.unwritten.overlap(hole.clone())).sum();
+            (claim.missing_space(bytes), bytes.saturating_sub(claim.spare_space))
+        };
+        let mut claimed = 0;
         claims.insert(inode.number);
         claims.retain(|&number| {
             let Some(file) = client.open_files.find(number) else { return false };
             let state = file.state();
             claimed += state.claim.space.bytes();
             on_disks += state.claim.missing_space(0);
-            below_quota +=
-                if state.reserved_quota() == quota { state.claim.growth(&state.shown()) } else { 0 };
             !state.claim.is_empty() || number == inode.number
         });
+
         // First, so that a hopeless claim does not take the last space from other writers.
         let spare = client.lanes.spare_claim_space(lane_class(&self.attr()));
         if !is_within_rewrite {
-            inode.check_room(on_disks.saturating_sub(spare), |_| below_quota).await?;
+            inode.check_room(on_disks.saturating_sub(spare), |_| unchecked).await?;
         }
         let most = client.lanes.max_claimed_bytes().await?.saturating_sub(claimed);
         let space = inode.claim_space(if is_within_rewrite { 0 } else { missing.min(most) }).await?;
+
         let claim = &mut inode.state().claim;
-        if claim.unwritten.bytes() == 0 {
-            claim.quota = quota;
-        }
+        claim.reserved = reserved;
         holes.into_iter().for_each(|hole| claim.unwritten.insert(hole));
         claim.below_quota.insert(range);
         claim.space.merge(space);
@@ -107,6 +100,43 @@ impl File {
         claim.is_within_rewrite = is_within_rewrite;
         claim.is_allocated = true;
         Ok(())
+    }
+
+    /// Adds a write outside the allocated ranges to the claim, while they have holes. The leader knows no ranges, and would count
+    /// its bytes as theirs.
+    pub(super) async fn claim_beside_allocation(&self, write: Range<u64>) -> Result<()> {
+        let inode = &self.inode;
+        let reserved = {
+            let state = inode.state();
+            let claim = &state.claim;
+            let has_holes = claim.growth(&state.shown()) > claim.spare_quota;
+            claim.reserved.clone().filter(|_| has_holes && claim.quota() == state.reserved_quota())
+        };
+        let Some(reserved) = reserved.filter(|_| inode.client.channel.supports(LEVEL_0_4)) else {
+            return Ok(());
+        };
+        let grown_by = |more: u64| {
+            let state = inode.state();
+            let allocated =
+                state.kept().allocated + state.overlay.bytes() + state.claim.growth(&state.shown());
+            fs::FileClaim {
+                inode: inode.number,
+                allocated: allocated + more,
+                bytes: state.claim.quota_bytes() + more,
+            }
+        };
+
+        // Far from the limit, an upper bound will do.
+        let outside = inode.state().claim.outside(&write);
+        if reserved.grow_from_share(grown_by(outside), outside) {
+            return Ok(());
+        }
+
+        // An overwrite needs no room.
+        self.commit().await?;
+        let holes = self.holes_in(write).await?;
+        let more = holes.iter().map(|hole| inode.state().claim.outside(hole)).sum();
+        self.claim_quota(Some(reserved.reservation.clone()), grown_by(more), more).await.map(drop)
     }
 
     /// Returns the parts of a range that have no committed bytes.

@@ -42,7 +42,10 @@ impl Inode {
     /// Syncs all writes with a commit record. False: that was not possible, and the caller has to sync them.
     pub(super) async fn sync_with_record(self: &Arc<Inode>, descriptor: &Descriptor) -> Result<bool> {
         let Ok(_in_order) = self.committing.try_lock() else { return Ok(false) };
-        if !self.client.channel.supports(COMMIT_RECORDS) || !self.state().can_record() {
+        if !self.client.channel.supports(COMMIT_RECORDS)
+            || !self.may_acknowledge_commit()
+            || !self.state().can_record()
+        {
             return Ok(false);
         }
         let delegations = &self.client.namespace.delegations;
@@ -50,7 +53,7 @@ impl Inode {
         if bytes == 0 {
             return Ok(delegations.commit_path(self.number(), Some(&descriptor.names)) == CommitPath::Record);
         }
-        let Some(mut reserved) = delegations.reserve_recorded(self.number(), bytes, &descriptor.names) else {
+        let Some(reserved) = delegations.reserve_recorded(self.number(), &descriptor.names) else {
             return Ok(false);
         };
         self.state().last_place = reserved.number;
@@ -72,11 +75,6 @@ impl Inode {
         let (recorded_ns, last_unrecorded) = (commit.time_ns, self.state().last_unrecorded);
         if let Some(commit) = self.start_commit() {
             // Bytes that were written meanwhile may be in the commit, and are not in the record.
-            if !reserved.extend_cover(&commit.queued.file.extents) {
-                // The place stays empty, and the namenode decides whether all bytes have room.
-                self.state().overlay.end_commit(commit.number, false);
-                return Ok(false);
-            }
             if is_recorded && commit.queued.time_ns == recorded_ns {
                 self.state().last_unrecorded = last_unrecorded;
             }
@@ -88,8 +86,7 @@ impl Inode {
         Ok(is_recorded)
     }
 
-    /// Sends the buffered bytes with their commit, in the reserved place. `None`: they do not fit into one append,
-    /// or into what the place has of a quota.
+    /// Sends the buffered bytes with their commit, in the reserved place. `None`: they do not fit into one append.
     fn send_with_commit(self: &Arc<Inode>, reserved: &ReservedCommit) -> Option<Arc<UnplacedCommit>> {
         let mut state = self.state();
         let jobs = self.start_appends(&mut state);
@@ -102,7 +99,6 @@ impl Inode {
             state.commit_of(self.number(), extents.collect())
         });
         let place = (reserved.session, reserved.number, reserved.applied);
-        let file = file.filter(|file| reserved.covers(&file.extents));
         let commit = file.map(|file| Arc::new(UnplacedCommit::new(place, state.written_ns, file)));
         drop(state);
         self.send(jobs, true, commit.clone());

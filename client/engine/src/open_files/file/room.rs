@@ -1,10 +1,12 @@
 //! Getting room ahead of the writes: before a file is emptied to be rewritten, and for `fallocate`.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_proto::ladder::datanode_reserve;
+use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::protection::Protection;
 use cairn_proto::{Error, ErrorCode, Result, fs, path};
 
@@ -12,7 +14,7 @@ use super::claim::DISK_MARGIN;
 use super::{File, Inode};
 use crate::data_path::write::{Promise, lane_class};
 use crate::delegation::BufferedFile;
-use crate::open_files::reservation::stats_at;
+use crate::quota::{Need, QuotaClaim, Reservation, stats_at};
 use crate::write_back::Request;
 
 /// Size up to which a file keeps its content if there is no room to replace it. Emptying a larger one frees space.
@@ -21,7 +23,7 @@ const MAX_PROTECTED_BYTES: u64 = 8 << 20;
 const QUOTA_MARGIN: u64 = 4 << 10;
 /// Number of bytes that a claim asks for at once.
 const CLAIM_STEP: u64 = 16 << 20;
-/// Time for which a rewrite waits for earlier ones to end: the kernel reports a last close after the call has returned.
+/// Time for which a claim waits for earlier ones to end: the kernel reports a last close after the call has returned.
 const RELEASE_WAIT: Duration = Duration::from_millis(200);
 
 impl File {
@@ -65,12 +67,73 @@ impl File {
         let margin_below = |limit| margin.fetch_min(limit / 16, Ordering::Relaxed).min(limit / 16);
         let checked = inode.check_room(missing.saturating_sub(space.bytes()), margin_below).await;
         let bytes = attr.allocated + checked.map(|()| margin.into_inner()).or_else(on_refusal)?;
-        inode.claim_quota(bytes).await.or_else(on_refusal)?;
+        if let Err(error) = self.claim_quota_for_rewrite(bytes).await {
+            on_refusal(error)?;
+            self.claim_quota_for_rewrite(attr.allocated)
+                .await
+                .or_else(|error| on_refusal(error).map(drop))?;
+        }
         let claim = &mut inode.state().claim;
         claim.spare_space = claim.space_for_rewrites(attr.allocated);
         claim.space.merge(space);
         claim.rewrites.old_bytes = claim.rewrites.old_bytes.max(attr.allocated);
         Ok(())
+    }
+
+    /// Gives the rewrites of this file room for at least so many bytes below its quotas.
+    async fn claim_quota_for_rewrite(&self, bytes: u64) -> Result<()> {
+        let inode = &self.inode;
+        let (reservation, earlier) = {
+            let state = inode.state();
+            let is_same_quota = state.claim.quota() == state.reserved_quota();
+            (state.reservation().cloned(), if is_same_quota { state.claim.rewrites.quota_room } else { 0 })
+        };
+        let bytes = bytes.max(earlier);
+        let wanted = fs::FileClaim { inode: inode.number, allocated: bytes, bytes };
+        let reserved = self.claim_quota(reservation, wanted, bytes - earlier).await?;
+
+        let claim = &mut inode.state().claim;
+        claim.reserved = reserved;
+        claim.rewrites.quota_room = bytes;
+        claim.renew_spare_quota();
+        Ok(())
+    }
+
+    /// Has the file's part of a reservation grow to `wanted`, which is `more` bytes than it has. Returns that part.
+    pub(super) async fn claim_quota(
+        &self,
+        reservation: Option<Arc<Reservation>>,
+        wanted: fs::FileClaim,
+        more: u64,
+    ) -> Result<Option<Arc<QuotaClaim>>> {
+        let Some(reservation) = reservation else { return Ok(None) };
+        let client = &self.inode.client;
+        let own = self
+            .inode
+            .state()
+            .claim
+            .reserved
+            .clone()
+            .filter(|own| own.reservation.quota == reservation.quota);
+        let claim = own.unwrap_or_else(|| Arc::new(QuotaClaim::new(reservation)));
+
+        // An earlier leader knows no claims, and accepts their writes as an overdraft.
+        if more == 0 || !client.channel.supports(LEVEL_0_4) {
+            return Ok(Some(claim));
+        }
+        let grow = || Box::pin(client.namespace.grow_claim(&claim, &self.cred, wanted, more));
+        match grow().await {
+            // The room may be that of files which the program has closed.
+            Err(error) if error.code == ErrorCode::QuotaExceeded => {
+                if claim.reservation.balance().has_claims_beside(wanted.inode) {
+                    tokio::time::sleep(RELEASE_WAIT).await;
+                }
+                client.release_files().await;
+                grow().await?;
+            }
+            grown => grown?,
+        }
+        Ok(Some(claim))
     }
 
     /// Returns whether a claim has the room for a write of this range.
@@ -85,49 +148,6 @@ impl File {
 }
 
 impl Inode {
-    /// Gives the rewrites of this file room for at least so many bytes below its quotas. Returns that room.
-    async fn claim_quota(&self, bytes: u64) -> Result<u64> {
-        let quota = self.reserved_quota();
-        let (bytes, earlier) = {
-            let claim = &mut self.state().claim;
-            let earlier = (claim.quota, claim.spare_quota, claim.rewrites.quota_room);
-            let bytes = if claim.quota == quota { bytes.max(claim.rewrites.quota_room) } else { bytes };
-            // First, so that concurrent rewrites of other files count it.
-            (claim.quota, claim.rewrites.quota_room) = (quota, bytes);
-            claim.renew_spare_quota();
-            (bytes, earlier)
-        };
-        if quota != 0 {
-            self.check_claims(quota, bytes).await.inspect_err(|_| {
-                let claim = &mut self.state().claim;
-                (claim.quota, claim.spare_quota, claim.rewrites.quota_room) = earlier;
-            })?;
-        }
-        Ok(bytes)
-    }
-
-    /// Fails unless this client's claims below a quota, with `bytes` for this file, are within its limit. Other writers may
-    /// use the same room, so this bounds the overdraft. A single file may have any size.
-    pub(super) async fn check_claims(&self, quota: u64, bytes: u64) -> Result<()> {
-        let (client, reservation) = (&self.client, self.client.reservations.of(quota));
-        let others = client.claims.beside(self, quota).await;
-        if others == 0 || others + bytes <= reservation.left(&client.channel) {
-            return Ok(());
-        }
-        let limits = stats_at(&client.channel, quota).await?.limits;
-        let most = limits.iter().filter_map(|tree| tree.max_bytes).min().unwrap_or(u64::MAX);
-        if others + bytes <= most {
-            return Ok(());
-        }
-        tokio::time::sleep(RELEASE_WAIT).await;
-        match client.claims.beside(self, quota).await {
-            others if others <= most.saturating_sub(bytes) => Ok(()),
-            others => Err(ErrorCode::QuotaExceeded.because(format!(
-                "open files claim {others} bytes of at most {most}, and {bytes} more are needed"
-            ))),
-        }
-    }
-
     /// Has the datanodes allocate so many bytes for a claim. Returns fewer if one is too old to give grants.
     pub(super) async fn claim_space(&self, bytes: u64) -> Result<Promise> {
         let lane = self.client.lanes.claiming(lane_class(&self.attr()));
@@ -150,7 +170,7 @@ impl Inode {
     pub(super) async fn check_room(&self, bytes: u64, below: impl Fn(u64) -> u64) -> Result<()> {
         let (client, attr) = (&self.client, self.attr());
         let reservation = self.current_reservation().await;
-        if reservation.as_ref().is_none_or(|held| held.left(&client.channel) >= below(u64::MAX).max(1))
+        if reservation.as_ref().is_none_or(|held| held.balance().covers(Need::Bytes(below(u64::MAX).max(1))))
             && (bytes == 0 || client.lanes.has_grants(lane_class(&attr), bytes))
         {
             return Ok(());

@@ -13,6 +13,7 @@ use rand::{Rng, SeedableRng};
 use crate::fake::{Datanode, FaultMode, Group};
 use crate::{Cluster, Config, File};
 
+mod claims;
 mod delegation_ends;
 mod memory;
 mod overlapping_rewrites;

@@ -6,6 +6,7 @@ use cairn_proto::path::name_hash;
 
 use super::*;
 
+mod reservations;
 mod users;
 
 fn set_quota(cluster: &mut TestCluster, path: &str, names: u64, bytes: u64) -> Result<u64, Error> {

@@ -126,10 +126,7 @@ async fn a_delegation_is_kept_until_its_acknowledged_writes_have_space() {
         for _ in 0..3 {
             assert_eq!(log.flush().await.unwrap_err().code, ErrorCode::NoSpace);
         }
-        assert!(
-            test.cluster.client().namespace.delegations.quota_of(new.inode()).is_some(),
-            "still delegated"
-        );
+        assert!(test.cluster.client().namespace.delegations.has(new.inode()), "still delegated");
         set_fault(&test.datanodes, FaultMode::Well);
         test.group.fill(false);
     };

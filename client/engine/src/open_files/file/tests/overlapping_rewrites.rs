@@ -3,7 +3,7 @@
 use super::room::under_quota;
 use super::*;
 
-async fn empty(file: &File) {
+pub(super) async fn empty(file: &File) {
     file.prepare_rewrite().await.unwrap();
     file.truncate(0).await.unwrap();
 }
@@ -66,22 +66,4 @@ async fn each_rewrite_has_its_own_disk_space() {
         rewriter.leave().await.unwrap();
     }
     assert!(seen_by_others(&group, file.inode()).await == [4; 200_000]);
-}
-
-#[tokio::test]
-async fn a_claim_lasts_and_counts_after_another_client_has_emptied_its_file() {
-    let (group, _datanodes, cluster, file) = under_quota(100_000).await;
-    file.write_at(0, vec![1; 70_000].into()).await.unwrap();
-    empty(&file).await;
-    file.write_at(0, vec![2; 69_999].into()).await.unwrap();
-    file.flush().await.unwrap();
-    file.learn(&group.client().await.open(&root(), file.attr()).truncate(0).await.unwrap());
-    let other = make(&cluster, "d/other").await;
-    assert_eq!(other.check_room_for(0, 70_000).await.unwrap_err().code, ErrorCode::QuotaExceeded);
-    other.write_at(0, vec![3; 70_000].into()).await.unwrap();
-    assert_eq!(other.prepare_rewrite().await.unwrap_err().code, ErrorCode::QuotaExceeded);
-    file.write_at(0, vec![4; 60_000].into()).await.unwrap();
-    file.truncate(10).await.unwrap();
-    file.write_at(10, vec![4; 69_990].into()).await.unwrap();
-    assert!(seen_by_others(&group, file.inode()).await == [4; 70_000]);
 }

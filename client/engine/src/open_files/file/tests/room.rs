@@ -1,18 +1,18 @@
 //! Writes for which there is no space, and those over a quota.
 
 use cairn_proto::DelegationConflict;
-use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
+use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3, LEVEL_0_4};
 
 use super::*;
 
-/// As [`one_file`], in a directory with a quota of so many bytes.
+/// As [`one_file`], in a directory with a quota of so many bytes. The leader knows no claims.
 pub(super) async fn under_quota(bytes: u64) -> (Group, Vec<Datanode>, Cluster, File) {
     let made = without_quota(LEVEL_0_3).await;
     set_quota(&made.2, bytes).await;
     made
 }
 
-async fn without_quota(level: u32) -> (Group, Vec<Datanode>, Cluster, File) {
+pub(super) async fn without_quota(level: u32) -> (Group, Vec<Datanode>, Cluster, File) {
     let (group, datanodes) = small_cluster().await;
     group.upgrade(level);
     let cluster = group.client().await;
@@ -21,7 +21,7 @@ async fn without_quota(level: u32) -> (Group, Vec<Datanode>, Cluster, File) {
     (group, datanodes, cluster, file)
 }
 
-async fn set_quota(cluster: &Cluster, bytes: u64) {
+pub(super) async fn set_quota(cluster: &Cluster, bytes: u64) {
     let ask = fs::SetQuota { at: Some(at(ROOT_INODE, "d")), max_bytes: Some(bytes), ..Default::default() };
     cluster.set_quota(&root(), ask).await.unwrap();
 }
@@ -65,11 +65,13 @@ async fn writes_far_from_the_limit_are_buffered() {
 
 /// Writers of one client fill a quota together, with appends, holes and overwrites.
 #[tokio::test]
-async fn no_acknowledged_write_of_a_client_is_lost_to_its_other_writes() {
+async fn edquot_loses_no_acknowledged_write_of_concurrent_writers() {
     const LIMIT: u64 = 300_000;
-    for seed in 0..6 {
+    for seed in 0..10 {
         let (group, _datanodes) = small_cluster().await;
-        if seed % 2 == 0 {
+        if seed >= 8 {
+            group.upgrade(LEVEL_0_4);
+        } else if seed % 2 == 0 || seed == 7 {
             group.upgrade(LEVEL_0_3);
         }
         let cluster = if seed % 2 == 0 { group.client().await } else { connect(&group, delegating()).await };
@@ -213,10 +215,10 @@ async fn writes_of_a_closed_file_wait_for_free_space() {
 }
 
 #[tokio::test]
-async fn a_lower_quota_waits_for_the_bytes_that_were_acknowledged() {
+async fn a_lower_quota_gives_edquot_only_after_the_acknowledged_bytes() {
     let (group, _datanodes, cluster, file) = under_quota(100_000).await;
     file.write_at(0, vec![1; 1000].into()).await.unwrap();
-    let key = DelegationConflict::reservation_key(file.inode.reserved_quota());
+    let key = DelegationConflict::reservation_key(file.inode.state().reserved_quota().unwrap());
     let recall =
         async { cluster.client().recalled(vec![DelegationConflict::with_portion(0, key).directory]) };
     tokio::join!(set_quota(&cluster, 10), recall);
@@ -430,19 +432,6 @@ async fn a_rewrite_has_its_room_at_any_offset_and_after_an_allocation() {
         assert_eq!(file.write_at(0, "x".into()).await.unwrap_err().code, ErrorCode::QuotaExceeded);
         assert!(seen_by_others(&group, file.inode()).await[500_000..] == [3; 70_000]);
     }
-}
-
-#[tokio::test]
-async fn the_rewrites_of_a_client_claim_no_more_than_the_limit() {
-    let (_group, _datanodes, cluster, first) = under_quota(100_000).await;
-    first.write_at(0, vec![1; 70_000].into()).await.unwrap();
-    first.prepare_rewrite().await.unwrap();
-    first.truncate(0).await.unwrap();
-    let second = make(&cluster, "d/second").await;
-    second.write_at(0, vec![2; 70_000].into()).await.unwrap();
-    assert_eq!(second.prepare_rewrite().await.unwrap_err().code, ErrorCode::QuotaExceeded);
-    first.leave().await.unwrap();
-    second.prepare_rewrite().await.unwrap();
 }
 
 #[tokio::test]

@@ -1,0 +1,14 @@
+//! Room below quotas. A session has one *reservation* for each quota, and acknowledges only what that covers: buffered writes,
+//! delegated operations, and the *claims* of open files. A recall takes away all of it but the claims.
+//!
+//! [`balance`] decides, without I/O. [`reservation`] shares that between tasks, and [`table`] finds the reservation of a file.
+//! The renewal has to wait for files and delegated operations, so it is in the layer above: `delegation/quota_renewal.rs`.
+
+mod balance;
+mod overdraft;
+mod reservation;
+mod table;
+
+pub(crate) use balance::{Need, Renewal, Share};
+pub(crate) use reservation::{QuotaClaim, Reservation};
+pub(crate) use table::{Report, Reservations, stats_at};
