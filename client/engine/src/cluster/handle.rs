@@ -69,13 +69,13 @@ impl Cluster {
         if let Some(inode) = self.client.channel.inherited_result(Request::current()) {
             return Ok((Box::pin(self.open_handle(inode)).await?, false));
         }
-        let era = self.sessions_lost();
+        let sessions_lost = self.sessions_lost();
         let directory = ask.at.as_ref().filter(|at| is_plain_name(&at.path)).map(|at| at.inode);
         let created = self.create(cred, fs::CreateFile { open: true, ..ask }).await?;
         let attr =
             created.attr.ok_or_else(|| ErrorCode::Malformed.because("a created file without attributes"))?;
         let hold = self.client().registrations.hold(attr.inode);
-        hold.adopt(era).await;
+        hold.adopt(sessions_lost).await;
         let handle = self.handle(hold, attr);
         if let Some(directory) = directory.filter(|_| !created.existed) {
             handle.file.note_created_in(directory);

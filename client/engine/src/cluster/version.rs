@@ -1,7 +1,7 @@
 //! Decides whether what a reader gets is one version of a file. Commands, gateways, mounts and mirrors all ask here.
 //!
-//! A *version* is the content that the writer's own client showed when no rewrite was in progress, with any prefix of what
-//! was appended since. Committed content without the mark of a rewrite is always one. With the mark, it may have some of
+//! A *version* is the content that the writer's own client showed when no overwrite was in progress, with any prefix of what
+//! was appended since. Committed content without the mark of an overwrite is always one. With the mark, it may have some of
 //! the writes and lack others, in any order.
 
 use std::time::Duration;
@@ -18,9 +18,9 @@ const WAITS_MS: [u64; 3] = [10, 40, 150];
 /// Why content may mix old and new bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mixed {
-    /// A rewrite is in progress, or has changed the content since.
+    /// An overwrite is in progress, or has changed the content since.
     InRewrite,
-    /// It is in a snapshot that was taken during a rewrite, so it is what a crash would have left.
+    /// It is in a snapshot that was taken during an overwrite, so it is what a crash would have left.
     InSnapshot,
 }
 
@@ -51,7 +51,7 @@ impl Cluster {
             Some((_, inode)) => (inode, Mixed::InSnapshot),
             None => (file.inode, Mixed::InRewrite),
         };
-        // The content is a version after all if the rewrite, or its session, has ended without a further change.
+        // The content is a version after all if the overwrite, or its session, has ended without a further change.
         let mut waits = WAITS_MS.into_iter();
         loop {
             let now = match self.stat(cred, by_number(inode), false).await {

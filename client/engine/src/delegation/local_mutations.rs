@@ -84,7 +84,7 @@ impl Namespace {
             Op::Open(ask) => {
                 let mut state = delegations.lock();
                 let known = state.tree.delegated(ask.inode).ok_or(NotLocal)?.attr();
-                state.push(now, 0, op.clone(), Vec::new());
+                state.push(now, None, op.clone(), Vec::new());
                 drop(state);
                 Ok(outcome::Result::Attr(self.attr_with_writes(known)))
             }
@@ -94,7 +94,7 @@ impl Namespace {
                 if !state.has_pending() {
                     return Err(NotLocal);
                 }
-                state.push(now, 0, op.clone(), Vec::new());
+                state.push(now, None, op.clone(), Vec::new());
                 Ok(outcome::Result::Nothing(fs::Empty {}))
             }
             _ => Err(NotLocal),
@@ -119,7 +119,7 @@ impl Namespace {
         self.delegations.take_names(quota, 1)?;
         let attr = state.tree.link(inode, &place, now)?;
         state.tree.record_use(place.0, self.delegations.seconds());
-        state.push(now, 0, mutation::Op::Link(ask.clone()), vec![place.0]);
+        state.push(now, None, mutation::Op::Link(ask.clone()), vec![place.0]);
         drop(state);
         Ok(outcome::Result::Attr(self.attr_with_writes(attr)))
     }
@@ -159,7 +159,7 @@ impl Namespace {
         let truncated = truncates.then_some(inode);
         let changes_rights = ask.mode.or(ask.uid).or(ask.gid).is_some();
         let subjects = Vec::from_iter((truncates || changes_rights).then_some(inode));
-        state.push(now, truncated.unwrap_or(0), mutation::Op::SetAttr(ask), subjects);
+        state.push(now, truncated, mutation::Op::SetAttr(ask), subjects);
         drop(state);
         Ok(outcome::Result::Attr(self.attr_with_writes(changed?)))
     }
@@ -178,7 +178,7 @@ impl Namespace {
         let op = change(&mut state.tree, inode)?;
         let attr = state.tree.node(inode).ok_or(NotLocal)?.attr();
         if let Some(op) = op {
-            state.push(now, 0, op, vec![inode]);
+            state.push(now, None, op, vec![inode]);
         }
         drop(state);
         Ok(match is_list(name) {
@@ -223,7 +223,7 @@ impl Delegations {
         let target = if let mutation::Op::Symlink(ask) = op { ask.target.clone() } else { Bytes::new() };
         let attr = state.tree.create(&place, new, umask, target, now)?;
         state.tree.record_use(place.0, self.seconds());
-        state.push(now, attr.inode, op.clone(), vec![place.0]);
+        state.push(now, Some(attr.inode), op.clone(), vec![place.0]);
         Ok(attr)
     }
 
@@ -259,7 +259,7 @@ impl Delegations {
         let pending = change(&mut state.tree, &places)?;
         let seconds = self.seconds();
         places.iter().for_each(|place| state.tree.record_use(place.0, seconds));
-        state.push(now, pending.unwrap_or(0), op.clone(), subjects);
+        state.push(now, pending, op.clone(), subjects);
         Ok(outcome::Result::Nothing(fs::Empty {}))
     }
 

@@ -56,12 +56,13 @@ use change_history::ChangeHistory;
 use inode_allocator::InodeAllocator;
 use local_namespace::LocalNamespace;
 pub(crate) use namespace::Namespace;
+pub(crate) use op_queue::Ops;
 use op_queue::QueuedOp;
 pub(crate) use quota_renewal::{NearestQuota, Requester};
-use reserved_commit::ClosedFile;
+use reserved_commit::{ClosedFile, Filling};
 pub(crate) use reserved_commit::{CommitPath, QueuedCommit, ReservedCommit};
 use revocation::Acknowledged;
-use single_files::SingleFile;
+use single_files::{RequestedFile, SingleFile};
 
 /// Approximate number of inodes kept in memory; above it, delegations are returned after a shorter idle time.
 const MAX_INODES: usize = 128 << 10;
@@ -97,8 +98,8 @@ struct State {
     tree: LocalNamespace,
     /// Files that are delegated by themselves. One may be in `tree` as well; each delegation ends on its own.
     files: BTreeMap<u64, SingleFile>,
-    /// The last file that was requested and is not among them, with the time of the request.
-    requested_file: Option<(u64, Instant)>,
+    /// The last file that was requested and is not among them.
+    requested_file: Option<RequestedFile>,
     numbers: InodeAllocator,
     queue: VecDeque<QueuedOp>,
     /// The pending operations for which no caller waits, in order.
@@ -116,8 +117,7 @@ struct State {
     last_recorded: u64,
     /// The places of closed files whose bytes are not being stored yet, in order.
     closed: VecDeque<ClosedFile>,
-    /// Number up to which they are, and since when.
-    filling: (u64, Option<Instant>),
+    filling: Option<Filling>,
     /// Time until which the sending task sleeps, while it does.
     sender_sleeps_until: Option<Instant>,
     /// The client was closed before all places were filled, so nothing more is sent.
@@ -218,6 +218,10 @@ impl Delegations {
             self.returned.notify_waiters();
             self.work.notify_one();
         }
+        debug_assert!(
+            state.completed + state.queue.len() as u64 <= state.submitted,
+            "queued operations are not done"
+        );
         state
     }
 

@@ -48,13 +48,24 @@ pub(super) struct QueuedOp {
     /// What the last of them stores of the replay log.
     pub(super) part: Option<Part>,
     /// The inode that the namenode does not know, or knows with its old content or name, before the operation is applied.
-    pending_inode: u64,
+    pending_inode: Option<u64>,
     reply: Option<Reply>,
     queued_at: Instant,
 }
 
 /// [`QueuedOp::ops`] and [`QueuedOp::part`].
-pub(super) type Ops = (Vec<fs::DelegatedOp>, Option<Part>);
+#[derive(Default)]
+pub(crate) struct Ops {
+    pub(crate) ops: Vec<fs::DelegatedOp>,
+    pub(crate) part: Option<Part>,
+}
+
+impl Ops {
+    /// Returns one operation that creates nothing, and is not in the replay log.
+    pub(super) fn single(time_ns: i64, op: fs::mutation::Op) -> Ops {
+        Ops { ops: vec![delegated(time_ns, None, op)], part: None }
+    }
+}
 
 type Reply = oneshot::Sender<Result<fs::outcome::Result>>;
 
@@ -67,9 +78,9 @@ enum Step {
     Send,
 }
 
-/// Returns the delegated operation for a mutation that was made at `time_ns`; `inode`: the one that it creates, or 0.
-pub(super) fn delegated(time_ns: i64, inode: u64, op: fs::mutation::Op) -> fs::DelegatedOp {
-    fs::DelegatedOp { time_ns, inode, mutation: Some(fs::Mutation { op: Some(op) }) }
+/// Returns the delegated operation for a mutation that was made at `time_ns`; `inode`: the one that it creates.
+pub(super) fn delegated(time_ns: i64, inode: Option<u64>, op: fs::mutation::Op) -> fs::DelegatedOp {
+    fs::DelegatedOp { time_ns, inode: inode.unwrap_or(0), mutation: Some(fs::Mutation { op: Some(op) }) }
 }
 
 fn first_op(ops: &[fs::DelegatedOp]) -> Option<&fs::mutation::Op> {
@@ -104,10 +115,18 @@ impl State {
         self.session.as_ref().is_some_and(|session| session.fenced(Instant::now()))
     }
 
-    /// Adds a delegated operation; `inode`: the inode that it creates, truncates or leaves without a name, or 0.
+    /// Adds a delegated operation; `inode`: the inode that it creates, truncates or leaves without a name.
     /// `subjects`: the files and directories that would show older content without it.
-    pub(super) fn push(&mut self, time_ns: i64, inode: u64, op: fs::mutation::Op, subjects: Vec<u64>) {
-        let (created, request) = (if creates(&op) { inode } else { 0 }, request::of(&op));
+    pub(super) fn push(
+        &mut self,
+        time_ns: i64,
+        inode: Option<u64>,
+        op: fs::mutation::Op,
+        subjects: Vec<u64>,
+    ) {
+        debug_assert!(inode.is_some() || !creates(&op), "a new inode has its number");
+        let created = inode.filter(|_| creates(&op));
+        let request = request::of(&op);
         // A successor opens the files by itself, and the end of the session closes them.
         let is_needed =
             self.session.is_some() && !matches!(op, fs::mutation::Op::Open(_) | fs::mutation::Op::Close(_));
@@ -116,7 +135,9 @@ impl State {
         let log = self.write_back.log.get().filter(|_| is_needed);
         let stamp =
             log.map(|log| log.operation(Operation { op: op.clone(), subjects: subjects.clone() }, request));
-        if let Some(number) = self.push_back((vec![op], stamp.map(Part::of_operation)), inode, None) {
+        if let Some(number) =
+            self.push_back(Ops { ops: vec![op], part: stamp.map(Part::of_operation) }, inode, None)
+        {
             self.last_change = number;
             self.acknowledged.push_back(Acknowledged { stamp, subjects, items });
         }
@@ -125,8 +146,8 @@ impl State {
     /// Gives operations their place in the order, and returns its number.
     pub(super) fn push_back(
         &mut self,
-        (ops, part): Ops,
-        pending_inode: u64,
+        Ops { ops, part }: Ops,
+        pending_inode: Option<u64>,
         reply: Option<Reply>,
     ) -> Option<u64> {
         // The session may have ended since the caller's check. The operation would never be sent, and all
@@ -140,7 +161,7 @@ impl State {
         let queued_at = Instant::now();
         self.pending_since.get_or_insert(queued_at);
         self.oldest_pending.get_or_insert(queued_at);
-        if pending_inode != 0 {
+        if let Some(pending_inode) = pending_inode {
             self.pending_inodes.insert(pending_inode, self.submitted);
         }
         self.queue.push_back(QueuedOp { number: self.submitted, ops, part, pending_inode, reply, queued_at });
@@ -153,10 +174,15 @@ impl State {
         };
         let since = self.pending_since.unwrap_or(now);
         let is_full = self.queue.len() >= BATCH_OPS;
-        let mut started = self.queue.iter().take_while(|queued| queued.number <= self.filling.0);
+        let mut started = self
+            .queue
+            .iter()
+            .take_while(|queued| self.filling.is_some_and(|filling| queued.number <= filling.until));
         if started.any(|queued| queued.ops.is_empty()) {
             // Files that share a sync should share an entry of the log.
-            if let Some(due) = self.filling.1.map(|since| since + BATCH_DELAY).filter(|&due| now < due) {
+            if let Some(due) =
+                self.filling.map(|filling| filling.since + BATCH_DELAY).filter(|&due| now < due)
+            {
                 return Step::Wait(due);
             }
         } else if let Some(closed) = self.closed.front() {
@@ -206,8 +232,11 @@ impl State {
         let mut outcomes = outcomes.into_iter();
         for queued in batch {
             self.completed += 1;
-            if self.pending_inodes.get(&queued.pending_inode) == Some(&queued.number) {
-                self.pending_inodes.remove(&queued.pending_inode);
+            debug_assert_eq!(queued.number, self.completed, "operations are done in order");
+            if let Some(inode) = queued.pending_inode
+                && self.pending_inodes.get(&inode) == Some(&queued.number)
+            {
+                self.pending_inodes.remove(&inode);
             }
             let is_error =
                 |outcome: &fs::Outcome| matches!(outcome.result, Some(fs::outcome::Result::Error(_)));
@@ -243,10 +272,10 @@ impl State {
 
 impl Delegations {
     /// Adds delegated operations for one entry of the log, and waits for the outcome of the last, or the first error.
-    pub(super) async fn perform(&self, (ops, part): Ops) -> Result<fs::outcome::Result> {
+    pub(super) async fn perform(&self, Ops { ops, part }: Ops) -> Result<fs::outcome::Result> {
         let part = part.or_else(|| Part::of_request(request::of(first_op(&ops)?)));
         let (reply, outcome) = oneshot::channel();
-        self.lock().push_back((ops, part), 0, Some(reply));
+        self.lock().push_back(Ops { ops, part }, None, Some(reply));
         self.hurry(u64::MAX);
         match timeout(self.timeout, outcome).await {
             Ok(Ok(result)) => result,
@@ -293,8 +322,8 @@ impl Delegations {
 
     /// Waits until the namenode has applied or rejected the creation, truncation or removal of the inode.
     pub(crate) async fn wait_for_inode(&self, inode: u64) -> Result<()> {
-        let until = self.lock().pending_inodes.get(&inode).copied();
-        self.wait_until(until.unwrap_or(0)).await
+        let Some(until) = self.lock().pending_inodes.get(&inode).copied() else { return Ok(()) };
+        self.wait_until(until).await
     }
 
     /// Has the operations up to this number sent at once, and waits until they are done.

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::local_namespace::LocalError;
-use super::op_queue::delegated;
+use super::op_queue::Ops;
 use super::{Delegations, Namespace, commit_each};
 use crate::connection::session::Session;
 use crate::quota::{Need, QuotaClaim, Renewal, Reservation, Share};
@@ -290,7 +290,7 @@ impl Namespace {
         }
         let ask =
             fs::ChangePortion { quota: reservation.quota, renew: least.is_some(), names: least.unwrap_or(0) };
-        let outcome = self.delegations.perform((vec![delegated(0, 0, Op::ChangePortion(ask))], None)).await?;
+        let outcome = self.delegations.perform(Ops::single(0, Op::ChangePortion(ask))).await?;
         let granted = extract!(outcome, fs::outcome::Result::Portion, "reserving names")?;
         reservation.has_portion.store(granted.is_held, Ordering::Relaxed);
         Ok(granted.is_held.then_some(granted.names))

@@ -67,6 +67,13 @@ pub(super) struct ClosedFile {
     outcome: Outcome,
 }
 
+/// The bytes of closed files are being stored, for the places up to a number.
+#[derive(Clone, Copy)]
+pub(super) struct Filling {
+    pub(super) until: u64,
+    pub(super) since: Instant,
+}
+
 impl ClosedFile {
     /// Returns the time since which the place waits for bytes that may follow a truncation.
     pub(super) fn held_since(&self) -> Option<Instant> {
@@ -82,10 +89,10 @@ impl QueuedCommit {
             ops.push(fs::mutation::Op::SetAttr(fs::SetAttr { at, size: Some(0), ..Default::default() }));
         }
         ops.push(fs::mutation::Op::Commit(fs::CommitExtents { files: vec![self.file] }));
-        (
-            ops.into_iter().map(|op| delegated(self.time_ns, 0, op)).collect(),
-            self.settles.map(Part::of_writes),
-        )
+        Ops {
+            ops: ops.into_iter().map(|op| delegated(self.time_ns, None, op)).collect(),
+            part: self.settles.map(Part::of_writes),
+        }
     }
 }
 
@@ -106,7 +113,7 @@ impl State {
     /// Reserves the next place. Returns its number, and the receiver of its outcome.
     fn reserve(&mut self) -> Option<(u64, Outcome)> {
         let (reply, outcome) = oneshot::channel();
-        Some((self.push_back(Ops::default(), 0, Some(reply))?, outcome))
+        Some((self.push_back(Ops::default(), None, Some(reply))?, outcome))
     }
 }
 
@@ -193,7 +200,7 @@ impl Delegations {
 
     /// Has the closed files fill their places, up to the number `until`.
     pub(super) fn fill_closed(self: &Arc<Self>, mut state: MutexGuard<'_, State>, until: u64) {
-        state.filling = (until, Some(Instant::now()));
+        state.filling = Some(Filling { until, since: Instant::now() });
         let due = state.closed.partition_point(|closed| closed.number <= until);
         let due: Vec<ClosedFile> = state.closed.drain(..due).collect();
         let mut files: BTreeMap<u64, (Arc<dyn BufferedFile>, Vec<ReservedCommit>)> = BTreeMap::new();
@@ -254,11 +261,14 @@ impl ReservedCommit {
         }
     }
 
-    fn fill(&self, ops: Ops) {
+    fn fill(&self, Ops { ops, part }: Ops) {
         let mut state = self.delegations.lock();
         // After the end of its session, the queue has later numbers only.
         if let Ok(index) = state.queue.binary_search_by_key(&self.number, |queued| queued.number) {
-            (state.queue[index].ops, state.queue[index].part) = ops;
+            let place = &mut state.queue[index];
+            debug_assert!(place.ops.is_empty() && !ops.is_empty(), "a place is filled once");
+            place.ops = ops;
+            place.part = part;
         }
         self.delegations.work.notify_one();
     }
@@ -268,7 +278,7 @@ impl Drop for ReservedCommit {
     /// Commits nothing, so that the operations behind the reserved place can go on.
     fn drop(&mut self) {
         if self.outcome.is_some() {
-            self.fill((vec![delegated(0, 0, fs::mutation::Op::Commit(fs::CommitExtents::default()))], None));
+            self.fill(Ops::single(0, fs::mutation::Op::Commit(fs::CommitExtents::default())));
         }
     }
 }

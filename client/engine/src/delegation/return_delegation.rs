@@ -7,7 +7,7 @@ use cairn_proto::limits::MAX_DELEGATED_OPS;
 use cairn_proto::{ErrorCode, Result, fs};
 use tokio::time::Instant;
 
-use super::op_queue::delegated;
+use super::op_queue::Ops;
 use super::{Delegations, MAX_INODES, MAX_RECALLED, Namespace, State, commit_each};
 use crate::connection::session::Session;
 
@@ -167,7 +167,7 @@ impl Namespace {
     /// Queues a return, and waits for its outcome.
     pub(super) async fn try_return(&self, inodes: &[u64]) -> Result<()> {
         let op = fs::mutation::Op::ReturnDelegations(fs::ReturnDelegations { directories: inodes.to_vec() });
-        self.delegations.perform((vec![delegated(self.clock.now_ns(), 0, op)], None)).await.map(drop)
+        self.delegations.perform(Ops::single(self.clock.now_ns(), op)).await.map(drop)
     }
 
     /// Sends the return to the namenode, with retries until it succeeds or the session ends.

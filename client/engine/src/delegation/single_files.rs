@@ -35,6 +35,13 @@ pub(super) struct SingleFile {
     pub(super) is_returning: bool,
 }
 
+/// A request for the delegation of a file.
+#[derive(Clone, Copy)]
+pub(super) struct RequestedFile {
+    inode: u64,
+    at: Instant,
+}
+
 impl SingleFile {
     fn new(entry: Arc<Entry>, now: Instant) -> SingleFile {
         SingleFile {
@@ -130,7 +137,7 @@ impl Namespace {
         let returns = delegations.lock().returns;
         // The request must not overtake a return.
         delegations.wait_until_applied().await?;
-        delegations.lock().requested_file = Some((inode, Instant::now()));
+        delegations.lock().requested_file = Some(RequestedFile { inode, at: Instant::now() });
         let ask = fs::DelegateTree { inodes: vec![inode], only_file: true, ..Default::default() };
         let done =
             self.channel.mutate_in(&session, &fs::Cred::root(), mutation::Op::DelegateTree(ask)).await?;
@@ -156,7 +163,9 @@ impl Namespace {
     pub(super) fn postpone_recall(self: &Arc<Namespace>, state: &mut State, inode: u64) -> bool {
         let Some(file) = state.files.get_mut(&inode) else {
             // It may have overtaken the outcome of the request. The leader repeats it.
-            return state.requested_file.is_some_and(|(file, at)| file == inode && at.elapsed() < HOLD_TIME);
+            return state
+                .requested_file
+                .is_some_and(|file| file.inode == inode && file.at.elapsed() < HOLD_TIME);
         };
         let until = file.held_until();
         if !file.has_postponed_recall && Instant::now() < until {

@@ -49,10 +49,10 @@ async fn a_delegated_operation_that_comes_after_its_session_is_refused_and_in_no
     let delegations = without_files();
     // The caller has checked while there still was a session.
     let op = Op::ReturnDelegations(fs::ReturnDelegations { directories: vec![7] });
-    let refused = delegations.perform((vec![super::op_queue::delegated(1, 0, op)], None)).await.unwrap_err();
+    let refused = delegations.perform(super::op_queue::Ops::single(1, op)).await.unwrap_err();
     assert_eq!(refused.code, ErrorCode::SessionExpired);
     let close = Op::Close(fs::CloseInodes { inodes: vec![7] });
-    delegations.lock().push(1, 0, close, Vec::new());
+    delegations.lock().push(1, None, close, Vec::new());
     assert!(!delegations.has_pending());
     delegations.flush_all().await.unwrap();
     delegations.throttle().await.unwrap();
@@ -63,7 +63,7 @@ fn acknowledge_op(delegations: &Delegations, number: u64) -> Arc<Session> {
     let session = Session::new(number, Instant::now());
     let mut state = delegations.lock();
     state.session = Some(session.clone());
-    state.push(1, 0, Op::Close(fs::CloseInodes { inodes: vec![7] }), Vec::new());
+    state.push(1, None, Op::Close(fs::CloseInodes { inodes: vec![7] }), Vec::new());
     session
 }
 

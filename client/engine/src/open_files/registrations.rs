@@ -42,7 +42,7 @@ struct Registration {
     /// Maximum number of opens that the namenode may count in its log.
     opens: u32,
     /// Number of lost sessions when the opens were counted: opens of a lost session do not count any more.
-    era: u64,
+    sessions_lost: u64,
     /// A close was sent and not answered, so the namenode may count no opens.
     in_doubt: bool,
     /// One of the opens was for writing. The user may have lacked that permission at the others.
@@ -52,25 +52,25 @@ struct Registration {
 impl Registration {
     /// Whether the namenode certainly keeps the file, if `lost` sessions have been lost by now.
     fn is_registered(&self, lost: u64) -> bool {
-        self.era == lost && (self.by_query || (self.opens > 0 && !self.in_doubt))
+        self.sessions_lost == lost && (self.by_query || (self.opens > 0 && !self.in_doubt))
     }
 
     /// Whether the namenode may count an open in its log.
     fn may_be_counted(&self, lost: u64) -> bool {
-        self.opens > 0 && self.era == lost
+        self.opens > 0 && self.sessions_lost == lost
     }
 
-    /// Records one more open, counted by a mutation that began in `era`.
-    fn add(&mut self, era: u64) {
-        self.enter(era);
+    /// Records one more open, counted by a mutation that began when so many sessions had been lost.
+    fn add(&mut self, sessions_lost: u64) {
+        self.enter(sessions_lost);
         self.opens += 1;
         self.is_writable &= !std::mem::take(&mut self.in_doubt);
     }
 
-    /// Drops the opens of sessions that were lost before `era`.
-    fn enter(&mut self, era: u64) {
-        if self.era != era {
-            (self.era, self.opens, self.in_doubt, self.is_writable) = (era, 0, false, false);
+    /// Drops the opens of sessions that are lost.
+    fn enter(&mut self, sessions_lost: u64) {
+        if self.sessions_lost != sessions_lost {
+            *self = Registration { sessions_lost, by_query: self.by_query, ..Registration::default() };
         }
     }
 }
@@ -252,9 +252,9 @@ impl Hold {
         Ok(())
     }
 
-    /// Counts the open by a create that began when `era` sessions had been lost.
-    pub(crate) async fn adopt(&self, era: u64) {
-        self.registered.lock().await.add(era);
+    /// Counts the open by a create that began when so many sessions had been lost.
+    pub(crate) async fn adopt(&self, sessions_lost: u64) {
+        self.registered.lock().await.add(sessions_lost);
     }
 
     /// Has the file found by its number until the last holder is gone.
@@ -308,9 +308,9 @@ impl Client {
 }
 
 async fn register(client: &Client, inode: u64, registered: &mut Registration) -> Result<Option<Layout>> {
-    let era = client.channel.sessions_lost();
+    let sessions_lost = client.channel.sessions_lost();
     if let Some(layout) = client.open_by_query(inode).await? {
-        registered.enter(era);
+        registered.enter(sessions_lost);
         if std::mem::replace(&mut registered.by_query, true) {
             // Registered anew after a session was lost: once is enough. If this fails, the next message to the
             // leader reports it.
@@ -322,9 +322,9 @@ async fn register(client: &Client, inode: u64, registered: &mut Registration) ->
 }
 
 async fn record(client: &Client, inode: u64, registered: &mut Registration) -> Result<Option<Layout>> {
-    let era = client.channel.sessions_lost();
+    let sessions_lost = client.channel.sessions_lost();
     let outcome = client.namespace.mutate(&Cred::root(), mutation::Op::Open(OpenInode { inode })).await?;
-    registered.add(era);
+    registered.add(sessions_lost);
     Ok(match outcome {
         outcome::Result::Attr(attr) => Some(Layout { attr: Some(attr), ..Layout::default() }),
         _ => None,

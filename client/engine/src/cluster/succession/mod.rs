@@ -27,7 +27,7 @@ const POLL_DELAY: (Duration, Duration) = (Duration::from_millis(5), Duration::fr
 pub struct Succession {
     cluster: Cluster,
     open: Vec<u64>,
-    /// The files with unfinished rewrites, which the commits of a replay have to mark.
+    /// The files with unfinished overwrites, which the commits of a replay have to mark.
     pub rewritten: BTreeSet<u64>,
 }
 

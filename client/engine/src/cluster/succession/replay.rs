@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use super::Succession;
 use crate::connection::session::{MutationSeq, Session};
 use crate::data_path::write::ChunkRange;
-use crate::delegation::QueuedCommit;
+use crate::delegation::{Ops, QueuedCommit};
 use crate::open_files::file::extents_in;
 use crate::types::messages::push_merged;
 use crate::write_back::plan::{Content, Plan};
@@ -281,7 +281,7 @@ impl Replayer<'_> {
                 commits(content, &extents.remove(inode).unwrap_or_default(), self.rewritten.contains(inode))
             {
                 if content.truncates || content.last.is_delegated {
-                    let (ops, part) = commit.into_ops();
+                    let Ops { ops, part } = commit.into_ops();
                     steps.push((content.stamp, ops, part));
                 } else {
                     let parts = Vec::from_iter(commit.settles.map(Part::of_writes));

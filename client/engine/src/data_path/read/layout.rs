@@ -96,7 +96,7 @@ impl LayoutCache {
         let chunks =
             layout.chunks.into_iter().map(|info| (info.chunk, super::sources(info).into())).collect();
         self.remove(start);
-        // The extents of a rewritten file stay apart while a snapshot has them, but one request can read them.
+        // The extents of a defragmented file stay apart while a snapshot has them, but one request can read them.
         layout.extents.dedup_by(|after, before| before.absorb(after));
         let window = Window { end: covered, extents: layout.extents, chunks };
         self.memory.fetch_add(window.bytes(), Ordering::Relaxed);

@@ -70,7 +70,7 @@ impl Pair {
 
     /// Sends a change to the namenode. Returns the code if the change is rejected.
     fn send(&mut self, inode: u64, op: Op) -> Option<u32> {
-        let ops = vec![delegated(self.now, inode, op)];
+        let ops = vec![delegated(self.now, Some(inode), op)];
         match self.apply(Op::ApplyDelegatedOps(fs::ApplyDelegatedOps { ops, last: 0 })) {
             outcome::Result::DelegatedOps(mut done) => match done.outcomes.remove(0).result.unwrap() {
                 outcome::Result::Error(error) => Some(error.code),

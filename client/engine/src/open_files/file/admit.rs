@@ -20,7 +20,7 @@ use crate::data_path::write::{Lane, Promise};
 use crate::delegation::{BufferedFile, NearestQuota, Requester};
 use crate::metadata_cache::inode_table::Source;
 use crate::open_files::client::Client;
-use crate::quota::{Need, Reservation};
+use crate::quota::{Need, Report, Reservation};
 use crate::types::backoff::Backoff;
 use crate::write_back::Request;
 
@@ -38,6 +38,30 @@ pub(super) struct Admission {
     _turn: Option<OwnedRwLockReadGuard<()>>,
 }
 
+/// What a file knows of the quotas above it.
+pub(super) enum QuotaLookup {
+    Unasked,
+    /// The first question is about this directory.
+    CreatedIn(u64),
+    Reported(Report),
+}
+
+impl QuotaLookup {
+    pub(super) fn report(&self) -> Option<&Report> {
+        match self {
+            QuotaLookup::Reported(report) => Some(report),
+            _ => None,
+        }
+    }
+
+    /// Returns the directory only once: the file may move.
+    fn take_directory(&mut self) -> Option<u64> {
+        let QuotaLookup::CreatedIn(directory) = *self else { return None };
+        *self = QuotaLookup::Unasked;
+        Some(directory)
+    }
+}
+
 impl State {
     /// Returns the most that a write adds to the usage of the file.
     fn growth(&self, offset: u64, length: u64) -> u64 {
@@ -46,15 +70,9 @@ impl State {
         if has_holes { length } else { (offset + length).saturating_sub(kept.size.max(offset)) }
     }
 
-    /// Returns whether commits depend on earlier ones or on a lock. Such a writer gives up at the first error, and resumes
-    /// at the committed size.
-    pub(super) fn is_ordered(&self) -> bool {
-        self.is_sequential || self.lock_owner != 0 || self.expected_size.is_some()
-    }
-
     /// Returns the reservation that the file's uncommitted bytes were taken from.
     pub(super) fn reservation(&self) -> Option<&Arc<Reservation>> {
-        self.quota.as_ref()?.reservation.as_ref()
+        self.quota.report()?.reservation.as_ref()
     }
 
     /// Returns the quota of that reservation.
@@ -66,7 +84,9 @@ impl State {
 impl File {
     /// Records the directory in which the file was just created: its quotas may be known already.
     pub(crate) fn note_created_in(&self, directory: u64) {
-        self.inode.state().created_in = Some(directory);
+        if let lookup @ QuotaLookup::Unasked = &mut self.inode.state().quota {
+            *lookup = QuotaLookup::CreatedIn(directory);
+        }
     }
 
     /// Admits a write of `length` bytes at `offset`; `None`: at the end. `buffers`: the caller can buffer them.
@@ -169,7 +189,7 @@ impl File {
                 descriptor.check_write(&inode, &state)?;
                 state.note_offset(&descriptor, at);
                 let mut file = state.commit_of(inode.number(), extents.clone());
-                state.rewrite.flag(&mut file, || false);
+                state.overwrite_mark.flag(&mut file, || false);
                 fs::FileCommit { mtime_ns: Some(now), is_admitted, ..file }
             };
             let (attr, _) = Request::scope(completes, inode.client.commit_file(&cred, file, now)).await?;
@@ -203,8 +223,10 @@ impl Inode {
             if let Some(promise) = state.tail.promise(bytes) {
                 return Ok(Some(promise));
             }
-            let (own, can_store) =
-                (state.own_lanes.as_ref().map(|own| Arc::clone(own.lane())), !state.is_ordered());
+            let (own, can_store) = (
+                state.pattern.own_lanes.as_ref().map(|own| Arc::clone(own.lane())),
+                !state.conditions.is_ordered(),
+            );
             (own, self.lane_class(&state), can_store, can_store && state.claim.has_space_for(write))
         };
         let lane = own.unwrap_or_else(|| lanes.granting(class));
@@ -250,11 +272,13 @@ impl Inode {
     }
 
     pub(super) async fn current_reservation(&self) -> Option<Arc<Reservation>> {
-        let (last, created_in) = match &mut *self.state() {
-            State { quota: Some(report), .. } if self.client.reservations.is_current(report) => {
+        let (last, created_in) = {
+            let lookup = &mut self.state().quota;
+            if let Some(report) = lookup.report().filter(|report| self.client.reservations.is_current(report))
+            {
                 return report.reservation.clone();
             }
-            state => (state.quota.clone(), state.created_in.take()),
+            (lookup.report().cloned(), lookup.take_directory())
         };
         let client = &self.client;
         let delegations = &client.namespace.delegations;
@@ -278,7 +302,9 @@ impl Inode {
             NearestQuota::At(quota) => ask(quota).await,
             NearestQuota::Unknown => ask(created_in.unwrap_or(self.number)).await,
         };
-        self.state().quota.insert(report).reservation.clone()
+        let reservation = report.reservation.clone();
+        self.state().quota = QuotaLookup::Reported(report);
+        reservation
     }
 }
 

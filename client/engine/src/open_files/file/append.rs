@@ -36,19 +36,34 @@ enum Origin {
     Replay,
 }
 
+/// Who chooses the offsets of a file's appends.
+#[derive(Default)]
+pub(super) struct Appends {
+    has_local: bool,
+    /// Number of [`SentAppend`]s.
+    sent: usize,
+}
+
+impl Appends {
+    /// Returns whether this client has chosen offsets, which rest on all earlier bytes.
+    pub(super) fn has_local(&self) -> bool {
+        self.has_local
+    }
+}
+
 /// An append whose offset the namenode chooses, until it has ended. Meanwhile, the client does not know where the file ends.
 struct SentAppend(Arc<Inode>);
 
 impl SentAppend {
     fn new(inode: &Arc<Inode>) -> SentAppend {
-        inode.state().sent_appends += 1;
+        inode.state().appends.sent += 1;
         SentAppend(Arc::clone(inode))
     }
 }
 
 impl Drop for SentAppend {
     fn drop(&mut self) {
-        self.0.state().sent_appends -= 1;
+        self.0.state().appends.sent -= 1;
     }
 }
 
@@ -89,7 +104,7 @@ impl File {
             }
             let (end, length) = (inode.attr().size, data.len() as u64);
             let (_places, extents) = inode.store(Some(end), data).await?;
-            let lock_owner = inode.state().lock_owner;
+            let lock_owner = inode.state().conditions.lock_owner.unwrap_or(0);
             let file = fs::FileCommit {
                 target: Some(fs::file_commit::Target::Inode(inode.number())),
                 extents,
@@ -107,7 +122,7 @@ impl File {
             let (attr, offset) = Request::scope(request, commit).await?;
             inode.learn(&attr, Source::Change);
             inode.state().claim.note_written(end..end + length);
-            inode.state().write_run.record(offset..offset + length, began..Instant::now());
+            inode.state().pattern.write_run.record(offset..offset + length, began..Instant::now());
             Ok(offset)
         })
         .await
@@ -115,12 +130,14 @@ impl File {
 
     /// Returns whether a delegation of the file alone is of use: no lock, size or other user's rights can fail the commit.
     pub(super) fn is_plain_writer(&self) -> bool {
-        self.cred.uid == 0 && !self.inode.state().is_ordered() && self.inode.client.lanes.full().is_none()
+        self.cred.uid == 0
+            && !self.inode.state().conditions.is_ordered()
+            && self.inode.client.lanes.full().is_none()
     }
 
     /// Has the file delegated if its [run of writes](super::write_run), which goes on at `position`, is long enough.
     pub(super) async fn request_delegation_if_earned(&self, position: u64) {
-        let is_earned = self.inode.state().write_run.earns_delegation(position);
+        let is_earned = self.inode.state().pattern.write_run.earns_delegation(position);
         // Boxed, or the future of every write would have room for it.
         if is_earned
             && self.is_plain_writer()
@@ -148,11 +165,11 @@ impl File {
         // The bytes are buffered before a return of the delegation starts, which then commits them.
         client.namespace.delegations.if_only_writer(self.inode(), || {
             let mut state = self.inode.state();
-            if state.sent_appends > 0 || self.descriptor.has_append_error(&state) {
+            if state.appends.sent > 0 || self.descriptor.has_append_error(&state) {
                 return;
             }
             let end = state.shown().size;
-            state.has_own_appends = true;
+            state.appends.has_local = true;
             state.claim.note_written(end..end + length);
             self.buffer_locked(state, end, data.clone(), logged, promise);
             offset = Some(end);
@@ -173,7 +190,7 @@ impl Inode {
         data: Bytes,
     ) -> Result<(Vec<ChunkRange>, Vec<fs::Extent>)> {
         let places = self.place(at, data).await?;
-        self.state().note_unsynced(&places);
+        self.state().durability.note_unsynced(&places);
         let extents = consecutive_extents(&places);
         self.client.persist(&extents).await?;
         Ok((places, extents))

@@ -22,7 +22,7 @@ pub(super) const DISK_MARGIN: u64 = 64 << 10;
 /// The overlapping rewrites of a file. Each may write as much as the longest content that one of them has replaced: what a later
 /// one finds in the file is no measure of that.
 #[derive(Default)]
-pub(super) struct Rewrites {
+pub(super) struct RewriteRoom {
     /// The descriptors that have emptied the file, or are about to.
     pub descriptors: BTreeSet<u64>,
     /// The bytes of that content, and the room for the new one below the quotas.
@@ -40,7 +40,7 @@ pub(super) struct Claim {
     /// The ranges that still need disk space, and that space.
     pub unwritten: RangeSet,
     pub space: Promise,
-    pub rewrites: Rewrites,
+    pub rewrites: RewriteRoom,
     /// It has ranges from `fallocate`, and lasts while the file is open. Otherwise it ends with the last rewrite.
     pub is_allocated: bool,
     /// The room of a rewrite that has no range yet, below the quotas and on the disks. The first new bytes get it, at any offset.
@@ -173,7 +173,7 @@ impl Claim {
             self.spare_space = self.spare_space.min(self.space_for_rewrites(0));
             self.space.truncate(self.needed_space(0));
         } else if self.is_allocated {
-            self.rewrites = Rewrites::default();
+            self.rewrites = RewriteRoom::default();
         } else {
             *self = Claim::default();
         }

@@ -14,8 +14,8 @@ use tokio::time::Instant;
 use super::commit::StartedCommit;
 use super::descriptor::Descriptor;
 use super::inode::State;
+use super::last_write::WriteTimes;
 use super::logged::Logged;
-use super::write_run::WriteRun;
 use super::{File, Inode};
 use crate::delegation::{BufferedFile, QueuedCommit, ReservedCommit};
 use crate::open_files::client::Client;
@@ -29,15 +29,14 @@ impl File {
     /// descriptor and ignore the error.
     pub async fn close(&self) -> Result<()> {
         let inode = &self.inode;
-        inode.state().rewrite.close(self.descriptor.number);
+        inode.state().overwrite_mark.close(self.descriptor.number);
         let committed = match inode.reserve_place(Some(&self.descriptor)) {
             true if inode.is_dirty() => inode.client.wait_for_window().await,
             true => Ok(()),
             false => inode.commit_now().await,
         };
         let mut state = inode.state();
-        state.own_lanes = None;
-        state.write_run = WriteRun::default();
+        state.pattern.note_flush();
         let lost = self.descriptor.check(&state).cloned();
         if lost.is_some() {
             // The program gets the error now, and again until it syncs.
@@ -51,14 +50,14 @@ impl File {
     pub async fn leave(&self) -> Result<()> {
         let inode = &self.inode;
         inode.note_left(self.descriptor.number);
-        if inode.state().rewrite.is_end_due() {
+        if inode.state().overwrite_mark.is_end_due() {
             return inode.commit_now().await;
         }
         if !inode.is_dirty() {
             return Ok(());
         }
         // A reader must not have half of another descriptor's content committed.
-        let is_writer = inode.state().writer == self.descriptor.number;
+        let is_writer = inode.state().last_write.is_by(&self.descriptor);
         let can_wait = if is_writer { inode.reserve_place(None) } else { inode.can_wait() };
         if can_wait { Ok(()) } else { inode.commit_now().await }
     }
@@ -83,7 +82,7 @@ impl File {
         inode.client.namespace.delegations.if_not_returning(inode.number(), || {
             let mut state = inode.state();
             is_done = state.entry.is_local()
-                && !state.is_sequential
+                && !state.conditions.is_sequential
                 && state.entry.attr().kind() == fs::FileKind::File;
             if is_done {
                 state.end_hold(&self.descriptor);
@@ -105,7 +104,7 @@ impl Inode {
     async fn commit_now(self: &Arc<Inode>) -> Result<()> {
         let has_bytes = self.state().overlay.bytes() > 0;
         Arc::clone(self).commit().await?;
-        self.state().is_half_rewritten &= !has_bytes;
+        self.state().places.is_half_rewritten &= !has_bytes;
         Ok(())
     }
 
@@ -122,9 +121,9 @@ impl Inode {
         let is_plain = {
             let state = self.state();
             state.entry.is_local()
-                && !state.is_sequential
-                && !state.is_half_rewritten
-                && !state.rewrite.is_end_due()
+                && !state.conditions.is_sequential
+                && !state.places.is_half_rewritten
+                && !state.overwrite_mark.is_end_due()
                 && state.overlay.len() <= MAX_CLOSED_SPANS
         };
         let Client { lanes, namespace, .. } = &*self.client;
@@ -161,7 +160,7 @@ impl Inode {
                 Err(error) => {
                     // The operations behind the place may be the removals that free the space.
                     tracing::warn!(inode = self.number(), %error, "closed file not stored; later changes go first");
-                    state.overlay.withdraw(0);
+                    state.overlay.withdraw_all();
                     break;
                 }
             }
@@ -196,36 +195,37 @@ impl State {
     fn close(&mut self, place: u64, closer: Option<&Descriptor>) -> bool {
         let is_new = self.overlay.needs_commit();
         if is_new || closer.is_none() {
-            self.held = None;
+            self.places.end_hold();
         }
         if !is_new {
             return false;
         }
+        self.places.note_reserved(place);
         if let Some(closer) = closer.filter(|_| self.overlay.bytes() == 0) {
-            (self.held, self.writer) = (Some((place, Instant::now())), closer.number);
+            self.places.hold(place, Instant::now());
+            self.last_write.descriptor = Some(closer.number);
         }
-        self.overlay.close(place, (self.mtime_ns, self.written_ns));
-        self.rewrite.reserve();
-        self.last_place = place;
+        self.overlay.close(place, self.last_write.times());
+        self.overwrite_mark.reserve();
         true
     }
 
     /// Ends the hold of a truncation before a change. If the descriptor is the one that was closed, only a duplicate was, and
     /// the truncation waits for the next commit.
     pub(super) fn end_hold(&mut self, descriptor: &Descriptor) {
-        if let Some((place, _)) = self.held.take().filter(|_| self.writer == descriptor.number) {
+        if let Some(place) = self.places.end_hold().filter(|_| self.last_write.is_by(descriptor)) {
             self.overlay.withdraw(place);
         }
     }
 
     fn take_closed(&mut self, inode: u64, place: u64) -> Option<StartedCommit> {
         let closed = self.overlay.take_closed(place)?;
-        self.is_half_rewritten |= self.held.take_if(|held| held.0 == place).is_some();
-        let (mtime_ns, time_ns) = closed.times;
-        let continues_rewrite = self.rewrite.is_marked();
+        self.places.note_filled(place);
+        let WriteTimes { mtime_ns, time_ns } = closed.times;
+        let continues_rewrite = self.overwrite_mark.is_marked();
         let file = fs::FileCommit { mtime_ns, continues_rewrite, ..self.commit_of(inode, closed.extents) };
         let settles = Settled::by(&file, closed.stamp);
         let queued = QueuedCommit { file, time_ns, truncates: closed.truncates, settles };
-        Some(StartedCommit { number: closed.number, queued, cred: self.cred.clone() })
+        Some(StartedCommit { number: closed.number, queued, cred: self.last_write.cred.clone() })
     }
 }

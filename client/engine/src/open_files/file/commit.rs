@@ -9,7 +9,6 @@ use futures::future::BoxFuture;
 
 use super::descriptor::Descriptor;
 use super::inode::State;
-use super::write_run::WriteRun;
 use super::{File, Inode};
 use crate::delegation::{BufferedFile, CommitPath, QueuedCommit, ReservedCommit};
 use crate::metadata_cache::inode_table::{Event, Source};
@@ -37,12 +36,11 @@ impl File {
         // In a task of its own: a caller that is cancelled must not leave a commit half accounted for.
         owned(async move {
             inode.state().tail.stop();
-            inode.state().rewrite.flush();
+            inode.state().overwrite_mark.flush();
             let flushed = inode.flush(&descriptor, durable).await;
             inode.end_empty_tail().await;
             let mut state = inode.state();
-            state.own_lanes = None;
-            state.write_run = WriteRun::default();
+            state.pattern.note_flush();
             let earlier = descriptor.check_and_advance(&mut state);
             flushed?;
             earlier.map_or(Ok(state.shown()), Err)
@@ -59,7 +57,7 @@ impl File {
         if size == 0 && self.truncate_here() {
             return Ok(self.attr());
         }
-        self.inode.state().is_half_rewritten |= size == 0;
+        self.inode.state().places.is_half_rewritten |= size == 0;
         let ask = fs::SetAttr {
             at: Some(self.inode.node()),
             size: Some(size),
@@ -136,21 +134,24 @@ impl Inode {
     /// Starts a commit of the bytes that have a place in a chunk; `None`: there are none.
     pub(super) fn start_commit(&self) -> Option<StartedCommit> {
         let mut state = self.state();
-        let until =
-            if state.is_sequential { state.overlay.placed_end(state.entry.attr().size) } else { u64::MAX };
+        let until = if state.conditions.is_sequential {
+            state.overlay.placed_end(state.entry.attr().size)
+        } else {
+            u64::MAX
+        };
         let pending = state.in_flight.keys().next().copied().unwrap_or(u64::MAX);
         let (number, extents) = state.overlay.start_commit(MAX_COMMIT_EXTENTS, until, pending)?;
-        state.last_unrecorded = number;
+        state.durability.last_unrecorded = number;
         let (mut file, truncates) =
             (state.commit_of(self.number(), extents), state.overlay.truncates(number));
-        let lanes = state.own_lanes.as_ref().map(|_| &*self.client.lanes);
+        let lanes = state.pattern.own_lanes.as_ref().map(|_| &*self.client.lanes);
         state.tail.prepare(&mut file, self.number(), lanes);
-        let State { rewrite, overlay, .. } = &mut *state;
-        rewrite.flag(&mut file, || overlay.needs_commit());
-        state.is_half_rewritten |= truncates;
+        let State { overwrite_mark, overlay, .. } = &mut *state;
+        overwrite_mark.flag(&mut file, || overlay.needs_commit());
+        state.places.is_half_rewritten |= truncates;
         let settles = Settled::by(&file, state.overlay.stamp);
-        let queued = QueuedCommit { file, time_ns: state.written_ns, truncates, settles };
-        Some(StartedCommit { number, queued, cred: state.cred.clone() })
+        let queued = QueuedCommit { file, time_ns: state.last_write.time_ns, truncates, settles };
+        Some(StartedCommit { number, queued, cred: state.last_write.cred.clone() })
     }
 
     /// Has a commit whose bytes are on disk applied in its reserved place, and returns without waiting for that.
@@ -167,8 +168,10 @@ impl Inode {
 
     /// Waits until the commits in reserved places have ended.
     async fn wait_for_places(&self) -> Result<()> {
-        let last = self.state().last_place;
-        self.client.namespace.delegations.wait_until(last).await?;
+        let last = self.state().places.last();
+        if let Some(last) = last {
+            self.client.namespace.delegations.wait_until(last).await?;
+        }
         loop {
             let ended = self.append_done.notified();
             if !self.state().overlay.is_committing() {
@@ -185,11 +188,11 @@ impl Inode {
             Ok(attr) => {
                 state.overlay.end_commit(commit.number, true);
                 if state.overlay.is_empty() {
-                    state.rewrite.settle(&commit.queued.file);
+                    state.overwrite_mark.settle(&commit.queued.file);
                 }
                 state.trim_log();
                 state.tail.committed(&commit.queued.file, &attr);
-                state.expected_size = state.expected_size.and(Some(attr.size));
+                state.conditions.note_committed(attr.size);
                 self.recount(&mut state);
                 state.entry.lock().merge(&attr, Source::Commit(&commit.queued.file.extents));
                 state.update_dirty_since();
@@ -208,7 +211,7 @@ impl Inode {
                 let mut extents = commit.queued.file.extents.iter();
                 if let Some(lost) = extents.find(|extent| extent.file_offset + extent.length > size)
                     && is_final
-                    && state.has_own_appends
+                    && state.appends.has_local()
                 {
                     // Later appends would follow a hole.
                     self.client.release(state.overlay.drop_from(lost.file_offset.max(size)));
@@ -272,7 +275,7 @@ pub(super) struct StartedCommit {
 impl State {
     /// Returns true if the writes to a sequential file can never be committed: bytes before them are lost.
     fn is_behind_gap(&self) -> bool {
-        self.is_sequential && self.overlay.start() > self.entry.attr().size
+        self.conditions.is_sequential && self.overlay.start() > self.entry.attr().size
     }
 
     /// Returns the commit of some extents of the file.
@@ -281,23 +284,18 @@ impl State {
             target: Some(fs::file_commit::Target::Inode(inode)),
             extents,
             mode: fs::CommitMode::Set as i32,
-            mtime_ns: self.mtime_ns,
-            lock_owner: self.lock_owner,
-            expected_size: self.expected_size,
+            mtime_ns: self.last_write.mtime_ns(),
+            lock_owner: self.conditions.lock_owner.unwrap_or(0),
+            expected_size: self.conditions.expected_size,
             reserved_quota: self.reserved_quota().unwrap_or(0),
-            is_admitted: !self.is_ordered(),
+            is_admitted: !self.conditions.is_ordered(),
             ..Default::default()
         }
     }
 
     /// Restarts or ends the age of uncommitted writes after a commit.
     pub(super) fn update_dirty_since(&mut self) {
-        if self.overlay.is_empty() {
-            self.dirty_since = None;
-            self.mtime_ns = None;
-        } else if self.dirty_since.is_some() {
-            self.dirty_since = Some(tokio::time::Instant::now());
-        }
+        self.last_write.note_commit(self.overlay.is_empty());
     }
 }
 

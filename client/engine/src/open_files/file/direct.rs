@@ -18,10 +18,10 @@ impl File {
         }
         let (began, before) = (Instant::now(), self.foreign_version());
         // Only a flush that the program asks for ends the run.
-        let mut run = self.inode.state().write_run;
+        let mut run = self.inode.state().pattern.write_run;
         self.flush().await?;
         run.record(before..before, began..Instant::now());
-        self.inode.state().write_run = run;
+        self.inode.state().pattern.write_run = run;
         self.request_delegation_if_earned(self.foreign_version()).await;
         Ok(())
     }

@@ -5,14 +5,14 @@
 //! once. Chunks that another client has open are synced by that client.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use cairn_proto::data::StatReplicaReply;
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use futures::{StreamExt, TryStreamExt};
 
 use super::Inode;
-use super::inode::State;
-use crate::data_path::write::{counted, is_in_stripe};
+use crate::data_path::write::{ChunkRange, counted, is_in_stripe};
 use crate::open_files::client::Client;
 use crate::types::backoff::Backoff;
 
@@ -35,16 +35,53 @@ pub(super) fn chunk_ends(extents: &[fs::Extent]) -> ChunkEnds {
     ends
 }
 
-impl State {
+/// What an `fsync` of a file has to wait for.
+#[derive(Default)]
+pub(super) struct Durability {
+    /// For each chunk with own bytes, the end of those that are not known to be on disk.
+    pub(super) unsynced: ChunkEnds,
+    /// The datanodes have the commits after this number on record.
+    pub(super) last_unrecorded: u64,
+    /// Committed bytes that are not confirmed to be on disk, whichever client wrote them.
+    unconfirmed: Option<Range<u64>>,
+    /// Number of times that the range was extended.
+    unconfirmed_updates: u64,
+    /// The version by other clients at the last open.
+    opened_version: Option<u64>,
+}
+
+impl Durability {
+    /// Notes an open. What other clients have written since the last one may not be on disk.
+    pub(super) fn note_opened(&mut self, foreign_version: u64, size: u64) {
+        if self.opened_version.replace(foreign_version) != Some(foreign_version) {
+            self.note_unconfirmed(0, size);
+        }
+    }
+
     /// Records that the committed bytes at `offset` may not be on disk.
     pub(super) fn note_unconfirmed(&mut self, offset: u64, length: u64) {
         if length == 0 {
             return;
         }
         let end = offset.saturating_add(length);
-        let (low, high) = self.unconfirmed.unwrap_or((offset, end));
-        self.unconfirmed = Some((low.min(offset), high.max(end)));
+        let known = self.unconfirmed.take().unwrap_or(offset..end);
+        self.unconfirmed = Some(known.start.min(offset)..known.end.max(end));
         self.unconfirmed_updates += 1;
+    }
+
+    pub(super) fn note_unsynced(&mut self, places: &[ChunkRange]) {
+        for place in places {
+            extend_end(&mut self.unsynced, place.chunk, place.offset + place.length);
+        }
+    }
+
+    pub(super) fn is_synced(&self) -> bool {
+        self.unconfirmed.is_none() && self.unsynced.is_empty()
+    }
+
+    /// As [`Durability::is_synced`], but for own bytes in one chunk.
+    pub(super) fn is_synced_beside(&self, chunk: u64) -> bool {
+        self.unconfirmed.is_none() && self.unsynced.keys().all(|other| *other == chunk)
     }
 }
 
@@ -55,14 +92,18 @@ impl Inode {
     pub(super) async fn make_durable(&self) -> Result<ChunkEnds> {
         let (unsynced, unconfirmed, unconfirmed_updates) = {
             let state = self.state();
-            (state.unsynced.clone(), state.unconfirmed, state.unconfirmed_updates)
+            (
+                state.durability.unsynced.clone(),
+                state.durability.unconfirmed.clone(),
+                state.durability.unconfirmed_updates,
+            )
         };
         let others = self.unconfirmed_chunks(unconfirmed).await?;
         let unnamed = self.make_chunks_durable(unsynced, others).await?;
         let mut state = self.state();
         // Not before: another sync that starts meanwhile must wait for this range, too.
-        if state.unconfirmed_updates == unconfirmed_updates {
-            state.unconfirmed = None;
+        if state.durability.unconfirmed_updates == unconfirmed_updates {
+            state.durability.unconfirmed = None;
         }
         Ok(unnamed)
     }
@@ -76,16 +117,16 @@ impl Inode {
         own.iter().for_each(|(&chunk, &end)| extend_end(&mut others, chunk, end));
         let unnamed = self.client.make_durable(others).await?;
         // A commit may still refer to the chunks that have no reference now.
-        self.state().unsynced.retain(|chunk, end| {
+        self.state().durability.unsynced.retain(|chunk, end| {
             unnamed.contains_key(chunk) || own.get(chunk).is_none_or(|synced| *end > *synced)
         });
         Ok(unnamed)
     }
 
     /// Returns the chunks of a range that this client has to sync or check.
-    async fn unconfirmed_chunks(&self, range: Option<(u64, u64)>) -> Result<ChunkEnds> {
+    async fn unconfirmed_chunks(&self, range: Option<Range<u64>>) -> Result<ChunkEnds> {
         let mut wanted = ChunkEnds::new();
-        let Some((mut start, end)) = range else { return Ok(wanted) };
+        let Some(Range { mut start, end }) = range else { return Ok(wanted) };
         let session = self.client.channel.live_session().map(|session| session.id());
         while start < end {
             let layout = self.layout_page(&fs::Cred::root(), start, end).await?;

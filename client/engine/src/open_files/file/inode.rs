@@ -8,19 +8,23 @@ use cairn_proto::limits::{LEVEL_0_2, MAX_LAYOUT_PAGE};
 use cairn_proto::{Error, ErrorCode, Result, fs};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
 
+use super::admit::QuotaLookup;
+use super::append::Appends;
 use super::claim::Claim;
-use super::durable::ChunkEnds;
+use super::conditions::Conditions;
+use super::durable::Durability;
+use super::last_write::LastWrite;
 use super::overlay::Overlay;
-use super::rewrite::Rewrite;
+use super::overwrite_mark::OverwriteMark;
+use super::places::Places;
 use super::tail::Tail;
-use super::write_run::WriteRun;
+use super::write::InFlight;
+use super::write_pattern::WritePattern;
 use crate::data_path::read::{LayoutCache, WINDOW};
-use crate::data_path::write::{Lane, OwnLanes, Promise};
+use crate::data_path::write::Promise;
 use crate::metadata_cache::inode_table::{Entry, Source};
 use crate::open_files::client::Client;
-use crate::quota::Report;
 use crate::write_back::WriteBack;
 use crate::write_back::errseq::ErrSeq;
 
@@ -42,67 +46,41 @@ pub(crate) struct Inode {
 }
 
 pub(super) struct State {
+    // What the namenodes have.
     pub(super) entry: Arc<Entry>,
-    /// The version by other clients at the last open; `None` before the first.
-    opened_version: Option<u64>,
     /// Time at which the attributes were last known to be current.
     pub(super) confirmed: Option<std::time::Instant>,
-    pub(super) cred: fs::Cred,
-    pub(super) overlay: Overlay,
+    pub(super) layout: LayoutCache,
+
+    // Room for writes.
+    pub(super) quota: QuotaLookup,
+    pub(super) claim: Claim,
     /// The granted space for the bytes of the overlay that are not sent yet.
     pub(super) promise: Promise,
-    pub(super) claim: Claim,
-    pub(super) write_back: Arc<WriteBack>,
+
+    // Uncommitted writes.
+    pub(super) overlay: Overlay,
     /// Spans of the overlay that the client has counted.
     counted: usize,
-    pub(super) layout: LayoutCache,
-    /// Appends in flight, each with its lane and its length.
-    pub(super) in_flight: BTreeMap<u64, (Arc<Lane>, u64)>,
-    /// Modification time of own writes, for their commit; set while they are uncommitted.
-    pub(super) mtime_ns: Option<i64>,
-    /// Owner of the lock on which commits depend; 0: none.
-    pub(super) lock_owner: u64,
-    /// Commits leave no hole: see [`File::set_sequential`](super::File::set_sequential).
-    pub(super) is_sequential: bool,
-    /// The size on which the next commit depends: see [`File::expect_size`](super::File::expect_size).
-    pub(super) expected_size: Option<u64>,
+    pub(super) last_write: LastWrite,
+    pub(super) pattern: WritePattern,
+    pub(super) appends: Appends,
+    /// By their number in the overlay.
+    pub(super) in_flight: BTreeMap<u64, InFlight>,
+
+    // Their commits.
+    pub(super) conditions: Conditions,
+    pub(super) places: Places,
     pub(super) tail: Tail,
-    pub(super) rewrite: Rewrite,
-    /// Time of the last own write.
-    pub(super) written_ns: i64,
-    /// Number of descriptors so far, and that of the last one to change the content.
-    pub(super) descriptors: u64,
-    pub(super) writer: u64,
-    /// The place of a truncation whose bytes may still come ([`super::close`]), and the time since which it waits for them.
-    pub(super) held: Option<(u64, Instant)>,
-    /// A truncation to zero was committed ahead of its bytes. The old content is gone, so their close waits for them.
-    pub(super) is_half_rewritten: bool,
-    /// This client has chosen the offsets of appends, which rest on all earlier bytes.
-    pub(super) has_own_appends: bool,
-    /// Number of appends under way whose offset the namenode chooses.
-    pub(super) sent_appends: usize,
-    pub(super) write_run: WriteRun,
-    /// Number of the last place that the file has reserved among the delegated operations.
-    pub(super) last_place: u64,
-    /// Number of the last commit that the datanodes do not have on record.
-    pub(super) last_unrecorded: u64,
-    /// Time since which writes are uncommitted.
-    pub(super) dirty_since: Option<Instant>,
-    /// For each chunk with own bytes, the end of those that are not known to be on disk.
-    pub(super) unsynced: ChunkEnds,
-    /// Range of committed bytes not confirmed to be on disk, whichever client wrote them.
-    pub(super) unconfirmed: Option<(u64, u64)>,
-    /// Number of times that the range was extended.
-    pub(super) unconfirmed_updates: u64,
+    pub(super) overwrite_mark: OverwriteMark,
+    pub(super) durability: Durability,
+
+    // Their losses.
+    pub(super) write_back: Arc<WriteBack>,
     /// Write-back errors; every descriptor that is open at the time has to report them.
     pub(super) losses: ErrSeq,
-    /// The quotas above the file, and the directory to ask for them at first ([`super::admit`]).
-    pub(super) quota: Option<Report>,
-    pub(super) created_in: Option<u64>,
-    /// The lanes reserved for this file, and the sequential writes that earned them.
-    pub(super) own_lanes: Option<OwnLanes>,
-    pub(super) sequential_bytes: u64,
-    pub(super) sequential_end: u64,
+    /// Number of descriptors so far.
+    pub(super) descriptors: u64,
 }
 
 impl Inode {
@@ -129,12 +107,7 @@ impl Inode {
             record.counts_overwrites = client.channel.supports(LEVEL_0_2);
             (record.attr(), record.foreign_version(), record.extents().to_vec())
         };
-        let mut state = inode.state();
-        if state.opened_version.replace(foreign_version) != Some(foreign_version) {
-            // What other clients have written may not be on disk.
-            state.note_unconfirmed(0, attr.size);
-        }
-        drop(state);
+        inode.state().durability.note_opened(foreign_version, attr.size);
         if !extents.is_empty() {
             inode.learn_own_layout(attr, extents);
         }
@@ -153,7 +126,7 @@ impl Inode {
 
     /// As [`Inode::learn`], when this client has stored content in the file without this state.
     pub(crate) fn learn_put(&self, attr: &fs::Attr) {
-        self.state().note_unconfirmed(0, attr.size);
+        self.state().durability.note_unconfirmed(0, attr.size);
         self.learn(attr, Source::Answer);
     }
 
@@ -191,6 +164,7 @@ impl Inode {
     /// Updates the client's count of uncommitted spans, and gives up the space of bytes that were dropped.
     pub(super) fn recount(&self, state: &mut State) {
         state.promise.truncate(state.overlay.unsent_bytes());
+        debug_assert!(state.overlay.buffered() <= state.overlay.bytes());
         let spans = state.overlay.len();
         self.client.open_files.count_spans(state.counted, spans);
         state.counted = spans;
@@ -208,9 +182,9 @@ impl Inode {
     pub(super) fn lose_writes(&self, mut state: MutexGuard<'_, State>, error: Error) {
         self.drop_writes(&mut state);
         // Of the chunks written to, only committed bytes still have to be synced.
-        state.unsynced.clear();
+        state.durability.unsynced.clear();
         let committed = state.entry.attr().size;
-        state.note_unconfirmed(0, committed);
+        state.durability.note_unconfirmed(0, committed);
         state.fail(error);
     }
 
@@ -254,42 +228,25 @@ impl State {
     fn new(entry: Arc<Entry>, cred: fs::Cred, layout: LayoutCache, write_back: Arc<WriteBack>) -> State {
         State {
             entry,
-            opened_version: None,
             confirmed: None,
-            cred,
-            overlay: Overlay::default(),
-            promise: Promise::default(),
-            claim: Claim::default(),
-            write_back,
-            counted: 0,
             layout,
+            quota: QuotaLookup::Unasked,
+            claim: Claim::default(),
+            promise: Promise::default(),
+            overlay: Overlay::default(),
+            counted: 0,
+            last_write: LastWrite::new(cred),
+            pattern: WritePattern::default(),
+            appends: Appends::default(),
             in_flight: BTreeMap::new(),
-            mtime_ns: None,
-            lock_owner: 0,
-            is_sequential: false,
-            expected_size: None,
+            conditions: Conditions::default(),
+            places: Places::default(),
             tail: Tail::default(),
-            rewrite: Rewrite::default(),
-            written_ns: 0,
-            descriptors: 0,
-            writer: 0,
-            held: None,
-            is_half_rewritten: false,
-            has_own_appends: false,
-            sent_appends: 0,
-            write_run: WriteRun::default(),
-            last_place: 0,
-            last_unrecorded: 0,
-            dirty_since: None,
-            unsynced: BTreeMap::new(),
-            unconfirmed: None,
-            unconfirmed_updates: 0,
+            overwrite_mark: OverwriteMark::default(),
+            durability: Durability::default(),
+            write_back,
             losses: ErrSeq::default(),
-            quota: None,
-            created_in: None,
-            own_lanes: None,
-            sequential_bytes: 0,
-            sequential_end: 0,
+            descriptors: 0,
         }
     }
 
@@ -305,7 +262,7 @@ impl State {
         attr.size = attr.size.max(self.overlay.end());
         // Programs take a file without blocks for one that is all hole.
         attr.allocated = attr.allocated.max(self.overlay.bytes());
-        if let Some(mtime_ns) = self.mtime_ns.filter(|_| !self.entry.is_local()) {
+        if let Some(mtime_ns) = self.last_write.mtime_ns().filter(|_| !self.entry.is_local()) {
             attr.mtime_ns = attr.mtime_ns.max(mtime_ns);
             attr.ctime_ns = attr.ctime_ns.max(mtime_ns);
         }

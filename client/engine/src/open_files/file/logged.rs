@@ -61,13 +61,15 @@ impl Client {
 impl State {
     /// Logs the write or the truncation that the overlay gets next, with the file's present modification time.
     pub(super) fn log_change(&mut self, offset: u64, truncates: bool, Logged { bytes, request }: Logged) {
-        let (Some(log), Some(mtime_ns)) = (self.write_back.log.get(), self.mtime_ns) else { return };
+        let (Some(log), Some(mtime_ns)) = (self.write_back.log.get(), self.last_write.mtime_ns()) else {
+            return;
+        };
         let (attr, is_delegated) = (self.entry.attr(), self.entry.is_local());
         let write = Write {
             inode: attr.inode,
             offset,
             mtime_ns,
-            time_ns: self.written_ns,
+            time_ns: self.last_write.time_ns,
             class: lane_class(&attr),
             is_delegated,
             truncates,

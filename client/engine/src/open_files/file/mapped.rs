@@ -127,7 +127,7 @@ impl File {
     /// A file that is not known to be below a quota costs no query, and all files of one quota share theirs.
     pub async fn has_refused_holes(&self, is_mapped: bool) -> bool {
         let (client, attr) = (&self.inode.client, self.attr());
-        let last = self.inode.state().quota.clone().filter(|_| attr.allocated < attr.size);
+        let last = self.inode.state().quota.report().cloned().filter(|_| attr.allocated < attr.size);
         let Some(reservation) = last.as_ref().and_then(|last| last.reservation.clone()) else { return false };
         Box::pin(client.reservations.report(&client.channel, reservation.quota, last)).await;
         let is_bounded = self.has_bounded_overdraft();

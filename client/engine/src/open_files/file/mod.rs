@@ -10,23 +10,26 @@ mod backpressure;
 mod claim;
 mod close;
 mod commit;
+mod conditions;
 pub(crate) mod content_mark;
 mod descriptor;
 mod direct;
 mod durable;
 mod inode;
+mod last_write;
 mod logged;
 mod mapped;
 mod open_file;
 mod overlay;
+mod overwrite_mark;
 mod persist;
+mod places;
 mod preallocate;
 mod range_set;
 mod ranges;
 mod read;
 mod read_window;
 mod recorded_sync;
-mod rewrite;
 mod room;
 mod stream;
 mod tail;
@@ -34,6 +37,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod write;
+mod write_pattern;
 mod write_run;
 
 use std::sync::Arc;
@@ -50,10 +54,10 @@ pub(crate) use append::MAX_APPEND;
 use descriptor::Descriptor;
 pub(crate) use inode::Inode;
 pub(crate) use overlay::extents_in;
+pub use overwrite_mark::{Author, Writer};
 pub(crate) use preallocate::Claims;
 use read_window::ReadWindow;
 pub(crate) use read_window::WindowBudget;
-pub use rewrite::{Author, Writer};
 pub(crate) use room::check_disks;
 pub(crate) use stream::stream;
 
@@ -99,7 +103,7 @@ impl File {
     /// one has it, writes are refused. Older namenodes do not check.
     pub fn guard(&self, lock_owner: u64) {
         let mut state = self.inode.state();
-        state.lock_owner = lock_owner;
+        state.conditions.lock_owner = (lock_owner != 0).then_some(lock_owner);
         state.tail.stop();
     }
 
@@ -107,14 +111,14 @@ impl File {
     /// all bytes before them, so the file's size tells another writer where to resume. A flush drops the bytes behind a
     /// gap, which a write-back error or a truncation leaves: compare [`File::committed_size`] after it.
     pub fn set_sequential(&self) {
-        self.inode.state().is_sequential = true;
+        self.inode.state().conditions.is_sequential = true;
     }
 
     /// Makes the next commit depend on this size, and each later one on the size that the one before has left: after an append
     /// or a truncation by other means, writes are refused with `Busy`. Namenodes below feature level 10 do not check.
     pub fn expect_size(&self, size: u64) {
         let mut state = self.inode.state();
-        state.expected_size = Some(size);
+        state.conditions.expected_size = Some(size);
         state.tail.stop();
     }
 
@@ -122,7 +126,7 @@ impl File {
     /// have appended does not count either.
     pub fn committed_size(&self) -> u64 {
         let state = self.inode.state();
-        state.entry.attr().size.min(state.expected_size.unwrap_or(u64::MAX))
+        state.entry.attr().size.min(state.conditions.expected_size.unwrap_or(u64::MAX))
     }
 
     /// Returns the inode's number.

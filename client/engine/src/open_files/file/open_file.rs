@@ -38,7 +38,7 @@ impl BufferedFile for Inode {
 
     fn set_mtime_of_writes(&self, mtime_ns: i64) {
         let mut state = self.state();
-        state.mtime_ns = state.mtime_ns.and(Some(mtime_ns));
+        state.last_write.set_mtime(mtime_ns);
         if !state.overlay.is_empty() {
             state.log_change(0, false, Logged::default());
         }
@@ -69,7 +69,7 @@ impl BufferedFile for Inode {
     }
 
     fn held_since(&self, place: u64) -> Option<Instant> {
-        self.state().held.filter(|held| held.0 == place).map(|held| held.1)
+        self.state().places.held_since(place)
     }
 
     fn start_filling(self: Arc<Self>, places: Vec<ReservedCommit>) {
@@ -81,7 +81,7 @@ impl Inode {
     /// Returns whether a truncation waits for the bytes that follow it.
     pub(crate) fn is_being_rewritten(&self) -> bool {
         let state = self.state();
-        state.overlay.truncates(0) || state.held.is_some()
+        state.overlay.has_pending_truncation() || state.places.is_holding()
     }
 
     /// Returns whether there are writes that no commit under way has.
@@ -91,7 +91,7 @@ impl Inode {
 
     /// Returns the time for which writes have been uncommitted.
     pub(crate) fn dirty_for(&self) -> Duration {
-        self.state().dirty_since.map_or(Duration::ZERO, |since| since.elapsed())
+        self.state().last_write.dirty_for()
     }
 
     /// Starts a commit in the background, unless one is under way.

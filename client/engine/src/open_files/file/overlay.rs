@@ -36,8 +36,8 @@ struct Span {
     content: Content,
     /// Bytes of memory that buffered data keeps: more than its length if it was cut out of a larger write.
     held: u64,
-    /// Number of the commit under way that names it, or 0.
-    commit: u64,
+    /// Number of the commit under way that names it.
+    commit: Option<u64>,
     /// Number of the append that has placed it.
     placed_by: u64,
     /// Stamp of its write in the replay log.
@@ -80,11 +80,18 @@ pub(crate) struct Overlay {
     closed: VecDeque<ClosedCommit>,
     /// Appends that a close has made, and that are not sent yet.
     unsent: Vec<PendingAppend>,
-    /// Set if the file was truncated to zero before all spans, to the number of the commit under way that does so, or 0.
-    truncation: Option<u64>,
+    /// Set if the file was truncated to zero before all spans.
+    truncation: Option<Truncation>,
     /// Stamp of the latest change in the replay log, which is set before the change is made here; 0 without a log.
     pub(crate) stamp: u64,
     truncation_stamp: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Truncation {
+    Pending,
+    /// The commit with this number has it, and is under way.
+    InCommit(u64),
 }
 
 impl Overlay {
@@ -99,12 +106,17 @@ impl Overlay {
 
     /// Returns whether the commit with this number truncates the file.
     pub(crate) fn truncates(&self, commit: u64) -> bool {
-        self.truncation == Some(commit)
+        self.truncation == Some(Truncation::InCommit(commit))
+    }
+
+    /// Returns whether there is a truncation that no commit has.
+    pub(crate) fn has_pending_truncation(&self) -> bool {
+        self.truncation == Some(Truncation::Pending)
     }
 
     /// Returns whether there are changes that no commit under way has.
     pub(crate) fn needs_commit(&self) -> bool {
-        self.truncates(0) || self.spans.values().any(|span| span.commit == 0)
+        self.has_pending_truncation() || self.spans.values().any(|span| span.commit.is_none())
     }
 
     /// Returns the stamp of the oldest change that is left.
@@ -141,7 +153,7 @@ impl Overlay {
     /// Returns whether each span is in memory only, or named by a commit under way that is later than number `after`.
     pub(crate) fn is_buffered_or_committing(&self, after: u64) -> bool {
         let is_buffered = |span: &Span| matches!(span.content, Content::Buffered(_));
-        !self.is_truncated() && self.spans.values().all(|span| span.commit > after || is_buffered(span))
+        !self.is_truncated() && self.spans.values().all(|span| span.commit > Some(after) || is_buffered(span))
     }
 
     /// Returns the start of the first span.
@@ -174,7 +186,7 @@ impl Overlay {
                 length,
                 content: Content::Buffered(data),
                 held: length,
-                commit: 0,
+                commit: None,
                 placed_by: 0,
                 stamp: self.stamp,
             },
@@ -185,13 +197,15 @@ impl Overlay {
     /// Truncates the file to zero with the next commit. Returns how many bytes were buffered.
     pub(crate) fn truncate(&mut self) -> u64 {
         self.spans.clear();
-        (self.bytes, self.truncation, self.truncation_stamp) = (0, Some(0), self.stamp);
+        self.bytes = 0;
+        self.truncation = Some(Truncation::Pending);
+        self.truncation_stamp = self.stamp;
         std::mem::take(&mut self.buffered)
     }
 
     /// Drops all changes. Returns how many bytes were not sent yet.
     pub(crate) fn clear(&mut self) -> u64 {
-        self.withdraw(0);
+        self.withdraw_all();
         let unsent: u64 = self.unsent.drain(..).map(|job| job.data.len() as u64).sum();
         let buffered = self.truncate();
         self.truncation = None;
@@ -258,14 +272,14 @@ impl Overlay {
     /// Removes the spans of the append `job`, which has failed: its bytes are lost.
     pub(crate) fn failed(&mut self, job: u64, ranges: &[(u64, u64)]) {
         if self.closed.iter().any(|closed| closed.waits_for(job)) {
-            self.withdraw(0);
+            self.withdraw_all();
         }
         self.remove_job(job, ranges);
     }
 
     /// Drops the spans from `offset` on that no commit names. Returns how many of their bytes were buffered.
     pub(crate) fn drop_from(&mut self, offset: u64) -> u64 {
-        let later = self.spans.range(offset..).filter(|(_, span)| span.commit == 0);
+        let later = self.spans.range(offset..).filter(|(_, span)| span.commit.is_none());
         let (starts, before) = (later.map(|(&start, _)| start).collect::<Vec<_>>(), self.buffered);
         starts.into_iter().for_each(|start| drop(self.take(start)));
         before - self.buffered
@@ -296,24 +310,26 @@ impl Overlay {
         let mut extents: Vec<fs::Extent> = Vec::new();
         for (&file_offset, span) in self.spans.range_mut(..until).filter(|(_, span)| span.placed_by < pending)
         {
-            let (Content::Placed { chunk, offset, hold }, 0) = (&span.content, span.commit) else { continue };
+            let (Content::Placed { chunk, offset, hold }, None) = (&span.content, span.commit) else {
+                continue;
+            };
             let extent =
                 fs::Extent { file_offset, chunk: *chunk, chunk_offset: *offset, length: span.length };
             if !push_merged(&mut extents, extent, most) {
                 break;
             }
-            span.commit = number;
+            span.commit = Some(number);
             self.named.entry((number, *chunk)).or_insert_with(|| hold.clone());
         }
-        (self.truncates(0) || !extents.is_empty()).then(|| (self.begin_commit(), extents))
+        (self.has_pending_truncation() || !extents.is_empty()).then(|| (self.begin_commit(), extents))
     }
 
     /// Returns the number of a new commit, which has the truncation if no other has.
     fn begin_commit(&mut self) -> u64 {
         self.last_commit += 1;
         self.commits.insert(self.last_commit);
-        if self.truncates(0) {
-            self.truncation = Some(self.last_commit);
+        if self.has_pending_truncation() {
+            self.truncation = Some(Truncation::InCommit(self.last_commit));
         }
         self.last_commit
     }
@@ -321,21 +337,24 @@ impl Overlay {
     /// Ends a commit. `done`: its spans are removed, except where they were overwritten since. Otherwise they
     /// stay for another attempt.
     pub(crate) fn end_commit(&mut self, number: u64, done: bool) {
+        debug_assert!((1..=self.last_commit).contains(&number), "the commit has begun");
         self.commits.remove(&number);
         if done {
             // Commits are applied in order, so no earlier one can follow.
             self.named = self.named.split_off(&(number + 1, 0));
         }
         match self.truncation {
-            Some(commit) if done && (1..=number).contains(&commit) => self.truncation = None,
-            Some(commit) if commit == number => self.truncation = Some(0),
+            Some(Truncation::InCommit(commit)) if done && commit <= number => self.truncation = None,
+            Some(Truncation::InCommit(commit)) if commit == number => {
+                self.truncation = Some(Truncation::Pending)
+            }
             _ => {}
         }
         self.spans.retain(|_, span| {
-            if span.commit != number {
+            if span.commit != Some(number) {
                 return true;
             }
-            span.commit = 0;
+            span.commit = None;
             if done {
                 self.bytes -= span.length;
             }

@@ -20,7 +20,7 @@ impl File {
         owned(async move {
             inode.commit_all().await?;
             let _in_order = inode.committing.lock().await;
-            file.mark_rewrite(offset).await?;
+            file.mark_overwrite(offset).await?;
             let mut cleared = inode.client.channel.inherited_result(request).unwrap_or(0);
             while cleared < length {
                 let ask = fs::ClearRange {
@@ -58,7 +58,7 @@ impl File {
             from.commit_all().await?;
             to.commit_all().await?;
             let _in_order = to.committing.lock().await;
-            target.mark_rewrite(to_offset).await?;
+            target.mark_overwrite(to_offset).await?;
             let mut cloned = 0;
             while cloned < length {
                 let ask = fs::CloneRange {
@@ -75,7 +75,7 @@ impl File {
                 match Request::step(request, cloned, step).await {
                     Ok((_, 0)) => break,
                     Ok((attr, done)) => {
-                        to.state().note_unconfirmed(to_offset.saturating_add(cloned), done);
+                        to.state().durability.note_unconfirmed(to_offset.saturating_add(cloned), done);
                         to.learn(&attr, Source::Change);
                         to.state().claim.note_written(to_offset + cloned..to_offset + cloned + done);
                         cloned += done;

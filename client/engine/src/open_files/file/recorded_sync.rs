@@ -26,15 +26,12 @@ impl State {
     /// append.
     fn can_record(&self) -> bool {
         self.entry.is_local()
-            // A commit that depends on a lock or a size may be rejected.
-            && self.lock_owner == 0
-            && self.expected_size.is_none()
-            && self.unconfirmed.is_none()
-            && !self.rewrite.is_end_due()
-            && self.unsynced.is_empty()
+            && !self.conditions.may_reject()
+            && self.durability.is_synced()
+            && !self.overwrite_mark.is_end_due()
             && self.in_flight.is_empty()
             && self.overlay.buffered() <= MAX_PAYLOAD as u64
-            && self.overlay.is_buffered_or_committing(self.last_unrecorded)
+            && self.overlay.is_buffered_or_committing(self.durability.last_unrecorded)
     }
 }
 
@@ -56,12 +53,12 @@ impl Inode {
         let Some(reserved) = delegations.reserve_recorded(self.number(), &descriptor.names) else {
             return Ok(false);
         };
-        self.state().last_place = reserved.number;
+        self.state().places.note_reserved(reserved.number);
         let Some(commit) = self.send_with_commit(&reserved) else { return Ok(false) };
         if timeout(PLACE_TIMEOUT, self.push_and_wait()).await.is_err() {
             return Ok(false);
         }
-        let places = std::mem::take(&mut self.state().unsynced);
+        let places = std::mem::take(&mut self.state().durability.unsynced);
         let is_recorded = match places.iter().next() {
             Some((&chunk, &end)) if places.len() == 1 && commit.was_sent_to(chunk) => {
                 self.client.lanes.sync(chunk, end).await
@@ -70,13 +67,15 @@ impl Inode {
         };
         if !is_recorded {
             let mut state = self.state();
-            places.into_iter().for_each(|(chunk, end)| extend_end(&mut state.unsynced, chunk, end));
+            places
+                .into_iter()
+                .for_each(|(chunk, end)| extend_end(&mut state.durability.unsynced, chunk, end));
         }
-        let (recorded_ns, last_unrecorded) = (commit.time_ns, self.state().last_unrecorded);
+        let (recorded_ns, last_unrecorded) = (commit.time_ns, self.state().durability.last_unrecorded);
         if let Some(commit) = self.start_commit() {
             // Bytes that were written meanwhile may be in the commit, and are not in the record.
             if is_recorded && commit.queued.time_ns == recorded_ns {
-                self.state().last_unrecorded = last_unrecorded;
+                self.state().durability.last_unrecorded = last_unrecorded;
             }
             match self.client.persist(&commit.queued.file.extents).await {
                 Ok(()) => self.submit(reserved, commit),
@@ -99,7 +98,7 @@ impl Inode {
             state.commit_of(self.number(), extents.collect())
         });
         let place = (reserved.session, reserved.number, reserved.applied);
-        let commit = file.map(|file| Arc::new(UnplacedCommit::new(place, state.written_ns, file)));
+        let commit = file.map(|file| Arc::new(UnplacedCommit::new(place, state.last_write.time_ns, file)));
         drop(state);
         self.send(jobs, true, commit.clone());
         commit

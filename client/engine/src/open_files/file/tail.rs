@@ -30,25 +30,38 @@ pub(super) struct Tail {
     flushes: u32,
     /// The chain that takes no other bytes, because the namenodes may know of a tail in it.
     chain: Option<Arc<Chain>>,
+    phase: Phase,
+    last_pause: Option<Pause>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Absent,
     /// The namenodes have granted the tail, and no uncommitted write was dropped since.
-    is_granted: bool,
+    Granted,
     /// Moreover, no commit that ends it is under way: bytes in it count as published.
-    is_open: bool,
-    /// The end and the length of the last pause.
-    pause: Option<(Instant, Duration)>,
+    Open,
+}
+
+#[derive(Clone, Copy)]
+struct Pause {
+    end: Instant,
+    length: Duration,
 }
 
 impl Tail {
     /// Has a commit of all placed bytes end the present tail, and begin the next one if that is wanted.
     pub(super) fn prepare(&mut self, commit: &mut fs::FileCommit, inode: u64, lanes: Option<&LanePools>) {
-        commit.ends_tail = self.is_granted;
+        debug_assert!(self.phase == Phase::Absent || self.chain.is_some(), "a tail has its chain");
+        commit.ends_tail = self.phase != Phase::Absent;
         let last = commit.extents.last().copied().unwrap_or_default();
         let goes_on = self.chain.as_ref().is_some_and(|chain| chain.chunk == last.chunk);
         if !goes_on {
             self.close();
         }
         let is_wanted =
-            self.flushes > FLUSHES_BEFORE && self.pause.is_none_or(|(end, _)| end <= Instant::now());
+            self.flushes > FLUSHES_BEFORE && self.last_pause.is_none_or(|pause| pause.end <= Instant::now());
         let position = FilePosition { inode, offset: last.file_offset + last.length };
         let chain = lanes.filter(|_| is_wanted).and_then(|lanes| lanes.chain(last.chunk));
         match chain.filter(|chain| chain.begin_tail(position, last.chunk_offset + last.length)) {
@@ -63,13 +76,16 @@ impl Tail {
     /// Follows the outcome of a commit.
     pub(super) fn committed(&mut self, commit: &fs::FileCommit, file: &fs::Attr) {
         if commit.begins_tail && file.has_tail {
-            // Unless it was given up meanwhile.
-            self.is_granted = self.chain.is_some();
-            self.is_open = self.is_granted && self.flushes > FLUSHES_BEFORE;
+            self.phase = match self.chain {
+                // It was given up meanwhile.
+                None => Phase::Absent,
+                Some(_) if self.flushes > FLUSHES_BEFORE => Phase::Open,
+                Some(_) => Phase::Granted,
+            };
             return;
         }
         self.close();
-        self.is_granted = false;
+        self.phase = Phase::Absent;
         // The chain stays closed to other bytes: a restored state may still have the tail.
         self.chain = None;
     }
@@ -77,7 +93,8 @@ impl Tail {
     /// Leaves the tail to the leader: it may have published bytes that no commit will name.
     pub(super) fn give_up(&mut self) {
         // The chain stays closed to other bytes.
-        (self.chain, self.is_granted, self.is_open) = (None, false, false);
+        self.chain = None;
+        self.phase = Phase::Absent;
     }
 
     /// Sets space aside in the chain of the tail, whose grant is for this file alone.
@@ -92,17 +109,26 @@ impl Tail {
 
     /// Has the next commit end the tail, and begin none.
     pub(super) fn stop(&mut self) {
-        (self.flushes, self.is_open) = (0, false);
+        self.flushes = 0;
+        self.end_publishing();
+    }
+
+    /// Returns whether the tail was open.
+    fn end_publishing(&mut self) -> bool {
+        let was_open = self.phase == Phase::Open;
+        if was_open {
+            self.phase = Phase::Granted;
+        }
+        was_open
     }
 
     /// Publishes no more bytes in the tail. Pauses, unless its chunk was used up.
     fn close(&mut self) {
-        if std::mem::take(&mut self.is_open) && self.chain.as_ref().is_some_and(|chain| !chain.nearly_full())
-        {
+        if self.end_publishing() && self.chain.as_ref().is_some_and(|chain| !chain.nearly_full()) {
             let now = Instant::now();
-            let recent = self.pause.filter(|(end, _)| now < *end + PAUSE.1);
-            let length = recent.map_or(PAUSE.0, |(_, length)| (length * 2).min(PAUSE.1));
-            self.pause = Some((now + length, length));
+            let recent = self.last_pause.filter(|pause| now < pause.end + PAUSE.1);
+            let length = recent.map_or(PAUSE.0, |pause| (pause.length * 2).min(PAUSE.1));
+            self.last_pause = Some(Pause { end: now + length, length });
         }
     }
 }
@@ -131,16 +157,17 @@ impl Inode {
     async fn publish_in_tail(self: &Arc<Inode>, to_disk: bool) -> Result<Option<u64>> {
         let end = {
             let mut state = self.state();
-            let is_only_writer =
-                state.lock_owner != 0 && state.is_sequential && state.expected_size.is_some();
-            if !is_only_writer || state.entry.is_local() || !self.client.channel.supports(LEVEL_0_2) {
+            if !state.conditions.is_only_writer()
+                || state.entry.is_local()
+                || !self.client.channel.supports(LEVEL_0_2)
+            {
                 return Ok(None);
             }
             state.tail.flushes = state.tail.flushes.saturating_add(1);
-            if state.tail.flushes > FLUSHES_BEFORE && state.own_lanes.is_none() {
-                state.own_lanes = self.client.lanes.own(self.lane_class(&state), MAX_TAIL_LANES);
+            if state.tail.flushes > FLUSHES_BEFORE && state.pattern.own_lanes.is_none() {
+                state.pattern.own_lanes = self.client.lanes.own(self.lane_class(&state), MAX_TAIL_LANES);
             }
-            if !state.tail.is_open {
+            if state.tail.phase != Phase::Open {
                 return Ok(None);
             }
             state.shown().size
@@ -151,11 +178,10 @@ impl Inode {
         let (chain, is_rest_synced) = {
             // From here on, every commit has these bytes.
             let state = self.state();
-            let Some(chain) = state.tail.chain.clone().filter(|_| state.tail.is_open) else {
+            let Some(chain) = state.tail.chain.clone().filter(|_| state.tail.phase == Phase::Open) else {
                 return Ok(None);
             };
-            let is_rest_synced =
-                state.unconfirmed.is_none() && state.unsynced.keys().all(|id| *id == chain.chunk);
+            let is_rest_synced = state.durability.is_synced_beside(chain.chunk);
             (chain, is_rest_synced)
         };
         let Some(length) = chain.acked_in_tail(FilePosition { inode: self.number(), offset: end }) else {
@@ -166,19 +192,19 @@ impl Inode {
 
     /// Ends a tail whose bytes are all committed, so that the next reader costs no chunk.
     pub(super) async fn end_empty_tail(&self) {
-        if !self.state().tail.is_granted {
+        if self.state().tail.phase == Phase::Absent {
             return;
         }
         let _in_order = self.committing.lock().await;
         let (commit, cred) = {
             let mut state = self.state();
-            if !state.tail.is_granted || !state.overlay.is_empty() {
+            if state.tail.phase == Phase::Absent || !state.overlay.is_empty() {
                 return;
             }
             state.tail.stop();
             let mtime_ns = Some(state.entry.attr().mtime_ns);
             let commit = state.commit_of(self.number(), Vec::new());
-            (fs::FileCommit { ends_tail: true, mtime_ns, ..commit }, state.cred.clone())
+            (fs::FileCommit { ends_tail: true, mtime_ns, ..commit }, state.last_write.cred.clone())
         };
         // After an error, the leader ends the tail.
         if let Ok((file, _)) = self.client.commit_file(&cred, commit.clone(), 0).await {

@@ -11,7 +11,6 @@ use parking_lot::MutexGuard;
 use tokio::time::{Instant, timeout_at};
 
 use super::admit::Admission;
-use super::durable::extend_end;
 use super::inode::State;
 use super::logged::Logged;
 use super::mapped::may_pass;
@@ -33,6 +32,12 @@ const COMMIT_SPANS: usize = 8 << 10;
 /// ... and at which its writers wait for one.
 const MAX_SPANS: usize = 64 << 10;
 
+/// Buffered bytes on their way into a chunk.
+pub(super) struct InFlight {
+    lane: Arc<Lane>,
+    length: u64,
+}
+
 impl File {
     /// Writes into the buffer; waits when the dirty limit is reached. Own reads see the data at once. Without a
     /// grant, the bytes are committed before this returns, or rejected. Fails for good once
@@ -49,7 +54,7 @@ impl File {
         if inode.client.channel.inherited_result(request).is_some() {
             return Ok(());
         }
-        let _call = inode.state().rewrite.begin_call();
+        let _call = inode.state().overwrite_mark.begin_call();
         let mut at = offset;
         while !data.is_empty() {
             let piece = data.split_to(data.len().min(inode.client.max_piece()));
@@ -76,7 +81,7 @@ impl File {
     async fn write_piece(&self, at: u64, piece: Bytes, completes: u64) -> Result<()> {
         let mut admission = self.admit(Some(at), piece.len() as u64, true).await?;
         match admission.promise.take() {
-            None if !self.inode.state().is_ordered() => {
+            None if !self.inode.state().conditions.is_ordered() => {
                 self.write_checked(at, piece, admission, completes).await
             }
             promise => self.write_buffered(at, piece, (admission, promise), completes).await,
@@ -136,10 +141,7 @@ impl File {
     ) -> bool {
         let inode = &self.inode;
         let length = piece.len() as u64;
-        state.sequential_bytes = if at == state.sequential_end { state.sequential_bytes + length } else { 0 };
-        state.sequential_end = at + length;
-        if state.sequential_bytes == 0 {
-            state.own_lanes = None;
+        if !state.pattern.note_write(at, length) {
             state.tail.stop();
         }
         state.note_offset(&self.descriptor, at);
@@ -172,7 +174,7 @@ impl Inode {
     /// Returns whether the file has been written sequentially for so long that it may get more lanes.
     fn is_streaming(&self) -> bool {
         let state = self.state();
-        state.own_lanes.is_some() && !state.tail.is_in_use()
+        state.pattern.own_lanes.is_some() && !state.tail.is_in_use()
     }
 
     /// Returns the class of the file's lanes, and prepares them for commit records if the file is delegated.
@@ -197,16 +199,17 @@ impl Inode {
         }
         let class = self.lane_class(state);
         let lanes = &self.client.lanes;
-        if state.sequential_bytes >= lanes.run_bytes() && state.own_lanes.is_none() {
-            state.own_lanes = lanes.own(class, MAX_STREAM_LANES);
+        if state.pattern.sequential_bytes() >= lanes.run_bytes() && state.pattern.own_lanes.is_none() {
+            state.pattern.own_lanes = lanes.own(class, MAX_STREAM_LANES);
         }
         let start = |job: &PendingAppend| job.ranges.first().map_or(0, |&(start, _)| start);
-        let continues =
-            state.is_sequential || state.sequential_bytes > 0 || start(&jobs[0]) >= state.kept().size;
+        let continues = state.conditions.is_sequential
+            || state.pattern.sequential_bytes() > 0
+            || start(&jobs[0]) >= state.kept().size;
         let (mut shared, mut assigned) = (None, Vec::with_capacity(jobs.len()));
         for mut job in jobs {
             job.promise = state.promise.take(job.data.len() as u64);
-            let lane = Arc::clone(match &mut state.own_lanes {
+            let lane = Arc::clone(match &mut state.pattern.own_lanes {
                 Some(own) => {
                     // A tail continues the file in one chunk.
                     if !state.tail.is_in_use() {
@@ -220,7 +223,10 @@ impl Inode {
                 }
                 None => shared.get_or_insert_with(|| lanes.shared(class)),
             });
-            state.in_flight.insert(job.id, (Arc::clone(&lane), job.data.len() as u64));
+            let earlier = state
+                .in_flight
+                .insert(job.id, InFlight { lane: Arc::clone(&lane), length: job.data.len() as u64 });
+            debug_assert!(earlier.is_none(), "an append is sent once");
             assigned.push((job, lane));
         }
         assigned
@@ -237,7 +243,7 @@ impl Inode {
         // wait for them fail.
         let is_delegated = {
             let state = self.state();
-            state.entry.is_local() || state.has_own_appends
+            state.entry.is_local() || state.appends.has_local()
         };
         let lasting = is_delegated || self.client.acknowledges_buffered();
         let timeout = if lasting { NO_TIMEOUT } else { self.client.config.operation_timeout };
@@ -268,17 +274,17 @@ impl Inode {
         state.in_flight.remove(&job);
         match places {
             Ok(places) => {
-                state.note_unsynced(&places);
+                state.durability.note_unsynced(&places);
                 state.overlay.placed(job, ranges, &places);
             }
             Err(error) => {
                 state.overlay.failed(job, ranges);
-                if state.overlay.truncates(0) {
+                if state.overlay.has_pending_truncation() {
                     return self.revoke_writes(state, error);
                 }
                 let size = state.entry.attr().size;
                 if let Some(&(start, _)) = ranges.iter().find(|(start, length)| start + length > size)
-                    && state.own_lanes.is_some()
+                    && state.pattern.own_lanes.is_some()
                 {
                     // Other lanes may have later runs. A program that resumes at the file's size would not see the hole.
                     self.client.release(state.overlay.drop_from(start.max(size)));
@@ -325,7 +331,7 @@ impl Inode {
     /// Returns whether an append before `until` is in a lane that has lost its grant and gets no other.
     fn is_starved(&self, until: u64) -> bool {
         let lanes: Vec<Arc<Lane>> =
-            self.state().in_flight.range(..until).map(|(_, (lane, _))| Arc::clone(lane)).collect();
+            self.state().in_flight.range(..until).map(|(_, append)| Arc::clone(&append.lane)).collect();
         lanes.iter().any(|lane| lane.is_starved())
     }
 
@@ -343,27 +349,15 @@ impl Inode {
 }
 
 /// Returns the number of bytes that are in flight in a lane.
-fn backlog(in_flight: &BTreeMap<u64, (Arc<Lane>, u64)>, lane: &Arc<Lane>) -> u64 {
-    in_flight.values().filter(|(other, _)| Arc::ptr_eq(other, lane)).map(|(_, length)| length).sum()
+fn backlog(in_flight: &BTreeMap<u64, InFlight>, lane: &Arc<Lane>) -> u64 {
+    in_flight.values().filter(|append| Arc::ptr_eq(&append.lane, lane)).map(|append| append.length).sum()
 }
 
 impl State {
     /// Records an uncommitted change of the content. Returns whether it is the only one.
     pub(super) fn note_written(&mut self, file: &File) -> bool {
         let now = file.inode.client.now_ns();
-        (self.mtime_ns, self.written_ns, self.writer) = (Some(now), now, file.descriptor.number);
         self.entry.lock().change(|attr| (attr.mtime_ns, attr.ctime_ns) = (now, attr.ctime_ns.max(now)));
-        if self.cred != file.cred {
-            self.cred = file.cred.clone();
-        }
-        let is_newly_dirty = self.dirty_since.is_none();
-        self.dirty_since.get_or_insert_with(Instant::now);
-        is_newly_dirty
-    }
-
-    pub(super) fn note_unsynced(&mut self, places: &[ChunkRange]) {
-        for place in places {
-            extend_end(&mut self.unsynced, place.chunk, place.offset + place.length);
-        }
+        self.last_write.record(&file.cred, &file.descriptor, now)
     }
 }

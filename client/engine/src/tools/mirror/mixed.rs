@@ -1,4 +1,4 @@
-//! Files that a mirror shows in the middle of a rewrite. One that does not change is in no later plan, so the target keeps a list.
+//! Files that a mirror shows in the middle of an overwrite. One that does not change is in no later plan, so the target keeps a list.
 
 use std::collections::BTreeMap;
 

@@ -75,7 +75,7 @@ pub struct Round {
     pub inodes: u64,
     /// Bytes of content that have travelled.
     pub bytes: u64,
-    /// The paths of the files that the snapshot has in the middle of a rewrite, as a crash would have left them.
+    /// The paths of the files that the snapshot has in the middle of an overwrite, as a crash would have left them.
     pub mixed: Vec<Vec<u8>>,
 }
 

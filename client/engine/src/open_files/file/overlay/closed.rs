@@ -5,6 +5,7 @@ use cairn_proto::limits::MAX_PAYLOAD;
 
 use super::{Content, Overlay, extents_in, push_merged};
 use crate::data_path::write::ChunkRange;
+use crate::open_files::file::last_write::WriteTimes;
 
 /// The commit of a close.
 #[derive(Debug, Default)]
@@ -15,22 +16,31 @@ pub(crate) struct ClosedCommit {
     pub(crate) truncates: bool,
     /// Stamp of its last change in the replay log.
     pub(crate) stamp: u64,
-    /// The file's modification time, and the time of its last write.
-    pub(crate) times: (Option<i64>, i64),
+    pub(crate) times: WriteTimes,
     pub(crate) extents: Vec<fs::Extent>,
-    /// Bytes that are in no chunk yet: the append, their start in it and in the file, and their length.
-    missing: Vec<(u64, u64, u64, u64)>,
+    missing: Vec<Missing>,
+}
+
+/// Bytes that are in no chunk yet.
+#[derive(Debug)]
+struct Missing {
+    /// Their append, and their start in it.
+    job: u64,
+    at: u64,
+    file_offset: u64,
+    length: u64,
 }
 
 impl ClosedCommit {
     pub(super) fn waits_for(&self, job: u64) -> bool {
-        self.missing.iter().any(|missing| missing.0 == job)
+        self.missing.iter().any(|missing| missing.job == job)
     }
 }
 
 impl Overlay {
     /// Starts a commit for `place` of all changes that no other commit has, whether their bytes are placed or not.
-    pub(crate) fn close(&mut self, place: u64, times: (Option<i64>, i64)) {
+    pub(crate) fn close(&mut self, place: u64, times: WriteTimes) {
+        debug_assert!(self.closed.back().is_none_or(|last| last.place <= place), "places are in order");
         self.unsent = self.start_appends(MAX_PAYLOAD);
         let number = self.begin_commit();
         let mut closed = ClosedCommit {
@@ -41,11 +51,13 @@ impl Overlay {
             times,
             ..Default::default()
         };
-        for (&file_offset, span) in self.spans.iter_mut().filter(|(_, span)| span.commit == 0) {
+        for (&file_offset, span) in self.spans.iter_mut().filter(|(_, span)| span.commit.is_none()) {
             let length = span.length;
             match &span.content {
                 Content::Buffered(_) => continue,
-                Content::InFlight { job, at, .. } => closed.missing.push((*job, *at, file_offset, length)),
+                Content::InFlight { job, at, .. } => {
+                    closed.missing.push(Missing { job: *job, at: *at, file_offset, length })
+                }
                 Content::Placed { chunk, offset, hold } => {
                     closed.extents.push(fs::Extent {
                         file_offset,
@@ -56,7 +68,7 @@ impl Overlay {
                     self.named.entry((number, *chunk)).or_insert_with(|| hold.clone());
                 }
             }
-            span.commit = number;
+            span.commit = Some(number);
         }
         self.closed.push_back(closed);
     }
@@ -64,7 +76,9 @@ impl Overlay {
     /// Gives the commits of closes their bytes in the append `job`, also those that were overwritten since.
     pub(super) fn place_closed(&mut self, job: u64, places: &[ChunkRange]) {
         for closed in &mut self.closed {
-            for (_, at, file_offset, length) in closed.missing.extract_if(.., |missing| missing.0 == job) {
+            for Missing { at, file_offset, length, .. } in
+                closed.missing.extract_if(.., |missing| missing.job == job)
+            {
                 for (extent, hold) in extents_in(places, at, file_offset, length) {
                     self.named.entry((closed.number, extent.chunk)).or_insert(hold);
                     closed.extents.push(extent);
@@ -93,6 +107,11 @@ impl Overlay {
     /// Returns whether commits of closes wait for their bytes.
     pub(crate) fn has_closed(&self) -> bool {
         !self.closed.is_empty()
+    }
+
+    /// As [`Overlay::withdraw`], from the first place on.
+    pub(crate) fn withdraw_all(&mut self) {
+        self.withdraw(u64::MIN);
     }
 
     /// Gives up the commits for `place` and later ones, which would build on it. Their changes stay for the next commit.

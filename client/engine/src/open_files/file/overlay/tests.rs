@@ -76,7 +76,7 @@ impl TestFile {
             }
             Step::Close if self.committing.is_empty() && self.overlay.needs_commit() => {
                 self.places += 1;
-                self.overlay.close(self.places, (None, 0));
+                self.overlay.close(self.places, Default::default());
                 self.closed.push_back((self.places, self.model.clone()));
             }
             Step::StartCommit(_) | Step::Close => {}
@@ -90,7 +90,7 @@ impl TestFile {
                 }
             }
             Step::Withdraw => {
-                self.overlay.withdraw(0);
+                self.overlay.withdraw_all();
                 self.closed.clear();
             }
             Step::Truncate => {

@@ -1,7 +1,7 @@
 //! Tells the namenodes while the committed content of a file may be no [version](crate::cluster::version).
 //!
 //! The kernel splits a system call into requests without marking the last one, and commits happen at any time.
-//! So a *rewrite* lasts from a write before the end of the file until each such writer is declared finished;
+//! So an *overwrite* lasts from a write before the end of the file until each such writer is declared finished;
 //! nothing is concluded from the size or the age of a write. Commits in between mark the file, and the one with
 //! the last bytes removes the mark. Writes at the end need none: they are committed in order.
 
@@ -18,7 +18,7 @@ use super::{File, Inode};
 /// Who writes through a descriptor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Author {
-    /// This process. A flush, sync or close between two of its writes ends its rewrite; those of other authors
+    /// This process. A flush, sync or close between two of its writes ends its overwrite; those of other authors
     /// need [`File::end_writers`].
     #[default]
     Library,
@@ -28,7 +28,7 @@ pub enum Author {
     Mapping,
 }
 
-/// An author with an unfinished rewrite. Each further overwrite makes it another value.
+/// An author with an unfinished overwrite. Each further write makes it another value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Writer {
     /// Who it is.
@@ -44,22 +44,22 @@ impl Writer {
     }
 }
 
-/// The rewrite of one file by this client.
+/// The mark that keeps copiers from a file while this client overwrites it. Messages have it as `in_rewrite`.
 #[derive(Default)]
-pub(super) struct Rewrite {
+pub(super) struct OverwriteMark {
     /// By descriptor and author.
     writers: BTreeMap<(u64, Author), Writer>,
     /// Some of their bytes may be uncommitted.
     has_bytes: bool,
     /// The namenodes may have the mark.
     is_marked: bool,
-    /// Number of overwrites so far.
+    /// Number of their writes so far.
     serial: u64,
     /// Has a clone for each [`File::write_at`] in progress.
     calls: Arc<()>,
 }
 
-impl Rewrite {
+impl OverwriteMark {
     /// Sets the flags of a commit. `leaves_bytes`: it lacks some of the writes so far.
     pub(super) fn flag(&mut self, commit: &mut fs::FileCommit, leaves_bytes: impl FnOnce() -> bool) {
         commit.continues_rewrite = !self.writers.is_empty() || self.has_bytes && leaves_bytes();
@@ -77,12 +77,12 @@ impl Rewrite {
         self.is_marked
     }
 
-    /// Whether the rewrite is over, and the namenodes have to be told.
+    /// Whether the overwrite is over, and the namenodes have to be told.
     pub(super) fn is_end_due(&self) -> bool {
         self.is_marked && self.writers.is_empty()
     }
 
-    /// Until the result is dropped, no flush or close ends the rewrite: further pieces of a write may follow.
+    /// Until the result is dropped, no flush or close ends the mark: further pieces of a write may follow.
     pub(super) fn begin_call(&self) -> Arc<()> {
         Arc::clone(&self.calls)
     }
@@ -129,26 +129,26 @@ impl File {
 
     /// Returns the unfinished writers of all descriptors of the file.
     pub fn writers(&self) -> Vec<Writer> {
-        self.inode.state().rewrite.writers.values().copied().collect()
+        self.inode.state().overwrite_mark.writers.values().copied().collect()
     }
 
-    /// Declares writers finished. After the last one, the next commit ends the rewrite; returns whether that is needed even
+    /// Declares writers finished. After the last one, the next commit ends the overwrite; returns whether that is needed even
     /// if all bytes are committed.
     pub fn end_writers(&self, is_finished: impl Fn(&Writer) -> bool) -> bool {
-        let rewrite = &mut self.inode.state().rewrite;
-        rewrite.end(is_finished);
-        rewrite.is_end_due()
+        let mark = &mut self.inode.state().overwrite_mark;
+        mark.end(is_finished);
+        mark.is_end_due()
     }
 
     /// Takes over the mark of a predecessor's session, if the file has one, and an unfinished writer of this descriptor.
     pub fn inherit_rewrite(&self, author: Option<Author>) {
         let mut state = self.inode.state();
-        state.rewrite.is_marked |= state.entry.attr().in_rewrite;
-        author.into_iter().for_each(|author| state.rewrite.note(self.descriptor.number, author));
+        state.overwrite_mark.is_marked |= state.entry.attr().in_rewrite;
+        author.into_iter().for_each(|author| state.overwrite_mark.note(self.descriptor.number, author));
     }
 
     /// Marks the file before a change at this offset that no commit carries. The caller holds `committing`.
-    pub(super) async fn mark_rewrite(&self, at: u64) -> cairn_proto::Result<()> {
+    pub(super) async fn mark_overwrite(&self, at: u64) -> cairn_proto::Result<()> {
         let (inode, attr) = (&self.inode, self.attr());
         // For the library, such a call is complete by itself.
         if self.descriptor.author == Author::Library
@@ -158,7 +158,7 @@ impl File {
             return Ok(());
         }
         inode.state().note_offset(&self.descriptor, at);
-        if std::mem::replace(&mut inode.state().rewrite.is_marked, true) && attr.in_rewrite {
+        if std::mem::replace(&mut inode.state().overwrite_mark.is_marked, true) && attr.in_rewrite {
             return Ok(());
         }
         let (target, mtime_ns) = (Some(fs::file_commit::Target::Inode(inode.number)), Some(attr.mtime_ns));
@@ -175,21 +175,21 @@ impl File {
 impl State {
     /// Notes that a descriptor is about to write at an offset.
     pub(super) fn note_offset(&mut self, descriptor: &Descriptor, at: u64) {
-        if !self.is_sequential && at < self.shown().size {
-            self.rewrite.note(descriptor.number, descriptor.author);
+        if !self.conditions.is_sequential && at < self.shown().size {
+            self.overwrite_mark.note(descriptor.number, descriptor.author);
         }
     }
 }
 
 impl Inode {
-    /// Removes the mark of a rewrite whose bytes were all committed before it ended. The caller holds `committing`.
+    /// Removes the mark of an overwrite whose bytes were all committed before it ended. The caller holds `committing`.
     pub(super) async fn unmark(self: &Arc<Inode>) {
         let cred = {
             let state = self.state();
-            if !state.rewrite.is_end_due() || !state.overlay.is_empty() {
+            if !state.overwrite_mark.is_end_due() || !state.overlay.is_empty() {
                 return;
             }
-            state.cred.clone()
+            state.last_write.cred.clone()
         };
         let target = Some(fs::file_commit::Target::Inode(self.number));
         let end = fs::FileCommit { target, ends_rewrite: true, ..Default::default() };
@@ -204,9 +204,9 @@ impl Inode {
         match Box::pin(send).await {
             // No byte is lost, so the caller does not fail.
             Err(error) if !error.code.is_final() => {
-                tracing::warn!(inode = self.number, %error, "end of a rewrite not recorded; sync the file to let it be copied");
+                tracing::warn!(inode = self.number, %error, "end of an overwrite not recorded; sync the file to let it be copied");
             }
-            _ => self.state().rewrite.is_marked = false,
+            _ => self.state().overwrite_mark.is_marked = false,
         }
     }
 }
@@ -215,38 +215,38 @@ impl Inode {
 mod tests {
     use super::*;
 
-    fn is_marked_by_commit(rewrite: &mut Rewrite, leaves_bytes: bool) -> bool {
+    fn is_marked_by_commit(mark: &mut OverwriteMark, leaves_bytes: bool) -> bool {
         let mut commit = fs::FileCommit::default();
-        rewrite.flag(&mut commit, || leaves_bytes);
+        mark.flag(&mut commit, || leaves_bytes);
         commit.continues_rewrite
     }
 
     #[test]
-    fn a_rewrite_lasts_until_each_writer_is_finished_and_all_bytes_are_committed() {
+    fn an_overwrite_lasts_until_each_writer_is_finished_and_all_bytes_are_committed() {
         let authors = [Author::Thread(7), Author::Thread(8), Author::Mapping];
-        let mut rewrite = Rewrite::default();
-        authors.into_iter().for_each(|author| rewrite.note(1, author));
+        let mut mark = OverwriteMark::default();
+        authors.into_iter().for_each(|author| mark.note(1, author));
         for author in authors {
-            rewrite.flush();
-            rewrite.close(1);
-            assert!(is_marked_by_commit(&mut rewrite, false));
-            rewrite.end(|writer| writer.author == author);
+            mark.flush();
+            mark.close(1);
+            assert!(is_marked_by_commit(&mut mark, false));
+            mark.end(|writer| writer.author == author);
         }
-        assert_eq!([true, false].map(|leaves| is_marked_by_commit(&mut rewrite, leaves)), [true, false]);
+        assert_eq!([true, false].map(|leaves| is_marked_by_commit(&mut mark, leaves)), [true, false]);
     }
 
     #[test]
     fn a_write_in_progress_or_a_later_one_keeps_its_writer() {
-        let mut rewrite = Rewrite::default();
-        let call = rewrite.begin_call();
-        rewrite.note(1, Author::Library);
-        let seen = rewrite.writers[&(1, Author::Library)];
-        rewrite.note(1, Author::Library);
-        rewrite.end(|writer| *writer == seen);
-        rewrite.flush();
-        assert!(is_marked_by_commit(&mut rewrite, false));
+        let mut mark = OverwriteMark::default();
+        let call = mark.begin_call();
+        mark.note(1, Author::Library);
+        let seen = mark.writers[&(1, Author::Library)];
+        mark.note(1, Author::Library);
+        mark.end(|writer| *writer == seen);
+        mark.flush();
+        assert!(is_marked_by_commit(&mut mark, false));
         drop(call);
-        rewrite.flush();
-        assert!(rewrite.is_end_due());
+        mark.flush();
+        assert!(mark.is_end_due());
     }
 }
