@@ -10,6 +10,8 @@ mod delegation;
 #[cfg(test)]
 mod fake;
 pub mod filesystem;
+#[cfg(test)]
+mod layers;
 mod metadata_cache;
 mod open_files;
 mod quota;
