@@ -291,7 +291,7 @@ impl MountState {
         }
 
         // Mappings may have written after the last close.
-        handle.file.end_rewrite();
+        handle.file.end_overwrite();
         if let Err(error) = handle.file.leave().await {
             self.cache.tell(inode, Event::PagesInvalid);
             tracing::error!(

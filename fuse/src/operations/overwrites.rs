@@ -3,7 +3,7 @@
 //! No request says that it is the last of its system call. So an overwrite lasts until its program closes or unlocks, or the
 //! file is synced. A pause ends nothing: the program may be waiting for the rest of its input.
 //!
-//! The engine and the ledger name this state `rewrite`.
+//! Meanwhile the file has the overwrite mark. The ledger stores the thread as `rewriter`.
 
 use std::collections::BTreeSet;
 
@@ -71,9 +71,9 @@ impl MountState {
     pub(crate) fn inherit_overwrites(&self) {
         let mut handles = self.files.all();
         handles.retain(|handle| handle.writable);
-        handles
-            .iter()
-            .for_each(|handle| handle.file.inherit_rewrite(handle.entry.get().rewriter.map(Author::Thread)));
+        handles.iter().for_each(|handle| {
+            handle.file.inherit_overwrite(handle.entry.get().rewriter.map(Author::Thread))
+        });
         for handle in handles.iter().filter(|handle| handle.file.end_writers(|_| false)) {
             let file = File::clone(&handle.file);
             tokio::spawn(async move { file.commit().await });

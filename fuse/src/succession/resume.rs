@@ -192,7 +192,7 @@ impl Inheritance {
         }
         let mut succession = cluster.succession(self.files.iter().map(|(_, file)| file.inode).collect());
         let in_overwrite = self.files.iter().filter(|(_, file)| file.rewriter.is_some());
-        succession.rewritten.extend(in_overwrite.map(|(_, file)| file.inode));
+        succession.in_overwrite.extend(in_overwrite.map(|(_, file)| file.inode));
         let session = succession.session().await?;
         // Before it gets anything: this process may end, too.
         let [sessions, of_successors] =

@@ -11,7 +11,7 @@ use crate::gateway::Gateway;
 pub async fn require_whole(gateway: &Gateway, file: &Attr) -> Result<()> {
     match gateway.cluster.check_version(&Cred::root(), file).await? {
         None => Ok(()),
-        Some(mixed @ Mixed::InRewrite) => bail!(ServiceUnavailable, "File not read: {}.", mixed.text()),
+        Some(mixed @ Mixed::InOverwrite) => bail!(ServiceUnavailable, "File not read: {}.", mixed.text()),
         Some(mixed @ Mixed::InSnapshot) => bail!(InvalidObjectState, "File not read: {}.", mixed.text()),
     }
 }

@@ -65,7 +65,7 @@ pub fn administer(
             let right = Some(request.right.parse().map_err(invalid)?);
             create_token(view, &authority, &request.token.clone().unwrap_or_default(), right, context)?
         }
-        Some(Action::Narrow(request)) => told(narrow(view, authority, request, context)?),
+        Some(Action::Narrow(request)) => reply_with_change(narrow(view, authority, request, context)?),
         Some(Action::Revoke(request)) => revoke(view, authority, &request.name, context)?,
         Some(Action::Rotate(request)) => rotate(view, authority, request.retire, context)?,
     };
@@ -75,7 +75,7 @@ pub fn administer(
 /// What the caller is told, and the change.
 type Done = (String, Option<ChangeAuthority>);
 
-fn told(change: ChangeAuthority) -> Done {
+fn reply_with_change(change: ChangeAuthority) -> Done {
     (change.event.as_ref().map(|event| event.name.clone()).unwrap_or_default(), Some(change))
 }
 
@@ -159,7 +159,10 @@ fn revoke(view: &dyn View, mut authority: Authority, name: &str, context: Contex
     let name = name.ok_or_else(|| refused("only a machine can revoke itself"))?;
     if let Some(token) = tokens.iter().find(|token| !is_own && token::id(&token.digest) == name) {
         let change = change(&authority, Some(format!("{name} revoked")));
-        return Ok(told(ChangeAuthority { removed_tokens: vec![token.digest.clone()], ..change }));
+        return Ok(reply_with_change(ChangeAuthority {
+            removed_tokens: vec![token.digest.clone()],
+            ..change
+        }));
     }
     let (name, machine) = name.split_once('@').map_or((name, None), |(name, machine)| (name, Some(machine)));
     let (mut holders, mut names) = (Vec::new(), Vec::new());
@@ -199,11 +202,12 @@ fn revoke(view: &dyn View, mut authority: Authority, name: &str, context: Contex
     // After a restore, a new machine has the address of a lost one.
     let mut staying = stored(records::holders(view))?;
     staying.retain(|other| is_valid(other, context.now_ns) && !holders.contains(other));
-    let would_stop =
-        |member: &&NamenodeInfo| member.reachable && !staying.iter().any(|other| is_of(other, member));
+    let would_stop = |member: &&NamenodeInfo| {
+        member.reachable && !staying.iter().any(|other| belongs_to_namenode(other, member))
+    };
     let members: Vec<_> = context.namenodes.iter().filter(would_stop).collect();
     for holder in &mut holders {
-        if let Some(member) = members.iter().find(|member| is_of(holder, member)) {
+        if let Some(member) = members.iter().find(|member| belongs_to_namenode(holder, member)) {
             let (name, id) = (&holder.name, member.id);
             return Err(refused(format!(
                 "{name} runs namenode {id}; stop it, or run `cairn admin remove-namenode {id}`"
@@ -234,12 +238,12 @@ fn revoke(view: &dyn View, mut authority: Authority, name: &str, context: Contex
         ""
     };
     let (said, change) =
-        told(ChangeAuthority { authority: Some(authority), holders, removed_tokens, ..change });
+        reply_with_change(ChangeAuthority { authority: Some(authority), holders, removed_tokens, ..change });
     Ok((said + advice, change))
 }
 
 /// Whether a holder is that of a namenode.
-fn is_of(holder: &Holder, member: &NamenodeInfo) -> bool {
+fn belongs_to_namenode(holder: &Holder, member: &NamenodeInfo) -> bool {
     let host = member.address.rsplit_once(':').map_or("", |(host, _)| host).trim_matches(['[', ']']);
     is_namenode(holder) && holder.addresses.iter().any(|address| address.eq_ignore_ascii_case(host))
 }
@@ -256,15 +260,17 @@ fn rotate(view: &dyn View, mut authority: Authority, retire: bool, context: Cont
         }
         authority.signers.push(signer::create("CairnFS", SIGNER_LIFE, Some(&signer), now_ns)?);
         let change = change(&authority, Some("rotation of the authority begun".into()));
-        return Ok(told(ChangeAuthority { authority: Some(authority), ..change }));
+        return Ok(reply_with_change(ChangeAuthority { authority: Some(authority), ..change }));
     }
     let (all, waits) =
         (stored(records::holders(view))?, |holder: &Holder| needs_signer(holder, &signer.subject, now_ns));
     if !retire && !awaited(&all, &signer.subject, now_ns).is_empty() {
         return Ok(("a rotation of the authority is under way".into(), None));
     }
-    let has_renewed =
-        |member| all.iter().any(|holder| is_of(holder, member) && is_valid(holder, now_ns) && !waits(holder));
+    let has_renewed = |member| {
+        all.iter()
+            .any(|holder| belongs_to_namenode(holder, member) && is_valid(holder, now_ns) && !waits(holder))
+    };
     if let Some(member) = context.namenodes.iter().find(|member| !has_renewed(member)) {
         return Err(refused(format!(
             "namenode {} has not renewed; start it, or remove it from the group",
@@ -274,5 +280,5 @@ fn rotate(view: &dyn View, mut authority: Authority, retire: bool, context: Cont
     if all.iter().any(|holder| renewal::is_loading(holder, &signer, now_ns)) {
         return Err(ErrorCode::Unavailable.because("new certificates are being loaded"));
     }
-    Ok(told(renewal::retire(view, &mut authority, now_ns)?))
+    Ok(reply_with_change(renewal::retire(view, &mut authority, now_ns)?))
 }

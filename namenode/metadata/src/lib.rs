@@ -2,7 +2,7 @@
 //!
 //! [`apply`] takes commands and a store and returns outcomes; [`answer`] takes a view and returns answers;
 //! [`trash_expiry`], [`snapshot_purge`], [`backlog`], [`live_pieces`] and [`fragments`] take views and return what the
-//! leader purges, compacts or rewrites next. The crate uses no clock, socket, file or random
+//! leader purges, compacts or defragments next. The crate uses no clock, socket, file or random
 //! number that is not passed in, and never iterates over an unordered map.
 //!
 //! An operation comes in through `apply`, belongs to one area (`namespace`, `data`, `accounting`, `sessions`,
@@ -42,7 +42,7 @@ pub use accounting::portion::recalls_for as portion_recalls;
 pub use accounting::removed_files;
 pub use apply::{apply, apply_and_report, is_without_operation};
 pub use confinement::Confinement;
-pub use data::rewrite::sessions as rewriting_sessions;
+pub use data::overwrite_mark::sessions as overwriting_sessions;
 pub use data::{backlog, chunk_index, fragments, live_pieces, stripe, tail};
 pub use feature_level::require_level;
 pub use namespace::open::unlinked;

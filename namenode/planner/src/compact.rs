@@ -13,7 +13,7 @@ mod stripes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use cairn_metadata::chunk_index::SMALL_PART;
-use cairn_metadata::fragments::Rewrite;
+use cairn_metadata::fragments::Defragmentation;
 use cairn_metadata::stripe::wanted_replicas;
 use cairn_proto::fs::{ChunkPiece, ChunkState, Liveness};
 use cairn_proto::ladder::max_chunk_bytes;
@@ -353,13 +353,17 @@ fn borrow(lent: &mut BTreeMap<u32, u64>, group: &Group, nodes: &Nodes) -> bool {
     fits
 }
 
-/// Returns the group of a rewrite, with the replicas of its sources. `None`: a source needs repair or has just failed, or the
+/// Returns the group of a defragmentation, with the replicas of its sources. `None`: a source needs repair or has just failed, or the
 /// new chunk does not fit on the datanodes, or into their reserves.
-pub fn plan_rewrite(rewrite: &Rewrite, context: PlanContext<'_>) -> Option<(Group, Candidates)> {
+pub fn plan_defragmentation(
+    defragmentation: &Defragmentation,
+    context: PlanContext<'_>,
+) -> Option<(Group, Candidates)> {
     let candidate = |chunk: &Chunk| Candidate::of(chunk, Usage::new(chunk.live_bytes, chunk.length));
-    let sources = Candidates(rewrite.sources.iter().map(|(id, chunk)| (*id, candidate(chunk))).collect());
+    let sources =
+        Candidates(defragmentation.sources.iter().map(|(id, chunk)| (*id, candidate(chunk))).collect());
     let taken: Vec<Source<'_>> = sources.0.iter().map(|(id, candidate)| (*id, candidate)).collect();
-    let bytes = rewrite.pieces.iter().map(|piece| piece.length).sum();
+    let bytes = defragmentation.pieces.iter().map(|piece| piece.length).sum();
     let group = Group { bytes, ..group(&taken, context.nodes, false)? };
     let may_begin = bytes <= room(context.nodes, group.replication).min(longest_chunk(context.nodes))
         && taken.iter().all(|(id, candidate)| is_fit(*id, candidate, context));

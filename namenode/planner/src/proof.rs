@@ -26,9 +26,9 @@ pub enum Destruction<'a> {
     /// A replica or the stripe of a chunk that stays.
     Copy {
         /// A replica that stays was just read from its disk, and matches the chunk's digest.
-        is_keeper_verified: bool,
+        is_kept_verified: bool,
         /// Nothing has put that replica in doubt since.
-        is_keeper_confirmed: bool,
+        is_kept_confirmed: bool,
     },
     /// A whole chunk that no file and no snapshot references, according to the log.
     Garbage {
@@ -77,8 +77,8 @@ pub fn demand(destruction: Destruction<'_>) -> Option<Proof> {
         Destruction::Tail { is_given_up, .. } | Destruction::Uncommitted { is_given_up, .. } => {
             is_given_up.then_some(Proof::GivenUp)
         }
-        Destruction::Copy { is_keeper_verified, is_keeper_confirmed } => {
-            (is_keeper_verified && is_keeper_confirmed).then_some(Proof::Verified)
+        Destruction::Copy { is_kept_verified, is_kept_confirmed } => {
+            (is_kept_verified && is_kept_confirmed).then_some(Proof::Verified)
         }
         Destruction::Garbage { awaits_acceptance: true, .. } => None,
         Destruction::Garbage { backup, .. } => match backup {
@@ -110,8 +110,8 @@ mod tests {
 
     #[test]
     fn a_copy_goes_only_beside_one_that_was_read_and_is_not_in_doubt() {
-        let of = |is_keeper_verified, is_keeper_confirmed| {
-            demand(Destruction::Copy { is_keeper_verified, is_keeper_confirmed })
+        let of = |is_kept_verified, is_kept_confirmed| {
+            demand(Destruction::Copy { is_kept_verified, is_kept_confirmed })
         };
         assert_eq!([of(false, true), of(true, false), of(true, true)], [None, None, Some(Proof::Verified)]);
     }

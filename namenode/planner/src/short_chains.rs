@@ -79,7 +79,7 @@ impl ShortChains {
         self.chains.values().filter(|chain| chain.is_used).count() as u64
     }
 
-    /// Returns the number of those that have none.
+    /// Counts open chunks with data but without a live replica.
     pub fn missing(&self) -> u64 {
         self.chains.values().filter(|chain| chain.is_used && chain.is_missing).count() as u64
     }

@@ -163,7 +163,7 @@ fn answer_one(
             list.sessions.retain(|info| request.with_revocable || !info.is_revocable);
         }
         (_, Some(answer::Result::Attr(attr)))
-            if attr.in_rewrite && revocation::is_rewrite_abandoned(member, view, attr.inode)? =>
+            if attr.in_rewrite && revocation::is_overwrite_abandoned(member, view, attr.inode)? =>
         {
             attr.in_rewrite = false;
             // The session may resume without a change of the inode.

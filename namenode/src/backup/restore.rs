@@ -204,7 +204,7 @@ impl NewGroup {
         let NewGroup { mut staging, old, store } = self;
         let (disk, dir) = (staging.disk.clone(), staging.dir.clone());
         let above = above.max(replaced::replaced_by(&*disk, &dir)?.unwrap_or(0));
-        rewrite(&store, &old, address, above, now_ns).map_err(refuse)?;
+        adapt_store(&store, &old, address, above, now_ns).map_err(refuse)?;
         let incarnation = describe(&store)?.0.incarnation;
         drop(store);
         disk.sync_dir(&dir.join(STAGING)).map_err(|error| failed(&dir, &error))?;
@@ -241,7 +241,7 @@ fn describe(store: &RedbStore) -> Result<(Meta, StoredGroup), Error> {
 }
 
 /// Turns the state of the old group into that of the new one.
-fn rewrite(
+fn adapt_store(
     store: &RedbStore,
     old: &OldGroup,
     address: &str,

@@ -9,7 +9,7 @@
 
 use cairn_metadata::removed_files::Shortage;
 use cairn_metadata::store::{Store, StoreError, View};
-use cairn_metadata::{Confinement, claimed_room, records, rewriting_sessions};
+use cairn_metadata::{Confinement, claimed_room, overwriting_sessions, records};
 use cairn_proto::fs::{self, Answer, Command, Outcome, answer, file_outcome, mutation, outcome, query};
 use cairn_proto::{Error, ErrorCode, session_name};
 
@@ -98,7 +98,7 @@ pub fn make_way_for(
         mutation::Op::CloneRange(clone)
             if clone.refuses_rewrite && has_lapsed() && reaches(clone.source)? =>
         {
-            make_way(member, &member.view(|view| rewriters_of(view, clone.source))?, "a half-written file")
+            make_way(member, &member.view(|view| overwriters_of(view, clone.source))?, "a half-written file")
         }
         &mutation::Op::ReserveQuota(fs::ReserveQuota { quota, new_claim: Some(claim), .. })
             if reaches(claim.inode)? =>
@@ -134,14 +134,15 @@ pub fn make_way_for_lock(member: &Member, answer: &Answer) -> Result<(), Error> 
     }
 }
 
-/// Whether only revocable sessions are rewriting a file. Copiers do not wait for those.
-pub fn is_rewrite_abandoned(member: &Member, view: &dyn View, inode: u64) -> Result<bool, StoreError> {
-    let rewriters = rewriters_of(view, inode)?;
-    Ok(!rewriters.is_empty() && rewriters.into_iter().all(|session| member.sessions.is_revocable(session)))
+/// Whether only revocable sessions are overwriting a file. Copiers do not wait for those.
+pub fn is_overwrite_abandoned(member: &Member, view: &dyn View, inode: u64) -> Result<bool, StoreError> {
+    let overwriters = overwriters_of(view, inode)?;
+    Ok(!overwriters.is_empty()
+        && overwriters.into_iter().all(|session| member.sessions.is_revocable(session)))
 }
 
-fn rewriters_of(view: &dyn View, inode: u64) -> Result<Vec<u64>, StoreError> {
-    records::inode(view, inode)?.map_or(Ok(Vec::new()), |inode| rewriting_sessions(view, &inode))
+fn overwriters_of(view: &dyn View, inode: u64) -> Result<Vec<u64>, StoreError> {
+    records::inode(view, inode)?.map_or(Ok(Vec::new()), |inode| overwriting_sessions(view, &inode))
 }
 
 /// Returns the error with which a quota has rejected a change, or a part of it.

@@ -89,7 +89,7 @@ impl Replicas {
             if self.is_busy(chunk, node) || self.failures.is_delayed(chunk, node, now_ms) {
                 continue;
             }
-            let verify = self.keepers.is_wanted(chunk, node);
+            let verify = self.kept_replicas.is_wanted(chunk, node);
             if self.orders.seals(node) >= self.registry.order_limit(node, SEALS_PER_NODE)
                 || !self.send(node, chunk, OrderKind::Seal { length, verify }, length, now_ms)
             {
@@ -150,7 +150,7 @@ impl Replicas {
                 return;
             }
             if matches!(order.kind, OrderKind::Seal { verify: true, .. })
-                && let Some(stripe) = self.keepers.verified(chunk, node)
+                && let Some(stripe) = self.kept_replicas.verified(chunk, node)
             {
                 self.recheck(stripe);
             }

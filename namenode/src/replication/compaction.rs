@@ -6,7 +6,7 @@
 //! without live bytes is garbage, and the old chunks become candidates again.
 //! `docs/decisions/0010-compaction.md` says why.
 
-mod rewrite;
+mod defragmentation;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ use cairn_proto::fs::{ChunkPiece, CompactionInfo, Liveness, Outcome, outcome};
 use cairn_proto::limits::BLOCK_SIZE;
 use cairn_proto::store::{Chunk, ChunkIndex};
 
-use self::rewrite::Rewriting;
+use self::defragmentation::Defragmenting;
 use super::fragment_search::FragmentSearch;
 use super::orders::{Making, OrderKind, doubts_sources};
 use super::proposal::{Change, Proposal};
@@ -32,7 +32,7 @@ use super::registry::DatanodeRegistry;
 use super::replicas::Replicas;
 use super::settings::{Settings, millis};
 
-/// Number of concurrent runs in a small cluster; a larger one has one for two disks. Half as many rewrites come on top.
+/// Number of concurrent runs in a small cluster; a larger one has one for two disks. Half as many defragmentations come on top.
 const MIN_RUNS: usize = 4;
 /// Maximum number of runs whose pieces one round reads.
 const READS_PER_ROUND: usize = 8;
@@ -70,7 +70,7 @@ struct Run {
     targets: BTreeMap<u32, Making>,
     failed: BTreeSet<u32>,
     /// `None`: it empties its chunks.
-    rewrite: Option<Rewriting>,
+    defragmentation: Option<Defragmenting>,
 }
 
 /// A leader's compactions.
@@ -86,9 +86,9 @@ pub(super) struct Compactor {
     bytes_copied: u64,
     chunks_emptied: u64,
     search: FragmentSearch,
-    /// The sources of a rewrite that waits for compactions to end. No further ones begin with them.
+    /// The sources of a defragmentation that waits for compactions to end. No further ones begin with them.
     awaited: BTreeSet<u64>,
-    bytes_rewritten: u64,
+    bytes_defragmented: u64,
     /// Runs whose sources may still take space, with the time of their end.
     finished: Vec<(u64, Group)>,
     /// Lost parts without which the next stripes cannot be compacted.
@@ -107,20 +107,25 @@ impl Run {
             chunk: 0,
             targets: BTreeMap::new(),
             failed: BTreeSet::new(),
-            rewrite: None,
+            defragmentation: None,
         }
     }
 
     /// Returns the length of a source, and the datanodes that hold its replicas.
     fn source<'a>(&'a self, candidates: &'a Candidates, id: u64) -> Option<(u64, &'a [u32])> {
-        self.rewrite.as_ref().map_or(candidates, |rewrite| &rewrite.sources).replicas(id)
+        self.defragmentation
+            .as_ref()
+            .map_or(candidates, |defragmentation| &defragmentation.sources)
+            .replicas(id)
     }
 
-    /// Returns the bytes that a gather takes from the budgets, and those for which it gets time. Each piece of a rewrite
+    /// Returns the bytes that a gather takes from the budgets, and those for which it gets time. Each piece of a defragmentation
     /// may need a seek or a round trip.
     fn cost(&self) -> (u64, u64) {
-        match &self.rewrite {
-            Some(rewrite) => (rewrite.bytes_read, self.length + (self.pieces.len() * BLOCK_SIZE) as u64),
+        match &self.defragmentation {
+            Some(defragmentation) => {
+                (defragmentation.bytes_read, self.length + (self.pieces.len() * BLOCK_SIZE) as u64)
+            }
             None => (self.length, self.length),
         }
     }
@@ -224,7 +229,7 @@ impl Compactor {
             in_flight: self.runs.len() as u64,
             bytes_copied: self.bytes_copied,
             chunks_emptied: self.chunks_emptied,
-            bytes_rewritten: self.bytes_rewritten,
+            bytes_rewritten: self.bytes_defragmented,
         }
     }
 
@@ -282,7 +287,9 @@ impl Compactor {
             return;
         }
         let free = free_targets(&replicas.registry.nodes, &replicas.scheduler, Work::Compaction);
-        let room = most_runs(replicas).saturating_sub(self.runs.len() - self.rewrites()).min(free * MIN_RUNS);
+        let room = most_runs(replicas)
+            .saturating_sub(self.runs.len() - self.defragmentations())
+            .min(free * MIN_RUNS);
         if room == 0 {
             return;
         }
@@ -490,12 +497,12 @@ impl Compactor {
             chunk = run.chunk,
             length = run.length,
             sources = run.group.sources.len(),
-            rewrite = run.rewrite.is_some(),
+            rewrite = run.defragmentation.is_some(),
             "compaction finished"
         );
         self.bytes_copied += run.length;
-        match run.rewrite {
-            Some(_) => self.bytes_rewritten += run.length,
+        match run.defragmentation {
+            Some(_) => self.bytes_defragmented += run.length,
             None => self.chunks_emptied += run.group.sources.len() as u64,
         }
         replicas.rechecks.insert(run.chunk);

@@ -10,7 +10,7 @@ use cairn_proto::fs::Liveness;
 use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::store::{Chunk, Stripe};
 
-use super::keepers::Removal;
+use super::kept_replicas::Removal;
 use super::proposal::{Change, Proposal};
 use super::reading::Records;
 use super::replicas::Replicas;
@@ -66,16 +66,16 @@ impl Dissolution {
         }
         let is_due = !is_needed || (level >= LEVEL_0_2 && is_useless(stripe, read, replicas));
         if is_due
-            && has_keepers(replicas, (first, stripe), read, now_ms)
+            && has_kept_replicas(replicas, (first, stripe), read, now_ms)
             && replicas.propose(Proposal { chunk: first, node: 0, change: Change::DissolveStripe }, now_ms)
         {
-            stripe.chunks.iter().for_each(|part| replicas.keepers.release(*part));
+            stripe.chunks.iter().for_each(|part| replicas.kept_replicas.release(*part));
         }
     }
 }
 
 /// Whether each part with bytes of files has a verified replica. Orders all verifications that are missing.
-fn has_keepers(
+fn has_kept_replicas(
     replicas: &mut Replicas,
     (first, stripe): (u64, &Stripe),
     read: &Records,
@@ -84,7 +84,7 @@ fn has_keepers(
     let mut has_all = true;
     for (id, part) in read.parts(stripe).filter(|(_, part)| !is_empty(part)) {
         let view = replicas.view_of_any(id, part, read);
-        has_all &= replicas.proof_of_keeper(id, &view, Removal::Stripe(first), now_ms).is_some();
+        has_all &= replicas.proof_of_kept_replica(id, &view, Removal::Stripe(first), now_ms).is_some();
     }
     has_all
 }

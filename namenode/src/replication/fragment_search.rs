@@ -1,10 +1,10 @@
-//! The leader's way through all files with many extents, in search of ranges to rewrite: where it is, and how fast it goes.
+//! The leader's way through all files with many extents, in search of ranges to defragment: where it is, and how fast it goes.
 //!
 //! It keeps a position and nothing about files. What a pass has to leave, the next one finds again.
 
 use cairn_metadata::fragments::{Position, Step};
 
-/// Number of records that the search reads in a millisecond, on average. That limits the extents that rewrites move, too,
+/// Number of records that the search reads in a millisecond, on average. That limits the extents that defragmentations move, too,
 /// for which the log waits.
 const RECORDS_PER_MS: u64 = 50;
 
@@ -22,12 +22,12 @@ impl FragmentSearch {
     /// Returns where the next step begins, if it is time for one.
     ///
     /// A leader begins at `first_inode`, so that leaders that change often do not all search the same files, and after
-    /// `interval_ms`, when it knows its datanodes. Passes begin that far apart, and not while `is_rewriting`: they would find
+    /// `interval_ms`, when it knows its datanodes. Passes begin that far apart, and not while `is_defragmenting`: they would find
     /// the same range again.
     pub fn next(
         &mut self,
         first_inode: u64,
-        is_rewriting: bool,
+        is_defragmenting: bool,
         interval_ms: u64,
         now_ms: u64,
     ) -> Option<Position> {
@@ -38,7 +38,7 @@ impl FragmentSearch {
         if now_ms < self.next_step_ms {
             return None;
         }
-        if self.position.is_none() && !is_rewriting && now_ms >= self.next_pass_ms {
+        if self.position.is_none() && !is_defragmenting && now_ms >= self.next_pass_ms {
             self.position = Some(Position::default());
             self.next_pass_ms = now_ms.saturating_add(interval_ms);
         }
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_wait_by_their_cost_and_passes_for_their_time_and_their_rewrites() {
+    fn steps_wait_by_their_cost_and_passes_for_their_time_and_their_defragmentations() {
         let at = |inode| Some(Position { inode, offset: 0 });
         let step = |next, records| Step { next, records, found: None };
         let mut search = FragmentSearch::default();
@@ -68,7 +68,10 @@ mod tests {
         search.stepped(&step(at(9), 5000), false, 1000);
         assert_eq!([1099, 1100].map(|now_ms| search.next(7, true, 1000, now_ms)), [None, at(7)]);
         search.stepped(&step(None, 0), true, 1100);
-        assert_eq!([true, false].map(|is_rewriting| search.next(7, is_rewriting, 1000, 1200)), [None, at(0)]);
+        assert_eq!(
+            [true, false].map(|is_defragmenting| search.next(7, is_defragmenting, 1000, 1200)),
+            [None, at(0)]
+        );
         search.stepped(&step(None, 0), true, 1200);
         assert_eq!([2199, 2200].map(|now_ms| search.next(7, false, 1000, now_ms)), [None, at(0)]);
     }

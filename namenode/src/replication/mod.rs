@@ -26,7 +26,7 @@ mod garbage_count;
 mod health_map;
 mod inventory;
 mod inventory_calls;
-mod keepers;
+mod kept_replicas;
 mod leader_state;
 mod lost_checksums;
 mod order_results;

@@ -136,7 +136,7 @@ fn slice(leader: &mut LeaderState, purpose: Purpose, due: bool, now_ms: u64) -> 
 /// Returns what the search for fragmented files reads in this round, if anything.
 fn search(leader: &mut LeaderState, now_ms: u64, now_ns: i64) -> Option<(Position, i64)> {
     let LeaderState { compactor, replicas, meta, .. } = leader;
-    // A rewrite takes space until the old chunks are compacted.
+    // A defragmentation takes space until the old chunks are compacted.
     let is_allowed = replicas.settings.compaction
         && meta.feature_level >= LEVEL_0_2
         && leader.reclaim.scarcity < Scarcity::greatest();

@@ -12,7 +12,7 @@ use cairn_proto::control::OrderResult;
 use cairn_proto::store::Chunk;
 
 use super::balancer::Balancer;
-use super::keepers::Removal;
+use super::kept_replicas::Removal;
 use super::orders::{OrderKind, doubts_sources};
 use super::proposal::{Change, Proposal};
 use super::repair_rate::RepairRate;
@@ -34,7 +34,7 @@ impl Repair {
     /// stays: a deletion may come long after the drop, or under another leader.
     pub fn remove_replicas(&mut self, replicas: &mut Replicas, balancer: &Balancer, now_ms: u64) {
         replicas
-            .keepers
+            .kept_replicas
             .prune(|chunk| self.queue.removals(chunk).next().is_some_and(|(id, _)| id == chunk), now_ms);
         let found: Vec<_> = self
             .queue
@@ -51,7 +51,7 @@ impl Repair {
             // A bad replica that is being replaced in place may be good soon.
             if let Some(node) = actions.drop_bad.filter(|node| !replicas.in_flight.has(chunk, *node))
                 && replicas.confirmed_elsewhere(chunk, &view, node, now_ms) > 0
-                && replicas.proof_of_keeper(chunk, &view, Removal::Replica(node), now_ms).is_some()
+                && replicas.proof_of_kept_replica(chunk, &view, Removal::Replica(node), now_ms).is_some()
             {
                 replicas.propose(Proposal { chunk, node, change: Change::Drop { bad: true } }, now_ms);
             }
@@ -60,7 +60,7 @@ impl Repair {
                 let node = balancer.surplus(&replicas.registry.nodes, chunk, &view, node);
                 if replicas.confirmed_elsewhere(chunk, &view, node, now_ms) >= view.wanted
                     && replicas.stripe_spares(chunk, &view, node, now_ms)
-                    && replicas.proof_of_keeper(chunk, &view, Removal::Replica(node), now_ms).is_some()
+                    && replicas.proof_of_kept_replica(chunk, &view, Removal::Replica(node), now_ms).is_some()
                 {
                     // Held garbage may want fewer replicas than its record says, which the log allows for bad ones only.
                     let change = Change::Drop { bad: view.held.is_some() };
@@ -73,7 +73,7 @@ impl Repair {
                 // Also for garbage: a backup or a late commit may need it until it is purged.
                 if is_spare
                     && let Some(proof) =
-                        replicas.proof_of_keeper(chunk, &view, Removal::Replica(node), now_ms)
+                        replicas.proof_of_kept_replica(chunk, &view, Removal::Replica(node), now_ms)
                 {
                     replicas.delete(node, chunk, proof, now_ms);
                 }

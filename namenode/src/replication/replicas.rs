@@ -18,7 +18,7 @@ use cairn_proto::control::{
 use cairn_proto::fs::{ChunkState, Liveness};
 use cairn_proto::store::{Chunk, Stripe};
 
-use super::keepers::Keepers;
+use super::kept_replicas::KeptReplicas;
 use super::orders::{OrderKind, Orders, PendingOrder, message};
 use super::proposal::{Proposal, Proposals};
 use super::reading::Records;
@@ -55,7 +55,7 @@ pub(super) struct Replicas {
     /// Chunks to read again.
     pub rechecks: BTreeSet<u64>,
     /// Replicas that are verified before others are given up.
-    pub keepers: Keepers,
+    pub kept_replicas: KeptReplicas,
     pub uncommitted: UncommittedChunks,
     pub proposals: Proposals,
     pub orders: Orders,
@@ -75,7 +75,7 @@ impl Replicas {
             bad: BTreeMap::new(),
             restoring: BTreeSet::new(),
             rechecks: BTreeSet::new(),
-            keepers: Keepers::default(),
+            kept_replicas: KeptReplicas::default(),
             uncommitted: UncommittedChunks::default(),
             proposals: Proposals::default(),
             orders: Orders::new(term),

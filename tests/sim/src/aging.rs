@@ -1,4 +1,4 @@
-//! A file that is fragmented, and then overwritten while the leader rewrites it. No write may be undone.
+//! A file that is fragmented, and then overwritten while the leader defragments it. No write may be undone.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const FILE_BYTES: u64 = 12_000;
 const WRITE_BYTES: u64 = 100;
 /// Number of overwrites that fragment it.
 const FIRST_WRITES: usize = 8;
-/// Time between later ones: less than a rewrite takes.
+/// Time between later ones: less than a defragmentation takes.
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Ages files until the history says stop, if the seed has chosen this client. After a failure, it begins another.

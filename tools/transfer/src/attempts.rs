@@ -65,7 +65,7 @@ impl Attempts {
         if self.was_interrupted(error) {
             return true;
         }
-        if let PathError::Changed(_, Change::Modified | Change::Mixed(Mixed::InRewrite)) = error {
+        if let PathError::Changed(_, Change::Modified | Change::Mixed(Mixed::InOverwrite)) = error {
             let Some(wait) = self.spend() else { return false };
             tokio::time::sleep(wait).await;
             return true;

@@ -107,7 +107,7 @@ impl Cursor {
     }
 }
 
-/// Creates a file that shares the present version of the inode `source`. `Busy`: that is being rewritten. `Stale`: with
+/// Creates a file that shares the present version of the inode `source`. `Busy`: that is being overwritten. `Stale`: with
 /// `is_exact`, it is not the given one.
 pub(super) async fn share_at_once(
     client: &Client,

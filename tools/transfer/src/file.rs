@@ -223,7 +223,7 @@ impl Copier {
         let (client, original) = (&self.client, source.item.attr);
         let failed = |error: Error| match error.code {
             ErrorCode::Stale => new.job.from.changed(Change::Modified),
-            ErrorCode::Busy => new.job.from.changed(Change::Mixed(Mixed::InRewrite)),
+            ErrorCode::Busy => new.job.from.changed(Change::Mixed(Mixed::InOverwrite)),
             _ => new.job.to.fails(error),
         };
         // The record describes the version that was opened, and no later one.

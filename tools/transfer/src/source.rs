@@ -60,7 +60,7 @@ impl Source {
             Side::Cluster(..) => None,
         };
         if on_mount == Some(Err(rustix::io::Errno::BUSY)) {
-            return Err(side.changed(Change::Mixed(Mixed::InRewrite)));
+            return Err(side.changed(Change::Mixed(Mixed::InOverwrite)));
         }
         let mut is_mixed = matches!(on_mount, Some(Ok(value)) if value.starts_with(b"mixed"));
         let open = async {
@@ -81,7 +81,7 @@ impl Source {
                     client.require_read(path, &(&listed.attr).into()).await?;
                     let version = Version::open(client, path, &listed.attr, listed.attr.size).await?;
                     match version.mixed().await? {
-                        Some(mixed @ Mixed::InRewrite) => return Err(side.changed(Change::Mixed(mixed))),
+                        Some(mixed @ Mixed::InOverwrite) => return Err(side.changed(Change::Mixed(mixed))),
                         mixed => is_mixed = mixed.is_some(),
                     }
                     let mut item = listed.clone();
@@ -140,7 +140,7 @@ impl Source {
                 let side = self.side.clone();
                 let pieces = pieces_of(version.clone(), from).try_flatten_stream();
                 let pieces = pieces.map_err(move |error| as_change(&side, error)).boxed();
-                // Clients of 0.2.0 do not mark their rewrites, and a comparison must notice that a file has grown.
+                // Clients of 0.2.0 do not mark their overwrites, and a comparison must notice that a file has grown.
                 match self.item.attr.size > MAX_INLINE_FILE as u64 {
                     true => content::ending_with(pieces, async move { source.confirm().await }),
                     false => pieces,

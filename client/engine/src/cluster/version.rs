@@ -19,7 +19,7 @@ const WAITS_MS: [u64; 3] = [10, 40, 150];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mixed {
     /// An overwrite is in progress, or has changed the content since.
-    InRewrite,
+    InOverwrite,
     /// It is in a snapshot that was taken during an overwrite, so it is what a crash would have left.
     InSnapshot,
 }
@@ -28,7 +28,9 @@ impl Mixed {
     /// Returns the cause and the next step, to follow the name of the file.
     pub fn text(self) -> &'static str {
         match self {
-            Mixed::InRewrite => "a program is rewriting it; try again once it has closed or synced the file",
+            Mixed::InOverwrite => {
+                "a program is rewriting it; try again once it has closed or synced the file"
+            }
             Mixed::InSnapshot => {
                 "the snapshot was taken while a program was rewriting it, so it may mix old and new bytes, as after a crash"
             }
@@ -49,7 +51,7 @@ impl Cluster {
         }
         let (inode, mixed) = match snapshot::parts(file.inode) {
             Some((_, inode)) => (inode, Mixed::InSnapshot),
-            None => (file.inode, Mixed::InRewrite),
+            None => (file.inode, Mixed::InOverwrite),
         };
         // The content is a version after all if the overwrite, or its session, has ended without a further change.
         let mut waits = WAITS_MS.into_iter();

@@ -331,7 +331,7 @@ impl Drop for File {
     fn drop(&mut self) {
         if self.busy.get_mut().writing.is_none()
             && self.content.dirty_bytes() == 0
-            && !self.content.end_rewrite()
+            && !self.content.end_overwrite()
         {
             return;
         }
@@ -341,7 +341,7 @@ impl Drop for File {
         self.finish_in_task(async move {
             written.await;
             drop(dropped);
-            content.end_rewrite();
+            content.end_overwrite();
             content.commit().await.map(|()| None)
         });
     }

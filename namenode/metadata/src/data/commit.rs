@@ -12,7 +12,7 @@ use cairn_proto::store::Inode;
 use crate::accounting::{removed_files, usage};
 use crate::confinement;
 use crate::data::policy::{self, Policy};
-use crate::data::{chunk, extents, rewrite, tail};
+use crate::data::{chunk, extents, overwrite_mark, tail};
 use crate::error::{ApplyError, ApplyResult, split_error};
 use crate::namespace::create;
 use crate::namespace::permission::{SETGID, SETUID, WRITE, require_content};
@@ -59,7 +59,7 @@ fn commit_file(
         return Err(ErrorCode::TooLarge.because(format!("{} extents", request.extents.len())).into());
     }
     let (id, mut inode) = target(batch, cred, session, request)?;
-    if rewrite::apply(batch, session, &mut inode, request)? {
+    if overwrite_mark::apply(batch, session, &mut inode, request)? {
         batch.set_inode(id, &inode);
         return Ok(FileOutcome {
             result: Some(file_outcome::Result::Attr(records::attr(id, &inode))),

@@ -1,8 +1,8 @@
-//! Finds the ranges of files that are worth rewriting in file order.
+//! Finds the ranges of files that are worth defragmenting in file order.
 //!
 //! A *fragment* is a range of a file whose bytes follow each other in one chunk: one extent, or several that a snapshot
-//! keeps apart. Where two fragments meet, there is a *seam*, which costs a reader a request. A rewrite has to remove a seam
-//! for each so many bytes that it copies, and makes none. `docs/decisions/0039-rewrites.md` says why.
+//! keeps apart. Where two fragments meet, there is a *seam*, which costs a reader a request. A defragmentation has to remove a seam
+//! for each so many bytes that it copies, and makes none. `docs/decisions/0039-defragmentation.md` says why.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,9 +23,9 @@ const BYTES_PER_SEAM: (u64, u64) = (512 << 10, 32 << 10);
 const LONG_FACTOR: u64 = 4;
 /// Number of seams that are worth a new chunk.
 const MIN_SEAMS: u64 = 16;
-/// Maximum number of extents that are read for one rewrite.
+/// Maximum number of extents that are read for one defragmentation.
 const MAX_EXTENTS: usize = 16_384;
-/// Maximum number of chunks that one rewrite reads from: its order has their addresses.
+/// Maximum number of chunks that one defragmentation reads from: its order has their addresses.
 const MAX_SOURCES: usize = 1024;
 /// Number of records after which a step does not go on to another file.
 const RECORDS_PER_STEP: usize = if cfg!(test) { 64 } else { 8192 };
@@ -43,7 +43,7 @@ pub struct Position {
 
 /// Fragments of one file that are to be gathered into one chunk.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Rewrite {
+pub struct Defragmentation {
     /// The fragments, in the order of the file.
     pub pieces: Vec<ChunkPiece>,
     /// The chunks that they lie in. All are sealed, and have the file's policy.
@@ -53,15 +53,15 @@ pub struct Rewrite {
 /// The result of a step of the search.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Step {
-    /// What is worth rewriting.
-    pub found: Option<Rewrite>,
+    /// What is worth defragmenting.
+    pub found: Option<Defragmentation>,
     /// Where the next step begins; `None`: no file is left.
     pub next: Option<Position>,
     /// Cost of the step, in consecutive records.
     pub records: usize,
 }
 
-/// Searches a bounded number of extents from a position on, up to the first rewrite. A file that has not changed after
+/// Searches a bounded number of extents from a position on, up to the first defragmentation. A file that has not changed after
 /// `quiet_since_ns` is worth more copying than one that has.
 pub fn search(view: &dyn View, from: Position, quiet_since_ns: i64) -> Result<Step, StoreError> {
     let meta = records::meta(view)?.unwrap_or_default();
@@ -85,7 +85,7 @@ pub fn search(view: &dyn View, from: Position, quiet_since_ns: i64) -> Result<St
     Ok(step)
 }
 
-/// What is worth rewriting in a file.
+/// What is worth defragmenting in a file.
 #[derive(Debug, Clone, Copy)]
 struct Rule {
     chunk_size: u64,
@@ -166,13 +166,14 @@ fn examine(
     if let Some(offset) = rest {
         step.next = Some(Position { inode: id, offset });
     }
-    let (mut rewrite, mut new_offset) = (Rewrite { pieces: Vec::new(), sources: BTreeMap::new() }, 0);
+    let (mut defragmentation, mut new_offset) =
+        (Defragmentation { pieces: Vec::new(), sources: BTreeMap::new() }, 0);
     for Extent { chunk, chunk_offset, length, .. } in rule.select(movable) {
-        rewrite.pieces.push(ChunkPiece { chunk, offset: chunk_offset, length, new_offset });
-        rewrite.sources.extend(chunks.remove(&chunk).flatten().map(|record| (chunk, record)));
+        defragmentation.pieces.push(ChunkPiece { chunk, offset: chunk_offset, length, new_offset });
+        defragmentation.sources.extend(chunks.remove(&chunk).flatten().map(|record| (chunk, record)));
         new_offset += length;
     }
-    step.found = (new_offset > 0).then_some(rewrite);
+    step.found = (new_offset > 0).then_some(defragmentation);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use cairn_proto::store::Inode;
 
 use crate::data::commit::{content_of, written};
 use crate::data::policy::{self, Policy};
-use crate::data::{extents, rewrite};
+use crate::data::{extents, overwrite_mark};
 use crate::error::ApplyResult;
 use crate::namespace::create;
 use crate::namespace::permission::{READ, WRITE};
@@ -58,7 +58,7 @@ pub(crate) fn clone(
         0 => content_of(batch, cred, request.source, READ)?,
         _ => lookup::content_of(batch, cred, request.source)?,
     };
-    if request.refuses_rewrite && seq == 0 && !rewrite::sessions(batch, &source)?.is_empty() {
+    if request.refuses_rewrite && seq == 0 && !overwrite_mark::sessions(batch, &source)?.is_empty() {
         return Err(ErrorCode::Busy.because(format!("inode {from} is being rewritten")).into());
     }
     let wanted = request.length.min(source.size.saturating_sub(request.source_offset));

@@ -1,4 +1,4 @@
-//! Decides whether the snapshots and clones that share a fragment can follow it into a rewrite.
+//! Decides whether the snapshots and clones that share a fragment can follow it into a defragmentation.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -8,7 +8,7 @@ use cairn_proto::fs::Extent;
 use crate::data::live_pieces::{self, Reference};
 use crate::store::{StoreError, View};
 
-/// Maximum number of extents that are read for one rewrite. Shared fragments in further chunks stay.
+/// Maximum number of extents that are read for one defragmentation. Shared fragments in further chunks stay.
 const MAX_REFERENCES: usize = 65_536;
 
 /// The extents in the chunks that were looked at.
@@ -23,7 +23,7 @@ pub(super) struct Sharers {
 impl Sharers {
     /// Whether all extents with bytes of a fragment of file `id` move with it, whole. One that reaches beyond it would keep
     /// the old bytes beside the new ones. Of several clones the oldest decides the order, or they would undo each other's
-    /// rewrites.
+    /// defragmentations.
     pub fn follow(&mut self, view: &dyn View, id: u64, fragment: &Extent) -> Result<bool, StoreError> {
         let all = match self.chunks.entry(fragment.chunk) {
             Entry::Occupied(known) => known.into_mut(),

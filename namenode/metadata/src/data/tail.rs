@@ -57,8 +57,8 @@ pub(crate) fn end(
         chunk.tail_of = 0;
         batch.set_chunk(tail.chunk, &chunk);
     }
-    let is_news = request.expected_size == Some(tail.start) && inode.size == tail.end;
-    Ok(if is_news { tail.start..tail.end } else { 0..0 })
+    let already_committed = request.expected_size == Some(tail.start) && inode.size == tail.end;
+    Ok(if already_committed { tail.start..tail.end } else { 0..0 })
 }
 
 /// Begins the tail that a commit asks for, if the file can have one. `before`: the tail that the commit has ended.
@@ -77,8 +77,8 @@ pub(crate) fn begin(
     let is_at_the_ends =
         last.file_offset + last.length == inode.size && last.chunk_offset + last.length == chunk.length;
     // No quota holds for a tail. One that goes on cannot be refused: its writer relies on it while this commit is on its way.
-    let goes_on = before.is_some_and(|tail| tail.chunk == last.chunk);
-    if is_free && is_at_the_ends && (goes_on || limits::above_inode(batch, id)?.is_empty()) {
+    let continues_tail = before.is_some_and(|tail| tail.chunk == last.chunk);
+    if is_free && is_at_the_ends && (continues_tail || limits::above_inode(batch, id)?.is_empty()) {
         let ends_chunk = request.tail_ends_chunk && batch.meta.feature_level >= LEVEL_0_3;
         inode.tail = Some(Tail {
             chunk: last.chunk,
@@ -123,8 +123,8 @@ pub(crate) fn check_all(
 ) {
     for (id, inode) in inodes {
         let Some(tail) = of(inode) else { continue };
-        let is_its = |chunk: &Chunk| chunk.tail_of == *id && chunk.length == tail.chunk_offset;
-        if !chunks.get(&tail.chunk).is_some_and(is_its) || inode.size != tail.start {
+        let matches_tail = |chunk: &Chunk| chunk.tail_of == *id && chunk.length == tail.chunk_offset;
+        if !chunks.get(&tail.chunk).is_some_and(matches_tail) || inode.size != tail.start {
             problems.push(format!("inode {id} has a tail that does not continue it in chunk {}", tail.chunk));
         }
     }

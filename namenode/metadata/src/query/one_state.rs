@@ -14,7 +14,7 @@ use cairn_proto::{ErrorCode, path};
 
 use crate::accounting::{limits, quota};
 use crate::check::fsck;
-use crate::data::{chunk, datanode, extents, rewrite};
+use crate::data::{chunk, datanode, extents, overwrite_mark};
 use crate::error::ApplyResult;
 use crate::namespace::permission::{READ, SEARCH, require, require_at};
 use crate::namespace::resolve::resolve;
@@ -40,7 +40,7 @@ pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult
             // A snapshot keeps the mark: the end of a session does not complete its content.
             let in_rewrite = match view.snapshot() {
                 Some(_) => !found.inode.rewriters.is_empty(),
-                None => !rewrite::sessions(view, &found.inode)?.is_empty(),
+                None => !overwrite_mark::sessions(view, &found.inode)?.is_empty(),
             };
             Ok(answer::Result::Attr(Attr { in_rewrite, ..records::attr(found.id, &found.inode) }))
         }

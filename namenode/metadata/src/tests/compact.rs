@@ -7,8 +7,8 @@ use cairn_proto::fs::{
 
 use super::*;
 
+mod defragmentation;
 mod kept;
-mod rewrites;
 
 fn piece(chunk: u64, offset: u64, length: u64, new_offset: u64) -> ChunkPiece {
     ChunkPiece { chunk, offset, length, new_offset }

@@ -174,7 +174,7 @@ fn a_commit_is_refused_if_the_file_has_another_size_than_its_writer_expects() {
 }
 
 #[test]
-fn a_rewrite_lasts_until_each_session_has_ended_it_or_has_expired() {
+fn an_overwrite_mark_lasts_until_each_session_has_ended_it_or_has_expired() {
     let mut cluster = cluster();
     let [inode, copy] = ["a", "b"].map(|path| create(&mut cluster, path, 0).attr.unwrap().inode);
     let commit = |continues_rewrite, ends_rewrite| {
@@ -182,7 +182,7 @@ fn a_rewrite_lasts_until_each_session_has_ended_it_or_has_expired() {
         let files = vec![FileCommit { target, continues_rewrite, ends_rewrite, ..FileCommit::default() }];
         Op::Commit(CommitExtents { files })
     };
-    let in_rewrite = |cluster: &mut TestCluster| {
+    let is_marked = |cluster: &mut TestCluster| {
         let target = Some(clone_range::Target::Inode(copy));
         let clone = CloneRange { source: inode, target, refuses_rewrite: true, ..CloneRange::default() };
         let is_refused = cluster.run(Op::CloneRange(clone)).is_err();
@@ -190,11 +190,11 @@ fn a_rewrite_lasts_until_each_session_has_ended_it_or_has_expired() {
         is_refused
     };
     cluster.run(commit(true, false)).unwrap();
-    assert!(!in_rewrite(&mut cluster), "older namenodes would not record it");
+    assert!(!is_marked(&mut cluster), "older namenodes would not record it");
     cluster.leader(Op::RaiseFeatureLevel(RaiseFeatureLevel { level: LEVEL_0_3 })).unwrap();
     cluster.run(commit(true, false)).unwrap();
     cluster.run(commit(false, false)).unwrap();
-    assert!(in_rewrite(&mut cluster));
+    assert!(is_marked(&mut cluster));
     let second = cluster.begin();
     opened(cluster.submit(second, 1, 0, commit(true, false))).unwrap();
     let before = cluster.stat("a").unwrap();
@@ -204,8 +204,8 @@ fn a_rewrite_lasts_until_each_session_has_ended_it_or_has_expired() {
     cluster
         .leader(Op::ExpireSession(ExpireSession { session: second, successor, ..Default::default() }))
         .unwrap();
-    assert!(in_rewrite(&mut cluster));
+    assert!(is_marked(&mut cluster));
     cluster.leader(Op::ExpireSession(ExpireSession { session: successor, ..Default::default() })).unwrap();
-    assert!(!in_rewrite(&mut cluster));
+    assert!(!is_marked(&mut cluster));
     cluster.assert_sound();
 }

@@ -145,12 +145,13 @@ fn endangered_bad_and_busy_chunks_are_left_to_repair() {
 }
 
 #[test]
-fn a_rewrite_needs_sound_sources_and_room_and_pays_for_whole_blocks() {
+fn a_defragmentation_needs_sound_sources_and_room_and_pays_for_whole_blocks() {
     let piece = |chunk, offset, length| ChunkPiece { chunk, offset, length, new_offset: 0 };
     let pieces = vec![piece(1, 0, 100), piece(2, 65_500, 100), piece(1, 500, 100)];
     assert_eq!(bytes_read(&pieces), 3 * 65_536);
     let elsewhere = Chunk { replicas: vec![2, 3, 4], ..sealed(70_000, 70_000) };
-    let rewrite = Rewrite { pieces, sources: [(1, sealed(1000, 1000)), (2, elsewhere)].into() };
+    let defragmentation =
+        Defragmentation { pieces, sources: [(1, sealed(1000, 1000)), (2, elsewhere)].into() };
     let (mut nodes, failures) = (nodes(4), Backoff::default());
     let planned = |nodes: &Nodes, bad: (u64, u32)| {
         let is_bad = &|chunk, node| (chunk, node) == bad;
@@ -163,7 +164,7 @@ fn a_rewrite_needs_sound_sources_and_room_and_pays_for_whole_blocks() {
             groups: 1,
             now_ms: 0,
         };
-        plan_rewrite(&rewrite, context).map(|(group, _)| group)
+        plan_defragmentation(&defragmentation, context).map(|(group, _)| group)
     };
     let expected = Group {
         sources: vec![1, 2],

@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::*;
 use crate::replication::inventory;
-use crate::replication::keepers::Removal;
+use crate::replication::kept_replicas::Removal;
 use crate::replication::order_results::{order_done, proposal_done};
 use crate::replication::orders::OrderKind;
 use crate::replication::proposal::{Change, Proposal};
@@ -79,8 +79,8 @@ fn nothing_is_given_up_for_a_replica_that_may_not_be_there() {
     // All were read lately, which does not show that they are still there.
     for (chunk, node) in [(9, 4), (10, 4), (10, 5), (10, 6), (11, 5)] {
         let view = ChunkView { replicas: vec![node], ..surplus.clone() };
-        leader.replicas.proof_of_keeper(chunk, &view, Removal::Replica(0), 0);
-        leader.replicas.keepers.verified(chunk, node);
+        leader.replicas.proof_of_kept_replica(chunk, &view, Removal::Replica(0), 0);
+        leader.replicas.kept_replicas.verified(chunk, node);
     }
     leader.repair.queue.update(9, bad, &leader.replicas.registry.nodes);
     leader.repair.queue.update(10, surplus, &leader.replicas.registry.nodes);

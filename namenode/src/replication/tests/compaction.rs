@@ -177,7 +177,7 @@ async fn a_leader_may_die_at_any_moment_and_nothing_is_left_behind() {
 }
 
 impl TestLeader {
-    fn allow_rewrites(&self) {
+    fn allow_defragmentations(&self) {
         apply_one(&self.store, own(Op::RaiseFeatureLevel(fs::RaiseFeatureLevel { level: LEVEL_0_2 })));
     }
 
@@ -204,10 +204,10 @@ impl TestLeader {
 }
 
 #[tokio::test]
-async fn a_fragmented_file_is_rewritten_once_although_a_gatherer_fails() {
+async fn a_fragmented_file_is_defragmented_once_although_a_gatherer_fails() {
     let (mut cluster, fakes) = TestLeader::with_settings(4, compacting()).await;
     *fakes[1].failing.lock() = 1;
-    cluster.allow_rewrites();
+    cluster.allow_defragmentations();
     let file = cluster.write_fragmented();
     cluster.until("healed", |cluster| cluster.has_healed(file, &[1, 2, 3, 4])).await;
     cluster.until("ended", |cluster| cluster.info().in_flight == 0).await;
@@ -217,9 +217,9 @@ async fn a_fragmented_file_is_rewritten_once_although_a_gatherer_fails() {
 }
 
 #[tokio::test]
-async fn a_rewrite_waits_for_the_budget_and_the_next_leader_finds_the_file_again() {
+async fn a_defragmentation_waits_for_the_budget_and_the_next_leader_finds_the_file_again() {
     let (mut cluster, mut fakes) = TestLeader::with_settings(3, compacting()).await;
-    cluster.allow_rewrites();
+    cluster.allow_defragmentations();
     let set_rate = |cluster: &mut TestLeader, value| {
         let name = "compaction_bytes_per_second".into();
         cluster.run(Op::ChangeSetting(fs::ChangeSetting { name, value: Some(value), uid: None }));

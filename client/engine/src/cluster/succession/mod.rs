@@ -28,14 +28,14 @@ pub struct Succession {
     cluster: Cluster,
     open: Vec<u64>,
     /// The files with unfinished overwrites, which the commits of a replay have to mark.
-    pub rewritten: BTreeSet<u64>,
+    pub in_overwrite: BTreeSet<u64>,
 }
 
 impl Cluster {
     /// Begins a takeover of sessions that had these files open.
     pub fn succession(&self, open: Vec<u64>) -> Succession {
         self.client().channel.report_open(&open);
-        Succession { cluster: self.clone(), open, rewritten: BTreeSet::new() }
+        Succession { cluster: self.clone(), open, in_overwrite: BTreeSet::new() }
     }
 
     /// Keeps all changes in `log` until they are stored. To be called once, before the first change, with a log that is new or

@@ -123,7 +123,7 @@ impl Succession {
             in_doubt,
             expired,
             log,
-            rewritten: &self.rewritten,
+            in_overwrite: &self.in_overwrite,
         })
     }
 
@@ -172,7 +172,7 @@ struct Replayer<'a> {
     in_doubt: Vec<MutationSeq>,
     expired: watch::Receiver<()>,
     log: &'a ReplayLog,
-    rewritten: &'a BTreeSet<u64>,
+    in_overwrite: &'a BTreeSet<u64>,
 }
 
 impl Drop for Replayer<'_> {
@@ -277,9 +277,11 @@ impl Replayer<'_> {
             .collect();
         let mut shared = Vec::new();
         for (inode, content) in &files {
-            for commit in
-                commits(content, &extents.remove(inode).unwrap_or_default(), self.rewritten.contains(inode))
-            {
+            for commit in commits(
+                content,
+                &extents.remove(inode).unwrap_or_default(),
+                self.in_overwrite.contains(inode),
+            ) {
                 if content.truncates || content.last.is_delegated {
                     let Ops { ops, part } = commit.into_ops();
                     steps.push((content.stamp, ops, part));

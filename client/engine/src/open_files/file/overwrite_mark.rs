@@ -141,7 +141,7 @@ impl File {
     }
 
     /// Takes over the mark of a predecessor's session, if the file has one, and an unfinished writer of this descriptor.
-    pub fn inherit_rewrite(&self, author: Option<Author>) {
+    pub fn inherit_overwrite(&self, author: Option<Author>) {
         let mut state = self.inode.state();
         state.overwrite_mark.is_marked |= state.entry.attr().in_rewrite;
         author.into_iter().for_each(|author| state.overwrite_mark.note(self.descriptor.number, author));
@@ -167,7 +167,7 @@ impl File {
     }
 
     /// As [`File::end_writers`], for all that use this descriptor.
-    pub fn end_rewrite(&self) -> bool {
+    pub fn end_overwrite(&self) -> bool {
         self.end_writers(|writer| writer.uses(self))
     }
 }

@@ -56,8 +56,8 @@ impl Tail {
         debug_assert!(self.phase == Phase::Absent || self.chain.is_some(), "a tail has its chain");
         commit.ends_tail = self.phase != Phase::Absent;
         let last = commit.extents.last().copied().unwrap_or_default();
-        let goes_on = self.chain.as_ref().is_some_and(|chain| chain.chunk == last.chunk);
-        if !goes_on {
+        let continues_tail = self.chain.as_ref().is_some_and(|chain| chain.chunk == last.chunk);
+        if !continues_tail {
             self.close();
         }
         let is_wanted =

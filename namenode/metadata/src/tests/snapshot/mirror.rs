@@ -76,7 +76,7 @@ fn others_see_a_round_only_when_it_is_published() {
 #[test]
 fn not_even_root_changes_a_mirror_until_it_is_promoted() {
     let (mut cluster, old, _) = TestCluster::in_round();
-    let keeper = cluster.session;
+    let first_session = cluster.session;
     cluster.session = cluster.begin();
     cluster.run(Op::SetTrash(SetTrash { keep_ns: 1 << 40 })).unwrap();
     for op in [
@@ -105,7 +105,7 @@ fn not_even_root_changes_a_mirror_until_it_is_promoted() {
     }
     assert_eq!(code(cluster.snapshot("/up", "s")), ErrorCode::Busy, "it would have half of a round");
 
-    let other = std::mem::replace(&mut cluster.session, keeper);
+    let other = std::mem::replace(&mut cluster.session, first_session);
     assert_eq!(code(cluster.remove_snapshot("/up/m", "mirror-2")), ErrorCode::Busy, "it is shown");
     assert_eq!(code(cluster.step("/up/m", Step::Promote(Empty {}))), ErrorCode::Busy);
     cluster.step("/up/m", publish()).unwrap();

@@ -4,7 +4,7 @@ use cairn_proto::fs::SetChunkDigest;
 use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_3};
 
 use super::*;
-use crate::fragments::{Position, Rewrite, search};
+use crate::fragments::{Defragmentation, Position, search};
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -41,7 +41,7 @@ impl TestCluster {
     }
 
     /// Returns what one pass of the search finds.
-    fn rewrites(&self, quiet_since_ns: i64) -> Vec<Rewrite> {
+    fn defragmentations(&self, quiet_since_ns: i64) -> Vec<Defragmentation> {
         let (mut found, mut next) = (Vec::new(), Some(Position::default()));
         while let Some(from) = next {
             let step = self.view(|view| search(view, from, quiet_since_ns)).unwrap();
@@ -51,19 +51,19 @@ impl TestCluster {
         found
     }
 
-    /// Carries out a rewrite, and returns the new chunk.
-    fn rewrite(&mut self, rewrite: &Rewrite) -> u64 {
-        let into = self.gathered(rewrite.pieces.iter().map(|piece| piece.length).sum());
-        for pieces in rewrite.pieces.chunks(512) {
+    /// Carries out a defragmentation, and returns the new chunk.
+    fn carry_out(&mut self, defragmentation: &Defragmentation) -> u64 {
+        let into = self.gathered(defragmentation.pieces.iter().map(|piece| piece.length).sum());
+        for pieces in defragmentation.pieces.chunks(512) {
             assert_eq!(self.swap(into, pieces.to_vec()).unwrap().pieces as usize, pieces.len());
         }
         into
     }
 
-    /// Carries out all rewrites of a pass, after which none is left. Returns the new chunks.
+    /// Carries out all defragmentations of a pass, after which none is left. Returns the new chunks.
     fn heal(&mut self) -> Vec<u64> {
-        let chunks = self.rewrites(QUIET).iter().map(|found| self.rewrite(found)).collect();
-        assert_eq!(self.rewrites(QUIET), []);
+        let chunks = self.defragmentations(QUIET).iter().map(|found| self.carry_out(found)).collect();
+        assert_eq!(self.defragmentations(QUIET), []);
         self.assert_sound();
         chunks
     }
@@ -91,7 +91,7 @@ fn a_file_from_before_the_upgrade_becomes_one_extent_between_its_holes_and_is_ot
 }
 
 #[test]
-fn appends_that_continue_in_their_chunk_are_one_extent_and_others_are_rewritten() {
+fn appends_that_continue_in_their_chunk_are_one_extent_and_others_are_defragmented() {
     let mut cluster = upgraded();
     let log = cluster.create("log").unwrap().inode;
     let first = cluster.write_ranges(log, (0..100).map(|line| (line * 100, 100)));
@@ -108,13 +108,13 @@ fn appends_that_continue_in_their_chunk_are_one_extent_and_others_are_rewritten(
 fn changes_between_the_search_and_the_swap_hold() {
     let mut cluster = upgraded();
     let file = cluster.aged("f", 64 * KIB);
-    let found = cluster.rewrites(QUIET).remove(0);
+    let found = cluster.defragmentations(QUIET).remove(0);
     let later = cluster.write_ranges(file, [(30 * KIB, 4 * KIB)]);
     let hole = ClearRange { inode: file, offset: 70 * KIB, length: KIB, ..ClearRange::default() };
     cluster.run(Op::ClearRange(hole)).unwrap();
     cluster.run(Op::SetAttr(SetAttr { at: at("f"), size: Some(98 * KIB), ..SetAttr::default() })).unwrap();
     let copy = cluster.clone_all(file, "g");
-    let new = cluster.rewrite(&found);
+    let new = cluster.carry_out(&found);
     let moved = |from: u64, to: u64| extent(from * KIB, new, from * KIB, (to - from) * KIB);
     let expected = [moved(0, 30), extent(30 * KIB, later, 0, 4 * KIB), moved(34, 70), moved(71, 98)];
     assert_eq!([cluster.extents(file), cluster.extents(copy)], [expected, expected]);
@@ -127,18 +127,22 @@ fn seams_have_to_pay_for_the_bytes_and_more_so_in_a_file_that_keeps_changing() {
     {
         let mut cluster = upgraded();
         cluster.aged("f", every);
-        assert_eq!((cluster.rewrites(CHANGING).len(), cluster.rewrites(QUIET).len()), expected, "{every}");
+        assert_eq!(
+            (cluster.defragmentations(CHANGING).len(), cluster.defragmentations(QUIET).len()),
+            expected,
+            "{every}"
+        );
     }
     let mut cluster = upgraded();
     let sparse = cluster.create("sparse").unwrap().inode;
     cluster.write_ranges(sparse, (0..100).rev().map(|number| (number * 200, 100)));
     let few = cluster.create("few").unwrap().inode;
     cluster.write_ranges(few, (0..16).rev().map(|number| (number * 100, 100)));
-    assert_eq!(cluster.rewrites(QUIET), []);
+    assert_eq!(cluster.defragmentations(QUIET), []);
 }
 
 #[test]
-fn long_fragments_stay_and_no_rewrite_exceeds_a_chunk() {
+fn long_fragments_stay_and_no_defragmentation_exceeds_a_chunk() {
     let mut cluster = upgraded();
     let file = cluster.create("f").unwrap().inode;
     let long = cluster.write_ranges(file, [(0, 2 * MIB)]);
@@ -176,24 +180,24 @@ fn bytes_that_clones_share_are_not_copied() {
     // Less than half is left, so that the counts of the chunks do not tell of the clone.
     cluster.run(Op::SetAttr(SetAttr { at: at("f"), size: Some(960 * KIB), ..SetAttr::default() })).unwrap();
     cluster.end_backlogs();
-    assert_eq!(cluster.rewrites(QUIET).len(), 1);
+    assert_eq!(cluster.defragmentations(QUIET).len(), 1);
     cluster.clone_all(file, "g");
     assert!(cluster.chunks().iter().all(|(_, chunk)| chunk.live_bytes <= chunk.length));
-    assert_eq!(cluster.rewrites(QUIET), []);
+    assert_eq!(cluster.defragmentations(QUIET), []);
     cluster.run(Op::SetAttr(SetAttr { at: at("g"), size: Some(0), ..SetAttr::default() })).unwrap();
     cluster.end_backlogs();
-    assert_eq!(cluster.rewrites(QUIET).len(), 1);
+    assert_eq!(cluster.defragmentations(QUIET).len(), 1);
 
     let mut cluster = upgraded();
     let image = cluster.create("image").unwrap().inode;
     cluster.write_ranges(image, [(0, 2 * MIB)]);
     let copy = cluster.clone_all(image, "copy");
     cluster.write_ranges(copy, (0..32).map(|part| (part * 64 * KIB, 4 * KIB)));
-    assert_eq!(cluster.rewrites(QUIET), []);
+    assert_eq!(cluster.defragmentations(QUIET), []);
 }
 
 #[test]
-fn a_snapshot_follows_a_rewrite_and_keeps_nothing_for_it() {
+fn a_snapshot_follows_a_defragmentation_and_keeps_nothing_for_it() {
     let mut cluster = upgraded();
     cluster.mkdir("d").unwrap();
     let (inside, outside) = (cluster.aged("d/f", 64 * KIB), cluster.aged("g", 64 * KIB));
@@ -228,7 +232,7 @@ fn the_new_chunk_has_the_policy_of_the_file_and_open_chunks_wait() {
 }
 
 #[test]
-fn clones_and_kept_extents_follow_a_rewrite_unless_they_would_be_cut() {
+fn clones_and_kept_extents_follow_a_defragmentation_unless_they_would_be_cut() {
     let mut cluster = upgraded();
     cluster.upgrade(LEVEL_0_3);
     cluster.mkdir("d").unwrap();

@@ -1,4 +1,4 @@
-//! Rewrites: changes in place of which a session has committed only a part. A copy must not take that content for a version.
+//! The overwrite mark: a session has committed only a part of a change in place. A copy must not take that content for a version.
 
 use std::ops::ControlFlow;
 
@@ -10,7 +10,7 @@ use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
 use crate::{key, records};
 
-/// Returns the sessions that are rewriting a file. What one has left that ended without a successor is the content for good.
+/// Returns the sessions that are overwriting a file. What one has left that ended without a successor is the content for good.
 pub fn sessions(view: &dyn View, inode: &Inode) -> Result<Vec<u64>, StoreError> {
     let mut existing = Vec::new();
     for &session in &inode.rewriters {
@@ -33,7 +33,7 @@ fn heir(view: &dyn View, session: u64) -> Result<Option<u64>, StoreError> {
     found
 }
 
-/// Records what a commit says of its session's rewrite. Returns whether that is its only effect.
+/// Records what a commit says of its session's overwrite. Returns whether that is its only effect.
 pub(super) fn apply(
     batch: &Batch,
     session: u64,
