@@ -68,7 +68,7 @@ fn acknowledge_op(delegations: &Delegations, number: u64) -> Arc<Session> {
 }
 
 #[tokio::test]
-async fn a_sync_reports_delegated_operations_that_were_lost_with_their_session() {
+async fn fsync_reports_delegated_operations_lost_with_their_session() {
     let delegations = without_files();
     let session = acknowledge_op(&delegations, 9);
     let (one, other) = (delegations.error_cursor(), delegations.error_cursor());

@@ -74,7 +74,7 @@ fn may(cluster: &mut TestCluster, cred: Cred, path: &str, mask: u32) -> bool {
 }
 
 #[test]
-fn the_mode_follows_the_list_and_the_list_the_mode() {
+fn chmod_and_acl_mask_stay_in_sync() {
     let mut cluster = TestCluster::new();
     cluster.create("f").unwrap();
     let attr = set(&mut cluster, "f", ACCESS, list_of(0o640)).unwrap();

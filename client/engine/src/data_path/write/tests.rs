@@ -325,7 +325,7 @@ async fn chunks_of_an_expired_session_are_left() {
 }
 
 #[tokio::test]
-async fn a_final_refusal_reaches_the_writer() {
+async fn enospc_reaches_the_writer() {
     let chunks = Chunks::new(1 << 20, &[FaultMode::Well]).await;
     *chunks.refusal.lock() = Some(ErrorCode::NoSpace);
     let lanes = lanes(&chunks);

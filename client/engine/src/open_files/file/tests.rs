@@ -231,7 +231,7 @@ async fn bytes_are_on_disk_before_a_commit_names_them() {
 }
 
 #[tokio::test]
-async fn a_sync_covers_what_was_committed_before_the_rest_was_given_up() {
+async fn fsync_covers_committed_bytes_after_later_writes_are_lost() {
     let (group, datanodes) = small_cluster().await;
     let cluster = group.client().await;
     let on_disk = || datanodes.iter().map(|node| node.on_disk.load(Ordering::Relaxed)).sum::<u64>();
@@ -248,7 +248,7 @@ async fn a_sync_covers_what_was_committed_before_the_rest_was_given_up() {
 
 /// The replicas of such a chunk are never sealed, so a sync must not wait for that.
 #[tokio::test]
-async fn a_sync_does_not_wait_for_a_sealed_chunk_that_no_file_names() {
+async fn fsync_does_not_wait_for_an_unreferenced_sealed_chunk() {
     let (group, datanodes) = small_cluster().await;
     // If the chain of the last bytes timed out, the sync would have to wait for their seal.
     let never = Duration::from_secs(3600);
@@ -270,7 +270,7 @@ async fn a_sync_does_not_wait_for_a_sealed_chunk_that_no_file_names() {
 
 /// The replicas of the file's chunks are never sealed.
 #[tokio::test]
-async fn a_sync_takes_what_is_on_the_disks_of_a_chunk_that_cannot_be_sealed() {
+async fn fsync_accepts_the_durable_bytes_of_a_chunk_that_cannot_be_sealed() {
     let (_group, datanodes, _cluster, file) = one_file().await;
     // Each chain breaks after it has acknowledged its appends.
     set_sealed(&datanodes, false);

@@ -29,7 +29,7 @@ impl TestCluster {
 }
 
 #[test]
-fn numbers_go_on_where_an_earlier_level_has_run_out() {
+fn snapshot_slots_are_reused_after_upgrade() {
     let mut cluster = TestCluster::new();
     cluster.upgrade(LEVEL_0_2 - 1);
     cluster.mkdir("d").unwrap();

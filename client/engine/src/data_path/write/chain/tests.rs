@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_sync_that_comes_with_its_bytes_has_the_time_of_a_sync() {
+fn an_append_with_fsync_gets_the_fsync_timeout() {
     let info = fs::ChunkInfo { chunk: 1, ..Default::default() };
     let chain = Chain::new(Allocated { info, capacity: 1 << 20, session: 1 });
     let push = |sync| {

@@ -99,7 +99,7 @@ async fn a_file_that_is_opened_with_outdated_attributes_is_appended_to_at_its_en
 }
 
 #[tokio::test]
-async fn a_commit_without_a_record_does_not_count_as_synced_while_it_is_under_way() {
+async fn fsync_waits_for_a_commit_in_flight_that_has_no_record() {
     let datanode = Datanode::start(FaultMode::KeepsNoRecords).await;
     let group = Group::start(1, std::slice::from_ref(&datanode)).await;
     group.upgrade(COMMIT_RECORDS);

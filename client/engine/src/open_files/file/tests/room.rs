@@ -35,7 +35,7 @@ async fn beyond_quota(written: usize) -> (Group, Vec<Datanode>, Cluster, File) {
 }
 
 #[tokio::test]
-async fn the_write_without_room_fails_and_nothing_else_does() {
+async fn edquot_fails_only_the_write_that_exceeds_the_quota() {
     let (group, _datanodes, _cluster, file) = under_quota(100_000).await;
     let mut size = 0;
     let refused = loop {
@@ -113,7 +113,7 @@ async fn edquot_loses_no_acknowledged_write_of_concurrent_writers() {
 }
 
 #[tokio::test]
-async fn bytes_over_a_quota_are_rejected_and_reported_once() {
+async fn edquot_for_rejected_bytes_is_reported_once() {
     let (group, _datanodes, cluster, file) = without_quota(LEVEL_0_2).await;
     file.write_at(0, vec![1; 60_000].into()).await.unwrap();
     file.flush().await.unwrap();
@@ -128,7 +128,7 @@ async fn bytes_over_a_quota_are_rejected_and_reported_once() {
 }
 
 #[tokio::test]
-async fn a_quota_error_of_a_background_commit_is_reported_to_the_writer() {
+async fn edquot_of_a_background_commit_reaches_the_writer() {
     let (_group, _datanodes, cluster, file) = beyond_quota(11).await;
     assert_eq!(file.commit().await.unwrap_err().code, ErrorCode::QuotaExceeded);
     let more = file.write_at(11, vec![1; 1].into()).await.unwrap_err();
@@ -145,7 +145,7 @@ async fn a_quota_error_of_a_background_commit_is_reported_to_the_writer() {
 }
 
 #[tokio::test]
-async fn a_program_that_never_syncs_can_write_again_once_the_quota_has_space() {
+async fn edquot_ends_without_fsync_once_the_quota_has_space() {
     let (group, _datanodes, cluster, file) = beyond_quota(11).await;
     let other = file.reopened();
     assert_eq!(file.commit().await.unwrap_err().code, ErrorCode::QuotaExceeded);
@@ -163,7 +163,7 @@ async fn a_program_that_never_syncs_can_write_again_once_the_quota_has_space() {
 
 /// A mount empties a file if `check_space` agrees, so the write that follows must not fail for an earlier answer.
 #[tokio::test]
-async fn space_that_another_client_has_freed_can_be_written_at_once() {
+async fn enospc_ends_as_soon_as_another_client_frees_space() {
     let (group, _datanodes, cluster, file) = one_file().await;
     group.fill(true);
     group.report_free_space(0);
@@ -229,7 +229,7 @@ async fn a_lower_quota_gives_edquot_only_after_the_acknowledged_bytes() {
 }
 
 #[tokio::test]
-async fn writes_end_with_the_grant_and_reach_it_from_any_lane() {
+async fn writes_of_any_lane_use_up_the_grant_before_enospc() {
     let (group, datanodes) = small_cluster().await;
     set_fault(&datanodes, FaultMode::GrantsUpTo(10_000));
     let cluster =
@@ -259,7 +259,7 @@ async fn nothing_is_buffered_for_datanodes_that_give_no_grants() {
 }
 
 #[tokio::test]
-async fn a_rewrite_and_an_allocation_need_room() {
+async fn rewrite_and_fallocate_get_edquot_or_enospc_without_room() {
     let (group, _datanodes, cluster, file) = under_quota(100_000).await;
     file.write_at(10_000, vec![1; 90_000].into()).await.unwrap();
     file.prepare_rewrite().await.expect("the old content makes room for the new");
@@ -296,7 +296,7 @@ async fn an_allocation_takes_its_room_of_a_quota_and_keeps_the_bytes_of_another_
 }
 
 #[tokio::test]
-async fn the_allocations_of_open_files_add_up() {
+async fn fallocate_claims_of_open_files_add_up_to_enospc() {
     let (group, datanodes, cluster, second) = one_file().await;
     set_fault(&datanodes, FaultMode::GrantsUpTo(1_000_000));
     group.report_free_space(20 << 20);
@@ -320,7 +320,7 @@ async fn the_allocations_of_open_files_add_up() {
 }
 
 #[tokio::test]
-async fn a_quota_that_the_client_did_not_know_keeps_its_writes_and_refuses_the_next() {
+async fn an_unknown_quota_keeps_acknowledged_writes_and_then_gives_edquot() {
     for is_moved in [false, true] {
         let (group, _datanodes, cluster, inside) = without_quota(LEVEL_0_3).await;
         let file = if is_moved { make(&cluster, "outside").await } else { inside };
@@ -435,7 +435,7 @@ async fn a_rewrite_has_its_room_at_any_offset_and_after_an_allocation() {
 }
 
 #[tokio::test]
-async fn mapped_pages_overdraw_a_quota_and_the_next_hole_fails() {
+async fn mapped_pages_overdraw_a_quota_and_the_next_hole_gets_edquot() {
     let (group, _datanodes, cluster, file) = under_quota(1000).await;
     file.truncate(8192).await.unwrap();
     file.check_room_for_pages(0, 8192).await.expect("the program may only read");

@@ -168,7 +168,7 @@ async fn the_runs_of_a_failed_datanode_go_to_another() {
 }
 
 #[tokio::test]
-async fn a_run_that_finds_no_space_is_reported_although_others_have_a_chunk() {
+async fn enospc_of_one_run_is_reported_although_others_have_a_chunk() {
     let (group, datanodes, cluster) = six_datanodes(small_windows()).await;
     set_fault(&datanodes, FaultMode::GrantsUpTo(5 * RUN as u64));
     let (file, content) = (make_with(&cluster, 1).await, content(10));

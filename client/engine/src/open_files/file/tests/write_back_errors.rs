@@ -39,7 +39,7 @@ async fn cached_writes_of_one_session_are_refused_in_the_next() {
 }
 
 #[tokio::test]
-async fn no_change_passes_a_fence_that_an_expiry_has_raised() {
+async fn fenced_changes_get_eio_after_session_expiry() {
     let (group, _datanodes, cluster, file) = one_file().await;
     let (expired, is_expired) = tokio::sync::watch::channel(false);
     cluster.on_session_lost(move |_| _ = expired.send(true));
@@ -53,7 +53,7 @@ async fn no_change_passes_a_fence_that_an_expiry_has_raised() {
 }
 
 #[tokio::test]
-async fn each_open_descriptor_reports_a_loss_once() {
+async fn each_open_descriptor_reports_eio_once_for_lost_writes() {
     let (_group, _datanodes, _cluster, one) = one_file().await;
     let two = one.reopened();
     one.write_at(0, Bytes::from_static(b"lost")).await.unwrap();
@@ -71,7 +71,7 @@ async fn each_open_descriptor_reports_a_loss_once() {
 }
 
 #[tokio::test]
-async fn a_loss_after_the_last_close_is_reported_by_settle() {
+async fn settle_reports_eio_for_writes_lost_after_the_last_close() {
     let (group, _datanodes) = small_cluster().await;
     let cluster = group.client().await;
     let lose = async |name: &str| {
@@ -98,7 +98,7 @@ async fn a_loss_after_the_last_close_is_reported_by_settle() {
 }
 
 #[tokio::test]
-async fn closing_the_client_reports_what_is_lost() {
+async fn closing_the_client_reports_eio_for_lost_writes() {
     let (group, _datanodes) = small_cluster().await;
     for (is_flushed, is_rejected) in [(true, false), (false, false), (true, true)] {
         let cluster = connect(&group, delegating()).await;

@@ -148,7 +148,7 @@ async fn bytes_without_space_let_removals_pass_and_leave_the_old_content() {
 }
 
 #[tokio::test]
-async fn a_recall_and_a_sync_commit_the_truncation_of_an_open_file() {
+async fn recall_and_fsync_commit_the_truncation_of_an_open_file() {
     for is_recalled in [true, false] {
         let test = Clients::new(false).await;
         let directory = mkdir(&test.cluster).await;
@@ -182,7 +182,7 @@ async fn a_close_waits_for_the_bytes_if_the_truncation_has_gone_ahead() {
 }
 
 #[tokio::test]
-async fn a_write_is_not_refused_for_space_that_an_earlier_removal_frees() {
+async fn a_write_gets_no_enospc_if_an_earlier_removal_frees_space() {
     let test = Clients::new(false).await;
     let directory = mkdir(&test.cluster).await;
     let (ballast, file) =

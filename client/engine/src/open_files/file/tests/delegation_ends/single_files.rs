@@ -83,7 +83,7 @@ async fn a_recalled_file_is_kept_until_its_appends_have_space() {
 }
 
 #[tokio::test]
-async fn appends_that_are_lost_with_their_session_fail_the_next_one() {
+async fn an_append_gets_eio_after_appends_were_lost_with_their_session() {
     let (test, file) = with_buffered_appends().await;
     test.expire();
     test.append_as_other(&file, "|other|").await;
