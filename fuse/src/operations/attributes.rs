@@ -298,7 +298,7 @@ impl MountState {
     async fn set_mode(&self, cred: &Cred, inode: u64, mode: u32) -> Result<Attr> {
         let request = SetAttr { at: Some(node(inode)), mode: Some(mode), ..SetAttr::default() };
         // A side effect, which a successor must not take for the request's own change.
-        Box::pin(Request::scope(0, self.cluster.set_attr(cred, request))).await
+        Box::pin(Request::scope(None, self.cluster.set_attr(cred, request))).await
     }
 
     /// Removes the set-id bits of a file whose content is being changed by a caller that may not keep them.

@@ -60,7 +60,7 @@ impl MountState {
         let entry = entries::DirectoryEntry {
             for_snapshots,
             with_drafts,
-            request: Request::current(),
+            request: Request::current().unwrap_or(0),
             ..Default::default()
         };
         Ok(self.directories.open.insert(|number| self.directory_handle(number, entry)))

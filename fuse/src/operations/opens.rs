@@ -324,14 +324,14 @@ impl MountState {
 
     fn opened(&self, caller: Caller, file: Handle, flags: i32, drop: Option<PageDrop>) -> Opened {
         let wanted = OpenFlags::from(flags);
-        let (inode, request) = (file.inode(), Request::current());
+        let inode = file.inode();
         // With `idmap`, only a create names the user, so no lock would be of the same one.
         let opener =
             Program::of(if self.options.idmap { Caller { uid: u32::MAX, ..caller } } else { caller });
         let entry = FileEntry {
             inode,
             flags,
-            request,
+            request: Request::current().unwrap_or(0),
             kernel_size: self.cache.get(inode, |it| it.size.least),
             process: opener.process(),
             user: opener.user(),

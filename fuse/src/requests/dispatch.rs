@@ -149,7 +149,7 @@ fn begin(
         })
     };
     let user = header.caller.user().unwrap_or_else(|| rustix::process::geteuid().as_raw());
-    serve(runtime, cairn_engine::for_user(user, Request::scope(header.number(), executed)), || {
+    serve(runtime, cairn_engine::for_user(user, Request::scope(Some(header.number()), executed)), || {
         let Header { unique, caller, .. } = header;
         let guard = mount.requests.interrupts.register(unique, caller.pid, effect, signal);
         if is_close {

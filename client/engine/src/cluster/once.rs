@@ -9,10 +9,10 @@ use crate::types::messages::extract;
 
 impl Cluster {
     /// Runs an operation under the caller's own number, at most once: when it has succeeded before with this number, also
-    /// through another client, it gets the same outcome. `call` 0 is no number. The outcome is known for ten minutes;
+    /// through another client, it gets the same outcome. `call` 0 is no number, as on the wire. The outcome is known for ten minutes;
     /// below feature level 10, for some seconds.
     pub async fn once<T>(&self, call: u64, operation: impl Future<Output = T>) -> T {
-        scope(call, operation).await
+        scope((call != 0).then_some(call), operation).await
     }
 
     /// Returns whether an operation with this number has succeeded lately. Older namenodes do not know it.

@@ -7,15 +7,15 @@ use std::time::Duration;
 pub(crate) const KEEP_TIME: Duration = Duration::from_secs(10);
 
 tokio::task_local! {
-    static CALL: u64;
+    static CALL: Option<u64>;
 }
 
 /// Runs `work` with a number for the mutations that begin in it.
-pub(crate) async fn scope<T>(call: u64, work: impl Future<Output = T>) -> T {
+pub(crate) async fn scope<T>(call: Option<u64>, work: impl Future<Output = T>) -> T {
     CALL.scope(call, work).await
 }
 
-/// Returns the number that the present call has; 0: none.
-pub(crate) fn current() -> u64 {
-    CALL.try_with(|call| *call).unwrap_or(0)
+/// Returns the number that the present call has.
+pub(crate) fn current() -> Option<u64> {
+    CALL.try_with(|call| *call).ok().flatten()
 }

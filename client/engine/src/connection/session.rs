@@ -36,8 +36,8 @@ struct SeqAllocator {
 pub(crate) struct MutationSeq {
     session: Arc<Session>,
     seq: u64,
-    /// The caller's own number for what it does; 0: none.
-    call: u64,
+    /// The caller's own number for what it does.
+    call: Option<u64>,
 }
 
 impl Session {
@@ -62,7 +62,7 @@ impl Session {
     ) -> (Arc<Session>, Vec<MutationSeq>) {
         let session = Session::new(id, Instant::now());
         let in_doubt: Vec<_> =
-            in_doubt.map(|seq| MutationSeq { session: Arc::clone(&session), seq, call: 0 }).collect();
+            in_doubt.map(|seq| MutationSeq { session: Arc::clone(&session), seq, call: None }).collect();
         session.numbers().next = next;
         session.numbers().unanswered.extend(in_doubt.iter().map(MutationSeq::seq));
         (session, in_doubt)
@@ -137,7 +137,7 @@ impl MutationSeq {
         self.seq
     }
 
-    pub(crate) fn call(&self) -> u64 {
+    pub(crate) fn call(&self) -> Option<u64> {
         self.call
     }
 }
@@ -145,7 +145,7 @@ impl MutationSeq {
 impl Drop for MutationSeq {
     fn drop(&mut self) {
         let mut numbers = self.session.numbers();
-        if self.call == 0 {
+        if self.call.is_none() {
             numbers.unanswered.remove(&self.seq);
         } else {
             numbers.kept.push_back((Instant::now() + repeated_call::KEEP_TIME, self.seq));
@@ -174,9 +174,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn outcomes_of_calls_that_may_be_repeated_are_kept_for_a_while() {
         let session = Session::new(7, Instant::now());
-        let kept = repeated_call::scope(9, async { session.next_seq() }).await;
+        let kept = repeated_call::scope(Some(9), async { session.next_seq() }).await;
         let other = session.next_seq();
-        assert_eq!((kept.call(), other.call()), (9, 0));
+        assert_eq!((kept.call(), other.call()), (Some(9), None));
         drop((kept, other));
         assert_eq!(session.acked(), 0);
         tokio::time::advance(repeated_call::KEEP_TIME).await;

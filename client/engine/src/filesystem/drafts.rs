@@ -10,6 +10,7 @@ use rustix::process::{Pid, test_kill_process};
 
 use super::{if_exists, is_draft_name};
 use crate::Cluster;
+use crate::connection::repeated_call;
 use crate::types::messages::by_number;
 use crate::write_back::Request;
 
@@ -89,7 +90,7 @@ impl Cluster {
             changed => return changed,
         };
         // A repeated request or call must not take these removals for the change.
-        match Box::pin(Request::scope(0, self.once(0, self.remove_drafts(cred, at)))).await {
+        match Box::pin(Request::scope(None, repeated_call::scope(None, self.remove_drafts(cred, at)))).await {
             Ok(()) => change().await,
             Err(_) => Err(refusal),
         }

@@ -79,7 +79,7 @@ impl FileSystem {
         };
         match self.leader_removes().await {
             true => self.take_steps(&at, RemovalMode::Step, report).await.map(drop),
-            false => repeated_call::scope(0, self.remove_by_walk(&at, report)).await,
+            false => repeated_call::scope(None, self.remove_by_walk(&at, report)).await,
         }
     }
 
@@ -149,7 +149,7 @@ impl FileSystem {
         let mut ask = fs::RemoveTree { at: Some(at.node()?), mode: mode.into(), ..Default::default() };
         loop {
             // Under a caller's number, each step would get the outcome of the first.
-            let done = match repeated_call::scope(0, self.step(ask.clone())).await {
+            let done = match repeated_call::scope(None, self.step(ask.clone())).await {
                 // Another client has taken the rest away.
                 Err(error) if ask.inode != 0 && is_gone(&error) => return Ok(ask.inode),
                 done => done?,
@@ -288,11 +288,11 @@ impl FileSystem {
         // The user moves the tree, so that the namenodes check the permissions. Nobody else finds the place.
         for (path, mode) in [("/.trash", 0o755), (LEFTOVERS, 0o711), (&place, 0o733)] {
             let ask = fs::Mkdir { at: Some(Location::from(path).node()?), mode, ..Default::default() };
-            match repeated_call::scope(0, self.cluster.mkdir(&root.cred, ask)).await {
+            match repeated_call::scope(None, self.cluster.mkdir(&root.cred, ask)).await {
                 Err(error) if error.code == ErrorCode::Exists => {}
                 // The certificate has decided about the owner.
                 Ok(made) if made.uid != 0 => {
-                    repeated_call::scope(0, root.remove_dir(path)).await?;
+                    repeated_call::scope(None, root.remove_dir(path)).await?;
                     return Err(ErrorCode::NotPermitted.into());
                 }
                 made => _ = made?,

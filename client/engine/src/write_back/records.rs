@@ -125,8 +125,8 @@ impl Part {
         Part { operation: stamp, ..Part::default() }
     }
 
-    pub(crate) fn of_request(request: u64) -> Option<Part> {
-        (request != 0).then(|| Part { request, ..Part::default() })
+    pub(crate) fn of_request(request: Option<u64>) -> Option<Part> {
+        request.map(|request| Part { request, ..Part::default() })
     }
 
     pub(crate) fn of_writes(writes: Settled) -> Part {

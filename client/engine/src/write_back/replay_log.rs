@@ -122,7 +122,7 @@ impl ReplayLog {
                 }
                 _ => Vec::from_iter((reasons & UNANSWERED != 0).then_some(record.request)),
             };
-            for request in unanswered.into_iter().filter(|&request| request != 0) {
+            for request in unanswered.into_iter().filter_map(stored_request) {
                 state.requests.entry(request).or_default();
             }
             state.index(record, Some(slot.at), reasons);
@@ -169,7 +169,7 @@ impl ReplayLog {
     }
 
     /// Logs a change of content, and returns its stamp. `request`: the one that it completes.
-    pub(crate) fn write(&self, write: Write, mut bytes: Option<StagedWrite>, request: u64) -> u64 {
+    pub(crate) fn write(&self, write: Write, mut bytes: Option<StagedWrite>, request: Option<u64>) -> u64 {
         let data = bytes.as_mut().and_then(|bytes| Some((bytes.slot.take()?, bytes.checksum)));
         let result = if write.truncates { write.inode } else { write.offset };
         self.state.lock().add(Some(Body::Write(write)), (request, result), data)
@@ -187,7 +187,7 @@ impl ReplayLog {
     }
 
     /// Logs a delegated operation, and returns its stamp.
-    pub(crate) fn operation(&self, operation: Operation, request: u64) -> u64 {
+    pub(crate) fn operation(&self, operation: Operation, request: Option<u64>) -> u64 {
         // A create that truncates an existing file needs its inode, too.
         let inode = match (operation.op.inode, &operation.subjects[..]) {
             (0, &[changed]) => changed,
@@ -215,7 +215,7 @@ impl ReplayLog {
         };
         if let Some(outcome) = outcome {
             for part in parts.into_iter().filter(|part| matches!(part.result(outcome), Some(Ok(_)))) {
-                state.add_result(part.request, 0);
+                state.add_result(stored_request(part.request), 0);
                 match part.writes {
                     Some(ranges) => state.settle(ranges),
                     None => state.release_operation(part.operation),
@@ -298,7 +298,7 @@ impl ReplayLog {
         for (number, request) in std::mem::take(&mut state.requests) {
             if let Some(result) = request.inherited {
                 state.requests.entry(number).or_default();
-                state.add(None, (number, result), None);
+                state.add(None, (Some(number), result), None);
             }
             request.records.into_iter().for_each(|position| state.arena.release(position, UNANSWERED));
         }
@@ -307,14 +307,20 @@ impl ReplayLog {
 
 impl State {
     /// Adds a record, and returns its stamp. `data`: the slot with its bytes, and their checksum.
-    fn add(&mut self, body: Option<Body>, (request, result): (u64, u64), data: Option<(Slot, u32)>) -> u64 {
-        let (request, result) = if self.requests.contains_key(&request) { (request, result) } else { (0, 0) };
+    fn add(
+        &mut self,
+        body: Option<Body>,
+        (request, result): (Option<u64>, u64),
+        data: Option<(Slot, u32)>,
+    ) -> u64 {
+        let request = request.filter(|request| self.requests.contains_key(request));
         let reasons = match body {
             None => UNANSWERED,
-            Some(Body::Write(_) | Body::Operation(_)) if request != 0 => PENDING | UNANSWERED,
+            Some(Body::Write(_) | Body::Operation(_)) if request.is_some() => PENDING | UNANSWERED,
             Some(_) => PENDING,
         };
         self.last_stamp += 1;
+        let (request, result) = request.map_or((0, 0), |request| (request, result));
         let record = Record { stamp: self.last_stamp, session: self.session, request, result, body };
         let position = match data {
             Some((slot, checksum)) => {
@@ -345,21 +351,22 @@ impl State {
             }
             Some(Body::Operation(_)) => _ = self.operations.insert(stamp, position),
             Some(Body::Sent(Sent { seq, parts })) => {
-                _ = self.sent.insert((session, seq), (position, Purpose { request, done: result, parts }))
+                let purpose = Purpose { request: stored_request(request), done: result, parts };
+                self.sent.insert((session, seq), (position, purpose));
             }
             None => {}
         }
     }
 
-    fn add_result(&mut self, request: u64, result: u64) {
-        if self.requests.contains_key(&request) {
+    fn add_result(&mut self, request: Option<u64>, result: u64) {
+        if request.is_some_and(|request| self.requests.contains_key(&request)) {
             self.add(None, (request, result), None);
         }
     }
 
     fn settle(&mut self, ranges: Settled) {
         if self.files.contains_key(&ranges.inode) {
-            self.add(Some(Body::Settled(ranges)), (0, 0), None);
+            self.add(Some(Body::Settled(ranges)), (None, 0), None);
         }
     }
 
@@ -368,6 +375,11 @@ impl State {
             self.arena.release(position, PENDING);
         }
     }
+}
+
+/// Decodes the request number of a record, which stores none as 0.
+fn stored_request(number: u64) -> Option<u64> {
+    (number != 0).then_some(number)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use super::ReplayLog;
 use super::records::Part;
 
 tokio::task_local! {
-    static REQUEST: u64;
+    static REQUEST: Option<u64>;
     static PROGRESS: u64;
     static PARTS: Vec<Part>;
 }
@@ -24,19 +24,23 @@ pub struct Request {
 }
 
 impl Request {
-    /// Runs `work` as a part of the request with this number.
-    pub fn scope<F: Future>(number: u64, work: F) -> impl Future<Output = F::Output> {
+    /// Runs `work` as a part of the request with this number, or of none.
+    pub fn scope<F: Future>(number: Option<u64>, work: F) -> impl Future<Output = F::Output> {
         REQUEST.scope(number, work)
     }
 
     /// As [`Request::scope`], for one of the mutations that change a long range. Its result includes the bytes `done` before.
-    pub(crate) fn step<F: Future>(number: u64, done: u64, work: F) -> impl Future<Output = F::Output> {
+    pub(crate) fn step<F: Future>(
+        number: Option<u64>,
+        done: u64,
+        work: F,
+    ) -> impl Future<Output = F::Output> {
         REQUEST.scope(number, PROGRESS.scope(done, work))
     }
 
-    /// Returns the number of the request that the calling task executes; 0: none.
-    pub fn current() -> u64 {
-        REQUEST.try_with(|number| *number).unwrap_or(0)
+    /// Returns the number of the request that the calling task executes.
+    pub fn current() -> Option<u64> {
+        REQUEST.try_with(|number| *number).ok().flatten()
     }
 }
 
@@ -46,10 +50,9 @@ impl Drop for Request {
     }
 }
 
-/// Returns the current request if a second execution of `op` could have another result or undo another client's change,
-/// and otherwise 0.
-pub(crate) fn of(op: &Op) -> u64 {
-    if is_change(op) { Request::current() } else { 0 }
+/// Returns the current request if a second execution of `op` could have another result or undo another client's change.
+pub(crate) fn of(op: &Op) -> Option<u64> {
+    if is_change(op) { Request::current() } else { None }
 }
 
 /// Returns whether `op` is one of those with which a mount changes files and names.
@@ -111,7 +114,7 @@ pub(crate) fn storing<F: Future>(parts: Vec<Part>, work: F) -> impl Future<Outpu
 
 /// What depends on the outcome of a mutation.
 pub(crate) struct Purpose {
-    pub(super) request: u64,
+    pub(super) request: Option<u64>,
     /// See [`Request::step`].
     pub(super) done: u64,
     pub(super) parts: Vec<Part>,
@@ -125,8 +128,8 @@ impl Purpose {
             _ => Vec::new(),
         };
         // A commit of earlier writes is not the request's own change.
-        let request = if parts.is_empty() { of(op) } else { 0 };
+        let request = if parts.is_empty() { of(op) } else { None };
         Some(Purpose { request, done: PROGRESS.try_with(|done| *done).unwrap_or(0), parts })
-            .filter(|purpose| purpose.request != 0 || !purpose.parts.is_empty())
+            .filter(|purpose| purpose.request.is_some() || !purpose.parts.is_empty())
     }
 }

@@ -72,7 +72,8 @@ impl MountState {
 
     /// As [`MountState::check_fence_now`], for the request that the calling task executes.
     pub(crate) fn check_fence_of_request(&self) -> Result<()> {
-        let caller = self.locks.fence.callers.lock().get(&Request::current()).copied();
+        let caller =
+            Request::current().and_then(|request| self.locks.fence.callers.lock().get(&request).copied());
         caller.map_or(Ok(()), |caller| self.check_fence_now(Origin::Call(caller)))
     }
 

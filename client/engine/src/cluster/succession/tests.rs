@@ -203,7 +203,7 @@ impl World {
         cluster.log_to(log);
         for (number, (path, step)) in (1..).zip(&self.program).skip(self.answered.load(Ordering::SeqCst)) {
             let _request = cluster.begin_request(number);
-            Request::scope(number, Box::pin(execute(&cluster, path, step.clone()))).await?;
+            Request::scope(Some(number), Box::pin(execute(&cluster, path, step.clone()))).await?;
             self.answered.fetch_add(1, Ordering::SeqCst);
         }
         Ok(cluster)
@@ -313,14 +313,14 @@ async fn a_repeated_request_does_not_undo_the_write_of_another_client() {
         let memory = Memory::with(new_memory());
         let first = Box::pin(world.serve(Arc::clone(&memory))).await.unwrap();
         let _unanswered = first.begin_request(9);
-        Request::scope(9, Box::pin(execute(&first, "d/f", step.clone()))).await.unwrap();
+        Request::scope(Some(9), Box::pin(execute(&first, "d/f", step.clone()))).await.unwrap();
         open(&first, "d/f").await.unwrap().flush().await.unwrap();
         let other = open(&world.group.client().await, "d/f").await.unwrap();
         other.write_at(0, "later".into()).await.and(other.close().await).unwrap();
 
         let second = Box::pin(world.serve(Memory::with(memory.bytes()))).await.unwrap();
         let _repeated = second.begin_request(9);
-        Request::scope(9, Box::pin(execute(&second, "d/f", step.clone()))).await.unwrap();
+        Request::scope(Some(9), Box::pin(execute(&second, "d/f", step.clone()))).await.unwrap();
         open(&second, "d/f").await.unwrap().flush().await.unwrap();
         assert_eq!(world.files().await["d/f"], b"later", "{step:?}");
     }
@@ -339,7 +339,7 @@ async fn a_repeated_request_does_not_grow_a_delegated_file_again() {
         if answered == 2 && world.files().await["d/f"].len() == 9 {
             open(&world.group.client().await, "d/f").await.unwrap().truncate(1).await.unwrap();
             let _repeated = successor.begin_request(3);
-            Request::scope(3, Box::pin(execute(&successor, "d/f", Step::Allocate(9)))).await.unwrap();
+            Request::scope(Some(3), Box::pin(execute(&successor, "d/f", Step::Allocate(9)))).await.unwrap();
             assert_eq!(world.files().await["d/f"].len(), 1, "{writes}");
             truncated += 1;
         }
@@ -357,9 +357,9 @@ async fn the_result_of_a_range_counts_all_its_steps() {
     let (log, op) = (ReplayLog::open(memory.clone()), fs::mutation::Op::ClearRange(Default::default()));
     let _unanswered = log.begin_request(9);
     let done = fs::outcome::Result::Range(fs::RangeDone { attr: None, length: 5 });
-    Request::step(9, 0, async { log.sending(1, Purpose::of(&op).unwrap()) }).await;
+    Request::step(Some(9), 0, async { log.sending(1, Purpose::of(&op).unwrap()) }).await;
     log.finish(0, 1, Some(&done));
-    Request::step(9, 5, async { log.sending(2, Purpose::of(&op).unwrap()) }).await;
+    Request::step(Some(9), 5, async { log.sending(2, Purpose::of(&op).unwrap()) }).await;
     for (outcome, length) in [(None, 5), (Some(&done), 10)] {
         let inherited = ReplayLog::open(Memory::with(memory.bytes()));
         inherited.finish(0, 2, outcome);

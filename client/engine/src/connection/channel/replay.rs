@@ -39,8 +39,8 @@ impl Channel {
     }
 
     /// Returns, once, the result of the change that a predecessor has made for a request.
-    pub(crate) fn inherited_result(&self, request: u64) -> Option<u64> {
-        self.log().filter(|_| request != 0)?.take_result(request)
+    pub(crate) fn inherited_result(&self, request: Option<u64>) -> Option<u64> {
+        self.log()?.take_result(request?)
     }
 
     /// Makes a predecessor's session the only one of this client.

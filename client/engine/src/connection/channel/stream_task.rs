@@ -450,9 +450,9 @@ impl InFlightCall {
         let kind = match &self.pending.kind {
             Kind::Query(query) | Kind::SessionQuery(_, query) => control::call::Kind::Query(query.clone()),
             Kind::Write(mutation_seq, mutation) => {
-                let (seq, acked, call) = mutation_seq
-                    .as_ref()
-                    .map_or((0, 0, 0), |number| (number.seq(), number.session().acked(), number.call()));
+                let (seq, acked, call) = mutation_seq.as_ref().map_or((0, 0, 0), |number| {
+                    (number.seq(), number.session().acked(), number.call().unwrap_or(0))
+                });
                 let mutation = Some(mutation.clone());
                 control::call::Kind::Mutation(control::MutationCall { seq, acked, mutation, call })
             }

@@ -171,7 +171,7 @@ impl File {
         at: u64,
         piece: Bytes,
         admission: Admission,
-        completes: u64,
+        completes: Option<u64>,
     ) -> Result<()> {
         let File { inode, cred, descriptor, .. } = self.clone();
         owned(async move {

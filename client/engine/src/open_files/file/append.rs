@@ -154,7 +154,7 @@ impl File {
     }
 
     /// Appends locally if no other client can append: then this client knows where the file ends.
-    async fn append_here(&self, data: &Bytes, promise: Promise, request: u64) -> Result<Option<u64>> {
+    async fn append_here(&self, data: &Bytes, promise: Promise, request: Option<u64>) -> Result<Option<u64>> {
         let (client, length) = (&self.inode.client, data.len() as u64);
         if !self.knows_end() {
             return Ok(None);

@@ -19,8 +19,8 @@ const ROOM_DELAY: (Duration, Duration) = (Duration::from_millis(1), Duration::fr
 #[derive(Default)]
 pub(super) struct Logged {
     bytes: Option<StagedWrite>,
-    /// The request that this change completes; 0: none.
-    request: u64,
+    /// The request that this change completes.
+    request: Option<u64>,
 }
 
 impl Logged {
@@ -37,7 +37,7 @@ impl Client {
     }
 
     /// Copies a piece into the replay log, and waits for commits if that is full.
-    pub(super) async fn stage(&self, piece: &[u8], request: u64) -> Result<Logged> {
+    pub(super) async fn stage(&self, piece: &[u8], request: Option<u64>) -> Result<Logged> {
         let Some(log) = self.channel.log() else { return Ok(Logged::default()) };
         let (mut since, mut delay) = (None, ROOM_DELAY.0);
         loop {

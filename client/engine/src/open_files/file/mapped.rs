@@ -45,7 +45,7 @@ impl File {
     }
 
     /// Buffers pages without a grant. This waits for room in the buffer as long as the file has a name.
-    pub(super) async fn write_owed(&self, at: u64, piece: Bytes, completes: u64) -> Result<()> {
+    pub(super) async fn write_owed(&self, at: u64, piece: Bytes, completes: Option<u64>) -> Result<()> {
         self.note_overdrawing();
         let (inode, mut backoff) = (&self.inode, Backoff::new());
         loop {

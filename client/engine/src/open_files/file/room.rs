@@ -143,7 +143,12 @@ impl File {
 
     /// Returns whether an earlier process has completed the caller's request.
     pub(super) fn is_request_done(&self) -> bool {
-        self.inode.client.channel.log().is_some_and(|log| log.has_result(Request::current()))
+        self.inode
+            .client
+            .channel
+            .log()
+            .zip(Request::current())
+            .is_some_and(|(log, request)| log.has_result(request))
     }
 }
 

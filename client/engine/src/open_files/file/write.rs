@@ -63,7 +63,7 @@ impl File {
             if inode.is_streaming() {
                 inode.client.lanes.count_datanodes().await;
             }
-            let completes = if data.is_empty() { request } else { 0 };
+            let completes = request.filter(|_| data.is_empty());
             match self.write_piece(at, piece.clone(), completes).await {
                 // The program has stored these pages, and may never see an error. Like bytes that have
                 // lost their grant, they use the reserve, or wait for space and for the datanodes.
@@ -78,7 +78,7 @@ impl File {
         Ok(())
     }
 
-    async fn write_piece(&self, at: u64, piece: Bytes, completes: u64) -> Result<()> {
+    async fn write_piece(&self, at: u64, piece: Bytes, completes: Option<u64>) -> Result<()> {
         let mut admission = self.admit(Some(at), piece.len() as u64, true).await?;
         match admission.promise.take() {
             None if !self.inode.state().conditions.is_ordered() => {
@@ -94,7 +94,7 @@ impl File {
         at: u64,
         piece: Bytes,
         (_admission, promise): (Admission, Option<Promise>),
-        completes: u64,
+        completes: Option<u64>,
     ) -> Result<()> {
         let (inode, is_granted) = (&self.inode, promise.is_some());
         let logged = inode.client.stage(&piece, completes).await?;
