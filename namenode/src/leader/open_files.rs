@@ -168,13 +168,12 @@ impl OpenFiles {
         let mut is_freeing = false;
         for inode in removed_files::charged_to(view, shortage)? {
             let mut holders = removed_files::recorded_openers(view, inode)?;
-            holders.extend(
-                self.lock()
-                    .sessions
-                    .iter()
-                    .filter(|(_, open)| open.contains(&inode))
-                    .map(|(session, _)| *session),
-            );
+            for (&session, open) in &self.lock().sessions {
+                // The table forgets an ended session only when its files are deleted.
+                if open.contains(&inode) && records::session(view, session)?.is_some() {
+                    holders.push(session);
+                }
+            }
             is_freeing |= holders.iter().all(|session| lapsed.contains(session))
                 && holders.iter().all(|&session| sessions.revoke(session, "the quota of a removed file"));
         }
