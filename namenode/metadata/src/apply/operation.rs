@@ -73,7 +73,13 @@ pub(crate) fn operate(batch: &mut Batch, cred: &Cred, session: u64, op: &Op) -> 
         Op::DelegateTree(request) => delegated_tree::delegate(batch, cred, session, request),
         Op::CloseSession(_) => session::end(batch, session),
         Op::Transaction(request) => transaction::apply(batch, cred, session, request),
-        _ => Err(ErrorCode::NotPermitted.because("only the leader does this").into()),
+        Op::OpenSession(_)
+        | Op::ApplyDelegatedOps(_)
+        | Op::ReturnDelegations(_)
+        | Op::ChangePortion(_)
+        | cairn_proto::leader_mutation!() => {
+            Err(ErrorCode::NotPermitted.because("only the leader does this").into())
+        }
     }?;
     acts::record(batch, cred, op, &result)?;
     Ok(result)
