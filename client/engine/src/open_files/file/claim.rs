@@ -35,6 +35,8 @@ pub(super) struct RewriteRoom {
 pub(super) struct Claim {
     /// The ranges for which the quotas had room.
     pub below_quota: RangeSet,
+    /// Those of them that are not in the usage yet: neither written, nor filled with zeros.
+    pub holes: RangeSet,
     /// Its part of the reservation below the nearest of them.
     pub reserved: Option<Arc<QuotaClaim>>,
     /// The ranges that still need disk space, and that space.
@@ -80,7 +82,7 @@ impl Claim {
     /// Returns the most that its writes add to the usage of the file.
     pub fn growth(&self, file: &fs::Attr) -> u64 {
         let holes = file.size.max(self.below_quota.end()).saturating_sub(file.allocated);
-        holes.min(self.unwritten.bytes()).min(self.below_quota.bytes()) + self.spare_quota
+        holes.min(self.holes.bytes()).min(self.below_quota.bytes()) + self.spare_quota
     }
 
     /// Returns the bytes that no quota may refuse. Written ones count: another client may remove them.
@@ -147,6 +149,7 @@ impl Claim {
 
     fn release_space(&mut self, range: Range<u64>) {
         self.mapped_holes.remove(range.clone());
+        self.holes.remove(range.clone());
         self.unwritten.remove(range);
         self.space.truncate(self.needed_space(0));
     }

@@ -93,7 +93,10 @@ impl File {
 
         let claim = &mut inode.state().claim;
         claim.reserved = reserved;
-        holes.into_iter().for_each(|hole| claim.unwritten.insert(hole));
+        for hole in holes {
+            claim.holes.insert(hole.clone());
+            claim.unwritten.insert(hole);
+        }
         claim.below_quota.insert(range);
         claim.space.merge(space);
         claim.spend(new);
@@ -218,6 +221,7 @@ impl File {
         let (attr, _) = inode.client.commit_file(&self.cred, commit, inode.client.now_ns()).await?;
         inode.learn(&attr, Source::Change);
         inode.note_resized(&attr);
+        inode.state().claim.holes.remove(start..end);
         Ok(())
     }
 }

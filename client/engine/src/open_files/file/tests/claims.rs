@@ -84,6 +84,16 @@ async fn another_client_gets_edquot_for_claimed_room() {
 }
 
 #[tokio::test]
+async fn the_zeros_of_fallocate_count_once_in_a_sparse_file() {
+    let pair = Pair::new().await;
+    pair.own.check_room_for(LIMIT, 150_000).await.unwrap();
+    pair.recall().await;
+    pair.own.take_quota_for(LIMIT, LIMIT + 150_000).await.unwrap();
+    pair.fill(&pair.own, 0, LIMIT - 150_000).await;
+    pair.assert_full().await;
+}
+
+#[tokio::test]
 async fn fallocate_gets_edquot_until_a_rewrite_has_ended() {
     let pair = Pair::new().await;
     pair.write(&pair.own, 0, 300_000).await.unwrap();
