@@ -5,6 +5,7 @@
 mod append_link;
 mod append_stream;
 mod contact;
+mod divergence;
 mod first_members;
 mod force_new_cluster;
 #[cfg(test)]
@@ -169,6 +170,7 @@ pub struct RaftHandle {
     id: u64,
     cluster_id: String,
     settings: Arc<GroupSettings>,
+    log: Log,
     store: Arc<RedbStore>,
     /// Serializes membership changes.
     changing: Arc<tokio::sync::Mutex<()>>,
@@ -264,7 +266,7 @@ impl RaftHandle {
             alarm.spawn("the task that watches Raft", watch_fatal(raft.clone(), alarm.clone())),
             alarm.spawn(
                 "the task that watches the log",
-                watch_log(log, disk_watchdog::CHECK_INTERVAL, alarm.clone()),
+                watch_log(log.clone(), disk_watchdog::CHECK_INTERVAL, alarm.clone()),
             ),
         ];
         let changing = Arc::default();
@@ -273,6 +275,7 @@ impl RaftHandle {
             id,
             cluster_id,
             settings: Arc::new(settings),
+            log,
             store,
             changing,
             loops: Arc::new(BackgroundTasks(loops)),

@@ -11,6 +11,7 @@ use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::version::VERSION;
 use cairn_proto::{Error, ErrorCode};
 use futures::stream::{BoxStream, StreamExt};
+use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest};
 use prost::Message;
 use serde::Serialize;
@@ -19,12 +20,14 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::RaftHandle;
+use super::divergence::History;
 use super::network::{decode, encode};
 use super::snapshot::{self, Content, Snapshot};
 use super::snapshot_receive;
 use super::types::{Progress, SnapshotHead, Types, VoteMessage};
 use crate::api::connection_limit::ConnectionHandle;
 use crate::api::rights::Rpc;
+use crate::fatal::REMEDY;
 use crate::membership::node_state::NodeState;
 use crate::membership::peer_client;
 use crate::propose::own;
@@ -99,12 +102,29 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 impl RaftHandle {
     async fn append(&self, message: &RaftBytes) -> Result<Response<RaftBytes>, Status> {
         let entries: AppendEntriesRequest<Types> = read(message)?;
+        self.check_history(message.from, &entries)?;
         let answer = self.raft.append_entries(entries).await.map_err(stopped)?;
         if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
             self.contact.record_leader();
             self.retention.follow(message.needed_from);
         }
         self.reply(message, &answer)
+    }
+
+    /// Stops this namenode if its history differs from that of `leader`.
+    fn check_history(&self, leader: u64, request: &AppendEntriesRequest<Types>) -> Result<(), Status> {
+        let history = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            History { log: &self.log, term: metrics.current_term, applied: metrics.last_applied }
+        };
+        let Some(cause) = history.contradiction(request) else { return Ok(()) };
+
+        let event = format!(
+            "history differs from that of the leader, namenode {leader}: {cause}, as after a restore of machine images"
+        );
+        self.alarm.raise(format!("{event}; {REMEDY}"));
+        Err(Status::failed_precondition(event))
     }
 
     /// Receives a snapshot from `offset` on, and installs it.
