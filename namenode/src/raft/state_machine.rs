@@ -3,7 +3,7 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use cairn_host::blocking::run_blocking;
@@ -52,8 +52,6 @@ impl Drop for StateMachine {
 pub struct Checkpoints {
     /// Number of groups of entries applied since the process started.
     applied: AtomicU64,
-    /// A durable commit is under way and holds the engine's writer.
-    running: AtomicBool,
 }
 
 impl StateMachine {
@@ -78,20 +76,13 @@ impl StateMachine {
         (machine, checkpoints)
     }
 
-    async fn apply_group(&self, entries: Vec<Entry>) -> io::Result<Vec<Outcomes>> {
+    fn apply_group(&self, entries: &[Entry]) -> io::Result<Vec<Outcomes>> {
         if entries.is_empty() {
             return Ok(Vec::new());
         }
         self.checkpoints.applied.fetch_add(1, Ordering::Relaxed);
-        let store = self.store.clone();
-        let (leases, required_level) = (self.leases.clone(), self.required_level.clone());
-        let observer = self.observer.clone();
-        let work = move || apply(&store, &entries, &leases, &required_level, observer.as_ref());
-        // Applying takes microseconds, but during a checkpoint it waits for the disk if the write buffer is full.
-        let result = match self.checkpoints.running.load(Ordering::Relaxed) {
-            true => run_blocking(self.store.disk(), work).await.map_err(io::Error::other)?,
-            false => work(),
-        };
+        // In place: the store gives up the worker if it has to wait.
+        let result = apply(&self.store, entries, &self.leases, &self.required_level, self.observer.as_ref());
         result.map_err(snapshot::other)
     }
 }
@@ -113,9 +104,7 @@ pub async fn checkpoint_loop(
             continue;
         }
         let (store, disk) = (store.clone(), store.disk().clone());
-        state.running.store(true, Ordering::Relaxed);
         let result = disk_watchdog::within(run_blocking(&disk, move || store.checkpoint()), step).await;
-        state.running.store(false, Ordering::Relaxed);
         let Some(result) = result else {
             return alarm.raise("the disk does not answer: the store is not made durable");
         };
@@ -228,7 +217,7 @@ impl RaftStateMachine<Types> for StateMachine {
                     None => ended = true,
                 }
             }
-            let outcomes = self.apply_group(group).await?;
+            let outcomes = self.apply_group(&group)?;
             for (responder, outcomes) in responders.into_iter().zip(outcomes) {
                 if let Some(responder) = responder {
                     responder.send(outcomes);

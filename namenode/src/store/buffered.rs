@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cairn_metadata::store::{Found, StoreError, Table, Txn, View, Visit};
 use redb::{Database, WriteTransaction};
 
+use super::blocking::off_worker;
 use super::engine;
 use super::tables::{ReadView, WriteTxn};
 use super::write_buffer::WriteBuffer;
@@ -60,6 +61,10 @@ impl<'t> BufferedTxn<'t> {
 
     /// Moves the write buffer and the changes so far into a transaction of the engine. Waits for a running checkpoint.
     pub fn flush(&mut self) -> Result<(), StoreError> {
+        off_worker(|| self.move_to_engine())
+    }
+
+    fn move_to_engine(&mut self) -> Result<(), StoreError> {
         let Some(slot) = self.slot.take() else { return Ok(()) };
         let transaction = slot.insert(self.before.database().begin_write().map_err(engine)?);
         let txn = &mut **self.flushed.insert(Box::new(WriteTxn::new(transaction)));

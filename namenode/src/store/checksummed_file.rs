@@ -20,6 +20,7 @@ use cairn_proto::checksum::crc32c;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use redb::StorageBackend;
 
+use super::blocking::off_worker;
 use super::page_zero::PageZero;
 
 /// Size of a page in bytes.
@@ -314,7 +315,8 @@ impl StorageBackend for ChecksummedFile {
             }
             head.number()
         };
-        self.file.sync_data()?;
+        // redb also syncs in the middle of a transaction, when its file grows.
+        off_worker(|| self.file.sync_data())?;
         self.exclusive().head.synced(of_head);
         Ok(())
     }

@@ -1,9 +1,10 @@
 //! The namespace on disk: the metadata crate's store traits over redb, and the format of a sent store.
 //!
-//! A commit at `Durability::Applied` costs no fsync: the Raft log already holds its effects, and after a
+//! A commit at `Durability::Applied` syncs only if the file grows: the Raft log holds its effects, and after a
 //! crash the store returns to the last durable commit, from which the log is applied again. The applied log
 //! id is written in the same transactions, so the store always contains its own position in the log.
 
+mod blocking;
 mod buffered;
 mod checksummed_file;
 #[cfg(test)]

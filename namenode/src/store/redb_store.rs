@@ -11,6 +11,7 @@ use cairn_metadata::store::{Durability, ReadBody, Store, StoreError, Table, View
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use redb::{Database, DatabaseError, StorageError, WriteTransaction};
 
+use super::blocking::off_worker;
 use super::buffered::{BufferedTxn, BufferedView};
 use super::checksummed_file::ChecksummedFile;
 use super::tables::definition;
@@ -121,7 +122,7 @@ impl RedbStore {
     }
 
     fn lock_writer(&self) -> MutexGuard<'_, ()> {
-        self.writer.lock()
+        self.writer.try_lock().unwrap_or_else(|| off_worker(|| self.writer.lock()))
     }
 
     fn publish(&self, view: BufferedView) {
@@ -145,8 +146,11 @@ impl RedbStore {
         };
         match flushed {
             Some(transaction) => {
-                commit(transaction, durability)?;
-                self.publish(BufferedView::of(Arc::clone(self.view().database()))?);
+                let committed = off_worker(|| {
+                    commit(transaction, durability)?;
+                    BufferedView::of(Arc::clone(self.view().database()))
+                })?;
+                self.publish(committed);
             }
             None => self.current.write().merge(changes),
         }
