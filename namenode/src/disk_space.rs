@@ -117,6 +117,16 @@ impl DiskSpace {
         }
     }
 
+    /// Waits until half of the present room is gone. A transfer has to release its view of the store then: while a view
+    /// is held, the store reuses no page, and its file does not shrink afterwards.
+    pub async fn until_room_is_halved(&self) {
+        let room = || self.report().map_or(0, |disk| disk.room);
+        let floor = room() / 2;
+        while room() >= floor {
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
     /// Returns the bytes that a backup may take at a path, on this disk or another.
     pub fn room_for_backups(&self, path: &Path) -> io::Result<u64> {
         let (there, own) = (self.disk.space(path)?, self.sizes()?);
@@ -216,6 +226,21 @@ mod tests {
         };
         assert_eq!([ladder(200, 100, 32).room(), ladder(200, 68, 64).room()], [20 * MIB; 2]);
         assert_eq!(ladder(1_000_000, 4_000, 32).step(), SpaceStep::Normal);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_view_may_cost_half_of_the_room() {
+        let (machine, dir) = (SimulatedDisk::new(1), Path::new("/node"));
+        let disk: SharedDisk = Arc::new(machine.mount());
+        disk::create_dirs(&*disk, dir).unwrap();
+        machine.limit(dir, 100 * MIB);
+        let space = DiskSpace::open(disk, dir, MIB as u32);
+        let mut halved = std::pin::pin!(space.until_room_is_halved());
+        for (capacity, ends) in [(100, false), (70, false), (40, true)] {
+            machine.limit(dir, capacity * MIB);
+            space.measure(0);
+            assert_eq!(tokio::time::timeout(4 * INTERVAL, &mut halved).await.is_ok(), ends, "{capacity} MiB");
+        }
     }
 
     #[test]

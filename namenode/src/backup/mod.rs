@@ -105,6 +105,7 @@ pub async fn send(
     let (parts, mut made) = mpsc::channel(PARTS_AHEAD);
     let disk = member.store.disk().clone();
     let reading = crate::raft::send_parts(disk, view, parts);
+    let outgoing = &outgoing;
     let sending = async move {
         while let Some(part) = made.recv().await {
             let part = MetadataPart { data: part.data, ..MetadataPart::default() };
@@ -115,7 +116,19 @@ pub async fn send(
             }
         }
     };
-    if let (Err(error), ()) = tokio::join!(reading, sending) {
-        tracing::warn!(%error, "metadata backup incomplete");
+    tokio::select! {
+        biased;
+        (read, ()) = futures::future::join(reading, sending) => {
+            if let Err(error) = read {
+                tracing::warn!(%error, "metadata backup incomplete");
+            }
+        }
+        () = member.space.until_room_is_halved() => {
+            let why = "metadata backup cancelled: the leader's disk has lost half of its room meanwhile; use a faster \
+                       link or a scheduled backup, or enlarge the disk";
+            tracing::warn!("{why}");
+            let part = MetadataPart { error: Some(ErrorCode::NoSpace.because(why).into()), ..MetadataPart::default() };
+            drop(tokio::time::timeout(RECEIVER_TIMEOUT, outgoing.send(Ok(part))).await);
+        }
     }
 }

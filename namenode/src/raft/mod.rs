@@ -219,6 +219,7 @@ impl RaftHandle {
             cluster_id: cluster_id.clone(),
             incarnation: settings.incarnation,
             disk: settings.disk.clone(),
+            space: settings.space.clone(),
             network: settings.network.clone(),
             retention: retention.clone(),
             contact: Contact::new(settings.required_level.clone()),

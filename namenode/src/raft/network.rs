@@ -33,6 +33,7 @@ use super::runtime::MESSAGE_TIMEOUT;
 use super::snapshot::{Content, Snapshot};
 use super::snapshot_send::{Source, Transfer};
 use super::types::{SnapshotHead, Types, Vote, VoteMessage};
+use crate::disk_space::DiskSpace;
 use crate::membership::peer_client;
 
 /// Timeout of a message with entries, in addition to its transfer time: the receiver writes them to its disk.
@@ -60,6 +61,8 @@ pub struct Network {
     pub incarnation: u64,
     /// The disk of this namenode.
     pub disk: SharedDisk,
+    /// The space on it.
+    pub space: DiskSpace,
     /// Network to the other members.
     pub network: Arc<dyn cairn_host::net::Network>,
     /// What the members need of the log.
@@ -313,10 +316,15 @@ impl RaftNetworkV2<Types> for Peer {
             head: self.envelope(&head)?,
             source: Source::new(self.network.disk.clone(), view, hold),
         };
+        let space = self.network.space.clone();
         tokio::select! {
             closed = cancel => Err(closed.into()),
             () = tokio::time::sleep(option.soft_ttl()) => {
                 Err(NetworkError::from_string(format!("sending a snapshot to {} took too long", self.address)).into())
+            }
+            () = space.until_room_is_halved() => {
+                tracing::warn!("snapshot transfer restarted: the disk has lost half of its room meanwhile; enlarge it");
+                Err(NetworkError::from_string("no room to keep the snapshot's view").into())
             }
             vote = Box::pin(transfer.run()) => Ok(SnapshotResponse::new(vote.map_err(failed)?)),
         }
