@@ -14,7 +14,7 @@ use super::types::Types;
 
 /// Maximum number of unanswered heartbeats to one member. A suspended member gets them all on resuming.
 const MAX_UNDER_WAY: usize = 16;
-/// Time after which a heartbeat fails. A member with a higher latency cannot help to keep a lease.
+/// Minimum time after which a heartbeat fails.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A member's response to a heartbeat.
@@ -24,15 +24,16 @@ pub type Answer = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
 #[derive(Debug)]
 pub struct Heartbeats {
     interval: Duration,
+    timeout: Duration,
     /// Each with its sequence number.
     under_way: JoinSet<(u64, Answer)>,
     next: u64,
 }
 
 impl Heartbeats {
-    /// Creates an empty set; heartbeats will be sent at `interval`.
-    pub fn new(interval: Duration) -> Heartbeats {
-        Heartbeats { interval, under_way: JoinSet::new(), next: 0 }
+    /// Creates an empty set; heartbeats will be sent at `interval`, and fail after `timeout`.
+    pub fn new(interval: Duration, timeout: Duration) -> Heartbeats {
+        Heartbeats { interval, timeout, under_way: JoinSet::new(), next: 0 }
     }
 
     /// Sends heartbeats until one of them is answered. Answers to heartbeats from before the call do not
@@ -42,7 +43,7 @@ impl Heartbeats {
         F: Future<Output = Answer> + Send + 'static,
     {
         let first = self.next;
-        let deadline = Instant::now() + HEARTBEAT_TIMEOUT;
+        let deadline = Instant::now() + self.timeout;
         let mut due = Instant::now();
         loop {
             tokio::select! {
@@ -90,7 +91,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_answer_counts_for_a_call_only_if_it_was_asked_for_since() {
         let (sent, send) = member(Duration::from_millis(220));
-        let mut heartbeats = Heartbeats::new(INTERVAL);
+        let mut heartbeats = Heartbeats::new(INTERVAL, HEARTBEAT_TIMEOUT);
         for calls in 1..=3 {
             let called = Instant::now();
             heartbeats.send(&send).await.unwrap();
@@ -103,7 +104,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn heartbeats_to_a_silent_member_do_not_pile_up() {
         let (sent, send) = member(Duration::from_secs(3600));
-        let mut heartbeats = Heartbeats::new(INTERVAL);
+        let mut heartbeats = Heartbeats::new(INTERVAL, HEARTBEAT_TIMEOUT);
         for _ in 0..10 {
             heartbeats.send(&send).await.unwrap_err();
         }

@@ -18,7 +18,7 @@ use super::{RaftHandle, forward, highest_id, stopped};
 
 /// Maximum number of entries that a learner may lag behind when the leader starts to wait for it to catch up.
 const CLOSE_ENTRIES: u64 = 1_000;
-/// Time without an answer after which a member counts as unreachable.
+/// Minimum time without an answer after which a member counts as unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
 
 fn refused(error: RaftError<Types, ClientWriteError<Types>>) -> Error {
@@ -140,7 +140,7 @@ impl RaftHandle {
             metrics.replication.as_ref().and_then(|replication| replication.get(&id).copied().flatten());
         let last = metrics.last_log_index.unwrap_or(0);
         let answered = metrics.heartbeat.as_ref().and_then(|all| all.get(&id).copied().flatten());
-        answered.is_some_and(|at| at.elapsed() < 2 * UNREACHABLE_AFTER)
+        answered.is_some_and(|at| at.elapsed() < 2 * self.settings.silence_limit(UNREACHABLE_AFTER))
             && matched.is_some_and(|matched| matched.index() + CLOSE_ENTRIES >= last)
     }
 
@@ -233,7 +233,10 @@ impl RaftHandle {
                 leader: metrics.current_leader == Some(id),
                 voter: voters.contains(&id),
                 matched: matched.unwrap_or(0),
-                reachable: here || (leads && last_answer.is_some_and(|at| at.elapsed() < UNREACHABLE_AFTER)),
+                reachable: here
+                    || (leads
+                        && last_answer
+                            .is_some_and(|at| at.elapsed() < self.settings.silence_limit(UNREACHABLE_AFTER))),
                 version,
                 feature_level,
             }

@@ -77,7 +77,7 @@ const READ_WAIT: Duration = Duration::from_millis(1500);
 /// Maximum time to send and install a snapshot, which is a whole store. A transfer without progress ends much
 /// earlier (`snapshot_send.rs`).
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Time without an acknowledgement from a majority after which the leader rejects proposals.
+/// Minimum time without an acknowledgement from a majority after which the leader rejects proposals.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Settings of the Raft group.
@@ -142,6 +142,11 @@ impl GroupSettings {
     /// for another one. The library uses the same value.
     fn lease(&self) -> Duration {
         Duration::from_millis(self.election_timeout_ms.1)
+    }
+
+    /// Returns for how long a member may be silent: `floor`, or longer where the lease is set for distant members.
+    fn silence_limit(&self, floor: Duration) -> Duration {
+        floor.max(self.lease() / 2)
     }
 }
 
@@ -224,6 +229,9 @@ impl RaftHandle {
             retention: retention.clone(),
             contact: Contact::new(settings.required_level.clone()),
             heartbeat: Duration::from_millis(settings.heartbeat_ms),
+            heartbeat_timeout: settings
+                .silence_limit(heartbeat::HEARTBEAT_TIMEOUT)
+                .min(runtime::MESSAGE_TIMEOUT),
         };
         let contact = network.contact.clone();
         let (machine, checkpoints) =
@@ -303,7 +311,7 @@ impl RaftHandle {
         let metrics = metrics.borrow_watched();
         if metrics.state == ServerState::Leader {
             // New entries would wait until a majority is back.
-            return (!has_recent_quorum(&metrics, QUORUM_TIMEOUT)).then(|| {
+            return (!has_recent_quorum(&metrics, self.settings.silence_limit(QUORUM_TIMEOUT))).then(|| {
                 ErrorCode::NoLeader.because("the leader has no contact with a majority of the namenodes")
             });
         }

@@ -27,7 +27,7 @@ use tonic::{Code, Status};
 use super::append_link::AppendLink;
 use super::append_stream::{merge_commits, pace_commits};
 use super::contact::Contact;
-use super::heartbeat::{Answer, HEARTBEAT_TIMEOUT, Heartbeats};
+use super::heartbeat::{Answer, Heartbeats};
 use super::retention::Retention;
 use super::runtime::MESSAGE_TIMEOUT;
 use super::snapshot::{Content, Snapshot};
@@ -36,13 +36,14 @@ use super::types::{SnapshotHead, Types, Vote, VoteMessage};
 use crate::disk_space::DiskSpace;
 use crate::membership::peer_client;
 
-/// Timeout of a message with entries, in addition to its transfer time: the receiver writes them to its disk.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of a message with entries, in addition to its transfer time: up to four round trips to open the stream and
+/// get the answer, and the receiver's fsync.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum timeout of a vote: the time for which the library campaigns, and until it campaigns again.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Minimum bandwidth of a link between members, in bytes per second. A message that takes longer times out
-/// and would be sent again for ever.
-const SLOWEST_LINK: u64 = 128 << 10;
+/// Minimum bandwidth to a member, in bytes per second: half of its share if four followers are behind 2 Mbit/s. This only
+/// bounds the wait for a member that is connected and hangs; the connection detects silence much earlier.
+const SLOWEST_LINK: u64 = 32 << 10;
 /// Maximum size of one encoded message in bytes: a batch with the largest command, and its envelope.
 pub const MESSAGE_LIMIT: usize = 2 * MAX_MESSAGE;
 
@@ -71,6 +72,8 @@ pub struct Network {
     pub contact: Contact,
     /// Interval between the leader's heartbeats.
     pub heartbeat: Duration,
+    /// Time after which one fails.
+    pub heartbeat_timeout: Duration,
 }
 
 /// A connection to one member.
@@ -105,7 +108,7 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &BasicNode) -> Peer {
         let peer = self.new_client(target, node).await;
-        Peer { heartbeats: Some(Heartbeats::new(self.heartbeat)), ..peer }
+        Peer { heartbeats: Some(Heartbeats::new(self.heartbeat, self.heartbeat_timeout)), ..peer }
     }
 }
 
@@ -227,6 +230,7 @@ impl Peer {
         let (client, message) = (self.client()?, self.envelope(request)?);
         let (term, target, contact) =
             (request.vote.leader_id.term, self.target, self.network.contact.clone());
+        let limit = self.network.heartbeat_timeout;
         Ok(move || -> BoxFuture<'static, Answer> {
             let (mut client, message, contact) = (client.clone(), message.clone(), contact.clone());
             Box::pin(async move {
@@ -235,7 +239,7 @@ impl Peer {
                         "this namenode no longer leads",
                     )));
                 }
-                answer(client.append_entries(message), HEARTBEAT_TIMEOUT, &contact, target).await
+                answer(client.append_entries(message), limit, &contact, target).await
             })
         })
     }
@@ -348,7 +352,7 @@ mod tests {
     #[test]
     fn a_long_message_of_entries_has_the_time_that_a_slow_link_takes() {
         assert_eq!(append_limit(0), APPEND_TIMEOUT);
-        assert_eq!(append_limit(2 << 20), APPEND_TIMEOUT + Duration::from_secs(16));
-        assert!(append_limit(MESSAGE_LIMIT) < Duration::from_secs(150));
+        assert_eq!(append_limit(2 << 20), APPEND_TIMEOUT + Duration::from_secs(64));
+        assert!(append_limit(MESSAGE_LIMIT) < Duration::from_secs(600));
     }
 }
