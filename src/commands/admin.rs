@@ -1,6 +1,7 @@
 //! `cairn admin`: changes the namenode group, finalizes upgrades, and starts scrubs.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use cairn_cli::client::Client;
@@ -19,6 +20,11 @@ use clap::{Args, Subcommand};
 use control::membership_request::Action;
 
 use super::node::resolve;
+
+/// Time that a namenode has to take over the leadership.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between two checks of whether it has.
+const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Commands of `cairn admin`.
 #[derive(Subcommand)]
@@ -155,9 +161,25 @@ fn check_old_leader(namenodes: &[NamenodeInfo], removed: u64) -> Result<()> {
     Ok(())
 }
 
-/// Transfers leadership to a namenode.
+/// Transfers leadership to a namenode, and waits until it leads.
 pub async fn transfer_leader(client: Client, args: Namenode) -> Result<()> {
-    change(&client, Action::TransferLeader, args.id(&client).await?).await.map(drop).map_err(refusal)
+    let id = args.id(&client).await?;
+    change(&client, Action::TransferLeader, id).await.map_err(refusal)?;
+
+    // The leader has only started an election, which another namenode may win.
+    let deadline = Instant::now() + TRANSFER_TIMEOUT;
+    loop {
+        let namenodes = client.cluster().status().await.map_err(refusal)?.namenodes;
+        if namenodes.iter().any(|node| node.leader && node.id == id) {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            bail!(
+                "the leadership is not transferred: namenode {id} has not won the election; check its disk and its log"
+            );
+        }
+        tokio::time::sleep(TRANSFER_POLL_INTERVAL).await;
+    }
 }
 
 /// Raises the cluster's feature level to that of its namenodes.
