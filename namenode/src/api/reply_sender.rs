@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use cairn_proto::ErrorCode;
-use cairn_proto::control::{Pace, ReplyBatch, reply};
+use cairn_proto::control::{Pace, Reply, ReplyBatch, reply};
 use cairn_proto::fs;
-use cairn_proto::limits::MAX_BATCH_CALLS;
+use cairn_proto::limits::{MAX_BATCH_CALLS, MAX_MESSAGE};
 use prost::Message;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -81,6 +81,18 @@ async fn invalidated(leases: Option<&Arc<LeaseStream>>) {
     }
 }
 
+/// Replaces an answer that the client cannot decode by an error. It would break the stream, with all other calls on it.
+fn refuse_oversized(reply: &mut Reply) {
+    if let Some(reply::Result::Answer(answer)) = &mut reply.result
+        && answer.encoded_len() > MAX_MESSAGE
+    {
+        let error =
+            ErrorCode::TooLarge.because("the answer exceeds the message limit; ask for a smaller page");
+        answer.result = Some(fs::answer::Result::Error(error.into()));
+        reply.lease = None;
+    }
+}
+
 impl Sender {
     fn add(&mut self, node_state: &NodeState, message: Outgoing) {
         match message {
@@ -96,6 +108,7 @@ impl Sender {
                 if let Some(pace) = pace {
                     self.add_pace(pace);
                 }
+                refuse_oversized(&mut reply);
                 if let Some(until) = until {
                     return self.held.hold(reply, until);
                 }
@@ -130,5 +143,21 @@ impl Sender {
             leases.add_to(&mut batch);
         }
         Some(batch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_oversized_answer_becomes_an_error_of_its_call() {
+        for (bytes, is_refused) in [(MAX_MESSAGE / 2, false), (MAX_MESSAGE, true)] {
+            let answer = fs::Answer { result: Some(fs::answer::Result::Bytes(vec![0u8; bytes].into())) };
+            let mut reply = Reply { result: Some(reply::Result::Answer(answer)), ..Reply::default() };
+            refuse_oversized(&mut reply);
+            let Some(reply::Result::Answer(answer)) = reply.result else { panic!("no answer") };
+            assert_eq!(matches!(answer.result, Some(fs::answer::Result::Error(_))), is_refused);
+        }
     }
 }

@@ -18,6 +18,8 @@ use crate::store::{StoreError, View};
 
 /// Maximum size of the extras in one page, in bytes.
 const MAX_EXTRAS_BYTES: usize = 2 << 20;
+/// Size of the values at which a page ends, in bytes.
+const MAX_VALUES_BYTES: usize = 1 << 20;
 
 /// Answers like `Access`.
 pub(super) fn access(view: &dyn View, cred: &Cred, request: &AccessWithXattr) -> ApplyResult<answer::Result> {
@@ -30,16 +32,21 @@ pub(super) fn access(view: &dyn View, cred: &Cred, request: &AccessWithXattr) ->
     Ok(answer::Result::AttrWithXattr(AttrWithXattr { attr, value }))
 }
 
-/// Adds the values of an attribute to a page of a directory.
+/// Adds the values of an attribute to a page of a directory, and shortens the page if they are large.
 pub(super) fn list(
     view: &dyn View,
     cred: &Cred,
     request: &ListWithXattr,
-    listing: Listing,
+    mut listing: Listing,
 ) -> ApplyResult<answer::Result> {
     let mut values = Vec::with_capacity(listing.entries.len());
     let (mut extras, mut room) = (Vec::new(), request.all.then_some(MAX_EXTRAS_BYTES));
+    let mut values_bytes = 0;
     for entry in &listing.entries {
+        if values_bytes >= MAX_VALUES_BYTES {
+            listing.end = false;
+            break;
+        }
         let id = entry.attr.unwrap_or_default().inode;
         let Some(inode) = records::inode(view, id)? else {
             values.push(Default::default());
@@ -56,6 +63,7 @@ pub(super) fn list(
             FileKind::File | FileKind::Directory => readable_value(view, cred, &found, &request.name)?,
             _ => None,
         };
+        values_bytes += value.as_ref().map_or(0, Vec::len);
         values.push(value.unwrap_or_default().into());
         if let Some(left) = room {
             let of_entry = extras_of(view, cred, &found)?;
@@ -63,6 +71,7 @@ pub(super) fn list(
             extras.extend(room.map(|_| of_entry));
         }
     }
+    listing.entries.truncate(values.len());
     Ok(answer::Result::ListingWithXattr(ListingWithXattr { listing: Some(listing), values, extras }))
 }
 
