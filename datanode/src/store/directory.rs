@@ -542,6 +542,10 @@ impl Directory {
     /// Allocates blocks for a range that is about to be written, and leaves the file's length alone. False: the file
     /// system cannot do that.
     pub(super) fn preallocate(&self, file: &dyn DiskFile, offset: u64, length: u64) -> Result<bool> {
+        // Btrfs would keep a whole grant for one small file, and ZFS would show it as free to the next writer.
+        if file.is_copy_on_write() {
+            return Ok(false);
+        }
         match file.preallocate(offset, length) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(false),
             allocated => self.check_io(allocated, "fallocate").map(|()| true),

@@ -180,6 +180,11 @@ impl DiskFile for WatchedFile {
         self.file.preallocate(offset, length)
     }
 
+    fn is_copy_on_write(&self) -> bool {
+        let _guard = self.detector.begin("statfs");
+        self.file.is_copy_on_write()
+    }
+
     fn start_writeback(&self, offset: u64, length: u64) {
         let _guard = self.detector.begin("sync_file_range");
         self.file.start_writeback(offset, length);

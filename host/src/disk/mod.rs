@@ -146,6 +146,12 @@ pub trait DiskFile: Debug + Send + Sync {
     /// length frees the blocks beyond it. Fails with `Unsupported` if the file system cannot do that.
     fn preallocate(&self, offset: u64, length: u64) -> io::Result<()>;
 
+    /// Whether the file system is copy-on-write, and so breaks the promises of [`DiskFile::preallocate`]: Btrfs frees
+    /// no part of an extent while another part is in use, and ZFS reports success without allocating.
+    fn is_copy_on_write(&self) -> bool {
+        false
+    }
+
     /// Hint to start writing a range to the disk, so that the next sync does not find it all in memory. Does not wait.
     /// A `length` of 0 reaches to the end of the file.
     fn start_writeback(&self, offset: u64, length: u64);

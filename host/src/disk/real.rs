@@ -9,13 +9,19 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::fs::{Advice, FallocateFlags, StatVfs, fadvise, fallocate, statvfs};
+use rustix::fs::{Advice, FallocateFlags, StatVfs, fadvise, fallocate, fstatfs, statvfs};
 use rustix::io::{Errno, retry_on_intr};
 
 use super::{Access, Disk, DiskFile, DiskLock, FileType, Handle, Space};
 
 /// Length of one advice to read ahead. Linux ignores what exceeds both `max_sectors_kb` and `read_ahead_kb` of the device.
 const ADVICE_BYTES: u64 = 512 << 10;
+
+/// The types of copy-on-write file systems in statfs(2).
+const COPY_ON_WRITE: [u32; 2] = [
+    0x9123_683e, // Btrfs
+    0x2fc1_2fc1, // ZFS
+];
 
 /// The machine's own file systems.
 #[derive(Debug, Clone, Copy, Default)]
@@ -151,6 +157,10 @@ impl DiskFile for File {
             Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Err(io::ErrorKind::Unsupported.into()),
             allocated => Ok(allocated?),
         }
+    }
+
+    fn is_copy_on_write(&self) -> bool {
+        fstatfs(self).is_ok_and(|found| COPY_ON_WRITE.contains(&(found.f_type as u32)))
     }
 
     fn start_writeback(&self, offset: u64, length: u64) {

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use cairn_cli::exit::io_text;
 use cairn_cli::output;
-use cairn_host::disk::Space;
+use cairn_host::disk::{DiskFile, Space};
+use cairn_host::mountinfo;
 use cairn_ops::health_code::HealthCode;
 use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
 
@@ -69,6 +70,9 @@ struct Disk {
     total: u64,
     available: u64,
     in_memory: bool,
+    /// Type of the file system, as mount(8) shows it.
+    file_system: Option<String>,
+    is_copy_on_write: bool,
     /// Time to make a small file durable.
     sync: Result<Duration, String>,
 }
@@ -126,7 +130,21 @@ fn examine_usable(path: &Path) -> State {
     };
     // A datanode would report data in a file system in memory as durable.
     let kind: Option<FsType> = statfs(path).ok().map(|about| about.filesystem_type());
-    State::Usable(Disk { device, total, available, in_memory: kind == Some(TMPFS_MAGIC), sync })
+    State::Usable(Disk {
+        device,
+        total,
+        available,
+        in_memory: kind == Some(TMPFS_MAGIC),
+        file_system: file_system(path),
+        is_copy_on_write: file.is_copy_on_write(),
+        sync,
+    })
+}
+
+/// Returns the type of the file system that contains `path`.
+fn file_system(path: &Path) -> Option<String> {
+    let real = fs::canonicalize(path).ok()?;
+    real.ancestors().find_map(mountinfo::mounted_at).map(|mount| mount.kind)
 }
 
 /// Returns the shortest of a few syncs.
@@ -181,6 +199,20 @@ fn check_disk(path: &Path, disk: &Disk, purpose: Purpose, findings: &mut Finding
         Err(_) if disk.available == 0 => Duration::ZERO,
         Err(why) => return findings.fail(role, HealthCode::SyncFails, format!("{path}: fsync fails: {why}")),
     };
+    if let Some(name) = &disk.file_system {
+        let consequence = match (role, name.as_str()) {
+            ("datanode", _) if disk.is_copy_on_write => {
+                ", which is copy-on-write: other programs and its snapshots can take the space of accepted writes"
+            }
+            ("datanode", "ext4" | "xfs") => ": the space of accepted writes is allocated in advance",
+            ("namenode", "zfs") => {
+                ", which allocates nothing in advance: other programs can take the reserve"
+            }
+            _ => "",
+        };
+        findings.fine(role, format!("{path}: on {name}{consequence}"));
+    }
+
     let wrong = findings.wrong();
     if disk.in_memory {
         findings.warn(role, HealthCode::DirectoryInMemory, format!("{path}: in memory, not on a disk"));
@@ -226,7 +258,15 @@ mod tests {
 
     fn disk() -> Disk {
         let sync = Ok(Duration::from_millis(2));
-        Disk { device: 1, total: 100 << 30, available: 50 << 30, in_memory: false, sync }
+        Disk {
+            device: 1,
+            total: 100 << 30,
+            available: 50 << 30,
+            in_memory: false,
+            file_system: Some("xfs".into()),
+            is_copy_on_write: false,
+            sync,
+        }
     }
 
     fn facts(path: &str, state: State) -> DirectoryFacts {
@@ -250,6 +290,20 @@ mod tests {
         assert_eq!(of(Disk { sync: slow, ..disk() }), [(Level::Warning, HealthCode::SyncSlow)]);
         let broken = Err("input/output error".into());
         assert_eq!(of(Disk { sync: broken, ..disk() }), [(Level::Failure, HealthCode::SyncFails)]);
+    }
+
+    #[test]
+    fn the_file_system_is_named_with_its_consequence_and_without_a_warning() {
+        let btrfs = Disk { file_system: Some("btrfs".into()), is_copy_on_write: true, ..disk() };
+        for (disk, text) in
+            [(disk(), "/a: on xfs: the space"), (btrfs, "/a: on btrfs, which is copy-on-write")]
+        {
+            let mut findings = Findings::default();
+            check(&[facts("/a", State::Usable(disk))], Purpose::datanode(0), &mut findings);
+            assert!(findings.render(false).contains(text), "{text}");
+            assert!(findings.codes().is_empty());
+        }
+        assert_eq!(file_system(Path::new("/proc/self")).as_deref(), Some("proc"));
     }
 
     #[test]
