@@ -52,6 +52,9 @@ pub struct Record {
     /// The limit of renewals.
     #[prost(uint64, tag = "7")]
     pub max_ms: u64,
+    /// When an open connection last reported that it outlives the token; 0: never.
+    #[prost(uint64, tag = "8")]
+    pub used_ms: u64,
 }
 
 impl Record {
@@ -89,6 +92,11 @@ impl Record {
             ))),
             None => Ok(self),
         }
+    }
+
+    /// Returns the time since both the token's end and its last reported use.
+    fn idle_time(&self, now_ms: u64) -> Duration {
+        Duration::from_millis(now_ms.saturating_sub(self.expires_ms.max(self.used_ms)))
     }
 
     fn renewed(self, user: &str, now_ms: u64, interval: Duration) -> Result<Record> {
@@ -153,6 +161,19 @@ impl Tokens {
         self.load(identifier).await?.valid_at(now_ms())
     }
 
+    /// Fails if the token of an open connection was cancelled. Keeps the record of an expired one from the sweep,
+    /// because its removal is what cancels a token, also when the user is revoked.
+    pub async fn keep_in_use(&self, identifier: &[u8]) -> Result<()> {
+        let record = self.load(identifier).await?;
+        let used_ms = now_ms();
+        if record.idle_time(used_ms) > SWEEP_INTERVAL / 2 {
+            let used = Record { used_ms, ..record };
+            // After an error, as in safe mode, the next check tries again.
+            let _ = self.cluster.set_xattr(&self.root, used.store(place(identifier))).await;
+        }
+        Ok(())
+    }
+
     /// Returns the record of a valid token that came with its password.
     pub async fn verify(&self, token: &Token) -> Result<Record> {
         self.load_genuine(token).await?.valid_at(now_ms())
@@ -179,15 +200,26 @@ impl Tokens {
     /// Removes expired tokens for as long as the future is polled.
     pub async fn sweep(&self) {
         loop {
-            let limit_ms = now_ms().saturating_sub(milliseconds(SWEEP_INTERVAL));
-            if let Err(error) =
-                delegation_tokens::remove(&self.cluster, &self.root, |token| token.expires_ms < limit_ms)
-                    .await
-            {
+            if let Err(error) = self.remove_idle(now_ms()).await {
                 tracing::warn!(%error, "expired delegation tokens not removed; retrying in an hour");
             }
             tokio::time::sleep(SWEEP_INTERVAL).await;
         }
+    }
+
+    async fn remove_idle(&self, now_ms: u64) -> cairn_proto::Result<()> {
+        let limit_ms = now_ms.saturating_sub(milliseconds(SWEEP_INTERVAL));
+        let expired =
+            delegation_tokens::find(&self.cluster, &self.root, |token| token.expires_ms < limit_ms).await?;
+        for file in expired {
+            let ask = Access { at: Some(file.clone()), follow: false, mask: 0 };
+            let found = if_exists(self.cluster.access_with_xattr(&self.root, ask, HDFS_TOKEN.into()).await)?;
+            let record = found.and_then(|(_, value)| Record::decode(value?).ok());
+            if record.is_none_or(|record| record.idle_time(now_ms) > SWEEP_INTERVAL) {
+                if_exists(self.cluster.unlink(&self.root, file).await)?;
+            }
+        }
+        Ok(())
     }
 
     async fn load(&self, identifier: &[u8]) -> Result<Record> {
@@ -277,6 +309,15 @@ mod tests {
         assert!(!record.is_signed(&[2; 32], b"a") && !record.is_signed(&[1; 32], b"b"));
         record.owner = "hdfs".into();
         assert!(!record.is_signed(&[1; 32], b"a"));
+    }
+
+    #[test]
+    fn the_use_of_an_expired_token_delays_its_removal_and_allows_no_login() {
+        let record = Record { expires_ms: 100, ..Record::default() };
+        assert_eq!([50, 900].map(|now_ms| record.idle_time(now_ms).as_millis()), [0, 800]);
+        let used = Record { used_ms: 900, ..record };
+        assert_eq!(used.idle_time(950).as_millis(), 50);
+        assert!(used.valid_at(900).is_err());
     }
 
     #[test]

@@ -21,7 +21,7 @@ use crate::users::Users;
 
 /// The name of the server in logins with a token.
 const TOKEN_REALM: &str = "default";
-/// Time for which a connection may outlive its token.
+/// Time for which a connection may outlive the cancellation of its token.
 const TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The size of wrapped messages that clients are asked for, 64 KiB.
 const BUFFER_SIZE: [u8; 3] = [1, 0, 0];
@@ -48,13 +48,13 @@ impl Authenticated<'_> {
         }
     }
 
-    /// Fails if the client's token was cancelled or has expired.
+    /// Fails if the client's token was cancelled. As in HDFS, its expiry only prevents new logins.
     pub async fn check(&mut self) -> Result<()> {
         if let Some((identifier, checked)) = &mut self.token
             && checked.elapsed() >= TOKEN_CHECK_INTERVAL
         {
             *checked = Instant::now();
-            self.kerberos.tokens.find(identifier).await?;
+            self.kerberos.tokens.keep_in_use(identifier).await?;
         }
         Ok(())
     }
