@@ -132,3 +132,10 @@ pub fn revoked_serials(pem: &[u8]) -> Result<Vec<Vec<u8>>> {
     }
     Ok(serials)
 }
+
+/// Returns the number of the first revocation list of a text in PEM format.
+pub(crate) fn list_number(pem: &str) -> Option<u64> {
+    let der = CertificateRevocationListDer::from_pem_slice(pem.as_bytes()).ok()?;
+    let (_, list) = CertificateRevocationList::from_der(&der).ok()?;
+    u64::try_from(list.crl_number()?).ok()
+}

@@ -12,11 +12,14 @@ use rcgen::{
 };
 use time::OffsetDateTime;
 
-use crate::certificate::Certificate;
+use crate::certificate::{Certificate, list_number};
 use crate::{invalid, nanoseconds};
 
 /// Time by which certificates are valid before their creation, because clocks differ.
 pub(crate) const CLOCK_TOLERANCE: Duration = Duration::from_secs(3600);
+/// Further time by which a signer is valid before its creation. Unlike the certificates that it signs, it cannot be
+/// replaced after the correction of a clock that was ahead.
+const SIGNER_BACKDATING: Duration = Duration::from_secs(366 * 86_400);
 /// Life of a signer that the cluster makes for itself.
 pub const SIGNER_LIFE: Duration = Duration::from_secs(3650 * 86_400);
 
@@ -49,15 +52,18 @@ pub fn public_key(key: &str) -> Result<Vec<u8>> {
 pub fn create(name: &str, life: Duration, predecessor: Option<&Signer>, now_ns: i64) -> Result<Signer> {
     let key = KeyPair::generate().map_err(invalid)?;
     let mut params = CertificateParams::default();
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    // OpenSSL counts the cross-certificate of the successor as an intermediate.
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let serial = serial();
     // The serial number tells two authorities of the same name apart.
     params.distinguished_name = named(&format!("{name} authority {}", &serial.to_string()[..11]));
     params.serial_number = Some(serial);
     (params.not_before, params.not_after) = term(life, now_ns)?;
+    params.not_before -= SIGNER_BACKDATING;
     let mut signer = load(params.self_signed(&key).map_err(invalid)?.pem(), key.serialize_pem())?;
     if let Some(predecessor) = predecessor {
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.use_authority_key_identifier_extension = true;
         signer.cross_certificate = params.signed_by(&key, &issuer(predecessor)?).map_err(invalid)?.pem();
     }
@@ -120,10 +126,12 @@ pub fn revoke(
         reason_code: None,
         invalidity_date: None,
     };
+    // The list with the highest number counts, also after the clock was set back.
+    let next_number = list_number(&signer.revocation_list).map_or(0, |number| number.saturating_add(1));
     let params = CertificateRevocationListParams {
         this_update,
         next_update,
-        crl_number: SerialNumber::from(now_ns.max(0) as u64),
+        crl_number: SerialNumber::from(next_number.max(now_ns.max(0) as u64)),
         issuing_distribution_point: None,
         revoked_certs: signer.revoked.iter().map(entry).collect(),
         key_identifier_method: KeyIdMethod::Sha256,

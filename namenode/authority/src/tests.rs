@@ -16,7 +16,7 @@ use cairn_proto::fs::mutation::Op;
 use cairn_proto::fs::{self, Authority, ChangeAuthority, NamenodeInfo, TokenRole, outcome};
 
 use crate::administration::{Context, administer};
-use crate::certificate::{Certificate, revoked_serials};
+use crate::certificate::{Certificate, is_current, list_number, revoked_serials};
 use crate::token::JoinToken;
 use crate::{Decision, enrollment, renewal, signer};
 
@@ -434,4 +434,33 @@ fn renewals_keep_the_address_that_a_namenode_has_moved_to() {
     cluster.pass(LIFE_S * 3 / 4);
     assert_eq!(cluster.renew(&mut new).unwrap().certificates.len(), 1);
     assert_eq!(read(&new).addresses, ["moved"]);
+}
+
+#[test]
+fn an_authority_that_was_made_with_a_clock_ahead_signs_after_the_correction() {
+    let mut cluster = Cluster::new();
+    let early = read(&cluster.issue_offline("cairn:node:h?roles=namenode"));
+    cluster.pass(-30 * 86_400);
+    assert!(!is_current(&early.issued, cluster.now_ns));
+    let new = cluster.view(|view| renewal::reissue(view, &early, cluster.now_ns)).unwrap();
+    assert!(is_current(&read(&new).issued, cluster.now_ns));
+}
+
+#[test]
+fn the_number_of_a_revocation_list_grows_when_the_clock_goes_back() {
+    let cluster = Cluster::new();
+    let mut signer = cluster.view(crate::authority).unwrap().signers.remove(0);
+    let [first, second] = [cluster.now_ns, cluster.now_ns / 2].map(|now_ns| {
+        signer::revoke(&mut signer, Vec::new(), now_ns).unwrap();
+        list_number(&signer.revocation_list).unwrap()
+    });
+    assert!(first < second);
+}
+
+#[test]
+fn the_path_length_of_an_authority_allows_the_cross_certificate_of_its_successor() {
+    let signer = Cluster::new().view(crate::authority).unwrap().signers.remove(0);
+    let der = read(&signer.certificate).der;
+    let (_, root) = x509_parser::parse_x509_certificate(&der).unwrap();
+    assert_eq!(root.basic_constraints().unwrap().unwrap().value.path_len_constraint, Some(1));
 }
