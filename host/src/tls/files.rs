@@ -18,6 +18,7 @@ use rustls_pki_types::pem::{self, PemObject};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::peer::CertificateIdentity;
+use super::pem_text::{private_key, without_bom};
 use super::verify::{ClientVerifier, ServerVerifier};
 
 /// File with the authority's certificate.
@@ -215,7 +216,7 @@ fn malformed(path: &Path) -> impl Fn(pem::Error) -> TlsError + '_ {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = fs::read(path).map_err(unreadable(path))?;
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(without_bom(&text).as_bytes()).collect();
     let found = found.map_err(malformed(path))?;
     if found.is_empty() {
         return Err(TlsError::Malformed(path.to_owned(), "there is no certificate in it".into()));
@@ -230,12 +231,12 @@ fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
         return Err(TlsError::Exposed(path.to_owned()));
     }
     let text = fs::read(path).map_err(unreadable(path))?;
-    PrivateKeyDer::from_pem_slice(&text).map_err(malformed(path))
+    private_key(&text).map_err(|why| TlsError::Malformed(path.to_owned(), why))
 }
 
 fn revoked(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
     match fs::read(path) {
-        Ok(text) => CertificateRevocationListDer::pem_slice_iter(&text)
+        Ok(text) => CertificateRevocationListDer::pem_slice_iter(without_bom(&text).as_bytes())
             .collect::<Result<Vec<_>, _>>()
             .map_err(malformed(path)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

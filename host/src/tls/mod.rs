@@ -9,6 +9,7 @@ mod failure;
 pub mod files;
 mod network;
 pub mod peer;
+pub mod pem_text;
 pub mod reloaded;
 mod revalidate;
 pub mod right;

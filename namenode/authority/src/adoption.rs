@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use cairn_host::tls::files::{CA, CERTIFICATE, REVOKED};
+use cairn_host::tls::pem_text::without_bom;
 use cairn_proto::fs::{Authority, ChangeAuthority, Holder, Issued, Signer, Token};
 use cairn_proto::{Error, ErrorCode, Result};
 
@@ -58,7 +59,7 @@ fn in_file(path: &Path) -> impl Fn(Error) -> Error {
 }
 
 fn read(path: &Path) -> Result<String> {
-    fs::read_to_string(path).map_err(|error| {
+    fs::read_to_string(path).map(|text| without_bom(text.as_bytes())).map_err(|error| {
         let code = if error.kind() == io::ErrorKind::NotFound { ErrorCode::NotFound } else { ErrorCode::Io };
         code.because(format!("cannot read {}: {error}", path.display()))
     })

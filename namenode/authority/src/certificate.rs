@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use cairn_host::tls::peer::CertificateIdentity;
+use cairn_host::tls::pem_text::without_bom;
 use cairn_proto::Result;
 use cairn_proto::fs::Issued;
 use rustls_pki_types::pem::PemObject;
@@ -39,7 +40,7 @@ impl Certificate {
         let parse = |der: std::result::Result<_, _>| {
             Certificate::parse(&der.map_err(|error| invalid(format!("not in PEM format: {error}")))?)
         };
-        CertificateDer::pem_slice_iter(pem).map(parse).collect()
+        CertificateDer::pem_slice_iter(without_bom(pem).as_bytes()).map(parse).collect()
     }
 
     /// Reads the first one.
@@ -125,7 +126,7 @@ fn address(name: &GeneralName<'_>) -> Option<String> {
 /// Returns the serial numbers in all revocation lists of a text in PEM format.
 pub fn revoked_serials(pem: &[u8]) -> Result<Vec<Vec<u8>>> {
     let mut serials = Vec::new();
-    for der in CertificateRevocationListDer::pem_slice_iter(pem) {
+    for der in CertificateRevocationListDer::pem_slice_iter(without_bom(pem).as_bytes()) {
         let der = der.map_err(invalid)?;
         let (_, list) = CertificateRevocationList::from_der(&der).map_err(invalid)?;
         serials.extend(list.iter_revoked_certificates().map(|entry| entry.raw_serial().to_vec()));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cairn_host::tls::peer::{CertificateIdentity, Kind};
+use cairn_host::tls::pem_text::private_key;
 use cairn_proto::Result;
 use cairn_proto::fs::{Issued, Signer};
 use rcgen::{
@@ -45,7 +46,9 @@ pub fn new_key() -> Result<String> {
 
 /// Returns the public part of a private key in PEM format.
 pub fn public_key(key: &str) -> Result<Vec<u8>> {
-    Ok(KeyPair::from_pem(key).map_err(invalid)?.subject_public_key_info())
+    let explain =
+        |error: rcgen::Error| private_key(key.as_bytes()).err().map_or_else(|| invalid(error), invalid);
+    Ok(KeyPair::from_pem(key).map_err(explain)?.subject_public_key_info())
 }
 
 /// Makes a signer. Its certificates are also accepted by who trusts only `predecessor`.
