@@ -1,6 +1,9 @@
 //! The directory that turns TLS on: the authority's certificate, the process's own certificate with its key,
 //! and the revocation list.
 
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 use std::fs;
 use std::io;
@@ -19,6 +22,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::peer::CertificateIdentity;
 use super::pem_text::{private_key, without_bom};
+use super::revocation_lists;
 use super::verify::{ClientVerifier, ServerVerifier};
 
 /// File with the authority's certificate.
@@ -101,6 +105,7 @@ pub(super) struct Loaded {
     pub(super) http: Arc<ServerConfig>,
     /// Verifies the certificates of clients, and logs nothing.
     pub(super) client_verifier: Arc<dyn ClientCertVerifier>,
+    revoked: Vec<CertificateRevocationListDer<'static>>,
 }
 
 /// Returns the paths of the files in `dir`.
@@ -108,8 +113,8 @@ pub(super) fn paths(dir: &Path) -> Vec<PathBuf> {
     [CA, CERTIFICATE, KEY, REVOKED].map(|name| dir.join(name)).to_vec()
 }
 
-/// Reads and checks the files in `dir`.
-pub(super) fn load(dir: &Path) -> Result<Loaded, TlsError> {
+/// Reads and checks the files in `dir`, which replace the `earlier` ones.
+pub(super) fn load(dir: &Path, earlier: Option<&Loaded>) -> Result<Loaded, TlsError> {
     let (ca_path, certificate_path, key_path) = (dir.join(CA), dir.join(CERTIFICATE), dir.join(KEY));
     let provider = Arc::new(provider());
     let mut roots = RootCertStore::empty();
@@ -121,7 +126,11 @@ pub(super) fn load(dir: &Path) -> Result<Loaded, TlsError> {
     let roots = Arc::new(roots);
     let chain = certificates(&certificate_path)?;
     let key = key(&key_path)?;
-    let revoked = revoked(&dir.join(REVOKED))?;
+    let revoked = revocation_lists::in_force(
+        revoked(&dir.join(REVOKED))?,
+        earlier.map(|earlier| earlier.revoked.as_slice()).unwrap_or_default(),
+        &[authorities.as_slice(), chain.as_slice()].concat(),
+    );
 
     let bad_list = |error: &dyn fmt::Display| TlsError::Malformed(dir.join(REVOKED), error.to_string());
     let clients = || WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
@@ -130,7 +139,7 @@ pub(super) fn load(dir: &Path) -> Result<Loaded, TlsError> {
     let lenient = clients().with_crls(revoked.clone()).allow_unknown_revocation_status();
     let lenient = lenient.allow_unauthenticated().build().map_err(|error| bad_list(&error))?;
     let servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone());
-    let servers = servers.with_crls(revoked).allow_unknown_revocation_status().build();
+    let servers = servers.with_crls(revoked.clone()).allow_unknown_revocation_status().build();
     let servers = servers.map_err(|error| bad_list(&error))?;
 
     let peer = check_own(&certificate_path, &chain, &*strict)?;
@@ -161,7 +170,7 @@ pub(super) fn load(dir: &Path) -> Result<Loaded, TlsError> {
     client.resumption = Resumption::disabled();
     let (client, server, http) = (Arc::new(client), Arc::new(server), Arc::new(http));
     let ends_ns = ends_ns(&chain[0], &authorities).unwrap_or((i64::MAX, i64::MAX));
-    Ok(Loaded { peer, ends_ns, client, server, open: Arc::new(open), http, client_verifier: strict })
+    Ok(Loaded { peer, ends_ns, client, server, open: Arc::new(open), http, client_verifier: strict, revoked })
 }
 
 fn ends_ns(own: &CertificateDer<'_>, authorities: &[CertificateDer<'_>]) -> Option<(i64, i64)> {

@@ -12,6 +12,7 @@ pub mod peer;
 pub mod pem_text;
 pub mod reloaded;
 mod revalidate;
+mod revocation_lists;
 pub mod right;
 mod session;
 mod stranger;
@@ -46,7 +47,8 @@ struct Shared {
 impl Tls {
     /// Reads the directory, and checks that peers will accept its certificate.
     pub fn load(dir: &Path) -> Result<Tls, TlsError> {
-        let files = Reloaded::load(dir, files::paths, files::load)?;
+        let files = Reloaded::load(dir, files::paths, |dir| files::load(dir, None))?;
+        let files = files.with_reload(|dir, earlier| files::load(dir, Some(earlier)));
         Ok(Tls(Arc::new(Shared { files, admits_strangers: AtomicBool::new(false) })))
     }
 

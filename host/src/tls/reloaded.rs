@@ -12,12 +12,16 @@ use parking_lot::{Mutex, MutexGuard};
 /// Minimum time between two checks of the files for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Loads a directory again, given what is in use.
+pub(super) type Reload<T, E> = fn(&Path, &T) -> Result<T, E>;
+
 /// Certificates from a directory, in the form that `load` returns. They are loaded again after the files have changed.
 #[derive(Debug)]
 pub struct Reloaded<T, E> {
     dir: PathBuf,
     files: fn(&Path) -> Vec<PathBuf>,
     load: fn(&Path) -> Result<T, E>,
+    reload: Option<Reload<T, E>>,
     state: Mutex<State<T>>,
 }
 
@@ -57,7 +61,12 @@ impl<T, E: fmt::Display> Reloaded<T, E> {
             has_failed: false,
             checked: Instant::now(),
         });
-        Ok(Reloaded { dir: absolute, files, load, state })
+        Ok(Reloaded { dir: absolute, files, load, reload: None, state })
+    }
+
+    /// Loads changed files with `reload` from now on.
+    pub(super) fn with_reload(self, reload: Reload<T, E>) -> Reloaded<T, E> {
+        Reloaded { reload: Some(reload), ..self }
     }
 
     /// Returns the directory.
@@ -90,7 +99,10 @@ impl<T, E: fmt::Display> Reloaded<T, E> {
         if is_retry && !state.has_failed {
             return;
         }
-        let loaded = (self.load)(&self.dir);
+        let loaded = match self.reload {
+            Some(reload) => reload(&self.dir, &state.loaded),
+            None => (self.load)(&self.dir),
+        };
         (state.stamps, state.has_failed) = (stamps, loaded.is_err());
         match loaded {
             Ok(loaded) => {

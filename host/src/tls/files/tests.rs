@@ -1,0 +1,93 @@
+//! A directory of certificates through a rotation of its authority.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use rcgen::{
+    BasicConstraints, Certificate, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer,
+    KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType, SerialNumber, date_time_ymd,
+};
+use rustls::pki_types::UnixTime;
+
+use super::{CA, CERTIFICATE, KEY, Loaded, REVOKED, load};
+
+struct Authority {
+    params: CertificateParams,
+    key: KeyPair,
+}
+
+impl Authority {
+    fn new(name: &str) -> Authority {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        Authority { params, key: KeyPair::generate().unwrap() }
+    }
+
+    fn pem(&self) -> String {
+        self.params.self_signed(&self.key).unwrap().pem()
+    }
+
+    fn issuer(&self) -> Issuer<'_, &KeyPair> {
+        Issuer::from_params(&self.params, &self.key)
+    }
+
+    fn issue(&self, key: &KeyPair, serial: u64) -> Certificate {
+        let mut params = CertificateParams::default();
+        params.subject_alt_names.push(SanType::URI("cairn:node:h?roles=datanode".try_into().unwrap()));
+        params.serial_number = Some(SerialNumber::from(serial));
+        params.signed_by(key, &self.issuer()).unwrap()
+    }
+
+    /// Returns the list with this number, which revokes one certificate.
+    fn list(&self, number: u64, serial: u64) -> String {
+        let params = CertificateRevocationListParams {
+            this_update: date_time_ymd(2020, 1, 1),
+            next_update: date_time_ymd(2120, 1, 1),
+            crl_number: SerialNumber::from(number),
+            issuing_distribution_point: None,
+            revoked_certs: vec![RevokedCertParams {
+                serial_number: SerialNumber::from(serial),
+                revocation_time: date_time_ymd(2020, 1, 1),
+                reason_code: None,
+                invalidity_date: None,
+            }],
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        params.signed_by(&self.issuer()).unwrap().pem().unwrap()
+    }
+}
+
+fn loaded(key: &KeyPair, trusted: &str, chain: &str, lists: &str, earlier: Option<&Loaded>) -> Loaded {
+    let dir = tempfile::tempdir().unwrap();
+    let key = key.serialize_pem();
+    for (name, text) in [(CA, trusted), (CERTIFICATE, chain), (REVOKED, lists), (KEY, key.as_str())] {
+        fs::write(dir.path().join(name), text).unwrap();
+    }
+    fs::set_permissions(dir.path().join(KEY), fs::Permissions::from_mode(0o600)).unwrap();
+    load(dir.path(), earlier).unwrap()
+}
+
+#[test]
+fn the_newest_revocation_list_of_an_authority_holds_until_it_is_retired() {
+    let [old, new] = ["old", "new"].map(Authority::new);
+    let key = KeyPair::generate().unwrap();
+    let both = [old.pem(), new.pem()].concat();
+    let own = new.issue(&key, 1).pem();
+    let peers = [old.issue(&key, 7), new.issue(&key, 8), old.issue(&key, 9)];
+    let accepted = |files: &Loaded| {
+        peers
+            .each_ref()
+            .map(|peer| files.client_verifier.verify_client_cert(peer.der(), &[], UnixTime::now()).is_ok())
+    };
+
+    let appended = loaded(&key, &both, &own, &[old.list(1, 6), old.list(2, 7)].join("\u{feff}"), None);
+    assert_eq!(accepted(&appended), [false, true, true]);
+
+    let overwritten = loaded(&key, &both, &own, &new.list(3, 8), Some(&appended));
+    assert_eq!(accepted(&overwritten), [false, false, true]);
+
+    let retired = loaded(&key, &new.pem(), &own, &new.list(3, 8), Some(&overwritten));
+    assert_eq!(retired.revoked.len(), 1);
+}
