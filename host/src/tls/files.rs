@@ -101,11 +101,38 @@ pub(super) struct Loaded {
     pub(super) server: Arc<ServerConfig>,
     /// As `server`, but clients need no certificate.
     pub(super) open: Arc<ServerConfig>,
-    /// For HTTP, where clients need no certificate.
-    pub(super) http: Arc<ServerConfig>,
+    http: Https,
+    /// The certificate from before a rotation, while other HTTP clients than ours would reject the new chain.
+    previous_http: Option<Https>,
     /// Verifies the certificates of clients, and logs nothing.
     pub(super) client_verifier: Arc<dyn ClientCertVerifier>,
     revoked: Vec<CertificateRevocationListDer<'static>>,
+}
+
+/// A certificate as it is served over HTTP, where clients need none.
+#[derive(Debug)]
+struct Https {
+    chain: Vec<CertificateDer<'static>>,
+    config: Arc<ServerConfig>,
+}
+
+impl Loaded {
+    /// Returns the configuration for HTTP.
+    pub(super) fn http(&self) -> Arc<ServerConfig> {
+        self.https_at(UnixTime::now()).config.clone()
+    }
+
+    /// Prefers the previous certificate until it expires, is revoked, or its authority is retired.
+    fn https_at(&self, now: UnixTime) -> &Https {
+        match &self.previous_http {
+            Some(previous @ Https { chain, .. })
+                if self.client_verifier.verify_client_cert(&chain[0], &chain[1..], now).is_ok() =>
+            {
+                previous
+            }
+            _ => &self.http,
+        }
+    }
 }
 
 /// Returns the paths of the files in `dir`.
@@ -144,22 +171,22 @@ pub(super) fn load(dir: &Path, earlier: Option<&Loaded>) -> Result<Loaded, TlsEr
 
     let peer = check_own(&certificate_path, &chain, &*strict)?;
     let invalid = |error: rustls::Error| TlsError::Malformed(key_path.clone(), error.to_string());
-    let serve = |verifier: Arc<dyn ClientCertVerifier>| -> Result<ServerConfig, TlsError> {
+    let serve = |verifier: Arc<dyn ClientCertVerifier>,
+                 chain: &[CertificateDer<'static>]|
+     -> Result<ServerConfig, TlsError> {
         let mut config = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&version::TLS13])
             .map_err(invalid)?
             .with_client_cert_verifier(verifier)
-            .with_single_cert(chain.clone(), key.clone_key())
+            .with_single_cert(chain.to_vec(), key.clone_key())
             .map_err(invalid)?;
         // Resumed sessions are not verified again: a revoked certificate would stay valid.
         config.send_tls13_tickets = 0;
         config.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(config)
     };
-    let open = serve(Arc::new(ClientVerifier(lenient)))?;
-    let mut http = open.clone();
-    http.alpn_protocols = vec![b"http/1.1".to_vec()];
-    let server = serve(Arc::new(ClientVerifier(strict.clone())))?;
+    let open = serve(Arc::new(ClientVerifier(lenient.clone())), &chain)?;
+    let server = serve(Arc::new(ClientVerifier(strict.clone())), &chain)?;
     let mut client = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&version::TLS13])
         .map_err(invalid)?
@@ -168,9 +195,46 @@ pub(super) fn load(dir: &Path, earlier: Option<&Loaded>) -> Result<Loaded, TlsEr
         .with_client_auth_cert(chain.clone(), key.clone_key())
         .map_err(invalid)?;
     client.resumption = Resumption::disabled();
-    let (client, server, http) = (Arc::new(client), Arc::new(server), Arc::new(http));
+    let (client, server) = (Arc::new(client), Arc::new(server));
+
+    // A renewal keeps the key, so the previous certificate can still be served.
+    let https = |chain: &[CertificateDer<'static>]| -> Result<Https, TlsError> {
+        let mut config = serve(Arc::new(ClientVerifier(lenient.clone())), chain)?;
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Ok(Https { chain: chain.to_vec(), config: Arc::new(config) })
+    };
+    let http = https(&chain)?;
+    let previous_http = earlier
+        .map(|earlier| &earlier.https_at(UnixTime::now()).chain)
+        .filter(|previous| {
+            exceeds_path_length(&chain, &authorities) && !exceeds_path_length(previous, &authorities)
+        })
+        .and_then(|previous| https(previous).ok());
+
     let ends_ns = ends_ns(&chain[0], &authorities).unwrap_or((i64::MAX, i64::MAX));
-    Ok(Loaded { peer, ends_ns, client, server, open: Arc::new(open), http, client_verifier: strict, revoked })
+    Ok(Loaded {
+        peer,
+        ends_ns,
+        client,
+        server,
+        open: Arc::new(open),
+        http,
+        previous_http,
+        client_verifier: strict,
+        revoked,
+    })
+}
+
+/// Whether the chain has a cross-certificate of an authority that allows none, as those that 0.3.0 and earlier have made.
+/// webpki ignores that limit of a root, but OpenSSL and Go do not.
+fn exceeds_path_length(chain: &[CertificateDer<'_>], authorities: &[CertificateDer<'_>]) -> bool {
+    let Some((_, cross)) = chain.get(1).and_then(|der| X509Certificate::from_der(der).ok()) else {
+        return false;
+    };
+    authorities.iter().filter_map(|der| X509Certificate::from_der(der).ok()).any(|(_, root)| {
+        let limit = root.basic_constraints().ok().flatten().and_then(|found| found.value.path_len_constraint);
+        limit == Some(0) && root.subject().as_raw() == cross.issuer().as_raw()
+    })
 }
 
 fn ends_ns(own: &CertificateDer<'_>, authorities: &[CertificateDer<'_>]) -> Option<(i64, i64)> {

@@ -94,7 +94,7 @@ impl Tls {
 
     /// Returns the configuration for HTTP: clients without a certificate are accepted, but have no identity.
     pub fn http(&self) -> Arc<ServerConfig> {
-        self.current().http.clone()
+        self.current().http()
     }
 
     fn current(&self) -> Arc<Loaded> {

@@ -91,3 +91,25 @@ fn the_newest_revocation_list_of_an_authority_holds_until_it_is_retired() {
     let retired = loaded(&key, &new.pem(), &own, &new.list(3, 8), Some(&overwritten));
     assert_eq!(retired.revoked.len(), 1);
 }
+
+#[test]
+fn https_keeps_its_certificate_while_an_authority_with_a_path_length_of_0_is_rotated() {
+    let [old, new] = ["old", "new"].map(Authority::new);
+    let key = KeyPair::generate().unwrap();
+    let both = [new.pem(), old.pem()].concat();
+    let [first, second] = [&old, &new].map(|authority| authority.issue(&key, 1));
+    let cross = new.params.signed_by(&new.key, &old.issuer()).unwrap();
+    let chain = [second.pem(), cross.pem()].concat();
+    let served = |files: &Loaded| files.https_at(UnixTime::now()).chain[0].clone();
+
+    let mut files = loaded(&key, &old.pem(), &first.pem(), "", None);
+    for _ in 0..2 {
+        files = loaded(&key, &both, &chain, "", Some(&files));
+        assert_eq!(&served(&files), first.der());
+    }
+
+    let revoked = loaded(&key, &both, &chain, &old.list(1, 1), Some(&files));
+    assert_eq!(&served(&revoked), second.der());
+    let retired = loaded(&key, &new.pem(), &chain, "", Some(&files));
+    assert_eq!(&served(&retired), second.der());
+}
