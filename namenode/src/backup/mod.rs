@@ -127,8 +127,9 @@ pub async fn send(
             let why = "metadata backup cancelled: the leader's disk has lost half of its room meanwhile; use a faster \
                        link or a scheduled backup, or enlarge the disk";
             tracing::warn!("{why}");
-            let part = MetadataPart { error: Some(ErrorCode::NoSpace.because(why).into()), ..MetadataPart::default() };
-            drop(tokio::time::timeout(RECEIVER_TIMEOUT, outgoing.send(Ok(part))).await);
+            // Clients look for an error in the first part only.
+            let cancelled = outgoing.send(Err(Status::resource_exhausted(why)));
+            drop(tokio::time::timeout(RECEIVER_TIMEOUT, cancelled).await);
         }
     }
 }
