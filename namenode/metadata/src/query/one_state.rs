@@ -1,6 +1,7 @@
 //! Answers queries about one state of the namespace: the current one, or that of a snapshot.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use cairn_proto::fs::query::Op;
@@ -11,6 +12,7 @@ use cairn_proto::fs::{
 use cairn_proto::limits::{MAX_LAYOUT_PAGE, MAX_LIST_PAGE};
 use cairn_proto::store::Dentry;
 use cairn_proto::{ErrorCode, path};
+use prost::Message;
 
 use crate::accounting::{limits, quota};
 use crate::check::fsck;
@@ -31,6 +33,8 @@ use crate::{events, key, schedule, settings, snapshot, trash, user_limits};
 const OPENED_EXTENTS: u32 = 64;
 /// Maximum number of names that one page of a listing examines.
 const MAX_EXAMINED_NAMES: usize = 65_536;
+/// Size of the chunks' descriptions at which a page of a layout ends, in bytes. The leader adds capabilities to them.
+const MAX_LAYOUT_CHUNK_BYTES: usize = 1 << 20;
 
 /// Answers a query about one state of the namespace.
 pub(crate) fn answer(view: &dyn View, cred: &Cred, query: &Query) -> ApplyResult<answer::Result> {
@@ -211,15 +215,26 @@ fn layout(view: &dyn View, cred: &Cred, request: &GetLayout) -> ApplyResult<answ
         if request.limit == 0 { MAX_LAYOUT_PAGE } else { request.limit.min(MAX_LAYOUT_PAGE) } as usize;
     let range = (request.offset, request.offset.saturating_add(request.length));
     let mut found = extents::touching(view, id, &inode, range, limit + 1)?;
-    let end = found.len() <= limit;
-    found.truncate(limit);
-    let ids: BTreeSet<u64> = found.iter().map(|extent| extent.chunk).collect();
-    let mut chunks = Vec::with_capacity(ids.len());
-    for chunk_id in ids {
-        let record = records::chunk(view, chunk_id)?
-            .ok_or_else(|| StoreError::Damaged(format!("an extent leads to missing chunk {chunk_id}")))?;
-        chunks.push(chunk::info(view, chunk_id, &record)?);
+
+    // The page ends by the number of extents, or by the size of their chunks' descriptions.
+    let (mut chunks, mut chunk_bytes, mut listed) = (BTreeMap::new(), 0, 0);
+    for chunk_id in found.iter().take(limit).map(|extent| extent.chunk) {
+        if let Entry::Vacant(place) = chunks.entry(chunk_id) {
+            if chunk_bytes >= MAX_LAYOUT_CHUNK_BYTES {
+                break;
+            }
+            let record = records::chunk(view, chunk_id)?
+                .ok_or_else(|| StoreError::Damaged(format!("an extent leads to missing chunk {chunk_id}")))?;
+            let info = chunk::info(view, chunk_id, &record)?;
+            chunk_bytes += info.encoded_len();
+            place.insert(info);
+        }
+        listed += 1;
     }
+    let end = listed == found.len();
+    found.truncate(listed);
+
+    let chunks = chunks.into_values().collect();
     let attr = records::attr(id, &inode);
     Ok(answer::Result::Layout(Layout { attr: Some(attr), extents: found, chunks, end }))
 }
