@@ -10,6 +10,7 @@
 mod atime;
 mod attr;
 mod attr_override;
+mod bind_mounts;
 mod credentials;
 mod device;
 mod directory;

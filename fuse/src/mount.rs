@@ -18,6 +18,7 @@ use futures::future::BoxFuture;
 use parking_lot::{Condvar, Mutex};
 use tokio::runtime::Handle;
 
+use crate::bind_mounts;
 use crate::credentials::ROOT;
 use crate::device::Device;
 use crate::device::attach::{attach, fixed_options};
@@ -137,15 +138,17 @@ pub(crate) fn start_tasks(mount: Arc<MountState>, passed_on: &[Bytes]) -> Arc<Mo
     mount
 }
 
-/// Starts the threads that read the kernel's requests.
+/// Starts the threads that read the kernel's requests, and the task that follows its table of mounts.
 pub(crate) fn start_threads(mount: Arc<MountState>) -> Result<MountHandle> {
     let runtime = Handle::current();
     let (mount_point, weak) = (mount.options.mount_point.clone(), Arc::downgrade(&mount));
     let last_paths = mount.last_paths.clone();
+    runtime.spawn(bind_mounts::follow(weak.clone()));
     let end = Arc::<SessionEnd>::default();
     let ended = end.clone();
     let session = move || {
         let served = serve(&mount, &runtime);
+        mount.bound_files.lock().clear();
         if !mount.is_idle() {
             runtime.block_on(mount.flush_all());
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cairn_engine::{Cluster, File};
+use cairn_engine::{Cluster, File, Handle};
 use cairn_proto::fs::{Attr, Cred, NodeRef};
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{Result, path};
@@ -51,6 +51,8 @@ pub(crate) struct MountState {
     pub directories: Directories,
     pub programs: Mutex<Programs>,
     pub locks: Locks,
+    /// See [`crate::bind_mounts`].
+    pub bound_files: Mutex<Vec<Handle>>,
 
     // Succession.
     pub ledger: Arc<Ledger>,
@@ -110,6 +112,7 @@ impl MountState {
             directories: Directories::after(fixed.successors),
             programs: Mutex::default(),
             locks: Locks::new(ledger.clone()),
+            bound_files: Mutex::default(),
             activity: Activity::default(),
             gone_files: Handles::after(fixed.successors),
             atimes: AtimeTracker::default(),

@@ -24,6 +24,7 @@ use super::entries::{
 use super::leave::restore_listings;
 use super::ledger::{Key, Ledger, Recorded};
 use super::replay_memory::{log_bytes, new_log, open_log};
+use crate::bind_mounts;
 use crate::device::attach::{clone_device, fixed_options};
 use crate::device::kernel::Kernel;
 use crate::device::{Device, Node};
@@ -71,6 +72,7 @@ pub struct Claim {
     inherited: Vec<u64>,
     /// By the number of their handle. Those that do not exist any more are missing.
     files: BTreeMap<u64, Handle>,
+    bound_files: Vec<Handle>,
 }
 
 impl Inheritance {
@@ -190,7 +192,9 @@ impl Inheritance {
             );
             return Err(ErrorCode::WrongCluster.because(detail));
         }
-        let mut succession = cluster.succession(self.files.iter().map(|(_, file)| file.inode).collect());
+        let bound = bind_mounts::find(&self.device, &self.mount).await;
+        let held = self.files.iter().map(|(_, file)| file.inode).chain(bound.iter().copied()).collect();
+        let mut succession = cluster.succession(held);
         let in_overwrite = self.files.iter().filter(|(_, file)| file.rewriter.is_some());
         succession.in_overwrite.extend(in_overwrite.map(|(_, file)| file.inode));
         let session = succession.session().await?;
@@ -237,7 +241,9 @@ impl Inheritance {
         };
         let opened = futures::stream::iter(self.files.clone()).map(open).buffer_unordered(OPENS_AT_ONCE);
         let files: Vec<_> = opened.try_collect().await?;
-        Ok(Claim { replay, has_new_losses, session, inherited, files: files.into_iter().flatten().collect() })
+        let files = files.into_iter().flatten().collect();
+        let bound_files = bind_mounts::open_all(cluster, bound).await?;
+        Ok(Claim { replay, has_new_losses, session, inherited, files, bound_files })
     }
 
     fn restore_losses(&self, cluster: &Cluster) {
@@ -317,7 +323,7 @@ impl Inheritance {
         claim: Claim,
         log_bytes: Option<u64>,
     ) -> Arc<MountState> {
-        let Claim { replay, has_new_losses, session, inherited, files } = claim;
+        let Claim { replay, has_new_losses, session, inherited, files, bound_files } = claim;
         self.conclude(&replay, has_new_losses);
         (self.mount.successors, self.mount.keeps_losses) = (self.mount.successors + 1, true);
         self.ledger.put([entries::MOUNT, 0, 0], &self.mount);
@@ -328,6 +334,7 @@ impl Inheritance {
         let mount =
             MountState::new(cluster, options, (self.device, &self.mount), self.ledger, self.is_in_doubt);
         mount.restore_files(&self.files, files);
+        *mount.bound_files.lock() = bound_files;
         for (key, entry) in self.directories {
             mount.directories.open.insert_as(key[1], mount.directory_handle(key[1], entry));
         }

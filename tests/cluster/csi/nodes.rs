@@ -11,6 +11,7 @@ use std::thread;
 use cairn_csi::spec::node_client::NodeClient;
 use cairn_csi::spec::{self, Mode};
 use cairn_host::fd_passing;
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tonic::Code;
@@ -26,6 +27,31 @@ fn stop(process: &Killed) {
 fn has_ended_well(process: &mut Killed) -> bool {
     wait_until("the end of a process", || process.0.try_wait().unwrap().is_some());
     process.0.wait().unwrap().success()
+}
+
+#[test]
+fn a_replaced_subpath_file_stays_readable_through_driver_upgrades() {
+    let Some(driver) = Driver::up() else { return };
+    let (_node, _first) = (driver.node(), driver.mounts("first"));
+    driver.cluster.ok(&["mkdir", "/app"]);
+    let volume = static_volume("app", "/app");
+    let pod = driver.attach(&volume, "pod");
+    let (config, bound) = (pod.join("config"), driver.dir.join("subpath"));
+    fs::write(&config, "old").unwrap();
+    fs::write(&bound, "").unwrap();
+    mount(Some(&config), &bound, None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
+
+    // A successor has seen the bind mount before it is ready.
+    let _second = driver.mounts("second");
+    fs::write(pod.join("edited"), "new").unwrap();
+    fs::rename(pod.join("edited"), &config).unwrap();
+    let _third = driver.mounts("third");
+
+    assert!(fs::symlink_metadata(&bound).unwrap().is_file());
+    assert_eq!(fs::read_to_string(&bound).unwrap(), "old");
+    assert_eq!(fs::read_to_string(&config).unwrap(), "new");
+    umount2(&bound, MntFlags::MNT_DETACH).unwrap();
+    driver.detach(&volume, "pod");
 }
 
 #[test]
