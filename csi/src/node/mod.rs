@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
 
+use self::kubelet::{DIRECTORY_ADVICE, KubeletDir};
 use crate::arguments::{self, Access, id_of, invalid, quoted};
 use crate::mount_table::{self, Mounted, real_path};
 use crate::mounts::{self, Staging};
@@ -45,7 +46,11 @@ pub struct Config {
 /// Serves the kubelet's calls until `stop` is true.
 pub async fn run(config: Config, readiness: &Readiness, stop: watch::Receiver<bool>) -> io::Result<()> {
     let Config { socket, node, mounts, registration } = config;
-    let service = Service { node, mounts, changes: Turns::default(), stats: Turns::default() };
+    let kubelet_dir = registration
+        .as_ref()
+        .and_then(|(dir, _)| dir.parent())
+        .map(|path| KubeletDir { path: path.into(), readiness: readiness.clone() });
+    let service = Service { node, mounts, kubelet_dir, changes: Turns::default(), stats: Turns::default() };
     let routes = Routes::new(IdentityServer::new(identity::Driver)).add_service(NodeServer::new(service));
     let calls = Socket::open(&socket)?.serve(routes, stop.clone());
     tracing::info!(socket = %socket.display(), "node ready");
@@ -53,16 +58,19 @@ pub async fn run(config: Config, readiness: &Readiness, stop: watch::Receiver<bo
         readiness.set(Ok(()));
         return calls.await;
     };
-    readiness.set(Err("the kubelet has not registered the driver yet".into()));
+    readiness.set(Err(format!("the kubelet has not registered the driver yet; {DIRECTORY_ADVICE}")));
     let registrar = RegistrationServer::new(kubelet::Registrar { endpoint, readiness: readiness.clone() });
     // The same name as the predecessor's: a kubelet forgets the driver when any socket of it is removed.
-    let socket = Socket::open(&dir.join(format!("{DRIVER_NAME}-reg.sock")))?;
+    let socket = Socket::open(&dir.join(format!("{DRIVER_NAME}-reg.sock")))
+        .map_err(|error| io::Error::other(format!("{error}; {DIRECTORY_ADVICE}")))?;
     tokio::try_join!(calls, socket.serve(Routes::new(registrar), stop)).map(drop)
 }
 
 struct Service {
     node: String,
     mounts: PathBuf,
+    /// Unknown without registration.
+    kubelet_dir: Option<KubeletDir>,
     /// By volume.
     changes: Turns,
     /// By volume, so that a mount that does not answer holds one thread.
@@ -70,6 +78,10 @@ struct Service {
 }
 
 impl Service {
+    fn check_visible(&self, path: &Path) -> Result<()> {
+        self.kubelet_dir.as_ref().map_or(Ok(()), |dir| dir.check(path))
+    }
+
     async fn is_dead(&self, volume: &str, dir: PathBuf) -> bool {
         let asked = self.stats.take(volume, blocking(move || Ok(statvfs(&dir).err())));
         matches!(tokio::time::timeout(STATS_TIMEOUT, asked).await, Ok(Ok(Some(Errno::ENOTCONN))))
@@ -125,6 +137,7 @@ impl Node for Service {
         let access = Access::on_node(request.volume_capability.as_ref(), &request.volume_context)?;
         let staging =
             staging(&request.volume_id, &request.staging_target_path, &access, &request.volume_context)?;
+        self.check_visible(&staging.dir)?;
         self.change(&request.volume_id, move || mounts::stage(&keepers, staging)).await
     }
 
@@ -132,6 +145,7 @@ impl Node for Service {
         let (spec::VolumeAtPath { volume_id, path }, keepers) = (request.into_inner(), self.mounts.clone());
         let volume_id = id_of("volume id", &volume_id)?;
         let dir = real_path("staging path", &path)?;
+        self.check_visible(&dir)?;
         self.change(&volume_id.clone(), move || mounts::unstage(&keepers, volume_id, dir)).await
     }
 
@@ -148,6 +162,7 @@ impl Node for Service {
         if target.starts_with(&staging.dir) || staging.dir.starts_with(&target) {
             return invalid("one of the target path and the staging path is within the other");
         }
+        self.check_visible(&target)?;
         let read_only = request.readonly || access.is_read_only();
         let publish = move || {
             // A kubelet stages a volume once, so a mount that has died since is replaced here.
@@ -162,6 +177,7 @@ impl Node for Service {
         let spec::VolumeAtPath { volume_id, path } = request.into_inner();
         let volume_id = id_of("volume id", &volume_id)?;
         let target = real_path("target path", &path)?;
+        self.check_visible(&target)?;
         // Once the pod is gone, the node may be shut down.
         let is_writable =
             matches!(mount_table::at(&target, &volume_id)?, Mounted::Volume(bound) if !bound.has("ro"));
