@@ -1,6 +1,6 @@
 #!/bin/sh
 # build.sh [NAME [PROGRAM]]: builds the image NAME (cairnfs) with Buildah, and pulls nothing. Without PROGRAM, it builds cairn first.
-# Needs buildah 1.27, busybox, fuse3 and strip(1). `buildah push` takes the image to a registry or into an archive.
+# Needs buildah 1.27, busybox, fuse3, libgssapi-krb5-2 and strip(1). `buildah push` takes the image to a registry or into an archive.
 set -eu
 here=$(dirname "$0")
 name=${1:-cairnfs} program=${2:-}
