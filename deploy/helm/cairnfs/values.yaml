@@ -99,6 +99,7 @@ csi:
   tag: ""
   # The directory of the cluster that has the volumes. It cannot change while there are any.
   root: /volumes
+  # The kubelet's --root-dir, exactly; a symbolic link to it does not work.
   kubeletDir: /var/lib/kubelet
   # With File, the kubelet changes the group of all files at the start of a pod with an fsGroup.
   fsGroupPolicy: None
@@ -127,8 +128,9 @@ storageClass:
   # Empty: none is made.
   name: cairnfs
   default: false
+  # To change this or `parameters` later, delete the StorageClass first. Existing volumes keep their values.
   reclaimPolicy: Delete
-  # `policy`, and `mode`, `uid` and `gid` of a new volume's directory; all as strings. Kubernetes lets none change later.
+  # `policy`, and `mode`, `uid` and `gid` of a new volume's directory; all as strings.
   parameters: {}
   mountOptions: []
 
@@ -137,6 +139,8 @@ clusterDomain: cluster.local
 listenAddress: 0.0.0.0
 # Has the API server reject unsafe changes, also without Helm. Takes effect with Kubernetes 1.30 or later.
 admissionPolicy: true
+# Adds a ResourceQuota for the critical priority classes, without which GKE rejects their pods.
+priorityQuota: true
 # Of init containers, sidecars, `steward` and `node`.
 auxiliaryResources:
   requests: {cpu: 5m, memory: 32Mi}

@@ -35,6 +35,13 @@ labels:
 {{ join "," .Values.external.namenodes | default (include "cairnfs.hosts" (list . "namenode" .Values.namenodes.replicas ":7400")) }}
 {{- end }}
 
+{{/* A quantity in whole bytes. The API server changes its spelling: 1.5Gi becomes 1536Mi. */}}
+{{- define "cairnfs.bytes" -}}
+{{- $number := regexFind "^[0-9.]+" . }}
+{{- $units := dict "m" 1e-3 "" 1 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 }}
+{{- mulf $number (get $units (trimPrefix $number .)) | int64 }}
+{{- end }}
+
 {{/* Second: a tag that overrides image.tag, or "". */}}
 {{- define "cairnfs.image" -}}
 {{- $top := first . -}}
