@@ -4,7 +4,8 @@ use std::ffi::{OsStr, OsString};
 use std::io::Read;
 use std::os::unix::ffi::OsStringExt;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
+use cairn_cli::exit::{self, Usage};
 use cairn_cli::path_error::At;
 use cairn_transfer::pattern::Effect;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
@@ -55,8 +56,17 @@ impl Filters {
                 patterns.push((filter.effect, value.clone()));
                 continue;
             }
-            let lines = lines_of(value, ends_with_zero)?.into_iter().filter(|line| !b"#;".contains(&line[0]));
-            patterns.extend(lines.map(|line| (filter.effect, OsString::from_vec(line))));
+            for line in lines_of(value, ends_with_zero)?.into_iter().filter(|line| !is_comment(line)) {
+                // Nobody sees the space, and the pattern would protect nothing from --delete.
+                if !ends_with_zero && line.ends_with(b" ") && !line.trim_ascii().is_empty() {
+                    bail!(Usage(format!(
+                        "{}: the pattern '{}' ends with a space; remove it, or write it as [ ]",
+                        exit::name(value),
+                        String::from_utf8_lossy(&line)
+                    )));
+                }
+                patterns.push((filter.effect, OsString::from_vec(line)));
+            }
         }
         Ok(patterns)
     }
@@ -70,6 +80,33 @@ pub fn lines_of(path: &OsStr, ends_with_zero: bool) -> Result<Vec<Vec<u8>>> {
     } else {
         text = std::fs::read(cairn_transfer::local::named_source(path)?).at(path)?;
     }
+    Ok(split_lines(&text, ends_with_zero).map_err(|why| Usage(format!("{}: {why}", exit::name(path))))?)
+}
+
+/// Whether rsync skips this line of a list.
+pub fn is_comment(line: &[u8]) -> bool {
+    matches!(line, [b'#' | b';', ..])
+}
+
+/// Converts UTF-16 to UTF-8. `unit` gives the byte order.
+fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>, &'static str> {
+    let units: Option<Vec<u16>> = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect();
+    let text = units.and_then(|units| String::from_utf16(&units).ok());
+    text.map(String::into_bytes).ok_or("the list is not valid UTF-16; save it as UTF-8")
+}
+
+fn split_lines(bytes: &[u8], ends_with_zero: bool) -> Result<Vec<Vec<u8>>, &'static str> {
+    // Programs on Windows begin a file with a byte order mark.
+    let text = match bytes {
+        [0xef, 0xbb, 0xbf, rest @ ..] => rest.to_vec(),
+        [0xff, 0xfe, rest @ ..] if !ends_with_zero => from_utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] if !ends_with_zero => from_utf16(rest, u16::from_be_bytes)?,
+        _ => bytes.to_vec(),
+    };
+    if !ends_with_zero && text.contains(&0) {
+        return Err("the list has zero bytes; save it as UTF-8, or use `sync -0` if they end its lines");
+    }
+
     let ends: &[u8] = if ends_with_zero { b"\0" } else { b"\r\n" };
     Ok(text.split(|byte| ends.contains(byte)).filter(|line| !line.is_empty()).map(Vec::from).collect())
 }
@@ -103,5 +140,22 @@ impl Args for Filters {
 
     fn augment_args_for_update(command: Command) -> Command {
         Filters::augment_args(command)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_from_windows_are_read_like_clean_ones() {
+        let text = "\u{feff}uploads/\r\n\r\nä\r\n";
+        let utf16 = |unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
+        for bytes in [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            assert_eq!(split_lines(&bytes, false).unwrap(), ["uploads/".as_bytes(), "ä".as_bytes()]);
+        }
+        assert!(split_lines(b"\xff\xfea", false).is_err());
+        assert!(split_lines(b"a\0b\0", false).is_err());
+        assert_eq!(split_lines(b"a\0b\0", true).unwrap().len(), 2);
     }
 }
