@@ -123,10 +123,12 @@ pub fn is_newer(one: &Item, other: &Item) -> bool {
     one.attr.mtime_ns > other.attr.mtime_ns && !same_time(one.attr.mtime_ns, other.attr.mtime_ns)
 }
 
-/// Whether two times are the same, as far as both file systems can store them: some keep whole seconds.
+/// Whether two times are the same, as far as both file systems can store them: NTFS and SMB round down to 100 ns, exFAT to
+/// 10 ms, and others to seconds.
 pub fn same_time(one: i64, other: i64) -> bool {
-    one == other
-        || (one % SECOND == 0 || other % SECOND == 0) && one.div_euclid(SECOND) == other.div_euclid(SECOND)
+    [1, 100, SECOND / 100, SECOND]
+        .into_iter()
+        .any(|unit| (one % unit == 0 || other % unit == 0) && one.div_euclid(unit) == other.div_euclid(unit))
 }
 
 #[cfg(test)]
@@ -178,6 +180,8 @@ mod tests {
     #[test]
     fn times_count_as_far_as_they_are_stored() {
         assert!(same_time(5 * SECOND, 5 * SECOND + 7) && same_time(-1, -1));
+        assert!(same_time(987_654_321, 987_654_300) && same_time(987_654_321, 980_000_000));
+        assert!(!same_time(987_654_321, 987_654_200) && !same_time(987_654_321, 990_000_000));
         assert!(!same_time(5 * SECOND + 1, 5 * SECOND + 7) && !same_time(5 * SECOND, 6 * SECOND));
     }
 

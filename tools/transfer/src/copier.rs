@@ -24,7 +24,7 @@ use super::compare::S3_RECORD;
 use super::progress::Progress;
 use super::revisit::Visited;
 use super::throttle::Throttle;
-use super::{Item, Job, Mode, Options, Side, nfs4_acl};
+use super::{Item, Job, Mode, Options, Side, local, nfs4_acl};
 
 /// Time limit for removing temporary files after a signal, even if there are many or the cluster is silent.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -324,9 +324,10 @@ impl Copier {
 
     pub(super) fn attributes_left_out(&self, to: &Side, names: Vec<Bytes>) {
         for name in names {
-            match cairn_proto::acl::is_list(&name) {
-                true => self.left_out(to, "access control lists".into()),
-                false => self.left_out(to, format!("extended attribute {}", String::from_utf8_lossy(&name))),
+            match &name[..] {
+                local::OWNER | local::MODE => self.left_out(to, String::from_utf8_lossy(&name).into_owned()),
+                _ if cairn_proto::acl::is_list(&name) => self.left_out(to, "access control lists".into()),
+                _ => self.left_out(to, format!("extended attribute {}", String::from_utf8_lossy(&name))),
             }
         }
     }

@@ -26,6 +26,10 @@ pub use cairn_engine::replacement::Replacement;
 
 /// Maximum size in bytes of an attribute's value, and of the list of names, in Linux.
 const MAX_XATTR: usize = 64 << 10;
+/// Stands for the owner and group among the attributes that were left out.
+pub(super) const OWNER: &[u8] = b"owner";
+/// Stands for the mode among them.
+pub(super) const MODE: &[u8] = b"mode";
 
 /// Returns what is at a path, if anything.
 pub fn item(path: &Path, follow: bool, with_extended: bool) -> io::Result<Option<Item>> {
@@ -178,13 +182,14 @@ fn read_xattr(read: impl Fn(&mut [u8]) -> Result<usize, Errno>) -> Result<Bytes,
 pub fn give_to(path: &Path, rights: &Rights, is: &Item, mtime_ns: i64) -> io::Result<Vec<Bytes>> {
     if is.attr.kind() == FileKind::Symlink {
         let (uid, gid) = rights.owner_for(&User::current().cred(), is.rights.owner);
-        std::os::unix::fs::lchown(path, Some(uid), Some(gid))?;
+        let has_owner = is_stored(std::os::unix::fs::lchown(path, Some(uid), Some(gid)))?;
         let time = TimeSpec::new(mtime_ns.div_euclid(1_000_000_000), mtime_ns.rem_euclid(1_000_000_000));
         utimensat(CWD, path, &TimeSpec::UTIME_OMIT, &time, UtimensatFlags::NoFollowSymlink)?;
         return Ok(rights
             .changes_of(&is.rights.extended)
             .into_iter()
             .map(|(name, _)| name.clone())
+            .chain((!has_owner).then_some(Bytes::from_static(OWNER)))
             .collect());
     }
     let file = OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
@@ -199,7 +204,7 @@ pub fn give(
     present: &Extended,
     mtime_ns: Option<i64>,
 ) -> io::Result<Vec<Bytes>> {
-    let set_mode = |mode| file.set_permissions(Permissions::from_mode(mode));
+    let set_mode = |mode| is_stored(file.set_permissions(Permissions::from_mode(mode)));
     let set = |name: &[u8], value: &[u8]| rustix::fs::fsetxattr(file, name, value, XattrFlags::empty());
     if let Some(ns) = mtime_ns {
         file.set_modified(
@@ -207,16 +212,22 @@ pub fn give(
         )?;
     }
     let is = file.metadata()?;
-    let owner = rights.owner_for(&User::current().cred(), (is.uid(), is.gid()));
+    let mut left_out = rights.unread(present);
+    let mut owner = rights.owner_for(&User::current().cred(), (is.uid(), is.gid()));
     let mut mode = is.mode();
     if owner != (is.uid(), is.gid()) {
         mode &= OWNER_ONLY;
         set_mode(mode)?;
-        if let Err(error) = std::os::unix::fs::fchown(file, Some(owner.0), Some(owner.1)) {
-            return set_mode(is.mode()).and(Err(error));
+        match is_stored(std::os::unix::fs::fchown(file, Some(owner.0), Some(owner.1))) {
+            Ok(true) => {}
+            // It gets the rights of a copy that an ordinary user has made.
+            Ok(false) => {
+                owner = (is.uid(), is.gid());
+                left_out.push(Bytes::from_static(OWNER));
+            }
+            Err(error) => return set_mode(is.mode()).and(Err(error)),
         }
     }
-    let mut left_out = rights.unread(present);
     for (name, value) in rights.changes_of(present) {
         if mode & OWNER_WRITES == 0 {
             set_mode(mode | OWNER_WRITES)?;
@@ -242,7 +253,20 @@ pub fn give(
             result => result?,
         }
     }
-    set_mode(mode).map(|()| left_out)
+    if !set_mode(mode)? {
+        left_out.push(Bytes::from_static(MODE));
+    }
+    Ok(left_out)
+}
+
+/// Returns whether a chown or chmod has succeeded. Even root is refused by exFAT, SMB, NFS with `root_squash`, and in a user
+/// namespace that lacks the ID.
+fn is_stored(result: io::Result<()>) -> io::Result<bool> {
+    const REFUSALS: [i32; 5] = [libc::EPERM, libc::EACCES, libc::EINVAL, libc::EOPNOTSUPP, libc::ENOSYS];
+    match result {
+        Err(error) if error.raw_os_error().is_some_and(|code| REFUSALS.contains(&code)) => Ok(false),
+        result => result.map(|()| true),
+    }
 }
 
 /// Returns the rights that new content gets from the file that it replaces: no set-id bits, capabilities or S3 record.
