@@ -9,6 +9,7 @@ use cairn_proto::path::check_name;
 use futures::FutureExt;
 
 use super::attempts::{Attempts, uninterrupted};
+use super::case_folding::NewNames;
 use super::compare::{Action, lets_more_in};
 use super::copier::Running;
 use super::listing::{PAGE, failure, joined};
@@ -163,12 +164,18 @@ impl Copier {
             Some(old) => Listing::new(to, old, true).only(self.chosen(directory)),
         };
         let mut jobs = Vec::new();
+        let mut new_names = NewNames::default();
         loop {
             let vanished =
                 |error: PathError| if error.is_gone() { from.changed(Change::Vanished) } else { error };
             wanted.fill().await.map_err(vanished)?;
             let Some(entries) = wanted.next_with(&mut present).await? else { break };
-            jobs.extend(self.plan(directory, entries, visit).await?);
+            match self.plan(directory, entries, visit).await? {
+                Some(job) if self.options.mode == Mode::Sync && !self.options.dry_run => {
+                    jobs.extend(new_names.admit(job))
+                }
+                job => jobs.extend(job),
+            }
             if jobs.len() == PAGE {
                 self.start_page(directory, std::mem::take(&mut jobs), visit).await;
             }
@@ -178,6 +185,14 @@ impl Copier {
         }
         drop((wanted, present));
         self.start_page(directory, jobs, visit).await;
+
+        // The names that the target may take for others.
+        while new_names.has_waiting() {
+            self.join(&mut visit.running).await;
+            let released = new_names.release(to.path()).boxed().await?;
+            let jobs = Vec::from_iter(released.into_iter().filter_map(|job| self.client.report.ok(job)));
+            self.start_page(directory, jobs, visit).await;
+        }
         Ok(())
     }
 

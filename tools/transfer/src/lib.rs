@@ -10,6 +10,7 @@
 
 pub mod arrivals;
 mod attempts;
+mod case_folding;
 mod compare;
 pub mod content;
 mod copier;
