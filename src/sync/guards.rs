@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use anyhow::{Result, bail};
 use cairn_cli::exit::{self, Usage};
@@ -48,21 +49,21 @@ pub async fn checked(from: Side, to: Side, options: &Options, force: bool) -> Re
     Ok(Job::new(from, root, to))
 }
 
-/// Rejects a line that was written for rsync, and would remove more here: without a slash after FROM, rsync changes only
-/// `TO/NAME`. With the same name on both sides, it is clear what is meant.
-pub async fn refuse_other_meaning(from: &Side, to: &Side) -> Result<()> {
-    let is_content = from.must_be_directory() || from.means_content() || from.name().is_empty();
-    if !is_content
-        && from.name() != to.name()
-        && from.item(true, false).await?.is_some_and(|it| it.is_directory())
-    {
-        bail!(Usage(format!(
-            "TO itself would become like FROM, whereas rsync changes only its directory {}; add that name to TO, or a slash \
-             to FROM",
-            exit::name(OsStr::from_bytes(from.name()))
-        )));
+/// Rejects a line that was written for rsync, and has no slash after a directory FROM: rsync would change only `TO/NAME`.
+/// `from` and `to` are the arguments as they were written.
+pub async fn refuse_other_meaning(source: &Side, from: &OsStr, to: &OsStr) -> Result<()> {
+    let is_content = source.must_be_directory() || source.means_content() || source.name().is_empty();
+    if is_content || !source.item(true, false).await?.is_some_and(|it| it.is_directory()) {
+        return Ok(());
     }
-    Ok(())
+
+    let content = exit::name(Path::new(from).join(""));
+    let inner = exit::name(Path::new(to).join(OsStr::from_bytes(source.name())));
+    bail!(Usage(format!(
+        "FROM has no slash at its end: TO itself would become like it, whereas rsync fills {inner}; write \
+         `{content} {inner}` for that, or `{content} {}` for TO itself",
+        exit::name(to)
+    )))
 }
 
 /// Rejects sides of which one would change, or copy without end, because the other is in it. `root` is FROM itself.

@@ -2,9 +2,11 @@
 
 mod filters;
 mod guards;
+mod rsync_flags;
 pub mod verify;
 
 use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt;
 
 use anyhow::{Result, bail};
 use cairn_cli::client::Client;
@@ -16,7 +18,8 @@ use cairn_transfer::pattern::Excluded;
 use cairn_transfer::{Copier, DEFAULT_JOBS, FileList, Mode, Options, Side};
 use clap::{ArgAction, Args};
 
-use self::filters::{Filters, lines_of};
+use self::filters::{Filters, is_comment, lines_of};
+use self::rsync_flags::RsyncFlags;
 
 /// Arguments of `cairn sync`.
 #[derive(Args)]
@@ -29,17 +32,11 @@ pub struct Sync {
     to: OsString,
     #[command(flatten)]
     certificates: Certificates,
-    /// Accepted as options of rsync, with -l -p -t -o -g -H -A -X -S: what they ask for is always done
-    #[arg(short, long, action = ArgAction::Count)]
-    #[arg(short_aliases = ['l', 'p', 't', 'o', 'g', 'H', 'A', 'X', 'S'])]
-    archive: u8,
-    /// With --files-from: copy all below the listed directories. Without it, that is always done
-    #[arg(short, long, action = ArgAction::Count)]
-    recursive: u8,
-    /// Accepted as options of rsync, with --partial and --numeric-ids: a terminal always shows progress, large files are
-    /// always continued, and owners are always numbers
-    #[arg(short = 'P', long, action = ArgAction::Count, aliases = ["partial", "numeric-ids"])]
-    progress: u8,
+    #[command(flatten)]
+    rsync: RsyncFlags,
+    /// Copy local mount points as empty directories, and remove nothing below them
+    #[arg(short = 'x', long)]
+    one_file_system: bool,
     /// Leave files alone that are newer in TO
     #[arg(short, long)]
     update: bool,
@@ -83,13 +80,19 @@ pub struct Sync {
 /// Synchronises two trees. Returns the exit code.
 pub async fn run(connection: Connection, args: Sync) -> Result<u8> {
     let (from, to) = (Address::parse_unambiguous(&args.from)?, Address::parse_unambiguous(&args.to)?);
+    args.rsync.check(args.files_from.is_some())?;
+    let like_rsync = args.rsync.are_given();
     let patterns = args.filters.patterns(args.from0)?;
     let excluded = Excluded::new(&patterns)?;
     if args.delete && patterns.iter().any(|(_, pattern)| pattern.is_empty()) {
         bail!(Usage("a pattern is empty, and would keep nothing from --delete".into()));
     }
     let only = match &args.files_from {
-        Some(list) => Some(FileList::new(&lines_of(list, args.from0)?, args.recursive > 0)?),
+        Some(list) => {
+            let mut lines = lines_of(list, args.from0)?;
+            lines.retain(|line| !(like_rsync && is_comment(line)));
+            Some(FileList::new(&lines, args.rsync.recursive > 0)?)
+        }
         None => None,
     };
     let [source, target] = connect("sync", args.certificates.connections(&connection), [from, to]).await?;
@@ -105,6 +108,9 @@ pub async fn run(connection: Connection, args: Sync) -> Result<u8> {
         max_delete,
         update,
         only,
+        like_rsync,
+        source_device: if args.one_file_system { device_of(&source) } else { None },
+        target_device: if args.one_file_system { device_of(&target) } else { None },
         bytes_per_second: args.bwlimit.unwrap_or(0),
         dry_run,
         checksum,
@@ -114,8 +120,8 @@ pub async fn run(connection: Connection, args: Sync) -> Result<u8> {
         excluded,
         ..Options::keeping()
     };
-    if [args.archive, args.recursive, args.progress] != [0; 3] && delete {
-        guards::refuse_other_meaning(&source, &target).await?;
+    if like_rsync && options.only.is_none() {
+        guards::refuse_other_meaning(&source, &args.from, &args.to).await?;
     }
     let job = guards::checked(source, target.clone(), &options, args.force).await?;
     if !dry_run {
@@ -135,15 +141,21 @@ pub async fn run(connection: Connection, args: Sync) -> Result<u8> {
     for client in &clients {
         client.close(true).await;
     }
-    let mut codes = Vec::from_iter(clients.iter().map(|client| client.report.exit_code()));
+    let mut codes = Vec::from_iter(clients.iter().map(|client| client.report.exit_code_of_sync()));
     if copier.withheld() > 0 {
         client.report.note(format!("{} not removed: more than --max-delete allows", copier.withheld()));
         codes.push(exit::DELETE_LIMIT);
     }
-    Ok([exit::FAILED, exit::DELETE_LIMIT, exit::SOURCE_CHANGED]
+    Ok([exit::FAILED, exit::PARTIAL, exit::DELETE_LIMIT, exit::SOURCE_CHANGED]
         .into_iter()
         .find(|code| codes.contains(code))
         .unwrap_or(0))
+}
+
+/// Returns the file system of a local path that exists.
+fn device_of(side: &Side) -> Option<u64> {
+    let Side::Local(path) = side else { return None };
+    path.metadata().ok().map(|it| it.dev())
 }
 
 /// Parses bytes per second. As for rsync, a plain number is KiB.

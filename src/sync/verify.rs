@@ -66,7 +66,15 @@ async fn compare(connection: Connection, args: Verify) -> Result<u8> {
     let mut ignored =
         Vec::from_iter(IGNORABLE.into_iter().filter(|it| args.ignore.iter().any(|name| name == it.name())));
     ignored.extend((!args.times).then_some(Aspect::Time));
-    let sides = super::connect("verify", args.certificates.connections(&connection), addresses).await?;
+    let mut sides = super::connect("verify", args.certificates.connections(&connection), addresses).await?;
+
+    // `sync` puts a single file into a directory. The comparison reports what cannot be looked up.
+    if matches!(sides[0].item(true, false).await, Ok(Some(a)) if !a.is_directory())
+        && matches!(sides[1].item(true, false).await, Ok(Some(b)) if b.is_directory())
+    {
+        sides[1] = sides[1].below(sides[0].name());
+    }
+
     let (Verify { json, no_specials, jobs, quiet, .. }, printed) = (args, Arc::new(Mutex::new(0_u64)));
     if json {
         // The differences are printed as they are found: there may be more than fit into memory.

@@ -76,7 +76,8 @@ fn a_part_of_a_rewrite_is_not_taken_for_a_version() {
             String::from_utf8_lossy(&done.stderr).contains("/f: the snapshot was taken while"),
             "{done:?}"
         );
-        assert!(done.status.code() == Some(24) && cluster.ok(&["cat", copy]) == pages("ba"));
+        let code = if line[0] == "sync" { 23 } else { 24 };
+        assert!(done.status.code() == Some(code) && cluster.ok(&["cat", copy]) == pages("ba"));
     }
     assert_eq!(cluster.run(&["mirror", "run", "--existing", "cairn:/d", "cairn:/m"]).status.code(), Some(24));
     let round = || cluster.run(&["mirror", "run", "cairn:/d", "cairn:/m"]).status.code();

@@ -214,7 +214,7 @@ fn addresses_and_options_of_other_programs_are_refused_and_names_with_colons_are
         ("mv cairn:/d ./d2", "no local paths"),
         ("rm -rf hdfs:///d", "remote address"),
         ("metadata backup me@host:file", "remote address"),
-        ("sync -avz . cairn:/d", "-z"),
+        ("sync -rtv . cairn:/d", "add -a"),
         ("sync -avh . cairn:/d", "nothing was done"),
         ("chown -h 7 /d", "nothing was done"),
     ] {

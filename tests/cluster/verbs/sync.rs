@@ -84,15 +84,16 @@ fn a_line_for_rsync_makes_parents_and_leaves_pipes_out() {
     nix::unistd::mkfifo(&tree.join("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
     sync(&cluster, &["-n", text(&tree), "cairn:/n1/n2/piped"]);
     assert_eq!(cluster.ok(&["ls", "/"]), "", "a dry run makes no parents");
-    for options in ["-aHAX", "-rlptv"] {
-        let said = sync(&cluster, &[options, "--delete", text(&tree), "cairn:/n1/n2/piped"]);
+    for options in ["-azxHAX", "-rlptgoDv"] {
+        let said = sync(&cluster, &[options, "--delete", text(&tree.join("")), "cairn:/n1/n2/piped"]);
         assert!(said.contains("pipe: pipes, sockets and devices are left out"), "{said}");
     }
     cluster.ok(&["verify", "--no-specials", text(&tree), "cairn:/n1/n2/piped"]);
     let back = cluster.scratch("n1/n2/back");
     sync(&cluster, &["-a", "--delete", "cairn:/n1/n2/piped/", text(&back)]);
     assert_eq!(fs::read_to_string(back.join("file")).unwrap(), "x");
-    assert!(cluster.fails(&["sync", "-a", "--delete", text(&tree), "cairn:/n1"]).contains("whereas rsync"));
+    assert!(cluster.fails(&["sync", "-a", text(&tree), "cairn:/n1"]).contains("piped/ cairn:/n1/piped`"));
+    cluster.ok(&["verify", text(&tree.join("file")), "cairn:/n1/n2/piped/"]);
     assert!(cluster.fails(&["sync", "cairn:/n1", "cairn:/n1/new/deep/copy"]).contains("TO lies in FROM"));
     fs::remove_file(tree.join("file")).unwrap();
     assert!(cluster.fails(&["sync", "--delete", text(&tree), "cairn:/n1"]).contains("FROM is empty"));

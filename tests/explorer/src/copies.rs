@@ -215,7 +215,7 @@ impl Copies {
         for copier in copiers {
             let output = copier.wait_with_output()?;
             // One copier may remove the directory that another one is filling.
-            let is_expected = matches!(output.status.code(), None | Some(0 | 1 | 24));
+            let is_expected = matches!(output.status.code(), None | Some(0 | 1 | 23 | 24));
             if !is_expected || String::from_utf8_lossy(&output.stderr).contains("panicked") {
                 result = Err(Error::other(format!("{output:?}")));
             }

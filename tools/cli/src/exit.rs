@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 
-use crate::path_error::PathError;
+use crate::path_error::{Change, PathError};
 use crate::quoting::{harmless, shell_escaped};
 
 /// Whether stderr is a terminal.
@@ -38,6 +38,8 @@ fn prefix() -> &'static str {
 pub const FAILED: u8 = 1;
 /// Exit code for a wrong command line.
 pub const USAGE: u8 = 2;
+/// Exit code of `sync` if nothing failed, but sources that still exist have no good copy: rsync's partial transfer.
+pub const PARTIAL: u8 = 23;
 /// Exit code if nothing failed, but sources changed or vanished while they were read. rsync has the same, and the next one.
 pub const SOURCE_CHANGED: u8 = 24;
 /// Exit code if `--max-delete` has prevented removals.
@@ -105,13 +107,21 @@ pub struct FailureLog {
     failures: AtomicU64,
     /// Those of the failures that are changes of a source.
     changes: AtomicU64,
+    /// Those of the changes in which the source is gone.
+    vanished: AtomicU64,
     bar: Mutex<Option<ProgressBar>>,
 }
 
 impl FailureLog {
     /// Creates the log of the command `verb`.
     pub fn new(verb: &'static str) -> FailureLog {
-        FailureLog { verb, failures: AtomicU64::new(0), changes: AtomicU64::new(0), bar: Mutex::new(None) }
+        FailureLog {
+            verb,
+            failures: AtomicU64::new(0),
+            changes: AtomicU64::new(0),
+            vanished: AtomicU64::new(0),
+            bar: Mutex::new(None),
+        }
     }
 
     /// Prints and counts a failure.
@@ -123,6 +133,8 @@ impl FailureLog {
     /// As [`FailureLog::failed`], for an error that may be the change of a source.
     pub fn failed_at(&self, error: PathError) {
         self.changes.fetch_add(matches!(error, PathError::Changed(..)).into(), Ordering::Relaxed);
+        self.vanished
+            .fetch_add(matches!(error, PathError::Changed(_, Change::Vanished)).into(), Ordering::Relaxed);
         self.failed(error);
     }
 
@@ -132,6 +144,14 @@ impl FailureLog {
             0 => 0,
             all if all == self.changes.load(Ordering::Relaxed) && !is_like_hadoop() => SOURCE_CHANGED,
             _ => FAILED,
+        }
+    }
+
+    /// As [`FailureLog::exit_code`], but 24 means only that sources have vanished: scripts for rsync take it for success.
+    pub fn exit_code_of_sync(&self) -> u8 {
+        match self.exit_code() {
+            SOURCE_CHANGED if self.vanished.load(Ordering::Relaxed) < self.failures() => PARTIAL,
+            code => code,
         }
     }
 
@@ -197,8 +217,10 @@ mod tests {
     #[test]
     fn a_failure_outranks_a_changed_source() {
         let log = FailureLog::new("sync");
-        log.failed_at(PathError::Changed("f".into(), crate::path_error::Change::Vanished));
-        assert_eq!(log.exit_code(), SOURCE_CHANGED);
+        log.failed_at(PathError::Changed("f".into(), Change::Vanished));
+        assert_eq!([log.exit_code(), log.exit_code_of_sync()], [SOURCE_CHANGED; 2]);
+        log.failed_at(PathError::Changed("g".into(), Change::Modified));
+        assert_eq!([log.exit_code(), log.exit_code_of_sync()], [SOURCE_CHANGED, PARTIAL]);
         log.fail();
         assert_eq!(log.exit_code(), FAILED);
     }

@@ -112,7 +112,10 @@ impl Copier {
             job.moves = !path.is_symlink();
             links.extend((!job.moves).then(|| path.to_owned()));
         }
-        if self.progress.bar().is_some() && self.options.only.is_none() {
+        if self.progress.bar().is_some()
+            && self.options.only.is_none()
+            && self.options.source_device.is_none()
+        {
             let (copier, sources) = (self.clone(), Vec::from_iter(jobs.iter().map(|job| job.from.clone())));
             tokio::spawn(async move {
                 let mut bytes = 0;

@@ -13,7 +13,7 @@ use super::case_folding::NewNames;
 use super::compare::{Action, lets_more_in};
 use super::copier::Running;
 use super::listing::{PAGE, failure, joined};
-use super::{Copier, Item, Job, Listing, Mode, Side, draft};
+use super::{Copier, Item, Job, Listing, Mode, Options, Side, draft};
 
 /// The state of a directory that is being copied.
 #[derive(Default)]
@@ -108,8 +108,11 @@ impl Copier {
         }
     }
 
+    /// Returns the only names that are looked at in a directory; `None`: all.
     fn chosen(&self, directory: &Job) -> Option<Vec<Vec<u8>>> {
-        self.options.only.as_ref()?.names_in(&directory.path)
+        let Options { only, excluded, source_device, .. } = &self.options;
+        let listed = only.as_ref().and_then(|only| only.names_in(&directory.path, excluded));
+        listed.or_else(|| directory.item.is_outside(*source_device).then(Vec::new))
     }
 
     /// Whether the rights of `item` must wait, because files that were created since a snapshot may rely on those of `old`.
@@ -243,12 +246,15 @@ impl Copier {
             }
             return Ok(None);
         }
-        let is_included = |item: &Item| !options.excluded.has(&path, item.is_directory());
+        let leads_to_listed = options.only.as_ref().is_some_and(|only| only.leads_through(&path));
+        let is_included = |item: &Item| {
+            options.like_rsync && leads_to_listed && item.is_directory()
+                || !options.excluded.has(&path, item.is_directory())
+        };
+        let deletes = options.delete
+            && !directory.old.as_ref().is_some_and(|old| old.is_outside(options.target_device));
         let (action, item, old) = match (item.filter(is_included), old) {
-            (Some(item), _)
-                if !item.is_directory()
-                    && options.only.as_ref().is_some_and(|only| only.leads_through(&path)) =>
-            {
+            (Some(item), _) if !item.is_directory() && leads_to_listed => {
                 report.failed(
                     from.below(&name).says("not a directory; the listed paths below it are left out"),
                 );
@@ -276,7 +282,7 @@ impl Copier {
                 self.adapt(from, to, &mut item).await;
                 (options.action(&item, old.as_ref(), None, self.client.cred()), item, old)
             }
-            (None, Some(old)) if is_included(&old) && options.delete && !self.progress.is_revisiting() => {
+            (None, Some(old)) if is_included(&old) && deletes && !self.progress.is_revisiting() => {
                 (Action::Remove, old, None)
             }
             (None, old) => {

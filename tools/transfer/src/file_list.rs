@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use cairn_cli::exit::Usage;
 
 use super::listing::joined;
+use crate::pattern::Excluded;
 
 /// Paths below the source.
 #[derive(Default)]
@@ -47,10 +48,14 @@ impl FileList {
     }
 
     /// Returns the sorted names that are meant in a directory; `None`: all.
-    pub(super) fn names_in(&self, path: &[u8]) -> Option<Vec<Vec<u8>>> {
-        let mut above = (0..path.len()).filter(|&end| end == 0 || path[end] == b'/').map(|end| &path[..end]);
-        let is_whole =
-            self.whole.contains(path) || self.is_recursive && above.any(|it| self.whole.contains(it));
+    pub(super) fn names_in(&self, path: &[u8], excluded: &Excluded) -> Option<Vec<Vec<u8>>> {
+        // The directory and those above it, as far as a recursion would get from there to here.
+        let ends = (0..=path.len()).rev().filter(|&end| end == 0 || end == path.len() || path[end] == b'/');
+        let is_whole = ends
+            .map(|end| &path[..end])
+            .take(if self.is_recursive { usize::MAX } else { 1 })
+            .take_while(|it| it.is_empty() || !excluded.has(it, true))
+            .any(|it| self.whole.contains(it));
         (!is_whole).then(|| self.names.get(path).into_iter().flatten().cloned().collect())
     }
 
@@ -63,12 +68,22 @@ impl FileList {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pattern::Effect;
+
+    #[test]
+    fn below_an_excluded_directory_only_listed_paths_are_meant() {
+        let list = FileList::new(&["a", "a/b/c/d"].map(Vec::from), true).unwrap();
+        let excluded = Excluded::new(&[(Effect::Exclude, "b".into())]).unwrap();
+        let count = |path: &str| list.names_in(path.as_bytes(), &excluded).map(|names| names.len());
+        assert_eq!(["a", "a/b", "a/b/c", "a/b/c/d"].map(count), [None, Some(1), Some(1), None]);
+    }
 
     #[test]
     fn a_directory_stands_for_its_entries_only_with_a_slash_or_recursion() {
         let counts = |is_recursive| {
             let list = FileList::new(&["./a/f", "/a/g", "b", "c/"].map(Vec::from), is_recursive).unwrap();
-            ["", "a", "b", "c", "c/d"].map(|path| list.names_in(path.as_bytes()).map(|names| names.len()))
+            ["", "a", "b", "c", "c/d"]
+                .map(|path| list.names_in(path.as_bytes(), &Excluded::default()).map(|names| names.len()))
         };
         assert_eq!(counts(false), [Some(3), Some(2), Some(0), None, Some(0)]);
         assert_eq!(counts(true), [Some(3), Some(2), None, None, None]);

@@ -317,7 +317,7 @@ impl Copier {
                 }
                 // A cluster proves that a file was only appended to. Hadoop's shell has no exit code for a warning.
                 match source.has_grown() && job.from.client().is_none() {
-                    true if exit::is_like_hadoop() => {
+                    true if exit::is_like_hadoop() || self.options.like_rsync => {
                         self.client.report.note(job.from.changed(Change::Grown))
                     }
                     true => self.client.report.failed_at(job.from.changed(Change::Grown)),

@@ -86,6 +86,12 @@ pub struct Options {
     pub bytes_per_second: u64,
     /// The only paths that are copied.
     pub only: Option<FileList>,
+    /// As for rsync, a file that has grown is no failure, and a path of `only` is copied even below an excluded directory.
+    pub like_rsync: bool,
+    /// The only local file system whose directories are copied with their entries.
+    pub source_device: Option<u64>,
+    /// The only local file system on which `delete` removes anything.
+    pub target_device: Option<u64>,
     /// Leave what exceeds a quota to another run, without an error ([`Copier::has_deferred`]).
     pub defers_quota: bool,
     /// Change nothing.

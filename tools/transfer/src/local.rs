@@ -75,7 +75,7 @@ pub(super) fn plain(metadata: &Metadata) -> Item {
     };
     let born = metadata.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     let origin = metadata.dev().rotate_left(32) ^ born.unwrap_or_default().as_nanos() as u64;
-    Item { attr, origin, rights: Rights::plain(&attr), ..Item::default() }
+    Item { attr, origin, device: metadata.dev(), rights: Rights::plain(&attr), ..Item::default() }
 }
 
 /// Whether a file has kept its content between two looks at it. Losing or gaining a name sets the change time, too.

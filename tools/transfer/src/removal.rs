@@ -36,7 +36,11 @@ impl Copier {
     ) -> BoxFuture<'a, Result<bool, PathError>> {
         async move {
             let options = &self.options;
-            let is_whole = old.is_directory() && options.excluded.is_empty();
+            if old.is_outside(options.target_device) {
+                return Ok(false);
+            }
+            let is_whole =
+                old.is_directory() && options.excluded.is_empty() && options.target_device.is_none();
             if old.is_directory() && !is_whole && !self.remove_entries(to, path, old).await? {
                 return Ok(false);
             }

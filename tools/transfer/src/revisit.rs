@@ -43,6 +43,7 @@ impl Copier {
         }
         match (from, rest_of_tick(item.attr.ctime_ns)) {
             (Side::Cluster(..), _) if is_inside(item.attr.inode) => return,
+            _ if item.is_outside(self.options.source_device) => return,
             (Side::Local(_), wait) if !wait.is_zero() => tokio::time::sleep(wait).await,
             _ => {}
         }

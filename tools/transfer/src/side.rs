@@ -41,6 +41,8 @@ pub struct Item {
     pub attr: fs::Attr,
     /// Tells local files with the same inode number apart: by file system, and by time of creation, since numbers are reused.
     pub origin: u64,
+    /// The file system of a local file.
+    pub device: u64,
     /// The target of a symbolic link.
     pub link: Bytes,
     /// Its rights; its extended attributes only if they were asked for.
@@ -86,6 +88,11 @@ impl Item {
     /// Whether it is a pipe, a socket or a device.
     pub fn is_special(&self) -> bool {
         !matches!(self.attr.kind(), FileKind::File | FileKind::Directory | FileKind::Symlink)
+    }
+
+    /// Whether `device` is given, and this is a directory of another file system.
+    pub(super) fn is_outside(&self, device: Option<u64>) -> bool {
+        self.is_directory() && device.is_some_and(|device| device != self.device)
     }
 
     /// Returns what its hard links have in common.
