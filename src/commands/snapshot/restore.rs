@@ -2,13 +2,15 @@
 //!
 //! Restored files share the chunks of those in the snapshot: no data is moved. Unchanged files are skipped.
 
+use std::collections::HashSet;
+
 use anyhow::Result;
 use cairn_cli::client::Client;
 use cairn_cli::path_error::PathError;
 use cairn_cli::paths::{ClusterPath, address};
 use cairn_engine::ErrorCode;
 use cairn_transfer::tree::real_path;
-use cairn_transfer::{Copier, Job, Mode, Options, Side};
+use cairn_transfer::{Copier, FileList, Job, Mode, Options, Side};
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
@@ -49,10 +51,23 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
     // A file may fit into its quota only after files with later names have been removed or shortened.
     for defers_quota in [true, false] {
         let mut jobs = Vec::new();
+        let mut starts = HashSet::new();
+        let mut listed = Vec::new();
+        let mut lacks_parents = false;
         for path in if args.paths.is_empty() { &whole[..] } else { &args.paths } {
-            jobs.extend(client.report.ok(job(&client, [&from, &args.directory], path).await));
+            let found = job_with_parents(&client, [&from, &args.directory], path).await;
+            let Some((start, job)) = client.report.ok(found) else { continue };
+            listed.push(path.as_bytes().to_vec());
+            lacks_parents |= start != *path;
+            if starts.insert(start) {
+                jobs.push(job);
+            }
         }
-        let options = Options { mode, delete, defers_quota, dry_run, verbose, quiet, ..Options::keeping() };
+
+        // A missing parent comes back without its other entries.
+        let only = if lacks_parents { Some(FileList::new(&listed, true)?) } else { None };
+        let options =
+            Options { mode, delete, only, defers_quota, dry_run, verbose, quiet, ..Options::keeping() };
         let copier = Copier::new(&client, "snapshot restore", options);
         copier.run(jobs, true).await;
         if !copier.has_deferred() {
@@ -60,6 +75,23 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// As [`job`], but starts at the highest directory above `path` that is missing now, if any. Returns the start, too.
+async fn job_with_parents(
+    client: &Client,
+    tops: [&ClusterPath; 2],
+    path: &ClusterPath,
+) -> Result<(ClusterPath, Job), PathError> {
+    let own = job(client, tops, path).await?;
+    let mut start = path.clone();
+    while !start.parent().is_root()
+        && client.stat_if_exists(&tops[1].below(start.parent().as_bytes()), false).await?.is_none()
+    {
+        start = start.parent();
+    }
+    let first = if start == *path { own } else { job(client, tops, &start).await? };
+    Ok((start, first))
 }
 
 /// Returns the job that restores `path` below `tops`: the snapshot, and its directory. Rejects a path that a symbolic link

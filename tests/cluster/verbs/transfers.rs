@@ -233,6 +233,12 @@ fn a_dry_run_of_a_restore_predicts_its_changes_and_refusals() {
         assert_eq!(run(&format!("snapshot restore -v {args}")), expected);
     }
     assert_eq!(run("find /d/a /d/b -type f -empty").1, "/d/a/f, /d/b/f, /d/b/same");
+
+    // A missing parent comes back with its mode, and without its other entries.
+    for line in ["chmod 710 /d/b", "snapshot create /d t", "rm -r /d/b", "snapshot restore /d t b/f"] {
+        assert!(run(line).0, "{line}");
+    }
+    assert_eq!([run("ls /d/b").1, run("stat -c %a /d/b").1], ["f", "710"]);
 }
 
 #[test]
