@@ -1,4 +1,5 @@
-//! What each operation understands. A request with anything else is refused, so that none is taken for done.
+//! What each operation understands. Anything else is ignored, unless it selects another operation, states a condition,
+//! or asks for a guarantee: such a request is refused, so that it is not taken for done.
 //!
 //! The protocol library passes over what it does not know: it takes `DELETE /b/k?annotation` for the deletion of the object.
 
@@ -9,9 +10,8 @@ use crate::error::{Result, bail, s3_error};
 /// Words for headers and, after a `?`, for parameters. `*` stands for any ending, and `=` is followed by the only values.
 type Words = &'static str;
 
-/// What says nothing about the work, or is checked for all operations.
-const ALWAYS: Words = "x-amz-date x-amz-content-sha256 x-amz-decoded-content-length x-amz-security-token x-amz-user-agent \
-    x-amz-api-version x-amz-te x-amz-request-payer x-amz-expected-bucket-owner x-amz-storage-class=STANDARD ?x-*";
+/// What every operation accepts, although it resembles something that is never ignored.
+const ALWAYS: Words = "x-amz-storage-class=STANDARD x-amz-checksum-mode ?x-*";
 const CHECKSUM: Words = "x-amz-checksum-crc32 x-amz-checksum-crc32c x-amz-checksum-crc64nvme x-amz-checksum-sha1 \
     x-amz-checksum-sha256 x-amz-sdk-checksum-algorithm=CRC32|CRC32C|CRC64NVME|SHA1|SHA256 content-md5";
 const TRAILER: Words = "x-amz-trailer=x-amz-checksum-crc32|x-amz-checksum-crc32c|x-amz-checksum-crc64nvme|\
@@ -21,13 +21,23 @@ const ACL: Words = "x-amz-acl";
 const NEW_OBJECT: Words = "x-amz-meta-* x-amz-tagging \
     x-amz-checksum-algorithm=CRC32|CRC32C|CRC64NVME|SHA1|SHA256";
 const IF_TAG: Words = "if-match if-none-match";
-const READ: Words =
-    "range if-range if-modified-since if-unmodified-since x-amz-checksum-mode=ENABLED ?partNumber ?versionId";
+const READ: Words = "range if-range if-modified-since if-unmodified-since ?partNumber ?versionId";
 const SOURCE: Words = "x-amz-copy-source x-amz-copy-source-if-* x-amz-source-expected-bucket-owner";
-const LIST: Words = "?prefix ?delimiter ?encoding-type=url x-amz-optional-object-attributes=RestoreStatus";
+const LIST: Words = "?prefix ?delimiter ?encoding-type=url";
 const CHECKSUM_TYPE: Words = "x-amz-checksum-type=COMPOSITE|FULL_OBJECT";
-/// No object has a retention.
-const BYPASS: Words = "x-amz-bypass-governance-retention";
+
+/// What an operation refuses unless it understands it: conditions, encryption, and the subresources of other operations.
+const NEVER_IGNORED: Words = "if-* x-amz-if-* x-amz-server-side-encryption* \
+    ?abac ?accelerate ?acl ?analytics ?append ?attributes ?cors ?delete ?encryption ?intelligent-tiering ?inventory \
+    ?legal-hold ?lifecycle ?location ?logging ?metadataConfiguration ?metadataInventoryTable ?metadataJournalTable \
+    ?metadataTable ?metrics ?notification ?object-lock ?ownershipControls ?partNumber ?policy ?policyStatus \
+    ?publicAccessBlock ?renameObject ?replication ?requestPayment ?restore ?retention ?select ?session ?tagging \
+    ?torrent ?uploadId ?uploads ?usage ?versioning ?versions ?website";
+/// What a write refuses besides: other kinds of writes, and guarantees about what is stored.
+const NEVER_IGNORED_IN_WRITES: Words = "range content-range x-amz-write-offset-bytes x-amz-rename-* \
+    x-amz-copy-source-* x-amz-acl x-amz-grant-* x-amz-object-ownership x-amz-object-lock-* x-amz-bucket-object-lock-* \
+    x-amz-bucket-namespace x-amz-mfa x-amz-storage-class x-amz-website-redirect-location x-amz-checksum-* \
+    x-amz-trailer ?versionId";
 
 /// Subresources of objects that the library does not know. Other names may be a browser's way around its cache.
 const UNKNOWN_READS: [&str; 3] = ["annotation", "default-storage-class", "part"];
@@ -49,10 +59,7 @@ fn words(operation: &str) -> Option<&'static [Words]> {
         "GetBucketCors" | "DeleteBucketCors" => &["?cors"],
         "PutBucketCors" => &["?cors", CHECKSUM, TRAILER],
         "GetBucketLifecycleConfiguration" | "DeleteBucketLifecycle" => &["?lifecycle"],
-        // The header is about transitions, which are refused.
-        "PutBucketLifecycleConfiguration" => {
-            &["?lifecycle x-amz-transition-default-minimum-object-size", CHECKSUM, TRAILER]
-        }
+        "PutBucketLifecycleConfiguration" => &["?lifecycle", CHECKSUM, TRAILER],
         "GetBucketTagging" | "DeleteBucketTagging" | "GetObjectTagging" | "DeleteObjectTagging" => {
             &["?tagging ?versionId"]
         }
@@ -78,15 +85,11 @@ fn words(operation: &str) -> Option<&'static [Words]> {
             SOURCE,
             "x-amz-metadata-directive=COPY|REPLACE x-amz-tagging-directive=COPY|REPLACE",
         ],
-        "DeleteObject" => {
-            &["?versionId if-match x-amz-if-match-size x-amz-if-match-last-modified-time", BYPASS]
-        }
-        "DeleteObjects" => &["?delete", BYPASS, CHECKSUM, TRAILER],
+        "DeleteObject" => &["?versionId if-match x-amz-if-match-size x-amz-if-match-last-modified-time"],
+        "DeleteObjects" => &["?delete", CHECKSUM, TRAILER],
         "CreateMultipartUpload" => &["?uploads", NEW_OBJECT, ACL, CHECKSUM_TYPE],
         "UploadPart" => &["?uploadId ?partNumber x-amz-checksum-algorithm", CHECKSUM, TRAILER, CHECKSUM_TYPE],
-        "UploadPartCopy" => {
-            &["?uploadId ?partNumber x-amz-copy-source-range x-amz-metadata-directive=REPLACE", SOURCE]
-        }
+        "UploadPartCopy" => &["?uploadId ?partNumber x-amz-copy-source-range", SOURCE],
         "CompleteMultipartUpload" => {
             &["?uploadId x-amz-mp-object-size x-amz-checksum-algorithm", IF_TAG, CHECKSUM, CHECKSUM_TYPE]
         }
@@ -114,28 +117,42 @@ pub fn never_configured(operation: &str) -> Option<&'static str> {
 /// Refuses a request that asks for more than its operation does.
 pub fn check(operation: &str, headers: &HeaderMap, parameters: &[(String, String)]) -> Result<()> {
     let words = words(operation).ok_or_else(|| s3_error!(NotImplemented, "{operation} is not supported."))?;
-    let all = || words.iter().chain([&ALWAYS]).flat_map(|words| words.split(' '));
+    let is_write = !["Get", "Head", "List"].iter().any(|verb| operation.starts_with(verb));
+    let is_understood = |name: &str, value: &str| {
+        let mut all = words.iter().chain([&ALWAYS]).flat_map(|words| words.split(' '));
+        all.any(|word| allows(word, name, value))
+    };
+    // A name that the operation knows matters with any value.
+    let matters = |name: &str| {
+        words.iter().any(|words| names(words, name))
+            || names(NEVER_IGNORED, name)
+            || is_write && names(NEVER_IGNORED_IN_WRITES, name)
+    };
+
     for (name, value) in parameters {
         if matches!(operation, "PutObject" | "CopyObject") && matches!(&**name, "uploadId" | "partNumber") {
             bail!(InvalidArgument, "A part needs both uploadId and partNumber.");
         }
-        let is_known = all().filter_map(|word| word.strip_prefix('?')).any(|word| allows(word, name, value));
-        if !is_known || UNKNOWN_READS.contains(&name.as_str()) {
+        // S3 adds operations as parameters without a value. A future one must not overwrite or delete the object.
+        let word = format!("?{name}");
+        let may_select = matters(&word) || is_write && value.is_empty();
+        if may_select && !is_understood(&word, value) || UNKNOWN_READS.contains(&name.as_str()) {
             bail!(NotImplemented, "{operation} with {name}={value} is not supported.");
         }
     }
-    // Other headers are about the connection, or describe the content.
-    let asks = |name: &str| {
-        name.starts_with("x-amz-") || name.starts_with("if-") || matches!(name, "range" | "content-range")
-    };
-    for (name, value) in headers.iter().filter(|(name, value)| asks(name.as_str()) && !value.is_empty()) {
-        let value = value.to_str().unwrap_or("?");
-        if !all().any(|word| allows(word, name.as_str(), value)) {
+
+    for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
+        if matters(name.as_str()) && !is_understood(name.as_str(), value.to_str().unwrap_or("?")) {
             // The value may be a key for encryption.
             bail!(NotImplemented, "{operation} with this header {name} is not supported.");
         }
     }
     Ok(())
+}
+
+/// Whether one of the words has this name, whatever its values.
+fn names(words: &str, name: &str) -> bool {
+    words.split(' ').any(|word| allows(word, name, ""))
 }
 
 fn allows(word: &str, name: &str, value: &str) -> bool {
@@ -170,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn no_change_ignores_a_parameter() {
+    fn a_parameter_that_may_select_another_operation_is_refused() {
         for query in ["renameObject", "annotation=&annotationName=a", "x-id=Next&ofNextYear", "append=7"] {
             for operation in ["PutObject", "CopyObject", "DeleteObject", "CreateBucket", "DeleteBucket"] {
                 assert_eq!(code(operation, query).as_deref(), Some("NotImplemented"), "{operation} {query}");
@@ -178,21 +195,25 @@ mod tests {
         }
         assert_eq!(code("PutObject", "partNumber=1").as_deref(), Some("InvalidArgument"));
         assert_eq!(code("PutObject", "%70artNumber=1").as_deref(), Some("InvalidArgument"));
+        assert_eq!(code("DeleteObject", "acl=1").as_deref(), Some("NotImplemented"));
+        assert_eq!(code("ListObjects", "metadataConfiguration").as_deref(), Some("NotImplemented"));
+        assert_eq!(code("ListObjects", "encoding-type=hex").as_deref(), Some("NotImplemented"));
         assert_eq!(code("GetObject", "annotation").as_deref(), Some("NotImplemented"));
     }
 
     #[test]
     fn parameters_of_clients_pass() {
-        for query in ["", "x-id=PutObject&", "x-trace=7"] {
+        for query in ["", "x-id=PutObject&", "x-trace=7", "trace=7"] {
             assert_eq!((code("PutObject", query), code("DeleteObject", query)), (None, None), "{query}");
         }
         assert_eq!(code("GetObject", "1735689600"), None);
         assert_eq!(code("ListObjects", "prefix=&delimiter="), None);
+        assert_eq!(code("ListObjectsV2", "list-type=2&metadata=true&marker="), None);
         assert_eq!(code("PutObjectTagging", "tagging"), None);
     }
 
     #[test]
-    fn a_header_is_obeyed_with_its_value_or_refused() {
+    fn only_harmless_headers_are_ignored() {
         let passes = |operation, name: &'static str, value: &str| {
             let headers = HeaderMap::from_iter([(name.parse().unwrap(), value.parse().unwrap())]);
             check(operation, &headers, &[]).is_ok()
@@ -201,7 +222,16 @@ mod tests {
             passes("PutObject", "x-amz-storage-class", "STANDARD") && passes("PutObject", "via", "proxy")
         );
         assert!(passes("PutObject", "x-amz-meta-a", "1") && passes("PutObject", "x-amz-grant-read", ""));
+        for operation in ["PutObject", "CreateMultipartUpload", "UploadPartCopy", "GetObject"] {
+            assert!(passes(operation, "x-amz-metadata-directive", "REPLACE"), "{operation}");
+            assert!(passes(operation, "x-amz-unknown", "1"), "{operation}");
+        }
+        assert!(passes("HeadObject", "x-amz-acl", "private"));
         for (operation, name, value) in [
+            ("CopyObject", "x-amz-metadata-directive", "MERGE"),
+            ("CopyObject", "x-amz-copy-source-range", "bytes=0-1"),
+            ("PutObject", "x-amz-write-offset-bytes", "7"),
+            ("PutObject", "x-amz-object-lock-mode", "COMPLIANCE"),
             ("PutObject", "x-amz-storage-class", "GLACIER"),
             ("PutObject", "x-amz-grant-read", "id=7"),
             ("UploadPart", "x-amz-acl", "private"),
