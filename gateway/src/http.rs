@@ -34,6 +34,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a request's head in bytes, as in Hadoop: lists of files and of access rights are parameters.
 const HEAD_BYTES: usize = 64 << 10;
+/// Maximum number of headers in a request. Each entry of an S3 object's metadata is one, and 2 KiB hold about 1,050.
+const MAX_HEADERS: usize = 1200;
 /// Size in bytes to which the buffers of a connection grow while content passes quickly.
 const BUFFER_BYTES: usize = 256 << 10;
 /// Time for which a client may stop to take bytes. Programs that process what they read do, for minutes.
@@ -146,6 +148,7 @@ async fn serve_connection<S: HttpService>(
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
         .max_header_size(HEAD_BYTES)
+        .max_headers(MAX_HEADERS)
         .max_buf_size(BUFFER_BYTES)
         .title_case_headers(settings.title_case_headers)
         .serve_connection(TokioIo::new(stream), answer);

@@ -93,6 +93,12 @@ fn metadata_and_tags_stay_with_the_object() {
     assert_eq!(s3.send("PUT", "/data/k", &replaced[..1], b"").error(), (400, "InvalidRequest".into()));
     assert_eq!(s3.send("DELETE", "/data/k?tagging", &[], b"").status, 204);
     assert!(s3.get("/data/k?tagging").ok().all("Key").is_empty());
+
+    // Only the size of metadata is limited, not the number of entries.
+    let names: Vec<String> = (0..500).map(|number| format!("x-amz-meta-{number:03}")).collect();
+    let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "1")).collect();
+    s3.send("PUT", "/data/many", &many, b"x").ok();
+    assert_eq!(s3.get("/data/many").ok().head.matches("x-amz-meta-").count(), names.len());
 }
 
 #[test]
