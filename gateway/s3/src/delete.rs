@@ -95,6 +95,31 @@ async fn remove(call: &Call, named: &ObjectIdentifier) -> Result<Option<ObjectPa
     Err(contended())
 }
 
+/// Deletes objects, and returns the results in their order.
+async fn remove_all(call: &Call, objects: &[ObjectIdentifier]) -> Vec<Result<Option<ObjectPath>>> {
+    // Files first, then directories from the deepest up: one with settings is removed only if it is empty by then.
+    let mut rounds: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    for (index, named) in objects.iter().enumerate() {
+        let depth = if named.key.ends_with('/') { named.key.matches('/').count() } else { usize::MAX };
+        rounds.entry(depth).or_default().push(index);
+    }
+
+    let mut results = BTreeMap::new();
+    while let Some((_, round)) = rounds.pop_last() {
+        let removals: Vec<_> = round.iter().map(|index| remove(call, &objects[*index])).collect();
+        let removed: Vec<_> = futures::stream::iter(removals).buffered(CONCURRENT_DELETES).collect().await;
+
+        // Each directory once, and the deepest first: they may have been the last entries of others.
+        let emptied: BTreeMap<_, _> =
+            removed.iter().flatten().flatten().map(|path| (path.directory(), path)).collect();
+        for path in emptied.into_values().rev() {
+            directories::prune(call, path).await;
+        }
+        results.extend(round.into_iter().zip(removed));
+    }
+    results.into_values().collect()
+}
+
 /// Deletes up to 1,000 objects. The response has an entry for each.
 pub async fn delete_many(call: &Call, input: DeleteObjectsInput) -> Result<DeleteObjectsOutput> {
     let delete = input.delete;
@@ -102,14 +127,7 @@ pub async fn delete_many(call: &Call, input: DeleteObjectsInput) -> Result<Delet
     if delete.objects.is_empty() || delete.objects.len() > MAX_KEYS {
         bail!(MalformedXML, "A request deletes 1 to {MAX_KEYS} objects.");
     }
-    let removals: Vec<_> = delete.objects.iter().map(|named| remove(call, named)).collect();
-    let removed: Vec<_> = futures::stream::iter(removals).buffered(CONCURRENT_DELETES).collect().await;
-    // Each directory once, and the deepest first: they may have been the last entries of others.
-    let emptied: BTreeMap<_, _> =
-        removed.iter().flatten().flatten().map(|path| (path.directory(), path)).collect();
-    for path in emptied.into_values().rev() {
-        directories::prune(call, path).await;
-    }
+    let removed = remove_all(call, &delete.objects).await;
     let (mut deleted, mut errors) = (Vec::new(), Vec::new());
     for (ObjectIdentifier { key, version_id, .. }, result) in delete.objects.into_iter().zip(removed) {
         let key = Some(key);

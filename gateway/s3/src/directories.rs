@@ -154,7 +154,12 @@ pub async fn remove(call: &Call, directory: &ObjectPath) -> Result<()> {
                 set_xattr(directory.node(), IMPLICIT, "1"),
                 ObjectRecord::default().store(directory.node()),
             ];
-            call.transact(Vec::new(), ops).await?;
+            unless_missing(call.transact(Vec::new(), ops).await)?;
+
+            // Clients delete keys in parallel: the last object may have gone before the mark was there.
+            if prune_one(call, &directory.path).await.unwrap_or(false) {
+                prune(call, directory).await;
+            }
         }
         Err(error) => return Err(error.into()),
     }

@@ -115,6 +115,12 @@ impl ObjectRecord {
         record
     }
 
+    /// Whether the stored record of a directory is that of a key which a client has put. Deleting the key leaves a record
+    /// without an entity tag.
+    pub fn is_directory_key(value: &[u8]) -> bool {
+        serde_json::from_slice::<ObjectRecord>(value).is_ok_and(|record| !record.etag.is_empty())
+    }
+
     /// Returns this description of content that was not uploaded in parts.
     pub fn with_content(self, etag: String, checksum: Option<StoredChecksum>) -> ObjectRecord {
         ObjectRecord {

@@ -83,6 +83,30 @@ fn many_objects_are_deleted_at_once() {
 }
 
 #[test]
+fn deleting_the_listed_keys_removes_a_tree() {
+    let (cluster, s3) = S3::up();
+    s3.put("/data", b"");
+    let keys = ["t/", "t/a/", "t/a/implicit/f", "t/empty/"];
+
+    // One by one, each directory before its content.
+    keys.iter().for_each(|key| _ = s3.put(&format!("/data/{key}"), b""));
+    for (deleted, key) in keys.iter().enumerate() {
+        assert_eq!(all(&s3, "prefix=t%2F", 1), keys[deleted..]);
+        s3.send("DELETE", &format!("/data/{key}"), &[], b"").ok();
+    }
+    assert_eq!(cluster.ok(&["ls", "/data"]), "");
+
+    // In one request, also directories with a mode of their own.
+    for key in keys {
+        s3.send("PUT", &format!("/data/{key}"), &[("x-amz-acl", "private")], b"").ok();
+    }
+    let objects = keys.map(|key| format!("<Object><Key>{key}</Key></Object>")).concat();
+    let deleted = s3.send("POST", "/data?delete", &[], format!("<Delete>{objects}</Delete>").as_bytes());
+    assert_eq!(deleted.ok().all("Key"), keys);
+    assert_eq!(cluster.ok(&["ls", "/data"]), "");
+}
+
+#[test]
 fn keys_with_control_characters_are_listed_and_deleted() {
     let (_cluster, s3) = S3::up();
     s3.put("/control", b"");

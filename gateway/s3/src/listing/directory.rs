@@ -1,9 +1,8 @@
 //! The directories of a bucket as a walk reads them.
 
-use bytes::Bytes;
 use cairn_engine::filesystem::is_draft_name;
 use cairn_proto::ErrorCode;
-use cairn_proto::fs::{Attr, FileKind, NodeRef};
+use cairn_proto::fs::{FileKind, NodeRef};
 use futures::{StreamExt, TryStreamExt};
 
 use super::walk::DirectoryReader;
@@ -67,9 +66,9 @@ impl DirectoryReader for ClusterReader<'_> {
     }
 
     async fn subdirectory(&self, directory: &str, name: &str) -> Result<Option<Entry>> {
-        let found = visible(self.call.files.symlink_metadata(self.node(directory, name)).await)?;
-        let attr = found.filter(|found| found.is_dir()).as_ref().map(Attr::from);
-        Ok(attr.map(|attr| Entry { name: name.to_owned(), attr, value: Bytes::new() }))
+        let found = with_xattr(&self.call.files, self.node(directory, name), false, 0, ATTRIBUTE).await;
+        let found = visible(found)?.filter(|(attr, _)| attr.kind() == FileKind::Directory);
+        Ok(found.map(|(attr, value)| Entry { name: name.to_owned(), attr, value: value.unwrap_or_default() }))
     }
 }
 

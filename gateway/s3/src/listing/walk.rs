@@ -10,6 +10,7 @@ use cairn_proto::fs::FileKind;
 use cairn_proto::limits::MAX_NAME;
 
 use crate::error::Result;
+use crate::object_record::ObjectRecord;
 use crate::wire::{Entry, Page};
 
 /// Reads directories. Paths are relative to the bucket, and end with a slash unless they are empty.
@@ -26,7 +27,7 @@ pub trait DirectoryReader: Sync {
 pub struct Item {
     /// The key, or the prefix of a directory that is not entered.
     pub key: String,
-    /// The object, or the empty directory of a key with a slash at its end; `None` for a prefix.
+    /// The object, or the directory of a key with a slash at its end; `None` for a prefix.
     pub entry: Option<Entry>,
 }
 
@@ -69,12 +70,32 @@ impl Frame {
         Frame { path, name_prefix: name_prefix.into(), start, enters, after, ..Frame::default() }
     }
 
+    /// Reads the first page. Returns the directory's own key, which precedes all others in it, if that is listed: a client
+    /// has put it, or nothing else would show the directory.
+    async fn begin(&mut self, reader: &impl DirectoryReader) -> Result<Option<Item>> {
+        self.has_begun = true;
+        self.add_earlier_directories(reader).await?;
+        self.read(reader).await?;
+        if self.start.is_some() || !self.name_prefix.is_empty() || self.path.is_empty() {
+            return Ok(None);
+        }
+
+        let entry = match self.entry.take() {
+            Some(entry) => Some(entry),
+            // The directory of the prefix itself.
+            None => {
+                let path = self.path.trim_end_matches('/');
+                let (parent, name) = path.split_at(path.rfind('/').map_or(0, |slash| slash + 1));
+                reader.subdirectory(parent, name).await?
+            }
+        };
+        let listed = entry.filter(|entry| self.is_empty || ObjectRecord::is_directory_key(&entry.value));
+        Ok(listed.map(|entry| Item { key: self.path.clone(), entry: Some(entry) }))
+    }
+
     /// Returns the next entry in the order of keys.
     async fn next(&mut self, reader: &impl DirectoryReader) -> Result<Option<Entry>> {
         loop {
-            if !std::mem::replace(&mut self.has_begun, true) {
-                self.add_earlier_directories(reader).await?;
-            }
             if self.entries.is_empty() && !self.ended {
                 self.read(reader).await?;
                 continue;
@@ -177,11 +198,13 @@ impl<'a, R: DirectoryReader> Walk<'a, R> {
     pub async fn next(&mut self) -> Result<Option<Item>> {
         loop {
             let Some(frame) = self.frames.last_mut() else { return Ok(None) };
+            if !frame.has_begun
+                && let Some(item) = frame.begin(self.reader).await?
+            {
+                return Ok(Some(item));
+            }
             let Some(entry) = frame.next(self.reader).await? else {
-                let Some(frame) = self.frames.pop() else { return Ok(None) };
-                if let Some(item) = self.empty_directory(frame).await? {
-                    return Ok(Some(item));
-                }
+                self.frames.pop();
                 continue;
             };
             let key = format!("{}{}", frame.path, entry.name);
@@ -196,24 +219,6 @@ impl<'a, R: DirectoryReader> Walk<'a, R> {
                 _ => return Ok(Some(Item { key, entry: Some(entry) })),
             }
         }
-    }
-
-    /// Returns an empty directory as an object with a slash at its end.
-    async fn empty_directory(&self, frame: Frame) -> Result<Option<Item>> {
-        if !frame.is_empty || frame.start.is_some() || !frame.name_prefix.is_empty() || frame.path.is_empty()
-        {
-            return Ok(None);
-        }
-        let entry = match frame.entry {
-            Some(entry) => Some(entry),
-            // The directory of the prefix itself.
-            None => {
-                let path = frame.path.trim_end_matches('/');
-                let (parent, name) = path.split_at(path.rfind('/').map_or(0, |slash| slash + 1));
-                self.reader.subdirectory(parent, name).await?
-            }
-        };
-        Ok(entry.map(|entry| Item { key: frame.path, entry: Some(entry) }))
     }
 }
 

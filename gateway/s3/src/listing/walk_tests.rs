@@ -5,7 +5,7 @@ use futures::executor::block_on;
 
 use super::*;
 
-/// A bucket with these keys; those with a slash at their ends are empty directories. Pages have two names.
+/// A bucket with these keys; those with a slash at their ends are directories. Pages have two names.
 struct Tree(BTreeSet<&'static str>);
 
 impl Tree {
@@ -13,18 +13,24 @@ impl Tree {
         let below = self.0.iter().filter_map(|key| key.strip_prefix(directory)).filter(|key| !key.is_empty());
         below.map(|key| (first_name(key).to_owned(), key.contains('/'))).collect()
     }
-}
 
-fn entry((name, is_directory): (String, bool)) -> Entry {
-    let kind = if is_directory { FileKind::Directory } else { FileKind::File };
-    Entry { name, attr: Attr { kind: kind.into(), ..Attr::default() }, value: Default::default() }
+    /// An empty directory has no record, as if a mount had made it. Others have that of a put key or of a deleted one.
+    fn entry(&self, directory: &str, (name, is_directory): (String, bool)) -> Entry {
+        let kind = if is_directory { FileKind::Directory } else { FileKind::File };
+        let key = format!("{directory}{name}/");
+        let etag = if self.0.contains(key.as_str()) { "tag" } else { "" };
+        let record = ObjectRecord { etag: etag.into(), ..ObjectRecord::default() };
+        let value = if self.names(&key).is_empty() { Vec::new() } else { record.encode() };
+        Entry { name, attr: Attr { kind: kind.into(), ..Attr::default() }, value: value.into() }
+    }
 }
 
 impl DirectoryReader for Tree {
     async fn page(&self, directory: &str, after: &[u8]) -> Result<Page> {
         let names = self.names(directory);
         let rest: Vec<_> = names.iter().filter(|(name, _)| name.as_bytes() > after).cloned().collect();
-        let entries: Vec<Entry> = rest.iter().take(2).cloned().map(entry).collect();
+        let entries: Vec<Entry> =
+            rest.iter().take(2).cloned().map(|found| self.entry(directory, found)).collect();
         let next = entries.last().filter(|_| rest.len() > 2).map(|last| last.name.clone().into_bytes());
         let exists = directory.is_empty() || self.0.iter().any(|key| key.starts_with(directory));
         Ok(Page { entries, next, omitted: 0, is_empty: names.is_empty() && exists })
@@ -36,14 +42,14 @@ impl DirectoryReader for Tree {
             .names(directory)
             .into_iter()
             .find(|(found, is_directory)| found == name && *is_directory)
-            .map(entry))
+            .map(|found| self.entry(directory, found)))
     }
 }
 
 fn tree() -> Tree {
     Tree(BTreeSet::from([
         ".#lock", "...-/x", "..data", "a", "a-b", "a.txt", "b!/", "b-1/x", "b-1/y", "b/c", "b/c.d/e",
-        "b/d/f/g", "b0", "c/d", "e e/x", "e/", "z--/1", "z-/2", "z/3", "ä/x", "ä/y/z",
+        "b/d/f/g", "b0", "c/d", "e e/x", "e/", "z--/1", "z-/2", "z/3", "ä/x", "ä/y/z", "b/", "b/d/f/", "z-/",
     ]))
 }
 
