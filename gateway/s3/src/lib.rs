@@ -26,6 +26,7 @@ mod memory;
 mod metrics;
 mod object_record;
 mod query;
+mod region;
 mod request_body;
 mod resource;
 mod rights;

@@ -24,6 +24,7 @@ use crate::error::{Result, bail, s3_error};
 use crate::gateway::Gateway;
 use crate::key_path::is_bucket_name;
 use crate::metrics::RequestOperation;
+use crate::region::RegionalSignature;
 use crate::request_body::RequestBody;
 use crate::resource::{locate, split_host};
 use crate::verified::{self, MAX_DOCUMENT, Verified};
@@ -134,7 +135,7 @@ impl Server {
                 self.verified.by_version_2(request).await
             } else {
                 signature::check_lifetime(request.uri().query().unwrap_or_default())?;
-                verified::call(&self.signatures, request).await
+                self.by_version_4(request).await
             }
         };
         let mut response = or_error(answered.await);
@@ -142,6 +143,16 @@ impl Server {
         // A cache must not give the answer for one page, or for none, to another.
         response.headers_mut().insert(header::VARY, HeaderValue::from_static("Origin"));
         response
+    }
+
+    /// Verifies and carries out a request that is signed by version 4, or not at all.
+    async fn by_version_4(&self, request: Request<Body>) -> Result<Response<Body>> {
+        let (mut head, body) = request.into_parts();
+        if let Some(signature) = RegionalSignature::of(&head) {
+            let (_, secret) = self.gateway.key(&signature.access_key).await?;
+            signature.translate(&mut head, secret.expose())?;
+        }
+        verified::call(&self.signatures, Request::from_parts(head, body)).await
     }
 }
 

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use hmac::{EagerHash, Hmac, KeyInit, Mac};
 use http::{HeaderMap, Method, StatusCode, Uri, header};
 use sha1::Sha1;
+use sha2::Sha256;
 
 use crate::error::{Error, Result, bail, custom, s3_error};
 use crate::headers::{header_text, set_header};
@@ -20,7 +21,7 @@ const MAX_LIFETIME_S: i64 = 7 * 86_400;
 /// Time by which the signer's clock may be ahead, in seconds, as for all signatures.
 const MAX_SKEW_S: i64 = 900;
 /// The hash of the body. It is a part of each signature in a header anyway, and with a URL it only has the body verified.
-const CONTENT_HASH: &str = "x-amz-content-sha256";
+pub const CONTENT_HASH: &str = "x-amz-content-sha256";
 /// The parameters that a signature of version 2 covers in the operations of the gateway, in its order.
 const COVERED_BY_VERSION_2: &str = "acl cors delete lifecycle location partNumber response-cache-control \
     response-content-disposition response-content-encoding response-content-language response-content-type response-expires \
@@ -168,6 +169,17 @@ pub fn version_2(
         format!("{resource}?{}", covered.join("&"))
     });
     BASE64.encode(hmac::<Sha1>(secret.as_bytes(), &lines.join("\n")))
+}
+
+/// Returns the signature of version 4 of a text. `scope`: `DATE/REGION/SERVICE/aws4_request`.
+pub fn version_4(secret: &str, scope: &str, text: &str) -> String {
+    let first = format!("AWS4{secret}").into_bytes();
+    hex(&scope.split('/').chain([text]).fold(first, |key, text| hmac::<Sha256>(&key, text)))
+}
+
+/// Returns bytes as lower-case hexadecimal digits.
+pub fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Compares two signatures. Their hashes are compared in constant time.

@@ -9,12 +9,11 @@ use s3s::dto::{Timestamp, TimestampFormat};
 use serde::Deserialize;
 use serde_json::Value;
 use sha1::Sha1;
-use sha2::Sha256;
 use time::OffsetDateTime;
 
 use super::fields::Fields;
 use crate::error::{Error, Result, bail, needs_key, s3_error};
-use crate::signature::{hmac, is_same};
+use crate::signature::{hmac, is_same, version_4};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -52,10 +51,7 @@ pub fn check(fields: &Fields, secret: &str, now: OffsetDateTime) -> Result<Range
             {
                 bail!(InvalidArgument, "A form is signed by AWS4-HMAC-SHA256, for the service s3.");
             }
-            let first = format!("AWS4{secret}").into_bytes();
-            let signature =
-                scope.into_iter().chain([policy]).fold(first, |key, text| hmac::<Sha256>(&key, text));
-            (field(fields, "x-amz-signature")?, signature.iter().map(|byte| format!("{byte:02x}")).collect())
+            (field(fields, "x-amz-signature")?, version_4(secret, &scope.join("/"), policy))
         }
         None => (field(fields, "signature")?, BASE64.encode(hmac::<Sha1>(secret.as_bytes(), policy))),
     };
