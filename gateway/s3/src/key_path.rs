@@ -1,7 +1,7 @@
 //! Buckets and keys as paths of the cluster.
 //!
 //! A bucket is a directory, a key the path of a file below it. A key with a slash at its end is a directory. Not every key
-//! is a path: `docs/s3.md` has a table of those that are not.
+//! is a path: `docs/reference/s3.md` has a table of those that are not.
 
 use cairn_engine::filesystem::is_draft_name;
 use cairn_proto::fs::NodeRef;
