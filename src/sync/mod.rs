@@ -16,7 +16,7 @@ use cairn_cli::output;
 use cairn_cli::paths::address::Address;
 use cairn_transfer::pattern::Excluded;
 use cairn_transfer::{Copier, DEFAULT_JOBS, FileList, Mode, Options, Side};
-use clap::{ArgAction, Args};
+use clap::Args;
 
 use self::filters::{Filters, is_comment, lines_of};
 use self::rsync_flags::RsyncFlags;
