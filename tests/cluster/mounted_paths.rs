@@ -63,6 +63,7 @@ fn the_mistakes_of_a_first_hour_get_hints() {
     };
     expect(&["ls", text(&point.join("data"))], "is a local mount point");
     expect(&["mkdir", "-p", text(&point.join("new"))], "is a local mount point");
+    expect(&["sync", "cairn:/data", &format!("cairn:{}/copy", text(&point))], "is a local mount point");
     expect(&["snapshot", "restore", "/data", "s", "/data/sub"], "relative to it");
     expect(&["snapshot", "restore", "/data/.snapshot/s", "sub"], "write `/data s`");
     expect(&["df", "/data/sub"], "the quota of /data leaves 10.0 MiB");

@@ -151,6 +151,7 @@ fn describe(path: &ClusterPath, error: &Error) -> String {
         text.push_str(&format!(" ({})", error.code.remedy()));
     }
     if error.code == ErrorCode::NotFound
+        && !mounted::has_warned()
         && let Some(point) = mounted::mount_point_of(path.as_os_str().as_ref())
     {
         text.push_str(&format!(" ({})", mounted::hint(point)));

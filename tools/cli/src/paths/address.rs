@@ -75,6 +75,7 @@ impl Address {
             _ => mounted::check_relative(text).map(|()| ClusterPath::new(text)),
         };
         let Some(Url { authority: Some(authority), path: rest, .. }) = Url::parse(text) else {
+            mounted::warn_if_on_mount(rest);
             return Ok(Address::Cluster { namenodes: Vec::new(), path: path(rest)? });
         };
         let namenodes = split_addresses(&authority);
@@ -110,6 +111,7 @@ pub(super) fn in_cluster(text: &OsStr) -> Result<ClusterPath, Usage> {
     let path = in_directory(text)?;
     if !text.as_bytes().starts_with(SCHEME) {
         mounted::check_relative(text.as_bytes())?;
+        mounted::warn_if_on_mount(text.as_bytes());
     }
     Ok(path)
 }

@@ -17,6 +17,7 @@ use super::ClusterPath;
 use crate::exit::{self, Usage};
 
 static IS_TOLERANT: AtomicBool = AtomicBool::new(false);
+static HAS_WARNED: AtomicBool = AtomicBool::new(false);
 static MOUNTS: LazyLock<Vec<MountRecord>> = LazyLock::new(mountinfo::mounts);
 
 /// Whether the working directory is on a mount, and is not the cluster's root.
@@ -36,6 +37,23 @@ pub fn mount_point_of(path: &Path) -> Option<&'static Path> {
 /// Returns the hint for a cluster path that begins with a local mount point.
 pub fn hint(point: &Path) -> String {
     format!("{} is a local mount point; commands take paths from the cluster's root", exit::name(point))
+}
+
+/// Warns once if a cluster path begins with a local mount point. It is not refused: the cluster may have a directory of that
+/// name. A command that only reads gives the hint with its error instead.
+pub fn warn_if_on_mount(text: &[u8]) {
+    let path = Path::new(OsStr::from_bytes(text));
+    if !IS_TOLERANT.load(Ordering::Relaxed)
+        && let Some(point) = mount_point_of(path)
+        && !HAS_WARNED.swap(true, Ordering::Relaxed)
+    {
+        exit::print_stderr(format_args!("cairn: {}: {}", exit::name(path), hint(point)));
+    }
+}
+
+/// Whether [`warn_if_on_mount`] has given the hint.
+pub fn has_warned() -> bool {
+    HAS_WARNED.load(Ordering::Relaxed)
 }
 
 /// Accepts relative paths from now on, with a warning. It is for commands that change nothing in the cluster.
