@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_host::net::{Connector, Network};
+use cairn_host::net::{CONNECT_TIMEOUT, Connector, FIRST_REPLY_TIMEOUT, Network};
 use cairn_proto::control::namenode_client::NamenodeClient;
 use cairn_proto::control::{
     CorruptReplica, DatanodeMessage, GetLeaderReply, GetLeaderRequest, Heartbeat, HeartbeatAck, Inventory,
@@ -18,7 +18,7 @@ use cairn_proto::{Error, ErrorCode, Result};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, interval_at, timeout};
+use tokio::time::{Instant, interval, interval_at, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
@@ -30,7 +30,7 @@ use crate::store::PendingReports;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Delay after a rejection that will not be lifted at once.
 const RETRY_REFUSED: Duration = Duration::from_secs(1);
-/// Time limit for a single request to a namenode.
+/// Time for a namenode to answer if another one has; also the interval of keepalives.
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time by which the attempts of one datanode follow those of the last, in milliseconds: all at once would keep the namenodes
 /// from electing a leader.
@@ -199,7 +199,13 @@ impl<N: LocalNode> LeaderLink<N> {
         let rank = |reply: &GetLeaderReply| (!reply.leader_address.is_empty(), reply.incarnation, reply.term);
         let mut best: Option<GetLeaderReply> = None;
         let mut failure = ErrorCode::NoLeader.because("namenodes");
-        while let Some(reply) = requests.join_next().await {
+        let others_until = Instant::now() + RPC_TIMEOUT;
+        loop {
+            let next = match best {
+                Some(_) => timeout_at(others_until, requests.join_next()).await.ok().flatten(),
+                None => requests.join_next().await,
+            };
+            let Some(reply) = next else { break };
             match reply {
                 Ok(Ok(reply)) if best.as_ref().is_none_or(|best| rank(best) < rank(&reply)) => {
                     best = Some(reply)
@@ -452,7 +458,7 @@ pub(crate) async fn stopped(shutdown: &mut watch::Receiver<bool>) {
 async fn connect(network: &Arc<dyn Network>, address: &str) -> Result<NamenodeClient<Channel>> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| ErrorCode::Invalid.because(format!("namenode address {address}: {error}")))?
-        .connect_timeout(RPC_TIMEOUT)
+        .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(RPC_TIMEOUT)
         .keep_alive_timeout(RPC_TIMEOUT * 2)
         .keep_alive_while_idle(true);
@@ -477,7 +483,7 @@ async fn get_leader(
         let is_ours = |reply: &GetLeaderReply| required.as_ref().is_none_or(|id| *id == reply.cluster_id);
         Some(reply.into_inner()).filter(is_ours).ok_or_else(|| unavailable("it has left this cluster"))
     };
-    timeout(RPC_TIMEOUT, request)
+    timeout(FIRST_REPLY_TIMEOUT, request)
         .await
         .unwrap_or_else(|_| Err(ErrorCode::Timeout.because(format!("namenode {address}"))))
 }

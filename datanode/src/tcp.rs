@@ -1,12 +1,12 @@
 //! The data plane's connections over TCP, plain or under TLS.
 
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream, ToSocketAddrs};
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use cairn_host::net::{PEER_LOST_TIMEOUT, set_peer_timeout};
+use cairn_host::net::{PEER_LOST_TIMEOUT, dial_blocking, set_peer_timeout};
 use cairn_host::tls::peer::PeerIdentity;
 use cairn_host::tls::{Session, Tls};
 use cairn_proto::{ErrorCode, Result};
@@ -156,28 +156,14 @@ pub fn connect(
     tick: Duration,
     write_timeout: Duration,
 ) -> Result<Socket> {
-    let tcp = connect_tcp(address, timeout)?;
-    tune(&tcp, tick, write_timeout).map_err(|error| connection_error(&error))?;
     let refuse = |error: io::Error| ErrorCode::Unavailable.because(format!("{address}: {error}"));
+    let tcp = dial_blocking(address, timeout).map_err(refuse)?;
+    tune(&tcp, tick, write_timeout).map_err(|error| connection_error(&error))?;
     let session = tls.map(|tls| Session::connect(tls, address)).transpose().map_err(refuse)?;
     if let Some(session) = &session {
         session.handshake(&tcp, timeout).map_err(refuse)?;
     }
     Ok(Socket::new(Tcp { tcp, session }))
-}
-
-/// Connects to `host:port`, trying each of its addresses.
-fn connect_tcp(address: &str, timeout: Duration) -> Result<TcpStream> {
-    let refuse = |error: io::Error| ErrorCode::Unavailable.because(format!("{address}: {error}"));
-    let addresses: Vec<SocketAddr> = address.to_socket_addrs().map_err(refuse)?.take(4).collect();
-    let mut last = ErrorCode::Unavailable.because(format!("{address}: no such address"));
-    for one in addresses {
-        match TcpStream::connect_timeout(&one, timeout) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => last = refuse(error),
-        }
-    }
-    Err(last)
 }
 
 fn has_hung_up(stream: &TcpStream) -> bool {

@@ -1,5 +1,8 @@
 //! Connections between processes.
 
+mod dialer;
+mod resolver;
+
 use std::fmt::Debug;
 use std::future::Future;
 use std::io;
@@ -17,6 +20,15 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::tls::peer::PeerIdentity;
+pub use dialer::{dial, dial_blocking, resolve};
+pub use resolver::{Lookup, Resolver};
+
+/// The longest round trip for which timeouts are made.
+pub const MAX_ROUND_TRIP: Duration = Duration::from_millis(600);
+/// Time to connect to a namenode: two such round trips, for TCP and TLS, and a margin.
+pub const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Time to connect to a namenode and get the answer to a small request.
+pub const FIRST_REPLY_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// A connection: bytes in order, both ways.
 pub trait Connection: AsyncRead + AsyncWrite + Debug + Send + Unpin + 'static {}
@@ -67,7 +79,7 @@ impl Network for RealNetwork {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Stream>> {
         let address = address.to_owned();
         Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
+            let stream = dial(&address).await?;
             tune(&stream)?;
             Ok(Box::new(stream) as Stream)
         })

@@ -3,15 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_host::net::{Connector, Network};
+use cairn_host::net::{CONNECT_TIMEOUT, Connector, Network};
 use cairn_proto::control::namenode_client::NamenodeClient;
 use cairn_proto::control::{GetLeaderReply, GetLeaderRequest};
 use cairn_proto::limits::MAX_MESSAGE;
 use cairn_proto::{Error, ErrorCode};
 use tonic::transport::{Channel, Endpoint};
 
-/// Long enough for the two round trips of a TLS connection to a distant namenode.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_secs(1);
 
 /// Returns a channel to `address` (host:port) that connects on first use and detects a silent peer in 2 s.

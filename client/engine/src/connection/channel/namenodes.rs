@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cairn_host::Env;
-use cairn_host::net::{Connector, Network};
+use cairn_host::net::{CONNECT_TIMEOUT, Connector, FIRST_REPLY_TIMEOUT, Network};
 use cairn_proto::control::namenode_client::NamenodeClient;
 use cairn_proto::control::{GetLeaderReply, GetLeaderRequest};
 use cairn_proto::limits::MAX_MESSAGE;
@@ -25,8 +25,6 @@ use super::transport_error;
 const ROUND_TIMEOUT: Duration = Duration::from_millis(700);
 /// Time for which a round continues after the first useful answer, for one with a newer term.
 const ROUND_GRACE: Duration = Duration::from_millis(100);
-/// Timeout of a connection attempt.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of addresses remembered beyond the configured ones.
 const MAX_LEARNED: usize = 16;
 /// Interval at which a client with a stream asks the leader for the members of the group.
@@ -179,11 +177,14 @@ impl Namenodes {
                 let known = self.known();
                 self.configured.iter().chain(&known.learned).cloned().collect()
             };
+            // After a failure, allow for new connections to distant namenodes.
+            let limit = if self.known().last_error.is_some() { FIRST_REPLY_TIMEOUT } else { ROUND_TIMEOUT };
             let mut answers: FuturesUnordered<_> =
-                addresses.iter().map(|address| self.get_leader(address)).collect();
+                addresses.iter().map(|address| self.get_leader(address, limit)).collect();
             let mut best: Option<GetLeaderReply> = None;
             let mut errors = Vec::new();
-            let mut until = Instant::now() + ROUND_TIMEOUT;
+            let begun = Instant::now();
+            let mut until = begun + limit;
             while let Ok(Some(answer)) = timeout_at(until, answers.next()).await {
                 let reply = match answer {
                     Ok(reply) => reply,
@@ -192,6 +193,7 @@ impl Namenodes {
                         continue;
                     }
                 };
+                until = until.min((begun + ROUND_TIMEOUT).max(Instant::now() + ROUND_GRACE));
                 if !reply.leader_address.is_empty() {
                     until = until.min(Instant::now() + ROUND_GRACE);
                 }
@@ -252,9 +254,9 @@ impl Namenodes {
         Some(self.find_leader().await.ok()?.leader_address).filter(|address| !address.is_empty())
     }
 
-    async fn get_leader(&self, address: &str) -> Result<GetLeaderReply> {
+    async fn get_leader(&self, address: &str, limit: Duration) -> Result<GetLeaderReply> {
         let mut stub = self.stub(address)?;
-        let reply = match timeout(ROUND_TIMEOUT, stub.get_leader(GetLeaderRequest {})).await {
+        let reply = match timeout(limit, stub.get_leader(GetLeaderRequest {})).await {
             Ok(Ok(reply)) => reply.into_inner(),
             Ok(Err(status)) => return Err(transport_error::of_status(address, &status)),
             Err(_) => {
