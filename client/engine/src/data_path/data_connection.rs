@@ -2,15 +2,17 @@
 
 use std::io::IoSlice;
 use std::iter;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use cairn_host::net::{Network, Stream};
+use cairn_host::net::{MAX_ROUND_TRIP, Network, Stream};
 use cairn_host::trace::RequestId;
 use cairn_proto::data::{Hello, Request, Response, request, response};
 use cairn_proto::frame::{self, FrameDecoder};
 use cairn_proto::{Error, ErrorCode, Result};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::time::Instant;
 
 /// Version of the data plane this client speaks.
 pub(crate) const PROTOCOL_VERSION: u32 = 1;
@@ -31,6 +33,13 @@ pub(crate) struct Connection {
     pub(crate) round_trip: Duration,
 }
 
+impl Connection {
+    /// Returns the silence that one lost packet causes on this link, by which timeouts are extended.
+    pub(crate) fn retransmission_time(&self) -> Duration {
+        self.round_trip.min(MAX_ROUND_TRIP) * 2
+    }
+}
+
 /// The receiving half.
 pub(crate) struct FrameReader {
     stream: ReadHalf<Stream>,
@@ -42,23 +51,22 @@ pub(crate) struct FrameWriter {
     stream: WriteHalf<Stream>,
 }
 
-/// Connects to the datanode at `address` and exchanges greetings, within `timeout` altogether.
+/// Connects to the datanode at `address` and exchanges greetings, within `timeout` each.
 pub(crate) async fn dial(
     network: &dyn Network,
     address: &str,
     cluster_id: &str,
     timeout: Duration,
 ) -> Result<Connection> {
-    match tokio::time::timeout(timeout, greet(network, address, cluster_id)).await {
-        Ok(result) => result,
-        Err(_) => Err(ErrorCode::Timeout.because(format!("datanode {address} did not answer the greeting"))),
-    }
-}
-
-async fn greet(network: &dyn Network, address: &str, cluster_id: &str) -> Result<Connection> {
+    let late = |_| ErrorCode::Timeout.because(format!("datanode {address} did not answer the greeting"));
     let broken =
         |error: std::io::Error| ErrorCode::Unavailable.because(format!("datanode {address}: {error}"));
-    let stream = network.connect(address).await.map_err(broken)?;
+    let stream =
+        tokio::time::timeout(timeout, network.connect(address)).await.map_err(late)?.map_err(broken)?;
+    tokio::time::timeout(timeout, greet(stream, address, cluster_id)).await.map_err(late)?
+}
+
+async fn greet(stream: Stream, address: &str, cluster_id: &str) -> Result<Connection> {
     let (read, write) = tokio::io::split(stream);
     let mut connection = Connection {
         reader: FrameReader { stream: read, decoder: FrameDecoder::new(READ_AHEAD) },
@@ -67,7 +75,7 @@ async fn greet(network: &dyn Network, address: &str, cluster_id: &str) -> Result
         short_circuit_socket: String::new(),
         round_trip: Duration::ZERO,
     };
-    let begun = tokio::time::Instant::now();
+    let begun = Instant::now();
     let hello = Hello { version: PROTOCOL_VERSION, cluster_id: cluster_id.to_owned(), is_datanode: false };
     connection.writer.send(request::Kind::Hello(hello)).await?;
     match connection.reader.next().await?.0 {
@@ -94,12 +102,22 @@ pub(crate) fn failure_of(failure: cairn_proto::data::Failure) -> (Error, u32) {
 impl FrameReader {
     /// Returns the next frame. Not cancel safe: a reader dropped half way cannot be used again.
     pub(crate) async fn next(&mut self) -> Result<(response::Kind, Bytes)> {
+        self.next_within(None, &OnceLock::new()).await
+    }
+
+    /// As [`FrameReader::next`], but fails if no byte arrives for `max_silence`. Sets `first_byte` when the header is there.
+    pub(crate) async fn next_within(
+        &mut self,
+        max_silence: Option<Duration>,
+        first_byte: &OnceLock<Instant>,
+    ) -> Result<(response::Kind, Bytes)> {
         let (header, length) = loop {
             match self.decoder.head::<Response>()? {
                 Some(head) => break head,
-                None => self.read_ahead().await?,
+                None => self.read_ahead(max_silence).await?,
             }
         };
+        first_byte.get_or_init(Instant::now);
         let mut payload = BytesMut::with_capacity(length);
         let mut rest = (&mut payload).limit(length);
         loop {
@@ -107,9 +125,9 @@ impl FrameReader {
             match rest.remaining_mut() {
                 0 => break,
                 // The start of the next frame may come with the end of this one.
-                missing if missing < READ_AHEAD => self.read_ahead().await?,
+                missing if missing < READ_AHEAD => self.read_ahead(max_silence).await?,
                 _ => {
-                    received_bytes(self.stream.read_buf(&mut rest).await)?;
+                    received_bytes(self.stream.read_buf(&mut rest), max_silence).await?;
                 }
             }
         }
@@ -117,15 +135,23 @@ impl FrameReader {
         Ok((kind, payload.freeze()))
     }
 
-    async fn read_ahead(&mut self) -> Result<()> {
-        let received = received_bytes(self.stream.read(self.decoder.space()).await)?;
+    async fn read_ahead(&mut self, max_silence: Option<Duration>) -> Result<()> {
+        let received = received_bytes(self.stream.read(self.decoder.space()), max_silence).await?;
         self.decoder.received(received);
         Ok(())
     }
 }
 
 /// Returns the number of bytes that were read; none are an error, because the connection has ended.
-fn received_bytes(read: std::io::Result<usize>) -> Result<usize> {
+async fn received_bytes(
+    read: impl Future<Output = std::io::Result<usize>>,
+    max_silence: Option<Duration>,
+) -> Result<usize> {
+    let silent = |_| ErrorCode::Timeout.because("a datanode does not answer a read");
+    let read = match max_silence {
+        Some(limit) => tokio::time::timeout(limit, read).await.map_err(silent)?,
+        None => read.await,
+    };
     match read.map_err(connection_error)? {
         0 => Err(ErrorCode::Unavailable.because("the datanode closed the connection")),
         received => Ok(received),
@@ -172,6 +198,30 @@ mod tests {
     use tokio::io::{BufWriter, duplex, split};
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_silence_times_a_frame_out() {
+        const SECOND: Duration = Duration::from_secs(1);
+        let (near, mut far) = duplex(1000);
+        let mut reader =
+            FrameReader { stream: split(Box::new(near) as Stream).0, decoder: FrameDecoder::new(READ_AHEAD) };
+        tokio::spawn(async move {
+            let data = Response { kind: Some(response::Kind::Data(Default::default())) };
+            let head = frame::encode_head(&data, 10).unwrap();
+            for pause in [SECOND, 3 * SECOND] {
+                far.write_all(&head).await.unwrap();
+                for byte in 0..10 {
+                    tokio::time::sleep(pause).await;
+                    far.write_u8(byte).await.unwrap();
+                }
+            }
+        });
+
+        let first_byte = OnceLock::new();
+        assert_eq!(reader.next_within(Some(2 * SECOND), &first_byte).await.unwrap().1.len(), 10);
+        let silent = reader.next_within(Some(2 * SECOND), &first_byte).await.unwrap_err();
+        assert_eq!(silent.code, ErrorCode::Timeout);
+    }
 
     #[tokio::test]
     async fn a_frame_is_sent_whole_through_a_stream_that_buffers() {

@@ -39,7 +39,7 @@ pub struct Config {
     /// Time without progress after which a chain with outstanding acknowledgements is abandoned; a fifth longer
     /// for each datanode beyond the fourth.
     pub stall_timeout: Duration,
-    /// Timeout of a connection to a datanode, and of the next piece of a read.
+    /// Timeout of a connection to a datanode, and the longest silence during a read.
     pub read_timeout: Duration,
     /// Time without an answer to a call after which the client looks for another leader.
     pub probe_after: Duration,

@@ -1,7 +1,8 @@
 //! Hedged reads: when a second replica is read because the first is slow, and which datanodes come last.
 //!
 //! The delay follows the duration of reads, as TCP's own timeout does, so that a cluster that is slow as a
-//! whole does not get every read twice; and second reads are a tenth of all reads at most.
+//! whole does not get every read twice; and second reads are a tenth of all reads at most. A read whose bytes
+//! arrive at the usual rate is not hedged: a second one would only compete for the same link.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,6 +11,10 @@ use tokio::time::Instant;
 
 /// Bounds of the delay. Below the first, a busy processor alone would start second reads.
 const DELAY_BOUNDS: (Duration, Duration) = (Duration::from_millis(30), Duration::from_secs(1));
+/// Minimum length of a read that says something about the rate, in bytes.
+const MIN_SAMPLE_BYTES: u64 = 256 << 10;
+/// Factor by which a transfer may be slower than the slowest recent one.
+const LAG_FACTOR: f64 = 4.0;
 /// Credits that a second read costs; each finished read earns one.
 const HEDGE_COST: u32 = 10;
 /// Maximum number of second reads for which credits are saved.
@@ -26,13 +31,21 @@ pub(crate) struct Hedge {
     mean: Option<f64>,
     /// Smoothed deviation from the mean, in seconds.
     deviation: f64,
+    /// Transfer time of a byte in the slowest recent read, in seconds; `None` before the first.
+    byte_time: Option<f64>,
     earned: u32,
     slow: BTreeMap<u32, Instant>,
 }
 
 impl Default for Hedge {
     fn default() -> Hedge {
-        Hedge { mean: None, deviation: 0.0, earned: MAX_SAVED_HEDGES * HEDGE_COST, slow: BTreeMap::new() }
+        Hedge {
+            mean: None,
+            deviation: 0.0,
+            byte_time: None,
+            earned: MAX_SAVED_HEDGES * HEDGE_COST,
+            slow: BTreeMap::new(),
+        }
     }
 }
 
@@ -48,6 +61,19 @@ impl Hedge {
                 self.mean = Some(mean + (took - mean) / 8.0);
             }
         }
+    }
+
+    /// Records the time from the first to the last byte of a successful read.
+    pub(crate) fn learn_rate(&mut self, length: u64, transfer: Duration) {
+        if length >= MIN_SAMPLE_BYTES {
+            let decayed = self.byte_time.unwrap_or_default() * 7.0 / 8.0;
+            self.byte_time = Some(decayed.max(transfer.as_secs_f64() / length as f64));
+        }
+    }
+
+    /// Returns whether a transfer that has taken so long is much slower than others.
+    pub(crate) fn lags(&self, length: u64, transfer: Duration) -> bool {
+        self.byte_time.is_some_and(|time| transfer.as_secs_f64() > LAG_FACTOR * time * length as f64)
     }
 
     /// Returns the time after which another replica is read as well.
@@ -90,6 +116,17 @@ mod tests {
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
+
+    #[test]
+    fn a_transfer_lags_only_behind_a_measured_rate() {
+        let mut hedge = Hedge::default();
+        hedge.learn_rate(100, Duration::ZERO);
+        assert!(!hedge.lags(1 << 20, 60_000 * MS));
+        hedge.learn_rate(1 << 20, 8_000 * MS);
+        assert!(!hedge.lags(1 << 20, 20_000 * MS) && hedge.lags(1 << 20, 60_000 * MS));
+        (0..100).for_each(|_| hedge.learn_rate(1 << 20, MS));
+        assert!(hedge.lags(1 << 20, 1_000 * MS));
+    }
 
     #[test]
     fn the_delay_follows_what_reads_take() {

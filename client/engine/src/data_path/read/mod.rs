@@ -1,5 +1,6 @@
 //! Reading: layouts locate the bytes, and the nearest replica that has them is read.
 
+mod congestion;
 mod hedge;
 mod layout;
 mod pool;

@@ -1,12 +1,12 @@
 //! Idle connections to datanodes, and reads over them.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use cairn_host::idle_connections::IdleConnections;
-use cairn_host::net::Network;
+use cairn_host::net::{MAX_ROUND_TRIP, Network};
 use cairn_proto::checksum::piece_crcs;
 use cairn_proto::data::{
     ListReplicasReply, ListReplicasRequest, Read, StatReplicaReply, StatReplicaRequest, request, response,
@@ -32,7 +32,7 @@ const MAX_ROUND_TRIPS: usize = 4096;
 pub(crate) struct Pool {
     cluster_id: String,
     network: Arc<dyn Network>,
-    /// Time for a handshake, and for each frame.
+    /// Time for a handshake, and the longest silence during an answer.
     timeout: Duration,
     counters: Arc<Counters>,
     idle: Mutex<IdleConnections<Connection>>,
@@ -84,12 +84,18 @@ impl Pool {
         self.suspects.holds(node)
     }
 
-    /// Reads a range of a chunk from the datanode with this replica, and verifies the checksums.
-    pub(crate) async fn read(&self, replica: &fs::ReplicaInfo, span: ChunkSpan) -> Result<Bytes> {
+    /// Reads a range of a chunk from the datanode with this replica, and verifies the checksums. Sets `first_byte` when
+    /// the answer begins to arrive.
+    pub(crate) async fn read(
+        &self,
+        replica: &fs::ReplicaInfo,
+        span: ChunkSpan,
+        first_byte: &OnceLock<Instant>,
+    ) -> Result<Bytes> {
         let ChunkSpan { chunk, offset, length } = span;
         let capability = replica.capability.clone();
         let read = Read { chunk, offset, length, capability, stripe: replica.stripe.clone() };
-        match self.ask(&replica.address, &request::Kind::Read(read)).await? {
+        match self.ask_timed(&replica.address, &request::Kind::Read(read), first_byte).await? {
             Answer::Bytes(bytes) => Ok(bytes),
             _ => Err(ErrorCode::Malformed.because("a read was answered with something else")),
         }
@@ -121,7 +127,9 @@ impl Pool {
             let reply = self.ask(&replica.address, &ask);
             let answer = if self.is_suspect(replica.node) {
                 let late = |_| ErrorCode::Timeout.because(format!("datanode {} is silent", replica.node));
-                timeout(self.timeout / 8, reply).await.map_err(late)??
+                timeout(self.timeout / 8 + self.first_byte_time(&replica.address), reply)
+                    .await
+                    .map_err(late)??
             } else {
                 reply.await?
             };
@@ -158,6 +166,11 @@ impl Pool {
         self.round_trips.lock().get(address).copied().unwrap_or_default()
     }
 
+    /// Returns the time that distance adds to an answer on a new connection: TCP, TLS, the greeting and the request.
+    pub(crate) fn first_byte_time(&self, address: &str) -> Duration {
+        self.round_trip(address).min(MAX_ROUND_TRIP) * 4
+    }
+
     async fn dial(&self, address: &str) -> Result<Connection> {
         let connection =
             data_connection::dial(&*self.network, address, &self.cluster_id, self.timeout).await?;
@@ -170,10 +183,19 @@ impl Pool {
         Ok(connection)
     }
 
-    /// Sends one request. A connection from the pool may have died there: then a new one is tried.
     async fn ask(&self, address: &str, ask: &request::Kind) -> Result<Answer> {
+        self.ask_timed(address, ask, &OnceLock::new()).await
+    }
+
+    /// Sends one request. A connection from the pool may have died there: then a new one is tried.
+    async fn ask_timed(
+        &self,
+        address: &str,
+        ask: &request::Kind,
+        first_byte: &OnceLock<Instant>,
+    ) -> Result<Answer> {
         if let Some(mut connection) = self.take(address) {
-            match self.exchange(&mut connection, ask).await {
+            match self.exchange(&mut connection, ask, first_byte).await {
                 Err(error) if error.code == ErrorCode::Unavailable => {}
                 result => {
                     self.return_connection(address, connection, &result);
@@ -182,17 +204,23 @@ impl Pool {
             }
         }
         let mut connection = self.dial(address).await?;
-        let result = self.exchange(&mut connection, ask).await;
+        let result = self.exchange(&mut connection, ask, first_byte).await;
         self.return_connection(address, connection, &result);
         result
     }
 
-    async fn exchange(&self, connection: &mut Connection, ask: &request::Kind) -> Result<Answer> {
+    async fn exchange(
+        &self,
+        connection: &mut Connection,
+        ask: &request::Kind,
+        first_byte: &OnceLock<Instant>,
+    ) -> Result<Answer> {
         connection.writer.send(ask.clone()).await?;
         if let request::Kind::Read(read) = ask {
-            return self.receive(connection, read).await.map(Answer::Bytes);
+            return self.receive(connection, read, first_byte).await.map(Answer::Bytes);
         }
-        match next(connection, self.timeout).await?.0 {
+        let max_silence = self.timeout + connection.retransmission_time();
+        match connection.reader.next_within(Some(max_silence), first_byte).await?.0 {
             response::Kind::Stat(stat) => Ok(Answer::Stat(stat)),
             response::Kind::List(list) => Ok(Answer::List(list)),
             response::Kind::Failure(failure) => Err(data_connection::failure_of(failure).0),
@@ -200,16 +228,22 @@ impl Pool {
         }
     }
 
-    async fn receive(&self, connection: &mut Connection, read: &Read) -> Result<Bytes> {
+    async fn receive(
+        &self,
+        connection: &mut Connection,
+        read: &Read,
+        first_byte: &OnceLock<Instant>,
+    ) -> Result<Bytes> {
         let Read { chunk, offset, length, .. } = *read;
         // A datanode that computes the bytes waits for others first, and gives up before this client does.
         let computing = Duration::from_millis(if read.stripe.is_some() { COMPUTED_READ_MS } else { 0 });
+        let max_silence = self.timeout + computing + connection.retransmission_time();
         let malformed =
             |what: &str| Err(ErrorCode::Malformed.because(format!("reading chunk {chunk}: {what}")));
         let mut whole: Option<BytesMut> = None;
         let mut received = 0;
         loop {
-            let (data, payload) = match next(connection, self.timeout + computing).await? {
+            let (data, payload) = match connection.reader.next_within(Some(max_silence), first_byte).await? {
                 (response::Kind::Data(data), payload) => (data, payload),
                 (response::Kind::Failure(failure), _) => return Err(data_connection::failure_of(failure).0),
                 _ => return malformed("an unexpected frame"),
@@ -260,13 +294,5 @@ impl Pool {
 
     fn keep(&self, address: &str, connection: Connection) {
         self.idle.lock().keep(address, connection, Instant::now().into_std());
-    }
-}
-
-/// Returns the next frame, unless it takes longer than `limit`.
-async fn next(connection: &mut Connection, limit: Duration) -> Result<(response::Kind, Bytes)> {
-    match timeout(limit, connection.reader.next()).await {
-        Ok(frame) => frame,
-        Err(_) => Err(ErrorCode::Timeout.because("a datanode does not answer a read")),
     }
 }

@@ -1,9 +1,9 @@
 //! Reading a range of a chunk from any replica that has it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::congestion::CongestionWindow;
 use super::hedge::Hedge;
 use super::{Pool, ShortCircuitReader};
 use crate::connection::channel::Channel;
@@ -29,6 +30,10 @@ use crate::types::metrics::Counters;
 const MAX_READS: usize = 64;
 /// Time after which silent datanodes no longer hold up a read of a coded chunk, however many reads were hedged before.
 const SILENCE: Duration = Duration::from_secs(1);
+/// Time from the first to the last byte of a read beyond which the link to a near datanode counts as congested.
+const SLOW_TRANSFER: Duration = Duration::from_secs(1);
+/// Interval at which the progress of a late read is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 /// Maximum number of reported replicas remembered; all are forgotten when there are more.
 const MAX_REPORTED: usize = 1024;
 
@@ -50,7 +55,9 @@ impl ChunkSpan {
 
 /// A read from one replica.
 struct ReplicaRead<'a> {
-    node: u32,
+    replica: &'a fs::ReplicaInfo,
+    /// When the answer began to arrive.
+    first_byte: Arc<OnceLock<Instant>>,
     read: BoxFuture<'a, (&'a fs::ReplicaInfo, Duration, Result<Bytes>)>,
 }
 
@@ -114,6 +121,7 @@ pub(crate) struct Reader {
     host: String,
     channel: Channel,
     slots: Semaphore,
+    window: CongestionWindow,
     reported: Mutex<BTreeSet<(u64, u32)>>,
     hedge: Mutex<Hedge>,
     counters: std::sync::Arc<Counters>,
@@ -133,6 +141,7 @@ impl Reader {
             host,
             channel,
             slots: Semaphore::new(MAX_READS),
+            window: CongestionWindow::default(),
             reported: Mutex::default(),
             hedge: Mutex::default(),
             counters,
@@ -195,6 +204,7 @@ impl Reader {
             .request
             .scope(async {
                 let _slot = self.slots.acquire().await;
+                let _admission = self.window.admit(span.length).await;
                 self.read_any(span, replicas, committed, seed).await
             })
             .await;
@@ -231,29 +241,37 @@ impl Reader {
         committed: bool,
         seed: u64,
     ) -> Result<Bytes, ReadFailures> {
-        let mut others = self.in_order(span.chunk, replicas, seed).into_iter();
+        let mut others = VecDeque::from(self.in_order(span.chunk, replicas, seed));
         let mut reads = FuturesUnordered::new();
         let mut failed = ReadFailures::default();
         let mut hedged = false;
+        let mut hedge_at = Instant::now();
         loop {
             if reads.is_empty() {
-                let Some(replica) = others.next() else { return Err(failed) };
+                let Some(replica) = others.pop_front() else { return Err(failed) };
                 reads.push(self.read_replica(replica, span));
+                let delay = if hedged { SILENCE } else { self.hedge().delay() };
+                hedge_at = Instant::now() + delay + self.pool.first_byte_time(&replica.address);
             }
-            let delay = if hedged { SILENCE } else { self.hedge().delay() };
+            let has_rivals = reads.len() > 1;
+            let check_at = if has_rivals { Instant::now() + CHECK_INTERVAL } else { hedge_at };
             let (replica, took, result) = tokio::select! {
                 biased;
                 Some(answer) = reads.next() => answer,
-                () = tokio::time::sleep(delay), if others.len() > 0 => {
-                    let is_silent = std::mem::replace(&mut hedged, true);
-                    // Replicas time out soon enough. A datanode that computes has longer.
-                    let is_computed = others.as_slice().iter().any(|replica| replica.stripe.is_some());
-                    let may_start = if is_silent { is_computed } else { self.hedge().start() };
-                    if may_start
-                        && let Some(replica) = others.next()
-                    {
-                        Counters::add(&self.counters.hedged_reads, 1);
-                        reads.push(self.read_replica(replica, span));
+                () = tokio::time::sleep_until(check_at), if has_rivals || !others.is_empty() => {
+                    if self.keep_arriving_read(span, &mut reads, &mut others) {
+                        hedged = false;
+                        hedge_at = Instant::now() + CHECK_INTERVAL;
+                    } else if !has_rivals || Instant::now() >= hedge_at {
+                        hedge_at = Instant::now() + SILENCE;
+                        let is_silent = std::mem::replace(&mut hedged, true);
+                        // Replicas time out soon enough. A datanode that computes has longer.
+                        let is_computed = others.iter().any(|replica| replica.stripe.is_some());
+                        let may_start = if is_silent { is_computed } else { self.hedge().start() };
+                        if may_start && let Some(replica) = others.pop_front() {
+                            Counters::add(&self.counters.hedged_reads, 1);
+                            reads.push(self.read_replica(replica, span));
+                        }
                     }
                     continue;
                 }
@@ -264,7 +282,7 @@ impl Reader {
                     hedge.learn(took);
                     hedge.was_good(replica.node);
                     // These reads were overtaken; their connections are closed with them.
-                    for slower in reads.iter_mut().map(|other| other.node) {
+                    for slower in reads.iter_mut().map(|other| other.replica.node) {
                         hedge.was_slow(slower, Instant::now());
                     }
                     return Ok(bytes);
@@ -289,18 +307,62 @@ impl Reader {
         }
     }
 
+    /// If the read that has answered first arrives at a usual rate, cancels its rivals, puts their replicas back into `others`,
+    /// and returns true.
+    fn keep_arriving_read<'a>(
+        &self,
+        span: ChunkSpan,
+        reads: &mut FuturesUnordered<ReplicaRead<'a>>,
+        others: &mut VecDeque<&'a fs::ReplicaInfo>,
+    ) -> bool {
+        let arriving = reads.iter_mut().filter_map(|read| Some((*read.first_byte.get()?, read.replica)));
+        let Some((since, first)) = arriving.min_by_key(|(since, _)| *since) else { return false };
+        if self.is_slow_transfer(first, since.elapsed()) && self.hedge().lags(span.length, since.elapsed()) {
+            return false;
+        }
+
+        for read in std::mem::take(reads) {
+            if std::ptr::eq(read.replica, first) {
+                reads.push(read);
+            } else {
+                self.hedge().was_slow(read.replica.node, Instant::now());
+                others.push_front(read.replica);
+            }
+        }
+        true
+    }
+
+    fn is_slow_transfer(&self, replica: &fs::ReplicaInfo, transfer: Duration) -> bool {
+        // TCP's slow start needs up to eight round trips for a frame, however fast the link is.
+        transfer > SLOW_TRANSFER + self.pool.first_byte_time(&replica.address) * 2
+    }
+
     fn read_replica<'a>(&'a self, replica: &'a fs::ReplicaInfo, span: ChunkSpan) -> ReplicaRead<'a> {
         let begun = Instant::now();
+        let first_byte = Arc::new(OnceLock::<Instant>::new());
+        let arrival = Arc::clone(&first_byte);
         let read = async move {
             if let Some(local) = self.local.as_ref().filter(|_| replica.stripe.is_none())
                 && let Some(bytes) = local.read(&self.pool, replica, span).await
             {
+                self.window.grow(span.length);
                 return (replica, begun.elapsed(), Ok(bytes));
             }
-            let read = self.pool.read(replica, span).await;
+            let read = self.pool.read(replica, span, &arrival).await;
+
+            // A read without any answer has not used the link, and makes room for reads from other datanodes.
+            let transfer = arrival.get().map(Instant::elapsed).unwrap_or_default();
+            if self.is_slow_transfer(replica, transfer) {
+                self.window.shrink(span.length);
+            } else {
+                self.window.grow(span.length);
+            }
+            if read.is_ok() {
+                self.hedge().learn_rate(span.length, transfer);
+            }
             (replica, begun.elapsed(), read)
         };
-        ReplicaRead { node: replica.node, read: read.boxed() }
+        ReplicaRead { replica, first_byte, read: read.boxed() }
     }
 
     fn hedge(&self) -> MutexGuard<'_, Hedge> {

@@ -225,6 +225,7 @@ impl Chain {
         let [needed, wanted] = [grant.needed, grant.wanted].map(|length| length.min(self.capacity));
         let grant = GrantRequest { needed, wanted, chunk_size: self.capacity, ..grant };
         let open = OpenChain { chunk, length: 0, links, node, capability, grant: Some(grant) };
+        let limit = write_config.opening_timeout(self.replicas.len()) + connection.retransmission_time();
         let exchange = async {
             connection.writer.send(request::Kind::Open(open)).await.map_err(blame_head)?;
             match connection.reader.next().await.map_err(blame_head)?.0 {
@@ -246,7 +247,7 @@ impl Chain {
                 _ => Err(blame_head(ErrorCode::Malformed.because("no answer to opening a chain"))),
             }
         };
-        match timeout(write_config.opening_timeout(self.replicas.len()), exchange).await {
+        match timeout(limit, exchange).await {
             Ok(result) => result.map(|()| connection),
             Err(_) => Err((ErrorCode::Timeout.because(format!("opening chunk {}", self.chunk)), 0)),
         }
@@ -331,8 +332,9 @@ impl Chain {
         (connection, pool): (Connection, &Arc<GrantPool>),
         allocator: &dyn ChunkAllocator,
         counters: &Counters,
-        write_config: WriteConfig,
+        mut write_config: WriteConfig,
     ) -> ChainEnd {
+        write_config.stall_timeout += connection.retransmission_time();
         let Connection { reader, writer, round_trip, .. } = connection;
         let window = write_config.window(round_trip);
         let ended = tokio::select! {
