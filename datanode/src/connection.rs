@@ -201,8 +201,7 @@ impl Served {
         }
         let started = self.reader.is_within_frame();
         let waiting = self.waiting.filter(|waiting| waiting.started == started);
-        let waiting =
-            self.waiting.insert(waiting.unwrap_or_else(|| ReadPhase { started, since: Instant::now() }));
+        let waiting = self.waiting.insert(waiting.unwrap_or_else(|| ReadPhase::begin(started)));
         Ok(Need::Socket(Direction::In, timeout.left(*waiting)?))
     }
 
@@ -268,7 +267,13 @@ impl Served {
         while let Some(Unsent { parts: [head, payload], since, .. }) = &mut self.unsent {
             match self.reader.stream().write_some(&[IoSlice::new(head), IoSlice::new(payload)]) {
                 Ok(_) if head.is_empty() && payload.is_empty() => self.unsent = None,
-                Ok(taken) => head.chain(payload).advance(taken),
+                Ok(taken) => {
+                    head.chain(payload).advance(taken);
+                    // Many copies may share a slow link. A client must not hold the frame's memory for longer.
+                    if taken > 0 && self.guard.state().is_datanode() {
+                        *since = Instant::now();
+                    }
+                }
                 Err(error) => {
                     let left = self.shared.settings.frame.saturating_sub(since.elapsed());
                     return match error.kind() == ErrorKind::WouldBlock && !left.is_zero() {

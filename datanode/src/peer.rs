@@ -181,22 +181,31 @@ impl Peer {
         length: u64,
         take: &mut dyn FnMut(&[u8]) -> Result<()>,
     ) -> Result<()> {
-        self.receive_range_within(self.settings.read_stall, chunk, (offset, length), take)
+        let timeout = ReadTimeout { idle: self.settings.read_stall, frame: Duration::MAX };
+        self.receive_range_within(timeout, chunk, (offset, length), take)
     }
 
-    /// As [`Peer::receive_range`], for a caller with other sources: waits `limit` for each frame.
+    /// As [`Peer::receive_range`], for a caller with other sources: `timeout.idle` also limits silence within a frame.
     pub fn receive_range_within(
         &mut self,
-        limit: Duration,
+        timeout: ReadTimeout,
         chunk: u64,
         (offset, length): (u64, u64),
         take: &mut dyn FnMut(&[u8]) -> Result<()>,
     ) -> Result<()> {
-        let timeout = ReadTimeout { idle: limit, frame: limit };
+        let mut wait = |waiting: ReadPhase| -> Result<()> {
+            timeout.check(waiting)?;
+            if waiting.heard.elapsed() >= timeout.idle {
+                return Err(
+                    ErrorCode::Timeout.because(format!("no byte within {} ms", timeout.idle.as_millis()))
+                );
+            }
+            Ok(())
+        };
         let mut payload = Vec::with_capacity(MAX_PAYLOAD);
         let (mut at, end) = (offset, offset + length);
         loop {
-            let reply = self.receive(&mut payload, &mut |waiting| timeout.check(waiting));
+            let reply = self.receive(&mut payload, &mut wait);
             let Some((kind, size)) = reply.map_err(|PeerError { error, sent, .. }| {
                 self.is_reusable = sent;
                 error

@@ -138,6 +138,16 @@ pub struct ReadPhase {
     pub started: bool,
     /// Since when: the frame's first byte, or the end of the frame before.
     pub since: Instant,
+    /// When bytes have last arrived; not before `since`.
+    pub heard: Instant,
+}
+
+impl ReadPhase {
+    /// Returns a phase that begins now.
+    pub fn begin(started: bool) -> ReadPhase {
+        let now = Instant::now();
+        ReadPhase { started, since: now, heard: now }
+    }
 }
 
 /// Time limits of a reader for a frame.
@@ -186,7 +196,7 @@ impl FrameReader {
     }
 
     fn with_buffer(stream: Arc<Socket>, bytes: usize) -> FrameReader {
-        let phase = ReadPhase { started: false, since: Instant::now() };
+        let phase = ReadPhase::begin(false);
         FrameReader { stream, decoder: FrameDecoder::new(bytes), phase }
     }
 
@@ -231,7 +241,7 @@ impl FrameReader {
         &mut self,
         wait: &mut dyn FnMut(ReadPhase) -> Result<()>,
     ) -> Result<Option<(M, usize)>> {
-        self.phase = ReadPhase { started: !self.decoder.is_empty(), since: Instant::now() };
+        self.phase = ReadPhase::begin(!self.decoder.is_empty());
         loop {
             if let Some(head) = self.decoder.head()? {
                 return Ok(Some(head));
@@ -288,8 +298,9 @@ fn receive(
         match stream.read(into) {
             Ok(received) => {
                 if received > 0 && !phase.started {
-                    *phase = ReadPhase { started: true, since: Instant::now() };
+                    *phase = ReadPhase::begin(true);
                 } else if received > 0 {
+                    phase.heard = Instant::now();
                     // A trickle of bytes must not outlive the deadline either.
                     wait(*phase)?;
                 }

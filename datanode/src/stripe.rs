@@ -18,6 +18,7 @@ use crate::limits::ConnectionLimits;
 use crate::peer::Peer;
 use crate::peer_pool::PeerPool;
 use crate::rate_limit::RateLimiter;
+use crate::socket::ReadTimeout;
 use crate::store::{ReadBuffers, Seal, Store, is_damage};
 
 /// Time for one range of a reader, who waits longer than that.
@@ -255,7 +256,11 @@ impl<'a> StripeReader<'a> {
             return self.read_own(part.chunk, offset, length, &mut bytes).map(|()| bytes);
         };
         let range = (offset, length as u64);
-        let received = peer.receive_range_within(search.within(wait), part.chunk, range, &mut |piece| {
+        // A reader cannot wait for a slow source; a repair can.
+        let idle = search.within(wait);
+        let timeout =
+            ReadTimeout { idle, frame: if search.deadline.is_some() { idle } else { Duration::MAX } };
+        let received = peer.receive_range_within(timeout, part.chunk, range, &mut |piece| {
             bytes.extend_from_slice(piece);
             Ok(())
         });

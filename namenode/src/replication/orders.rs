@@ -12,6 +12,10 @@ use cairn_proto::control::{self, InventoryPage, order};
 pub(super) const SEALS_PER_NODE: usize = 32;
 /// The same for `DeleteReplica`.
 pub(super) const DELETES_PER_NODE: usize = 64;
+/// Greatest factor by which timeouts lengthen a datanode's transfers: enough for eight at once over 2 Mbit/s.
+const MAX_SLOWDOWN: u64 = 64;
+/// Time after a datanode's last timeout for which that factor applies, in milliseconds.
+const SLOWDOWN_TTL_MS: u64 = 6 * 3_600_000;
 
 /// Operation that a datanode was ordered to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,6 +93,8 @@ pub(super) struct Orders {
     replicas: BTreeMap<(u32, u64), u64>,
     counts: BTreeMap<u32, Counts>,
     pages: usize,
+    /// By datanode: the factor of [`Orders::slowdown`], and the time at which it ends.
+    slowdowns: BTreeMap<u32, (u64, u64)>,
 }
 
 impl Orders {
@@ -99,6 +105,7 @@ impl Orders {
             replicas: BTreeMap::new(),
             counts: BTreeMap::new(),
             pages: 0,
+            slowdowns: BTreeMap::new(),
         }
     }
 
@@ -154,7 +161,18 @@ impl Orders {
     /// never overdue: a late one would remove a replica that was created again meanwhile. Datanodes answer
     /// them.
     pub fn take_overdue(&mut self, now_ms: u64) -> Vec<PendingOrder> {
-        self.take_where(|order| order.deadline_ms <= now_ms && order.kind != OrderKind::Delete)
+        let overdue = self.take_where(|order| order.deadline_ms <= now_ms && order.kind != OrderKind::Delete);
+        for order in overdue.iter().filter(|order| order.task().is_some()) {
+            let factor = (self.slowdown(order.node, now_ms) * 2).min(MAX_SLOWDOWN);
+            self.slowdowns.insert(order.node, (factor, now_ms.saturating_add(SLOWDOWN_TTL_MS)));
+        }
+        overdue
+    }
+
+    /// Returns the factor by which a datanode's transfers get more time. It reports a silent source itself, so each
+    /// timeout suggests a slow link, and doubles the factor.
+    pub fn slowdown(&self, node: u32, now_ms: u64) -> u64 {
+        self.slowdowns.get(&node).filter(|(_, until_ms)| now_ms < *until_ms).map_or(1, |(factor, _)| *factor)
     }
 
     /// Removes all orders to a datanode whose stream has ended.
@@ -228,6 +246,18 @@ mod tests {
 
     fn order(node: u32, chunk: u64, kind: OrderKind, deadline_ms: u64) -> PendingOrder {
         PendingOrder { node, chunk, kind, deadline_ms }
+    }
+
+    #[test]
+    fn each_timeout_of_a_transfer_doubles_the_time_for_its_datanode() {
+        let mut orders = Orders::new(1);
+        for factor in [2, 4, 8, 16, 32, 64, 64] {
+            orders.record(order(1, 7, OrderKind::Gather { run: 1, length: 1 }, 10));
+            orders.record(order(2, 7, OrderKind::ReadCommits, 10));
+            orders.take_overdue(10);
+            assert_eq!((orders.slowdown(1, 10), orders.slowdown(2, 10)), (factor, 1));
+        }
+        assert_eq!(orders.slowdown(1, 10 + SLOWDOWN_TTL_MS), 1);
     }
 
     #[test]

@@ -251,7 +251,7 @@ impl Replicas {
         if stream.outgoing.try_send(Ok(message(self.orders.next_id(), request))).is_err() {
             return false;
         }
-        let pace = self.settings.copy_slowest_bytes_per_second.max(1);
+        let pace = (self.settings.copy_slowest_bytes_per_second / self.orders.slowdown(node, now_ms)).max(1);
         let timeout_ms =
             millis(self.settings.order_timeout).saturating_add(bytes.saturating_mul(1000) / pace);
         let deadline_ms = now_ms.saturating_add(timeout_ms);
