@@ -26,6 +26,8 @@ use crate::random::Random;
 
 /// Maximum number of bytes in flight in a pipe. Beyond that, writers wait.
 const WINDOW: usize = 256 << 10;
+/// Number of bytes that arrive together on a throttled link.
+const PACKET_BYTES: usize = 1_460;
 /// Delay between two attempts to connect over a cut link.
 const CONNECT_RETRY_DELAY: Duration = Duration::from_millis(400);
 
@@ -44,6 +46,14 @@ impl Default for LinkSpeed {
     fn default() -> LinkSpeed {
         LinkSpeed { min_latency_ns: 0, max_latency_ns: 5_000_000, byte_time_ns: 0 }
     }
+}
+
+/// A link on which each connection delivers packet by packet.
+#[derive(Debug)]
+struct Throttle {
+    byte_time_ns: u64,
+    /// Number of bytes that receivers have read.
+    delivered: u64,
 }
 
 #[derive(Debug)]
@@ -94,6 +104,7 @@ struct NetworkState {
     link_speeds: BTreeMap<(Id, Id), LinkSpeed>,
     /// Additional latency of every message on a link, in nanoseconds.
     extra_latencies: BTreeMap<(Id, Id), u64>,
+    throttles: BTreeMap<(Id, Id), Throttle>,
     default_speed: LinkSpeed,
 }
 
@@ -136,7 +147,16 @@ impl NetworkState {
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
         pipe.last_arrival = arrival.max(pipe.last_arrival);
         pipe.bytes += bytes.len();
-        pipe.parts.push_back((pipe.last_arrival, bytes));
+        match self.throttles.get(&(from, to)) {
+            Some(throttle) => {
+                for packet in bytes.chunks(PACKET_BYTES) {
+                    pipe.last_arrival =
+                        pipe.last_arrival.saturating_add(throttle.byte_time_ns * packet.len() as u64);
+                    pipe.parts.push_back((pipe.last_arrival, bytes.slice_ref(packet)));
+                }
+            }
+            None => pipe.parts.push_back((pipe.last_arrival, bytes)),
+        }
         if let Some(reader) = pipe.reader.take() {
             reader.wake();
         }
@@ -158,6 +178,7 @@ impl Net {
             cut: BTreeSet::new(),
             link_speeds: BTreeMap::new(),
             extra_latencies: BTreeMap::new(),
+            throttles: BTreeMap::new(),
             default_speed: LinkSpeed::default(),
         })))
     }
@@ -188,6 +209,17 @@ impl Net {
     /// Sets the additional latency from one machine to another, in nanoseconds. [`Net::heal_all`] keeps it.
     pub fn set_extra_latency(&self, from: Id, to: Id, latency_ns: u64) {
         self.lock().extra_latencies.insert((from, to), latency_ns);
+    }
+
+    /// Limits the rate of each connection from one machine to another. [`Net::heal_all`] keeps it.
+    pub fn throttle(&self, from: Id, to: Id, bytes_per_second: u64) {
+        let throttle = Throttle { byte_time_ns: 1_000_000_000 / bytes_per_second, delivered: 0 };
+        self.lock().throttles.insert((from, to), throttle);
+    }
+
+    /// Returns the number of bytes that were received over throttled links.
+    pub fn throttled_bytes(&self) -> u64 {
+        self.lock().throttles.values().map(|throttle| throttle.delivered).sum()
     }
 
     /// Cuts the link from one machine to another.
@@ -422,6 +454,10 @@ impl AsyncRead for SimulatedStream {
                             pipe.parts.pop_front();
                         }
                         pipe.writer.take().into_iter().for_each(Waker::wake);
+                        let link = (pipe.from, pipe.to);
+                        if let Some(throttle) = state.throttles.get_mut(&link) {
+                            throttle.delivered += length as u64;
+                        }
                         return Poll::Ready(Ok(()));
                     }
                     None if pipe.end.is_some_and(|end| end <= now()) => return Poll::Ready(Ok(())),

@@ -82,6 +82,11 @@ impl Actor {
         let usual = config(&format!("actor-{place}"), &stage.addresses, env);
         let config =
             Config { delegate, operation_timeout: LONG, commit_after: LONG, lane_idle: LONG, ..usual };
+        Actor::with_config(place, config).await
+    }
+
+    /// Connects a client at a place that the script has prepared.
+    pub async fn with_config(place: Id, config: Config) -> Outcome<Actor> {
         let cluster = Cluster::connect(config).await?;
         cluster.open_session().await?;
         Ok(Actor { place, cluster })

@@ -26,6 +26,7 @@ mod chunks;
 mod delegations;
 mod grants;
 mod leaders;
+mod links;
 mod mounts;
 mod power;
 mod reclaim;
@@ -71,6 +72,8 @@ pub const ALL: &[Scenario] = scenarios![
     leaders::late_answers_do_not_extend_a_lease,
     leaders::a_leader_keeps_its_lease_over_slow_links,
     leaders::a_restarted_leader_needs_an_election,
+    links::a_slow_distant_link_carries_each_byte_once,
+    links::a_client_works_with_slow_name_resolution,
     sessions::the_delegation_of_a_tree_ends_the_leases_on_its_files,
     sessions::a_client_that_is_cut_off_stops_using_its_leases,
     sessions::a_leader_that_steps_down_waits_for_its_leases,
