@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use cairn_host::tls::files::{CERTIFICATE, KEY};
 use cairn_host::tls::peer::{CertificateIdentity, Kind};
+use cairn_host::tls::pem_text::{private_key, without_bom};
 use cairn_host::tls::reloaded::Reloaded;
 use cairn_proto::{Error, ErrorCode, Result};
 use rustls::ServerConfig;
 use rustls::crypto::ring;
+use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -52,7 +53,8 @@ fn read(dir: &Path) -> Result<ServerConfig> {
         let [certbot, own] = FILES.map(|(certificate, key)| format!("{certificate} with {key}"));
         failed(&certificate_path, &format!("{error}; the directory needs {certbot}, or {own}"))
     })?;
-    let chain: std::result::Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+    let text = without_bom(&text);
+    let chain: std::result::Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let chain = chain.map_err(|error| failed(&certificate_path, &format!("not in PEM format: {error}")))?;
     let identity = chain.first().and_then(CertificateIdentity::of);
     if identity.is_some_and(|identity| matches!(identity.kind, Kind::User(_))) {
@@ -64,8 +66,7 @@ fn read(dir: &Path) -> Result<ServerConfig> {
         return Err(failed(&key_path, &"others can read the key; use chmod 600"));
     }
     let text = fs::read(&key_path).map_err(|error| failed(&key_path, &error))?;
-    let key = PrivateKeyDer::from_pem_slice(&text);
-    let key = key.map_err(|error| failed(&key_path, &format!("not in PEM format: {error}")))?;
+    let key = private_key(&text).map_err(|why| failed(&key_path, &why))?;
     let provider = Arc::new(ring::default_provider());
     let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let config = config.map_err(|error| failed(&certificate_path, &error))?.with_no_client_auth();
