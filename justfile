@@ -142,7 +142,7 @@ install-test-tools: install-lints install-deny
 
 # Installs what `release` needs, except Helm, on Debian or Ubuntu.
 install-release-tools:
-    just apt binutils buildah busybox dpkg-dev fuse3 python3-venv
+    just apt binutils buildah busybox dpkg-dev fuse3 libgssapi-krb5-2 python3-venv
     python3 -m venv target/release-tools
     target/release-tools/bin/pip install cargo-zigbuild
 
