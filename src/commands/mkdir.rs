@@ -3,7 +3,7 @@
 use anyhow::Result;
 use cairn_cli::client::Client;
 use cairn_cli::path_error::{At, PathError};
-use cairn_cli::paths::{ClusterPath, mounted};
+use cairn_cli::paths::ClusterPath;
 use cairn_engine::ErrorCode;
 use cairn_transfer::pattern;
 use clap::Args;
@@ -28,21 +28,9 @@ pub struct Mkdir {
 pub async fn run(client: Client, args: Mkdir) -> Result<()> {
     let mode = args.mode.map(|change| change.apply(0o777, true, client.files.umask()));
     for path in &pattern::expand_existing(&client, args.paths).await {
-        if args.parents {
-            warn_of_local_path(&client, path).await;
-        }
         client.report.ok(make(&client, path, mode, args.parents).await);
     }
     Ok(())
-}
-
-/// Warns before `-p` repeats the path of a local mount point in the cluster, as for `$PWD/new`.
-async fn warn_of_local_path(client: &Client, path: &ClusterPath) {
-    let Some(point) = mounted::mount_point_of(path.as_os_str().as_ref()) else { return };
-    let namesake = ClusterPath::new(point.as_os_str().as_encoded_bytes());
-    if matches!(client.stat_if_exists(&namesake, true).await, Ok(None)) {
-        client.report.note(format!("creating {namesake} in the cluster: {}", mounted::hint(point)));
-    }
 }
 
 /// Creates a directory. Neither does the umask apply to a requested `mode`, nor that to missing parents.

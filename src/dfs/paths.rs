@@ -4,8 +4,8 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use cairn_cli::exit::Usage;
-use cairn_cli::paths::ClusterPath;
 use cairn_cli::paths::address::{self, Url};
+use cairn_cli::paths::{ClusterPath, mounted};
 use nix::unistd::{User, geteuid};
 
 /// Schemes under which Hadoop's clients and `-df` name a cluster.
@@ -24,6 +24,7 @@ pub fn cluster_path(word: &OsStr) -> Result<ClusterPath, Usage> {
         None if word.is_empty() => return Err(Usage("Can not create a Path from an empty string".into())),
         None => address::require_plain(word, "a path of the cluster")?.as_bytes(),
     };
+    mounted::warn_if_on_mount(path);
     Ok(without_parents(match path {
         [b'/', ..] => ClusterPath::new(path),
         [b'.'] => home(),

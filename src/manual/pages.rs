@@ -118,7 +118,11 @@ fn exit_status(page: &mut Roff, command: &Command) {
     };
     page.control("SH", ["EXIT STATUS"]);
     codes.iter().for_each(|(code, meaning)| entry(page, code, meaning));
-    if matches!(name_of(command).trim_start_matches("cairn-"), "put" | "get" | "cp" | "sync" | "mirror-run") {
+    if name_of(command).trim_start_matches("cairn-") == "sync" {
+        entry(page, "23", "Nothing failed, but a source kept changing while it was read.");
+        entry(page, "24", "Nothing failed, but a source vanished before it was read.");
+    }
+    if matches!(name_of(command).trim_start_matches("cairn-"), "put" | "get" | "cp" | "mirror-run") {
         entry(page, "24", "Nothing failed, but a source changed or vanished while it was read.");
     }
 }
