@@ -138,3 +138,21 @@ fn extras_have_what_the_caller_may_read_as_far_as_there_is_room() {
         assert_eq!((page.values.len(), page.extras.len()), (40, 35));
     }
 }
+
+#[test]
+fn a_page_with_large_values_ends_early_and_the_next_has_the_rest() {
+    let mut cluster = TestCluster::new();
+    cluster.mkdir("d").unwrap();
+    for path in (0..20).map(|number| format!("d/{number:02}")) {
+        cluster.create(&path).unwrap();
+        let set = SetXattr { at: at(&path), name: "user.a".into(), value: vec![1; 60_000].into(), ..Default::default() };
+        cluster.run(Op::SetXattr(set)).unwrap();
+    }
+    for (after, entries, end) in [("", 18, false), ("17", 2, true)] {
+        let list = Some(ListDirectory { at: at("d"), after: after.into(), ..Default::default() });
+        let ask = query::Op::ListWithXattr(ListWithXattr { list, name: "user.a".into(), all: false });
+        let Ok(answer::Result::ListingWithXattr(page)) = cluster.query(ask) else { panic!("{after}") };
+        let listing = page.listing.unwrap();
+        assert_eq!((listing.entries.len(), page.values.len(), listing.end), (entries, entries, end));
+    }
+}
