@@ -93,7 +93,7 @@ impl OldGroup {
 
 /// Without TLS, whatever the cluster uses.
 async fn accepts_connections(address: &str) -> bool {
-    matches!(tokio::time::timeout(TIMEOUT, tokio::net::TcpStream::connect(address)).await, Ok(Ok(_)))
+    matches!(tokio::time::timeout(TIMEOUT, cairn_host::net::dial(address)).await, Ok(Ok(_)))
 }
 
 /// Returns the greatest incarnation of the cluster's namenodes that have answered.

@@ -24,7 +24,7 @@ use crate::membership::peer_client;
 use crate::repeated_log::RepeatedLog;
 
 /// Time limit for a peer's answer.
-const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+const PEER_TIMEOUT: Duration = cairn_host::net::FIRST_REPLY_TIMEOUT;
 /// Time limit for the leader to admit a namenode.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between two rounds of queries.

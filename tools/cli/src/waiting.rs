@@ -49,7 +49,7 @@ async fn obstacle(address: &str, machine: &Env) -> Option<Obstacle> {
     let because = |why: &str, is_permanent| {
         Some(Obstacle { address: address.to_owned(), why: why.to_owned(), is_permanent, is_known: true })
     };
-    if tokio::net::lookup_host(address).await.is_err() {
+    if cairn_host::net::resolve(address).await.is_err() {
         // A service may start before the network does, and has to wait; a person has mistyped the name.
         return because("the name does not resolve", exit::is_on_terminal());
     }
