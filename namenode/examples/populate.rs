@@ -58,7 +58,7 @@ impl Maker<'_> {
             command
         };
         let commands = ops.into_iter().map(command).collect();
-        let batch = CommandBatch { time_ns: self.time_ns, commands };
+        let batch = CommandBatch { time_ns: self.time_ns, log_time_ns: None, commands };
         let mut outcomes = Vec::new();
         self.store.write(Durability::Applied, &mut |txn| {
             outcomes = cairn_metadata::apply(txn, &batch)?;

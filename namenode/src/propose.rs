@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cairn_host::clock::Clock;
 use cairn_host::trace::{self, RequestId};
-use cairn_proto::fs::{Command, CommandBatch, Cred, Mutation, Outcome, mutation, outcome};
+use cairn_proto::fs::{Command, Cred, Mutation, Outcome, mutation, outcome};
 use cairn_proto::limits::MAX_MESSAGE;
 use cairn_proto::{Error, ErrorCode};
 use prost::Message;
@@ -17,6 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::fatal::FatalSignal;
+use crate::membership::log_clock::LogClock;
 use crate::metrics::{Metrics, mutation_name, mutation_number};
 use crate::raft::{Pending, RaftHandle};
 
@@ -77,7 +77,7 @@ impl Proposer {
     /// Starts the queue of a group; it ends when the last clone is dropped.
     pub fn start(
         group: RaftHandle,
-        clock: Arc<dyn Clock>,
+        clock: LogClock,
         counters: Arc<Metrics>,
         alarm: &FatalSignal,
     ) -> Proposer {
@@ -122,7 +122,7 @@ impl Proposer {
 
 async fn drain(
     group: RaftHandle,
-    clock: Arc<dyn Clock>,
+    clock: LogClock,
     counters: Arc<Metrics>,
     mut waiting: mpsc::Receiver<Waiting>,
 ) {
@@ -149,7 +149,7 @@ async fn drain(
             commands.push(next.command);
             completions.push(next.queued);
         }
-        let batch = CommandBatch { time_ns: clock.now_ns(), commands };
+        let batch = clock.entry(commands);
         counters.proposed(completions.len());
         let since = Instant::now();
         // In order: the next entry is submitted only after this one.

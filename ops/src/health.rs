@@ -165,12 +165,21 @@ pub fn judge(status: &fs::ClusterStatus) -> HealthReport {
     reasons.extend(crate::disks::reasons(status));
     reasons.extend(crate::certificates::reasons(status));
     reasons.extend(crate::backups::reasons(status));
+    reasons.extend(clock_step(status.clock_step_s));
     let health = match reasons.first() {
         None => Health::Healthy,
         Some(Reason { code: HealthCode::ChunksMissing, .. }) => Health::Missing,
         Some(_) => Health::Degraded,
     };
     HealthReport { health, reasons }
+}
+
+/// Describes a step of the leader's clock, if there was one.
+fn clock_step(seconds: i32) -> Option<Reason> {
+    let way = if seconds < 0 { "back" } else { "forward" };
+    let span = crate::events::span(i64::from(seconds).abs() * 1_000_000_000);
+    let text = format!("the leader's clock has jumped {way} by {span}");
+    (seconds != 0).then_some(Reason { code: HealthCode::ClockStepped, text })
 }
 
 /// Describes the policies that `usable` datanodes cannot meet. Chunks that lack replicas have a reason of their own.
@@ -373,6 +382,12 @@ mod tests {
         let report = judge(&cluster());
         assert_eq!(report.health, Health::Healthy);
         assert!(report.reasons.is_empty());
+    }
+
+    #[test]
+    fn a_clock_step_is_reported() {
+        let report = judge(&fs::ClusterStatus { clock_step_s: -600, ..cluster() });
+        assert_eq!(report.texts(), ["the leader's clock has jumped back by 10 min"]);
     }
 
     #[test]

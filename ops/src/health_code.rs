@@ -114,6 +114,9 @@ codes! {
     /// The newest backup names chunks that are gone.
     BackupHoldBroken => "BACKUP_HOLD_BROKEN",
         "Free space or add disks, then run `cairn metadata backup`.";
+    /// The leader's clock was set.
+    ClockStepped => "CLOCK_STEPPED",
+        "Check the date and the time source of the namenodes. The report ends after 10 minutes.";
     /// The root directory belongs to a system account.
     RootOwnerUnsafe => "ROOT_OWNER_UNSAFE",
         "Run `cairn chown 0:0 /` as root on a namenode's machine.";

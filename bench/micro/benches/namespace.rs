@@ -100,7 +100,7 @@ impl Namespace {
             command
         });
         self.time_ns += 1_000;
-        let batch = CommandBatch { time_ns: self.time_ns, commands: commands.collect() };
+        let batch = CommandBatch { time_ns: self.time_ns, log_time_ns: None, commands: commands.collect() };
         let outcomes = cairn_metadata::apply(&mut self.tables, &batch).expect("a store in memory");
         let accepted = |result| match result {
             Some(outcome::Result::Error(error)) => panic!("{error:?}"),

@@ -22,7 +22,8 @@ use s3s::dto::{
 use crate::call::Call;
 use crate::caller::Caller;
 use crate::error::{Result, bail, is_missing, s3_error};
-use crate::gateway::{Gateway, now_ns};
+use crate::expiry_clock::now_ns;
+use crate::gateway::Gateway;
 use crate::key_path::{join, node};
 use crate::wire::{unchanged, unlink};
 use crate::{arrival, bucket_settings, directories};

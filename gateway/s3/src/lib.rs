@@ -60,6 +60,7 @@ mod copy;
 mod cors;
 mod delete;
 mod expiry;
+mod expiry_clock;
 mod listing;
 mod multipart;
 mod put;

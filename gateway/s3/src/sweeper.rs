@@ -13,7 +13,8 @@ use futures::TryStreamExt;
 use crate::bucket_settings;
 use crate::error::unless_missing;
 use crate::expiry::{self, Rules};
-use crate::gateway::{Gateway, now_ns};
+use crate::expiry_clock::now_ns;
+use crate::gateway::Gateway;
 use crate::hidden::UPLOADS;
 use crate::key_path::join;
 use crate::upload::{self, UploadRecord};
@@ -39,9 +40,10 @@ pub async fn run(gateway: &Gateway) {
 }
 
 async fn sweep(gateway: &Gateway, expiry: Duration) -> Result<()> {
+    let round_ns = now_ns();
     let mut entries = wire::entries(&gateway.root, UPLOADS, String::new(), upload::ATTRIBUTE);
     while let Some(Entry { name, attr, value }) = entries.try_next().await? {
-        if !is_expired(&attr, &value, now_ns(), expiry) {
+        if !is_expired(&attr, &value, round_ns, expiry) {
             continue;
         }
         let path = join(UPLOADS, &name);

@@ -57,7 +57,8 @@ impl Cluster {
             cred: Some(fs::Cred::root()),
             ..Default::default()
         };
-        let (batch, mut result) = (fs::CommandBatch { time_ns: self.now_ns, commands: vec![command] }, None);
+        let (batch, mut result) =
+            (fs::CommandBatch { time_ns: self.now_ns, log_time_ns: None, commands: vec![command] }, None);
         let applied = self.store.write(Durability::Applied, &mut |txn| {
             result = cairn_metadata::apply(txn, &batch)?.remove(0).result;
             Ok(())

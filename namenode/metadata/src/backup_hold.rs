@@ -64,13 +64,15 @@ pub(crate) fn record(batch: &mut Batch, request: &RecordBackup) -> ApplyResult<o
 pub(crate) fn extend(batch: &mut Batch, time_ns: i64, next_chunk: u64) {
     let time_ns = time_ns.min(batch.now);
     let hold = Hold::of(&batch.meta);
-    let fresh = BackupHold { first_ns: time_ns, last_ns: time_ns, next_chunk, broken_ns: 0 };
+    let date_offset_ns = batch.meta.date_offset_ns;
+    let fresh = BackupHold { first_ns: time_ns, last_ns: time_ns, next_chunk, broken_ns: 0, date_offset_ns };
     batch.meta.backup_hold = Some(match batch.meta.backup_hold {
         Some(old) if hold.lasts(old.last_ns, batch.now) => BackupHold {
             first_ns: old.first_ns.min(time_ns),
             last_ns: old.last_ns.max(time_ns),
             next_chunk: old.next_chunk.max(next_chunk),
             broken_ns: old.broken_ns,
+            date_offset_ns,
         },
         _ => fresh,
     });

@@ -8,9 +8,9 @@ use cairn_proto::limits::{EVENTS, LEVEL_0_2};
 use cairn_proto::store::{EventLog, SilentDatanode};
 
 use crate::error::{ApplyResult, NOTHING};
-use crate::records;
 use crate::store::{StoreError, Table, View};
 use crate::txn::batch::Batch;
+use crate::{records, time};
 
 /// Key of the record.
 const KEY: &[u8] = b"events";
@@ -66,6 +66,10 @@ pub(crate) fn record(batch: &mut Batch, event: Event) -> Result<(), StoreError> 
         make_room_for_act(&mut log);
     }
     if add(&mut log, event, batch.now) {
+        // The states keep the log time, from which their durations follow.
+        if let Some(added) = log.events.last_mut() {
+            added.time_ns = time::date_at(&batch.meta, added.time_ns);
+        }
         batch.set_record(Table::Meta, KEY, &log);
     }
     Ok(())

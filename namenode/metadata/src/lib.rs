@@ -31,6 +31,7 @@ mod snapshot;
 pub mod store;
 #[cfg(test)]
 mod tests;
+pub mod time;
 mod trash;
 pub mod trash_expiry;
 mod txn;

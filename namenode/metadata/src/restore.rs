@@ -42,21 +42,22 @@ pub fn unaccepted(meta: &Meta) -> Option<Restore> {
 /// Makes a state that of a new group, whose incarnation is above `above`. `source` says where the state is from.
 pub fn begin(txn: &mut dyn Txn, source: &str, above: u64, now_ns: i64) -> Result<(), StoreError> {
     let old = records::meta(txn)?.unwrap_or_default();
-    let mut batch = Batch::new(txn, now_ns, copy_on_write::before_write)?;
+    let mut batch = Batch::new(txn, now_ns, None, copy_on_write::before_write)?;
     // The same state may have to be restored once more.
     backup_hold::extend(&mut batch, old.time_ns, old.next_chunk);
-    skip_ids(&mut batch.meta, old.time_ns, batch.now);
+    let state_ns = crate::time::date(&old);
+    skip_ids(&mut batch.meta, state_ns, batch.date);
     // By the clock, because a state knows nothing of other groups that were made from it.
-    let now_ms = u64::try_from(batch.now / 1_000_000).unwrap_or(0);
+    let now_ms = u64::try_from(batch.date / 1_000_000).unwrap_or(0);
     batch.meta.incarnation = now_ms.max(old.incarnation.max(above).saturating_add(1));
     batch.meta.restore = Some(Restore {
-        time_ns: batch.now,
-        state_ns: old.time_ns,
+        time_ns: batch.date,
+        state_ns,
         first_chunk: batch.meta.next_chunk,
         first_session: batch.meta.next_session,
         accepted: false,
     });
-    let lasted_ns = batch.now.saturating_sub(old.time_ns);
+    let lasted_ns = batch.date.saturating_sub(state_ns);
     let event =
         Event { kind: EventKind::Restored.into(), name: source.into(), lasted_ns, ..Event::default() };
     events::record(&mut batch, event)?;
@@ -84,7 +85,7 @@ fn skip_ids(meta: &mut Meta, state_ns: i64, now_ns: i64) {
 /// inventories show whether it is needed.
 pub fn doubt_chunks(txn: &mut dyn Txn, from: u64) -> Result<Option<u64>, StoreError> {
     let (read, next) = records::chunks_from(txn, from, CHUNKS_AT_ONCE)?;
-    let mut batch = Batch::new(txn, 0, copy_on_write::before_write)?;
+    let mut batch = Batch::new(txn, 0, None, copy_on_write::before_write)?;
     for (id, mut chunk) in read {
         let is_open = chunk.state() == ChunkState::Open;
         if is_open || !chunk.pending_deletion.is_empty() {
@@ -103,7 +104,7 @@ pub fn doubt_chunks(txn: &mut dyn Txn, from: u64) -> Result<Option<u64>, StoreEr
 /// Discards a part of the index of the chunks, which [`doubt_chunks`] builds anew: a restore trusts nothing that can be
 /// derived. Returns whether all of it is gone.
 pub fn discard_index(txn: &mut dyn Txn) -> Result<bool, StoreError> {
-    let mut batch = Batch::new(txn, 0, copy_on_write::before_write)?;
+    let mut batch = Batch::new(txn, 0, None, copy_on_write::before_write)?;
     let is_gone = chunk_index::discard(&mut batch, CHUNKS_AT_ONCE)?;
     batch.finish().map(|()| is_gone)
 }

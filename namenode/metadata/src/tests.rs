@@ -136,7 +136,7 @@ impl TestCluster {
     fn submit_command(&mut self, command: Command) -> Outcome {
         self.time_ns += 10;
         let command = Command { cred: Some(self.cred.clone()), ..command };
-        let batch = CommandBatch { time_ns: self.time_ns, commands: vec![command] };
+        let batch = CommandBatch { time_ns: self.time_ns, log_time_ns: None, commands: vec![command] };
         let mut outcomes = Vec::new();
         self.store
             .write(Durability::Applied, &mut |txn| {

@@ -98,7 +98,15 @@ pub(crate) fn add_item(
 ) -> ApplyResult<(u64, Trash)> {
     let path = path_of(batch, from)?.into();
     let user = Some(owner.clone()).filter(|user| user.uid != 0 && batch.meta.feature_level >= LEVEL_0_3);
-    let record = Trash { path, uid: owner.uid, user, time_ns: batch.now, kind: moved.inode.kind, ..record };
+    let record = Trash {
+        path,
+        uid: owner.uid,
+        user,
+        time_ns: batch.now,
+        date_offset_ns: batch.meta.date_offset_ns,
+        kind: moved.inode.kind,
+        ..record
+    };
     let top = directory(batch, ROOT_INODE, TRASH_DIR_NAME, (0, 0), 0o755)?;
     let own = directory(batch, top, owner.uid.to_string().as_bytes(), (owner.uid, owner.gid), 0o700)?;
     let user = record.remover.as_ref().unwrap_or(owner);
@@ -344,7 +352,7 @@ fn shown(view: &dyn View, item: u64, record: &Trash) -> Result<TrashItem, StoreE
         item,
         path: record.path.clone(),
         uid: record.uid,
-        time_ns: record.time_ns,
+        time_ns: record.time_ns.saturating_add(record.date_offset_ns),
         kind: record.kind,
         names: tree.inodes,
         bytes: tree.bytes,

@@ -11,7 +11,7 @@ use crate::namespace::removal::MAX_REMOVED;
 use crate::namespace::resolve::EntryRef;
 use crate::records::InodeRef;
 use crate::store::{StoreError, Table, View};
-use crate::{key, records};
+use crate::{key, records, time};
 
 /// Directory in the trash's, into which clients move the trees that they delete below feature level 10.
 const LEFTOVERS: &[u8] = b".removed";
@@ -73,8 +73,9 @@ pub(crate) fn leftovers(view: &dyn View, now_ns: i64) -> Result<Option<EntryRef>
         Ok(inode.map(|inode| InodeRef { id: dentry.inode, inode }))
     };
     let Some(parent) = of_root(ROOT_INODE, TRASH_DIR_NAME)? else { return Ok(None) };
-    let found = of_root(parent.id, LEFTOVERS)?;
-    let is_old = found.is_some_and(|found| now_ns.saturating_sub(found.inode.mtime_ns) >= LEFTOVERS_AGE_NS);
+    let Some(found) = of_root(parent.id, LEFTOVERS)? else { return Ok(None) };
+    let date_ns = time::date_at(&records::meta(view)?.unwrap_or_default(), now_ns);
+    let is_old = date_ns.saturating_sub(found.inode.mtime_ns) >= LEFTOVERS_AGE_NS;
     Ok(is_old.then(|| EntryRef { parent, name: LEFTOVERS.to_vec() }))
 }
 

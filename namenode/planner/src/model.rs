@@ -162,7 +162,8 @@ impl Cluster {
         let seq = if session == 0 { 0 } else { SEQ.fetch_add(1, std::sync::atomic::Ordering::Relaxed) };
         let command =
             Command { session, seq, mutation: Some(Mutation { op: Some(op) }), ..Command::default() };
-        let batch = CommandBatch { time_ns: 1 + self.now_ms as i64, commands: vec![command] };
+        let batch =
+            CommandBatch { time_ns: 1 + self.now_ms as i64, log_time_ns: None, commands: vec![command] };
         apply(&mut self.store, &batch).unwrap().remove(0).result
     }
 

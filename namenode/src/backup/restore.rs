@@ -280,7 +280,7 @@ fn adapt_store(
 
 /// Applies commands at the time of the last change.
 fn apply(store: &RedbStore, commands: Vec<Command>) -> Result<(), StoreError> {
-    let batch = CommandBatch { time_ns: 0, commands };
+    let batch = CommandBatch { time_ns: 0, log_time_ns: None, commands };
     store.write(Durability::Durable, &mut |txn| cairn_metadata::apply(txn, &batch).map(drop))
 }
 

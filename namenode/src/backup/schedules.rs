@@ -137,7 +137,8 @@ pub async fn write_backups(member: Weak<Member>, files: BackupFiles) {
 async fn write_backup(member: &Member, files: &BackupFiles, keep: usize) -> Result<String, Error> {
     let view = member.store.snapshot().map_err(|error| ErrorCode::Io.because(error.to_string()))?;
     let hold = super::hold_of(&*view)?.unwrap_or_default();
-    let time_ns = hold.time_ns;
+    let time_ns =
+        cairn_metadata::time::date_at(&member.view(records::meta)?.unwrap_or_default(), hold.time_ns);
     super::record(member, hold).await?;
     let (files, disk, space) = (files.clone(), member.store.disk().clone(), member.space.clone());
     let written = run_blocking(member.store.disk(), move || {
@@ -170,9 +171,10 @@ pub fn summary(member: &Member) -> Result<BackupsInfo, Error> {
     let (meta, schedules) =
         member.view(|view| Ok((records::meta(view)?.unwrap_or_default(), schedule::all(view)?)))?;
     let hold = meta.backup_hold.unwrap_or_default();
-    let mut summary = BackupsInfo { last_backup_ns: hold.last_ns, ..BackupsInfo::default() };
-    if Hold::of(&meta).lasts(hold.broken_ns.min(hold.last_ns), member.clock.now_ns()) {
-        summary.hold_broken_ns = hold.broken_ns;
+    let date = |time_ns: i64| if time_ns == 0 { 0 } else { time_ns.saturating_add(hold.date_offset_ns) };
+    let mut summary = BackupsInfo { last_backup_ns: date(hold.last_ns), ..BackupsInfo::default() };
+    if Hold::of(&meta).lasts(hold.broken_ns.min(hold.last_ns), member.log_clock.now_ns()) {
+        summary.hold_broken_ns = date(hold.broken_ns);
     }
     for mut info in schedules.iter().map(schedule::describe) {
         complete(member, &mut info);

@@ -42,7 +42,7 @@ fn survivor(seed: u64) -> SimulatedDisk {
         [mutation::Op::InitializeCluster(form), mutation::Op::OpenSession(OpenSession::default())]
             .map(own)
             .into();
-    raft::append_for_test(&log, &CommandBatch { time_ns: 1_000, commands });
+    raft::append_for_test(&log, &CommandBatch { time_ns: 1_000, log_time_ns: None, commands });
     log.close();
     Identity::new(2, "c", Phase::Active).save(&*mount(&machine), dir).unwrap();
     machine

@@ -1,7 +1,7 @@
-//! The leader's clock: the machine's clock, but never far ahead of all other namenodes' clocks.
+//! The leader's clock, which tells the date: the machine's clock, unless that is far from all other namenodes' clocks.
 //!
-//! Time never runs backwards in the log. A single timestamp from a clock that is years ahead would stop the log's time
-//! for years: new garbage would have died in the future by every correct clock, and just discarded files would be old.
+//! So one wrong clock in a group misdates no files. Below feature level 12 the date never runs backwards, and a single
+//! timestamp from a clock that is years ahead would stop it for years.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::membership::peer_client;
 use crate::raft::RaftHandle;
 
-/// Maximum time by which the leader's clock may be ahead of the most advanced of the others.
+/// Maximum time by which the leader's clock may be ahead of all the others, or they ahead of it.
 const MAX_CLOCK_LEAD: Duration = Duration::from_secs(60);
 /// Interval of clock comparisons: a clock that was set forward rightly is followed after this time.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(10);
@@ -33,20 +33,24 @@ pub struct LeaderClock {
     machine: Arc<dyn Clock>,
     /// The most advanced clock of the other namenodes, and when it was read.
     others: Arc<Mutex<Option<(i64, Instant)>>>,
+    /// The least advanced one, if at least two have answered: a single one cannot outvote this machine's.
+    slowest: Arc<Mutex<Option<(i64, Instant)>>>,
 }
 
 impl Clock for LeaderClock {
     fn now_ns(&self) -> i64 {
-        let others = *self.others.lock();
-        let furthest_ns = others.map(|(read_ns, at)| read_ns.saturating_add(nanoseconds(at.elapsed())));
-        limit_lead(self.machine.now_ns(), furthest_ns)
+        let present = |(read_ns, at): (i64, Instant)| read_ns.saturating_add(nanoseconds(at.elapsed()));
+        let slowest_ns = self.slowest.lock().map_or(i64::MIN, present);
+        let furthest_ns = self.others.lock().map(present);
+        let own_ns = self.machine.now_ns().max(slowest_ns.saturating_sub(nanoseconds(MAX_CLOCK_LEAD)));
+        limit_lead(own_ns, furthest_ns)
     }
 }
 
 impl LeaderClock {
     /// Creates the clock of a namenode that knows no other clock yet.
     pub fn new(machine: Arc<dyn Clock>) -> LeaderClock {
-        LeaderClock { machine, others: Arc::default() }
+        LeaderClock { machine, others: Arc::default(), slowest: Arc::default() }
     }
 
     /// Queries the clocks of the other namenodes. Without an answer, the last known clock remains.
@@ -58,7 +62,9 @@ impl LeaderClock {
             // 0: the namenode has an earlier version, which does not report its time.
             (reply.now_ns != 0).then_some((reply.now_ns, Instant::now()))
         });
-        if let Some(furthest) = furthest(asking.collect()).await {
+        let clocks = answers(asking.collect()).await;
+        if let Some(&furthest) = clocks.last() {
+            *self.slowest.lock() = clocks.first().copied().filter(|_| clocks.len() > 1);
             self.update(furthest);
         }
     }
@@ -90,20 +96,21 @@ impl LeaderClock {
     }
 }
 
-/// Returns the most advanced of the clocks that are reported in time.
-async fn furthest<T: Ord>(mut asking: FuturesUnordered<impl Future<Output = Option<T>>>) -> Option<T> {
-    let mut furthest = None;
+/// Returns the clocks that are reported in time, in ascending order.
+async fn answers<T: Ord>(mut asking: FuturesUnordered<impl Future<Output = Option<T>>>) -> Vec<T> {
+    let mut clocks = Vec::new();
     let mut until = Instant::now() + FIRST_ANSWER_TIMEOUT;
     while let Ok(Some(read)) = tokio::time::timeout_at(until, asking.next()).await {
-        if furthest.is_none() && read.is_some() {
+        if let Some(read) = read {
             until = until.min(Instant::now() + ANSWER_TIMEOUT);
+            clocks.push(read);
         }
-        furthest = furthest.max(read);
     }
-    furthest
+    clocks.sort();
+    clocks
 }
 
-fn nanoseconds(duration: Duration) -> i64 {
+pub(super) fn nanoseconds(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }
 
@@ -136,7 +143,7 @@ mod tests {
         assert_eq!(limit_lead(DAY, None), DAY, "alone");
         assert_eq!(limit_lead(DAY, Some(DAY - minute)), DAY);
         assert_eq!(limit_lead(DAY, Some(0)), minute);
-        assert_eq!(limit_lead(0, Some(DAY)), 0, "who is behind does no harm");
+        assert_eq!(limit_lead(0, Some(DAY)), 0, "the limit is an upper one");
     }
 
     #[tokio::test(start_paused = true)]
@@ -146,13 +153,13 @@ mod tests {
             Some(read)
         };
         let begun = Instant::now();
-        assert_eq!(furthest([after(400, 1), after(500, 2)].into_iter().collect()).await, Some(2));
+        assert_eq!(answers([after(400, 2), after(500, 1)].into_iter().collect()).await, [1, 2]);
         assert_eq!(begun.elapsed().as_millis(), 500);
         let begun = Instant::now();
-        assert_eq!(furthest([after(1, 1), after(3_600_000, 2)].into_iter().collect()).await, Some(1));
+        assert_eq!(answers([after(1, 1), after(3_600_000, 2)].into_iter().collect()).await, [1]);
         assert_eq!(begun.elapsed(), Duration::from_millis(1) + ANSWER_TIMEOUT);
         let nobody: FuturesUnordered<std::future::Ready<Option<u64>>> = FuturesUnordered::new();
-        assert_eq!(furthest(nobody).await, None);
+        assert!(answers(nobody).await.is_empty());
     }
 
     #[tokio::test]

@@ -9,11 +9,11 @@ use cairn_host::blocking::run_blocking;
 use cairn_host::clock::Clock;
 use cairn_host::disk::SharedDisk;
 use cairn_host::net::Network;
-use cairn_metadata::records;
 use cairn_metadata::store::{Store, StoreError, View};
+use cairn_metadata::{records, time};
 use cairn_proto::capability::KEY;
 use cairn_proto::fs::{
-    Answer, CertificatesInfo, Command, CommandBatch, InitializeCluster, Outcome, answer, mutation, outcome,
+    Answer, CertificatesInfo, Command, InitializeCluster, Outcome, answer, mutation, outcome,
 };
 use cairn_proto::limits::{CODINGS, DEFAULT_REPLICATION};
 use cairn_proto::protection::Protection;
@@ -39,6 +39,7 @@ use crate::log::{Log, LogError, LogOptions};
 use crate::membership::features::{self, RequiredLevel};
 use crate::membership::formation;
 use crate::membership::leader_clock::LeaderClock;
+use crate::membership::log_clock::LogClock;
 use crate::metrics::Metrics;
 use crate::propose::{Proposer, own};
 use crate::raft::{self, GroupSettings, RaftHandle};
@@ -87,8 +88,10 @@ pub struct Member {
     pub alarm: FatalSignal,
     /// Held while a namenode joins or an upgrade is finalized: each checks versions against what the other changes.
     pub admission: tokio::sync::Mutex<()>,
-    /// The clock that stamps this namenode's commands.
+    /// Tells the date.
     pub clock: LeaderClock,
+    /// Tells the log time, by which ages are measured, and stamps this namenode's entries.
+    pub log_clock: LogClock,
     /// The group was made by a restore.
     is_restored: bool,
     log: Log,
@@ -150,11 +153,12 @@ impl Member {
         }
         let counters = Arc::new(Metrics::default());
         let clock = LeaderClock::new(config.host.clock.clone());
-        let proposer = Proposer::start(group.clone(), Arc::new(clock.clone()), counters.clone(), &alarm);
+        let log_clock = LogClock::new(Arc::new(clock.clone()));
+        let proposer = Proposer::start(group.clone(), log_clock.clone(), counters.clone(), &alarm);
         let datanodes = ReplicationManager::new(
             store.clone(),
             proposer.clone(),
-            Arc::new(clock.clone()),
+            Arc::new(log_clock.clone()),
             config.replication_settings(),
             alarm.clone(),
         );
@@ -181,6 +185,7 @@ impl Member {
                 .parse()
                 .map_err(|why: String| ErrorCode::Invalid.because(why))?,
             clock: clock.clone(),
+            log_clock: log_clock.clone(),
             network: config.host.network.clone(),
         };
         let expiring = sessions.clone().watch(
@@ -190,7 +195,7 @@ impl Member {
             datanodes.clone(),
             alarm.clone(),
         );
-        let emptying = EmptyTrash::new(Arc::new(clock.clone()), datanodes.clone());
+        let emptying = EmptyTrash::new(Arc::new(log_clock.clone()), datanodes.clone());
         let emptying = run_task(emptying, sessions.clone(), store.clone(), proposer.clone(), alarm.clone());
         let releasing =
             run_task(ReleaseSnapshots, sessions.clone(), store.clone(), proposer.clone(), alarm.clone());
@@ -199,6 +204,8 @@ impl Member {
         let reducing = WorkOffBacklogs::default();
         let reducing = run_task(reducing, sessions.clone(), store.clone(), proposer.clone(), alarm.clone());
         let comparing = clock.clone().keep(group.clone(), config.host.network.clone());
+        let leads = ready.clone();
+        let ticking = log_clock.clone().keep(group.clone(), move || leads.load(Ordering::Acquire));
         let deleting = open_files.clone().delete_unlinked(
             leases.clone(),
             sessions.clone(),
@@ -210,6 +217,7 @@ impl Member {
             alarm.spawn("the task that deletes files without names", deleting),
             alarm.spawn("the task that takes over and hands over", leader.watch()),
             alarm.spawn("the task that compares the clocks", comparing),
+            alarm.spawn("the task that records the log time", ticking),
             alarm.spawn("the task that ends sessions", expiring),
             alarm.spawn("the task that empties the trash", emptying),
             alarm.spawn("the task that releases snapshots", releasing),
@@ -241,6 +249,7 @@ impl Member {
             alarm,
             admission: tokio::sync::Mutex::default(),
             clock,
+            log_clock,
             is_restored: identity.incarnation != 0,
             log,
             disk,
@@ -336,6 +345,15 @@ impl Member {
                 CertificatesInfo { now_ns: self.clock.now_ns(), life_ms }
             });
             status.work = Some(Box::new(self.counters.work()));
+            status.clock_step_s = self.log_clock.recent_step_s();
+
+            // The records have log times, and clients expect dates.
+            let meta = self.view(records::meta).ok().flatten().unwrap_or_default();
+            let times =
+                status.datanodes.iter_mut().flat_map(|node| [&mut node.until_ns, &mut node.silent_since_ns]);
+            for time_ns in times.filter(|time_ns| **time_ns != 0) {
+                *time_ns = time::date_at(&meta, *time_ns);
+            }
         }
     }
 
@@ -412,6 +430,7 @@ struct LeaderTasks {
     default_policy: Protection,
     min_replicas: u32,
     clock: LeaderClock,
+    log_clock: LogClock,
     network: Arc<dyn Network>,
 }
 
@@ -455,10 +474,11 @@ impl LeaderTasks {
         let (readable, ()) =
             tokio::join!(self.group.ensure_readable(), self.clock.compare(&self.group, &self.network));
         readable?;
+        self.log_clock.resume(&self.meta()?);
         self.leases.lead();
         // A leader that was restarted may lead on in the same term, and does not know how much of its log it
         // had acknowledged. Once a new entry is applied, all of that is.
-        let nothing = CommandBatch { time_ns: self.clock.now_ns(), commands: Vec::new() };
+        let nothing = self.log_clock.entry(Vec::new());
         let applied = self.group.write(Bytes::from(nothing.encode_to_vec())).await?;
         applied.await?;
         if !self.is_formed()? {
@@ -480,9 +500,10 @@ impl LeaderTasks {
             // The cluster was formed without TLS and uses it now: it only lacks the secret.
             vec![own(mutation::Op::InitializeCluster(self.form.clone()))]
         };
-        let batch = CommandBatch { time_ns: self.clock.now_ns(), commands };
+        let batch = self.log_clock.entry(commands);
         let applied = self.group.write(Bytes::from(batch.encode_to_vec())).await?;
         let outcomes = applied.await?;
+        self.log_clock.resume(&self.meta()?);
         for Outcome { result } in outcomes {
             if let Some(outcome::Result::Error(error)) = result {
                 return Err(error.into());

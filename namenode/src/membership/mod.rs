@@ -4,6 +4,7 @@ pub mod bootstrap;
 pub mod features;
 mod formation;
 pub mod leader_clock;
+pub mod log_clock;
 pub mod member;
 pub mod node_state;
 pub mod peer_client;

@@ -3,9 +3,7 @@
 use bytes::Bytes;
 use cairn_metadata::records;
 use cairn_ops::upgrade::older_namenodes;
-use cairn_proto::fs::{
-    CommandBatch, Event, EventKind, NamenodeInfo, RaiseFeatureLevel, RecordEvents, mutation, outcome,
-};
+use cairn_proto::fs::{Event, EventKind, NamenodeInfo, RaiseFeatureLevel, RecordEvents, mutation, outcome};
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::version::VERSION;
 use cairn_proto::{Error, ErrorCode};
@@ -37,12 +35,13 @@ pub async fn finalize(member: &Member, uid: Option<u32>) -> Result<u32, Error> {
         own(mutation::Op::RaiseFeatureLevel(RaiseFeatureLevel { level: FEATURE_LEVEL })),
         own(mutation::Op::RecordEvents(RecordEvents { events: vec![event] })),
     ];
-    let batch = CommandBatch { time_ns: member.replication.now_ns(), commands };
+    let batch = member.log_clock.entry(commands);
     for outcome in member.group.write(Bytes::from(batch.encode_to_vec())).await?.await? {
         if let Some(outcome::Result::Error(error)) = outcome.result {
             return Err(error.into());
         }
     }
+    member.log_clock.resume(&member.view(records::meta)?.unwrap_or_default());
     tracing::info!(previous, level = FEATURE_LEVEL, "upgrade finalized");
     Ok(previous)
 }

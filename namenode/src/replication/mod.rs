@@ -261,7 +261,7 @@ impl ReplicationManager {
         self.0.with(None, |leader, _| leader.repair.queue.take_most_lacking()).unwrap_or(0)
     }
 
-    /// Returns the leader's time, in nanoseconds since the epoch.
+    /// Returns the log time, in nanoseconds.
     pub fn now_ns(&self) -> i64 {
         self.0.clock.now_ns()
     }

@@ -147,7 +147,7 @@ fn search(leader: &mut LeaderState, now_ms: u64, now_ns: i64) -> Option<(Positio
     let first_inode = leader.term.wrapping_mul(SCATTER) % meta.next_inode.max(1);
     let from = compactor.next_search(replicas, first_inode, now_ms)?;
     let quiet_ns = i64::try_from(replicas.settings.compaction_after.as_nanos()).unwrap_or(i64::MAX);
-    Some((from, now_ns.max(meta.time_ns).saturating_sub(quiet_ns)))
+    Some((from, cairn_metadata::time::date_at(meta, now_ns.max(meta.time_ns)).saturating_sub(quiet_ns)))
 }
 
 /// Second part: processes the records, and orders what follows from them. `answered` are the replicas whose

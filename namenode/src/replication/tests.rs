@@ -76,7 +76,7 @@ fn settings() -> Settings {
 }
 
 fn apply_one(store: &MemoryStore, command: Command) -> fs::Outcome {
-    let batch = CommandBatch { time_ns: RealClock.now_ns(), commands: vec![command] };
+    let batch = CommandBatch { time_ns: RealClock.now_ns(), log_time_ns: None, commands: vec![command] };
     let mut outcome = fs::Outcome::default();
     let work = &mut |txn: &mut dyn cairn_metadata::store::Txn| {
         outcome = apply(txn, &batch)?.remove(0);

@@ -43,7 +43,11 @@ fn batch(index: u64) -> CommandBatch {
         mutation: Some(Mutation { op: Some(op) }),
         ..Command::default()
     };
-    CommandBatch { time_ns: 1_000 + index as i64, commands: ops.into_iter().map(command).collect() }
+    CommandBatch {
+        time_ns: 1_000 + index as i64,
+        log_time_ns: None,
+        commands: ops.into_iter().map(command).collect(),
+    }
 }
 
 /// Applies an entry as the state machine does: with its index in the same transaction.

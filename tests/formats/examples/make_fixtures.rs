@@ -180,7 +180,11 @@ fn seed(out: &Path, corpus: &Path) {
     for (index, batch) in golden::commands_of(NEWEST).iter().enumerate() {
         put("apply", &format!("batch{index}"), &batch.encode_to_vec());
         for (number, command) in batch.commands.iter().enumerate() {
-            let one = cairn_proto::fs::CommandBatch { time_ns: 100, commands: vec![command.clone()] };
+            let one = cairn_proto::fs::CommandBatch {
+                time_ns: 100,
+                log_time_ns: None,
+                commands: vec![command.clone()],
+            };
             put("apply", &format!("command{index}-{number}"), &one.encode_to_vec());
         }
     }

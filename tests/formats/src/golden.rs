@@ -46,7 +46,7 @@ fn batch(time_ns: i64, session: u64, ops: Vec<Op>) -> CommandBatch {
         ..Command::default()
     };
     let first = time_ns as u64;
-    CommandBatch { time_ns, commands: (first..).zip(ops).map(command).collect() }
+    CommandBatch { time_ns, log_time_ns: None, commands: (first..).zip(ops).map(command).collect() }
 }
 
 /// Returns commands that create a small cluster: the leader's, then a client's, then the leader's again.

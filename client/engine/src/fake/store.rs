@@ -6,7 +6,7 @@ use cairn_proto::fs;
 
 /// Applies a command as an entry of the log with this time.
 pub(crate) fn apply(store: &MemoryStore, time_ns: i64, command: fs::Command) -> fs::Outcome {
-    let batch = fs::CommandBatch { time_ns, commands: vec![command] };
+    let batch = fs::CommandBatch { time_ns, log_time_ns: None, commands: vec![command] };
     let mut outcomes = Vec::new();
     let applied = store.write(Durability::Applied, &mut |txn| {
         outcomes = cairn_metadata::apply(txn, &batch)?;

@@ -42,7 +42,7 @@ pub fn apply_and_report(
     changed: &mut dyn FnMut(&Command, &[u64]),
 ) -> Result<Vec<Outcome>, StoreError> {
     migrate(txn)?;
-    let mut batch = Batch::new(txn, entry.time_ns, copy_on_write::before_write)?;
+    let mut batch = Batch::new(txn, entry.time_ns, entry.log_time_ns, copy_on_write::before_write)?;
     let mut outcomes = Vec::with_capacity(entry.commands.len());
     for command in &entry.commands {
         outcomes.push(run(&mut batch, command)?);
@@ -196,9 +196,9 @@ fn initialize_cluster(batch: &mut Batch, request: &InitializeCluster) -> ApplyRe
         uid: request.uid,
         gid: request.gid,
         nlink: 2,
-        atime_ns: batch.now,
-        mtime_ns: batch.now,
-        ctime_ns: batch.now,
+        atime_ns: batch.date,
+        mtime_ns: batch.date,
+        ctime_ns: batch.date,
         version: 1,
         parent: ROOT_INODE,
         ..Inode::default()

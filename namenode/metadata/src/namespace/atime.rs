@@ -37,7 +37,7 @@ fn mark(batch: &mut Batch, cred: &Cred, read: &AtimeUpdate) -> ApplyResult<()> {
     // Times that were set after the read take precedence. The version shows that even if the reader's clock
     // is wrong.
     let current = read.version == inode.version || read.atime_ns >= inode.ctime_ns;
-    let atime_ns = read.atime_ns.min(batch.now);
+    let atime_ns = read.atime_ns.min(batch.date);
     if readable && current && atime_ns > inode.atime_ns && mirror::hiding(batch, &inode)?.is_none() {
         inode.atime_ns = atime_ns;
         // A read is no change that snapshots keep the old inode for.

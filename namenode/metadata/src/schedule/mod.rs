@@ -84,7 +84,7 @@ pub(crate) fn set(batch: &mut Batch, cred: &Cred, request: &SetSchedule) -> Appl
         check(batch, request)?;
         let mut schedule = meant.into_iter().next().unwrap_or_default();
         if schedule.every_ms != every_ms {
-            schedule = Schedule { directory, every_ms, set_ns: batch.now, ..Schedule::default() };
+            schedule = Schedule { directory, every_ms, set_ns: batch.date, ..Schedule::default() };
         }
         save(batch, &Schedule { keep, ..schedule });
         format!("every {}, keep {keep}", timing::interval_text(every_ms))
@@ -162,7 +162,7 @@ fn place(schedule: &Schedule) -> Option<NodeRef> {
 }
 
 fn create_snapshot(batch: &mut Batch, schedule: &mut Schedule) -> ApplyResult<()> {
-    let mut name = format!("auto-{}-{}", timing::interval_text(schedule.every_ms), timing::stamp(batch.now));
+    let mut name = format!("auto-{}-{}", timing::interval_text(schedule.every_ms), timing::stamp(batch.date));
     if batch.get(Table::SnapshotName, &key::named(schedule.directory, name.as_bytes()))?.is_some() {
         name = format!("{name}.{}", batch.meta.next_snapshot);
     }

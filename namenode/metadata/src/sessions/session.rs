@@ -40,7 +40,7 @@ pub(crate) fn begin(batch: &mut Batch, request: &OpenSession) -> ApplyResult<out
         client: request.client.clone(),
         owner: request.owner.clone(),
         subdir: request.subdir.clone(),
-        opened_ns: batch.now,
+        opened_ns: batch.date,
         ..Session::default()
     };
     batch.set_record(Table::Session, &key::one(id), &session);

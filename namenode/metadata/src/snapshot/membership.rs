@@ -13,7 +13,7 @@ use cairn_proto::{ErrorCode, ROOT_INODE};
 use crate::error::ApplyResult;
 use crate::snapshot::view::SnapshotView;
 use crate::store::{StoreError, Table, View};
-use crate::{key, records};
+use crate::{key, records, time};
 
 /// Maximum number of names that are read for one inode, as the log may wait for it.
 const MAX_EXAMINED: usize = 65_536;
@@ -26,7 +26,9 @@ pub(crate) fn has(
     id: u64,
     searchable: &dyn Fn(&Inode) -> bool,
 ) -> ApplyResult<bool> {
-    let mut search = Search { past: SnapshotView::new(view, seq), snapshot, searchable, left: MAX_EXAMINED };
+    let since_ns = time::earliest_date_since(&records::meta(view)?.unwrap_or_default(), seq, snapshot);
+    let mut search =
+        Search { past: SnapshotView::new(view, seq), snapshot, since_ns, searchable, left: MAX_EXAMINED };
     let inode =
         search.inode(id)?.ok_or_else(|| ErrorCode::Stale.because(format!("inode {id} in snapshot {seq}")))?;
     if search.is_below(id)? {
@@ -37,7 +39,7 @@ pub(crate) fn has(
     if inode.kind() != FileKind::Directory && inode.nlink > 1 {
         let present = records::inode(view, id)?.map(|file| file.parent);
         let is_recorded =
-            |directory| inode.ctime_ns < snapshot.time_ns && inode.link_directories.contains(&directory);
+            |directory| inode.ctime_ns < since_ns && inode.link_directories.contains(&directory);
         let linked = records::seconds(view, Table::HardLinkParent, id)?;
         for directory in inode.link_directories.iter().copied().chain(linked).chain(present) {
             if search.is_searchable(directory)?
@@ -54,6 +56,8 @@ pub(crate) fn has(
 struct Search<'a> {
     past: SnapshotView<'a>,
     snapshot: &'a Snapshot,
+    /// A record with an earlier ctime is older than the snapshot.
+    since_ns: i64,
     searchable: &'a dyn Fn(&Inode) -> bool,
     /// Number of names that may still be read.
     left: usize,
@@ -79,7 +83,7 @@ impl Search<'_> {
             if !self.is_searchable(inode.parent)? {
                 return Ok(false);
             }
-            if inode.ctime_ns >= self.snapshot.time_ns {
+            if inode.ctime_ns >= self.since_ns {
                 doubtful.push((inode.parent, at));
             }
             at = inode.parent;

@@ -204,7 +204,7 @@ fn start(batch: &mut Batch, session: u64, top: &mut InodeRef, claim: &ClaimMirro
         source: claim.source.clone(),
         session,
         shown: take_snapshot(batch, top)?,
-        copy_of: Some(MirroredSnapshot { time_ns: batch.now, ..MirroredSnapshot::default() }),
+        copy_of: Some(MirroredSnapshot { time_ns: batch.date, ..MirroredSnapshot::default() }),
         round: None,
     };
     store(batch, &mirror);

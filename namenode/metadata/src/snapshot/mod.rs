@@ -56,7 +56,7 @@ pub(crate) fn create(
 ) -> ApplyResult<outcome::Result> {
     let found = directory(batch, cred, &request.at)?;
     let name =
-        if request.name.is_empty() { name::of_time(batch.now).into_bytes() } else { request.name.to_vec() };
+        if request.name.is_empty() { name::of_time(batch.date).into_bytes() } else { request.name.to_vec() };
     path::check_name(&name)?;
     mirror::refuse_snapshot_above(batch, found.id)?;
     Ok(outcome::Result::Snapshot(take(batch, found.id, name)?))
@@ -84,7 +84,7 @@ fn take(batch: &mut Batch, directory: u64, name: Vec<u8>) -> ApplyResult<Snapsho
     let snapshot = Snapshot {
         directory,
         name: name.into(),
-        time_ns: batch.now,
+        time_ns: batch.date,
         next_inode: batch.meta.next_inode,
         ..Snapshot::default()
     };

@@ -145,7 +145,12 @@ fn a_page_with_large_values_ends_early_and_the_next_has_the_rest() {
     cluster.mkdir("d").unwrap();
     for path in (0..20).map(|number| format!("d/{number:02}")) {
         cluster.create(&path).unwrap();
-        let set = SetXattr { at: at(&path), name: "user.a".into(), value: vec![1; 60_000].into(), ..Default::default() };
+        let set = SetXattr {
+            at: at(&path),
+            name: "user.a".into(),
+            value: vec![1; 60_000].into(),
+            ..Default::default()
+        };
         cluster.run(Op::SetXattr(set)).unwrap();
     }
     for (after, entries, end) in [("", 18, false), ("17", 2, true)] {

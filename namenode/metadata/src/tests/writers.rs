@@ -149,7 +149,7 @@ fn the_outcome_of_a_call_outlives_its_session_for_ten_minutes() {
 fn the_oldest_outcomes_go_when_there_are_too_many() {
     let cluster = cluster();
     let mut keep_all = |txn: &mut dyn crate::store::Txn| {
-        let mut batch = Batch::new(txn, 1, copy_on_write::before_write)?;
+        let mut batch = Batch::new(txn, 1, None, copy_on_write::before_write)?;
         // Each has 107 bytes.
         (1..=20).try_for_each(|call| repeated_call::keep(&mut batch, call, Vec::new(), 350))?;
         batch.finish()

@@ -20,7 +20,7 @@ use crate::store::{Found, StoreError, Table, Txn, View, Visit, scan_changed};
 use crate::txn::client_assigned::ClientAssigned;
 use crate::txn::coverage_cache::CoverageCache;
 use crate::txn::usage_deltas::UsageDeltas;
-use crate::{key, records};
+use crate::{key, records, time};
 
 /// Changed records of one table; `None`: removed.
 type Changed = BTreeMap<Key, Option<Vec<u8>>>;
@@ -47,8 +47,10 @@ pub(crate) struct Batch<'a> {
     pub usage_deltas: UsageDeltas,
     /// Totals and allocator marks.
     pub meta: Meta,
-    /// The time of the commands, in nanoseconds since the epoch; it never runs backwards.
+    /// The log time of the commands, for ages; it never runs backwards.
     pub now: i64,
+    /// Their date, for all that users see, in nanoseconds since the epoch.
+    pub date: i64,
     /// Session of the running command; `None`: the leader's own.
     pub caller_session: Option<u64>,
     /// Sessions whose claims give way to the running command.
@@ -78,20 +80,21 @@ pub(crate) struct Savepoint {
 impl<'a> Batch<'a> {
     pub fn new(
         base: &'a mut dyn Txn,
-        time_ns: i64,
+        clock_ns: i64,
+        log_time_ns: Option<i64>,
         before_write: BeforeWrite,
     ) -> Result<Batch<'a>, StoreError> {
         let mut meta = records::meta(base)?.unwrap_or_default();
-        let now = time_ns.max(meta.time_ns);
-        meta.time_ns = now;
+        time::advance(&mut meta, clock_ns, log_time_ns);
         Ok(Batch {
             base,
             overlay: Default::default(),
             undo: Vec::new(),
             before_write,
             usage_deltas: UsageDeltas::default(),
+            now: meta.time_ns,
+            date: time::date(&meta),
             meta,
-            now,
             caller_session: None,
             lapsed_sessions: Vec::new(),
             confinement: None,
@@ -235,14 +238,14 @@ impl<'a> Batch<'a> {
 
     /// Returns the time to store in inodes.
     pub fn stamp(&self) -> i64 {
-        self.client_assigned.as_ref().map_or(self.now, |client_assigned| client_assigned.time_ns)
+        self.client_assigned.as_ref().map_or(self.date, |client_assigned| client_assigned.time_ns)
     }
 
     /// Marks a change of an inode's content or attributes.
     pub fn touch(&self, inode: &mut Inode) {
         // A delegated operation may arrive after later ones, as its bytes had to be stored first.
         inode.ctime_ns =
-            if self.client_assigned.is_some() { self.stamp().max(inode.ctime_ns) } else { self.now };
+            if self.client_assigned.is_some() { self.stamp().max(inode.ctime_ns) } else { self.date };
         inode.version += 1;
     }
 

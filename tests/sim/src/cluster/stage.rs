@@ -129,6 +129,14 @@ impl Stage {
         self.apply(servers, |cluster, id| cluster.take_down(id, true, None)).await;
     }
 
+    /// Sets the clocks of servers to the right time plus `skew_ns`.
+    pub async fn set_clocks(&self, servers: &[Id], skew_ns: i64) {
+        event!("fault: the clocks of {servers:?} are off by {skew_ns} ns");
+        let servers = servers.to_vec();
+        self.change(move |cluster| servers.iter().for_each(|id| cluster.nodes[id].clock.set_skew(skew_ns)))
+            .await;
+    }
+
     /// Starts servers that are down.
     pub async fn start(&self, servers: &[Id]) {
         self.apply(servers, Cluster::start).await;

@@ -23,6 +23,7 @@ macro_rules! ensure {
 
 mod actor;
 mod chunks;
+mod clocks;
 mod delegations;
 mod grants;
 mod leaders;
@@ -114,6 +115,9 @@ pub const ALL: &[Scenario] = scenarios![
     chunks::a_coded_clone_leaves_a_snapshot_its_replicas,
     chunks::a_stripe_has_its_parity_from_the_start,
     chunks::a_sync_of_a_coded_file_waits_for_no_datanode,
+    clocks::clock_steps_change_dates_and_no_ages,
+    clocks::a_start_with_wrong_clocks_keeps_the_trash,
+    clocks::one_wrong_clock_is_outvoted,
 ];
 
 /// Why a script has failed.

@@ -34,7 +34,11 @@ impl TestCluster {
             let (mutation, cred) = (Some(Mutation { op: Some(Op::Create(file)) }), Some(self.cred.clone()));
             Command { session, seq: self.seq, acked: self.seq - 1, mutation, cred, ..Command::default() }
         };
-        let batch = CommandBatch { time_ns: self.time_ns, commands: (0..files).map(command).collect() };
+        let batch = CommandBatch {
+            time_ns: self.time_ns,
+            log_time_ns: None,
+            commands: (0..files).map(command).collect(),
+        };
         self.store.write(Durability::Applied, &mut |txn| crate::apply(txn, &batch).map(drop)).unwrap();
     }
 
