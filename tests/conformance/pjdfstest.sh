@@ -5,7 +5,7 @@
 #
 # Needs: root; pjdfstest 0.2 (PJDFSTEST, else on the PATH; `cargo install pjdfstest`, which wants libacl1-dev); the users
 # nobody and daemon. With REFERENCE=DIR, runs there as well (on ext4, say) and shows what differs. With REMOUNT=1, also
-# what needs the mount to be made read-only, for which /sbin/mount.fuse.cairn must be there (docs/mounting.md).
+# what needs the mount to be made read-only, for which /sbin/mount.fuse.cairn must be there (docs/reference/mounting.md).
 #
 # What ext4 passes must pass here. Skipped on both: the 13 tests that remount, unless REMOUNT=1. Skipped here only: link_count_max,
 # because the C library knows the largest count of links for a few file systems by name and not for FUSE.

@@ -39,7 +39,7 @@ class Selection(unittest.TestCase):
         self.assertTrue(runs("README.md", "install"))
         self.assertFalse(runs("docs/glossary.md", "tutorial"))
         self.assertIn("(package(cairn) & test(manual::))", selected("docs/limits.md"))
-        self.assertIn("(package(cairn-engine) & test(loss::))", selected("docs/mounting.md"))
+        self.assertIn("(package(cairn-engine) & test(loss::))", selected("docs/reference/mount-failures.md"))
 
     def test_manifests_and_unknown_paths_select_everything(self):
         for path in ["Cargo.lock", "csi/Cargo.toml", "tests/fixtures/v9/log", "new folder/file"]:

@@ -123,7 +123,9 @@ impl Device {
         let (reply, missing) = agree(offer, terms);
         if !missing.is_empty() {
             let missing = missing.join(", ");
-            tracing::info!("older kernel: FUSE lacks {missing}; see \"Older kernels\" in docs/mounting.md");
+            tracing::info!(
+                "older kernel: FUSE lacks {missing}; see \"Older kernels\" in docs/reference/mounting.md"
+            );
         }
         self.answer(header.unique, Ok(&reply));
         Ok(offer)

@@ -70,7 +70,7 @@ pub enum Verdict {
 }
 
 /// Returns the result of a call. `is_open`: the file still has descriptors, which share the kernel's pages and size with any
-/// new one. `docs/mounting.md` prints this table.
+/// new one. `docs/reference/mount-failures.md` prints this table.
 pub fn verdict(cause: Cause, call: Call, is_open: bool) -> Verdict {
     use Cause::{Crash, Expiry, Failure, NoRoom, RefusedPages};
     match (cause, is_open, call) {
@@ -224,8 +224,11 @@ mod tests {
             (Call::Publish, "`rename`, `link`"),
             (Call::Reset, "a truncation to zero, accepting the loss"),
         ];
-        let manual =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/mounting.md")).unwrap();
+        let manual = std::fs::read_to_string(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/reference/mount-failures.md"
+        ))
+        .unwrap();
         for (call, name) in rows {
             let cells = columns.map(|(causes, is_open)| {
                 let first = verdict(causes[0], call, is_open);
@@ -239,7 +242,7 @@ mod tests {
                 }
             });
             let row = format!("| {name} | {} |", cells.join(" | "));
-            assert!(manual.contains(&row), "docs/mounting.md lacks the row\n{row}");
+            assert!(manual.contains(&row), "docs/reference/mount-failures.md lacks the row\n{row}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Two mounts under random programs and faults. The shipped request handlers serve a model of the [kernel].
 //!
-//! The oracle is the promise of `docs/mounting.md`: what a call has acknowledged is stored, unless a session expires or room
+//! The oracle is the promise of `docs/reference/mount-failures.md`: what a call has acknowledged is stored, unless a session expires or room
 //! runs out. Then programs get errors, never other bytes. Unlike in other scenarios, the seed chooses all calls and faults.
 
 mod calls;
