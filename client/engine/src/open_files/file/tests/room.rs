@@ -106,6 +106,8 @@ async fn edquot_loses_no_acknowledged_write_of_concurrent_writers() {
         let mut used = 0;
         for (file, expected) in futures::future::join_all((0..4).map(write)).await {
             used += file.sync().await.unwrap_or_else(|error| panic!("seed {seed}: {error}")).allocated;
+            // The fake namenodes send no recalls.
+            cluster.client().recalled(vec![top, below]);
             assert!(seen_by_others(&group, file.inode()).await == expected, "seed {seed}");
         }
         assert!((LIMIT - 9000..=LIMIT).contains(&used), "seed {seed}: {used}");
