@@ -1,6 +1,6 @@
 //! The files of this machine: their attributes, and their replacement in one step.
 
-use std::fs::{File, Metadata, OpenOptions, Permissions};
+use std::fs::{File, FileTimes, Metadata, OpenOptions, Permissions};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
@@ -207,9 +207,10 @@ pub fn give(
     let set_mode = |mode| is_stored(file.set_permissions(Permissions::from_mode(mode)));
     let set = |name: &[u8], value: &[u8]| rustix::fs::fsetxattr(file, name, value, XattrFlags::empty());
     if let Some(ns) = mtime_ns {
-        file.set_modified(
-            cairn_engine::Metadata::from(&fs::Attr { mtime_ns: ns, ..Default::default() }).modified(),
-        )?;
+        let modified =
+            cairn_engine::Metadata::from(&fs::Attr { mtime_ns: ns, ..Default::default() }).modified();
+        // With the atime: exfat-fuse silently ignores a change of the mtime alone.
+        file.set_times(FileTimes::new().set_accessed(file.metadata()?.accessed()?).set_modified(modified))?;
     }
     let is = file.metadata()?;
     let mut left_out = rights.unread(present);
