@@ -11,12 +11,13 @@ use crate::namespace::permission::{WRITE, require_add, require_at, require_remov
 use crate::namespace::resolve::{EntryRef, existing, resolve_place};
 use crate::namespace::{link, xattr};
 use crate::records::InodeRef;
+use crate::removed_names;
 use crate::txn::batch::Batch;
 
 pub(crate) fn rename(batch: &mut Batch, cred: &Cred, request: &Rename) -> ApplyResult<outcome::Result> {
     let from = resolve_place(batch, cred, &request.from)?;
     let to = resolve_place(batch, cred, &request.to)?;
-    let moved = existing(batch, &from)?;
+    let mut moved = existing(batch, &from)?;
     let target = child(batch, to.parent.id, &to.name)?;
     require_remove(cred, &from.parent.inode, &moved.inode)?;
     require_add(cred, &to.parent.inode)?;
@@ -34,6 +35,7 @@ pub(crate) fn rename(batch: &mut Batch, cred: &Cred, request: &Rename) -> ApplyR
         (_, Some(target)) => {
             require_remove(cred, &to.parent.inode, &target.inode)?;
             refuse_mismatch(&moved, &target, &to)?;
+            removed_names::inherit_age(batch, &mut moved, &target.inode);
             replace(batch, &to, target)?;
             shift(batch, from, to, moved)
         }

@@ -68,6 +68,14 @@ pub(crate) fn creation_ms(batch: &Batch) -> i64 {
     if is_on(&batch.meta) { batch.now / 1_000_000 } else { 0 }
 }
 
+/// Makes an inode as old as the one whose name it takes. A save by a rename would make an old document a new file.
+pub(crate) fn inherit_age(batch: &mut Batch, heir: &mut InodeRef, replaced: &Inode) {
+    if replaced.created_ms < heir.inode.created_ms {
+        heir.inode.created_ms = replaced.created_ms;
+        batch.set_inode(heir.id, &heir.inode);
+    }
+}
+
 /// Records a name that is about to be removed, if the trash keeps it. The caller stores the victim and its parent,
 /// and calls [`super::evict`] after that.
 pub(crate) fn keep(batch: &mut Batch, place: &mut EntryRef, victim: &mut InodeRef) -> ApplyResult<()> {

@@ -10,7 +10,7 @@ mod restoration;
 mod rights;
 mod table;
 
-pub(crate) use capture::{Site, creation_ms, keep};
+pub(crate) use capture::{Site, creation_ms, inherit_age, keep};
 pub(crate) use listing::list;
 pub use purge::{Need, next_expiry};
 pub(crate) use purge::{evict, expire, purge, retain};

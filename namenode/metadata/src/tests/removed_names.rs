@@ -241,6 +241,23 @@ fn age_counts_from_creation_and_an_old_file_keeps_its_young_directory() {
 }
 
 #[test]
+fn a_file_that_was_just_saved_by_a_rename_is_as_old_as_its_name() {
+    let cluster = &mut keeping();
+    cluster.run(setting(trash::MIN_AGE_SETTING, None)).unwrap();
+    make(cluster, &["document"]);
+    cluster.time_ns += 2 * MINUTE;
+    make(cluster, &["young"]);
+    for name in ["document", "young"] {
+        cluster.filled("temporary", 25).unwrap();
+        cluster.rename("temporary", name, fs::RenameMode::Replace).unwrap();
+    }
+    remove(cluster, &["document", "young"]);
+    assert_eq!(listed(cluster), ["/document 1"]);
+    assert_eq!(restore(cluster, "document"), (1, Vec::new()));
+    assert_eq!(cluster.stat("document").unwrap().size, 25);
+}
+
+#[test]
 fn a_directory_comes_back_instead_of_a_later_placeholder() {
     for (path, lifetime_ns) in [("d", 0), ("d/f", 2 * MINUTE)] {
         let cluster = &mut keeping();
