@@ -13,8 +13,9 @@ pub const MAX_NAMES_SETTING: &str = "trash_max_names";
 /// No removed names are kept below a directory with this extended attribute, whatever its value is.
 pub const OPT_OUT_XATTR: &str = "user.cairn.skip_trash";
 
-/// The longest pause within a removal. It outlasts the election of a leader.
-const MAX_PAUSE_NS: i64 = 60_000_000_000;
+/// The longest pause within a removal. It outlasts the election of a leader. A longer one would also bring back more of
+/// what programs have removed on purpose, such as the journal of a database.
+const MAX_PAUSE_NS: i64 = 10_000_000_000;
 
 /// Joins the parts of each removal. The result is ordered by path, then by time.
 pub fn joined(mut parts: Vec<Removal>) -> Vec<Removal> {

@@ -1,31 +1,29 @@
 //! `cairn trash`: removed files, until they are deleted for good.
 
 mod item;
+mod restore;
 
 use anyhow::Result;
 use cairn_cli::client::Client;
 use cairn_cli::connection::WithConnection;
-use cairn_cli::exit::Usage;
 use cairn_cli::output::{self, Table};
 use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_cli::timeouts::retention_ns;
 use cairn_engine::filesystem::if_exists;
-use cairn_engine::fs::{RemovedNames, RestoreFromTrash, RestoreRemoved, TrashItem};
-use cairn_engine::{Error, ErrorCode};
+use cairn_engine::fs::{RemovedNames, TrashItem};
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 use serde_json::json;
 
 use crate::names::Names;
 use item::{Item, Stored, find, selection, with_removals};
+pub use restore::{Restore, restore};
 
 /// Nanoseconds in a millisecond.
 const MS: i64 = 1_000_000;
 /// Number of items that are purged at the same time: `rm *` on a mount leaves one for each file.
 const CONCURRENT_PURGES: usize = 32;
-/// Maximum number of names of one item for which a restore says why they stay.
-const MAX_REPORTED: usize = 20;
 
 /// Commands of `cairn trash`.
 #[derive(Subcommand)]
@@ -49,20 +47,6 @@ pub struct List {
     /// Print a JSON object
     #[arg(long)]
     json: bool,
-}
-
-/// Arguments of `cairn trash restore`.
-#[derive(Args)]
-pub struct Restore {
-    /// Numbers from `cairn trash ls`, or original paths; a path selects the last removal of it, or in it
-    #[arg(value_name = "ITEM", required = true)]
-    items: Vec<String>,
-    /// Restore to this path, or into this directory [default: the original path]
-    #[arg(long, value_name = "PATH")]
-    to: Option<ClusterPath>,
-    /// Recreate missing parent directories
-    #[arg(short, long)]
-    parents: bool,
 }
 
 /// Arguments of `cairn trash empty`.
@@ -156,82 +140,6 @@ async fn note_unlisted(client: &Client, items: &[TrashItem]) {
             output::size(unlisted)
         ));
     }
-}
-
-/// Restores items.
-pub async fn restore(client: Client, args: Restore) -> Result<()> {
-    let found = find(&client, &args.items).await?;
-    let into = match &args.to {
-        Some(to) => client.is_directory(to).await?,
-        None => false,
-    };
-    if args.to.is_some() && !into && found.len() > 1 {
-        return Err(Usage("--to must be a directory when several items are restored".into()).into());
-    }
-    for item in found {
-        let to = match &args.to {
-            Some(to) if into => Some(to.below(item.path.name().unwrap_or(b""))),
-            to => to.clone(),
-        };
-        let aim = to.clone().unwrap_or_else(|| item.path.clone());
-        let restored = match item.stored {
-            Stored::Moved { number, .. } => {
-                let request =
-                    RestoreFromTrash { item: number, to: to.map(|to| to.node()), parents: args.parents };
-                restore_moved(&client, request).await
-            }
-            Stored::Removed { first, last } => {
-                let names = Some(selection(&item.path, first, last));
-                let to = to.map(|to| to.as_bytes().to_vec()).unwrap_or_default();
-                restore_removed(&client, RestoreRemoved { names, to: to.into(), parents: args.parents }, &aim)
-                    .await
-            }
-        };
-        if let Err(error) = restored {
-            client.report.failed(refusal(&aim, error, args.parents));
-        }
-    }
-    Ok(())
-}
-
-async fn restore_moved(client: &Client, request: RestoreFromTrash) -> Result<(), Error> {
-    let restored = client.cluster().restore(client.cred(), request).await?;
-    let part =
-        if restored.is_kept { " in part: all but other users' protected files had expired" } else { "" };
-    client.report.note(format!("{} is back{part}", ClusterPath::new(&restored.path)));
-    Ok(())
-}
-
-async fn restore_removed(client: &Client, request: RestoreRemoved, aim: &ClusterPath) -> Result<(), Error> {
-    let parents = request.parents;
-    let done = client.cluster().restore_removed(client.cred(), request).await?;
-    let staying = done.kept.len() as u64;
-    for entry in done.kept.into_iter().take(MAX_REPORTED) {
-        let error = Error::from(entry.error.unwrap_or_default());
-        client.report.failed(refusal(&ClusterPath::new(&entry.path), error, parents));
-    }
-
-    // Not "is back": the trash may not have had all of the tree.
-    let restored = format!("{aim}: restored {}, {}", output::entries(done.names), output::size(done.bytes));
-    match (done.names, staying) {
-        (0, 0) => client.report.failed(format!("{aim}: not restored: it has left the trash meanwhile")),
-        (_, 0) => client.report.note(restored),
-        _ => client.report.note(format!("{restored}; the rest stays in the trash")),
-    }
-    Ok(())
-}
-
-/// Describes why a path was not restored, with the option that helps.
-fn refusal(path: &ClusterPath, error: Error, parents: bool) -> String {
-    let way_out = match error.code {
-        _ if error.detail.ends_with(" --to") => "",
-        ErrorCode::Exists => " (name another place with --to)",
-        ErrorCode::NotFound if !parents => {
-            " (its directory is gone: recreate it with -p, or restore it elsewhere with --to)"
-        }
-        _ => "",
-    };
-    format!("{}{way_out}", path.fails(error))
 }
 
 /// Deletes items for good.

@@ -90,7 +90,10 @@ fn the_commands_cover_both_kinds_of_items() {
 
     // A directory stands for what was removed in it, and nothing is replaced.
     shell(&point, "rm d/*; echo third > d/f");
-    assert!(cluster.fails(&["trash", "restore", "/d"]).contains("--to"));
+    let refusal = cluster.fails(&["trash", "restore", "/d"]);
+    assert!(refusal.contains(": /d/g\n") && refusal.contains("--merge"), "{refusal}");
+    assert!(!point.join("d/g").exists(), "a directory that exists gets only what the user has confirmed");
+    assert!(cluster.fails(&["trash", "restore", "--merge", "/d"]).contains("--to"));
     let list: Value = serde_json::from_str(&cluster.ok(&["trash", "ls", "--json"])).unwrap();
     cluster.ok(&["trash", "restore", list["removals"][0]["item"].as_str().unwrap(), "--to", "/d/h"]);
     assert_eq!([read("d/f"), read("d/g"), read("d/h")], ["third\n", "first\n", "second\n"]);

@@ -241,6 +241,16 @@ fn age_counts_from_creation_and_an_old_file_keeps_its_young_directory() {
 }
 
 #[test]
+fn a_journal_that_was_removed_shortly_before_its_tree_does_not_come_back() {
+    let cluster = &mut keeping();
+    make(cluster, &["d/", "d/db", "d/journal"]);
+    remove(cluster, &["d/journal"]);
+    cluster.time_ns += MINUTE / 4;
+    remove(cluster, &["d/", "d/db"]);
+    assert_eq!(listed(cluster), ["/d 1", "/d 2"]);
+}
+
+#[test]
 fn a_file_that_was_just_saved_by_a_rename_is_as_old_as_its_name() {
     let cluster = &mut keeping();
     cluster.run(setting(trash::MIN_AGE_SETTING, None)).unwrap();
