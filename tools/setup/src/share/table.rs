@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use cairn_cli::exit::Usage;
 use serde::{Deserialize, Serialize};
 
-use super::words::{Account, Name, Network, Subdir};
+use super::words::{Account, Name, Network, Subdir, joined};
 
 /// First line of each file that is written for shares.
 pub const HEADER: &str = "# Do not edit: `cairn share` replaces this file.\n";
@@ -125,6 +125,18 @@ impl ShareTable {
             if *name == share.name && *path == share.path {
                 if let Some(id) = other.id().filter(|id| Some(*id) != share.id()) {
                     bail!("another id would make the file handles of {name} stale; give --id {id}");
+                }
+
+                // Whoever adds a user may not know the other options.
+                let advice = "repeat it, or run `cairn share rm` first to drop it";
+                if other.read_only && !share.read_only {
+                    bail!("the share {name} has the option --read-only; {advice}");
+                }
+                if !other.clients.is_empty() && share.clients.is_empty() {
+                    bail!(
+                        "the share {name} has the option --clients {}; {advice}",
+                        joined(&other.clients, ",")
+                    );
                 }
             } else if name.as_str().eq_ignore_ascii_case(share.name.as_str()) {
                 bail!(

@@ -96,6 +96,19 @@ fn export_ids_depend_only_on_names() {
 }
 
 #[test]
+fn a_repeated_command_drops_no_restriction_by_omission() {
+    let first = "smb /a --users anna --read-only --clients 10.0.0.2";
+    for (line, cause) in [
+        ("smb /a --users anna,bob --clients 10.0.0.2", "--read-only"),
+        ("smb /a --users anna,bob --read-only", "--clients 10.0.0.2"),
+    ] {
+        assert_has(&table(&[first, line]).unwrap_err().to_string(), &[cause]);
+    }
+    let complete = "smb /a --users anna,bob --read-only --clients 10.0.0.0/24";
+    assert_eq!(table(&[first, complete]).unwrap(), table(&[complete]).unwrap());
+}
+
+#[test]
 fn a_repeated_command_changes_only_the_access() {
     let first = "nfs /a --clients ::1 --id 1";
     let second = "nfs /a --clients ::2 --id 1";
