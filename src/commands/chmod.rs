@@ -30,6 +30,6 @@ pub async fn run(client: Client, args: Chmod) -> Result<()> {
     let (change, files) = (ModeChange::parse(&args.mode)?, &client.files);
     let walk = Walk::unreserved(&client, pattern::expand(&client, args.paths, false).await, args.recursive);
     let mode = |attr: &Metadata| change.apply(attr.mode, attr.is_dir(), files.umask());
-    super::for_each(&client, walk, |attr| files.set_permissions(Location::from(&attr), mode(&attr))).await;
+    super::for_each(&client, walk, |_, attr| files.set_permissions(Location::from(&attr), mode(&attr))).await;
     Ok(())
 }

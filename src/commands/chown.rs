@@ -29,7 +29,7 @@ pub struct Chown {
 pub async fn run(client: Client, args: Chown) -> Result<()> {
     let (uid, gid) = parse(&args.owner, &Names::try_load(&client).await?)?;
     let walk = Walk::unreserved(&client, pattern::expand(&client, args.paths, false).await, args.recursive);
-    super::for_each(&client, walk, |attr| client.files.set_owner(Location::from(&attr), uid, gid)).await;
+    super::for_each(&client, walk, |_, attr| client.files.set_owner(Location::from(&attr), uid, gid)).await;
     Ok(())
 }
 

@@ -67,13 +67,13 @@ pub struct List {
 }
 
 /// Applies `change` to all that a walk finds, many at a time, and reports its failures. Symbolic links are skipped.
-async fn for_each<F>(client: &Client, walk: Walk, change: impl Fn(Metadata) -> F)
+async fn for_each<F>(client: &Client, walk: Walk, change: impl Fn(&ClusterPath, Metadata) -> F)
 where
     F: Future<Output = Result<(), Error>>,
 {
     let apply = |found| {
         let entry = client.report.ok(found).filter(|entry: &Entry| !entry.attr.is_symlink());
-        let changing = entry.map(|entry| (change(entry.attr), entry.path));
+        let changing = entry.map(|entry| (change(&entry.path, entry.attr), entry.path));
         async move {
             if let Some((changing, path)) = changing {
                 client.report.ok(changing.await.at(&path));

@@ -1,5 +1,6 @@
 //! `cairn policy`: how the data below a directory is protected, its storage classes, and how it ages.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use cairn_cli::output::{self, Table};
 use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::filesystem::Location;
-use cairn_engine::{ErrorCode, FileType, fs};
+use cairn_engine::{ErrorCode, FileType, Metadata, fs};
 use cairn_proto::policy::{self, Aging, Tier};
 use cairn_proto::protection::Protection;
 use cairn_proto::units;
 use cairn_transfer::pattern;
 use cairn_transfer::tree::{Entry, Walk};
 use clap::{Args, Subcommand};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 /// Commands of `cairn policy`.
@@ -102,7 +104,8 @@ pub async fn set(client: Client, args: Set) -> Result<()> {
     let files = &client.files;
     let default = status.fs.as_ref().map_or(0, |stats| stats.default_replication);
     let is_data_weakened = &AtomicBool::new(false);
-    super::for_each(&client, walk, |attr| async move {
+    let former = Mutex::new(FormerPolicies::default());
+    let change = |attr: Metadata| async move {
         match attr.file_type {
             FileType::Directory => files.set_storage_policy(&attr, policy).await,
             FileType::File => {
@@ -114,8 +117,18 @@ pub async fn set(client: Client, args: Set) -> Result<()> {
             }
             _ => Ok(()),
         }
+    };
+    super::for_each(&client, walk, |path, attr| {
+        if attr.is_dir() {
+            former.lock().add(path, attr.storage_policy());
+        }
+        change(attr)
     })
     .await;
+    for note in former.into_inner().notes(policy) {
+        client.report.note(note);
+    }
+
     let (needed, datanodes) = (needed_datanodes(policy), super::status_text::usable(&status));
     if datanodes < needed {
         client.report.note(format!(
@@ -133,6 +146,30 @@ pub async fn set(client: Client, args: Set) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// The policies that directories had, each with the first directory and the number of further ones.
+#[derive(Default)]
+struct FormerPolicies(BTreeMap<String, (ClusterPath, u64)>);
+
+impl FormerPolicies {
+    fn add(&mut self, path: &ClusterPath, policy: policy::Policy) {
+        let entry = self.0.entry(policy.to_string());
+        entry.and_modify(|(_, further)| *further += 1).or_insert_with(|| (path.clone(), 0));
+    }
+
+    /// Names what `new` replaces, if the directories differed: the user may know only the policy of the top.
+    fn notes(mut self, new: policy::Policy) -> Vec<String> {
+        if self.0.len() < 2 {
+            return Vec::new();
+        }
+        self.0.remove(&new.to_string());
+        let note = |(old, (path, further)): (String, (ClusterPath, u64))| match further {
+            0 => format!("{path} had the policy {old}"),
+            _ => format!("{path} and {further} more had the policy {old}"),
+        };
+        self.0.into_iter().map(note).collect()
+    }
 }
 
 fn needed_datanodes(policy: policy::Policy) -> usize {
@@ -275,6 +312,22 @@ mod tests {
         for (first, then) in [("default", "2x"), ("3x", "default"), ("3x,1d:2x", "1x")] {
             assert_eq!(whole(first, then), None, "{first} then {then}");
         }
+    }
+
+    #[test]
+    fn replaced_policies_are_named_if_the_directories_differed() {
+        let notes = |directories: &[(&str, &str)]| {
+            let mut former = FormerPolicies::default();
+            for (path, policy) in directories {
+                former.add(&ClusterPath::new(path.as_bytes()), policy.parse().unwrap());
+            }
+            former.notes("2x".parse().unwrap())
+        };
+        assert!(notes(&[("/", "3x"), ("/a", "3x")]).is_empty());
+        assert_eq!(
+            notes(&[("/", "2x"), ("/db", "3x@ssd"), ("/db/log", "3x@ssd"), ("/old", "ec-4+2")]),
+            ["/db and 1 more had the policy 3x@ssd", "/old had the policy ec-4+2"]
+        );
     }
 
     #[test]

@@ -47,7 +47,7 @@ pub async fn run(client: Client, args: Setrep) -> Result<()> {
     let (client, paths) = (&client, pattern::expand(&client, args.paths, false).await);
     let mut walk = Walk::new(client, paths.clone());
     walk.max_depth = if args.recursive { usize::MAX } else { 0 };
-    super::for_each(client, walk, |attr| async move {
+    super::for_each(client, walk, |_, attr| async move {
         // Only regular files have replicas. Others are skipped in a tree, but fail if named directly.
         match args.recursive {
             true if !attr.is_file() => Ok(()),
