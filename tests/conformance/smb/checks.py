@@ -107,6 +107,7 @@ class Share(unittest.TestCase):
         (OTHER / "current").touch()
         run("sync", "other")
         self.assertIn("/projects was moved, removed or replaced", doctor())
+        self.assertNotIn("share projects is served", doctor())
 
         run(CAIRN, "share", "smb", "/projects", "--users", "alice,@team")
         self.assertEqual(re.findall("archived|current", smbclient("ls")), ["current"])

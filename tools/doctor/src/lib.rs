@@ -146,9 +146,7 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
             gateways::check_running(name, &namenodes, &mut findings);
         }
     }
-    if args.role.is_empty() {
-        shares::check_served(&mut findings);
-    }
+    let mut connected = None;
     let wrong = section.as_ref().err().filter(|error| error.downcast_ref::<Usage>().is_some());
     if let Some(error) = wrong {
         findings.fail("namenodes", HealthCode::ConfigInvalid, format!("{error:#}"));
@@ -159,8 +157,11 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
             findings.fail("namenodes", HealthCode::NamenodesNotConfigured, text);
         } else {
             let tls = section.ok().and_then(|section| section.tls);
-            cluster(&connection_for(connection, &namenodes, tls), &mut findings).await;
+            connected = cluster(&connection_for(connection, &namenodes, tls), &mut findings).await;
         }
+    }
+    if args.role.is_empty() {
+        shares::check(connected.as_ref(), &mut findings).await;
     }
     if args.json {
         output::print_json(&findings.as_json())?;
@@ -283,23 +284,28 @@ fn s3_gateway(config: cairn_gateway::config::s3::Config, findings: &mut Findings
     machine::check_open_files(role, machine::open_files(pid), wanted, findings);
 }
 
-async fn cluster(connection: &Connection, findings: &mut Findings) {
+/// Checks the cluster, and returns the connection to it, if that reaches all paths.
+async fn cluster(connection: &Connection, findings: &mut Findings) -> Option<cairn_engine::Cluster> {
     let timeout = connection.timeout.unwrap_or(ANSWER_TIMEOUT).min(ANSWER_TIMEOUT);
     if connection.tls.as_deref().is_some_and(certificates::belongs_to_other_user) {
         let text = "not checked: this user cannot read the client's certificate, and so can run no command; use sudo, \
                     or join with a token from `cairn ca token client --user`";
-        return findings.warn("namenodes", HealthCode::CertificateUnusable, text);
+        findings.warn("namenodes", HealthCode::CertificateUnusable, text);
+        return None;
     }
     let machine = match client::settings("doctor", connection, None) {
         Ok(config) => config.machine,
-        Err(error) => return findings.fail("tls", HealthCode::CertificateUnusable, format!("{error:#}")),
+        Err(error) => {
+            findings.fail("tls", HealthCode::CertificateUnusable, format!("{error:#}"));
+            return None;
+        }
     };
     let probes = connection.namenodes.iter().map(|address| {
         let machine = &machine;
         async move { (address.clone(), Probe::of(address, machine, timeout).await) }
     });
     if !cluster::check_namenodes(&join_all(probes).await, findings) {
-        return;
+        return None;
     }
     let status = async {
         let connected = client::connect("doctor", connection, Some(timeout)).await?;
@@ -321,11 +327,12 @@ async fn cluster(connection: &Connection, findings: &mut Findings) {
             if user.is_some_and(|user| user.right() == Right::Admin) {
                 rights::check(connection, &connected, &status, findings).await;
             }
-            if !is_confined {
-                shares::check_directories(&connected, findings).await;
-            }
+            (!is_confined).then_some(connected)
         }
-        Err(error) => findings.fail("cluster", HealthCode::ClusterUnreachable, format!("{error:#}")),
+        Err(error) => {
+            findings.fail("cluster", HealthCode::ClusterUnreachable, format!("{error:#}"));
+            None
+        }
     }
 }
 

@@ -36,7 +36,7 @@ pub async fn check(cluster: &Cluster, namenodes: &[String], is_confined: bool, f
 
 fn report_unknown(error: &Error, is_confined: bool, findings: &mut Findings) {
     if is_confined && error.code == ErrorCode::PermissionDenied {
-        findings.fine("cluster", format!("skipped the owner of /: {error}"));
+        findings.fine("cluster", "skipped the owner of /, which this certificate does not reach");
     } else {
         findings.fail("cluster", HealthCode::ClusterUnreachable, format!("owner of / not checked: {error}"));
     }
