@@ -63,7 +63,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value }} data directories of {{ $labels.instance }} failed"
-          description: "`cairn status` names them with the cause. Repair or replace the disk and start the datanode again."
+          description: "`cairn status` names them with the cause. Repair or replace the disk, and run `cairn join --disks DIR` on its machine."
       - alert: CairnBadReplicas
         expr: increase(cairn_datanode_bad_replicas_found_total[1h]) > 0
         labels: { severity: warning }

@@ -71,7 +71,7 @@ codes! {
         "Correct the datanode's `advertise` and start it again, or open its port in the firewall.";
     /// Disks of datanodes failed.
     DirectoriesFailed => "DIRECTORIES_FAILED",
-        "Repair or replace the disk, or take the directory out of the datanode's `dirs`, and start the datanode again.";
+        "Repair or replace the disk, and run `cairn join --disks DIR` there; or take it out of `dirs`, and restart the datanode.";
     /// Two datanodes claim the same identity.
     DatanodeIdentityTwice => "DATANODE_IDENTITY_TWICE",
         "Stop one of them: a copy of a data directory must not run beside the original.";
@@ -181,7 +181,7 @@ codes! {
         "Read `journalctl -u cairn-nfs -u cairn-smb`; then repeat the share's `cairn share` command, or run `cairn share rm`.";
     /// A directory cannot be used.
     DirectoryUnusable => "DIRECTORY_UNUSABLE",
-        "Check that its disk is mounted; then create it for the user that the service runs as (`chown cairn:cairn DIR`).";
+        "Check that its disk is mounted and works (`dmesg`); then run `cairn join --disks DIR`, or give it to the service's user.";
     /// The disk of a data directory is missing.
     DiskNotMounted => "DISK_NOT_MOUNTED",
         "Mount the disk, or take the directory out of `dirs`. Do not create the directory while the disk is missing.";

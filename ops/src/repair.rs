@@ -93,6 +93,10 @@ fn idle(info: &fs::RepairInfo) -> String {
 }
 
 fn copying(info: &fs::RepairInfo, chunks_left: u64, seconds_left: Option<u64>) -> String {
+    // As for a move to another storage class.
+    if chunks_left == 0 {
+        return format!("no chunk lacks a replica; {} in flight", counted(info.in_flight, "transfer"));
+    }
     let chunks = counted(chunks_left, "chunk");
     let mut text = format!("{chunks} left ({}), {} in flight", size(info.bytes_left), info.in_flight);
     if info.bytes_per_second > 0 {
@@ -124,6 +128,8 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(shown(running).text, "4 chunks left (8.0 MiB), 2 in flight, 1.0 MiB/s, about 8 s to go");
+        let moving = fs::RepairInfo { under_replicated: 0, ..running };
+        assert_eq!(shown(moving).text, "no chunk lacks a replica; 2 transfers in flight");
 
         let still = fs::RepairInfo { in_flight: 0, bytes_left: 0, seconds_left: Some(0), ..running };
         for (info, state) in [

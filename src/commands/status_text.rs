@@ -222,8 +222,8 @@ fn failed_directories(status: &fs::ClusterStatus, summary: &Summary) -> String {
     if text.is_empty() {
         return text;
     }
-    let remedy = "  What they held is copied from other datanodes. Repair or replace the disk, or take the directory out \
-                  of the\n  datanode's configuration, and start the datanode again.\n";
+    let remedy = "  What they held is copied from other datanodes. Repair or replace the disk, and run \
+                  `cairn join --disks DIR`\n  on its machine. Or take it out of the configuration, and restart the datanode.\n";
     format!("\nfailed data directories\n{text}{remedy}")
 }
 

@@ -92,7 +92,8 @@ pub fn check(caller: &PeerIdentity, kind: &call::Kind) -> Result<(), Error> {
     }
     let is_about_files = needed == Right::Files || caller.subdir().is_some();
     let code = if is_about_files { ErrorCode::PermissionDenied } else { ErrorCode::NotPermitted };
-    Err(code.because(format!("{}; this needs the right `{needed}`", refusal(caller))))
+    let holder = if needed == Right::Admin { ", which root has on a namenode machine" } else { "" };
+    Err(code.because(format!("{}; this needs the right `{needed}`{holder}", refusal(caller))))
 }
 
 /// Returns the text with which a caller is refused.
