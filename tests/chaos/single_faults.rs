@@ -408,6 +408,16 @@ fn chunks_of_a_killed_mount_are_sealed_and_its_garbage_is_purged() {
     env.nodes.kill("mount1");
     drop((unlinked, unsynced));
     let killed = Instant::now();
+
+    // Nobody needs what it holds, so its session would wait an hour for its return.
+    let cairn = |arguments: &[&str]| {
+        let output = env.nodes.command(env.nodes.client_host(0), arguments).output().expect("cairn starts");
+        assert!(output.status.success(), "{arguments:?}: {output:?}");
+        output.stdout
+    };
+    let sessions: Vec<Value> = serde_json::from_slice(&cairn(&["sessions", "--json"])).expect("JSON");
+    let mount = sessions.iter().find(|one| one["place"].as_str() == point.to_str()).expect("its session");
+    cairn(&["sessions", "end", &mount["session"].to_string()]);
     env.nodes.wait_for("the session to end", |status| status["open_chunks"].as_u64() == Some(0));
     println!("chunks sealed {:.1?} after the kill", killed.elapsed());
     assert_eq!(env.clients[1].read("stays").expect("a read").expect("it is there"), synced);
