@@ -7,10 +7,17 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::mounting::mounted;
 
-/// Maximum memory of a mount in this test, in bytes: 64 MiB of written data, 32 MiB of layouts, 40 MiB of
-/// uncommitted pieces and the requests in flight, with a margin for memory kept by the allocator.
-const BOUND: u64 = 256 << 20;
+/// Maximum private memory of a mount in this test, in bytes: 64 MiB of written data, 32 MiB of layouts, 40 MiB of
+/// uncommitted pieces and the requests in flight, with a margin for memory kept by the allocator. The test writes more.
+const BOUND: u64 = 176 << 20;
 const FILES: usize = 1_000;
+
+/// Leaves out the program's text and the replay log, which is shared memory with a limit of its own.
+fn private_memory(status_path: &str) -> u64 {
+    let status = fs::read_to_string(status_path).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+    line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
+}
 
 #[test]
 #[ignore = "long: `just verify-all` runs it"]
@@ -24,6 +31,8 @@ fn a_thousand_open_files_take_bounded_memory() {
     };
     let files: Vec<_> = (0..FILES).map(open).collect();
     let byte = |number: usize, round: usize| (number * 7 + round) as u8 | 1;
+    let status_path = format!("/proc/{}/status", cluster.pid("mount"));
+    let mut peak = 0;
     // Small pieces with holes between them, round after round over all files.
     for round in 0..16 {
         for (number, file) in files.iter().enumerate() {
@@ -33,6 +42,7 @@ fn a_thousand_open_files_take_bounded_memory() {
     // Larger pieces: in total more than a mount's dirty limit.
     for (number, file) in files.iter().enumerate() {
         file.write_all_at(&[byte(number, 99); 200_000], 1 << 20).unwrap();
+        peak = peak.max(private_memory(&status_path));
     }
     // Read from the cluster: the kernel drops its cached pages first.
     for (number, file) in files.iter().enumerate() {
@@ -45,8 +55,8 @@ fn a_thousand_open_files_take_bounded_memory() {
             assert!(content[at + 16..at + 8192].iter().all(|&byte| byte == 0));
         }
         assert!(content[1 << 20..].iter().all(|&seen| seen == byte(number, 99)));
+        peak = peak.max(private_memory(&status_path));
     }
-    let peak = cluster.peak_memory("mount");
     println!("the mount took at most {} MiB", peak >> 20);
     assert!(peak <= BOUND, "{} MiB", peak >> 20);
     drop(files);
