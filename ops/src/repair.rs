@@ -61,8 +61,7 @@ impl Repair {
             info.paused || info.waiting > 0 || info.lack_datanodes + info.lack_space >= chunks_left;
         let (state, text) = match obstacle {
             _ if is_done && info.missing > 0 => {
-                let chunks = counted(info.missing, "missing chunk");
-                (RepairState::Waiting, format!("waiting: no replica to copy from for {chunks}"))
+                (RepairState::Waiting, format!("waiting: {}", missing(&info)))
             }
             Some(obstacle) if is_blocked && info.in_flight == 0 => {
                 (RepairState::Waiting, format!("waiting: {obstacle}"))
@@ -92,10 +91,18 @@ fn idle(info: &fs::RepairInfo) -> String {
     }
 }
 
+fn missing(info: &fs::RepairInfo) -> String {
+    format!("no replica to copy from for {}", counted(info.missing, "missing chunk"))
+}
+
 fn copying(info: &fs::RepairInfo, chunks_left: u64, seconds_left: Option<u64>) -> String {
     // As for a move to another storage class.
     if chunks_left == 0 {
-        return format!("no chunk lacks a replica; {} in flight", counted(info.in_flight, "transfer"));
+        let lack = match info.missing {
+            0 => "no chunk lacks a replica".into(),
+            _ => missing(info),
+        };
+        return format!("{lack}; {} in flight", counted(info.in_flight, "transfer"));
     }
     let chunks = counted(chunks_left, "chunk");
     let mut text = format!("{chunks} left ({}), {} in flight", size(info.bytes_left), info.in_flight);
@@ -130,6 +137,8 @@ mod tests {
         assert_eq!(shown(running).text, "4 chunks left (8.0 MiB), 2 in flight, 1.0 MiB/s, about 8 s to go");
         let moving = fs::RepairInfo { under_replicated: 0, ..running };
         assert_eq!(shown(moving).text, "no chunk lacks a replica; 2 transfers in flight");
+        let lost = fs::RepairInfo { under_replicated: 1, missing: 1, ..running };
+        assert_eq!(shown(lost).text, "no replica to copy from for 1 missing chunk; 2 transfers in flight");
 
         let still = fs::RepairInfo { in_flight: 0, bytes_left: 0, seconds_left: Some(0), ..running };
         for (info, state) in [

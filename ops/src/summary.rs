@@ -183,13 +183,19 @@ impl Summary {
     }
 }
 
+/// Whether a new leader has yet to hear from some datanodes.
+fn has_unknown_datanodes(status: &fs::ClusterStatus) -> bool {
+    status.datanodes.iter().any(|node| node.liveness() == Liveness::Unknown)
+}
+
 fn risk(status: &fs::ClusterStatus) -> Option<String> {
     let repair = status.repair.unwrap_or_default();
     if repair.counting || repair.auditing {
         return None;
     }
     if repair.at_risk_chunks == 0 {
-        return (repair.missing == 0).then(|| "one more failed datanode would cost no data".into());
+        return (repair.missing == 0 && !has_unknown_datanodes(status))
+            .then(|| "one more failed datanode would cost no data".into());
     }
     let node = names::datanode(status, repair.needed_node);
     let chunks = counted(repair.at_risk_chunks, "chunk");
@@ -201,7 +207,7 @@ fn risk(status: &fs::ClusterStatus) -> Option<String> {
 
 fn space(status: &fs::ClusterStatus) -> Option<Space> {
     let fs = status.fs.as_ref()?;
-    if status.datanodes.iter().any(|node| node.liveness() == Liveness::Unknown) {
+    if has_unknown_datanodes(status) {
         return None;
     }
 
@@ -325,6 +331,14 @@ mod tests {
         );
         status.datanodes[1].set_liveness(Liveness::Unknown);
         assert!(Summary::of(&status).space.is_none());
+    }
+
+    #[test]
+    fn a_new_leader_promises_no_safety_before_it_has_heard_from_all() {
+        let mut status = cluster("10.0.0.1", &["a", "b", "c"]);
+        assert!(Summary::of(&status).risk.is_some());
+        status.datanodes[1].set_liveness(Liveness::Unknown);
+        assert_eq!(Summary::of(&status).risk, None);
     }
 
     #[test]
