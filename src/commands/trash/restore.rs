@@ -9,7 +9,7 @@ use cairn_cli::output;
 use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::fs::{RestoreFromTrash, RestoreRemoved};
-use cairn_engine::{Error, ErrorCode, Metadata};
+use cairn_engine::{Error, ErrorCode};
 use cairn_proto::trash::{self, MIN_AGE_SETTING};
 use clap::Args;
 
@@ -59,9 +59,18 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
                 restore_moved(&client, request).await
             }
             Stored::Removed { first, last } => {
-                if !args.merge && client.stat_if_exists(&aim, false).await.is_ok_and(is_directory) {
-                    refuse_merge(&client, &item.path, first..=last, &aim).await?;
-                    continue;
+                if !args.merge {
+                    match client.stat_if_exists(&aim, false).await {
+                        Ok(Some(found)) if found.is_dir() => {
+                            refuse_merge(&client, &item.path, first..=last, &aim).await?;
+                            continue;
+                        }
+                        Ok(_) => {}
+                        Err(error) => {
+                            client.report.failed(error);
+                            continue;
+                        }
+                    }
                 }
 
                 let names = Some(selection(&item.path, first, last));
@@ -82,10 +91,6 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
         note_young_files(&client).await;
     }
     Ok(())
-}
-
-fn is_directory(found: Option<Metadata>) -> bool {
-    found.is_some_and(|attr| attr.is_dir())
 }
 
 /// Lists what would come back into a directory that may be in use. Programs remove files on purpose, too, and an old
