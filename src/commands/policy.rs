@@ -119,10 +119,15 @@ pub async fn set(client: Client, args: Set) -> Result<()> {
         }
     };
     super::for_each(&client, walk, |path, attr| {
-        if attr.is_dir() {
-            former.lock().add(path, attr.storage_policy());
+        let directory = attr.is_dir().then(|| (path.clone(), attr.storage_policy()));
+        let former = &former;
+        async move {
+            change(attr).await?;
+            if let Some((path, old)) = directory {
+                former.lock().add(&path, old);
+            }
+            Ok(())
         }
-        change(attr)
     })
     .await;
     for note in former.into_inner().notes(policy) {
