@@ -6,18 +6,12 @@ use std::os::unix::fs::FileExt;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use crate::mounting::mounted;
+use crate::support::memory_of;
 
 /// Maximum private memory of a mount in this test, in bytes: 64 MiB of written data, 32 MiB of layouts, 40 MiB of
 /// uncommitted pieces and the requests in flight, with a margin for memory kept by the allocator. The test writes more.
 const BOUND: u64 = 176 << 20;
 const FILES: usize = 1_000;
-
-/// Leaves out the program's text and the replay log, which is shared memory with a limit of its own.
-fn private_memory(status_path: &str) -> u64 {
-    let status = fs::read_to_string(status_path).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
-}
 
 #[test]
 #[ignore = "long: `just verify-all` runs it"]
@@ -31,7 +25,9 @@ fn a_thousand_open_files_take_bounded_memory() {
     };
     let files: Vec<_> = (0..FILES).map(open).collect();
     let byte = |number: usize, round: usize| (number * 7 + round) as u8 | 1;
-    let status_path = format!("/proc/{}/status", cluster.pid("mount"));
+    let pid = cluster.pid("mount");
+    // Leaves out the program's text and the replay log, which is shared memory with a limit of its own.
+    let private_memory = || memory_of(pid, "RssAnon:");
     let mut peak = 0;
     // Small pieces with holes between them, round after round over all files.
     for round in 0..16 {
@@ -42,7 +38,7 @@ fn a_thousand_open_files_take_bounded_memory() {
     // Larger pieces: in total more than a mount's dirty limit.
     for (number, file) in files.iter().enumerate() {
         file.write_all_at(&[byte(number, 99); 200_000], 1 << 20).unwrap();
-        peak = peak.max(private_memory(&status_path));
+        peak = peak.max(private_memory());
     }
     // Read from the cluster: the kernel drops its cached pages first.
     for (number, file) in files.iter().enumerate() {
@@ -55,7 +51,7 @@ fn a_thousand_open_files_take_bounded_memory() {
             assert!(content[at + 16..at + 8192].iter().all(|&byte| byte == 0));
         }
         assert!(content[1 << 20..].iter().all(|&seen| seen == byte(number, 99)));
-        peak = peak.max(private_memory(&status_path));
+        peak = peak.max(private_memory());
     }
     println!("the mount took at most {} MiB", peak >> 20);
     assert!(peak <= BOUND, "{} MiB", peak >> 20);

@@ -314,11 +314,7 @@ impl Cluster {
     /// Returns the peak memory of a process of the cluster, in bytes: `VmHWM` of its status.
     #[track_caller]
     pub fn peak_memory(&self, name: &str) -> u64 {
-        let pid = self.pid(name);
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("a running process");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("VmHWM");
-        let kib: u64 = line.trim().trim_end_matches(" kB").trim().parse().expect("a number");
-        kib * 1024
+        memory_of(self.pid(name), "VmHWM:")
     }
 
     /// Returns the last lines of every node's log, for the output of a failed test.
@@ -373,6 +369,14 @@ pub fn keep_checking(time: Duration, mut check: impl FnMut()) {
         std::thread::sleep(Duration::from_millis(500));
     }
     check();
+}
+
+/// Returns a figure of `/proc/PID/status`, in bytes.
+#[track_caller]
+pub fn memory_of(pid: u32, field: &str) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("a running process");
+    let line = status.lines().find_map(|line| line.strip_prefix(field)).expect(field);
+    line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
 }
 
 /// Copies a directory with the attributes of everything in it.
