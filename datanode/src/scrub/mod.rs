@@ -6,7 +6,7 @@
 //! progress is saved in a small file in the directory, at most once a minute besides the beginning and the end of a pass.
 //!
 //! After a start, the same thread compares the replicas that only the index has described with their files, a few a second.
-//! Once an hour, it searches for replicas whose files are missing or truncated.
+//! Once a minute, it probes the disk, and once an hour, it searches for replicas whose files are missing or truncated.
 
 mod progress;
 
@@ -27,6 +27,8 @@ use progress::Progress;
 const CONFIRMED_AT_ONCE: usize = 10;
 /// Interval at which the scrubber checks whether a pass is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between probes of a disk. Nothing else tells that an idle one has failed, and its replicas would still count.
+const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between searches for vanished replicas.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
 /// Interval between writes of the progress file.
@@ -65,6 +67,15 @@ struct Worker {
 impl Scrubber {
     /// Starts the scrubber, which continues where the last run stopped.
     pub fn start(store: Arc<Store>, config: ScrubConfig) -> Result<Scrubber> {
+        Scrubber::start_probing(store, config, PROBE_INTERVAL)
+    }
+
+    /// Like [`Scrubber::start`], with this interval between probes.
+    pub(crate) fn start_probing(
+        store: Arc<Store>,
+        config: ScrubConfig,
+        interval: Duration,
+    ) -> Result<Scrubber> {
         let saved: Vec<_> = store.dirs().iter().map(|dir| load(dir)).collect();
         // The counts only grow, so the highest belong to the newest findings.
         if let Some(newest) = saved.iter().flatten().max_by_key(|one| (one.found, one.mended)) {
@@ -94,7 +105,7 @@ impl Scrubber {
         let scrubber = Scrubber { store, period: config.period, workers, threads: Mutex::default() };
         for worker in &scrubber.workers {
             let worker = worker.clone();
-            let thread = Builder::new().name("scrub".into()).spawn(move || worker.run());
+            let thread = Builder::new().name("scrub".into()).spawn(move || worker.run(interval));
             let thread =
                 thread.map_err(|error| ErrorCode::Unavailable.because(format!("scrubbing: {error}")))?;
             scrubber.threads.lock().push(thread);
@@ -154,13 +165,18 @@ impl Drop for Scrubber {
 }
 
 impl Worker {
-    fn run(&self) {
+    fn run(&self, probe_interval: Duration) {
         let mut saved_at = Instant::now();
         let mut saved = self.progress.lock().clone();
         let mut limiter = RateLimiter::new(self.config.bytes_per_second);
         let (mut unconfirmed, mut confirmed_at) = (Some(0), Instant::now());
-        let mut searched_at = Instant::now();
+        let (mut probed_at, mut searched_at) = (Instant::now(), Instant::now());
         while !self.stopping.load(Ordering::Acquire) {
+            if probed_at.elapsed() >= probe_interval {
+                // An error that proves a failure has fenced the disk, and the others say nothing about it.
+                let _ = self.dir.probe();
+                probed_at = Instant::now();
+            }
             if searched_at.elapsed() >= SEARCH_INTERVAL {
                 self.store.report_vanished(&self.dir, || self.stopping.load(Ordering::Acquire));
                 searched_at = Instant::now();

@@ -190,6 +190,20 @@ fn damage_that_a_start_has_not_looked_for_is_found_without_a_scrub_or_a_reader()
 }
 
 #[test]
+fn an_idle_disk_that_fails_is_fenced_and_a_full_one_is_not() {
+    let (failed, full) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let store = Arc::new(open(&[full.path(), failed.path()], None).unwrap());
+    for (dir, errno) in store.dirs().iter().zip([libc::ENOSPC, libc::EIO]) {
+        dir.faults.write.store(errno, std::sync::atomic::Ordering::Relaxed);
+    }
+    let config = ScrubConfig { period: Duration::ZERO, bytes_per_second: 0 };
+    let scrubber = Scrubber::start_probing(store.clone(), config, Duration::ZERO).unwrap();
+    wait("the failure found", || !store.dirs()[1].is_usable());
+    scrubber.stop();
+    assert!(store.dirs()[0].is_usable());
+}
+
+#[test]
 fn each_directory_is_scrubbed_by_itself_and_continues_the_pass_of_an_earlier_version() {
     let (one, two) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     drop(open(&[one.path(), two.path()], None).unwrap());
