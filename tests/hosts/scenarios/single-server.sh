@@ -61,6 +61,11 @@ for service in '-p KillMode=mixed sh -c "cairn mount --daemon /mnt; exec sleep i
     check_writer h1
 done
 
+step 'a data directory that only root can write'
+on h1 'chown root /disk2'
+refused h1 'cairn doctor --local' DIRECTORY_UNUSABLE
+on h1 'chown cairn /disk2'
+
 step 'a detached mount that is still in use'
 on h1 'cairn mount --daemon /mnt'
 refused h1 'exec 3< /mnt; cairn umount --lazy /mnt; cairn leave' 'still serves a mount'

@@ -21,7 +21,7 @@ mod root_owner;
 mod shares;
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
@@ -35,6 +35,7 @@ use cairn_engine::Probe;
 use cairn_host::tls::right::Right;
 use cairn_ops::health_code::HealthCode;
 use cairn_setup::ServerFile;
+use cairn_setup::install::{ACCOUNT, act_as_roles};
 use clap::{Args, ValueEnum};
 use futures::future::join_all;
 
@@ -111,11 +112,12 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
     let wants = |role: Role| {
         if args.role.is_empty() { has.contains(&role) } else { args.role.contains(&role) }
     };
+    let path = config::File::path_of(connection);
     if wants(Role::Namenode) {
-        namenode(file.namenode.unwrap_or_default(), &resolved, &mut findings);
+        namenode(file.namenode.unwrap_or_default(), path.as_deref(), &resolved, &mut findings);
     }
     if wants(Role::Datanode) {
-        datanode(file.datanode.unwrap_or_default(), &namenodes, &resolved, &mut findings);
+        datanode(file.datanode.unwrap_or_default(), path.as_deref(), &namenodes, &resolved, &mut findings);
     }
     if wants(Role::Hdfs) {
         let config = file.hdfs.unwrap_or_default();
@@ -206,7 +208,28 @@ fn configuration(connection: &Connection, findings: &mut Findings) -> Option<(Ve
     Some((roles.into_iter().filter(has).collect(), file))
 }
 
-fn namenode(config: cairn_namenode::Config, namenodes: &[SocketAddr], findings: &mut Findings) {
+/// Runs checks as the user of the roles that `file` configures: root can write where that user cannot.
+fn as_roles(
+    role: &'static str,
+    file: Option<&Path>,
+    findings: &mut Findings,
+    checks: impl FnOnce(&mut Findings),
+) {
+    let acting = act_as_roles(file);
+    match &acting {
+        Ok(Some(_)) => findings.fine(role, format!("directories are checked as the user {ACCOUNT}")),
+        Ok(None) => {}
+        Err(error) => findings.fine(role, format!("directories are checked as root: {error:#}")),
+    }
+    checks(findings);
+}
+
+fn namenode(
+    config: cairn_namenode::Config,
+    file: Option<&Path>,
+    namenodes: &[SocketAddr],
+    findings: &mut Findings,
+) {
     let role = "namenode";
     let config = match config.checked() {
         Ok(config) => config,
@@ -215,7 +238,9 @@ fn namenode(config: cairn_namenode::Config, namenodes: &[SocketAddr], findings: 
             return findings.fail(role, HealthCode::ConfigInvalid, text);
         }
     };
-    disk::check(&[disk::examine(&config.dir)], Purpose::namenode(), findings);
+    as_roles(role, file, findings, |findings| {
+        disk::check(&[disk::examine(&config.dir)], Purpose::namenode(), findings);
+    });
     certificates::check(role, config.tls.as_deref(), findings);
     let pid = port::check_all(role, [("listen", Some(config.listen)), ("http", config.http)], findings);
     let resolved = port::resolve(&config.advertise);
@@ -226,6 +251,7 @@ fn namenode(config: cairn_namenode::Config, namenodes: &[SocketAddr], findings: 
 
 fn datanode(
     mut config: cairn_datanode::Config,
+    file: Option<&Path>,
     addresses: &[String],
     namenodes: &[SocketAddr],
     findings: &mut Findings,
@@ -237,9 +263,11 @@ fn datanode(
     if let Err(error) = config.check() {
         findings.fail(role, HealthCode::ConfigInvalid, format!("[datanode] {}", error.detail));
     }
-    let directories: Vec<disk::DirectoryFacts> = disk::examine_data_directories(&config.dirs);
-    disk::check(&directories, Purpose::datanode(config.reserve_bytes), findings);
-    disk::show_classes(&directories, &config, findings);
+    as_roles(role, file, findings, |findings| {
+        let directories = disk::examine_data_directories(&config.dirs);
+        disk::check(&directories, Purpose::datanode(config.reserve_bytes), findings);
+        disk::show_classes(&directories, &config, findings);
+    });
     certificates::check(role, config.tls.as_deref(), findings);
     let pid = port::check_all(role, [("listen", Some(config.listen)), ("http", config.http)], findings);
     if !config.advertise.is_empty() {

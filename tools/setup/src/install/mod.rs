@@ -36,7 +36,7 @@ use nix::unistd::geteuid;
 
 use crate::ca::enrollment::{self, JoinToken, TokenRole};
 pub use leaving::{Leave, leave};
-pub use places::ACCOUNT;
+pub use places::{ACCOUNT, Acting, act_as_roles};
 use plan::Plan;
 
 /// Shortest life of certificates: holders need time to renew them.

@@ -54,9 +54,7 @@ impl Places {
             None if is_system() => system.into(),
             None => below(home.config_home, "cairn/cairn.toml")?,
         };
-        let account =
-            if is_root { User::from_name(ACCOUNT).context("looking up the user cairn")? } else { None };
-        Ok(Places { config: absolute(&config)?, state, account: account.map(|user| (user.uid, user.gid)) })
+        Ok(Places { config: absolute(&config)?, state, account: account_for_root()? })
     }
 
     /// Returns the directory of the authority that `cairn init` makes.
@@ -98,10 +96,7 @@ impl Places {
     /// Has root act as the account for a while. Files then have their owner from the start, also if the command is
     /// interrupted, and a symbolic link in the account's directories leads to no file of root.
     pub fn act_as_owner(&self) -> Result<Option<Acting>> {
-        let Some((uid, gid)) = self.account else { return Ok(None) };
-        let acting = Acting(geteuid(), getegid());
-        setegid(gid).and_then(|()| seteuid(uid)).context("cannot act as the user cairn")?;
-        Ok(Some(acting))
+        self.account.map(Acting::begin).transpose()
     }
 
     /// Checks that the roles can use `dir`, after [`Places::hand_over`] if it `is_new`: missing or empty.
@@ -138,8 +133,33 @@ impl Places {
     }
 }
 
+/// Returns the ids of [`ACCOUNT`], if it exists and this process is root's.
+fn account_for_root() -> Result<Option<(Uid, Gid)>> {
+    if !geteuid().is_root() {
+        return Ok(None);
+    }
+    let user = User::from_name(ACCOUNT).context("looking up the user cairn")?;
+    Ok(user.map(|user| (user.uid, user.gid)))
+}
+
+/// Has root act as [`ACCOUNT`] for a while, if `config` is the one with which the units run the roles as that user.
+pub fn act_as_roles(config: Option<&Path>) -> Result<Option<Acting>> {
+    if config != Some(Path::new(SYSTEM_CONFIG)) {
+        return Ok(None);
+    }
+    account_for_root()?.map(Acting::begin).transpose()
+}
+
 /// Restores these effective ids when it is dropped.
 pub struct Acting(Uid, Gid);
+
+impl Acting {
+    fn begin((uid, gid): (Uid, Gid)) -> Result<Acting> {
+        let acting = Acting(geteuid(), getegid());
+        setegid(gid).and_then(|()| seteuid(uid)).context("cannot act as the user cairn")?;
+        Ok(acting)
+    }
+}
 
 impl Drop for Acting {
     fn drop(&mut self) {
