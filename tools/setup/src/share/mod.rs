@@ -112,6 +112,12 @@ async fn add(
         server.start().await?;
     }
     print_line(format_args!("{} is shared as {}", share.path, share.name))?;
+    // The user may have meant to restrict that one.
+    for Share { name, .. } in table.aliases(share) {
+        print_line(format_args!(
+            "It is still shared as {name}, too; give --name {name} to change that share"
+        ))?;
+    }
     if !server.runs() {
         let top = server.dir.parent().unwrap_or(&server.dir).display();
         print_line(format_args!(

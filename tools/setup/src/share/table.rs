@@ -107,6 +107,11 @@ impl ShareTable {
         self.shares.iter().find(|share| share.name == *name)
     }
 
+    /// Returns the other shares of a share's directory.
+    pub fn aliases<'a>(&'a self, share: &'a Share) -> impl Iterator<Item = &'a Share> {
+        self.shares.iter().filter(|other| other.path == share.path && other.name != share.name)
+    }
+
     /// Adds a share, or changes who may use it.
     pub fn insert(&mut self, share: Share) -> Result<()> {
         // Samba takes an empty list for everybody.

@@ -155,6 +155,14 @@ fn changes_are_recorded_and_keep_the_local_configuration() {
 }
 
 #[test]
+fn a_directory_can_have_shares_with_different_names() {
+    let table =
+        table(&["smb /a --users anna", "smb /a --name old --users ben", "smb /b --users anna"]).unwrap();
+    let aliases = Vec::from_iter(table.aliases(&table.shares[0]).map(|share| share.name.as_str()));
+    assert_eq!(aliases, ["old"]);
+}
+
+#[test]
 fn only_exports_have_a_mount_in_common() {
     let is_used = |protocol: Protocol, lines: &[&str]| {
         let server = Server::new(Path::new("/d"), protocol).unwrap();
