@@ -43,6 +43,18 @@ expect() {
     echo "ok: $pattern"
 }
 
+# logged CAUSE COMMAND...: a refusal that the gateway also logs. It logs only some of a burst, so the command is repeated.
+logged() {
+    expect "$@"
+    eventually is_logged "$@"
+}
+is_logged() {
+    cause=$1
+    shift
+    "$@" || true
+    grep "login refused.*$cause" gw1.log
+}
+
 # realm NAME PORT USER...: starts a KDC, and writes NAME.keytab for the gateways, USER.keytab and USER.tickets.
 realm() {
     name=$1
@@ -153,8 +165,8 @@ expect 'InvalidToken' $curl "$web/curl?op=OPEN&delegation=$token"
 header=$(as batch -v "$web/curl?op=OPEN" 2>&1 | tr -d '\r' | sed -n 's/^> \(Authorization.*\)/\1/p')
 expect 'replay' $curl -H "$header" "$web/curl?op=OPEN"
 expect 'GSS initiate failed' $curl -H 'Authorization: Negotiate AAAA' "$web/curl?op=OPEN"
-(through="env KRB5_CONFIG=OTHER.TEST.conf" && expect 'OTHER.TEST' as foreign "$web/curl?op=OPEN")
-(through="faketime -f +1h" && expect 'Clock skew' as batch "$web/curl?op=OPEN")
+(through="env KRB5_CONFIG=OTHER.TEST.conf" && logged 'OTHER.TEST' as foreign "$web/curl?op=OPEN")
+(through="faketime -f +1h" && logged 'Clock skew' as batch "$web/curl?op=OPEN")
 
 echo "-- doctor, and keytabs"
 expect 'HTTP/localhost@CAIRN.TEST: key and clock agree' "$CAIRN" doctor --config gw1.toml
@@ -164,7 +176,7 @@ expect 'KERBEROS_UNUSABLE' "$CAIRN" doctor --local --config wrong.toml
 expect 'yarn.keytab is unusable for hdfs/localhost' timeout 60 "$CAIRN" hdfs --config wrong.toml
 kadmin.local cpw -randkey HTTP/localhost
 kinit -c batch.tickets -kt batch.keytab batch
-expect 'Cannot find key' as batch "$web/curl?op=OPEN"
+logged 'Cannot find key' as batch "$web/curl?op=OPEN"
 expect 'a new ticket is refused' "$CAIRN" doctor --config gw1.toml
 kadmin.local ktadd -norandkey -k CAIRN.TEST.keytab HTTP/localhost >/dev/null
 expect '^content' as batch "$web/curl?op=OPEN"
@@ -179,7 +191,7 @@ java -Xmx800m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Djava.security.krb5.conf
     --add-opens java.security.jgss/sun.security.krb5=ALL-UNNAMED \
     -cp "conf:${HADOOP_CLASSPATH:-$(python3 "$here/hadoop/clients.py" conf)}" \
     "$here/kerberos/Logins.java" "$rpc" "$https" 2>java.log
-for cause in 'Clock skew' OTHER.TEST 'Cannot find key' 'has expired [0-9]' 'was cancelled' SIMPLE 'no usable ticket' 'requires SASL'; do
+for cause in 'has expired [0-9]' 'was cancelled' SIMPLE 'no usable ticket' 'requires SASL'; do
     expect "login refused.*$cause" cat gw1.log gw2.log gw3.log
 done
 
