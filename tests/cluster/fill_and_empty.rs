@@ -16,6 +16,7 @@ use crate::s3::client::S3;
 use crate::support::{Cluster, text};
 
 const CAPACITIES_MIB: [u64; 4] = [80, 80, 96, 160];
+const CHUNK_BYTES: u64 = 2 << 20;
 const WRITERS: u64 = 8;
 const LATER_PASSES: u64 = 3;
 const REPLICAS: u64 = 3;
@@ -54,6 +55,16 @@ fn describe_space(cluster: &Cluster) -> String {
     format!("KiB used and free: {:?}; {} in files", BTreeMap::from_iter(free), kib(&status["live_bytes"]))
 }
 
+/// Returns the file bytes that a full cluster has lost to uneven placement (docs/reference/quotas.md), up to one chunk for each writer.
+fn stranded(status: &Value) -> u64 {
+    let nodes = status["datanodes"].as_array().unwrap().iter();
+    let mut free = Vec::from_iter(nodes.map(|node| node["available"].as_u64().unwrap()));
+    free.sort_unstable();
+    // The largest disk always has space left. Each chunk needs two of the other three.
+    let uneven = if status["available"] == 0 { (free[2] - free[0]) / 2 } else { 0 };
+    uneven.min(WRITERS * CHUNK_BYTES)
+}
+
 /// Writes a file without a sync, and checks the close, too.
 fn save(path: &Path, content: &[u8]) -> std::io::Result<()> {
     let mut file = File::create(path)?;
@@ -64,7 +75,8 @@ fn save(path: &Path, content: &[u8]) -> std::io::Result<()> {
 impl Doors {
     fn up() -> Doors {
         become_cluster_root();
-        let cluster = Cluster::up(&["--datanodes", "4", "--chunk-size", "2M", "--dead-after", "5"]);
+        let chunk_size = CHUNK_BYTES.to_string();
+        let cluster = Cluster::up(&["--datanodes", "4", "--chunk-size", &chunk_size, "--dead-after", "5"]);
         for index in 0..CAPACITIES_MIB.len() {
             cluster.kill(&format!("dn{}", index + 1));
             start_datanode(&cluster, index);
@@ -154,22 +166,29 @@ fn a_cluster_that_is_filled_and_half_emptied_loses_nothing_and_never_gets_stuck(
         });
         let at_once = bytes(&written);
         // A writer is refused while the others have grants, which they give back later.
-        for pass in 1..=LATER_PASSES {
-            if victim.is_none() && bytes(&written) < removed / 10 * 9 {
-                cluster.wait_for("the unused grants", |status| status["available"].as_u64() > Some(0));
-                written.extend(doors.fill(pass * rounds + round, 0));
+        let is_refilled = |written: &Files, status: &Value| {
+            // Repair takes the space when a datanode dies.
+            victim.is_some() || bytes(written) + stranded(status) >= removed / 10 * 9
+        };
+        for pass in 1.. {
+            let status = cluster.wait_for("the unused grants", |status| {
+                is_refilled(&written, status) || status["available"].as_u64() > Some(0)
+            });
+            if is_refilled(&written, &status) {
+                break;
             }
+            assert!(
+                pass <= LATER_PASSES,
+                "round {round} is stuck; {}\n{}",
+                describe_space(cluster),
+                cluster.logs()
+            );
+            written.extend(doors.fill(pass * rounds + round, 0));
         }
         eprintln!(
             "round {round}: {removed} bytes removed, {} written, {at_once} of them at once, victim {victim:?}; {}",
             bytes(&written),
             describe_space(cluster)
-        );
-        // Repair takes the space when a datanode dies.
-        assert!(
-            victim.is_some() || bytes(&written) >= removed / 10 * 9,
-            "round {round} is stuck\n{}",
-            cluster.logs()
         );
         files.extend(written);
         doors.verify(&files, round);

@@ -66,6 +66,35 @@ fn unequal_disks_take_what_is_shown_as_available() {
 }
 
 #[test]
+fn concurrent_writers_strand_at_most_a_chunk_each_on_disks_of_any_size() {
+    use crate::space::{Reclaimable, available_for_files};
+    const CHUNK: u64 = 64 << 20;
+    const WRITERS: usize = 8;
+    for (unit, seed) in [GIB / 16, GIB].into_iter().flat_map(|unit| (0..50).map(move |seed| (unit, seed))) {
+        let (mut nodes, none, mut written) = (cluster(&["a"; 4]), BTreeSet::new(), 0);
+        for (node, size) in nodes.values_mut().zip([31, 31, 39, 93]) {
+            (node.available, node.capacity) = (size * unit, size * unit);
+        }
+        let shown = available_for_files(&nodes, &Reclaimable::default(), 3) / 3;
+
+        // The leader learns of a chunk's bytes only after it has placed those of the other writers.
+        let mut open = std::collections::VecDeque::new();
+        for number in seed << 32.. {
+            let Ok(chosen) = choose(&nodes, &request(number, &none)) else { break };
+            open.push_back(chosen);
+            if open.len() == WRITERS {
+                let chain = open.pop_front().unwrap();
+                let room = |id| nodes[id].for_writers();
+                let length = chain.iter().map(room).fold(CHUNK, u64::min);
+                chain.iter().for_each(|id| nodes.get_mut(id).unwrap().available -= length);
+                written += length;
+            }
+        }
+        assert!(written + WRITERS as u64 * CHUNK >= shown, "seed {seed}: {written} of {shown}");
+    }
+}
+
+#[test]
 fn replicas_are_distinct_and_spread_over_racks() {
     let none = BTreeSet::new();
     let nodes = cluster(&["a", "a", "a", "b", "b", "b"]);
