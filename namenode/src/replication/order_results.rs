@@ -279,6 +279,18 @@ mod tests {
     }
 
     #[test]
+    fn a_stray_that_is_recorded_while_a_purge_is_pending_is_deleted_with_the_rest() {
+        let (mut leader, _guards) = attended_by(&[4, 5]);
+        let proposal = Proposal { chunk: 9, node: 0, change: Change::Purge { holders: vec![4] } };
+        assert!(leader.replicas.propose(proposal.clone(), 0));
+        let with_stray = Chunk { pending_deletion: vec![5], ..sealed(&[4]) };
+        leader.update(9, &Records::one(9, Some(&with_stray)), 0, 0);
+        assert!(!is_deleted(&leader, 4) && !is_deleted(&leader, 5), "the log may refuse the purge");
+        proposal_done(&mut leader, &proposal, Ok(Outcome::default()), 0);
+        assert!(is_deleted(&leader, 4) && is_deleted(&leader, 5));
+    }
+
+    #[test]
     fn a_purge_that_finds_no_chunk_has_been_carried_out_before() {
         let (mut leader, _guards) = attended_by(&[4, 5]);
         purge(&mut leader, &[4], ErrorCode::Unavailable);

@@ -1,4 +1,4 @@
-//! Purges whose answer was lost: they may have been committed, or may still be.
+//! Purges whose answer was lost or is outstanding: they may have been committed, or may still be.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ impl PendingDeletes {
         true
     }
 
-    /// Removes the purges of a chunk, whose outcome is known now. Returns the datanodes that had a replica when they were proposed.
+    /// Removes the purges of a chunk, whose outcome is known now. Returns the datanodes that were noted for them.
     pub fn remove(&mut self, chunk: u64) -> BTreeSet<u32> {
         self.0.remove(&chunk).unwrap_or_default()
     }

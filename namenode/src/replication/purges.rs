@@ -45,9 +45,13 @@ impl Purges {
         (is_wanted, scarcity): (bool, Scarcity),
         (now_ms, now_ns): (u64, i64),
     ) {
+        let holders = || Vec::from_iter(record.replicas.iter().chain(&record.pending_deletion).copied());
         if !records::is_dead(record) {
             // The log rejects a purge of the chunk that is still pending.
             self.pending_deletes.remove(id);
+        } else if replicas.proposals.is_pending(id, 0) {
+            // The record may have gained holders since a purge was proposed.
+            self.outcome_unknown(&mut replicas.registry, id, &holders(), now_ms);
         }
         let grace_ns = i64::try_from(replicas.settings.garbage_grace.as_nanos()).unwrap_or(i64::MAX);
         let mut grace = Grace { now_ns, grace_ns, steady_ns: self.clock_stability.sample(now_ms, now_ns) };
@@ -65,8 +69,8 @@ impl Purges {
         let backup = if is_held { claim(replicas, id, record) } else { BackupClaim::None };
         let is_kept = is_wanted || replicas.proof_of_garbage(id, backup).is_none();
         if self.future_timestamps.is_purgeable(id, record, grace, now_ms) && !is_kept {
-            let holders = record.replicas.iter().chain(&record.pending_deletion).copied().collect();
-            replicas.propose(Proposal { chunk: id, node: 0, change: Change::Purge { holders } }, now_ms);
+            let change = Change::Purge { holders: holders() };
+            replicas.propose(Proposal { chunk: id, node: 0, change }, now_ms);
         }
     }
 
