@@ -16,7 +16,7 @@ use crate::finding::Finding;
 use crate::process::FIRST_TEAM;
 use crate::program::Mount;
 use crate::site::Site;
-use crate::sys;
+use crate::{mapping, sys};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Time in which a process has to mount, or to end.
@@ -390,6 +390,14 @@ impl Site for Cluster {
             wait_until(|| starts(&log) > 0);
             let before = starts(&log);
             sleep(after);
+            let mut suspension = None;
+            let is_suspended = wait_until(|| {
+                suspension = mapping::try_suspend();
+                suspension.is_some()
+            });
+            if !is_suspended {
+                return Err(Error::other("a call on a mapping does not return"));
+            }
             sys::signal(pid, libc::SIGKILL);
             wait_until(|| starts(&log) > before)
                 .then_some(())

@@ -12,6 +12,7 @@ pub mod doors;
 mod explore;
 mod finding;
 mod generate;
+mod mapping;
 mod process;
 pub mod program;
 mod reference;

@@ -10,7 +10,8 @@ use std::path::PathBuf;
 use libc::{O_APPEND, O_CREAT, O_DIRECT, O_EXCL, O_PATH, O_RDONLY, O_RDWR, O_TRUNC, O_WRONLY};
 
 use crate::call::{Access, Base, Call, Data, Fd, Lock, Path, Reading, Writing};
-use crate::sys::{self, Aio, Locking, Mapping, TRANSFER_BYTES};
+use crate::mapping::Mapping;
+use crate::sys::{self, Aio, Locking, TRANSFER_BYTES};
 use crate::tree::Attributes;
 
 /// The group that [`Call::Share`] gives to team 0.

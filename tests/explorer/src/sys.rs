@@ -17,7 +17,7 @@ pub const PAGE_BYTES: usize = 4096;
 /// Maximum size of one transfer; a pipe holds as much.
 pub const TRANSFER_BYTES: usize = 64 << 10;
 
-fn check<T: TryInto<usize>>(result: T) -> Result<usize> {
+pub fn check<T: TryInto<usize>>(result: T) -> Result<usize> {
     result.try_into().map_err(|_| Error::last_os_error())
 }
 
@@ -199,59 +199,6 @@ pub fn aligned(buffer: &mut Vec<u8>, length: usize) -> &mut [u8] {
     *buffer = vec![0; length + PAGE_BYTES];
     let start = buffer.as_ptr().align_offset(PAGE_BYTES);
     &mut buffer[start..start + length]
-}
-
-/// A shared mapping from the start of a file. Only the kernel touches its memory, so that a page that the file
-/// lacks is an error, and no `SIGBUS`.
-pub struct Mapping {
-    address: *mut libc::c_void,
-    length: usize,
-}
-
-impl Mapping {
-    pub fn new(file: &File, length: usize, protection: c_int) -> Result<Mapping> {
-        // SAFETY: the kernel chooses a free address.
-        match unsafe { libc::mmap(null_mut(), length, protection, libc::MAP_SHARED, file.as_raw_fd(), 0) } {
-            libc::MAP_FAILED => Err(Error::last_os_error()),
-            address => Ok(Mapping { address, length }),
-        }
-    }
-
-    /// Returns the pages up to the first one that cannot be read.
-    pub fn load(&self) -> Result<Vec<u8>> {
-        let (mut reader, writer) = std::io::pipe()?;
-        let (mut bytes, mut page) = (Vec::new(), [0; PAGE_BYTES]);
-        while bytes.len() + PAGE_BYTES <= self.length {
-            // SAFETY: the page is in the mapping.
-            let written =
-                unsafe { libc::write(writer.as_raw_fd(), self.address.add(bytes.len()), PAGE_BYTES) };
-            match check(written) {
-                Err(error) if error.raw_os_error() == Some(libc::EFAULT) => break,
-                written => std::io::Read::read_exact(&mut reader, &mut page[..written?])?,
-            }
-            bytes.extend_from_slice(&page);
-        }
-        Ok(bytes)
-    }
-
-    /// Stores bytes at the end of the mapping, and syncs them.
-    pub fn store(&self, bytes: &[u8]) -> Result<usize> {
-        let offset = self.length.checked_sub(bytes.len()).expect("the bytes fit into the mapping");
-        let mut source = memory_file()?;
-        std::io::Write::write_all(&mut source, bytes)?;
-        // SAFETY: both ranges are in the mapping.
-        unsafe {
-            let stored = check(libc::pread(source.as_raw_fd(), self.address.add(offset), bytes.len(), 0))?;
-            check(libc::msync(self.address, self.length, libc::MS_SYNC)).map(|_| stored)
-        }
-    }
-}
-
-impl Drop for Mapping {
-    fn drop(&mut self) {
-        // SAFETY: nothing refers to the memory.
-        unsafe { libc::munmap(self.address, self.length) };
-    }
 }
 
 /// A context for the kernel's asynchronous I/O.
