@@ -89,6 +89,12 @@ fn programs_that_have_shown_faults_behave_as_on_a_local_disk() {
         "mounts defaults defaults; a mkdir d; a open 1 creat d/f; a write pwrite 1 0 5x2; a put d/g 9x1; crash a 0
          a rename d/g d/h; crash a 1; a put d/g 9x2; a close 1; settle",
     );
+    // So do stores into a mapping.
+    let crash = "; crash a 3".to_owned() + &"; a write map 1 0 50000x2".repeat(12);
+    replay(
+        &mut explorer,
+        &format!("mounts defaults defaults; a open 1 creat f; a write pwrite 1 0 60000x1{}", crash.repeat(6)),
+    );
     // A lost name fails until that is accepted, and nothing fails afterwards.
     replay(
         &mut explorer,
