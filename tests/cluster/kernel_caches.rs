@@ -181,14 +181,9 @@ fn a_killed_mount_ends_while_it_invalidates_pages() {
     mounts.signal(libc::SIGKILL);
     let read = read.recv_timeout(crate::two_mounts::TIMEOUT);
     send(libc::SIGCONT);
-    let tasks = format!("/proc/{}/task", mounts.serving.id());
     let _abort = Abort(mounts.second.to_path_buf());
     read.expect("the read ends").expect_err("no datanode has answered");
-    mounts.wait_for("the end of all threads", || fs::read_dir(&tasks).unwrap().count() == 1);
-    // A request that reaches the kernel before it has closed the connection fails with ECONNABORTED.
-    mounts.wait_for("the end of the mount", || {
-        fs::read_dir(&*mounts.second).unwrap_err().raw_os_error() == Some(libc::ENOTCONN)
-    });
+    mounts.wait_for_death();
 }
 
 /// Ends a mount that hangs, and with it the processes that have inherited its descriptors.

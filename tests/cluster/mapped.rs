@@ -305,8 +305,5 @@ fn a_mount_without_a_keeper_ends_if_it_is_killed_during_a_write_back() {
     mounts.wait_for("the write-back", || tasks().any(waits) || unlock.is_finished());
     let _abort = crate::kernel_caches::Abort(mounts.second.to_path_buf());
     mounts.signal(libc::SIGKILL);
-    mounts.wait_for("the end of all threads", || tasks().count() == 1);
-    mounts.wait_for("the end of the mount", || {
-        fs::read_dir(&*mounts.second).unwrap_err().raw_os_error() == Some(libc::ENOTCONN)
-    });
+    mounts.wait_for_death();
 }

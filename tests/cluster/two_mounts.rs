@@ -94,6 +94,17 @@ impl TwoMounts {
         assert_eq!(unsafe { libc::kill(self.serving.id() as i32, signal) }, 0);
     }
 
+    /// Waits until the second mount, which was killed, has no threads left and the kernel has disconnected it.
+    #[track_caller]
+    pub fn wait_for_death(&self) {
+        let tasks = format!("/proc/{}/task", self.serving.id());
+        self.wait_for("the end of all threads", || fs::read_dir(&tasks).unwrap().count() == 1);
+        // A request that reaches the kernel before it has closed the connection fails with ECONNABORTED.
+        self.wait_for("the end of the mount", || {
+            fs::read_dir(&*self.second).unwrap_err().raw_os_error() == Some(libc::ENOTCONN)
+        });
+    }
+
     /// Creates a file and opens it on both mounts.
     pub fn both(&self, name: &str) -> (File, File) {
         let one = open(&self.first.join(name));
