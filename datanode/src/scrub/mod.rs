@@ -6,7 +6,7 @@
 //! progress is saved in a small file in the directory, at most once a minute besides the beginning and the end of a pass.
 //!
 //! After a start, the same thread compares the replicas that only the index has described with their files, a few a second.
-//! Once a minute, it probes the disk, and once an hour, it searches for replicas whose files are missing or truncated.
+//! Between reads, it probes the disk once a minute, and once an hour searches for replicas whose files are missing or truncated.
 
 mod progress;
 

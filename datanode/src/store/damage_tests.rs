@@ -200,7 +200,8 @@ fn an_idle_disk_that_fails_is_fenced_and_a_full_one_is_not() {
     let scrubber = Scrubber::start_probing(store.clone(), config, Duration::ZERO).unwrap();
     wait("the failure found", || !store.dirs()[1].is_usable());
     scrubber.stop();
-    assert!(store.dirs()[0].is_usable());
+    // The full disk's thread may have stopped before its first probe.
+    assert!(store.dirs()[0].probe().is_err() && store.dirs()[0].is_usable());
 }
 
 #[test]
