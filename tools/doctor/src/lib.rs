@@ -91,7 +91,8 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
         return output::print(explain::explanation(code)).map(|()| 0);
     }
     let mut findings = Findings::default();
-    let file = configuration(connection, &mut findings);
+    let path = config::File::path_of(connection);
+    let file = configuration(path.as_deref(), &mut findings);
     let section = connection.section();
     if let Ok(section) = &section {
         certificates::check(certificates::CLIENT, section.tls.as_deref(), &mut findings);
@@ -112,7 +113,6 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
     let wants = |role: Role| {
         if args.role.is_empty() { has.contains(&role) } else { args.role.contains(&role) }
     };
-    let path = config::File::path_of(connection);
     if wants(Role::Namenode) {
         namenode(file.namenode.unwrap_or_default(), path.as_deref(), &resolved, &mut findings);
     }
@@ -174,16 +174,16 @@ pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
 }
 
 /// Reads the file that roles and commands would read, and returns it with the roles that have a section.
-fn configuration(connection: &Connection, findings: &mut Findings) -> Option<(Vec<Role>, ServerFile)> {
-    let Some(path) = config::File::path_of(connection) else {
+fn configuration(path: Option<&Path>, findings: &mut Findings) -> Option<(Vec<Role>, ServerFile)> {
+    let Some(path) = path else {
         findings.fine("configuration", "no file; everything is as built in");
         return None;
     };
     let shown = path.display();
-    let text = std::fs::read_to_string(&path).map_err(|error| anyhow!(config::why_unreadable(&error)));
+    let text = std::fs::read_to_string(path).map_err(|error| anyhow!(config::why_unreadable(&error)));
     let parse = |text: &str| Ok((ServerFile::parse(text)?, text.to_owned()));
     let (mut file, text) =
-        match text.and_then(|text| cairn_cli::machine_file::parse_completed(&path, &text, parse)) {
+        match text.and_then(|text| cairn_cli::machine_file::parse_completed(path, &text, parse)) {
             Ok(read) => read,
             Err(error) => {
                 let text = format!("{shown}: {}", format!("{error:#}").replace('\n', "\n        "));
