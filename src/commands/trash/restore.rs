@@ -60,16 +60,12 @@ pub async fn restore(client: Client, args: Restore) -> Result<()> {
             }
             Stored::Removed { first, last } => {
                 if !args.merge {
-                    match client.stat_if_exists(&aim, false).await {
-                        Ok(Some(found)) if found.is_dir() => {
-                            refuse_merge(&client, &item.path, first..=last, &aim).await?;
-                            continue;
-                        }
-                        Ok(_) => {}
-                        Err(error) => {
-                            client.report.failed(error);
-                            continue;
-                        }
+                    let Some(found) = client.report.ok(client.stat_if_exists(&aim, false).await) else {
+                        continue;
+                    };
+                    if found.is_some_and(|found| found.is_dir()) {
+                        refuse_merge(&client, &item.path, first..=last, &aim).await?;
+                        continue;
                     }
                 }
 
