@@ -43,18 +43,32 @@ mix mapped 10 10 0 0 0 false
 mix ranges 0 0 2 5 5 true
 mix all 10 10 2 5 5 true
 
-failed=0
-for name in plain mapped ranges all; do
-    seed=1
-    while [ "$seed" -le "$seeds" ]; do
-        set -- "$fsx" -q -f "$scratch/$name.toml" -S "$seed" -N "$operations" -P "$scratch" "$work/$name.$seed"
-        echo "+ $*"
-        if ! "$@"; then
+# run MIX SEED
+run() {
+    set -- "$fsx" -q -f "$scratch/$1.toml" -S "$2" -N "$operations" -P "$scratch" "$work/$1.$2"
+    echo "+ $*"
+    exec "$@"
+}
+
+failed=0 runs=
+# Background jobs ignore SIGINT.
+trap 'for started in $runs; do kill "${started#*:}" 2>/dev/null || true; done; wait; exit 130' INT TERM
+for seed in $(seq "$seeds"); do
+    # Side by side, because one run mostly waits for the cluster.
+    runs=
+    for name in plain mapped ranges all; do
+        run "$name" "$seed" >"$scratch/$name.log" 2>&1 &
+        runs="$runs $name:$!"
+    done
+    for started in $runs; do
+        name=${started%:*} status=0
+        wait "${started#*:}" || status=$?
+        cat "$scratch/$name.log"
+        if [ "$status" -ne 0 ]; then
             echo "fsx.sh: FAILED: mix $name, seed $seed" >&2
             failed=$((failed + 1))
         fi
         rm -f "$work/$name.$seed"
-        seed=$((seed + 1))
     done
 done
 [ "$failed" -eq 0 ] || { echo "fsx.sh: $failed runs failed" >&2; exit 1; }
