@@ -58,7 +58,8 @@ fn random_faults_lose_nothing_acknowledged_and_the_cluster_heals() {
         mounts: 2,
         clients: 3,
         timeout_s: CLIENT_TIMEOUT_S,
-        settings: "",
+        // By default, a killed mount that is in nobody's way keeps its open chunks for an hour.
+        settings: "session_timeout_ms = 30000\n",
     });
     let recorder = Arc::new(Recorder::new(&env.nodes.dir().join("history")));
     for directory in Name::DIRECTORIES {
