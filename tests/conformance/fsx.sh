@@ -54,8 +54,7 @@ failed=0 runs=
 # Background jobs ignore SIGINT.
 trap 'for started in $runs; do kill "${started#*:}" 2>/dev/null || true; done; wait; exit 130' INT TERM
 for seed in $(seq "$seeds"); do
-    # Side by side, because one run mostly waits for the cluster.
-    runs=
+    # Side by side, because each run makes one call at a time.
     for name in plain mapped ranges all; do
         run "$name" "$seed" >"$scratch/$name.log" 2>&1 &
         runs="$runs $name:$!"
@@ -63,6 +62,7 @@ for seed in $(seq "$seeds"); do
     for started in $runs; do
         name=${started%:*} status=0
         wait "${started#*:}" || status=$?
+        runs=${runs#" $started"}
         cat "$scratch/$name.log"
         if [ "$status" -ne 0 ]; then
             echo "fsx.sh: FAILED: mix $name, seed $seed" >&2
