@@ -22,7 +22,7 @@ stressors="access aio aiol chdir chmod chown copy-file dentry dir dirdeep dirman
     flock fpunch fsize fstat getdent handle hdd inotify io iomix lease link locka lockf lockofd mknod open
     readahead rename revio seek symlink sync-file touch utime xattr"
 
-work=$(mktemp -d "$directory/stress.XXXXXX")
+work=$(mktemp -d "$(realpath "$directory")/stress.XXXXXX")
 log=$(mktemp)
 trap 'rm -rf "$work" "$log"' EXIT
 
@@ -46,7 +46,8 @@ for stressor in $stressors; do
     set -- stress-ng --temp-path "$work" --verify --timeout "${seconds}s" "--$stressor" 2 $more
     echo "+ $*"
     status=0
-    "$@" >"$log" 2>&1 || status=$?
+    # The stressor `open` also creates files in its working directory.
+    (cd "$work" && exec "$@") >"$log" 2>&1 || status=$?
     if [ "$status" -ne 0 ] || grep -q "fail:" "$log"; then
         sed 's/^/    /' "$log"
         failed="$failed $stressor"
