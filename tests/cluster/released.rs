@@ -9,6 +9,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::SystemTime;
 
 use cairn_proto::limits::FEATURE_LEVEL;
 use cairn_proto::version::VERSION;
@@ -17,7 +18,8 @@ use serde_json::Value;
 use crate::http::{metrics, servers};
 use crate::mounting::can_mount;
 use crate::s3::client::S3;
-use crate::support::{Cluster, all_reachable, text};
+use crate::storage_classes::wait_for_replicas;
+use crate::support::{Cluster, all_reachable, make_file, text};
 use crate::upgrade::{DIRECTORY_VERSION, directory_version, versions};
 
 /// Returns the SHA-256 of each file.
@@ -227,8 +229,8 @@ fn the_stored_cluster_of_c4d9b22_opens_whole() {
     fs::remove_dir(&point).expect("the mount point is free again");
 }
 
-/// Checks what `make.sh` stores since version 0.3.0.
-fn check_state_of_0_3(cluster: &Cluster) {
+/// Checks what `make.sh` stores since version 0.3.0. The ETag of the overwritten object depends on its inode and mtime.
+fn check_state_of_0_3(cluster: &Cluster, etag: &str) {
     check_line(cluster, &["config", "ls"], &["min_replicas", "2", "cluster"]);
     check_line(cluster, &["config", "ls"], &["range_capabilities", "on", "cluster"]);
     check_line(cluster, &["quota", "ls"], &["2000%", "/tree/overdrawn"]);
@@ -236,7 +238,7 @@ fn check_state_of_0_3(cluster: &Cluster) {
 
     let overwritten = s3_client(cluster).get("/marked/overwritten").ok();
     assert_eq!(overwritten.text(), "Jello");
-    assert_eq!(overwritten.etag(), "8aa11ed1ea3ebf6e856773ff9fab0ced-1");
+    assert_eq!(overwritten.etag(), etag);
     assert_eq!(overwritten.header("x-amz-meta-m"), None);
 }
 
@@ -245,14 +247,99 @@ fn the_stored_cluster_of_3ac985c_opens_whole() {
     if !can_open() {
         return;
     }
+    let etag = "8aa11ed1ea3ebf6e856773ff9fab0ced-1";
     let (cluster, point) = open("3ac985c");
     check_state(&cluster, &point);
     check_objects(&cluster);
     check_state_of_0_2(&cluster);
-    check_state_of_0_3(&cluster);
+    check_state_of_0_3(&cluster, etag);
     cluster.wait_for("all namenodes", all_reachable);
     finalize(&cluster, 11, 8);
-    check_state_of_0_3(&cluster);
+    check_state_of_0_3(&cluster, etag);
+    check_parity(&cluster, &point, "dn3");
+    drop(cluster);
+    fs::remove_dir(&point).expect("the mount point is free again");
+}
+
+/// Checks what `make.sh` stores since version 0.4.0.
+fn check_state_of_0_4(cluster: &Cluster) {
+    check_line(cluster, &["config", "ls"], &["trash_unlinks", "on", "cluster"]);
+    check_line(cluster, &["config", "ls"], &["trash_min_age_ms", "off", "cluster"]);
+    for path in ["/tree/removed/", "/marked/deleted", "/tree/charged/displaced"] {
+        check_line(cluster, &["trash", "ls", "--all"], &[path]);
+    }
+
+    check_line(cluster, &["policy", "get", "/tree/fast/f"], &["3x@ssd+hdd"]);
+    check_line(cluster, &["policy", "get", "/tree/aging/aged"], &["3x@ssd,15000d:2x@hdd"]);
+    wait_for_replicas(cluster, &["/tree/fast/f"], &["ssd", "hdd", "hdd"]);
+    wait_for_replicas(cluster, &["/tree/aging/young"], &["ssd"; 3]);
+    wait_for_replicas(cluster, &["/tree/aging/aged"], &["hdd"; 2]);
+}
+
+fn is_in_trash(cluster: &Cluster, path: &str) -> bool {
+    cluster.ok(&["trash", "ls", "--all"]).split_whitespace().any(|word| word == path)
+}
+
+/// Checks that the features of version 0.4.0 work without a later feature level.
+fn use_features_of_0_4(cluster: &Cluster, point: &Path) {
+    cluster.ok(&["policy", "set", "2x@ssd", "/twice/f"]);
+    wait_for_replicas(cluster, &["/twice/f"], &["ssd"; 2]);
+
+    fs::remove_file(point.join("tree/a/f3")).unwrap();
+    cluster.wait_for("the removed name in the trash", |_| is_in_trash(cluster, "/tree/a/f3"));
+}
+
+/// Restores the names that a mount and the S3 gateway have removed.
+fn check_removed_names(cluster: &Cluster, point: &Path) {
+    cluster.ok(&["trash", "restore", "/tree/removed"]);
+    let file = fs::metadata(point.join("tree/removed/sub/f")).unwrap();
+    assert_eq!([file.mode() & 0o7777, file.uid(), file.gid()], [0o640, 1000, 100]);
+    assert_eq!(fs::read_to_string(point.join("tree/removed/soft")).unwrap(), "removed 0\n".repeat(500));
+    check_line(cluster, &["dfs", "-getfattr", "-d", "/tree/removed/sub/f"], &["user.colour=\"red\""]);
+
+    cluster.ok(&["trash", "restore", "/marked/deleted"]);
+    assert_eq!(s3_client(cluster).get("/marked/deleted").ok().text(), "deleted");
+}
+
+/// Checks that the stored item of 60,000 bytes is still charged to its quota.
+fn check_trash_charge(cluster: &Cluster) {
+    // Together they exceed twice the limit, so there is no grace period.
+    let file = cluster.scratch("new");
+    make_file(&file, 30_000, 1);
+    cluster.ok(&["quota", "set", "--bytes", "40000", "/tree/charged"]);
+    cluster.ok(&["put", text(&file), "/tree/charged/new"]);
+
+    cluster.wait_for("the item displaced", |_| !is_in_trash(cluster, "/tree/charged/displaced"));
+    assert!(is_in_trash(cluster, "/team/gone"));
+}
+
+/// Checks that the stored tiers of a chunk follow its file's mtime.
+fn check_aging(cluster: &Cluster, point: &Path) {
+    fs::File::open(point.join("tree/aging/aged")).unwrap().set_modified(SystemTime::now()).unwrap();
+    wait_for_replicas(cluster, &["/tree/aging/aged"], &["ssd"; 3]);
+}
+
+#[test]
+fn the_stored_cluster_of_3906967_opens_whole() {
+    if !can_open() {
+        return;
+    }
+    let etag = "f61e77a4ca6820670f064ece4e36a669-1";
+    let (cluster, point) = open("3906967");
+    check_state(&cluster, &point);
+    check_objects(&cluster);
+    check_state_of_0_2(&cluster);
+    check_state_of_0_3(&cluster, etag);
+    check_state_of_0_4(&cluster);
+    use_features_of_0_4(&cluster, &point);
+
+    cluster.wait_for("all namenodes", all_reachable);
+    finalize(&cluster, 12, 9);
+    check_state_of_0_4(&cluster);
+    check_removed_names(&cluster, &point);
+    check_trash_charge(&cluster);
+    check_aging(&cluster, &point);
+
     check_parity(&cluster, &point, "dn3");
     drop(cluster);
     fs::remove_dir(&point).expect("the mount point is free again");

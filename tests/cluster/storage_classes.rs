@@ -53,7 +53,7 @@ fn chunks_of(cluster: &Cluster, paths: &[impl AsRef<str>]) -> BTreeMap<u64, bool
 
 /// Waits until each chunk of the files has exactly these replicas.
 #[track_caller]
-fn wait_for_replicas(cluster: &Cluster, paths: &[impl AsRef<str>], expected: &[&str]) {
+pub fn wait_for_replicas(cluster: &Cluster, paths: &[impl AsRef<str>], expected: &[&str]) {
     cluster.wait_for(&format!("replicas on {expected:?}"), |_| {
         let chunks = chunks_of(cluster, paths);
         assert!(!chunks.is_empty());
