@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cairn_proto::limits::FEATURE_LEVEL;
+use cairn_proto::limits::{FEATURE_LEVEL, LEVEL_0_4};
 use cairn_proto::storage_class::StorageClass;
 
 use crate::nodes::datanode::DiskClasses;
@@ -226,10 +226,11 @@ impl Plan {
         if seed >= FIRST_ENVIRONMENT_SEED {
             let mut site_random = Random::new(seed, "environment");
             faults.extend(Fault::ENVIRONMENT.into_iter().filter(|_| site_random.chance(percent)));
-            // At the released levels, a step stops the log's time.
-            faults.retain(|fault| !is_upgraded || *fault != Fault::ClockStep);
+            // Below feature level 12, a step stops the log's time.
+            let has_log_time = !is_upgraded || released_level >= LEVEL_0_4;
+            faults.retain(|fault| has_log_time || *fault != Fault::ClockStep);
         }
-        // None of these seeds has an upgrade, before which classes are refused.
+        // None of these seeds has an upgrade, before which classes may be refused.
         let has_classes = seed >= FIRST_ENVIRONMENT_SEED && seed % UPGRADE_EVERY == 2;
         if has_classes {
             faults.push(Fault::Relabel);
