@@ -19,6 +19,9 @@ mod health;
 mod hello;
 
 #[expect(dead_code, reason = "some functions only have to compile")]
+#[path = "../../client/tests/released/3906967/program.rs"]
+mod of_3906967;
+#[expect(dead_code, reason = "some functions only have to compile")]
 #[path = "../../client/tests/released/3ac985c/program.rs"]
 mod of_3ac985c;
 #[expect(deprecated)]
@@ -70,6 +73,7 @@ fn programs_written_for_earlier_releases_of_the_library_work() {
     runtime.block_on(of_c4d9b22::run(address.clone())).unwrap();
     assert_eq!(cluster.ok(&["cat", "/d/report"]), "one\ntwo\nthree\n");
     runtime.block_on(of_3ac985c::run(address.clone())).unwrap();
+    runtime.block_on(of_3906967::run(address.clone())).unwrap();
 
     let config = Config { namenodes: vec![address.clone()], ..Config::default() };
     let files = runtime.block_on(FileSystem::connect(config, &User::root())).unwrap();

@@ -53,3 +53,8 @@ mod of_3ac985c {
     mod legacy;
     mod program;
 }
+
+#[path = "3906967"]
+mod of_3906967 {
+    mod program;
+}
