@@ -48,10 +48,10 @@ verify-all: verify semver long-tests
     just kernels
     just conformance all
 
-# Checks that cairn-client is compatible with release 0.3.0. Needs cargo-semver-checks and the whole history.
+# Checks that cairn-client is compatible with release 0.4.0. Needs cargo-semver-checks and the whole history.
 semver:
-    # Without the release type, the step from 0.3 to 0.4 would permit any change.
-    cargo semver-checks --package cairn-client --baseline-rev 3ac985c --release-type minor
+    # Without the release type, the step from 0.4 to 0.5 would permit any change.
+    cargo semver-checks --package cairn-client --baseline-rev 3906967 --release-type minor
 
 # The tests that are too long for the gate, such as those in tests/chaos/.
 long-tests:
