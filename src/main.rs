@@ -272,10 +272,10 @@ async fn dispatch(cli: Cli) -> u8 {
         Command::Kubernetes(verb) => {
             let connection = verb.connection().merged(&top);
             let log = connection.log.clone();
-            logged("kubernetes", log, DEFAULT_LOG_FILTER, Box::pin(kubernetes::run(connection, verb))).await
+            logged("kubernetes", log, DEFAULT_LOG_FILTER, kubernetes::run(connection, verb)).await
         }
         Command::Cluster(verb) => {
-            logged("cluster", top.log.clone(), QUIET, Box::pin(cairn_local_cluster::run(verb))).await
+            logged("cluster", top.log.clone(), QUIET, cairn_local_cluster::run(verb)).await
         }
         Command::Sync(on) => own!("sync", on, sync::run, QUIET),
         Command::Verify(on) => own!("verify", on, sync::verify::run, QUIET),
@@ -318,7 +318,7 @@ async fn dispatch(cli: Cli) -> u8 {
             finish("complete", found)
         }
         Command::Man(args) => finish("man", manual::man(args, Cli::command())),
-        Command::Demo(demo) => logged("demo", top.log.clone(), QUIET, Box::pin(demo::run(demo))).await,
+        Command::Demo(demo) => logged("demo", top.log.clone(), QUIET, demo::run(demo)).await,
     }
 }
 

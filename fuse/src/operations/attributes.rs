@@ -173,7 +173,7 @@ impl MountState {
             is_needed &= !self.undoes_failed_write(handle, change).await?;
             // truncate(1) opens with `O_NONBLOCK`. It writes nothing, and has to work on full disks.
             if is_needed && change.size == Some(0) && handle.entry.get().flags & libc::O_NONBLOCK == 0 {
-                Box::pin(handle.file.prepare_truncation()).await?;
+                handle.file.prepare_truncation().await?;
             }
         }
 
@@ -298,7 +298,7 @@ impl MountState {
     async fn set_mode(&self, cred: &Cred, inode: u64, mode: u32) -> Result<Attr> {
         let request = SetAttr { at: Some(node(inode)), mode: Some(mode), ..SetAttr::default() };
         // A side effect, which a successor must not take for the request's own change.
-        Box::pin(Request::scope(None, self.cluster.set_attr(cred, request))).await
+        Request::scope(None, self.cluster.set_attr(cred, request)).await
     }
 
     /// Removes the set-id bits of a file whose content is being changed by a caller that may not keep them.

@@ -214,7 +214,7 @@ impl MountState {
         if self.cluster.is_own(file.inode()) {
             return Ok(());
         }
-        let completed = Box::pin(file.complete_direct_write()).await;
+        let completed = file.complete_direct_write().await;
         completed.inspect_err(|_| self.cache.tell(file.inode(), Event::PagesInvalid))
     }
 

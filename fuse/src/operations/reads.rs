@@ -107,19 +107,15 @@ impl MountState {
         {
             return Ok(());
         }
-        Box::pin(file.check_overdraft(
-            offset,
-            data.len() as u64,
-            self.cache.get(file.inode(), Inode::is_mapped),
-        ))
-        .await?;
+        file.check_overdraft(offset, data.len() as u64, self.cache.get(file.inode(), Inode::is_mapped))
+            .await?;
         if handle.can_change_pages()
             && data
                 .chunks(page_bytes)
                 .any(|page| page.iter().rev().take(ZEROS_OF_HOLE).all(|byte| *byte == 0))
             && self.cache.get(file.inode(), Inode::is_mapped)
         {
-            Box::pin(file.admit_mapped_holes(offset, data.len() as u64, data.len() > page_bytes)).await?;
+            file.admit_mapped_holes(offset, data.len() as u64, data.len() > page_bytes).await?;
         }
         Ok(())
     }

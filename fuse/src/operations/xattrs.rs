@@ -48,7 +48,7 @@ impl MountState {
         if name == CONTENT_VERSION {
             let attr = self.cluster.stat(&ROOT, node(inode), false).await?;
             let is_written_here = self.cluster.opened(inode).is_some_and(|file| !file.writers().is_empty());
-            return match Box::pin(self.cluster.check_version(&ROOT, &attr)).await? {
+            return match self.cluster.check_version(&ROOT, &attr).await? {
                 None if !is_written_here => Ok(attr.overwrites.to_string().into()),
                 Some(Mixed::InSnapshot) => Ok("mixed".into()),
                 _ => Err(ErrorCode::Busy.into()),

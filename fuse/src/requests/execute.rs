@@ -177,7 +177,7 @@ pub(super) async fn execute(
         }
         Ok(reply) => {
             if is_finishing && mount.activity.writes_through.load(Ordering::Acquire) {
-                let applied = Box::pin(mount.cluster.wait_until_applied()).await;
+                let applied = mount.cluster.wait_until_applied().await;
                 applied.map_err(|error| errno(name, header.node.inode(), &error))?;
             }
             if let Some(gap) = gap {

@@ -12,6 +12,7 @@ use cairn_engine::{Admin, Cluster, Error, ErrorCode, FileSystem, FileType, Metad
 use cairn_host::Env;
 use cairn_host::tls::Tls;
 use cairn_proto::snapshot::SNAPSHOT_DIR_NAME;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 
@@ -258,19 +259,24 @@ pub fn machine(tls: Option<&Path>) -> Result<Env> {
 }
 
 /// Connects to the cluster that `config` names. A terminal hears why that takes long, and wrong addresses end it.
-pub async fn connect_with(config: cairn_engine::Config) -> Result<Cluster> {
-    let (namenodes, machine) = (config.namenodes.clone(), config.machine.clone());
-    let error = match waiting::connected(Cluster::connect(config), &namenodes, &machine).await {
-        Ok(Ok(cluster)) => return Ok(cluster),
-        Ok(Err(error)) => error,
-        Err(wrong) => bail!("the addresses of the namenodes are wrong: {}", waiting::joined(&wrong)),
-    };
-    let obstacles = waiting::obstacles(&namenodes, &machine).await;
-    if obstacles.iter().all(|obstacle| !obstacle.is_known) {
-        // The namenodes answer now, or reject this client.
-        bail!("cannot reach the cluster: {error}");
-    }
-    bail!("cannot reach the cluster: {} (`cairn doctor` checks the connection)", waiting::joined(&obstacles));
+pub fn connect_with(config: cairn_engine::Config) -> BoxFuture<'static, Result<Cluster>> {
+    Box::pin(async move {
+        let (namenodes, machine) = (config.namenodes.clone(), config.machine.clone());
+        let error = match waiting::connected(Cluster::connect(config), &namenodes, &machine).await {
+            Ok(Ok(cluster)) => return Ok(cluster),
+            Ok(Err(error)) => error,
+            Err(wrong) => bail!("the addresses of the namenodes are wrong: {}", waiting::joined(&wrong)),
+        };
+        let obstacles = waiting::obstacles(&namenodes, &machine).await;
+        if obstacles.iter().all(|obstacle| !obstacle.is_known) {
+            // The namenodes answer now, or reject this client.
+            bail!("cannot reach the cluster: {error}");
+        }
+        bail!(
+            "cannot reach the cluster: {} (`cairn doctor` checks the connection)",
+            waiting::joined(&obstacles)
+        );
+    })
 }
 
 /// Returns this machine's host name.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use cairn_engine::fs::{ClusterStatus, Liveness};
 use cairn_engine::{Cause, Cluster, Probe};
 use cairn_host::Env;
+use futures::future::BoxFuture;
 use futures::future::join_all;
 
 use crate::exit;
@@ -37,12 +38,14 @@ impl std::fmt::Display for Obstacle {
 }
 
 /// Returns what is wrong with each address; nothing if one of them leads to the leader.
-pub async fn obstacles(namenodes: &[String], machine: &Env) -> Vec<Obstacle> {
-    let found = join_all(namenodes.iter().map(|address| obstacle(address, machine))).await;
-    match found.iter().any(Option::is_none) {
-        true => Vec::new(),
-        false => found.into_iter().flatten().collect(),
-    }
+pub fn obstacles<'a>(namenodes: &'a [String], machine: &'a Env) -> BoxFuture<'a, Vec<Obstacle>> {
+    Box::pin(async move {
+        let found = join_all(namenodes.iter().map(|address| obstacle(address, machine))).await;
+        match found.iter().any(Option::is_none) {
+            true => Vec::new(),
+            false => found.into_iter().flatten().collect(),
+        }
+    })
 }
 
 async fn obstacle(address: &str, machine: &Env) -> Option<Obstacle> {

@@ -37,6 +37,7 @@ use cairn_ops::health_code::HealthCode;
 use cairn_setup::ServerFile;
 use cairn_setup::install::{ACCOUNT, act_as_roles};
 use clap::{Args, ValueEnum};
+use futures::future::BoxFuture;
 use futures::future::join_all;
 
 use self::disk::Purpose;
@@ -85,92 +86,102 @@ enum Role {
 }
 
 /// Runs the checks; returns the exit code: 0 nothing is wrong, 1 warnings, 2 failures.
-pub async fn run(connection: Connection, args: Doctor) -> Result<u8> {
-    let connection = &connection;
-    if let Some(code) = args.explain {
-        return output::print(explain::explanation(code)).map(|()| 0);
-    }
-    let mut findings = Findings::default();
-    let path = config::File::path_of(connection);
-    let file = configuration(path.as_deref(), &mut findings);
-    let section = connection.section();
-    if let Ok(section) = &section {
-        certificates::check(certificates::CLIENT, section.tls.as_deref(), &mut findings);
-    }
-    let mut namenodes = section.as_ref().map(|section| section.namenodes.clone()).unwrap_or_default();
-    if let Some((_, file)) = &file {
-        let own = file.datanode.iter().flat_map(|datanode| &datanode.namenodes);
-        let peers = file.namenode.iter().flat_map(|namenode| &namenode.peers);
-        if namenodes.is_empty() {
-            namenodes = own.chain(peers).cloned().collect();
-            namenodes.sort();
-            namenodes.dedup();
+pub fn run(connection: Connection, args: Doctor) -> BoxFuture<'static, Result<u8>> {
+    Box::pin(async move {
+        let connection = &connection;
+        if let Some(code) = args.explain {
+            return output::print(explain::explanation(code)).map(|()| 0);
         }
-    }
-    let resolved: Vec<SocketAddr> =
-        namenodes.iter().filter_map(|address| port::resolve(address).ok()).flatten().collect();
-    let (has, file) = file.unwrap_or_default();
-    let wants = |role: Role| {
-        if args.role.is_empty() { has.contains(&role) } else { args.role.contains(&role) }
-    };
-    if wants(Role::Namenode) {
-        namenode(file.namenode.unwrap_or_default(), path.as_deref(), &resolved, &mut findings);
-    }
-    if wants(Role::Datanode) {
-        datanode(file.datanode.unwrap_or_default(), path.as_deref(), &namenodes, &resolved, &mut findings);
-    }
-    if wants(Role::Hdfs) {
-        let config = file.hdfs.unwrap_or_default();
-        let has_tls = config.tls.is_some() || section.as_ref().is_ok_and(|section| section.tls.is_some());
-        kerberos::check(&config, has_tls, !args.local, &mut findings);
-        gateway(config, &mut findings);
-    }
-    if wants(Role::S3) {
-        s3_gateway(file.s3.unwrap_or_default(), &mut findings);
-    }
-    // A machine without any role is a client, which may want to mount.
-    if wants(Role::Mount) || args.role.is_empty() && has.is_empty() {
-        let mut options = cairn_fuse::MountOptions::new(PathBuf::new());
-        options.allow_other = file.common.mount.allow_other.unwrap_or(false);
-        let list = file.common.mount.options.as_deref().unwrap_or_default();
-        if let Err(error) = cairn_mount::options::apply(list, false, &mut options, &mut connection.clone()) {
-            findings.fail("mount", HealthCode::ConfigInvalid, format!("[mount] options: {error:#}"));
+        let mut findings = Findings::default();
+        let path = config::File::path_of(connection);
+        let file = configuration(path.as_deref(), &mut findings);
+        let section = connection.section();
+        if let Ok(section) = &section {
+            certificates::check(certificates::CLIENT, section.tls.as_deref(), &mut findings);
         }
-        let others = options.allow_other;
-        machine::check_fuse(&machine::examine_fuse(), wants(Role::Mount), others, &mut findings);
-    }
-    if args.role.is_empty() || wants(Role::Mount) {
-        kernel::check(&kernel::release(), &mut findings);
-        machine::check_mounts(ANSWER_TIMEOUT, &mut findings);
-    }
-    for (role, name) in [(Role::Hdfs, "hdfs"), (Role::S3, "s3")] {
-        if !args.local && (args.role.is_empty() || wants(role)) {
-            gateways::check_running(name, &namenodes, &mut findings);
+        let mut namenodes = section.as_ref().map(|section| section.namenodes.clone()).unwrap_or_default();
+        if let Some((_, file)) = &file {
+            let own = file.datanode.iter().flat_map(|datanode| &datanode.namenodes);
+            let peers = file.namenode.iter().flat_map(|namenode| &namenode.peers);
+            if namenodes.is_empty() {
+                namenodes = own.chain(peers).cloned().collect();
+                namenodes.sort();
+                namenodes.dedup();
+            }
         }
-    }
-    let mut connected = None;
-    let wrong = section.as_ref().err().filter(|error| error.downcast_ref::<Usage>().is_some());
-    if let Some(error) = wrong {
-        findings.fail("namenodes", HealthCode::ConfigInvalid, format!("{error:#}"));
-    } else if !args.local {
-        if namenodes.is_empty() {
-            let text = selection::why_none_runs(&config::ConfigDirs::from_environment())
-                .unwrap_or("no namenodes are configured".into());
-            findings.fail("namenodes", HealthCode::NamenodesNotConfigured, text);
+        let resolved: Vec<SocketAddr> =
+            namenodes.iter().filter_map(|address| port::resolve(address).ok()).flatten().collect();
+        let (has, file) = file.unwrap_or_default();
+        let wants = |role: Role| {
+            if args.role.is_empty() { has.contains(&role) } else { args.role.contains(&role) }
+        };
+        if wants(Role::Namenode) {
+            namenode(file.namenode.unwrap_or_default(), path.as_deref(), &resolved, &mut findings);
+        }
+        if wants(Role::Datanode) {
+            datanode(
+                file.datanode.unwrap_or_default(),
+                path.as_deref(),
+                &namenodes,
+                &resolved,
+                &mut findings,
+            );
+        }
+        if wants(Role::Hdfs) {
+            let config = file.hdfs.unwrap_or_default();
+            let has_tls = config.tls.is_some() || section.as_ref().is_ok_and(|section| section.tls.is_some());
+            kerberos::check(&config, has_tls, !args.local, &mut findings);
+            gateway(config, &mut findings);
+        }
+        if wants(Role::S3) {
+            s3_gateway(file.s3.unwrap_or_default(), &mut findings);
+        }
+        // A machine without any role is a client, which may want to mount.
+        if wants(Role::Mount) || args.role.is_empty() && has.is_empty() {
+            let mut options = cairn_fuse::MountOptions::new(PathBuf::new());
+            options.allow_other = file.common.mount.allow_other.unwrap_or(false);
+            let list = file.common.mount.options.as_deref().unwrap_or_default();
+            if let Err(error) =
+                cairn_mount::options::apply(list, false, &mut options, &mut connection.clone())
+            {
+                findings.fail("mount", HealthCode::ConfigInvalid, format!("[mount] options: {error:#}"));
+            }
+            let others = options.allow_other;
+            machine::check_fuse(&machine::examine_fuse(), wants(Role::Mount), others, &mut findings);
+        }
+        if args.role.is_empty() || wants(Role::Mount) {
+            kernel::check(&kernel::release(), &mut findings);
+            machine::check_mounts(ANSWER_TIMEOUT, &mut findings);
+        }
+        for (role, name) in [(Role::Hdfs, "hdfs"), (Role::S3, "s3")] {
+            if !args.local && (args.role.is_empty() || wants(role)) {
+                gateways::check_running(name, &namenodes, &mut findings);
+            }
+        }
+        let mut connected = None;
+        let wrong = section.as_ref().err().filter(|error| error.downcast_ref::<Usage>().is_some());
+        if let Some(error) = wrong {
+            findings.fail("namenodes", HealthCode::ConfigInvalid, format!("{error:#}"));
+        } else if !args.local {
+            if namenodes.is_empty() {
+                let text = selection::why_none_runs(&config::ConfigDirs::from_environment())
+                    .unwrap_or("no namenodes are configured".into());
+                findings.fail("namenodes", HealthCode::NamenodesNotConfigured, text);
+            } else {
+                let tls = section.ok().and_then(|section| section.tls);
+                connected = cluster(&connection_for(connection, &namenodes, tls), &mut findings).await;
+            }
+        }
+        if args.role.is_empty() {
+            shares::check(connected.as_ref(), &mut findings).await;
+        }
+        if args.json {
+            output::print_json(&findings.as_json())?;
         } else {
-            let tls = section.ok().and_then(|section| section.tls);
-            connected = cluster(&connection_for(connection, &namenodes, tls), &mut findings).await;
+            output::print(findings.render(args.quiet))?;
         }
-    }
-    if args.role.is_empty() {
-        shares::check(connected.as_ref(), &mut findings).await;
-    }
-    if args.json {
-        output::print_json(&findings.as_json())?;
-    } else {
-        output::print(findings.render(args.quiet))?;
-    }
-    Ok(findings.exit_code())
+        Ok(findings.exit_code())
+    })
 }
 
 /// Reads the file that roles and commands would read, and returns it with the roles that have a section.

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use cairn_cli::output;
 use clap::{Args, Subcommand, ValueEnum};
+use futures::future::BoxFuture;
 use nix::sys::signal::Signal;
 
 use super::list::{self, List, Use};
@@ -104,53 +105,55 @@ impl Named {
 }
 
 /// Runs a command of `cairn cluster`.
-pub async fn run(verb: Verb) -> Result<u8> {
-    match verb {
-        Verb::Up(args) => up::up(*args).await?,
-        Verb::Ls(args) => list::list(&args)?,
-        Verb::Use(args) => list::select(&args)?,
-        Verb::Status(args) => status(args).await?,
-        Verb::Kill(args) => end(&args, Signal::SIGKILL)?,
-        Verb::Stop(args) => end(&args, Signal::SIGTERM)?,
-        Verb::Start(args) => {
-            let mut cluster = args.cluster()?;
-            let started = cluster.start_all(&args.nodes)?;
-            if args.nodes.iter().any(|name| name == "mount") {
-                ready::wait_for_mount(&cluster).await?;
-            }
-            wait_for_started(&cluster, &started).await?;
-        }
-        Verb::Wipe(Wipe { named: args, force }) => {
-            let cluster = args.cluster()?;
-            if !force {
-                wipe::check_majority_without(&cluster, &args.nodes).await?;
-            }
-            for name in &args.nodes {
-                cluster.wipe(name)?;
-            }
-        }
-        Verb::Add(args) => {
-            let mut cluster = LocalCluster::open(&args.place.existing()?)?;
-            let name = match args.kind {
-                Kind::Datanode => cluster.add(Role::Datanode, 0)?,
-                Kind::Namenode => cluster.add(Role::Namenode, 0)?,
-                Kind::Hdfs => cluster.add_hdfs_gateway(0)?,
-                Kind::S3 => cluster.add(Role::S3, 0)?,
-            };
-            output::print_line(&name)?;
-            cluster.start(&name)?;
-            wait_for_started(&cluster, std::slice::from_ref(&name)).await?;
-            if matches!(args.kind, Kind::Hdfs) {
-                if cluster.layout.shape.secure {
-                    super::note(super::gateways::UNAUTHENTICATED);
+pub fn run(verb: Verb) -> BoxFuture<'static, Result<u8>> {
+    Box::pin(async move {
+        match verb {
+            Verb::Up(args) => up::up(*args).await?,
+            Verb::Ls(args) => list::list(&args)?,
+            Verb::Use(args) => list::select(&args)?,
+            Verb::Status(args) => status(args).await?,
+            Verb::Kill(args) => end(&args, Signal::SIGKILL)?,
+            Verb::Stop(args) => end(&args, Signal::SIGTERM)?,
+            Verb::Start(args) => {
+                let mut cluster = args.cluster()?;
+                let started = cluster.start_all(&args.nodes)?;
+                if args.nodes.iter().any(|name| name == "mount") {
+                    ready::wait_for_mount(&cluster).await?;
                 }
-                cluster.restart_other_hdfs_gateways(&name).await?;
+                wait_for_started(&cluster, &started).await?;
             }
+            Verb::Wipe(Wipe { named: args, force }) => {
+                let cluster = args.cluster()?;
+                if !force {
+                    wipe::check_majority_without(&cluster, &args.nodes).await?;
+                }
+                for name in &args.nodes {
+                    cluster.wipe(name)?;
+                }
+            }
+            Verb::Add(args) => {
+                let mut cluster = LocalCluster::open(&args.place.existing()?)?;
+                let name = match args.kind {
+                    Kind::Datanode => cluster.add(Role::Datanode, 0)?,
+                    Kind::Namenode => cluster.add(Role::Namenode, 0)?,
+                    Kind::Hdfs => cluster.add_hdfs_gateway(0)?,
+                    Kind::S3 => cluster.add(Role::S3, 0)?,
+                };
+                output::print_line(&name)?;
+                cluster.start(&name)?;
+                wait_for_started(&cluster, std::slice::from_ref(&name)).await?;
+                if matches!(args.kind, Kind::Hdfs) {
+                    if cluster.layout.shape.secure {
+                        super::note(super::gateways::UNAUTHENTICATED);
+                    }
+                    cluster.restart_other_hdfs_gateways(&name).await?;
+                }
+            }
+            Verb::Down(place) => LocalCluster::open(&place.existing()?)?.down()?,
+            Verb::Rm(args) => return removal::remove(args).await,
         }
-        Verb::Down(place) => LocalCluster::open(&place.existing()?)?.down()?,
-        Verb::Rm(args) => return removal::remove(args).await,
-    }
-    Ok(0)
+        Ok(0)
+    })
 }
 
 /// Waits until started gateways accept connections, and checks that all started nodes keep running.

@@ -13,6 +13,7 @@ use cairn_engine::filesystem::if_exists;
 use cairn_engine::{Error, ErrorCode, fs};
 use cairn_proto::acl::is_list;
 use cairn_proto::path::by_inode;
+use futures::future::BoxFuture;
 use futures::future::try_join_all;
 use tokio::task::block_in_place;
 
@@ -90,20 +91,22 @@ impl Listing {
     }
 
     /// Reads the next page, if the last one is used up.
-    pub(super) async fn fill(&mut self) -> Result<(), PathError> {
-        while self.page.is_empty() {
-            match (std::mem::replace(&mut self.rest, Rest::Nothing), self.side.clone()) {
-                (Rest::Nothing, _) => break,
-                (Rest::Chosen(names), _) => Box::pin(self.look_up(names)).await?,
-                (rest, Side::Local(path)) => block_in_place(|| self.read_local(&path, rest))?,
-                (rest, Side::Cluster(client, path)) => {
-                    let after = if let Rest::After(name) = rest { name } else { Bytes::new() };
-                    let read = || async { self.read_remote(&client, after.clone()).await.at(&path) };
-                    (self.page, self.rest) = Box::pin(uninterrupted(&[&self.side], read)).await?;
+    pub(super) fn fill(&mut self) -> BoxFuture<'_, Result<(), PathError>> {
+        Box::pin(async move {
+            while self.page.is_empty() {
+                match (std::mem::replace(&mut self.rest, Rest::Nothing), self.side.clone()) {
+                    (Rest::Nothing, _) => break,
+                    (Rest::Chosen(names), _) => Box::pin(self.look_up(names)).await?,
+                    (rest, Side::Local(path)) => block_in_place(|| self.read_local(&path, rest))?,
+                    (rest, Side::Cluster(client, path)) => {
+                        let after = if let Rest::After(name) = rest { name } else { Bytes::new() };
+                        let read = || async { self.read_remote(&client, after.clone()).await.at(&path) };
+                        (self.page, self.rest) = Box::pin(uninterrupted(&[&self.side], read)).await?;
+                    }
                 }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     async fn look_up(&mut self, mut rest: std::vec::IntoIter<Vec<u8>>) -> Result<(), PathError> {

@@ -58,29 +58,38 @@ impl Cluster {
 
     /// Prepares a handle for writes. With the certificate of one user, only a recorded open keeps another user's file in reach
     /// if it is moved to a private directory before they are committed.
-    pub async fn keep_writable(&self, handle: &Handle) -> Result<()> {
-        let is_foreign = self.sole_uid().is_some_and(|uid| uid != handle.attr().uid);
-        if is_foreign { Box::pin(handle.hold.record(&self.client)).await } else { Ok(()) }
+    pub fn keep_writable<'a>(&'a self, handle: &'a Handle) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let is_foreign = self.sole_uid().is_some_and(|uid| uid != handle.attr().uid);
+            if is_foreign { Box::pin(handle.hold.record(&self.client)).await } else { Ok(()) }
+        })
     }
 
     /// Creates a file as [`Cluster::create`] does, and opens it in the same step, as [`Cluster::open_handle`] does. Also
     /// returns whether it existed.
-    pub async fn create_handle(&self, cred: &fs::Cred, ask: fs::CreateFile) -> Result<(Handle, bool)> {
-        if let Some(inode) = self.client.channel.inherited_result(Request::current()) {
-            return Ok((Box::pin(self.open_handle(inode)).await?, false));
-        }
-        let sessions_lost = self.sessions_lost();
-        let directory = ask.at.as_ref().filter(|at| is_plain_name(&at.path)).map(|at| at.inode);
-        let created = self.create(cred, fs::CreateFile { open: true, ..ask }).await?;
-        let attr =
-            created.attr.ok_or_else(|| ErrorCode::Malformed.because("a created file without attributes"))?;
-        let hold = self.client().registrations.hold(attr.inode);
-        hold.adopt(sessions_lost).await;
-        let handle = self.handle(hold, attr);
-        if let Some(directory) = directory.filter(|_| !created.existed) {
-            handle.file.note_created_in(directory);
-        }
-        Ok((handle, created.existed))
+    pub fn create_handle<'a>(
+        &'a self,
+        cred: &'a fs::Cred,
+        ask: fs::CreateFile,
+    ) -> BoxFuture<'a, Result<(Handle, bool)>> {
+        Box::pin(async move {
+            if let Some(inode) = self.client.channel.inherited_result(Request::current()) {
+                return Ok((self.open_handle(inode).await?, false));
+            }
+            let sessions_lost = self.sessions_lost();
+            let directory = ask.at.as_ref().filter(|at| is_plain_name(&at.path)).map(|at| at.inode);
+            let created = self.create(cred, fs::CreateFile { open: true, ..ask }).await?;
+            let attr = created
+                .attr
+                .ok_or_else(|| ErrorCode::Malformed.because("a created file without attributes"))?;
+            let hold = self.client().registrations.hold(attr.inode);
+            hold.adopt(sessions_lost).await;
+            let handle = self.handle(hold, attr);
+            if let Some(directory) = directory.filter(|_| !created.existed) {
+                handle.file.note_created_in(directory);
+            }
+            Ok((handle, created.existed))
+        })
     }
 
     fn handle(&self, hold: Hold, attr: fs::Attr) -> Handle {
@@ -101,7 +110,7 @@ impl Cluster {
 
     /// Tells the cluster now of removals and of the handles that were dropped, so that removed files free their space. Returns
     /// whether there was anything to tell.
-    pub async fn release_files(&self) -> bool {
-        self.client.release_files().await
+    pub fn release_files(&self) -> BoxFuture<'_, bool> {
+        Box::pin(self.client.release_files())
     }
 }

@@ -1,6 +1,7 @@
 //! Locks on files, which end with the session.
 
 use cairn_proto::{Result, fs};
+use futures::future::BoxFuture;
 
 use crate::Cluster;
 use crate::types::messages::{extract, malformed};
@@ -24,20 +25,24 @@ impl Cluster {
     ///
     /// With `only_in`, only under that session: a lock that another session never held need not be released.
     /// After an error, the request may have been granted all the same; repeating it is harmless.
-    pub async fn set_lock(&self, ask: fs::SetLock, only_in: Option<u64>) -> Result<Locked> {
-        let channel = &self.client().channel;
-        let session = match only_in {
-            None => channel.session().await?,
-            Some(id) => channel.session_by_id(id)?,
-        };
-        self.client().namespace.delegations.wait_for_inode(ask.inode).await?;
-        match channel.mutate_in(&session, &fs::Cred::root(), fs::mutation::Op::SetLock(ask)).await? {
-            fs::outcome::Result::Lock(fs::LockConflict { range: None, attr: Some(attr), .. }) => {
-                Ok(Locked::Done { session: session.id(), attr })
+    pub fn set_lock(&self, ask: fs::SetLock, only_in: Option<u64>) -> BoxFuture<'_, Result<Locked>> {
+        Box::pin(async move {
+            let channel = &self.client().channel;
+            let session = match only_in {
+                None => channel.session().await?,
+                Some(id) => channel.session_by_id(id)?,
+            };
+            self.client().namespace.delegations.wait_for_inode(ask.inode).await?;
+            match channel.mutate_in(&session, &fs::Cred::root(), fs::mutation::Op::SetLock(ask)).await? {
+                fs::outcome::Result::Lock(fs::LockConflict { range: None, attr: Some(attr), .. }) => {
+                    Ok(Locked::Done { session: session.id(), attr })
+                }
+                fs::outcome::Result::Lock(conflict) if conflict.range.is_some() => {
+                    Ok(Locked::Refused(conflict))
+                }
+                _ => malformed("a lock"),
             }
-            fs::outcome::Result::Lock(conflict) if conflict.range.is_some() => Ok(Locked::Refused(conflict)),
-            _ => malformed("a lock"),
-        }
+        })
     }
 
     /// Returns the lock that would conflict with such a lock of this client, if there is one.

@@ -50,8 +50,8 @@ pub struct NamespaceSync {
 impl NamespaceSync {
     /// Waits until all delegated operations are applied. Reports once a loss since the handle was created, or
     /// an earlier one that was not reported.
-    pub async fn sync(&self) -> Result<()> {
-        self.client.namespace.delegations.flush(&self.cursor).await
+    pub fn sync(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move { self.client.namespace.delegations.flush(&self.cursor).await })
     }
 
     /// Has the next sync report what [`NamespaceSync::has_lost_changes`] has said in an earlier process.
@@ -82,23 +82,27 @@ impl Cluster {
     /// Fails with `Io` if acknowledged changes are lost or may be: writes that are not committed, delegated operations
     /// that are not applied, or an earlier loss that no call has reported. After any other error, only the session is
     /// left, until it expires.
-    pub async fn close(&self) -> Result<()> {
-        let applied = self.client.namespace.delegations.wait_until_applied().await;
-        let lost = self.client.take_unreported_error();
-        let dirty = self.client.open_files.dirty().iter().filter(|file| file.needs_commit()).count();
-        self.client.close();
-        // The leader reads recorded commits from the datanodes when the session expires, not when it is closed.
-        let closed = match self.client.namespace.delegations.has_recorded_commits() {
-            true => Err(ErrorCode::Timeout.because("the last commits are not applied yet")),
-            false => self.client.channel.close(CLOSE_TIMEOUT).await,
-        };
-        let loss = match (lost, applied) {
-            (Some(error), _) => format!("acknowledged changes are lost: {error}"),
-            (None, Err(error)) => format!("acknowledged changes may be lost: {error}"),
-            (None, Ok(())) if dirty > 0 => format!("writes are lost: {dirty} of the files were not flushed"),
-            (None, Ok(())) => return closed,
-        };
-        Err(ErrorCode::Io.because(loss))
+    pub fn close(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let applied = self.client.namespace.delegations.wait_until_applied().await;
+            let lost = self.client.take_unreported_error();
+            let dirty = self.client.open_files.dirty().iter().filter(|file| file.needs_commit()).count();
+            self.client.close();
+            // The leader reads recorded commits from the datanodes when the session expires, not when it is closed.
+            let closed = match self.client.namespace.delegations.has_recorded_commits() {
+                true => Err(ErrorCode::Timeout.because("the last commits are not applied yet")),
+                false => self.client.channel.close(CLOSE_TIMEOUT).await,
+            };
+            let loss = match (lost, applied) {
+                (Some(error), _) => format!("acknowledged changes are lost: {error}"),
+                (None, Err(error)) => format!("acknowledged changes may be lost: {error}"),
+                (None, Ok(())) if dirty > 0 => {
+                    format!("writes are lost: {dirty} of the files were not flushed")
+                }
+                (None, Ok(())) => return closed,
+            };
+            Err(ErrorCode::Io.because(loss))
+        })
     }
 
     /// Commits all bytes written through any file, and all changes in delegated directories. Returns the latest loss that no
@@ -109,10 +113,12 @@ impl Cluster {
     }
 
     /// As [`Cluster::flush`]; earlier losses stay to be reported.
-    pub async fn write_back(&self) -> Result<()> {
-        let committed = commit_each(self.client.open_files.dirty()).await;
-        let changed = self.client.namespace.delegations.wait_until_applied().await;
-        committed.into_iter().map(|(_, committed)| committed).chain([changed]).collect()
+    pub fn write_back(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let committed = commit_each(self.client.open_files.dirty()).await;
+            let changed = self.client.namespace.delegations.wait_until_applied().await;
+            committed.into_iter().map(|(_, committed)| committed).chain([changed]).collect()
+        })
     }
 
     /// Returns whether any selected file that other clients can see, open or closed, has uncommitted writes.
@@ -169,8 +175,8 @@ impl Cluster {
 
     /// As [`Cluster::sync_names`], but leaves losses to the next sync. The commits of closed files are among these operations.
     /// Fails if their session expires meanwhile.
-    pub async fn wait_until_applied(&self) -> Result<()> {
-        self.client.namespace.delegations.wait_to_follow().await
+    pub fn wait_until_applied(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move { self.client.namespace.delegations.wait_to_follow().await })
     }
 
     /// Returns a handle to sync changes in delegated directories, with its own record of reported losses.
@@ -227,8 +233,8 @@ impl Cluster {
 
     /// Fails if the datanodes are known to have no space for `bytes` more bytes of a file. A caller that replaces the
     /// content of a file checks this first, because the old content does not come back.
-    pub async fn check_space(&self, bytes: u64) -> Result<()> {
-        file::check_disks(&self.client.channel.stats().await?, 0, bytes)
+    pub fn check_space(&self, bytes: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move { file::check_disks(&self.client.channel.stats().await?, 0, bytes) })
     }
 
     /// Returns the number of changes through this client that are visible to others. After a change, results
@@ -270,12 +276,18 @@ impl Cluster {
     }
 
     /// Applies a mutation exactly once, waiting through leader changes.
-    pub async fn mutate(&self, cred: &fs::Cred, op: fs::mutation::Op) -> Result<fs::outcome::Result> {
-        if let Some(outcome) = self.inherited_outcome(&op).await? {
-            return Ok(outcome);
-        }
-        self.admit(cred, Urgency::of_mutation(&op)).await;
-        self.client.namespace.mutate(cred, op).await
+    pub fn mutate<'a>(
+        &'a self,
+        cred: &'a fs::Cred,
+        op: fs::mutation::Op,
+    ) -> BoxFuture<'a, Result<fs::outcome::Result>> {
+        Box::pin(async move {
+            if let Some(outcome) = self.inherited_outcome(&op).await? {
+                return Ok(outcome);
+            }
+            self.admit(cred, Urgency::of_mutation(&op)).await;
+            self.client.namespace.mutate(cred, op).await
+        })
     }
 
     /// Waits until the user's limit allows a request.
@@ -300,13 +312,15 @@ impl Cluster {
     }
 
     /// Changes the membership of the namenode group.
-    pub async fn change_membership(
+    pub fn change_membership(
         &self,
         ask: control::MembershipRequest,
-    ) -> Result<control::MembershipReply> {
-        let ask = &ask;
-        let call = |mut stub: RpcClient| async move { stub.change_membership(ask.clone()).await };
-        self.client.channel.call_leader(call, |reply| (&reply.error, &reply.leader_address)).await
+    ) -> BoxFuture<'_, Result<control::MembershipReply>> {
+        Box::pin(async move {
+            let ask = &ask;
+            let call = |mut stub: RpcClient| async move { stub.change_membership(ask.clone()).await };
+            self.client.channel.call_leader(call, |reply| (&reply.error, &reply.leader_address)).await
+        })
     }
 
     /// Has the session of a client ended. Returns what that still waits for; `None`: there is no such session any more.
@@ -433,17 +447,19 @@ impl Cluster {
     /// Creates a file that shares all of the inode `source`, in one mutation: no byte is moved, and it
     /// appears whole or not at all. `TooLarge`: one mutation cannot do it; [`File::clone_range`] works in
     /// parts.
-    pub async fn clone_file(
-        &self,
-        cred: &fs::Cred,
+    pub fn clone_file<'a>(
+        &'a self,
+        cred: &'a fs::Cred,
         source: u64,
         ask: fs::CreateFile,
         mtime_ns: Option<i64>,
-    ) -> Result<fs::Attr> {
-        let truncates = ask.truncate;
-        let attr = self.client.clone_file(cred, source, ask, mtime_ns).await?;
-        self.update_open_file(&attr, truncates);
-        Ok(attr)
+    ) -> BoxFuture<'a, Result<fs::Attr>> {
+        Box::pin(async move {
+            let truncates = ask.truncate;
+            let attr = self.client.clone_file(cred, source, ask, mtime_ns).await?;
+            self.update_open_file(&attr, truncates);
+            Ok(attr)
+        })
     }
 
     /// Streams the bytes of a file in order, read ahead in parallel. Holes are read as zeros.

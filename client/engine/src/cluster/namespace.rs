@@ -7,6 +7,7 @@ use fs::answer::Result as Answered;
 use fs::mutation::Op as Mutate;
 use fs::outcome::Result as Outcome;
 use fs::query::Op as Ask;
+use futures::future::BoxFuture;
 
 use crate::Cluster;
 use crate::cluster::layout_pages::join_pages;
@@ -120,20 +121,22 @@ impl Cluster {
 
     /// Changes attributes, of a file that is open here after all earlier writes are committed. To change the
     /// size, [`crate::File::truncate`] is better.
-    pub async fn set_attr(&self, cred: &fs::Cred, ask: fs::SetAttr) -> Result<fs::Attr> {
-        let named = ask.at.as_ref().filter(|at| at.path.is_empty()).map(|at| at.inode);
-        if let Some(inode) = named.and_then(|inode| self.client().open_files.find(inode)) {
-            let is_here = ask.size.is_none()
-                && match ask.mtime_ns.is_some() || ask.mtime_now {
-                    // The old content must not be left with the time of the new one.
-                    true => inode.reserve_place(None),
-                    false => self.client().namespace.delegations.defers(inode.number()),
-                };
-            if !is_here {
-                return inode.set_attr(cred, ask).await;
+    pub fn set_attr<'a>(&'a self, cred: &'a fs::Cred, ask: fs::SetAttr) -> BoxFuture<'a, Result<fs::Attr>> {
+        Box::pin(async move {
+            let named = ask.at.as_ref().filter(|at| at.path.is_empty()).map(|at| at.inode);
+            if let Some(inode) = named.and_then(|inode| self.client().open_files.find(inode)) {
+                let is_here = ask.size.is_none()
+                    && match ask.mtime_ns.is_some() || ask.mtime_now {
+                        // The old content must not be left with the time of the new one.
+                        true => inode.reserve_place(None),
+                        false => self.client().namespace.delegations.defers(inode.number()),
+                    };
+                if !is_here {
+                    return inode.set_attr(cred, ask).await;
+                }
             }
-        }
-        attr_of(self.mutate(cred, Mutate::SetAttr(ask)).await?, "setattr")
+            attr_of(self.mutate(cred, Mutate::SetAttr(ask)).await?, "setattr")
+        })
     }
 
     /// Returns the value of an extended attribute.
@@ -170,31 +173,33 @@ impl Cluster {
 
     /// Returns the layout of the bytes `[offset, offset + length)` of a file, all pages joined. All are of one version:
     /// fails with `Unavailable` if the file keeps changing between them.
-    pub async fn layout(
-        &self,
-        cred: &fs::Cred,
+    pub fn layout<'a>(
+        &'a self,
+        cred: &'a fs::Cred,
         at: fs::NodeRef,
         follow: bool,
         offset: u64,
         length: u64,
-    ) -> Result<fs::Layout> {
-        let end = offset.saturating_add(length);
-        let page = |from: u64| {
-            let ask = fs::GetLayout {
-                at: Some(at.clone()),
-                follow,
-                offset: from,
-                length: end - from,
-                limit: MAX_LAYOUT_PAGE,
+    ) -> BoxFuture<'a, Result<fs::Layout>> {
+        Box::pin(async move {
+            let end = offset.saturating_add(length);
+            let page = |from: u64| {
+                let ask = fs::GetLayout {
+                    at: Some(at.clone()),
+                    follow,
+                    offset: from,
+                    length: end - from,
+                    limit: MAX_LAYOUT_PAGE,
+                };
+                async move { extract!(self.query(cred, Ask::Layout(ask)).await?, Answered::Layout, "layout") }
             };
-            async move { extract!(self.query(cred, Ask::Layout(ask)).await?, Answered::Layout, "layout") }
-        };
-        join_pages(offset, end, page).await
+            join_pages(offset, end, page).await
+        })
     }
 
     /// Returns whether the cluster has reached a feature level of `cairn_proto::limits`.
-    pub async fn has_feature_level(&self, level: u32) -> bool {
-        self.client().channel.supports_now(level).await
+    pub fn has_feature_level(&self, level: u32) -> BoxFuture<'_, bool> {
+        Box::pin(async move { self.client().channel.supports_now(level).await })
     }
 
     /// Returns the cluster's capacity and totals.
@@ -203,9 +208,11 @@ impl Cluster {
     }
 
     /// Returns the cluster's capacity and totals, and the quotas that apply to an inode.
-    pub async fn fs_stats_at(&self, inode: u64) -> Result<fs::FsStats> {
-        let ask = Ask::StatFs(fs::StatFs { inode, check: None });
-        extract!(self.query(&fs::Cred::root(), ask).await?, Answered::Fs, "statfs")
+    pub fn fs_stats_at(&self, inode: u64) -> BoxFuture<'_, Result<fs::FsStats>> {
+        Box::pin(async move {
+            let ask = Ask::StatFs(fs::StatFs { inode, check: None });
+            extract!(self.query(&fs::Cred::root(), ask).await?, Answered::Fs, "statfs")
+        })
     }
 
     /// Returns what has happened to the cluster since the event `after`, the oldest first; 0: all that is known.
@@ -427,14 +434,14 @@ impl Cluster {
     }
 
     /// Keeps a file open for this session, so that it outlives the removal of its last name.
-    pub async fn open_inode(&self, cred: &fs::Cred, inode: u64) -> Result<()> {
-        self.mutate(cred, Mutate::Open(fs::OpenInode { inode })).await.map(drop)
+    pub fn open_inode<'a>(&'a self, cred: &'a fs::Cred, inode: u64) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move { self.mutate(cred, Mutate::Open(fs::OpenInode { inode })).await.map(drop) })
     }
 
     /// As [`Cluster::open_inode`], for a file that other clients can see, without a log entry. Returns the layout
     /// of its beginning; `None`: the file has to be opened by [`Cluster::open_inode`].
-    pub async fn open_file(&self, inode: u64) -> Result<Option<fs::Layout>> {
-        self.client.open_by_query(inode).await
+    pub fn open_file(&self, inode: u64) -> BoxFuture<'_, Result<Option<fs::Layout>>> {
+        Box::pin(async move { self.client.open_by_query(inode).await })
     }
 
     /// Closes files that [`Cluster::open_file`] has opened, each as often as `inodes` names it.

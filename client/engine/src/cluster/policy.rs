@@ -4,6 +4,7 @@ use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::policy::Policy;
 use cairn_proto::protection::Protection;
 use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 
 use super::namespace::attr_of;
 use crate::Cluster;
@@ -49,38 +50,48 @@ impl Cluster {
 
     /// Gives a copy the policy of its original, also if this cluster lacks the storage classes. Below feature level 12 it
     /// gets only the protection.
-    pub async fn copy_storage_policy(
-        &self,
-        cred: &fs::Cred,
+    pub fn copy_storage_policy<'a>(
+        &'a self,
+        cred: &'a fs::Cred,
         at: fs::NodeRef,
         mut policy: Policy,
-    ) -> Result<fs::Attr> {
-        // A failed query must not pass for an old cluster.
-        if policy.tiering().is_some()
-            && !self.client().channel.supports(LEVEL_0_4)
-            && self.fs_stats().await?.feature_level < LEVEL_0_4
-        {
-            policy = policy.tier.protection.into();
-        }
-        self.change_policy(cred, fs::SetReplication { is_copied: true, ..request(at, policy) }).await
+    ) -> BoxFuture<'a, Result<fs::Attr>> {
+        Box::pin(async move {
+            // A failed query must not pass for an old cluster.
+            if policy.tiering().is_some()
+                && !self.client().channel.supports(LEVEL_0_4)
+                && self.fs_stats().await?.feature_level < LEVEL_0_4
+            {
+                policy = policy.tier.protection.into();
+            }
+            self.change_policy(cred, fs::SetReplication { is_copied: true, ..request(at, policy) }).await
+        })
     }
 
-    async fn change_policy(&self, cred: &fs::Cred, ask: fs::SetReplication) -> Result<fs::Attr> {
-        let outcome = self.mutate(cred, fs::mutation::Op::SetReplication(ask)).await;
-        self.client().policies.forget();
-        attr_of(outcome?, "set policy")
+    fn change_policy<'a>(
+        &'a self,
+        cred: &'a fs::Cred,
+        ask: fs::SetReplication,
+    ) -> BoxFuture<'a, Result<fs::Attr>> {
+        Box::pin(async move {
+            let outcome = self.mutate(cred, fs::mutation::Op::SetReplication(ask)).await;
+            self.client().policies.forget();
+            attr_of(outcome?, "set policy")
+        })
     }
 
     /// Fails if [`Cluster::set_storage_policy`] would refuse the policy. A create takes any storage class.
-    pub async fn check_storage_policy(&self, policy: Policy) -> Result<()> {
-        self.check_supported(policy).await?;
-        if policy.tiering().is_none() {
-            return Ok(());
-        }
+    pub fn check_storage_policy(&self, policy: Policy) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.check_supported(policy).await?;
+            if policy.tiering().is_none() {
+                return Ok(());
+            }
 
-        let (replication, coding, tiering) = policy.to_fields();
-        let ask = fs::StatFs { inode: 0, check: Some(fs::PolicyCheck { replication, coding, tiering }) };
-        self.query(&fs::Cred::root(), fs::query::Op::StatFs(ask)).await.map(drop)
+            let (replication, coding, tiering) = policy.to_fields();
+            let ask = fs::StatFs { inode: 0, check: Some(fs::PolicyCheck { replication, coding, tiering }) };
+            self.query(&fs::Cred::root(), fs::query::Op::StatFs(ask)).await.map(drop)
+        })
     }
 
     async fn check_supported(&self, policy: Policy) -> Result<()> {

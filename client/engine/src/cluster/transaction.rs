@@ -5,6 +5,7 @@ use cairn_proto::limits::TRANSACTIONS;
 use cairn_proto::{ErrorCode, Result, fs};
 use fs::answer::Result as Answered;
 use fs::mutation::Op;
+use futures::future::BoxFuture;
 
 use crate::Cluster;
 use crate::types::messages::{extract, malformed};
@@ -17,31 +18,35 @@ impl Cluster {
 
     /// Applies mutations in order if every expectation holds: all of them, or none. Returns their outcomes. A file that is
     /// written through this client has to be flushed before.
-    pub async fn transact(
-        &self,
-        cred: &fs::Cred,
+    pub fn transact<'a>(
+        &'a self,
+        cred: &'a fs::Cred,
         expected: Vec<fs::ExpectedInode>,
         ops: Vec<Op>,
-    ) -> Result<Vec<fs::outcome::Result>> {
-        let mutations = ops.into_iter().map(|op| fs::Mutation { op: Some(op) }).collect();
-        let done = self.mutate(cred, Op::Transaction(fs::Transaction { expected, mutations })).await?;
-        let done = extract!(done, fs::outcome::Result::Transaction, "a transaction")?;
-        done.outcomes
-            .into_iter()
-            .map(|outcome| outcome.result.map_or_else(|| malformed("a transaction"), Ok))
-            .collect()
+    ) -> BoxFuture<'a, Result<Vec<fs::outcome::Result>>> {
+        Box::pin(async move {
+            let mutations = ops.into_iter().map(|op| fs::Mutation { op: Some(op) }).collect();
+            let done = self.mutate(cred, Op::Transaction(fs::Transaction { expected, mutations })).await?;
+            let done = extract!(done, fs::outcome::Result::Transaction, "a transaction")?;
+            done.outcomes
+                .into_iter()
+                .map(|outcome| outcome.result.map_or_else(|| malformed("a transaction"), Ok))
+                .collect()
+        })
     }
 
     /// Stores the content of a small file (at most 8 MiB), and returns the mutation that creates the file with it, for a
     /// transaction.
-    pub async fn store_small(
+    pub fn store_small(
         &self,
         ask: fs::CreateFile,
         content: Bytes,
         mtime_ns: Option<i64>,
-    ) -> Result<Op> {
-        let (file, _) = self.client().store_small(&fs::Cred::root(), ask, content, mtime_ns).await?;
-        Ok(Op::Commit(fs::CommitExtents { files: vec![file] }))
+    ) -> BoxFuture<'_, Result<Op>> {
+        Box::pin(async move {
+            let (file, _) = self.client().store_small(&fs::Cred::root(), ask, content, mtime_ns).await?;
+            Ok(Op::Commit(fs::CommitExtents { files: vec![file] }))
+        })
     }
 
     /// As [`Cluster::access`], with the value of an extended attribute, if the user may read it.

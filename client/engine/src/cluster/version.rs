@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use cairn_proto::fs::{Attr, Cred};
 use cairn_proto::{ErrorCode, Result, snapshot};
+use futures::future::BoxFuture;
 
 use crate::Cluster;
 use crate::types::messages::by_number;
@@ -45,28 +46,34 @@ pub fn is_intact(then: &Attr, now: &Attr) -> bool {
 
 impl Cluster {
     /// Returns why the content with these attributes may be no version. Only a marked file costs requests.
-    pub async fn check_version(&self, cred: &Cred, file: &Attr) -> Result<Option<Mixed>> {
-        if !file.in_rewrite {
-            return Ok(None);
-        }
-        let (inode, mixed) = match snapshot::parts(file.inode) {
-            Some((_, inode)) => (inode, Mixed::InSnapshot),
-            None => (file.inode, Mixed::InOverwrite),
-        };
-        // The content is a version after all if the overwrite, or its session, has ended without a further change.
-        let mut waits = WAITS_MS.into_iter();
-        loop {
-            let now = match self.stat(cred, by_number(inode), false).await {
-                Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Stale) => break,
-                now => now?,
-            };
-            match waits.next() {
-                _ if (now.overwrites, now.size) != (file.overwrites, file.size) => break,
-                _ if !now.in_rewrite => return Ok(None),
-                Some(wait_ms) => tokio::time::sleep(Duration::from_millis(wait_ms)).await,
-                None => break,
+    pub fn check_version<'a>(
+        &'a self,
+        cred: &'a Cred,
+        file: &'a Attr,
+    ) -> BoxFuture<'a, Result<Option<Mixed>>> {
+        Box::pin(async move {
+            if !file.in_rewrite {
+                return Ok(None);
             }
-        }
-        Ok(Some(mixed))
+            let (inode, mixed) = match snapshot::parts(file.inode) {
+                Some((_, inode)) => (inode, Mixed::InSnapshot),
+                None => (file.inode, Mixed::InOverwrite),
+            };
+            // The content is a version after all if the overwrite, or its session, has ended without a further change.
+            let mut waits = WAITS_MS.into_iter();
+            loop {
+                let now = match self.stat(cred, by_number(inode), false).await {
+                    Err(error) if matches!(error.code, ErrorCode::NotFound | ErrorCode::Stale) => break,
+                    now => now?,
+                };
+                match waits.next() {
+                    _ if (now.overwrites, now.size) != (file.overwrites, file.size) => break,
+                    _ if !now.in_rewrite => return Ok(None),
+                    Some(wait_ms) => tokio::time::sleep(Duration::from_millis(wait_ms)).await,
+                    None => break,
+                }
+            }
+            Ok(Some(mixed))
+        })
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use cairn_host::Env;
 use cairn_proto::control::{GetLeaderReply, GetLeaderRequest};
 use cairn_proto::{Cause, Error, ErrorCode, Result};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::connection::channel::{Namenodes, transport_error};
@@ -27,30 +28,32 @@ pub struct Probe {
 
 impl Probe {
     /// Probes the namenode at `address` from this machine, at most for `timeout`.
-    pub async fn of(address: &str, machine: &Env, timeout: Duration) -> Result<Probe> {
-        let late = || {
-            ErrorCode::Timeout
-                .because(format!("namenode {address} does not answer"))
-                .caused_by(Cause::NoAnswer)
-        };
-        let mut best = None;
-        let attempts = async {
-            // If the peer's refusal arrives before the first request is sent, the HTTP/2 library only says "connection closed".
-            for _ in 1..MAX_ATTEMPTS {
-                match query(address, machine, &mut best).await {
-                    Err(error) if error.cause == Some(Cause::Connection) => {}
-                    explained => return explained,
+    pub fn of<'a>(address: &'a str, machine: &'a Env, timeout: Duration) -> BoxFuture<'a, Result<Probe>> {
+        Box::pin(async move {
+            let late = || {
+                ErrorCode::Timeout
+                    .because(format!("namenode {address} does not answer"))
+                    .caused_by(Cause::NoAnswer)
+            };
+            let mut best = None;
+            let attempts = async {
+                // If the peer's refusal arrives before the first request is sent, the HTTP/2 library only says "connection closed".
+                for _ in 1..MAX_ATTEMPTS {
+                    match query(address, machine, &mut best).await {
+                        Err(error) if error.cause == Some(Cause::Connection) => {}
+                        explained => return explained,
+                    }
                 }
-            }
-            query(address, machine, &mut best).await
-        };
-        let ended = tokio::time::timeout(timeout, attempts).await;
+                query(address, machine, &mut best).await
+            };
+            let ended = tokio::time::timeout(timeout, attempts).await;
 
-        // A distant namenode may have had the time for one answer only.
-        if let Ok(Err(error)) = ended {
-            return Err(error);
-        }
-        best.ok_or_else(late)
+            // A distant namenode may have had the time for one answer only.
+            if let Ok(Err(error)) = ended {
+                return Err(error);
+            }
+            best.ok_or_else(late)
+        })
     }
 }
 

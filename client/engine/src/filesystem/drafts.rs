@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 use rustix::process::{Pid, test_kill_process};
 
 use super::{if_exists, is_draft_name};
@@ -90,33 +91,35 @@ impl Cluster {
             changed => return changed,
         };
         // A repeated request or call must not take these removals for the change.
-        match Box::pin(Request::scope(None, repeated_call::scope(None, self.remove_drafts(cred, at)))).await {
+        match Request::scope(None, repeated_call::scope(None, self.remove_drafts(cred, at))).await {
             Ok(()) => change().await,
             Err(_) => Err(refusal),
         }
     }
 
-    async fn remove_drafts(&self, cred: &fs::Cred, at: &fs::NodeRef) -> Result<()> {
-        let (inode, mut names) = (self.stat(cred, at.clone(), false).await?.inode, Vec::<Bytes>::new());
-        loop {
-            let page = self
-                .list(cred, by_number(inode), names.last().cloned().unwrap_or_default(), PAGE_ENTRIES)
-                .await?;
-            for entry in &page.entries {
-                if !is_draft(entry)
-                    || self.writer_of_draft(entry.attr.unwrap_or_default().inode).await == Writer::Live
-                {
-                    return Err(ErrorCode::NotEmpty.into());
+    fn remove_drafts<'a>(&'a self, cred: &'a fs::Cred, at: &'a fs::NodeRef) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let (inode, mut names) = (self.stat(cred, at.clone(), false).await?.inode, Vec::<Bytes>::new());
+            loop {
+                let page = self
+                    .list(cred, by_number(inode), names.last().cloned().unwrap_or_default(), PAGE_ENTRIES)
+                    .await?;
+                for entry in &page.entries {
+                    if !is_draft(entry)
+                        || self.writer_of_draft(entry.attr.unwrap_or_default().inode).await == Writer::Live
+                    {
+                        return Err(ErrorCode::NotEmpty.into());
+                    }
+                    names.push(entry.name.clone());
                 }
-                names.push(entry.name.clone());
+                if page.end || page.entries.is_empty() {
+                    break;
+                }
             }
-            if page.end || page.entries.is_empty() {
-                break;
+            for path in names {
+                if_exists(self.unlink_for_good(cred, fs::NodeRef { inode, path }).await)?;
             }
-        }
-        for path in names {
-            if_exists(self.unlink_for_good(cred, fs::NodeRef { inode, path }).await)?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }

@@ -29,6 +29,7 @@ use bytes::Bytes;
 pub use cairn_proto::acl::{Entries as AclEntries, Scope as AclScope, Tag as AclTag};
 use cairn_proto::{ErrorCode, Result, fs};
 use futures::TryStreamExt;
+use futures::future::BoxFuture;
 
 pub use self::attributes::Access;
 pub use self::file::File;
@@ -129,8 +130,8 @@ impl FileSystem {
         self.stat(&at.into(), false).await
     }
 
-    async fn stat(&self, at: &Location, follow: bool) -> Result<Metadata> {
-        Ok(Metadata::from(&self.cluster.stat(&self.cred, at.node()?, follow).await?))
+    fn stat<'a>(&'a self, at: &'a Location, follow: bool) -> BoxFuture<'a, Result<Metadata>> {
+        Box::pin(async move { Ok(Metadata::from(&self.cluster.stat(&self.cred, at.node()?, follow).await?)) })
     }
 
     /// Returns whether a path leads to something, through symbolic links.
@@ -154,46 +155,48 @@ impl FileSystem {
         self.resolve(path.as_ref(), false).await
     }
 
-    async fn resolve(&self, path: &Path, must_exist: bool) -> Result<PathBuf> {
-        if path.as_os_str().is_empty() {
-            return Err(location::empty_path());
-        }
-        let reversed = |path: &Path| -> Vec<OsString> {
-            path.components().rev().map(|name| name.as_os_str().to_owned()).collect()
-        };
-        let (mut real, mut rest, mut links) = (PathBuf::from("/"), reversed(path), 0);
-        let subdir = self.cluster.client.subdir();
-        while let Some(name) = rest.pop() {
-            match Path::new(&name).components().next() {
-                Some(Component::ParentDir) => _ = real.pop(),
-                Some(Component::RootDir) => real = PathBuf::from("/"),
-                Some(Component::Normal(name)) => {
-                    let next = real.join(name);
-                    // The leader lets a confined client pass these directories, unless they are links, but not examine them.
-                    if subdir
-                        .as_ref()
-                        .and_then(|own| own.parent())
-                        .is_some_and(|above| above.starts_with(&next))
-                    {
-                        real = next;
-                        continue;
-                    }
-                    let found = self.symlink_metadata(&next).await;
-                    let found = if must_exist { Some(found?) } else { if_exists(found)? };
-                    if !found.is_some_and(|found| found.is_symlink()) {
-                        real = next;
-                        continue;
-                    }
-                    links += 1;
-                    if links > MAX_LINKS {
-                        return Err(ErrorCode::Loop.because(path.display().to_string()));
-                    }
-                    rest.extend(reversed(&self.read_link(&next).await?));
-                }
-                _ => {}
+    fn resolve<'a>(&'a self, path: &'a Path, must_exist: bool) -> BoxFuture<'a, Result<PathBuf>> {
+        Box::pin(async move {
+            if path.as_os_str().is_empty() {
+                return Err(location::empty_path());
             }
-        }
-        Ok(real)
+            let reversed = |path: &Path| -> Vec<OsString> {
+                path.components().rev().map(|name| name.as_os_str().to_owned()).collect()
+            };
+            let (mut real, mut rest, mut links) = (PathBuf::from("/"), reversed(path), 0);
+            let subdir = self.cluster.client.subdir();
+            while let Some(name) = rest.pop() {
+                match Path::new(&name).components().next() {
+                    Some(Component::ParentDir) => _ = real.pop(),
+                    Some(Component::RootDir) => real = PathBuf::from("/"),
+                    Some(Component::Normal(name)) => {
+                        let next = real.join(name);
+                        // The leader lets a confined client pass these directories, unless they are links, but not examine them.
+                        if subdir
+                            .as_ref()
+                            .and_then(|own| own.parent())
+                            .is_some_and(|above| above.starts_with(&next))
+                        {
+                            real = next;
+                            continue;
+                        }
+                        let found = self.symlink_metadata(&next).await;
+                        let found = if must_exist { Some(found?) } else { if_exists(found)? };
+                        if !found.is_some_and(|found| found.is_symlink()) {
+                            real = next;
+                            continue;
+                        }
+                        links += 1;
+                        if links > MAX_LINKS {
+                            return Err(ErrorCode::Loop.because(path.display().to_string()));
+                        }
+                        rest.extend(reversed(&self.read_link(&next).await?));
+                    }
+                    _ => {}
+                }
+            }
+            Ok(real)
+        })
     }
 
     /// Opens a file for reading.
@@ -274,12 +277,16 @@ impl FileSystem {
         self.rename_as(from.into(), to.into(), fs::RenameMode::NoReplace).await
     }
 
-    async fn rename_as(&self, from: Location, to: Location, mode: fs::RenameMode) -> Result<()> {
-        if (from.names_directory() || to.names_directory()) && !self.symlink_metadata(&from).await?.is_dir() {
-            return Err(ErrorCode::NotDirectory.because(from.to_string()));
-        }
-        let ask = fs::Rename { from: Some(from.node()?), to: Some(to.node()?), mode: mode.into() };
-        self.cluster.rename(&self.cred, ask).await
+    fn rename_as(&self, from: Location, to: Location, mode: fs::RenameMode) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if (from.names_directory() || to.names_directory())
+                && !self.symlink_metadata(&from).await?.is_dir()
+            {
+                return Err(ErrorCode::NotDirectory.because(from.to_string()));
+            }
+            let ask = fs::Rename { from: Some(from.node()?), to: Some(to.node()?), mode: mode.into() };
+            self.cluster.rename(&self.cred, ask).await
+        })
     }
 
     /// Removes a name that is not a directory. It does not go to the trash.

@@ -4,6 +4,7 @@ use cairn_proto::policy::Policy;
 use cairn_proto::protection::Protection;
 use cairn_proto::snapshot::is_inside;
 use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 
 use super::{Access, File, FileSystem, FileType, Location, Metadata};
 use crate::Handle;
@@ -135,51 +136,60 @@ impl OpenOptions {
         }
     }
 
-    async fn create_handle(
-        &self,
-        files: &FileSystem,
-        at: &Location,
+    fn create_handle<'a>(
+        &'a self,
+        files: &'a FileSystem,
+        at: &'a Location,
         wanted: Access,
-    ) -> Result<(Handle, bool)> {
-        let (replication, coding, tiering) = match self.policy {
-            NewPolicy::Protection(protection) => {
-                let (replication, coding) = protection.numbers();
-                (replication, coding, None)
-            }
-            NewPolicy::Chosen(policy) => {
-                Box::pin(files.cluster.check_storage_policy(policy)).await?;
-                policy.to_fields()
-            }
-            NewPolicy::Copied(policy) => policy.to_fields(),
-        };
+    ) -> BoxFuture<'a, Result<(Handle, bool)>> {
+        Box::pin(async move {
+            let (replication, coding, tiering) = match self.policy {
+                NewPolicy::Protection(protection) => {
+                    let (replication, coding) = protection.numbers();
+                    (replication, coding, None)
+                }
+                NewPolicy::Chosen(policy) => {
+                    files.cluster.check_storage_policy(policy).await?;
+                    policy.to_fields()
+                }
+                NewPolicy::Copied(policy) => policy.to_fields(),
+            };
 
-        let ask = fs::CreateFile {
-            exclusive: self.create_new,
-            replication,
-            coding,
-            tiering,
-            ..files.new_file(at, self.mode)?
-        };
-        let (handle, existed) = files.cluster.create_handle(&files.cred, ask).await?;
-        if existed {
-            self.check(at, &files.access(&Metadata::from(&handle.attr()), wanted).await?)?;
-        }
-        Ok((handle, existed))
+            let ask = fs::CreateFile {
+                exclusive: self.create_new,
+                replication,
+                coding,
+                tiering,
+                ..files.new_file(at, self.mode)?
+            };
+            let (handle, existed) = files.cluster.create_handle(&files.cred, ask).await?;
+            if existed {
+                self.check(at, &files.access(&Metadata::from(&handle.attr()), wanted).await?)?;
+            }
+            Ok((handle, existed))
+        })
     }
 
-    async fn open_handle(&self, files: &FileSystem, at: &Location, wanted: Access) -> Result<Handle> {
-        let mut deleted = None;
-        loop {
-            let found = files.access(at, wanted).await?;
-            self.check(at, &found)?;
-            match files.cluster.open_handle(found.number).await {
-                // Another file may have taken the name meanwhile.
-                Err(error) if error.code == ErrorCode::Stale && deleted != Some(found.number) => {
-                    deleted = Some(found.number);
+    fn open_handle<'a>(
+        &'a self,
+        files: &'a FileSystem,
+        at: &'a Location,
+        wanted: Access,
+    ) -> BoxFuture<'a, Result<Handle>> {
+        Box::pin(async move {
+            let mut deleted = None;
+            loop {
+                let found = files.access(at, wanted).await?;
+                self.check(at, &found)?;
+                match files.cluster.open_handle(found.number).await {
+                    // Another file may have taken the name meanwhile.
+                    Err(error) if error.code == ErrorCode::Stale && deleted != Some(found.number) => {
+                        deleted = Some(found.number);
+                    }
+                    opened => return opened,
                 }
-                opened => return opened,
             }
-        }
+        })
     }
 
     fn check(&self, at: &Location, found: &Metadata) -> Result<()> {

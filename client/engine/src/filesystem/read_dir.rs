@@ -10,6 +10,7 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt};
 use tokio::task::JoinHandle;
 
@@ -100,17 +101,19 @@ impl FileSystem {
     }
 
     /// Returns a page of a directory. A copy relies on its sizes, so these include the tails of files.
-    async fn page(&self, at: fs::NodeRef, after: Bytes) -> Result<fs::Listing> {
-        let mut page = self.cluster.list(&self.cred, at, after, PAGE).await?;
-        for attr in
-            page.entries.iter_mut().filter_map(|entry| entry.attr.as_mut()).filter(|attr| attr.has_tail)
-        {
-            match self.cluster.stat(&self.cred, by_number(attr.inode), false).await {
-                Err(error) if error.code == ErrorCode::Stale => {}
-                current => *attr = current?,
+    fn page(&self, at: fs::NodeRef, after: Bytes) -> BoxFuture<'_, Result<fs::Listing>> {
+        Box::pin(async move {
+            let mut page = self.cluster.list(&self.cred, at, after, PAGE).await?;
+            for attr in
+                page.entries.iter_mut().filter_map(|entry| entry.attr.as_mut()).filter(|attr| attr.has_tail)
+            {
+                match self.cluster.stat(&self.cred, by_number(attr.inode), false).await {
+                    Err(error) if error.code == ErrorCode::Stale => {}
+                    current => *attr = current?,
+                }
             }
-        }
-        Ok(page)
+            Ok(page)
+        })
     }
 }
 

@@ -13,6 +13,7 @@ use cairn_proto::fs::{self, RemovalMode};
 use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Error, ErrorCode, Result};
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 
 use super::{DirEntry, FileSystem, Location, Metadata, User};
@@ -166,10 +167,12 @@ impl FileSystem {
         }
     }
 
-    async fn check_in_steps(&self, at: &Location) -> Result<u64, RemoveError> {
-        let mut first = None;
-        let inode = self.take_steps(at, RemovalMode::Check, |kept| first = Some(kept)).await;
-        first.map_or(inode.map_err(|error| RemoveError { path: at.path().into(), error }), Err)
+    fn check_in_steps<'a>(&'a self, at: &'a Location) -> BoxFuture<'a, Result<u64, RemoveError>> {
+        Box::pin(async move {
+            let mut first = None;
+            let inode = self.take_steps(at, RemovalMode::Check, |kept| first = Some(kept)).await;
+            first.map_or(inode.map_err(|error| RemoveError { path: at.path().into(), error }), Err)
+        })
     }
 
     async fn remove_by_walk(&self, at: &Location, mut report: impl FnMut(RemoveError)) -> Result<()> {
@@ -215,69 +218,75 @@ impl FileSystem {
         }
     }
 
-    async fn check_by_walk(&self, at: &Location) -> Result<(), RemoveError> {
-        let mut walk = self.walk(at).await.map_err(|error| RemoveError { path: at.path().into(), error })?;
-        let (uid, mut way) = (self.cred.uid, Vec::<Metadata>::new());
-        while let Some(entry) =
-            walk.next_entry().await.map_err(|error| RemoveError { path: error.path, error: error.error })?
-        {
-            let (found, refused) =
-                (entry.metadata(), |error| RemoveError { path: entry.path().into(), error });
-            way.truncate(entry.depth());
-            if way
-                .last()
-                .is_some_and(|above| above.mode & STICKY != 0 && ![0, above.uid, found.uid].contains(&uid))
+    fn check_by_walk<'a>(&'a self, at: &'a Location) -> BoxFuture<'a, Result<(), RemoveError>> {
+        Box::pin(async move {
+            let mut walk =
+                self.walk(at).await.map_err(|error| RemoveError { path: at.path().into(), error })?;
+            let (uid, mut way) = (self.cred.uid, Vec::<Metadata>::new());
+            while let Some(entry) = walk
+                .next_entry()
+                .await
+                .map_err(|error| RemoveError { path: error.path, error: error.error })?
             {
-                return Err(refused(ErrorCode::NotPermitted.because("the directory is sticky")));
-            }
-            if !found.is_dir() {
-                continue;
-            }
-            way.push(*found);
-            let node = by_number(found.number);
-            let (usage, snapshots, access) = tokio::join!(
-                self.cluster.usage(&self.cred, node.clone()),
-                self.cluster.snapshots(&self.cred, Some(node.clone())),
-                self.cluster.access(&self.cred, node.clone(), false, 7),
-            );
-            if usage.is_ok_and(|usage| usage.tree.is_some_and(|tree| tree.names == 0)) {
-                walk.prune();
-            } else {
-                access.map_err(refused)?;
-            }
-            if snapshots.is_ok_and(|snapshots| !snapshots.is_empty()) {
-                return Err(refused(ErrorCode::Busy.because("it has snapshots")));
-            }
-        }
-        Ok(())
-    }
-
-    async fn delete_by_walk(&self, at: &Location, is_recursive: bool) -> Result<()> {
-        let is_dir = self.symlink_metadata(at).await?.is_dir();
-        if is_dir {
-            match self.remove_dir(at).await {
-                Err(error) if error.code == ErrorCode::NotEmpty && is_recursive => {}
-                removed => return removed,
-            }
-            self.check_by_walk(at).await.map_err(|kept| kept.error)?;
-        }
-        let moved = match is_dir {
-            true => self.cluster.discard(&self.cred, at.node()?).await,
-            false => self.cluster.discard_file(&self.cred, at.node()?).await,
-        };
-        match moved.as_ref().map_err(|error| error.code) {
-            // The trash is off, has it already, or has no room.
-            Err(ErrorCode::NotSupported | ErrorCode::Invalid | ErrorCode::QuotaExceeded) if is_dir => {
-                match self.hide(at).await {
-                    Err(error) if CANNOT_HIDE.contains(&error.code) => self.remove_dir_all(at).await,
-                    hidden => hidden,
+                let (found, refused) =
+                    (entry.metadata(), |error| RemoveError { path: entry.path().into(), error });
+                way.truncate(entry.depth());
+                if way.last().is_some_and(|above| {
+                    above.mode & STICKY != 0 && ![0, above.uid, found.uid].contains(&uid)
+                }) {
+                    return Err(refused(ErrorCode::NotPermitted.because("the directory is sticky")));
+                }
+                if !found.is_dir() {
+                    continue;
+                }
+                way.push(*found);
+                let node = by_number(found.number);
+                let (usage, snapshots, access) = tokio::join!(
+                    self.cluster.usage(&self.cred, node.clone()),
+                    self.cluster.snapshots(&self.cred, Some(node.clone())),
+                    self.cluster.access(&self.cred, node.clone(), false, 7),
+                );
+                if usage.is_ok_and(|usage| usage.tree.is_some_and(|tree| tree.names == 0)) {
+                    walk.prune();
+                } else {
+                    access.map_err(refused)?;
+                }
+                if snapshots.is_ok_and(|snapshots| !snapshots.is_empty()) {
+                    return Err(refused(ErrorCode::Busy.because("it has snapshots")));
                 }
             }
-            Err(ErrorCode::NotSupported | ErrorCode::Invalid | ErrorCode::QuotaExceeded) => {
-                self.remove_file(at).await
+            Ok(())
+        })
+    }
+
+    fn delete_by_walk<'a>(&'a self, at: &'a Location, is_recursive: bool) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let is_dir = self.symlink_metadata(at).await?.is_dir();
+            if is_dir {
+                match self.remove_dir(at).await {
+                    Err(error) if error.code == ErrorCode::NotEmpty && is_recursive => {}
+                    removed => return removed,
+                }
+                self.check_by_walk(at).await.map_err(|kept| kept.error)?;
             }
-            _ => moved.map(drop),
-        }
+            let moved = match is_dir {
+                true => self.cluster.discard(&self.cred, at.node()?).await,
+                false => self.cluster.discard_file(&self.cred, at.node()?).await,
+            };
+            match moved.as_ref().map_err(|error| error.code) {
+                // The trash is off, has it already, or has no room.
+                Err(ErrorCode::NotSupported | ErrorCode::Invalid | ErrorCode::QuotaExceeded) if is_dir => {
+                    match self.hide(at).await {
+                        Err(error) if CANNOT_HIDE.contains(&error.code) => self.remove_dir_all(at).await,
+                        hidden => hidden,
+                    }
+                }
+                Err(ErrorCode::NotSupported | ErrorCode::Invalid | ErrorCode::QuotaExceeded) => {
+                    self.remove_file(at).await
+                }
+                _ => moved.map(drop),
+            }
+        })
     }
 
     /// Moves a tree out of sight, and removes it in the background. The leader frees what a crash leaves there, once it has

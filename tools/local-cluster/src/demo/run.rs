@@ -14,6 +14,7 @@ use cairn_cli::signals::Signals;
 use cairn_transfer::{Copier, DEFAULT_JOBS, Options, Side, content};
 use clap::Args;
 use futures::StreamExt;
+use futures::future::BoxFuture;
 
 use super::demo_cluster::{Console, DemoCluster, target};
 use super::failover::{FailedOver, kill_leader};
@@ -79,18 +80,20 @@ struct Figures {
 }
 
 /// Runs the demo. Whatever happens, its processes are stopped and its files deleted, unless `keep` is set.
-pub async fn run(args: Demo) -> Result<u8> {
-    let mut signals = Signals::listen()?;
-    // `run_demo` owns the cluster: dropping its future stops and deletes it.
-    tokio::select! {
-        result = run_demo(args) => result,
-        code = signals.recv() => {
-            if code == exit::INTERRUPTED {
-                exit::print_stderr("\ncairn: demo: interrupted; cleaning up");
+pub fn run(args: Demo) -> BoxFuture<'static, Result<u8>> {
+    Box::pin(async move {
+        let mut signals = Signals::listen()?;
+        // `run_demo` owns the cluster: dropping its future stops and deletes it.
+        tokio::select! {
+            result = run_demo(args) => result,
+            code = signals.recv() => {
+                if code == exit::INTERRUPTED {
+                    exit::print_stderr("\ncairn: demo: interrupted; cleaning up");
+                }
+                Ok(exit::INTERRUPTED)
             }
-            Ok(exit::INTERRUPTED)
         }
-    }
+    })
 }
 
 async fn run_demo(args: Demo) -> Result<u8> {

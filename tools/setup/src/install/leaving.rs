@@ -22,6 +22,7 @@ use cairn_ops::health::{is_drained, repair_obstacle};
 use cairn_proto::control::{ForgetDatanodeRequest, SetDatanodeRequest};
 use cairn_proto::fs::{AdminState, ClusterStatus, DatanodeInfo, Liveness};
 use clap::Args;
+use futures::future::BoxFuture;
 
 use super::files::Existing;
 use super::membership;
@@ -56,41 +57,46 @@ struct Machine {
 }
 
 /// Moves this machine's data to the others, ends its roles, and deletes its keys.
-pub async fn leave(connection: Connection, args: Leave) -> Result<u8> {
-    let machine = Machine::find(&connection, args.dir)?;
-    let places = &machine.places;
-    let _lock = places.lock()?;
-    machine.require_unmounted().await?;
-    let connection =
-        Connection { config: Some(places.config.clone()), tls: Some(places.user()), ..connection };
-    match (client::connect("leave", &connection, args.force.then_some(FORCE_TIMEOUT)).await, args.force) {
-        (Ok(cluster), false) => {
-            machine.withdraw(&cluster).await?;
-            machine.revoke(&connection).await;
+pub fn leave(connection: Connection, args: Leave) -> BoxFuture<'static, Result<u8>> {
+    Box::pin(async move {
+        let machine = Machine::find(&connection, args.dir)?;
+        let places = &machine.places;
+        let _lock = places.lock()?;
+        machine.require_unmounted().await?;
+        let connection =
+            Connection { config: Some(places.config.clone()), tls: Some(places.user()), ..connection };
+        match (client::connect("leave", &connection, args.force.then_some(FORCE_TIMEOUT)).await, args.force) {
+            (Ok(cluster), false) => {
+                machine.withdraw(&cluster).await?;
+                machine.revoke(&connection).await;
+            }
+            (Ok(_), true) => {
+                bail!("the cluster answers, and may need this machine's data; leave without --force")
+            }
+            (Err(error), false) => bail!(
+                "{error:#}; start its namenodes. Give --force only if it is gone for good, or has revoked this machine"
+            ),
+            (Err(_), true) => machine.stop()?,
         }
-        (Ok(_), true) => {
-            bail!("the cluster answers, and may need this machine's data; leave without --force")
+        for dir in [places.authority(), places.node(), places.user()] {
+            membership::delete(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
         }
-        (Err(error), false) => bail!(
-            "{error:#}; start its namenodes. Give --force only if it is gone for good, or has revoked this machine"
-        ),
-        (Err(_), true) => machine.stop()?,
-    }
-    for dir in [places.authority(), places.node(), places.user()] {
-        membership::delete(&dir).with_context(|| format!("cannot delete {}", dir.display()))?;
-    }
-    let recorded = &machine.existing.path;
-    let kept = recorded.with_added_extension("left");
-    std::fs::rename(recorded, &kept).with_context(|| format!("cannot write {}", kept.display()))?;
-    print_line(format_args!("this machine has left its cluster; its former setup is in {}", kept.display()))?;
-    let advice = match args.force {
-        true => "may hold the only copy of data; keep it unless that is not needed",
-        false => "is no longer used; empty it before any other use",
-    };
-    for dir in machine.services.iter().flat_map(|service| &service.dirs) {
-        print_line(format_args!("{} {advice}", dir.display()))?;
-    }
-    Ok(0)
+        let recorded = &machine.existing.path;
+        let kept = recorded.with_added_extension("left");
+        std::fs::rename(recorded, &kept).with_context(|| format!("cannot write {}", kept.display()))?;
+        print_line(format_args!(
+            "this machine has left its cluster; its former setup is in {}",
+            kept.display()
+        ))?;
+        let advice = match args.force {
+            true => "may hold the only copy of data; keep it unless that is not needed",
+            false => "is no longer used; empty it before any other use",
+        };
+        for dir in machine.services.iter().flat_map(|service| &service.dirs) {
+            print_line(format_args!("{} {advice}", dir.display()))?;
+        }
+        Ok(0)
+    })
 }
 
 impl Machine {

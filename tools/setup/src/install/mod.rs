@@ -32,6 +32,7 @@ use cairn_host::tls::files::CERTIFICATE;
 use cairn_host::tls::right::Right;
 use cairn_proto::limits::{DEFAULT_REPLICATION, MAX_REPLICATION};
 use clap::{Args, value_parser};
+use futures::future::BoxFuture;
 use nix::unistd::geteuid;
 
 use crate::ca::enrollment::{self, JoinToken, TokenRole};
@@ -102,21 +103,25 @@ fn parse_life(text: &str) -> Result<Duration, String> {
 }
 
 /// Makes this machine the first of a new cluster.
-pub async fn init(connection: Connection, args: Init) -> Result<u8> {
-    let Some(tokens) = found(&connection, args, geteuid().is_root()).await? else { return Ok(0) };
-    for token in &tokens {
-        let (whom, disks) = match token.role {
-            TokenRole::Namenode => {
-                ("two more machines, for the second and third namenode", " --disks DIR,...")
-            }
-            TokenRole::Datanode => ("each further machine with disks", " --disks DIR,..."),
-            TokenRole::Client => ("each client; it may then use the files of all users", ""),
-        };
-        print_line(format_args!("\nOn {whom}:\n  cairn join {token}{disks}"))?;
-    }
-    print_line("\nThe first tokens are valid for a day; `cairn ca token` makes others. Keep them secret.")?;
-    print_line("To watch the cluster, run `cairn status` or `cairn dashboard`.")?;
-    Ok(0)
+pub fn init(connection: Connection, args: Init) -> BoxFuture<'static, Result<u8>> {
+    Box::pin(async move {
+        let Some(tokens) = found(&connection, args, geteuid().is_root()).await? else { return Ok(0) };
+        for token in &tokens {
+            let (whom, disks) = match token.role {
+                TokenRole::Namenode => {
+                    ("two more machines, for the second and third namenode", " --disks DIR,...")
+                }
+                TokenRole::Datanode => ("each further machine with disks", " --disks DIR,..."),
+                TokenRole::Client => ("each client; it may then use the files of all users", ""),
+            };
+            print_line(format_args!("\nOn {whom}:\n  cairn join {token}{disks}"))?;
+        }
+        print_line(
+            "\nThe first tokens are valid for a day; `cairn ca token` makes others. Keep them secret.",
+        )?;
+        print_line("To watch the cluster, run `cairn status` or `cairn dashboard`.")?;
+        Ok(0)
+    })
 }
 
 /// Sets the first machine up. Returns the first tokens, unless this is a dry run or the cluster is a restored one.
@@ -223,15 +228,17 @@ async fn set_up_restored(mut plan: Plan) -> Result<()> {
 }
 
 /// Adds this machine to a cluster, or disks to this machine.
-pub async fn join(connection: Connection, mut args: Join) -> Result<u8> {
-    // `--disks` takes all words that follow it, so that a pattern of the shell works.
-    if args.token.is_none() && args.token_file.is_none() {
-        let is_token = |word: &mut PathBuf| {
-            word.to_str().is_some_and(|word| word == "-" || word.parse::<JoinToken>().is_ok())
-        };
-        args.token = args.machine.disks.pop_if(is_token).map(|word| word.to_string_lossy().into_owned());
-    }
-    join_with(&connection, args.machine, read_token(args.token, args.token_file)?).await.map(|()| 0)
+pub fn join(connection: Connection, mut args: Join) -> BoxFuture<'static, Result<u8>> {
+    Box::pin(async move {
+        // `--disks` takes all words that follow it, so that a pattern of the shell works.
+        if args.token.is_none() && args.token_file.is_none() {
+            let is_token = |word: &mut PathBuf| {
+                word.to_str().is_some_and(|word| word == "-" || word.parse::<JoinToken>().is_ok())
+            };
+            args.token = args.machine.disks.pop_if(is_token).map(|word| word.to_string_lossy().into_owned());
+        }
+        join_with(&connection, args.machine, read_token(args.token, args.token_file)?).await.map(|()| 0)
+    })
 }
 
 /// As [`join`], with a token that was read.

@@ -10,6 +10,7 @@ pub(crate) mod tokens;
 use anyhow::Result;
 use cairn_cli::connection::{Connection, WithConnection};
 use clap::Subcommand;
+use futures::future::BoxFuture;
 
 /// `cairn kubernetes ...`.
 #[derive(Subcommand)]
@@ -34,23 +35,25 @@ impl Verb {
 }
 
 /// Runs a verb until it is done, or until a signal.
-pub async fn run(connection: Connection, verb: Verb) -> Result<u8> {
-    // The first process of a container does not get the signals that it has no handler for.
-    let mut signals = cairn_cli::signals::Signals::listen()?;
-    match verb {
-        Verb::Join(on) => tokio::select! {
-            done = join::run(connection, on.args) => done.map(|()| 0),
-            code = signals.recv() => Ok(code),
-        },
-        Verb::Repair(args) => tokio::select! {
-            done = repair::run(args) => done.map(|()| 0),
-            _ = signals.recv() => Ok(0),
-        },
-        Verb::Steward(on) => tokio::select! {
-            done = steward::run(connection, on.args) => done.map(|()| 0),
-            _ = signals.recv() => Ok(0),
-        },
-    }
+pub fn run(connection: Connection, verb: Verb) -> BoxFuture<'static, Result<u8>> {
+    Box::pin(async move {
+        // The first process of a container does not get the signals that it has no handler for.
+        let mut signals = cairn_cli::signals::Signals::listen()?;
+        match verb {
+            Verb::Join(on) => tokio::select! {
+                done = join::run(connection, on.args) => done.map(|()| 0),
+                code = signals.recv() => Ok(code),
+            },
+            Verb::Repair(args) => tokio::select! {
+                done = repair::run(args) => done.map(|()| 0),
+                _ = signals.recv() => Ok(0),
+            },
+            Verb::Steward(on) => tokio::select! {
+                done = steward::run(connection, on.args) => done.map(|()| 0),
+                _ = signals.recv() => Ok(0),
+            },
+        }
+    })
 }
 
 /// Logs the outcome of a step that is repeated, but only if it differs from the last one.

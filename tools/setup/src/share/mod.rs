@@ -23,6 +23,7 @@ use cairn_cli::client::{Client, host_name};
 use cairn_cli::connection::Connection;
 use cairn_cli::output::print_line;
 use cairn_cli::paths::ClusterPath;
+use futures::future::BoxFuture;
 use nix::unistd::{Group, User};
 
 pub use args::{Ls, Nfs, Rm, Serve, Smb, Verb};
@@ -34,26 +35,30 @@ use table::{Share, ShareTable};
 use words::{Account, Name, Subdir};
 
 /// Shares a directory over NFS.
-pub async fn nfs(connection: Connection, args: Nfs) -> Result<u8> {
-    let server = Server::new(&args.place.dir, Protocol::Nfs)?;
-    let share = args.share()?;
-    add(&connection, &server, &share, args.server).await?;
-    print_line(format_args!("On a client: mount -t nfs4 {}:/{} DIR", host_name(), share.name))?;
-    Ok(0)
+pub fn nfs(connection: Connection, args: Nfs) -> BoxFuture<'static, Result<u8>> {
+    Box::pin(async move {
+        let server = Server::new(&args.place.dir, Protocol::Nfs)?;
+        let share = args.share()?;
+        add(&connection, &server, &share, args.server).await?;
+        print_line(format_args!("On a client: mount -t nfs4 {}:/{} DIR", host_name(), share.name))?;
+        Ok(0)
+    })
 }
 
 /// Shares a directory over SMB.
-pub async fn smb(connection: Connection, args: Smb) -> Result<u8> {
-    let server = Server::new(&args.place.dir, Protocol::Smb)?;
-    let share = args.share()?;
-    share.users().iter().try_for_each(check_account)?;
-    add(&connection, &server, &share, None).await?;
-    print_line(format_args!(
-        "Give each user a password: smbpasswd -c {} -a USER",
-        server.config().display()
-    ))?;
-    print_line(format_args!(r"On a client: \\{0}\{1} or smb://{0}/{1}", host_name(), share.name))?;
-    Ok(0)
+pub fn smb(connection: Connection, args: Smb) -> BoxFuture<'static, Result<u8>> {
+    Box::pin(async move {
+        let server = Server::new(&args.place.dir, Protocol::Smb)?;
+        let share = args.share()?;
+        share.users().iter().try_for_each(check_account)?;
+        add(&connection, &server, &share, None).await?;
+        print_line(format_args!(
+            "Give each user a password: smbpasswd -c {} -a USER",
+            server.config().display()
+        ))?;
+        print_line(format_args!(r"On a client: \\{0}\{1} or smb://{0}/{1}", host_name(), share.name))?;
+        Ok(0)
+    })
 }
 
 async fn add(
@@ -129,37 +134,41 @@ async fn add(
 }
 
 /// Ends a share, and with the last one its server's unit.
-pub async fn remove(args: Rm) -> Result<u8> {
-    let Rm { protocol, name, place } = args;
-    let server = Server::new(&place.dir, protocol)?;
-    let mount = Mount::of(&server, &name);
-    let lock = server.lock()?;
-    let mut table = server.table()?;
+pub fn remove(args: Rm) -> BoxFuture<'static, Result<u8>> {
+    Box::pin(async move {
+        let Rm { protocol, name, place } = args;
+        let server = Server::new(&place.dir, protocol)?;
+        let mount = Mount::of(&server, &name);
+        let lock = server.lock()?;
+        let mut table = server.table()?;
 
-    // After an interruption, only the mount may be left.
-    let is_left_over = mount.exists() && !mount.is_used(&server, table.as_ref());
-    match table.as_mut().filter(|table| table.get(&name).is_some()) {
-        Some(table) => {
-            server.check_changeable()?;
-            table.remove(&name);
-            server.apply(table, Some(&name))?;
+        // After an interruption, only the mount may be left.
+        let is_left_over = mount.exists() && !mount.is_used(&server, table.as_ref());
+        match table.as_mut().filter(|table| table.get(&name).is_some()) {
+            Some(table) => {
+                server.check_changeable()?;
+                table.remove(&name);
+                server.apply(table, Some(&name))?;
+            }
+            None if is_left_over => {}
+            None => {
+                bail!("there is no {} share {name}; `cairn share ls` lists them", server.software().protocol)
+            }
         }
-        None if is_left_over => {}
-        None => bail!("there is no {} share {name}; `cairn share ls` lists them", server.software().protocol),
-    }
-    if !mount.is_used(&server, table.as_ref()) {
-        mount
-            .remove()
-            .await
-            .context("the share has ended, but its mount stays until you repeat this command")?;
-    }
-    drop(lock);
+        if !mount.is_used(&server, table.as_ref()) {
+            mount
+                .remove()
+                .await
+                .context("the share has ended, but its mount stays until you repeat this command")?;
+        }
+        drop(lock);
 
-    if server.has_units && table.is_some_and(|table| !table.shares.is_empty()) {
-        server.start().await?;
-    }
-    print_line(format_args!("{name} is no longer shared; its files stay in the cluster"))?;
-    Ok(0)
+        if server.has_units && table.is_some_and(|table| !table.shares.is_empty()) {
+            server.start().await?;
+        }
+        print_line(format_args!("{name} is no longer shared; its files stay in the cluster"))?;
+        Ok(0)
+    })
 }
 
 /// Returns its inode. Refuses symbolic links anywhere in the path: a server would resolve them on its own machine.

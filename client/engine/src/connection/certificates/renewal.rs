@@ -11,6 +11,7 @@ use cairn_host::tls::Tls;
 use cairn_host::tls::files::{CA, CERTIFICATE, NAMENODES, REVOKED};
 use cairn_proto::control::{CertificateReply, RenewRequest};
 use cairn_proto::{Error, ErrorCode};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 use tonic::transport::Uri;
 use x509_parser::certificate::Validity;
@@ -69,17 +70,19 @@ pub fn is_kept(dir: &Path) -> bool {
 
 /// Asks the leader what `dir` is to contain, and writes that. With `early`, the certificate is renewed in any case, and
 /// the leader is looked for that long.
-pub async fn refresh(
-    dir: &Path,
-    configured: &[String],
+pub fn refresh<'a>(
+    dir: &'a Path,
+    configured: &'a [String],
     early: Option<Duration>,
-) -> Result<CertificateReply, RefreshError> {
-    let reply = ask_once(dir, configured, early).await?;
-    if !reply.certificates.is_empty() {
-        // A rotation waits until the leader has seen the new certificate, and a command may be the holder's last for weeks.
-        drop(ask_once(dir, configured, None).await);
-    }
-    Ok(reply)
+) -> BoxFuture<'a, Result<CertificateReply, RefreshError>> {
+    Box::pin(async move {
+        let reply = ask_once(dir, configured, early).await?;
+        if !reply.certificates.is_empty() {
+            // A rotation waits until the leader has seen the new certificate, and a command may be the holder's last for weeks.
+            drop(ask_once(dir, configured, None).await);
+        }
+        Ok(reply)
+    })
 }
 
 async fn ask_once(

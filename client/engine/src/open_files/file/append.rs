@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cairn_proto::limits::MAX_PAYLOAD;
 use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -70,62 +71,64 @@ impl Drop for SentAppend {
 impl File {
     /// Appends where the file ends when the namenode applies it, and returns that offset. Committed on
     /// return, unless no other client can see the file.
-    pub async fn append(&self, data: Bytes) -> Result<u64> {
-        if data.len() > MAX_APPEND {
-            return Err(ErrorCode::TooLarge.because(format!("an append of {} bytes", data.len())));
-        }
-        let request = Request::current();
-        if let Some(offset) = self.inode.client.channel.inherited_result(request) {
-            return Ok(offset);
-        }
-        self.inode.client.channel.traffic().admit_write(self.user, data.len()).await;
-        let (began, fits) = (Instant::now(), (1..=self.inode.client.max_piece()).contains(&data.len()));
-        if fits {
-            self.request_delegation_if_earned(self.attr().size).await;
-        }
-        let is_local = fits && self.knows_end();
-        let mut admission = self.admit(None, data.len() as u64, is_local).await?;
-        if let Some(promise) = admission.promise.take()
-            && let Some(offset) = self.append_here(&data, promise, request).await?
-        {
-            return Ok(offset);
-        }
-        let File { inode, cred, descriptor, .. } = self.clone();
-        let sent = SentAppend::new(&inode);
-        owned(async move {
-            let (is_admitted, _sent, _admission) = (admission.is_claimed, sent, admission);
-            let committed = inode.commit_all().await;
-            // First, so that one loss fails one append.
-            descriptor.check_quota(&mut inode.state())?;
-            committed?;
-            descriptor.check_append(&mut inode.state())?;
-            if data.is_empty() {
-                return Ok(inode.attr().size);
+    pub fn append(&self, data: Bytes) -> BoxFuture<'_, Result<u64>> {
+        Box::pin(async move {
+            if data.len() > MAX_APPEND {
+                return Err(ErrorCode::TooLarge.because(format!("an append of {} bytes", data.len())));
             }
-            let (end, length) = (inode.attr().size, data.len() as u64);
-            let (_places, extents) = inode.store(Some(end), data).await?;
-            let lock_owner = inode.state().conditions.lock_owner.unwrap_or(0);
-            let file = fs::FileCommit {
-                target: Some(fs::file_commit::Target::Inode(inode.number())),
-                extents,
-                mode: fs::CommitMode::Append as i32,
-                lock_owner,
-                mtime_ns: Some(inode.client.now_ns()),
-                reserved_quota: inode.reserved_quota().unwrap_or(0),
-                is_admitted,
-                ..Default::default()
-            };
-            let _in_order = inode.committing.lock().await;
-            // The session may have ended while the bytes were on their way.
-            descriptor.check_append(&mut inode.state())?;
-            let commit = inode.client.commit_file(&cred, file, inode.client.now_ns());
-            let (attr, offset) = Request::scope(request, commit).await?;
-            inode.learn(&attr, Source::Change);
-            inode.state().claim.note_written(end..end + length);
-            inode.state().pattern.write_run.record(offset..offset + length, began..Instant::now());
-            Ok(offset)
+            let request = Request::current();
+            if let Some(offset) = self.inode.client.channel.inherited_result(request) {
+                return Ok(offset);
+            }
+            self.inode.client.channel.traffic().admit_write(self.user, data.len()).await;
+            let (began, fits) = (Instant::now(), (1..=self.inode.client.max_piece()).contains(&data.len()));
+            if fits {
+                self.request_delegation_if_earned(self.attr().size).await;
+            }
+            let is_local = fits && self.knows_end();
+            let mut admission = self.admit(None, data.len() as u64, is_local).await?;
+            if let Some(promise) = admission.promise.take()
+                && let Some(offset) = self.append_here(&data, promise, request).await?
+            {
+                return Ok(offset);
+            }
+            let File { inode, cred, descriptor, .. } = self.clone();
+            let sent = SentAppend::new(&inode);
+            owned(async move {
+                let (is_admitted, _sent, _admission) = (admission.is_claimed, sent, admission);
+                let committed = inode.commit_all().await;
+                // First, so that one loss fails one append.
+                descriptor.check_quota(&mut inode.state())?;
+                committed?;
+                descriptor.check_append(&mut inode.state())?;
+                if data.is_empty() {
+                    return Ok(inode.attr().size);
+                }
+                let (end, length) = (inode.attr().size, data.len() as u64);
+                let (_places, extents) = inode.store(Some(end), data).await?;
+                let lock_owner = inode.state().conditions.lock_owner.unwrap_or(0);
+                let file = fs::FileCommit {
+                    target: Some(fs::file_commit::Target::Inode(inode.number())),
+                    extents,
+                    mode: fs::CommitMode::Append as i32,
+                    lock_owner,
+                    mtime_ns: Some(inode.client.now_ns()),
+                    reserved_quota: inode.reserved_quota().unwrap_or(0),
+                    is_admitted,
+                    ..Default::default()
+                };
+                let _in_order = inode.committing.lock().await;
+                // The session may have ended while the bytes were on their way.
+                descriptor.check_append(&mut inode.state())?;
+                let commit = inode.client.commit_file(&cred, file, inode.client.now_ns());
+                let (attr, offset) = Request::scope(request, commit).await?;
+                inode.learn(&attr, Source::Change);
+                inode.state().claim.note_written(end..end + length);
+                inode.state().pattern.write_run.record(offset..offset + length, began..Instant::now());
+                Ok(offset)
+            })
+            .await
         })
-        .await
     }
 
     /// Returns whether a delegation of the file alone is of use: no lock, size or other user's rights can fail the commit.

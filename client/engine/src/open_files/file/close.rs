@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use cairn_proto::limits::{DELEGATED_TREES, MAX_COMMIT_EXTENTS};
 use cairn_proto::{Error, ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::commit::StartedCommit;
@@ -27,39 +28,43 @@ const MAX_CLOSED_SPANS: usize = MAX_COMMIT_EXTENTS / 4;
 impl File {
     /// As [`File::flush`], but an earlier error is reported again until a sync: a forked child may close the
     /// descriptor and ignore the error.
-    pub async fn close(&self) -> Result<()> {
-        let inode = &self.inode;
-        inode.state().overwrite_mark.close(self.descriptor.number);
-        let committed = match inode.reserve_place(Some(&self.descriptor)) {
-            true if inode.is_dirty() => inode.client.wait_for_window().await,
-            true => Ok(()),
-            false => inode.commit_now().await,
-        };
-        let mut state = inode.state();
-        state.pattern.note_flush();
-        let lost = self.descriptor.check(&state).cloned();
-        if lost.is_some() {
-            // The program gets the error now, and again until it syncs.
-            state.losses.take_unreported();
-        }
-        lost.map_or(committed, Err)
+    pub fn close(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let inode = &self.inode;
+            inode.state().overwrite_mark.close(self.descriptor.number);
+            let committed = match inode.reserve_place(Some(&self.descriptor)) {
+                true if inode.is_dirty() => inode.client.wait_for_window().await,
+                true => Ok(()),
+                false => inode.commit_now().await,
+            };
+            let mut state = inode.state();
+            state.pattern.note_flush();
+            let lost = self.descriptor.check(&state).cloned();
+            if lost.is_some() {
+                // The program gets the error now, and again until it syncs.
+                state.losses.take_unreported();
+            }
+            lost.map_or(committed, Err)
+        })
     }
 
     /// Has all writes committed: now or, if no other client can see the file, soon. Those of this descriptor are then committed
     /// before any later change.
-    pub async fn leave(&self) -> Result<()> {
-        let inode = &self.inode;
-        inode.note_left(self.descriptor.number);
-        if inode.state().overwrite_mark.is_end_due() {
-            return inode.commit_now().await;
-        }
-        if !inode.is_dirty() {
-            return Ok(());
-        }
-        // A reader must not have half of another descriptor's content committed.
-        let is_writer = inode.state().last_write.is_by(&self.descriptor);
-        let can_wait = if is_writer { inode.reserve_place(None) } else { inode.can_wait() };
-        if can_wait { Ok(()) } else { inode.commit_now().await }
+    pub fn leave(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let inode = &self.inode;
+            inode.note_left(self.descriptor.number);
+            if inode.state().overwrite_mark.is_end_due() {
+                return inode.commit_now().await;
+            }
+            if !inode.is_dirty() {
+                return Ok(());
+            }
+            // A reader must not have half of another descriptor's content committed.
+            let is_writer = inode.state().last_write.is_by(&self.descriptor);
+            let can_wait = if is_writer { inode.reserve_place(None) } else { inode.can_wait() };
+            if can_wait { Ok(()) } else { inode.commit_now().await }
+        })
     }
 
     /// Truncates the file to zero with its next commit. False: the truncation cannot wait.

@@ -49,22 +49,24 @@ impl File {
 
     /// Sets the size, after all earlier writes. If no other client can see the file, a truncation to zero is committed together
     /// with the writes that follow it.
-    pub async fn truncate(&self, size: u64) -> Result<fs::Attr> {
-        if self.inode.client.channel.inherited_result(Request::current()).is_some() {
-            return Ok(self.attr());
-        }
-        self.inode.state().claim.note_truncated(size);
-        if size == 0 && self.truncate_here() {
-            return Ok(self.attr());
-        }
-        self.inode.state().places.is_half_rewritten |= size == 0;
-        let ask = fs::SetAttr {
-            at: Some(self.inode.node()),
-            size: Some(size),
-            by_descriptor: true,
-            ..Default::default()
-        };
-        self.inode.set_attr(&self.cred, ask).await
+    pub fn truncate(&self, size: u64) -> BoxFuture<'_, Result<fs::Attr>> {
+        Box::pin(async move {
+            if self.inode.client.channel.inherited_result(Request::current()).is_some() {
+                return Ok(self.attr());
+            }
+            self.inode.state().claim.note_truncated(size);
+            if size == 0 && self.truncate_here() {
+                return Ok(self.attr());
+            }
+            self.inode.state().places.is_half_rewritten |= size == 0;
+            let ask = fs::SetAttr {
+                at: Some(self.inode.node()),
+                size: Some(size),
+                by_descriptor: true,
+                ..Default::default()
+            };
+            self.inode.set_attr(&self.cred, ask).await
+        })
     }
 }
 
@@ -355,8 +357,11 @@ impl Client {
 pub(super) fn owned<T: Send + 'static>(
     work: impl Future<Output = Result<T>> + Send + 'static,
 ) -> BoxFuture<'static, Result<T>> {
-    Box::pin(async move {
+    // The code of the task is compiled for each type of result, and not for each caller.
+    async fn run<T: Send + 'static>(work: BoxFuture<'static, Result<T>>) -> Result<T> {
         let ended = tokio::spawn(crate::connection::traffic::inherit(work)).await;
         ended.map_err(|error| ErrorCode::Io.because(format!("an operation was interrupted: {error}")))?
-    })
+    }
+
+    Box::pin(run(Box::pin(work)))
 }

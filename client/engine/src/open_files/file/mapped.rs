@@ -6,6 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use cairn_proto::limits::{LEVEL_0_3, MAX_OVERDRAFT_FOR_HOLES};
 use cairn_proto::{Error, ErrorCode, Result};
+use futures::future::BoxFuture;
 
 use super::File;
 use super::admit::Admission;
@@ -72,19 +73,21 @@ impl File {
 
     /// Fails if earlier pages of the file had no room, and the unclaimed holes of this range have none either. To be called
     /// before a mapping gets these pages.
-    pub async fn check_room_for_pages(&self, offset: u64, length: u64) -> Result<()> {
-        let (inode, overdrawing) = (&self.inode, &self.inode.client.reservations.overdrawing);
-        if !overdrawing.lock().contains(&inode.number) {
-            return Ok(());
-        }
-        let holes = self.unclaimed_holes(offset, length, PAGE_BYTES).await?;
-        let bytes: u64 =
-            holes.iter().map(|hole| hole.end - hole.start).filter(|bytes| *bytes >= PAGE_BYTES).sum();
-        if bytes > 0 {
-            Box::pin(inode.check_room(bytes, |_| bytes)).await?;
-            overdrawing.lock().remove(&inode.number);
-        }
-        Ok(())
+    pub fn check_room_for_pages(&self, offset: u64, length: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let (inode, overdrawing) = (&self.inode, &self.inode.client.reservations.overdrawing);
+            if !overdrawing.lock().contains(&inode.number) {
+                return Ok(());
+            }
+            let holes = self.unclaimed_holes(offset, length, PAGE_BYTES).await?;
+            let bytes: u64 =
+                holes.iter().map(|hole| hole.end - hole.start).filter(|bytes| *bytes >= PAGE_BYTES).sum();
+            if bytes > 0 {
+                Box::pin(inode.check_room(bytes, |_| bytes)).await?;
+                overdrawing.lock().remove(&inode.number);
+            }
+            Ok(())
+        })
     }
 
     /// Returns whether a store into a mapping can add to the usage of a quota.
@@ -95,32 +98,40 @@ impl File {
 
     /// Fails unless the leader would accept stores into all holes that mappings have got, with those of this range. A read-ahead
     /// gets only a part of that room, so that it leaves most to the pages that the program touches.
-    pub async fn admit_mapped_holes(&self, offset: u64, length: u64, is_read_ahead: bool) -> Result<()> {
-        if !self.has_bounded_overdraft() {
-            return self.check_overdraft(offset, length, true).await;
-        }
-        let (inode, channel) = (&self.inode, &self.inode.client.channel);
-        let holes = self.unclaimed_holes(offset, length, PAGE_BYTES).await?;
-        let Some(reservation) = inode.current_reservation().await.filter(|_| !holes.is_empty()) else {
-            return Ok(());
-        };
-        let limits = stats_at(channel, reservation.quota).await?.limits;
-        let overdraft = if channel.supports(LEVEL_0_3) { MAX_OVERDRAFT_FOR_HOLES } else { 0 };
-        let rooms = limits
-            .iter()
-            .filter_map(|tree| Some(tree.max_bytes?.saturating_add(overdraft).saturating_sub(tree.bytes)));
-        let mut state = inode.state();
-        let room = rooms.min().unwrap_or(u64::MAX).saturating_sub(state.overlay.bytes());
-        let (attr, mapped) = (state.shown(), &mut state.claim.mapped_holes);
-        let new: u64 = holes.iter().map(|hole| hole.end - hole.start - mapped.overlap(hole.clone())).sum();
-        let most = if is_read_ahead { room / READ_AHEAD_SHARE } else { room };
-        if attr.size.saturating_sub(attr.allocated) > room && mapped.bytes() + new > most {
-            return Err(
-                ErrorCode::QuotaExceeded.because("no room for stores into the mapped holes of the file")
-            );
-        }
-        holes.into_iter().for_each(|hole| mapped.insert(hole));
-        Ok(())
+    pub fn admit_mapped_holes(
+        &self,
+        offset: u64,
+        length: u64,
+        is_read_ahead: bool,
+    ) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if !self.has_bounded_overdraft() {
+                return self.check_overdraft(offset, length, true).await;
+            }
+            let (inode, channel) = (&self.inode, &self.inode.client.channel);
+            let holes = self.unclaimed_holes(offset, length, PAGE_BYTES).await?;
+            let Some(reservation) = inode.current_reservation().await.filter(|_| !holes.is_empty()) else {
+                return Ok(());
+            };
+            let limits = stats_at(channel, reservation.quota).await?.limits;
+            let overdraft = if channel.supports(LEVEL_0_3) { MAX_OVERDRAFT_FOR_HOLES } else { 0 };
+            let rooms = limits.iter().filter_map(|tree| {
+                Some(tree.max_bytes?.saturating_add(overdraft).saturating_sub(tree.bytes))
+            });
+            let mut state = inode.state();
+            let room = rooms.min().unwrap_or(u64::MAX).saturating_sub(state.overlay.bytes());
+            let (attr, mapped) = (state.shown(), &mut state.claim.mapped_holes);
+            let new: u64 =
+                holes.iter().map(|hole| hole.end - hole.start - mapped.overlap(hole.clone())).sum();
+            let most = if is_read_ahead { room / READ_AHEAD_SHARE } else { room };
+            if attr.size.saturating_sub(attr.allocated) > room && mapped.bytes() + new > most {
+                return Err(
+                    ErrorCode::QuotaExceeded.because("no room for stores into the mapped holes of the file")
+                );
+            }
+            holes.into_iter().for_each(|hole| mapped.insert(hole));
+            Ok(())
+        })
     }
 
     /// Returns whether the file has holes that no cache may hold while it can be mapped, because a quota is too far overdrawn.
@@ -143,14 +154,16 @@ impl File {
     }
 
     /// Fails if this range has such holes.
-    pub async fn check_overdraft(&self, offset: u64, length: u64, is_mapped: bool) -> Result<()> {
-        if self.has_refused_holes(is_mapped).await
-            && !self.unclaimed_holes(offset, length, 1).await?.is_empty()
-        {
-            let cause = "the quota is overdrawn, and a mapping could fill these holes; free space, or close the file's writers";
-            return Err(ErrorCode::QuotaExceeded.because(cause));
-        }
-        Ok(())
+    pub fn check_overdraft(&self, offset: u64, length: u64, is_mapped: bool) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if self.has_refused_holes(is_mapped).await
+                && !self.unclaimed_holes(offset, length, 1).await?.is_empty()
+            {
+                let cause = "the quota is overdrawn, and a mapping could fill these holes; free space, or close the file's writers";
+                return Err(ErrorCode::QuotaExceeded.because(cause));
+            }
+            Ok(())
+        })
     }
 
     async fn unclaimed_holes(&self, offset: u64, length: u64, shortest: u64) -> Result<Vec<Range<u64>>> {

@@ -46,6 +46,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use cairn_proto::{Error, Result, fs};
+use futures::future::BoxFuture;
 
 use crate::connection::traffic::for_user;
 use crate::delegation::BufferedFile;
@@ -195,11 +196,13 @@ impl File {
     }
 
     /// Reads `length` bytes, at most 64 MiB; fewer only at the end of the file.
-    pub async fn read_at(&self, offset: u64, length: usize) -> Result<Bytes> {
-        let bytes = for_user(self.user, self.inode.read_at(self, offset, length as u64)).await?;
-        // Afterwards, when their number is known.
-        self.inode.client.channel.traffic().admit_read(self.user, bytes.len()).await;
-        Ok(bytes)
+    pub fn read_at(&self, offset: u64, length: usize) -> BoxFuture<'_, Result<Bytes>> {
+        Box::pin(async move {
+            let bytes = for_user(self.user, self.inode.read_at(self, offset, length as u64)).await?;
+            // Afterwards, when their number is known.
+            self.inode.client.channel.traffic().admit_read(self.user, bytes.len()).await;
+            Ok(bytes)
+        })
     }
 
     /// As [`File::flush`], for a caller that did not write: write-back errors stay unreported.

@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use cairn_proto::limits::{LEVEL_0_2, LEVEL_0_4, MAX_PAYLOAD};
 use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 
 use super::File;
 use super::commit::owned;
@@ -22,21 +23,23 @@ pub(crate) struct Claims(tokio::sync::Mutex<BTreeSet<u64>>);
 impl File {
     /// Claims room on the disks and below the quotas for the holes of a range, also beyond the end of the file, while the
     /// file is open. Disk space beyond the client's maximum of claims is only checked.
-    pub async fn check_room_for(&self, offset: u64, length: u64) -> Result<()> {
-        if self.is_request_done() {
-            return Ok(());
-        }
-        self.commit().await?;
-        let range = offset..offset.saturating_add(length);
-        let holes = self.holes_in(range.clone()).await?;
-        if holes.is_empty() {
-            // Mapped pages there must not be refused either.
-            let claim = &mut self.inode.state().claim;
-            claim.below_quota.insert(range);
-            claim.is_allocated = true;
-            return Ok(());
-        }
-        self.claim_holes(range, holes).await.inspect_err(|_| self.inode.state().claim.release_quota())
+    pub fn check_room_for(&self, offset: u64, length: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if self.is_request_done() {
+                return Ok(());
+            }
+            self.commit().await?;
+            let range = offset..offset.saturating_add(length);
+            let holes = self.holes_in(range.clone()).await?;
+            if holes.is_empty() {
+                // Mapped pages there must not be refused either.
+                let claim = &mut self.inode.state().claim;
+                claim.below_quota.insert(range);
+                claim.is_allocated = true;
+                return Ok(());
+            }
+            self.claim_holes(range, holes).await.inspect_err(|_| self.inode.state().claim.release_quota())
+        })
     }
 
     async fn claim_holes(&self, range: Range<u64>, holes: Vec<Range<u64>>) -> Result<()> {
@@ -165,38 +168,42 @@ impl File {
 
     /// Below a quota, extends the file with zeros over the part of `[offset, end)` that lies beyond its end. Writes there need
     /// no more room. Holes inside the file stay: another client may be filling them.
-    pub async fn take_quota_for(&self, offset: u64, end: u64) -> Result<()> {
-        if self.is_request_done()
-            || self.inode.current_reservation().await.is_none()
-            || !self.inode.client.channel.supports(LEVEL_0_2)
-        {
-            return Ok(());
-        }
-        loop {
-            self.commit().await?;
-            let (file, size) = (self.clone(), self.committed_size());
-            let start = offset.max(size);
-            if start >= end {
+    pub fn take_quota_for(&self, offset: u64, end: u64) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if self.is_request_done()
+                || self.inode.current_reservation().await.is_none()
+                || !self.inode.client.channel.supports(LEVEL_0_2)
+            {
                 return Ok(());
             }
-            match owned(async move { file.add_zeros(size, start, end.min(start + STEP_BYTES)).await }).await {
-                Err(error) if error.code == ErrorCode::Busy => {
-                    let latest = self.inode.layout_page(&self.cred, 0, 1).await?.attr;
-                    latest.iter().for_each(|attr| self.learn(attr));
-                    if self.committed_size() == size {
-                        return Err(error);
-                    }
-                }
-                // The old content is gone, and the claim admits the new one.
-                Err(error)
-                    if matches!(error.code, ErrorCode::QuotaExceeded | ErrorCode::NoSpace)
-                        && self.inode.state().claim.is_within_rewrite =>
-                {
+            loop {
+                self.commit().await?;
+                let (file, size) = (self.clone(), self.committed_size());
+                let start = offset.max(size);
+                if start >= end {
                     return Ok(());
                 }
-                added => added?,
+                match owned(async move { file.add_zeros(size, start, end.min(start + STEP_BYTES)).await })
+                    .await
+                {
+                    Err(error) if error.code == ErrorCode::Busy => {
+                        let latest = self.inode.layout_page(&self.cred, 0, 1).await?.attr;
+                        latest.iter().for_each(|attr| self.learn(attr));
+                        if self.committed_size() == size {
+                            return Err(error);
+                        }
+                    }
+                    // The old content is gone, and the claim admits the new one.
+                    Err(error)
+                        if matches!(error.code, ErrorCode::QuotaExceeded | ErrorCode::NoSpace)
+                            && self.inode.state().claim.is_within_rewrite =>
+                    {
+                        return Ok(());
+                    }
+                    added => added?,
+                }
             }
-        }
+        })
     }
 
     /// Commits zeros at `[start, end)`. `Busy`: the file does not have this `size` any more, and may have bytes there.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use cairn_proto::{ErrorCode, Result, fs};
+use futures::future::BoxFuture;
 
 use super::File;
 use super::commit::owned;
@@ -14,108 +15,120 @@ use crate::write_back::Request;
 impl File {
     /// Makes a range read as zeros and frees its space, after all earlier writes. `grow`: a file that ends
     /// before the range does is extended to its end; otherwise the size stays.
-    pub async fn clear_range(&self, offset: u64, length: u64, grow: bool) -> Result<fs::Attr> {
-        let request = Request::current();
-        let (File { inode, cred, .. }, file) = (self.clone(), self.clone());
-        owned(async move {
-            inode.commit_all().await?;
-            let _in_order = inode.committing.lock().await;
-            file.mark_overwrite(offset).await?;
-            let mut cleared = inode.client.channel.inherited_result(request).unwrap_or(0);
-            while cleared < length {
-                let ask = fs::ClearRange {
-                    inode: inode.number(),
-                    offset: offset.saturating_add(cleared),
-                    length: length - cleared,
-                    size: grow.then(|| offset.saturating_add(length)),
-                    mtime_ns: Some(inode.client.now_ns()),
-                };
-                let step = inode.client.change_range(&cred, fs::mutation::Op::ClearRange(ask));
-                let (attr, done) = Request::step(request, cleared, step).await?;
-                inode.learn(&attr, Source::Change);
-                if done == 0 {
-                    return Err(ErrorCode::Malformed.because("a range that is never cleared"));
+    pub fn clear_range(&self, offset: u64, length: u64, grow: bool) -> BoxFuture<'_, Result<fs::Attr>> {
+        Box::pin(async move {
+            let request = Request::current();
+            let (File { inode, cred, .. }, file) = (self.clone(), self.clone());
+            owned(async move {
+                inode.commit_all().await?;
+                let _in_order = inode.committing.lock().await;
+                file.mark_overwrite(offset).await?;
+                let mut cleared = inode.client.channel.inherited_result(request).unwrap_or(0);
+                while cleared < length {
+                    let ask = fs::ClearRange {
+                        inode: inode.number(),
+                        offset: offset.saturating_add(cleared),
+                        length: length - cleared,
+                        size: grow.then(|| offset.saturating_add(length)),
+                        mtime_ns: Some(inode.client.now_ns()),
+                    };
+                    let step = inode.client.change_range(&cred, fs::mutation::Op::ClearRange(ask));
+                    let (attr, done) = Request::step(request, cleared, step).await?;
+                    inode.learn(&attr, Source::Change);
+                    if done == 0 {
+                        return Err(ErrorCode::Malformed.because("a range that is never cleared"));
+                    }
+                    cleared += done;
                 }
-                cleared += done;
-            }
-            inode.state().claim.give_up(offset..offset.saturating_add(length));
-            Ok(inode.attr())
+                inode.state().claim.give_up(offset..offset.saturating_add(length));
+                Ok(inode.attr())
+            })
+            .await
         })
-        .await
     }
 
     /// Clones `length` bytes at `offset` to `to` at `to_offset`, sharing the chunks: no byte is moved, and
     /// holes stay holes. Returns the number of bytes: fewer than `length` at the end of this file, or when a
     /// later part failed. Ranges of one file that overlap are `Invalid`.
-    pub async fn clone_range(&self, offset: u64, to: &File, to_offset: u64, length: u64) -> Result<u64> {
-        let target = to.clone();
-        let (from, File { inode: to, cred, .. }) = (Arc::clone(&self.inode), to.clone());
-        let request = Request::current();
-        if let Some(cloned) = to.client.channel.inherited_result(request) {
-            return Ok(cloned);
-        }
-        owned(async move {
-            from.commit_all().await?;
-            to.commit_all().await?;
-            let _in_order = to.committing.lock().await;
-            target.mark_overwrite(to_offset).await?;
-            let mut cloned = 0;
-            while cloned < length {
-                let ask = fs::CloneRange {
-                    source: from.number(),
-                    source_offset: offset.saturating_add(cloned),
-                    length: length - cloned,
-                    target: Some(fs::clone_range::Target::Inode(to.number())),
-                    offset: to_offset.saturating_add(cloned),
-                    mtime_ns: Some(to.client.now_ns()),
-                    whole: false,
-                    refuses_rewrite: false,
-                };
-                let step = to.client.change_range(&cred, fs::mutation::Op::CloneRange(ask));
-                match Request::step(request, cloned, step).await {
-                    Ok((_, 0)) => break,
-                    Ok((attr, done)) => {
-                        to.state().durability.note_unconfirmed(to_offset.saturating_add(cloned), done);
-                        to.learn(&attr, Source::Change);
-                        to.state().claim.note_written(to_offset + cloned..to_offset + cloned + done);
-                        cloned += done;
-                    }
-                    Err(error) if cloned == 0 => return Err(error),
-                    Err(_) => break,
-                }
+    pub fn clone_range<'a>(
+        &'a self,
+        offset: u64,
+        to: &'a File,
+        to_offset: u64,
+        length: u64,
+    ) -> BoxFuture<'a, Result<u64>> {
+        Box::pin(async move {
+            let target = to.clone();
+            let (from, File { inode: to, cred, .. }) = (Arc::clone(&self.inode), to.clone());
+            let request = Request::current();
+            if let Some(cloned) = to.client.channel.inherited_result(request) {
+                return Ok(cloned);
             }
-            Ok(cloned)
+            owned(async move {
+                from.commit_all().await?;
+                to.commit_all().await?;
+                let _in_order = to.committing.lock().await;
+                target.mark_overwrite(to_offset).await?;
+                let mut cloned = 0;
+                while cloned < length {
+                    let ask = fs::CloneRange {
+                        source: from.number(),
+                        source_offset: offset.saturating_add(cloned),
+                        length: length - cloned,
+                        target: Some(fs::clone_range::Target::Inode(to.number())),
+                        offset: to_offset.saturating_add(cloned),
+                        mtime_ns: Some(to.client.now_ns()),
+                        whole: false,
+                        refuses_rewrite: false,
+                    };
+                    let step = to.client.change_range(&cred, fs::mutation::Op::CloneRange(ask));
+                    match Request::step(request, cloned, step).await {
+                        Ok((_, 0)) => break,
+                        Ok((attr, done)) => {
+                            to.state().durability.note_unconfirmed(to_offset.saturating_add(cloned), done);
+                            to.learn(&attr, Source::Change);
+                            to.state().claim.note_written(to_offset + cloned..to_offset + cloned + done);
+                            cloned += done;
+                        }
+                        Err(error) if cloned == 0 => return Err(error),
+                        Err(_) => break,
+                    }
+                }
+                Ok(cloned)
+            })
+            .await
         })
-        .await
     }
 
     /// As `fallocate`: marks the file as changed and, with a `size`, makes it at least so many bytes long. No space
     /// is reserved; [`File::check_room_for`] does that.
-    pub async fn allocate(&self, size: Option<u64>) -> Result<fs::Attr> {
-        let request = Request::current();
-        if self.inode.client.channel.inherited_result(request).is_some() {
-            return Ok(self.attr());
-        }
-        let File { inode, cred, .. } = self.clone();
-        owned(async move {
-            inode.commit_all().await?;
-            let _in_order = inode.committing.lock().await;
-            // A commit never shortens a file, so this cannot cut off a concurrent append of another client.
-            let grow = fs::FileCommit {
-                target: Some(fs::file_commit::Target::Inode(inode.number())),
-                size,
-                mtime_ns: Some(inode.client.now_ns()),
-                ..Default::default()
-            };
-            let commit = inode.client.commit_file(&cred, grow, inode.client.now_ns());
-            let (attr, _) = Request::scope(request, commit).await?;
-            inode.learn(&attr, Source::Change);
-            if size == Some(attr.size) {
-                inode.note_resized(&attr);
+    pub fn allocate(&self, size: Option<u64>) -> BoxFuture<'_, Result<fs::Attr>> {
+        Box::pin(async move {
+            let request = Request::current();
+            if self.inode.client.channel.inherited_result(request).is_some() {
+                return Ok(self.attr());
             }
-            Ok(inode.attr())
+            let File { inode, cred, .. } = self.clone();
+            owned(async move {
+                inode.commit_all().await?;
+                let _in_order = inode.committing.lock().await;
+                // A commit never shortens a file, so this cannot cut off a concurrent append of another client.
+                let grow = fs::FileCommit {
+                    target: Some(fs::file_commit::Target::Inode(inode.number())),
+                    size,
+                    mtime_ns: Some(inode.client.now_ns()),
+                    ..Default::default()
+                };
+                let commit = inode.client.commit_file(&cred, grow, inode.client.now_ns());
+                let (attr, _) = Request::scope(request, commit).await?;
+                inode.learn(&attr, Source::Change);
+                if size == Some(attr.size) {
+                    inode.note_resized(&attr);
+                }
+                Ok(inode.attr())
+            })
+            .await
         })
-        .await
     }
 }
 

@@ -9,6 +9,7 @@ use cairn_proto::ladder::datanode_reserve;
 use cairn_proto::limits::LEVEL_0_4;
 use cairn_proto::protection::Protection;
 use cairn_proto::{Error, ErrorCode, Result, fs, path};
+use futures::future::BoxFuture;
 
 use super::claim::DISK_MARGIN;
 use super::{File, Inode};
@@ -29,18 +30,22 @@ const RELEASE_WAIT: Duration = Duration::from_millis(200);
 impl File {
     /// Claims the room to write the file again, a little longer, until this descriptor is left. For a caller that is about
     /// to empty it: the old content does not come back.
-    pub async fn prepare_rewrite(&self) -> Result<()> {
-        let claimed = self.claim_rewrite(Err).await;
-        // The descriptor of a failed `open` is never left.
-        claimed.inspect_err(|_| self.inode.state().claim.note_left(self.descriptor.number))
+    pub fn prepare_rewrite(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let claimed = self.claim_rewrite(Err).await;
+            // The descriptor of a failed `open` is never left.
+            claimed.inspect_err(|_| self.inode.state().claim.note_left(self.descriptor.number))
+        })
     }
 
     /// As [`File::prepare_rewrite`], but a full quota only makes the claim smaller. A database that cannot empty its journal
     /// cannot be read either.
-    pub async fn prepare_truncation(&self) -> Result<()> {
-        let on_refusal =
-            |error: Error| if error.code == ErrorCode::QuotaExceeded { Ok(0) } else { Err(error) };
-        self.claim_rewrite(on_refusal).await
+    pub fn prepare_truncation(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let on_refusal =
+                |error: Error| if error.code == ErrorCode::QuotaExceeded { Ok(0) } else { Err(error) };
+            self.claim_rewrite(on_refusal).await
+        })
     }
 
     /// `on_refusal` returns the bytes to claim instead of those that a quota has no room for.

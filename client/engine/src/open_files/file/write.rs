@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use cairn_proto::limits::{MAX_FILE_SIZE, MAX_PAYLOAD};
 use cairn_proto::{ErrorCode, Result};
+use futures::future::BoxFuture;
 use parking_lot::MutexGuard;
 use tokio::time::{Instant, timeout_at};
 
@@ -42,40 +43,42 @@ impl File {
     /// Writes into the buffer; waits when the dirty limit is reached. Own reads see the data at once. Without a
     /// grant, the bytes are committed before this returns, or rejected. Fails for good once
     /// changes of the file were lost with its delegation: the file has to be opened again.
-    pub async fn write_at(&self, offset: u64, mut data: Bytes) -> Result<()> {
-        let inode = &self.inode;
-        let end = offset.checked_add(data.len() as u64).filter(|&end| end <= MAX_FILE_SIZE);
-        if end.is_none() {
-            return Err(ErrorCode::FileTooBig.because(format!("inode {} at {offset}", inode.number())));
-        }
-        // So that programs do not write everything in vain, or go on behind a hole without knowing it.
-        self.descriptor.write_error(&mut inode.state()).map_or(Ok(()), Err)?;
-        let request = Request::current();
-        if inode.client.channel.inherited_result(request).is_some() {
-            return Ok(());
-        }
-        let _call = inode.state().overwrite_mark.begin_call();
-        let mut at = offset;
-        while !data.is_empty() {
-            let piece = data.split_to(data.len().min(inode.client.max_piece()));
-            let length = piece.len() as u64;
-            inode.client.channel.traffic().admit_write(self.user, piece.len()).await;
-            if inode.is_streaming() {
-                inode.client.lanes.count_datanodes().await;
+    pub fn write_at(&self, offset: u64, mut data: Bytes) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let inode = &self.inode;
+            let end = offset.checked_add(data.len() as u64).filter(|&end| end <= MAX_FILE_SIZE);
+            if end.is_none() {
+                return Err(ErrorCode::FileTooBig.because(format!("inode {} at {offset}", inode.number())));
             }
-            let completes = request.filter(|_| data.is_empty());
-            match self.write_piece(at, piece.clone(), completes).await {
-                // The program has stored these pages, and may never see an error. Like bytes that have
-                // lost their grant, they use the reserve, or wait for space and for the datanodes.
-                Err(error) if may_pass(&error) && self.descriptor.writes_pages() => {
-                    Box::pin(self.write_owed(at, piece, completes)).await?
+            // So that programs do not write everything in vain, or go on behind a hole without knowing it.
+            self.descriptor.write_error(&mut inode.state()).map_or(Ok(()), Err)?;
+            let request = Request::current();
+            if inode.client.channel.inherited_result(request).is_some() {
+                return Ok(());
+            }
+            let _call = inode.state().overwrite_mark.begin_call();
+            let mut at = offset;
+            while !data.is_empty() {
+                let piece = data.split_to(data.len().min(inode.client.max_piece()));
+                let length = piece.len() as u64;
+                inode.client.channel.traffic().admit_write(self.user, piece.len()).await;
+                if inode.is_streaming() {
+                    inode.client.lanes.count_datanodes().await;
                 }
-                written => written?,
+                let completes = request.filter(|_| data.is_empty());
+                match self.write_piece(at, piece.clone(), completes).await {
+                    // The program has stored these pages, and may never see an error. Like bytes that have
+                    // lost their grant, they use the reserve, or wait for space and for the datanodes.
+                    Err(error) if may_pass(&error) && self.descriptor.writes_pages() => {
+                        Box::pin(self.write_owed(at, piece, completes)).await?
+                    }
+                    written => written?,
+                }
+                inode.state().claim.note_written(at..at + length);
+                at += length;
             }
-            inode.state().claim.note_written(at..at + length);
-            at += length;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     async fn write_piece(&self, at: u64, piece: Bytes, completes: Option<u64>) -> Result<()> {

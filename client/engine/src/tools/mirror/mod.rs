@@ -25,6 +25,7 @@ use std::time::Duration;
 use cairn_proto::fs::change_mirror::Step;
 use cairn_proto::limits::LEVEL_0_2;
 use cairn_proto::{Error, ErrorCode, ROOT_INODE, Result, fs, path, snapshot};
+use futures::future::BoxFuture;
 
 use self::content::{Meter, Transport};
 pub use self::inode_copy::InodeCopy;
@@ -92,40 +93,45 @@ pub enum Promoted {
 /// is empty or missing becomes a mirror. Bytes that the target has lost are copied again.
 ///
 /// Another attempt is of no use after an error for which [`is_refusal`] holds.
-pub async fn round(source: &End, target: &End, options: &Options) -> Result<Round> {
-    let identity = identify(source).await.map_err(|error| source.blame("source", error))?;
-    let directory = identity.directory;
-    let claimed = async {
-        prepare(&identity, target).await?;
-        Target::claim(target, Some(identity), options.take_over).await
-    };
-    let target = claimed.await.map_err(|error| target.blame("target", error))?;
-    let transport = Transport::Copy(Meter::new(options.bytes_per_second));
-    let mut rounds = Rounds { source, directory, target, options, transport, inodes: 0, mixed: Vec::new() };
-    rounds.run().await?;
-    let bytes = if let Transport::Copy(meter) = &rounds.transport { meter.bytes() } else { 0 };
-    Ok(Round {
-        snapshot: rounds.target.copy_of().name.to_vec(),
-        inodes: rounds.inodes,
-        bytes,
-        mixed: rounds.mixed,
+pub fn round<'a>(source: &'a End, target: &'a End, options: &'a Options) -> BoxFuture<'a, Result<Round>> {
+    Box::pin(async move {
+        let identity = identify(source).await.map_err(|error| source.blame("source", error))?;
+        let directory = identity.directory;
+        let claimed = async {
+            prepare(&identity, target).await?;
+            Target::claim(target, Some(identity), options.take_over).await
+        };
+        let target = claimed.await.map_err(|error| target.blame("target", error))?;
+        let transport = Transport::Copy(Meter::new(options.bytes_per_second));
+        let mut rounds =
+            Rounds { source, directory, target, options, transport, inodes: 0, mixed: Vec::new() };
+        rounds.run().await?;
+        let bytes = if let Transport::Copy(meter) = &rounds.transport { meter.bytes() } else { 0 };
+        Ok(Round {
+            snapshot: rounds.target.copy_of().name.to_vec(),
+            inodes: rounds.inodes,
+            bytes,
+            mixed: rounds.mixed,
+        })
     })
 }
 
 /// Makes a mirror an ordinary directory, in the state that it shows. Needs neither the source nor free space, and shuts out
 /// a round that is running.
-pub async fn promote(target: &End) -> Result<Promoted> {
-    let promoted = async {
-        let mut target = Target::claim(target, None, true).await?;
-        let copy_of = target.copy_of();
-        target.undo().await?;
-        if copy_of.seq != 0 {
-            target.remove_snapshots(Duration::MAX).await?;
-        }
-        target.change(Step::Promote(fs::Empty {})).await?;
-        Ok(if copy_of.seq == 0 { Promoted::Empty } else { Promoted::AsOf(copy_of.time_ns) })
-    };
-    promoted.await.map_err(|error| target.blame("target", error))
+pub fn promote(target: &End) -> BoxFuture<'_, Result<Promoted>> {
+    Box::pin(async move {
+        let promoted = async {
+            let mut target = Target::claim(target, None, true).await?;
+            let copy_of = target.copy_of();
+            target.undo().await?;
+            if copy_of.seq != 0 {
+                target.remove_snapshots(Duration::MAX).await?;
+            }
+            target.change(Step::Promote(fs::Empty {})).await?;
+            Ok(if copy_of.seq == 0 { Promoted::Empty } else { Promoted::AsOf(copy_of.time_ns) })
+        };
+        promoted.await.map_err(|error| target.blame("target", error))
+    })
 }
 
 /// Whether an error of [`round`] stays until somebody changes the arguments or the directories.
