@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use cairn_host::net::{
-    CONNECT_TIMEOUT, FIRST_REPLY_TIMEOUT, KeepaliveConnector, Network, PING_INTERVAL, PING_TIMEOUT,
-};
+use cairn_host::net::{CONNECT_TIMEOUT, FIRST_REPLY_TIMEOUT, Network, grpc};
 use cairn_proto::control::namenode_client::NamenodeClient;
 use cairn_proto::control::{
     CorruptReplica, DatanodeMessage, GetLeaderReply, GetLeaderRequest, Heartbeat, HeartbeatAck, Inventory,
@@ -464,12 +462,8 @@ pub(crate) async fn stopped(shutdown: &mut watch::Receiver<bool>) {
 async fn connect(network: &Arc<dyn Network>, address: &str) -> Result<NamenodeClient<Channel>> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| ErrorCode::Invalid.because(format!("namenode address {address}: {error}")))?
-        .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT)
-        .keep_alive_while_idle(true);
-    let channel = endpoint
-        .connect_with_connector(KeepaliveConnector(network.clone()))
+        .connect_timeout(CONNECT_TIMEOUT);
+    let channel = grpc::connect(network.clone(), endpoint)
         .await
         .map_err(|error| ErrorCode::Unavailable.because(format!("namenode {address}: {error}")))?;
     Ok(NamenodeClient::new(channel).max_decoding_message_size(MAX_MESSAGE))

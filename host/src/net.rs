@@ -1,6 +1,7 @@
 //! Connections between processes.
 
 mod dialer;
+pub mod grpc;
 mod keepalive;
 mod resolver;
 
@@ -22,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::tls::peer::PeerIdentity;
 pub use dialer::{dial, dial_blocking, resolve};
-pub use keepalive::{Keepalive, KeepaliveConnector, PING_INTERVAL, PING_TIMEOUT};
+pub use keepalive::{Keepalive, PING_INTERVAL, PING_TIMEOUT};
 pub use resolver::{Lookup, Resolver};
 
 /// The longest round trip for which timeouts are made.

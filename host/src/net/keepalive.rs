@@ -40,7 +40,7 @@ const SETTINGS_ACK: (u8, u8) = (4, 1);
 
 /// A [`Connector`] whose connections fail when the server is silent.
 #[derive(Debug, Clone)]
-pub struct KeepaliveConnector(pub Arc<dyn Network>);
+pub(super) struct KeepaliveConnector(pub Arc<dyn Network>);
 
 impl Service<http::Uri> for KeepaliveConnector {
     type Response = TokioIo<Stream>;

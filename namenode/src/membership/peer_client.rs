@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cairn_host::net::{CONNECT_TIMEOUT, KeepaliveConnector, Network, PING_INTERVAL, PING_TIMEOUT};
+use cairn_host::net::{CONNECT_TIMEOUT, Network, grpc};
 use cairn_proto::control::namenode_client::NamenodeClient;
 use cairn_proto::control::{GetLeaderReply, GetLeaderRequest};
 use cairn_proto::limits::MAX_MESSAGE;
@@ -13,15 +13,11 @@ use tonic::transport::{Channel, Endpoint};
 /// Returns a channel to `address` (host:port) that connects on first use and detects a silent peer.
 pub fn connect_lazily(network: &Arc<dyn Network>, address: &str) -> Result<Channel, Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| ErrorCode::Invalid.because(format!("address {address}: {error}")))?;
-    Ok(endpoint
+        .map_err(|error| ErrorCode::Invalid.because(format!("address {address}: {error}")))?
         .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT)
-        .keep_alive_while_idle(true)
         .initial_stream_window_size(4 << 20)
-        .initial_connection_window_size(8 << 20)
-        .connect_with_connector_lazy(KeepaliveConnector(network.clone())))
+        .initial_connection_window_size(8 << 20);
+    Ok(grpc::connect_lazily(network.clone(), endpoint))
 }
 
 /// Returns a client of the namenode at `address`.

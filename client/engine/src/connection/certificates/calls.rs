@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cairn_host::net::{Connector, Network};
+use cairn_host::net::{Network, grpc};
 use cairn_host::tls::TlsFailure;
 use cairn_proto::control::enrollment_client::EnrollmentClient;
 use cairn_proto::control::{AuthorityReply, CertificateReply, GetAuthorityReply};
@@ -118,9 +118,8 @@ impl Namenodes {
     ) -> Result<R, Error> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| ErrorCode::Invalid.because(format!("{address:?} is no address")))?;
-        let channel = endpoint
-            .connect_timeout(CONNECT_TIMEOUT)
-            .connect_with_connector_lazy(Connector(self.network.clone()));
+        let channel =
+            grpc::connect_without_keepalive(self.network.clone(), endpoint.connect_timeout(CONNECT_TIMEOUT));
         let client = EnrollmentClient::new(channel).max_decoding_message_size(MAX_MESSAGE);
         match tokio::time::timeout(CALL_TIMEOUT, call(client)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),

@@ -7,9 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cairn_host::Env;
-use cairn_host::net::{
-    CONNECT_TIMEOUT, FIRST_REPLY_TIMEOUT, KeepaliveConnector, Network, PING_INTERVAL, PING_TIMEOUT,
-};
+use cairn_host::net::{CONNECT_TIMEOUT, FIRST_REPLY_TIMEOUT, Network, grpc};
 use cairn_proto::control::namenode_client::NamenodeClient;
 use cairn_proto::control::{GetLeaderReply, GetLeaderRequest};
 use cairn_proto::limits::MAX_MESSAGE;
@@ -152,8 +150,7 @@ impl Namenodes {
         if let Some(stub) = known.stubs.get(address) {
             return Ok(stub.clone());
         }
-        let stub =
-            sized(NamenodeClient::new(endpoint(address)?.connect_with_connector_lazy(self.connector())));
+        let stub = sized(NamenodeClient::new(grpc::connect_lazily(self.network(), endpoint(address)?)));
         if known.stubs.len() >= MAX_LEARNED + self.configured.len() {
             known.stubs.clear();
         }
@@ -163,8 +160,7 @@ impl Namenodes {
 
     /// Connects to a namenode, and returns a stub over this connection.
     pub(crate) async fn dial(&self, address: &str) -> Result<RpcClient> {
-        let endpoint = endpoint(address)?;
-        let connecting = endpoint.connect_with_connector(self.connector());
+        let connecting = grpc::connect(self.network(), endpoint(address)?);
         match timeout(CONNECT_TIMEOUT + CONNECT_TIMEOUT / 2 + self.link.margin(), connecting).await {
             Ok(Ok(channel)) => Ok(sized(NamenodeClient::new(channel))),
             Ok(Err(error)) => Err(transport_error::of_connection(address, &error)),
@@ -285,8 +281,8 @@ impl Namenodes {
         Ok(reply)
     }
 
-    fn connector(&self) -> KeepaliveConnector {
-        KeepaliveConnector(Arc::new(self.link.clone()))
+    fn network(&self) -> Arc<dyn Network> {
+        Arc::new(self.link.clone())
     }
 
     fn known(&self) -> MutexGuard<'_, KnownNamenodes> {
@@ -298,13 +294,7 @@ fn endpoint(address: &str) -> Result<Endpoint> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| {
         ErrorCode::Invalid.because(format!("namenode address {address:?}: {error}; host:port is wanted"))
     })?;
-    // A frozen or vanished namenode must be noticed within a few seconds, also on an idle connection.
-    Ok(endpoint
-        .http2_keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT)
-        .keep_alive_while_idle(true)
-        .initial_stream_window_size(4 << 20)
-        .initial_connection_window_size(8 << 20))
+    Ok(endpoint.initial_stream_window_size(4 << 20).initial_connection_window_size(8 << 20))
 }
 
 fn sized(stub: RpcClient) -> RpcClient {
