@@ -73,7 +73,7 @@ fn main() -> ExitCode {
     };
     let code = role::block_on(async {
         // Spawned, because the root task runs on this thread and would be woken across threads at every step.
-        tokio::spawn(dispatch(cli)).await.context("internal error")
+        cairn_host::spawn(dispatch(cli)).await.context("internal error")
     });
     ExitCode::from(code.unwrap_or_else(|error| {
         exit::print_stderr(format_args!("cairn: {error:#}"));

@@ -21,7 +21,7 @@ const HUFFMAN: u8 = 0x80;
 /// Returns the connection as the server is to see it.
 pub fn mended(client: UnixStream) -> DuplexStream {
     let (near, far) = tokio::io::duplex(BUFFER_BYTES);
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         let ((from_client, mut to_client), (mut from_server, to_server)) =
             (client.into_split(), tokio::io::split(near));
         // The end of either direction ends the connection.

@@ -27,7 +27,7 @@ impl Turns {
                 tracing::warn!(about = key, code = ?status.code(), error = status.message(), "call failed");
             })
         };
-        tokio::spawn(work).await.map_err(|error| Status::internal(error.to_string()))?
+        cairn_host::spawn(work).await.map_err(|error| Status::internal(error.to_string()))?
     }
 
     fn lock_of(&self, key: &str) -> Arc<tokio::sync::Mutex<()>> {

@@ -363,7 +363,7 @@ impl ExecutorState {
     ) -> Result<T> {
         let (sender, receiver) = oneshot::channel();
         let store = self.store.clone();
-        tokio::spawn(async move {
+        cairn_host::spawn(async move {
             if sender.send(work.await).is_err() {
                 store.reports().changed(chunk);
             }

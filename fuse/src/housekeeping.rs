@@ -86,7 +86,7 @@ pub(crate) async fn follow_open_files(mount: Weak<MountState>, has_leases: bool)
                     None => {}
                 }
             };
-            refreshing.insert(inode, tokio::spawn(refresh));
+            refreshing.insert(inode, cairn_host::spawn(refresh));
         }
     }
 }

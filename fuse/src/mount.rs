@@ -125,15 +125,15 @@ pub(crate) fn initialize(
 pub(crate) fn start_tasks(mount: Arc<MountState>, passed_on: &[Bytes]) -> Arc<MountState> {
     let runtime = Handle::current();
     passed_on.iter().for_each(|message| dispatch::begin_again(&mount, &runtime, message));
-    runtime.spawn(update_ledger(Arc::downgrade(&mount)));
-    runtime.spawn(release_deferred_locks(Arc::downgrade(&mount)));
-    runtime.spawn(forget_ended_processes(Arc::downgrade(&mount)));
-    runtime.spawn(age_dentries(Arc::downgrade(&mount)));
-    runtime.spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
-    runtime.spawn(report_atimes(Arc::downgrade(&mount)));
+    cairn_host::spawn(update_ledger(Arc::downgrade(&mount)));
+    cairn_host::spawn(release_deferred_locks(Arc::downgrade(&mount)));
+    cairn_host::spawn(forget_ended_processes(Arc::downgrade(&mount)));
+    cairn_host::spawn(age_dentries(Arc::downgrade(&mount)));
+    cairn_host::spawn(follow_open_files(Arc::downgrade(&mount), mount.cluster.uses_leases()));
+    cairn_host::spawn(report_atimes(Arc::downgrade(&mount)));
     if let Some(within) = mount.requests.timeout.max_duration() {
         mount.requests.timeout.warn_if_below(mount.cluster.operation_timeout());
-        runtime.spawn(abort_overdue_requests(Arc::downgrade(&mount), within));
+        cairn_host::spawn(abort_overdue_requests(Arc::downgrade(&mount), within));
     }
     mount
 }
@@ -143,7 +143,7 @@ pub(crate) fn start_threads(mount: Arc<MountState>) -> Result<MountHandle> {
     let runtime = Handle::current();
     let (mount_point, weak) = (mount.options.mount_point.clone(), Arc::downgrade(&mount));
     let last_paths = mount.last_paths.clone();
-    runtime.spawn(bind_mounts::follow(weak.clone()));
+    cairn_host::spawn(bind_mounts::follow(weak.clone()));
     let end = Arc::<SessionEnd>::default();
     let ended = end.clone();
     let session = move || {

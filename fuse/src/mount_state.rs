@@ -129,7 +129,7 @@ impl MountState {
             if let Some(mount) = weak.upgrade() {
                 let changed = mount.session_lost(session);
                 mount.discard_expired_pages();
-                tokio::spawn(async move {
+                cairn_host::spawn(async move {
                     for inode in changed {
                         mount.refresh_changed_pages(inode).await;
                     }

@@ -19,8 +19,11 @@ pub mod mountinfo;
 pub mod net;
 pub mod rlimit;
 pub mod sd_notify;
+mod task;
 pub mod tls;
 pub mod trace;
+
+pub use task::spawn;
 
 /// The network and the clock of a process.
 #[derive(Debug, Clone)]

@@ -60,7 +60,7 @@ impl FatalSignal {
             let _guard = guard;
             task.await;
         };
-        tokio::spawn(guarded).abort_handle()
+        cairn_host::spawn(guarded).abort_handle()
     }
 
     /// Ignores later calls of [`FatalSignal::raise`], because tasks end on purpose from now on.

@@ -89,7 +89,7 @@ pub fn leave() {
     // At its end, `block_in_place` takes the tasks back unless another thread has begun to run them.
     tokio::task::block_in_place(|| {
         let (ran, has_run) = mpsc::channel();
-        tokio::spawn(async move { ran.send(()) });
+        cairn_host::spawn(async move { ran.send(()) });
         // After a timeout, the work goes on either way.
         let _ = has_run.recv_timeout(HANDOVER_TIMEOUT);
     });

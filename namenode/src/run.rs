@@ -84,7 +84,7 @@ pub async fn run_checked(mut config: Config, shutdown: watch::Receiver<bool>) ->
     };
     let alarm = FatalSignal::default();
     let (closing, closed) = watch::channel(false);
-    let mut server = tokio::spawn(serve(node_state.clone(), config.host.clone(), acceptor, closed));
+    let mut server = cairn_host::spawn(serve(node_state.clone(), config.host.clone(), acceptor, closed));
     let stopped = stop_requested(shutdown);
     let replaced = replaced::watch(&config, &node_state);
     tokio::pin!(stopped, replaced);

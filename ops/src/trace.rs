@@ -65,7 +65,7 @@ pub fn start(tracing: &Tracing, service: &str, instance: &str) -> Result<(), Str
     }
     let sink = Queue { queue, one_of: tracing.one_of.max(1), left_out: left_out.clone() };
     let resource = resource(service, instance);
-    tokio::spawn(send_all(collector, resource, queued, left_out));
+    cairn_host::spawn(send_all(collector, resource, queued, left_out));
     trace::enable(tracing.slow, Some(Box::new(sink)));
     Ok(())
 }
@@ -189,7 +189,7 @@ async fn post(
 ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     let stream = cairn_host::net::dial(&collector.address).await?;
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let connection = tokio::spawn(connection);
+    let connection = cairn_host::spawn(connection);
     let request = Request::builder()
         .method(Method::POST)
         .uri(&collector.path)

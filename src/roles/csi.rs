@@ -171,7 +171,7 @@ async fn mounts(connection: Connection, args: Mounts) -> Result<u8> {
     }
     // A second signal does not end this role: its mounts would be killed with their uncommitted changes.
     let (mut signals, (stopping, stop)) = (Signals::listen()?, watch::channel(false));
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         loop {
             signals.recv().await;
             tracing::info!("shutting down once no mount is left");

@@ -31,7 +31,7 @@ pub async fn serve(config: Config, mut stop: watch::Receiver<bool>) -> Result<()
         tracing::info!(dir = %dir.display(), "disk mounted; reloading the data directories");
         reload.send_replace(true);
     });
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         drop(stop.wait_for(|stop| *stop).await);
         close.send_replace(true);
     });

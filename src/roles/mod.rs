@@ -41,7 +41,7 @@ fn announce(role: &'static str, listen: SocketAddr) {
             Ipv6Addr::LOCALHOST.into()
         });
     }
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         while TcpStream::connect(reachable).await.is_err() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

@@ -28,7 +28,7 @@ pub fn watch(runtime: &Handle) -> std::io::Result<()> {
 fn watch_every(step: Duration, beat: Duration) -> std::io::Result<()> {
     let beats = Arc::new(AtomicU64::new(0));
     let heart = beats.clone();
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         loop {
             heart.fetch_add(1, Ordering::Relaxed);
             tokio::time::sleep(beat).await;

@@ -209,7 +209,7 @@ fn spawn_poller(
     mut refreshes: mpsc::Receiver<()>,
 ) -> mpsc::Receiver<Result<Sample>> {
     let (send, receive) = mpsc::channel(1);
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         let mut poller = StatusPoller { cluster, before: None, names: None };
         loop {
             let sample = poller.poll().await;

@@ -89,7 +89,7 @@ pub async fn run(
         table: Mutex::default(),
         turn_ended: Condvar::new(),
     });
-    let accepting = tokio::spawn(accept(listener, mounts.clone()));
+    let accepting = cairn_host::spawn(accept(listener, mounts.clone()));
     let readiness = readiness.clone();
     let kept = tokio::task::spawn_blocking(move || mounts.keep(&readiness)).await;
     let _ = fs::remove_file(wire::socket(dir, generation));

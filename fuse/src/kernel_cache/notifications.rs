@@ -90,7 +90,7 @@ impl MountState {
         let others = move |device: &Device, node| {
             if Some(node) == current { Ok(()) } else { device.invalidate_pages(node, range.clone()) }
         };
-        let task = tokio::spawn(async move { mount.notify_pages(inode, others).await });
+        let task = cairn_host::spawn(async move { mount.notify_pages(inode, others).await });
         // The pages count as changed, so after an error the next refresh drops them.
         let _ = tokio::time::timeout(LOCKED_PAGE_WAIT, task).await;
     }
@@ -105,7 +105,7 @@ impl MountState {
         let session = self.cluster.sessions_lost();
         for inode in self.cache.expired_before(session) {
             let mount = Arc::clone(self);
-            tokio::spawn(async move {
+            cairn_host::spawn(async move {
                 match mount.invalidate_pages(inode, ALL).await {
                     Ok(()) => mount.cache.tell(inode, Event::ExpiredPagesDropped { session }),
                     Err(error) => {

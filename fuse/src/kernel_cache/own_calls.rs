@@ -232,7 +232,7 @@ impl MountState {
             if !self.sync_pages(inode, root_lock).await {
                 let mount = self.clone();
                 // In a task of its own, which outlasts the deadline of the request.
-                let task = tokio::spawn(async move { mount.invalidate_pages(inode, ALL).await });
+                let task = cairn_host::spawn(async move { mount.invalidate_pages(inode, ALL).await });
                 task.await
                     .map_err(|error| ErrorCode::Io.because(format!("writing pages back: {error}")))??;
             }

@@ -82,7 +82,7 @@ impl MountState {
         }
         self.cache.tell(inode, Event::AttrShown(&shown));
         let mount = Arc::clone(self);
-        tokio::spawn(async move {
+        cairn_host::spawn(async move {
             // The kernel would ignore the attributes that it was just sent.
             tokio::time::sleep(APPLY_DELAY).await;
             mount.refresh_changed_pages(inode).await;

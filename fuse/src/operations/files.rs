@@ -235,7 +235,7 @@ impl MountState {
     fn invalidate_misplaced(self: &Arc<MountState>, inode: u64) {
         let mount = Arc::clone(self);
         // In another task: the kernel may have pages locked until the write is answered.
-        tokio::spawn(async move { mount.invalidate_pages(inode, ALL).await });
+        cairn_host::spawn(async move { mount.invalidate_pages(inode, ALL).await });
     }
 
     /// Commits written data when a descriptor is being closed, and returns a write-back error to `close`.

@@ -76,7 +76,7 @@ impl MountState {
         });
         for handle in handles.iter().filter(|handle| handle.file.end_writers(|_| false)) {
             let file = File::clone(&handle.file);
-            tokio::spawn(async move { file.commit().await });
+            cairn_host::spawn(async move { file.commit().await });
         }
     }
 }

@@ -374,7 +374,7 @@ impl Inheritance {
         }
         for owner in released {
             let mount = mount.clone();
-            tokio::spawn(async move { mount.unlock_all(owner).await });
+            cairn_host::spawn(async move { mount.unlock_all(owner).await });
         }
         mount.ledger.remove([entries::LEFT, 0, 0]);
         let waiting: Vec<Bytes> = self.left.map(|left| left.waiting).unwrap_or_default();

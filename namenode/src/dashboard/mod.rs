@@ -224,7 +224,7 @@ impl HttpStatus {
             }))
         });
         let (clock, disk) = (config.host.clock.clone(), config.disk.clone());
-        let recorder = tokio::spawn(context.clone().keep_history()).abort_handle();
+        let recorder = cairn_host::spawn(context.clone().keep_history()).abort_handle();
         HttpStatus {
             context,
             connections,

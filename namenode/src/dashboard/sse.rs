@@ -46,10 +46,10 @@ impl SamplePublisher {
             // The last sample dates from when a page was last open.
             self.samples.send_replace("".into());
         }
-        tokio::spawn(forward(self.samples.subscribe(), events));
+        cairn_host::spawn(forward(self.samples.subscribe(), events));
         if !*running {
             *running = true;
-            tokio::spawn(self.clone().run());
+            cairn_host::spawn(self.clone().run());
         }
         answer
     }

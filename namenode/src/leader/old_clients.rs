@@ -46,7 +46,7 @@ pub struct OldDelegations(Mutex<Option<BTreeSet<u64>>>);
 pub fn recall_delegations(member: &Arc<Member>, recalls: &Arc<Recalls>, session: u64) {
     let mut waiting = member.old_delegations.0.lock();
     if waiting.is_none() {
-        tokio::spawn(recall_in_passes(Arc::downgrade(member), Arc::clone(recalls)));
+        cairn_host::spawn(recall_in_passes(Arc::downgrade(member), Arc::clone(recalls)));
     }
     waiting.get_or_insert_default().insert(session);
 }

@@ -256,7 +256,7 @@ impl RaftRpc for RaftService {
             first.head.ok_or_else(|| Status::invalid_argument("a snapshot starts with its description"))?;
         let group = group_for(&self.node_state, &head, None)?;
         // In a task that outlives a broken call: it syncs what has arrived, or completes the installation.
-        tokio::spawn(group.receive_snapshot(head, first.offset, parts)).await.map_err(stopped)?
+        cairn_host::spawn(group.receive_snapshot(head, first.offset, parts)).await.map_err(stopped)?
     }
 
     async fn snapshot_progress(&self, request: Request<RaftBytes>) -> Result<Response<RaftBytes>, Status> {

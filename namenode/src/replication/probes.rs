@@ -28,7 +28,7 @@ pub(super) fn probe_from_leader(shared: &Arc<Shared>, generation: u64, target: u
     let Some(address) = due.flatten() else { return };
 
     let shared = Arc::clone(shared);
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         let failure = match tokio::time::timeout(FIRST_REPLY_TIMEOUT, dial(&address)).await {
             Ok(connected) => connected.err(),
             Err(_) => Some(io::Error::from(ErrorKind::TimedOut)),

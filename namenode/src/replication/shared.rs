@@ -83,7 +83,7 @@ impl Shared {
         let outbox = std::mem::take(&mut leader.replicas.proposals.outbox);
         drop(state);
         for proposal in outbox {
-            tokio::spawn(propose(self.clone(), generation, proposal));
+            cairn_host::spawn(propose(self.clone(), generation, proposal));
         }
         Some(result)
     }

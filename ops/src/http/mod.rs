@@ -114,7 +114,7 @@ pub fn start(
         let failed = |error: std::io::Error| format!("cannot listen for HTTP on {address}: {error}");
         let listener = TcpListener::bind(address).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
-        let task = tokio::spawn(serve(listener, names, tls, role)).abort_handle();
+        let task = cairn_host::spawn(serve(listener, names, tls, role)).abort_handle();
         tracing::info!(%address, "HTTP ready");
         Ok(ServerHandle { address, task })
     })

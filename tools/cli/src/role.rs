@@ -31,7 +31,7 @@ pub fn shutdown_by(
     before_exit: impl Future<Output = ()> + Send + 'static,
 ) -> watch::Receiver<bool> {
     let (send, receive) = watch::channel(false);
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         let was_asked = tokio::select! {
             _ = signals.recv() => false,
             () = asked => true,

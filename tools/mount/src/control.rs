@@ -95,7 +95,7 @@ impl ControlSocket {
         let listener = listen(&device)?;
         let (stage, watched) = watch::channel(Stage::Mounted);
         let served = Arc::new(Served { cluster, options, restarts, ending });
-        Ok(ControlSocket { stage, serving: tokio::spawn(serve(listener, served, watched)) })
+        Ok(ControlSocket { stage, serving: cairn_host::spawn(serve(listener, served, watched)) })
     }
 
     /// Stops answering for the device number, because the mount has ended.

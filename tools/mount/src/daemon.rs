@@ -124,7 +124,7 @@ async fn keep(plan: Plan) -> Result<()> {
     };
     let keeper = Arc::new(Keeper::start(command, Stored::new()).context("starting the mount's process")?);
     let stopped = Arc::clone(&keeper);
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         signals.recv().await;
         // A process that crashes or restarts just then takes the signal with it, and still needs its successor.
         stopped.signal(STOP);

@@ -85,7 +85,7 @@ fn listen(keeping: Keeping, ending: &Arc<Ending>) -> Result<(watch::Receiver<boo
 async fn mount_anew(config: cairn_engine::Config, options: MountOptions) -> Result<(Cluster, MountHandle)> {
     let cluster = client::connect_with(config).await?;
     let known = cluster.clone();
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         // Otherwise `cairn sessions` would not list a mount that only lists directories.
         if let Err(error) = known.open_session().await {
             tracing::debug!(%error, "no session opened yet; the first change opens one");
@@ -195,7 +195,7 @@ async fn serve_plan(plan: Plan, ready: fn()) -> Result<()> {
         // SIGKILL can follow at any time: su(1) sends it after two seconds.
         mounted.write_through();
         let backlog = cluster.clone();
-        tokio::spawn(async move { backlog.wait_until_applied().await });
+        cairn_host::spawn(async move { backlog.wait_until_applied().await });
         until_stopped(&mut stop).await;
         ending.admit_signal(keeping == Keeping::InBackground).await;
     };

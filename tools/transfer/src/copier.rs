@@ -117,7 +117,7 @@ impl Copier {
             && self.options.source_device.is_none()
         {
             let (copier, sources) = (self.clone(), Vec::from_iter(jobs.iter().map(|job| job.from.clone())));
-            tokio::spawn(async move {
+            cairn_host::spawn(async move {
                 let mut bytes = 0;
                 for source in sources {
                     bytes += source.bytes().await;

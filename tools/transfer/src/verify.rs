@@ -116,7 +116,9 @@ impl Verifier {
         verifier.report.attach(verifier.progress.bar());
         if verifier.progress.bar().is_some() {
             let verifier = verifier.clone();
-            tokio::spawn(async move { verifier.progress.expect(verifier.tops[0].clone().bytes().await) });
+            cairn_host::spawn(
+                async move { verifier.progress.expect(verifier.tops[0].clone().bytes().await) },
+            );
         }
         let mut items = Vec::new();
         for top in &verifier.tops {
@@ -212,7 +214,7 @@ impl Verifier {
                     match permit {
                         Some(permit) => drop(running.spawn(compare.map(move |()| drop(permit)))),
                         // The directories above may hold all permits, and a tree may be deeper than a stack.
-                        None => _ = self.report.ok(tokio::spawn(compare).await),
+                        None => _ = self.report.ok(cairn_host::spawn(compare).await),
                     }
                 }
             }

@@ -52,7 +52,7 @@ impl Link {
         }
 
         // No margin would cover an attempt that takes even longer.
-        tokio::spawn(timeout(congestion_silence(MAX_ROUND_TRIP), attempt));
+        cairn_host::spawn(timeout(congestion_silence(MAX_ROUND_TRIP), attempt));
         None
     }
 

@@ -222,7 +222,7 @@ impl Namespace {
             if delegations.needs_refill() {
                 let namespace = Arc::clone(self);
                 // After a failure, the next operation that needs a number tries again.
-                tokio::spawn(async move { namespace.reserve_inodes().await });
+                cairn_host::spawn(async move { namespace.reserve_inodes().await });
             }
             return done;
         }

@@ -51,8 +51,8 @@ impl Namespace {
         if !self.delegations.enabled {
             return;
         }
-        tokio::spawn(op_queue::run(Arc::downgrade(self)));
-        tokio::spawn(return_delegation::tidy(Arc::downgrade(self)));
+        cairn_host::spawn(op_queue::run(Arc::downgrade(self)));
+        cairn_host::spawn(return_delegation::tidy(Arc::downgrade(self)));
     }
 
     /// Counts a change through this client.

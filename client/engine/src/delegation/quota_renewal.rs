@@ -138,7 +138,7 @@ impl Namespace {
         let namespace = Arc::clone(self);
         let reservation = self.delegations.reservations.of(quota);
         let need = Need::Names(names);
-        tokio::spawn(async move {
+        cairn_host::spawn(async move {
             let is_paused = || reservation.balance().is_paused(need, Instant::now());
             let is_covered = || reservation.balance().covers(need);
             if is_paused() {
@@ -181,7 +181,7 @@ impl Namespace {
             }
             let Ok(returning) = Arc::clone(&reservation.returning).try_lock_owned() else { continue };
             let namespace = Arc::clone(self);
-            tokio::spawn(async move {
+            cairn_host::spawn(async move {
                 let _returning = returning;
                 let _alone = reservation.turn.write().await;
                 let requester = Requester { cred: &fs::Cred::root(), file: None };

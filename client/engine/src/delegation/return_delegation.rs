@@ -76,7 +76,7 @@ impl Namespace {
             return;
         }
         let namespace = Arc::clone(self);
-        tokio::spawn(async move {
+        cairn_host::spawn(async move {
             let unknown = namespace.delegations.remember_recalled(namespace.channel.live_session(), &wanted);
             namespace.start_return(&wanted, true);
             namespace.start_file_returns(&wanted);
@@ -110,7 +110,7 @@ impl Namespace {
         let namespace = Arc::clone(self);
         // A task of its own, since the return outlasts the caller and its timeout: a directory whose return
         // stops half way would stay closed to both clients.
-        tokio::spawn(async move { namespace.return_dirs(&directories).await });
+        cairn_host::spawn(async move { namespace.return_dirs(&directories).await });
     }
 
     async fn return_dirs(&self, directories: &[u64]) {

@@ -172,7 +172,7 @@ impl Namespace {
             file.has_postponed_recall = true;
             let namespace = Arc::clone(self);
             // A waiting mutation repeats its recall only after a growing pause.
-            tokio::spawn(async move {
+            cairn_host::spawn(async move {
                 tokio::time::sleep_until(until).await;
                 let mut state = namespace.delegations.lock();
                 let Some(file) = state.files.get_mut(&inode) else { return };
@@ -193,7 +193,7 @@ impl Namespace {
             file.is_returning = true;
             let (namespace, session) = (Arc::clone(self), Arc::clone(&session));
             // A task for each: its commit may wait for disk space, and must hold up no other return.
-            tokio::spawn(async move {
+            cairn_host::spawn(async move {
                 namespace.commit_for_others(vec![inode]).await;
                 // The next session may have the file again.
                 if !session.expired() {

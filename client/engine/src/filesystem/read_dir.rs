@@ -137,7 +137,7 @@ impl ReadDir {
     fn request_page(&self, after: Bytes) -> JoinHandle<Result<fs::Listing>> {
         let (files, at) = (self.files.clone(), by_number(self.directory));
         let list = async move { files.page(at, after).await };
-        tokio::spawn(crate::connection::traffic::inherit(list))
+        cairn_host::spawn(crate::connection::traffic::inherit(list))
     }
 
     fn add(&mut self, page: fs::Listing) {

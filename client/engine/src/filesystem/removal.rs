@@ -309,7 +309,7 @@ impl FileSystem {
         }
         let moved = self.rename_no_replace(at, format!("{place}/tree")).await;
         let closing_waits = Arc::clone(&self.cluster.client().dropped_files).try_read_owned();
-        tokio::spawn(async move {
+        cairn_host::spawn(async move {
             if let Err(error) = root.remove_dir_all(&place).await {
                 tracing::warn!(place, %error, "deleted tree not freed; it stays until the upgrade is finalized");
             }

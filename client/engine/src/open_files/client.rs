@@ -120,8 +120,8 @@ impl Client {
                 client.recalled(recalled);
             }
         }));
-        tokio::spawn(tend(Arc::downgrade(&client), Arc::clone(&client.reservations.return_due)));
-        tokio::spawn(close_idle_files(Arc::downgrade(&client)));
+        cairn_host::spawn(tend(Arc::downgrade(&client), Arc::clone(&client.reservations.return_due)));
+        cairn_host::spawn(close_idle_files(Arc::downgrade(&client)));
         client.namespace.start();
         client
     }
@@ -134,7 +134,7 @@ impl Client {
         self.namespace.delegations.check_session();
         let lost = ErrorCode::SessionExpired.because(format!("writes were lost with session {session}"));
         self.open_files.files.all().into_iter().for_each(|file| file.abandon(lost.clone()));
-        tokio::spawn(async move { self.registrations.register_again(&self).await });
+        cairn_host::spawn(async move { self.registrations.register_again(&self).await });
     }
 
     /// Returns the reservations and delegations that the leader has recalled.

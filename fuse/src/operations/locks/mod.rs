@@ -318,7 +318,7 @@ impl MountState {
     /// Sends the request in its own task, so that its result is recorded even if the caller stops waiting.
     fn spawn_request(self: &Arc<MountState>, request: LockRequest) -> JoinHandle<Result<Locked>> {
         let mount = self.clone();
-        tokio::spawn(async move {
+        cairn_host::spawn(async move {
             let _guard = mount.locks.owner_mutex(request.owner).lock().await;
             if mount.locks.is_marked_for_release(request.owner) {
                 // Left behind by an earlier owner with the same number.
@@ -377,7 +377,7 @@ impl MountState {
     /// locks are held.
     fn undo(self: &Arc<MountState>, request: LockRequest, had_some: bool) {
         let mount = self.clone();
-        tokio::spawn(async move {
+        cairn_host::spawn(async move {
             if request.range.mode() == LockMode::Unlocked {
                 return;
             }
@@ -426,7 +426,7 @@ impl MountState {
             return;
         }
         let mount = self.clone();
-        let released = tokio::spawn(async move {
+        let released = cairn_host::spawn(async move {
             loop {
                 {
                     let _guard = mount.locks.owner_mutex(owner).lock().await;

@@ -55,7 +55,7 @@ impl Datanodes {
         let names: Vec<String> = std::iter::once(&own).chain(others).cloned().collect();
         let mut datanodes = Datanodes::new(peers::resolve(&names).await, config);
         let watch = peers::watch(Arc::clone(&datanodes.hosts), datanodes.http_port);
-        datanodes.watching = Some(tokio::spawn(watch).abort_handle());
+        datanodes.watching = Some(cairn_host::spawn(watch).abort_handle());
         datanodes
     }
 

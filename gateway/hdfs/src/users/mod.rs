@@ -86,7 +86,7 @@ impl Users {
     /// Loads the names: the cluster's own, then those of this machine.
     pub async fn load(cluster: &Cluster, config: &Config) -> Result<Users> {
         let mut users = Users::new(Table::load(cluster, &Cred::root()).await?, config);
-        let task = tokio::spawn(reload(cluster.clone(), Arc::clone(&users.shared)));
+        let task = cairn_host::spawn(reload(cluster.clone(), Arc::clone(&users.shared)));
         (users.cluster, users.reload) = (Some(cluster.clone()), Some(task.abort_handle()));
         Ok(users)
     }

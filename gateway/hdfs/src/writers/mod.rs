@@ -115,7 +115,7 @@ impl Writers {
         if !writer.lease.is_held() {
             let soon = Arc::clone(&writer);
             // The first write waits for it, too, and reports the error.
-            tokio::spawn(async move { soon.take_first_lease().await });
+            cairn_host::spawn(async move { soon.take_first_lease().await });
         }
         Ok(writer)
     }
@@ -304,7 +304,7 @@ impl Writers {
         let mut table = self.table.lock();
         if table.len() >= MAX_WRITERS {
             let lease = Arc::clone(&writer.lease);
-            tokio::spawn(async move { lease.release().await });
+            cairn_host::spawn(async move { lease.release().await });
             return Err(Exception::retriable(format!(
                 "{MAX_WRITERS} files are being written through this gateway"
             )));
@@ -371,7 +371,7 @@ impl Writers {
     pub fn forget(&self, inode: u64) {
         let Some(writer) = self.find(inode) else { return };
         let table = Arc::clone(&self.table);
-        tokio::spawn(async move { table.close(&writer).await });
+        cairn_host::spawn(async move { table.close(&writer).await });
     }
 
     /// Ends a writer whose client has written through another gateway meanwhile: up to `end`, which is in the file, but
@@ -404,7 +404,7 @@ impl Writers {
         writer.end(closed(writer));
         self.table.remove(writer);
         let (writer, is_alone) = (Arc::clone(writer), self.is_alone);
-        let released = tokio::spawn(async move {
+        let released = cairn_host::spawn(async move {
             writer.settle().await;
             if is_alone { writer.lease.release_soon().await } else { writer.lease.release().await }
         });

@@ -56,7 +56,7 @@ pub fn watch(cluster: &Cluster, table: &Arc<Table>) {
             writer.end(closed(&writer));
         }
     });
-    tokio::spawn(close_idle(Arc::downgrade(table)));
+    cairn_host::spawn(close_idle(Arc::downgrade(table)));
 }
 
 async fn close_idle(table: Weak<Table>) {
@@ -72,7 +72,7 @@ async fn close_idle(table: Weak<Table>) {
             tracing::info!(path = writer.path, client = writer.client, "lease not renewed; it is given up");
             let table = Arc::clone(&table);
             // A file whose bytes cannot be committed now must not hold up the others.
-            tokio::spawn(async move { table.close(&writer).await });
+            cairn_host::spawn(async move { table.close(&writer).await });
         }
     }
 }

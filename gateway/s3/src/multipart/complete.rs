@@ -53,7 +53,7 @@ pub async fn complete(
         }
         match join(call, &upload, &wanted, input.mpu_object_size).await {
             Ok(record) => {
-                tokio::spawn(remove_parts(call.files.clone(), upload.directory));
+                cairn_host::spawn(remove_parts(call.files.clone(), upload.directory));
                 return Ok(output(call, &record));
             }
             Err(error) => failed = Some((upload.attr.version, error)),

@@ -203,7 +203,7 @@ async fn copy_in(client: &Client, source: &Arc<Source>, console: &mut Console) -
         Copier::new(client, "demo", Options { quiet: true, jobs: DEFAULT_JOBS, ..Options::default() });
     let jobs = (0..source.files.len()).map(|index| {
         let (client, source, copier) = (client.clone(), source.clone(), copier.clone());
-        tokio::spawn(async move {
+        cairn_host::spawn(async move {
             let sample = &source.files[index];
             let content = content::of_local(source.root.join(&sample.path));
             copier.store(Side::Cluster(client, target(&sample.path)), 0o644, content).await

@@ -145,7 +145,7 @@ impl Api {
         let stream = TlsConnector::from(Arc::new(tls)).connect(name, stream).await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         // It ends with the sender.
-        tokio::spawn(connection);
+        cairn_host::spawn(connection);
         let (head, body) = sender.send_request(request).await?.into_parts();
         let answer = serde_json::from_slice::<Value>(&body.collect().await?.to_bytes());
         if !head.status.is_success() {

@@ -95,7 +95,7 @@ pub async fn run(connection: Connection, mut args: Join) -> Result<()> {
             Ok(both_versions) => both_versions,
             Err(_) => TcpListener::bind(("0.0.0.0", BLANK_PORT)).await?,
         };
-        tokio::spawn(answer_blank(listener, args.address.clone()));
+        cairn_host::spawn(answer_blank(listener, args.address.clone()));
     }
     loop {
         let outcome = args.attempt(&api, &connection).await;

@@ -194,7 +194,7 @@ impl Channel {
             on_recalled: OnceLock::new(),
         });
         let (queue, calls) = mpsc::channel(MAX_QUEUED_CALLS);
-        tokio::spawn(stream_task::StreamTask::new(Arc::clone(&shared), calls).run());
+        cairn_host::spawn(stream_task::StreamTask::new(Arc::clone(&shared), calls).run());
         Ok(Channel { shared, queue })
     }
 

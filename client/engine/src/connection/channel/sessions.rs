@@ -36,7 +36,7 @@ impl Channel {
         // While one is being opened, the lock is taken.
         if self.live_session().is_none() && self.shared.opening.try_lock().is_ok() {
             let channel = self.clone();
-            tokio::spawn(async move { channel.session_in_time().await });
+            cairn_host::spawn(async move { channel.session_in_time().await });
         }
     }
 

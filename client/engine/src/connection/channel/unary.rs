@@ -16,7 +16,7 @@ impl Channel {
     /// Reports a bad replica to the leader, without retries.
     pub(crate) fn report_bad(&self, bad: control::ClientReplicaReport) {
         let shared = Arc::clone(&self.shared);
-        tokio::spawn(async move {
+        cairn_host::spawn(async move {
             let Some(leader) = shared.namenodes.leader() else { return };
             let Ok(mut stub) = shared.namenodes.stub(&leader) else { return };
             let delivered = tokio::time::timeout(REPORT_TIMEOUT, stub.report_bad_replica(bad.clone())).await;

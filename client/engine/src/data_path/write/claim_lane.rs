@@ -19,7 +19,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(15);
 
 pub(super) fn start(key: LaneKey, context: &Arc<LaneContext>) -> Arc<Lane> {
     let lane = Lane::start(key, Arc::new(GrantPool::of_claims()), Arc::clone(context));
-    tokio::spawn(replace_grants(Arc::downgrade(&lane)));
+    cairn_host::spawn(replace_grants(Arc::downgrade(&lane)));
     lane
 }
 

@@ -68,7 +68,7 @@ type Opening = BoxFuture<'static, Result<Arc<Chain>, Error>>;
 impl Lane {
     pub(super) fn start(key: LaneKey, grants: Arc<GrantPool>, context: Arc<LaneContext>) -> Arc<Lane> {
         let lane = Arc::new(Lane { key, grants, context, state: Mutex::default(), wake: Notify::new() });
-        tokio::spawn(Supervisor::new(Arc::clone(&lane)).run());
+        cairn_host::spawn(Supervisor::new(Arc::clone(&lane)).run());
         lane
     }
 
@@ -375,7 +375,7 @@ impl Supervisor {
         async move {
             let (chain, connection) = context.open_chain(lane.key, member, (&lane.grants, grant)).await?;
             let running = Arc::clone(&chain);
-            tokio::spawn(async move {
+            cairn_host::spawn(async move {
                 let LaneContext { allocator, counters, write_config, .. } = &*context;
                 let follow_grant = async {
                     loop {

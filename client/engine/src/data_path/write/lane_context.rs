@@ -143,7 +143,7 @@ impl LaneContext {
     fn abandon(self: &Arc<Self>, chain: &Arc<Chain>) {
         self.releases.end(chain.chunk);
         let (context, chain) = (Arc::clone(self), Arc::clone(chain));
-        tokio::spawn(async move { context.seal(&chain, 0).await });
+        cairn_host::spawn(async move { context.seal(&chain, 0).await });
     }
 
     /// Lets new chunks use the datanodes again that were full.
@@ -204,7 +204,7 @@ impl LaneContext {
         let is_new = reason != ErrorCode::DiskFull && !self.excluded_now().contains(&node);
         self.exclude([node], reason);
         if is_new && let Some(replica) = replicas.iter().find(|replica| replica.node == node) {
-            tokio::spawn(Arc::clone(self).include_after_restart(node, replica.address.clone()));
+            cairn_host::spawn(Arc::clone(self).include_after_restart(node, replica.address.clone()));
         }
     }
 

@@ -99,7 +99,7 @@ impl DatanodeCount {
             count.asked.replace(Instant::now()).is_none()
         };
         let (this, allocator) = (Arc::clone(self), Arc::clone(allocator));
-        let counting = tokio::spawn(async move {
+        let counting = cairn_host::spawn(async move {
             if let Ok(disks) = count_disks(&*allocator, run_bytes).await {
                 this.0.lock().disks = disks;
             }

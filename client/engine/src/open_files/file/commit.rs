@@ -164,7 +164,7 @@ impl Inode {
     /// Has a commit whose bytes are on disk applied in its reserved place, and returns without waiting for that.
     pub(super) fn submit(self: &Arc<Inode>, reserved: ReservedCommit, commit: StartedCommit) {
         let (inode, outcome) = (Arc::clone(self), reserved.submit(commit.queued.clone()));
-        tokio::spawn(async move {
+        cairn_host::spawn(async move {
             let outcome = outcome.await.inspect(|done| inode.client.reservations.note_commit(done));
             let outcome = outcome.and_then(committed_file).map(|(attr, _)| attr);
             // The next flush reports a final error; after any other, the next commit tries again.

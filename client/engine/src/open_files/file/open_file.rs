@@ -73,7 +73,7 @@ impl BufferedFile for Inode {
     }
 
     fn start_filling(self: Arc<Self>, places: Vec<ReservedCommit>) {
-        tokio::spawn(self.fill_places(places));
+        cairn_host::spawn(self.fill_places(places));
     }
 }
 
@@ -99,7 +99,7 @@ impl Inode {
         if self.busy.swap(true, Ordering::AcqRel) {
             return;
         }
-        tokio::spawn(async move {
+        cairn_host::spawn(async move {
             match self.commit_all().await {
                 // The next flush reports the error.
                 Err(error) if error.code.is_final() => {}

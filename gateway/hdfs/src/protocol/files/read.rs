@@ -56,7 +56,7 @@ fn note_read(gateway: &Gateway, file: &Attr) {
     }
     let read = AtimeUpdate { inode: file.inode, atime_ns: now_ns(), version: file.version };
     let cluster = gateway.cluster.clone();
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         let update = mutation::Op::UpdateAtimes(UpdateAtimes { files: vec![read] });
         if let Err(error) = cluster.mutate(&Cred::root(), update).await {
             tracing::debug!(%error, "time of access not set");

@@ -52,7 +52,7 @@ pub async fn respond(gateway: &Arc<Gateway>, caller: Caller, query: &Query) -> R
     let (top, status) = (hdfs.status(&path).await?, hdfs.cluster_status().await?);
     let (lines, received) = mpsc::channel(16);
     let gateway = Arc::clone(gateway);
-    tokio::spawn(async move {
+    cairn_host::spawn(async move {
         let check = Check { hdfs: Hdfs::new(&gateway, &caller), options, lines: &lines, status: &status };
         // The client is gone if this fails.
         _ = match top {
