@@ -11,6 +11,7 @@ use cairn_proto::limits::{
     CHUNK_SIZE, DEFAULT_REPLICATION, MAX_CHUNK_SIZE, MAX_REPLICATION, SESSION_LEASE_MS,
 };
 use cairn_proto::protection::Protection;
+use cairn_proto::sort::SharedSort;
 use cairn_proto::{Error, ErrorCode};
 
 use crate::{Observer, replication};
@@ -130,7 +131,7 @@ impl Config {
         if self.peers.is_empty() {
             self.peers.push(self.advertise.clone());
         }
-        self.peers.sort();
+        self.peers.shared_sort();
         self.peers.dedup();
         for address in &self.peers {
             check_address(address)?;

@@ -27,6 +27,7 @@ pub mod redundancy;
 pub mod safe_mode;
 pub mod session_name;
 pub mod snapshot;
+pub mod sort;
 pub mod storage_class;
 pub mod trash;
 pub mod units;

@@ -3,6 +3,7 @@
 //! `rm -r` reaches the namenodes as single unlinks. Only the pauses between them tell one removal from another.
 
 use crate::fs::Removal;
+use crate::sort::SharedSort;
 
 /// Name of the setting that has the trash keep what `Unlink` and `Rmdir` remove.
 pub const UNLINKS_SETTING: &str = "trash_unlinks";
@@ -19,7 +20,7 @@ const MAX_PAUSE_NS: i64 = 10_000_000_000;
 
 /// Joins the parts of each removal. The result is ordered by path, then by time.
 pub fn joined(mut parts: Vec<Removal>) -> Vec<Removal> {
-    parts.sort_by(|one, other| (&one.path, one.first).cmp(&(&other.path, other.first)));
+    parts.shared_sort_by(|one, other| (&one.path, one.first).cmp(&(&other.path, other.first)));
     parts.dedup_by(|next, sum| {
         let continues = next.path == sum.path && next.first_ns.saturating_sub(sum.last_ns) <= MAX_PAUSE_NS;
         if continues {
@@ -46,7 +47,7 @@ fn add(sum: &mut Removal, part: &Removal) {
 pub fn listed(parts: Vec<Removal>) -> Vec<Removal> {
     let mut removals = joined(parts);
     removals.retain(|removal| removal.files > 0);
-    removals.sort_by_key(|removal| removal.last);
+    removals.shared_sort_by_key(|removal| removal.last);
     removals
 }
 

@@ -11,6 +11,7 @@ use cairn_cli::paths::ClusterPath;
 use cairn_cli::quoting::one_line;
 use cairn_engine::Metadata;
 use cairn_engine::fs::TreeUsage;
+use cairn_proto::sort::SharedSort;
 use cairn_transfer::tree::{self, Walk};
 use futures::future::ready;
 use futures::{StreamExt, TryStreamExt};
@@ -93,7 +94,7 @@ pub async fn by_owner(client: &Client, paths: Vec<ClusterPath>, human: bool, jso
         }
     }
     let mut sums: Vec<(u32, Sum)> = sums.into_iter().collect();
-    sums.sort_by_key(|(_, sum)| Reverse(sum.disk));
+    sums.shared_sort_by_key(|(_, sum)| Reverse(sum.disk));
     let mut names = Names::load(client).await;
     if json {
         let object = |(uid, sum): &(u32, Sum)| {

@@ -10,6 +10,7 @@ use cairn_cli::output;
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::Metadata;
 use cairn_proto::protection::Protection;
+use cairn_proto::sort::SharedSort;
 use cairn_transfer::pattern;
 use cairn_transfer::tree::{self, Entry};
 use clap::Args;
@@ -69,9 +70,9 @@ impl Ls {
     /// Sorts entries, which are in the order of their names.
     fn sort(&self, entries: &mut [Entry]) {
         if self.by_time {
-            entries.sort_by_key(|entry| Reverse(entry.attr.mtime_ns));
+            entries.shared_sort_by_key(|entry| Reverse(entry.attr.mtime_ns));
         } else if self.by_size {
-            entries.sort_by_key(|entry| Reverse(entry.attr.size));
+            entries.shared_sort_by_key(|entry| Reverse(entry.attr.size));
         }
         if self.reverse {
             entries.reverse();

@@ -8,6 +8,7 @@ use cairn_cli::output::{self, Table};
 use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::fs::{SetQuota, TreeUsage};
+use cairn_proto::sort::SharedSort;
 use cairn_transfer::pattern;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -130,7 +131,7 @@ pub async fn get(client: Client, args: Get) -> Result<()> {
 /// Lists the directories with limits, by their paths.
 pub async fn list(client: Client, args: List) -> Result<()> {
     let mut trees = client.cluster().quotas(client.cred()).await?;
-    trees.sort_by(|a, b| a.path.cmp(&b.path));
+    trees.shared_sort_by(|a, b| a.path.cmp(&b.path));
     if trees.is_empty() && !args.json {
         client.report.note("no directory has a quota (set one with `cairn quota set PATH`)");
         return Ok(());

@@ -12,6 +12,7 @@ use cairn_engine::fs::session_wait::Reason;
 use cairn_engine::fs::{ClientTraffic, SessionInfo, TrafficList};
 use cairn_ops::health::describe_wait;
 use cairn_proto::control::EndSessionRequest;
+use cairn_proto::sort::SharedSort;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -93,7 +94,7 @@ pub async fn run(client: Client, args: List) -> Result<()> {
 fn rows<'a>(sessions: Vec<SessionInfo>, list: &'a TrafficList, own: &str) -> Vec<Row<'a>> {
     // A client that has reconnected may have two streams for a while: the later one counts.
     let mut clients: Vec<&ClientTraffic> = list.clients.iter().collect();
-    clients.sort_by_key(|client| client.connected_ns);
+    clients.shared_sort_by_key(|client| client.connected_ns);
     let streams: BTreeMap<u64, &ClientTraffic> = clients.iter().map(|&it| (it.session, it)).collect();
     let mut rows: Vec<Row<'_>> = Vec::new();
     for session in sessions {

@@ -10,6 +10,7 @@ use cairn_cli::paths::ClusterPath;
 use cairn_cli::times::utc_time;
 use cairn_engine::Metadata;
 use cairn_engine::filesystem::Access;
+use cairn_proto::sort::SharedSort;
 use cairn_transfer::tree::{self, Entry};
 
 use super::columns::{PERMISSION_BITS, Row, Widths};
@@ -60,11 +61,12 @@ impl Listing<'_> {
         }
         if self.request.has("t") {
             let atime = self.request.has("u");
-            found
-                .sort_by_key(|Entry { attr, .. }| Reverse(if atime { attr.atime_ns } else { attr.mtime_ns }));
+            found.shared_sort_by_key(|Entry { attr, .. }| {
+                Reverse(if atime { attr.atime_ns } else { attr.mtime_ns })
+            });
         } else if self.request.has("S") {
             let size = |attr: &Metadata| if attr.is_dir() { 0 } else { attr.size };
-            found.sort_by_key(|Entry { attr, .. }| Reverse(size(attr)));
+            found.shared_sort_by_key(|Entry { attr, .. }| Reverse(size(attr)));
         }
         if !self.request.has("r") {
             found.reverse();

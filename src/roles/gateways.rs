@@ -15,6 +15,7 @@ use cairn_host::tls::Tls;
 use cairn_host::tls::right::Right;
 use cairn_local_cluster::local_config;
 use cairn_proto::limits::MAX_CLIENT_NAME;
+use cairn_proto::sort::SharedSort;
 use cairn_setup::ServerFile;
 
 /// Returns the settings of a gateway's client; the `namenodes` and `tls` of its section count after the arguments. Rejects a
@@ -85,7 +86,7 @@ fn reachable(sessions: &[SessionInfo], role: &str, own_host: &str) -> Vec<String
         (!is_local || process.rsplit_once(':')?.0 == own_host).then(|| announcement.to_owned())
     };
     let mut found: Vec<String> = sessions.iter().filter_map(announcement).collect();
-    found.sort();
+    found.shared_sort();
     // The session of a gateway that was killed lasts until its lease ends.
     found.dedup();
     found

@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStringExt;
 use anyhow::{Result, bail};
 use cairn_cli::exit::{self, Usage};
 use cairn_cli::path_error::At;
+use cairn_proto::sort::SharedSort;
 use cairn_transfer::pattern::Effect;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 
@@ -119,7 +120,7 @@ impl FromArgMatches for Filters {
             let positions = matches.indices_of(filter.name).into_iter().flatten();
             given.extend(positions.zip(values).map(|(position, value)| (position, filter, value.clone())));
         }
-        given.sort_by_key(|(position, ..)| *position);
+        given.shared_sort_by_key(|(position, ..)| *position);
         Ok(Filters(given))
     }
 

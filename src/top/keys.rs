@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use cairn_engine::fs::DatanodeInfo;
+use cairn_proto::sort::SharedSort;
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::sample::{Flow, Sample};
@@ -137,7 +138,7 @@ impl Selection {
     /// Returns the datanodes of a sample in the selected order.
     pub fn sorted<'a>(&self, sample: &'a Sample) -> Vec<&'a DatanodeInfo> {
         let mut nodes: Vec<&DatanodeInfo> = sample.status.datanodes.iter().collect();
-        nodes.sort_by(|a, b| self.order.compare(sample, a, b));
+        nodes.shared_sort_by(|a, b| self.order.compare(sample, a, b));
         if self.reversed {
             nodes.reverse();
         }

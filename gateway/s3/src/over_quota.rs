@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use cairn_gateway::user_table::Table;
 use cairn_proto::fs::TreeUsage;
+use cairn_proto::sort::SharedSort;
 use futures::TryStreamExt;
 
 use crate::error::Result;
@@ -44,7 +45,7 @@ pub async fn abort(gateway: &Arc<Gateway>) -> Result<()> {
 async fn find(gateway: &Arc<Gateway>) -> Result<Vec<Upload>> {
     let users = Table::load(&gateway.cluster, gateway.root.cred()).await?;
     let mut uploads: Vec<Upload> = upload::unfinished(gateway).try_collect().await?;
-    uploads.sort_by_key(|upload| Reverse(upload.attr.mtime_ns));
+    uploads.shared_sort_by_key(|upload| Reverse(upload.attr.mtime_ns));
 
     let mut kept = Kept::default();
     let mut excess = Vec::new();

@@ -7,6 +7,7 @@ use std::{fs, io};
 use cairn_host::tls::files::{CA, CERTIFICATE, REVOKED};
 use cairn_host::tls::pem_text::without_bom;
 use cairn_proto::fs::{Authority, ChangeAuthority, Holder, Issued, Signer, Token};
+use cairn_proto::sort::SharedSort;
 use cairn_proto::{Error, ErrorCode, Result};
 
 use crate::certificate::{Certificate, revoked_serials};
@@ -87,7 +88,7 @@ pub fn read_issued(dir: &Path, signer: &Signer) -> Result<Vec<Certificate>> {
     let entries = |name: &str| {
         let mut paths: Vec<PathBuf> =
             fs::read_dir(dir.join(name)).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
-        paths.sort();
+        paths.shared_sort();
         paths
     };
     let recorded =
@@ -107,7 +108,7 @@ pub fn read_issued(dir: &Path, signer: &Signer) -> Result<Vec<Certificate>> {
             found.push(certificate);
         }
     }
-    found.sort_by_key(|certificate| certificate.issued.issued_ns);
+    found.shared_sort_by_key(|certificate| certificate.issued.issued_ns);
     Ok(found)
 }
 

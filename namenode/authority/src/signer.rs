@@ -6,6 +6,7 @@ use cairn_host::tls::peer::{CertificateIdentity, Kind};
 use cairn_host::tls::pem_text::private_key;
 use cairn_proto::Result;
 use cairn_proto::fs::{Issued, Signer};
+use cairn_proto::sort::SharedSort;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData,
@@ -120,7 +121,7 @@ pub fn revoke(
 ) -> Result<()> {
     signer.revoked.extend(certificates);
     signer.revoked.retain(|issued| now_ns - 24 * nanoseconds(CLOCK_TOLERANCE) < issued.not_after_ns);
-    signer.revoked.sort_by(|one, other| one.serial.cmp(&other.serial));
+    signer.revoked.shared_sort_by(|one, other| one.serial.cmp(&other.serial));
     signer.revoked.dedup_by(|one, other| one.serial == other.serial);
     let (this_update, next_update) = term(10 * SIGNER_LIFE, now_ns)?;
     let entry = |issued: &Issued| RevokedCertParams {

@@ -9,6 +9,7 @@ mod pools;
 use cairn_proto::fs::{AdminState, Liveness};
 use cairn_proto::ladder::{self, Ladder, Supply};
 use cairn_proto::redundancy::Excess;
+use cairn_proto::sort::SharedSort;
 
 pub use self::pools::{Pools, Scope};
 use super::chunk_health::{ChunkView, evaluate};
@@ -107,7 +108,7 @@ impl Goal {
     /// Returns the datanodes that should give replicas away, the fullest first; none in a balanced cluster.
     pub fn sources(self, nodes: &Nodes) -> Vec<u32> {
         let mut sorted: Vec<(u32, &Node)> = participants(nodes).collect();
-        sorted.sort_by_key(|(id, node)| (fullness(node), *id));
+        sorted.shared_sort_by_key(|(id, node)| (fullness(node), *id));
         sorted.iter().rev().filter(|(_, node)| self.is_worth(node, sorted[0].1)).map(|(id, _)| *id).collect()
     }
 

@@ -21,6 +21,7 @@ use cairn_metadata::stripe::wanted_replicas;
 use cairn_proto::fs::{ChunkPiece, ChunkState, Classes, Liveness};
 use cairn_proto::ladder::max_chunk_bytes;
 use cairn_proto::limits::{BLOCK_SIZE, LEVEL_0_3};
+use cairn_proto::sort::SharedSort;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::Chunk;
 
@@ -329,7 +330,7 @@ pub fn plan(candidates: &Candidates, policy: Policy, context: PlanContext<'_>) -
         let (sparse, mut small): (Vec<_>, Vec<_>) =
             kind.into_iter().partition(|(_, candidate)| candidate.is_sparse(policy));
         small.retain(|(_, candidate)| candidate.length <= policy.chunk_size / SMALL_PART);
-        small.sort_by_key(|(id, candidate)| (candidate.weight(), *id));
+        small.shared_sort_by_key(|(id, candidate)| (candidate.weight(), *id));
         for (sorted, enough) in [(sparse, fill as fn(&[Source<'_>], u64) -> usize), (small, doubling as _)] {
             // Candidates are checked only while groups are wanted, not all of them in every round.
             let may_go = |(id, candidate): &Source<'_>| {
@@ -395,7 +396,7 @@ fn kinds<'a>(candidates: &'a Candidates, policy: Policy, context: PlanContext<'_
         }
     }
     let mut kinds: Vec<_> = kinds.into_values().collect();
-    kinds.sort_by_key(|kind| kind[0].1.usage.share);
+    kinds.shared_sort_by_key(|kind| kind[0].1.usage.share);
     kinds
 }
 

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cairn_metadata::{classes, records};
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::{ChunkState, Liveness};
+use cairn_proto::sort::SharedSort;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::Chunk;
 
@@ -53,7 +54,7 @@ impl Candidate {
         let mut holders: Vec<u32> = self.replicas.iter().copied().filter(|node| may(*node)).collect();
 
         // A move between two disks of a datanode is cheaper than one over the network.
-        holders.sort_by_key(|id| {
+        holders.shared_sort_by_key(|id| {
             let node = nodes.get(id)?;
             let must_move = !self.on_class.contains(id);
             Some((crowding(nodes, &taken, node), must_move, !node.has_room_on(self.class, self.length)))
@@ -192,7 +193,7 @@ pub fn plan(
     let mut groups = Vec::new();
     for ((coding, class, shared), mut chunks) in kinds {
         // Parity is as long as the longest chunk: those of similar length waste least.
-        chunks.sort_by_key(|(id, candidate)| (std::cmp::Reverse(candidate.length), *id));
+        chunks.shared_sort_by_key(|(id, candidate)| (std::cmp::Reverse(candidate.length), *id));
         let (mut homes, mut misses) = (Homes::default(), 0);
         for (id, candidate) in chunks {
             if sources.len() < coding.data() || misses >= MAX_MISSES {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use cairn_host::disk::{self, Access, Disk, Handle, Reader};
 use cairn_metadata::schedule::timing;
 use cairn_metadata::store::View;
+use cairn_proto::sort::SharedSort;
 
 use crate::store::snapshot_format;
 
@@ -72,7 +73,7 @@ impl BackupFiles {
             name.strip_prefix(&self.prefix).and_then(|rest| rest.strip_suffix(SUFFIX)).is_some_and(is_stamp)
         };
         let mut older: Vec<String> = names.filter(is_own).filter(|name| name != newest).collect();
-        older.sort();
+        older.shared_sort();
         older.truncate(older.len().saturating_sub(keep.saturating_sub(1)));
         older
     }

@@ -10,6 +10,7 @@ use cairn_proto::fs::{
     ChunkInfo, ChunkState, ClientTraffic, ClusterStatus, Cred, DatanodeInfo, GetLayout, ListQuotas, NodeRef,
     Query, ReplicaInfo, TrafficCounts, TrafficList, TreeUsage, UserTraffic, answer, query,
 };
+use cairn_proto::sort::SharedSort;
 use cairn_proto::{Error, ErrorCode, ROOT_INODE};
 use serde_json::{Value, json};
 
@@ -216,7 +217,7 @@ fn quotas(member: &Member, cred: &Cred) -> Result<Value, ApiResponse> {
         next = page.trees.last().map(|tree| tree.inode).filter(|_| !page.end);
         all += page.trees.len();
         fullest.extend(page.trees);
-        fullest.sort_by(|one, other| fullness(other).total_cmp(&fullness(one)));
+        fullest.shared_sort_by(|one, other| fullness(other).total_cmp(&fullness(one)));
         fullest.truncate(MAX_ROWS);
     }
     let describe = |tree: &TreeUsage| {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use cairn_metadata::records;
 use cairn_proto::fs::{Attr, Cred, FileKind, ListDirectory, answer, query};
 use cairn_proto::policy::Policy;
+use cairn_proto::sort::SharedSort;
 use serde_json::{Value, json};
 
 use super::api::{ApiResponse, ask, at, unreadable};
@@ -129,7 +130,7 @@ pub fn list(
 
 /// Keeps the `count` entries that come first in `order`, and leaves them in the order of their names.
 fn keep_first(entries: &mut Vec<Entry>, order: Order, count: usize) {
-    entries.sort_by(|one, other| {
+    entries.shared_sort_by(|one, other| {
         let ascending = match order.key {
             SortKey::Name => one.name.cmp(&other.name),
             SortKey::Bytes => one.bytes.cmp(&other.bytes),
@@ -140,7 +141,7 @@ fn keep_first(entries: &mut Vec<Entry>, order: Order, count: usize) {
         if order.is_descending { ascending.reverse() } else { ascending }
     });
     entries.truncate(count);
-    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    entries.shared_sort_by(|one, other| one.name.cmp(&other.name));
 }
 
 /// Returns the policy of a file, or the one that new files in a directory get; empty: the cluster's default.

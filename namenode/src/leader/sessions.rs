@@ -21,6 +21,7 @@ use cairn_proto::control::{EndSessionRequest, SucceedSessionReply, SucceedSessio
 use cairn_proto::fs::session_wait::Reason;
 use cairn_proto::fs::{ExpireSession, SessionWait, mutation};
 use cairn_proto::limits::LEVEL_0_2;
+use cairn_proto::sort::SharedSort;
 use cairn_proto::{DelegationConflict, Error, ErrorCode};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -507,7 +508,7 @@ pub async fn succeed(
 pub fn waits(member: &Member) -> Vec<SessionWait> {
     let mut waits: Vec<SessionWait> =
         member.sessions.lock().iter().flat_map(|leases| leases.waits.values().cloned()).collect();
-    waits.sort_by_key(|wait| std::cmp::Reverse(wait.waited_ms));
+    waits.shared_sort_by_key(|wait| std::cmp::Reverse(wait.waited_ms));
     waits.truncate(MAX_LISTED_WAITS);
     let describe = |wait: SessionWait| {
         let record = member.view(|view| records::session(view, wait.session)).ok()??;

@@ -11,6 +11,7 @@ use cairn_authority::nanoseconds;
 use cairn_host::clock::Clock;
 use cairn_host::net::{FIRST_REPLY_TIMEOUT, Network};
 use cairn_proto::control::GetLeaderRequest;
+use cairn_proto::sort::SharedSort;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -105,7 +106,7 @@ async fn answers<T: Ord>(mut asking: FuturesUnordered<impl Future<Output = Optio
             clocks.push(read);
         }
     }
-    clocks.sort();
+    clocks.shared_sort();
     clocks
 }
 

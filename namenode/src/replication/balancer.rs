@@ -14,6 +14,7 @@ use cairn_planner::scheduler::{Role, Task, TaskId, Work};
 use cairn_planner::{Nodes, space};
 use cairn_proto::control::{BalanceReply, BalanceRequest};
 use cairn_proto::fs::{ChunkState, Liveness, SpaceStep};
+use cairn_proto::sort::SharedSort;
 use cairn_proto::storage_class::StorageClass;
 use cairn_proto::store::Chunk;
 
@@ -245,7 +246,7 @@ impl Balancer {
         now_ms: u64,
     ) -> bool {
         let mut sources = view.sources(&replicas.registry.nodes);
-        sources.sort_by_key(|node| *node != from);
+        sources.shared_sort_by_key(|node| *node != from);
         let copy = Copy {
             chunk,
             length: view.length,

@@ -9,6 +9,7 @@ use cairn_planner::scheduler::PAUSED;
 use cairn_planner::space;
 use cairn_proto::fs::{self, ChunkInfo, CopyInfo, DatanodeInfo, FsStats, Liveness, RepairInfo, answer};
 use cairn_proto::limits::MAX_MESSAGE;
+use cairn_proto::sort::SharedSort;
 use prost::Message;
 
 use super::leader_state::LeaderState;
@@ -145,7 +146,7 @@ fn copies(in_flight: &InFlightCopies) -> Vec<CopyInfo> {
     }
     let describe = |((from, to), (chunks, bytes))| CopyInfo { from, to, chunks, bytes };
     let mut copies: Vec<CopyInfo> = pairs.into_iter().map(describe).collect();
-    copies.sort_by_key(|copy| std::cmp::Reverse(copy.bytes));
+    copies.shared_sort_by_key(|copy| std::cmp::Reverse(copy.bytes));
     copies.truncate(MAX_COPIES);
     copies
 }

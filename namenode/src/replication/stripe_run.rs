@@ -12,6 +12,7 @@ use cairn_proto::coding::Coding;
 use cairn_proto::control::{ComputeReplica, order};
 use cairn_proto::fs::{Liveness, StripeInfo, StripePart};
 use cairn_proto::limits::LEVEL_0_2;
+use cairn_proto::sort::SharedSort;
 use cairn_proto::storage_class::StorageClass;
 
 use super::orders::Making;
@@ -161,7 +162,7 @@ impl Run {
         let registry = &replicas.registry;
         let on = |part: &Part, mut nodes: Vec<u32>| {
             nodes.retain(|node| registry.liveness(*node) != Liveness::Dead);
-            nodes.sort_by_key(|node| preference(registry.liveness(*node)));
+            nodes.shared_sort_by_key(|node| preference(registry.liveness(*node)));
             let datanodes = nodes.iter().filter_map(|node| registry.datanodes.get(node));
             let addresses = datanodes.map(|entry| entry.record.address.clone()).collect();
             StripePart { chunk: part.chunk, length: part.length, addresses }

@@ -9,6 +9,7 @@ use cairn_cli::path_error::At;
 use cairn_cli::paths::ClusterPath;
 use cairn_engine::{Change, TreeEntry, TreeState};
 use cairn_proto::ErrorCode;
+use cairn_proto::sort::SharedSort;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -112,7 +113,7 @@ fn lines(changes: Vec<Change>) -> Vec<Line> {
             lines.push(Line::Modified(new.path));
         }
     }
-    lines.sort_by(|a, b| (path_of(a), a).cmp(&(path_of(b), b)));
+    lines.shared_sort_by(|a, b| (path_of(a), a).cmp(&(path_of(b), b)));
     lines
 }
 

@@ -34,6 +34,7 @@ use cairn_cli::{output, selection};
 use cairn_engine::Probe;
 use cairn_host::tls::right::Right;
 use cairn_ops::health_code::HealthCode;
+use cairn_proto::sort::SharedSort;
 use cairn_setup::ServerFile;
 use cairn_setup::install::{ACCOUNT, act_as_roles};
 use clap::{Args, ValueEnum};
@@ -105,7 +106,7 @@ pub fn run(connection: Connection, args: Doctor) -> BoxFuture<'static, Result<u8
             let peers = file.namenode.iter().flat_map(|namenode| &namenode.peers);
             if namenodes.is_empty() {
                 namenodes = own.chain(peers).cloned().collect();
-                namenodes.sort();
+                namenodes.shared_sort();
                 namenodes.dedup();
             }
         }

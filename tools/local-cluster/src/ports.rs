@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Result, bail};
 use cairn_cli::exit::Usage;
+use cairn_proto::sort::SharedSort;
 use socket2::{Domain, Socket, Type};
 
 /// Ports to choose from, below the range from which the kernel picks ports for outgoing connections: one of
@@ -33,7 +34,7 @@ pub fn choose(count: usize, base: u16) -> Result<ReservedPorts> {
     for _ in 0..ATTEMPTS {
         if held.len() == count {
             // Namenodes get their IDs in the order of their addresses, so that `nn2` becomes namenode 2.
-            addresses.sort();
+            addresses.shared_sort();
             return Ok(ReservedPorts { addresses, _held: held });
         }
         // At random, so that clusters that start together do not try the same ports in the same order.

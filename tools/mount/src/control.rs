@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use cairn_engine::Cluster;
 use cairn_host::mountinfo::MountRecord;
+use cairn_proto::sort::SharedSort;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -378,7 +379,7 @@ impl MountProcess {
 /// Returns the names of sockets for this device, the newest first, from lines that end with `@NAME`.
 fn names_for(table: &str, device: &str) -> Vec<String> {
     let mut names = names_from(table, &format!("{NAME}/{device}/"));
-    names.sort_by_key(|name| Reverse(generation(name)));
+    names.shared_sort_by_key(|name| Reverse(generation(name)));
     names
 }
 

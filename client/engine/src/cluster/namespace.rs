@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use cairn_proto::limits::{FILE_DISCARDS, LEVEL_0_2, MAX_LAYOUT_PAGE, MAX_NAME, SETTINGS, SNAPSHOT_RENAMES};
+use cairn_proto::sort::SharedSort;
 use cairn_proto::{ErrorCode, Result, fs};
 use fs::answer::Result as Answered;
 use fs::mutation::Op as Mutate;
@@ -400,7 +401,7 @@ impl Cluster {
             before = page.next;
             found.extend(page.snapshots);
             if page.end {
-                found.sort_by_key(|snapshot| snapshot.seq);
+                found.shared_sort_by_key(|snapshot| snapshot.seq);
                 return Ok(found);
             }
         }

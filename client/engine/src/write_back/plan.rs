@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use cairn_proto::sort::SharedSort;
+
 use super::records::{Body, Operation, Record, Write};
 
 /// The changes that are left, if none of the mutations in doubt was applied.
@@ -31,7 +33,7 @@ pub(crate) struct Content {
 impl Plan {
     pub(crate) fn of(mut records: Vec<(Record, Range<usize>)>) -> Plan {
         // A commit takes effect where it was started, not where it has ended.
-        records.sort_by_key(|(record, _)| match &record.body {
+        records.shared_sort_by_key(|(record, _)| match &record.body {
             Some(Body::Settled(settled)) => (settled.through, record.stamp),
             _ => (record.stamp, 0),
         });

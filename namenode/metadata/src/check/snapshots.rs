@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use cairn_proto::snapshot::MAX_SNAPSHOTS;
+use cairn_proto::sort::SharedSort;
 use cairn_proto::store::{Chunk, DirUsage, Snapshot};
 
 use crate::snapshot::{copy_on_write, history_index, kept_refs, slots};
@@ -140,7 +141,7 @@ fn check_names(
         newest.insert(snapshot.directory, seq);
         names.push((key::named(snapshot.directory, &snapshot.name).into_vec(), seq.to_be_bytes().to_vec()));
     }
-    names.sort();
+    names.shared_sort();
     if rows(view, Table::SnapshotName)? != names {
         problems.push("the names of snapshots do not match their records".into());
     }

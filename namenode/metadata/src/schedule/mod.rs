@@ -12,6 +12,7 @@ use cairn_proto::fs::{
     ScheduleList, ScheduledBackup, SetSchedule, answer, outcome,
 };
 use cairn_proto::limits::{LEVEL_0_2, MAX_SCHEDULE_KEEP, MAX_SCHEDULES};
+use cairn_proto::sort::SharedSort;
 use cairn_proto::store::{Schedule, ScheduledSnapshot};
 use cairn_proto::{ErrorCode, path};
 
@@ -211,7 +212,7 @@ pub(crate) fn backup_ended(batch: &mut Batch, result: &ScheduledBackup) -> Resul
     let failure = result.failure.chars().take(MAX_FAILURE).collect();
     schedule.backups.push(ScheduledBackup { failure, ..result.clone() });
     // Ids are never used again, so the lowest ones are of namenodes that have left.
-    schedule.backups.sort_by_key(|last| last.namenode);
+    schedule.backups.shared_sort_by_key(|last| last.namenode);
     schedule.backups.drain(..schedule.backups.len().saturating_sub(MAX_NAMENODES));
     save(batch, &schedule);
     Ok(())

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use cairn_proto::coding::Coding;
 use cairn_proto::fs::Liveness;
+use cairn_proto::sort::SharedSort;
 
 use super::{Candidate, Candidates, PlanContext, Policy, Source, takers};
 use crate::Nodes;
@@ -69,7 +70,7 @@ pub(super) fn admit<'a>(
     let (nodes, mut admitted) = (context.nodes, Admitted::default());
     let mut sorted: Vec<Source<'a>> = candidates.0.iter().map(|(id, candidate)| (*id, candidate)).collect();
     sorted.retain(|(_, candidate)| candidate.needed(nodes, policy.spares_dead).is_some());
-    sorted.sort_by_key(|(id, candidate)| (candidate.usage.share, candidate.stripe, *id));
+    sorted.shared_sort_by_key(|(id, candidate)| (candidate.usage.share, candidate.stripe, *id));
     let is_lost = |(id, part): &&Source<'_>| {
         part.replicas.iter().all(|node| {
             (context.is_bad)(*id, *node) || nodes.get(node).is_none_or(|node| node.liveness != Liveness::Live)

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, bail};
 use cairn_cli::config::env_path;
+use cairn_proto::sort::SharedSort;
 
 /// A file to be copied.
 #[derive(Debug, Clone)]
@@ -81,7 +82,7 @@ pub fn survey(root: &Path, bounds: Bounds) -> Result<Source> {
     };
     let base = if root.is_file() { root.parent().unwrap_or(&root).to_path_buf() } else { root };
     let mut files = hash_all(&base, &chosen)?;
-    files.sort_by(|a, b| a.path.cmp(&b.path));
+    files.shared_sort_by(|a, b| a.path.cmp(&b.path));
     let mut directories = BTreeSet::new();
     for file in &files {
         let above = file.path.ancestors().skip(1).filter(|path| !path.as_os_str().is_empty());
@@ -95,7 +96,7 @@ pub fn survey(root: &Path, bounds: Bounds) -> Result<Source> {
 /// tenths of the files before the large ones are selected.
 fn choose(root: &Path, bounds: Bounds) -> Result<Vec<PathBuf>> {
     let (small, mut large): (Vec<_>, Vec<_>) = list(root).into_iter().partition(|&(_, size)| size <= SMALL);
-    large.sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
+    large.shared_sort_by(|a, b| b.1.cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
     let mut chosen = Vec::new();
     let mut left = bounds;
     let first = Bounds { files: bounds.files - bounds.files / 10, bytes: bounds.bytes / 2 };

@@ -10,6 +10,7 @@ use cairn_host::clock::{Clock, RealClock};
 use cairn_host::tls::files::{CA, CERTIFICATE, REVOKED};
 use cairn_host::tls::peer::{CertificateIdentity, Kind};
 use cairn_host::tls::right::Right;
+use cairn_proto::sort::SharedSort;
 use serde_json::{Value, json};
 
 use super::is_authority;
@@ -120,7 +121,7 @@ fn files_of(dir: &Path) -> Result<Vec<PathBuf>> {
         let files =
             entries.flatten().map(|entry| entry.path().join(CERTIFICATE)).filter(|path| path.exists());
         let mut files: Vec<PathBuf> = files.collect();
-        files.sort();
+        files.shared_sort();
         found.append(&mut files);
     }
     Ok(found)

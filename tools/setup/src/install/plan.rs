@@ -16,6 +16,7 @@ use cairn_engine::Cluster;
 use cairn_engine::certificates::known_namenodes;
 use cairn_host::tls::Tls;
 use cairn_host::tls::files::CERTIFICATE;
+use cairn_proto::sort::SharedSort;
 use nix::sys::stat::{Mode, umask};
 
 use super::directories::{Survey, require_empty};
@@ -181,7 +182,7 @@ impl Plan {
         if self.setup.has_namenode && !self.setup.namenodes.contains(&own) {
             self.setup.namenodes.push(own);
         }
-        self.setup.namenodes.sort();
+        self.setup.namenodes.shared_sort();
         let (files, settings) = self.old_files.changed_to(&self.setup, &self.places)?;
         (self.new_files, self.services) = (files, Service::all(&settings));
         for (path, _) in self.changes() {

@@ -4,6 +4,7 @@ use std::num::NonZeroU16;
 
 use anyhow::{Result, bail};
 use cairn_cli::exit::Usage;
+use cairn_proto::sort::SharedSort;
 use serde::{Deserialize, Serialize};
 
 use super::words::{Account, Name, Network, Subdir, joined};
@@ -154,7 +155,7 @@ impl ShareTable {
 
         self.remove(&share.name);
         self.shares.push(share);
-        self.shares.sort_by(|a, b| a.name.as_str().cmp(b.name.as_str()));
+        self.shares.shared_sort_by(|a, b| a.name.as_str().cmp(b.name.as_str()));
         Ok(())
     }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use cairn_proto::fs::{self, mutation::Op};
 use cairn_proto::limits::MAX_DELEGATED_OPS;
+use cairn_proto::sort::SharedSort;
 use cairn_proto::{Error, ErrorCode, Result};
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt};
@@ -291,7 +292,7 @@ impl Replayer<'_> {
                 }
             }
         }
-        steps.sort_by_key(|(stamp, ..)| *stamp);
+        steps.shared_sort_by_key(|(stamp, ..)| *stamp);
         self.send_in_order(steps).await?;
         futures::stream::iter(shared).buffer_unordered(CALLS_AT_ONCE).try_collect().await
     }

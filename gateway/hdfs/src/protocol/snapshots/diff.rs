@@ -9,6 +9,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use bytes::Bytes;
 use cairn_engine::{Change, Metadata, TreeEntry, TreeState};
 use cairn_proto::fs::Cred;
+use cairn_proto::sort::SharedSort;
 use cairn_proto::{ROOT_INODE, snapshot};
 
 use super::path_in;
@@ -101,7 +102,7 @@ impl Report {
             }
         };
         let mut changes: Vec<(Bytes, Change)> = changes.into_iter().map(with_path).collect();
-        changes.sort_by_key(|(path, change)| (path.clone(), !matches!(change, Change::Modified(..))));
+        changes.shared_sort_by_key(|(path, change)| (path.clone(), !matches!(change, Change::Modified(..))));
         Report { changes, is_from_earlier }
     }
 
