@@ -67,7 +67,7 @@ fix:
 
 # Writes docs/configuration.md and docs/limits.md out of the definitions in the code.
 reference:
-    CAIRN_WRITE_REFERENCE=1 cargo test --bin cairn the_page_is_up_to_date
+    CAIRN_WRITE_REFERENCE=1 cargo test --workspace --lib the_page_is_up_to_date
 
 # A Debian package in target/debian/; needs dpkg-dev.
 deb:

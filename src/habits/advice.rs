@@ -128,8 +128,8 @@ mod tests {
     /// The table for people from other systems names commands that exist.
     #[test]
     fn the_documented_equivalents_exist() {
-        let page =
-            std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/other-systems.md")).unwrap();
+        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/other-systems.md"))
+            .unwrap();
         let program = Cli::command();
         let commands: Vec<&str> = page.split('`').filter_map(|text| text.strip_prefix("cairn ")).collect();
         assert!(commands.len() > 50);

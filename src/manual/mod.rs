@@ -52,7 +52,7 @@ pub fn man(args: Man, program: Command) -> Result<u8> {
 #[cfg(test)]
 #[track_caller]
 fn check_page(name: &str, page: &str) {
-    let path = format!("{}/docs/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../docs/{name}", env!("CARGO_MANIFEST_DIR"));
     if std::env::var_os("CAIRN_WRITE_REFERENCE").is_some() {
         std::fs::write(&path, page).unwrap();
     }

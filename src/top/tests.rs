@@ -124,7 +124,7 @@ fn shown(width: u16, height: u16, view: &View<'_>) -> Terminal<TestBackend> {
 
 #[track_caller]
 fn check(name: &str, picture: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/top/screens").join(format!("{name}.txt"));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("top/screens").join(format!("{name}.txt"));
     if std::env::var_os("CAIRN_WRITE_SCREENS").is_some() {
         std::fs::write(&path, picture).unwrap();
     }

@@ -115,7 +115,7 @@ def for_path(workspace: Workspace, path: str) -> set[str]:
         return {ALL}
     if package == "cairn-test-features":
         return set()
-    if package != "cairn" or path.startswith("src/"):
+    if package != "cairn":
         return for_package(workspace, package)
     if path.startswith(CLUSTER_TESTS):
         return for_cluster_module(workspace, cluster_module(path))
@@ -148,7 +148,7 @@ def load() -> Workspace:
             name = manifest["package"]["name"]
             workspace.packages[str(file.parent.relative_to(ROOT))] = name
             workspace.dependencies[name] = set(manifest.get("dependencies", ()))
-    for directory in [*workspace.packages, "src", CLUSTER_TESTS]:
+    for directory in [*workspace.packages, CLUSTER_TESTS]:
         for file in filter(Path.is_file, (ROOT / directory).rglob("*.rs")):
             workspace.sources[str(file.relative_to(ROOT))] = file.read_text(errors="replace")
     return workspace

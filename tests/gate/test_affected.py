@@ -38,7 +38,7 @@ class Selection(unittest.TestCase):
         self.assertTrue(runs("docs/tutorial.md", "tutorial"))
         self.assertTrue(runs("README.md", "install"))
         self.assertFalse(runs("docs/glossary.md", "tutorial"))
-        self.assertIn("(package(cairn) & test(manual::))", selected("docs/limits.md"))
+        self.assertIn("(package(cairn-program) & test(manual::))", selected("docs/limits.md"))
         self.assertIn("(package(cairn-engine) & test(loss::))", selected("docs/reference/mount-failures.md"))
 
     def test_manifests_and_unknown_paths_select_everything(self):
