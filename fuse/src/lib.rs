@@ -1,7 +1,7 @@
 //! The FUSE mount: a cluster as a directory of this host.
 //!
-//! [`mount`] serves the kernel's requests from a [`cairn_engine::Cluster`]. The reasons for its design (where
-//! permissions are checked, what is cached for how long) are in `docs/decisions/0005-mount.md`.
+//! [`mount`] serves the kernel's requests from a [`cairn_engine::Cluster`]. Its mechanisms (where
+//! permissions are checked, what is cached for how long) are in `docs/protocols.md`, "The mount".
 //!
 //! A request comes from the `device`, arrives in `requests`, and is executed by one of `operations`, which share the
 //! `mount_state`. A part of that state is a record of what the kernel has cached (`kernel_cache`). With `succession`, another

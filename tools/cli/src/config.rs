@@ -74,7 +74,7 @@ cairn_ops::settings! {
         entry_ttl_ms: Option<u64> = None, "ms";
         /// Number of threads that answer the kernel; unless set, 2 to 4 for up to 8 processors, then one for every two, up to 16.
         threads: Option<usize> = None, "";
-        /// Mount options as `mount -o` takes them (docs/mounting.md).
+        /// Mount options as `mount -o` takes them (docs/reference/mounting.md).
         options: Option<String> = None, "";
         /// Address of the HTTP server with metrics; off unless set.
         http: Option<SocketAddr> = None, "";

@@ -57,7 +57,7 @@ pub struct Mount {
     /// Create the mount point if it is missing
     #[arg(long)]
     mkdir: bool,
-    /// Mount options as for mount(8), such as ro,noatime (see docs/mounting.md)
+    /// Mount options as for mount(8), such as ro,noatime (see docs/reference/mounting.md)
     #[arg(short, value_name = "OPTION,...")]
     options: Vec<String>,
     /// Serve in the background; return when the mount can be used
