@@ -237,7 +237,9 @@ fn behind(rest: &[u8], kept: u64, purged: u64) -> AfterDamage {
 /// among them, the function fails instead.
 fn cut_tail(segment: &Segment, content: &[u8], end: usize, hard_state: &HardState) -> Result<(), LogError> {
     let rest = content.get(end..).unwrap_or_default();
-    if rest.iter().all(|&byte| byte == 0) {
+    // A comparison of slices is a `memcmp` in any build, and most of a new segment is zeros.
+    const ZEROS: [u8; 4096] = [0; 4096];
+    if rest.chunks(ZEROS.len()).all(|part| ZEROS.starts_with(part)) {
         return Ok(());
     }
     let lost = segment.next();
