@@ -23,6 +23,8 @@ use super::source::{self, Bounds, Source};
 use super::verify::{Verified, verify};
 use crate::{ClusterSize, hints, ready};
 
+/// What the demo handles in about 30 s on two slow cores.
+const DEFAULT_BYTES: &str = if cfg!(debug_assertions) { "96M" } else { "256M" };
 /// Least number of bytes that are worth a demo.
 const LEAST_BYTES: u64 = 16 << 20;
 /// Bytes that the datanodes leave free on the disk.
@@ -46,7 +48,7 @@ pub struct Demo {
     #[arg(long, value_name = "PATH")]
     source: Option<PathBuf>,
     /// Maximum number of bytes to copy
-    #[arg(long, value_name = "SIZE", default_value = "256M", value_parser = output::parse_size)]
+    #[arg(long, value_name = "SIZE", default_value = DEFAULT_BYTES, value_parser = output::parse_size)]
     bytes: u64,
     /// Maximum number of files to copy
     #[arg(long, value_name = "N", default_value_t = 1_000)]
